@@ -20,7 +20,7 @@ use tripod_os::signal::SIGINT;
 use super::CommandError;
 use super::command::RunnerContext;
 use super::monitor::{Dismissal, MonitorHandle, Trust};
-pub use messages::Messages;
+pub(crate) use messages::Messages;
 
 mod messages;
 

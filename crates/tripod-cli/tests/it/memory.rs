@@ -246,8 +246,8 @@ fn a_default_budget_kills_no_command_that_exceeds_it() {
 fn when_the_machine_runs_out_parallel_repeats_only_a_command_whose_output_it_still_has() {
     // The first command takes the machine's memory away, and ends when the second was killed.
     let program = r#"case $TRIPOD_TASK in
-        *-1-1) until [ -s full ]; do sleep 0.01; done; echo 'MemAvailable: 1 kB' > meminfo; until flock -n lock true; do sleep 0.01; done;;
-        *-2-1) echo begun; exec 3> lock; flock 3; dd if=/dev/zero bs=60M count=1 iflag=fullblock | (head -c 1 > full; sleep 1000);;
+        *-1-1) until [ -e full ]; do sleep 0.01; done; echo 'MemAvailable: 1 kB' > meminfo; until flock -n lock true; do sleep 0.01; done;;
+        *-2-1) echo begun; exec 3> lock; flock 3; dd if=/dev/zero bs=60M count=1 iflag=fullblock | (cmp -s -n 1 - /dev/zero; : > full; sleep 1000);;
         *) echo begun; esac; :"#;
     for (printing, code, said) in [
         ("--group", 0, "it runs again"),

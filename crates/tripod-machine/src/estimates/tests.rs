@@ -82,9 +82,9 @@ fn an_unknown_command_that_has_written_files_keeps_its_claim_through_a_rest() {
         let mut rested = history(&[200; 30], false);
         rested.last.has_written_files = has_written_files;
         let estimate = Prior::Unknown.estimate(0, &rested, &Peers::default(), space);
-        (estimate.claim_bytes / MIB, rested.activity(None))
+        estimate.claim_bytes / MIB
     };
-    assert_eq!([false, true].map(after_rest), [(250, Activity::Idle), (750, Activity::Working)]);
+    assert_eq!([false, true].map(after_rest), [250, 750]);
 }
 
 #[test]

@@ -119,9 +119,7 @@ impl UsageHistory {
             Activity::Working
         } else if self.rested >= tuning::LASTING_AFTER {
             Activity::Lasting
-        } else if (self.is_idle() && !self.last.has_written_files)
-            || ran >= self.grew_until + tuning::CLAIM_LASTS
-        {
+        } else if self.is_idle() || ran >= self.grew_until + tuning::CLAIM_LASTS {
             Activity::Idle
         } else {
             Activity::Working

@@ -202,6 +202,16 @@ impl Command {
     pub fn reserved_bytes(&self) -> u64 {
         self.estimate.expected_bytes.max(self.used_bytes)
     }
+
+    /// Whether room is kept for the command's growth. An idle command may wait for a paused one, so it gets room only if
+    /// its size is unknown and its kill would do harm.
+    fn keeps_claim(&self) -> bool {
+        match self.activity {
+            Activity::Working => true,
+            Activity::Idle => self.has_written_files && self.has_guessed_claim,
+            Activity::Lasting | Activity::Ending => false,
+        }
+    }
 }
 
 impl Pool {
@@ -235,7 +245,7 @@ impl Pool {
             if command.activity != Activity::Lasting {
                 staying_bytes -= command.used_bytes;
             }
-            if command.activity == Activity::Working {
+            if command.keeps_claim() {
                 let at_its_peak_bytes = staying_bytes + command.estimate.claim_bytes;
                 beside_expected_bytes = beside_expected_bytes.saturating_sub(lacking_bytes);
                 beside_claims_bytes =
@@ -302,7 +312,9 @@ impl Pool {
         let harmless = candidates().filter(|(_, it)| {
             it.scope == Scope::Run && !it.has_written_files && standing(it) == standing(victim)
         });
-        let stand_in = harmless.min_by_key(rank).filter(|_| victim.has_written_files);
+        let helps =
+            |(_, it): &(_, &Command)| it.used_bytes > tuning::cushion_bytes(self.budget_bytes);
+        let stand_in = harmless.filter(helps).min_by_key(rank).filter(|_| victim.has_written_files);
         let index = stand_in.map_or(index, |(index, _)| index);
         match self.bound {
             Bound::Budget => never_fits

@@ -286,7 +286,10 @@ fn the_stalls_of_the_machine_are_no_pressure_while_there_is_memory_to_spare() {
             ("/proc/pressure/memory", "some avg10=50.00\nfull avg10=30.00\n"),
             ("/proc/meminfo", &format!("MemTotal: 1000 kB\nMemAvailable: {available_kib} kB\n")),
         ]);
-        let memory = MemoryManager::builder().system_memory(tree.system()).build().unwrap();
+        let builder = MemoryManager::builder().system_memory(tree.system());
+        let memory = builder.background_collection(false).build().unwrap();
+        assert_eq!(memory.pressure().level, PressureLevel::None, "nobody had asked");
+        memory.collect(Instant::now(), STEP);
         assert_eq!(memory.pressure().readings.psi_full_avg10, Some(30.0));
         memory.pressure().level
     });

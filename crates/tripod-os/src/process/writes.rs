@@ -5,7 +5,8 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::open_files::{DESCRIPTORS_MAX, is_deleted, is_of_user};
+use super::open_files::{self, DESCRIPTORS_MAX, is_deleted, is_of_user};
+use super::own_id;
 use super::table::{self, Mapping};
 use crate::{kernel_file, mounts};
 
@@ -45,10 +46,16 @@ pub fn name_of_pipe(pipe: impl AsFd) -> Option<PathBuf> {
     Some(format!("pipe:[{}]", rustix::fs::fstat(pipe).ok()?.st_ino).into())
 }
 
-/// Whether all that `pid` has sent can only have gone to named files and to these `pipes`: it has nothing else open for
-/// writing, and has reaped no child.
+/// Whether all that `pid` has sent can only have gone to named files and to these `pipes`: it has reaped no child, and has
+/// nothing else open for writing. A descriptor above 2 that it has inherited from this process counts as unused.
 pub fn sends_only_to_files_and(pid: i32, pipes: &[PathBuf]) -> bool {
-    writable(pid).all(|(_, target)| is_of_user(&target) || pipes.contains(&target))
+    let is_inherited = |link: &Path, target: &PathBuf| {
+        let descriptor = link.file_name().and_then(|name| name.to_str()?.parse().ok());
+        let own = descriptor.filter(|it| *it > 2).and_then(|it| open_files::target(own_id(), it));
+        own.as_ref() == Some(target)
+    };
+    writable(pid)
+        .all(|(link, it)| is_of_user(&it) || pipes.contains(&it) || is_inherited(&link, &it))
         && !table::has_reaped(pid)
 }
 

@@ -15,7 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tripod_os::process::open_files::OpenFile;
 use tripod_os::process::writes::{self, Counts};
 
-/// A runtime sends a few bytes to files of the kernel. So without a dirtied page, fewer bytes than this are no evidence.
+/// Fewer bytes than this are evidence only if a page was dirtied and they cannot have been output. A runtime sends a few
+/// bytes to files of the kernel, and a shell prints a word.
 const SENT_BYTES_MIN: u64 = 32;
 
 /// The pipes through which the runner reads the output of a command.
@@ -29,8 +30,8 @@ pub(crate) struct OutputPipes {
 #[derive(Debug, Default)]
 pub(super) struct Writes {
     processes: Vec<ProcessWrites>,
-    /// How much of that was in files that are removed.
-    removed_bytes: u64,
+    /// How much of each [figure](Self::file_bytes) was in files that are removed.
+    removed_bytes: [u64; 2],
     output: Arc<OutputPipes>,
 }
 
@@ -50,21 +51,30 @@ pub(super) struct WriteMeter {
     /// For each open file, the part before its position that the command cannot have written, as in an old log.
     foreign_bytes: BTreeMap<PathBuf, u64>,
     cancelled_bytes: u64,
-    removed_bytes: u64,
+    removed_bytes: [u64; 2],
 }
 
 impl Writes {
     pub(super) fn are_unexplained(&self) -> bool {
-        self.file_bytes() > self.removed_bytes
+        self.file_bytes().into_iter().zip(self.removed_bytes).all(|(all, removed)| all > removed)
     }
 
-    fn file_bytes(&self) -> u64 {
+    /// Two upper bounds for what went to files: by the bytes that were sent, and by the pages that were dirtied.
+    fn file_bytes(&self) -> [u64; 2] {
         let output_bytes = self.output.read_bytes.load(Ordering::Relaxed);
-        let of = |process: &ProcessWrites| match process.sent_bytes.saturating_sub(output_bytes) {
-            bytes if process.sends_only_to_files && bytes >= SENT_BYTES_MIN => bytes,
-            bytes => bytes.min(process.dirtied_bytes),
+        let all_sent_bytes: u64 = self.processes.iter().map(|process| process.sent_bytes).sum();
+        // It is unknown which process has printed. Without a dirtied page, each may have printed all of the output.
+        let of = |&ProcessWrites { sent_bytes, dirtied_bytes, sends_only_to_files }: &_| {
+            let unprinted_bytes = sent_bytes.saturating_sub(output_bytes);
+            match sent_bytes.min(all_sent_bytes.saturating_sub(output_bytes)) {
+                _ if sends_only_to_files && unprinted_bytes >= SENT_BYTES_MIN => {
+                    [unprinted_bytes; 2]
+                }
+                ..SENT_BYTES_MIN if unprinted_bytes == 0 => [0; 2],
+                bytes => [bytes.min(dirtied_bytes), dirtied_bytes],
+            }
         };
-        self.processes.iter().map(of).sum()
+        [0, 1].map(|figure| self.processes.iter().map(|process| of(process)[figure]).sum())
     }
 }
 
@@ -90,7 +100,7 @@ impl WriteMeter {
         self.foreign_bytes = open.iter().filter_map(foreign).collect();
         let processes = counts.iter().map(|(pid, counts)| self.beyond_open(*pid, *counts, open));
         let (processes, output) = (processes.collect(), Arc::clone(&self.output));
-        let mut writes = Writes { processes, removed_bytes: 0, output };
+        let mut writes = Writes { processes, removed_bytes: [0; 2], output };
         self.note_removals(counts.iter().map(|(_, it)| it.cancelled_bytes).sum(), &mut writes);
         writes
     }
@@ -109,7 +119,7 @@ impl WriteMeter {
         let mut dirtied_bytes = counts.dirtied_bytes.saturating_sub(paged_bytes);
         // The further questions cost more, so they are asked only where they can change the answer.
         let output_bytes = self.output.read_bytes.load(Ordering::Relaxed);
-        if sent_bytes > output_bytes && dirtied_bytes > 0 {
+        if sent_bytes > 0 && dirtied_bytes > 0 {
             let unnamed_bytes = writes::removed_open_bytes(pid);
             sent_bytes = sent_bytes.saturating_sub(unnamed_bytes);
             dirtied_bytes = dirtied_bytes
@@ -124,8 +134,10 @@ impl WriteMeter {
     /// The kernel cancels whole pages. What a removal cancels beyond the bytes written so far must not hide later writes.
     fn note_removals(&mut self, cancelled_bytes: u64, writes: &mut Writes) {
         let earlier_bytes = std::mem::replace(&mut self.cancelled_bytes, cancelled_bytes);
-        let kept_bytes = writes.file_bytes().saturating_sub(self.removed_bytes);
-        self.removed_bytes += cancelled_bytes.saturating_sub(earlier_bytes).min(kept_bytes);
+        let new_bytes = cancelled_bytes.saturating_sub(earlier_bytes);
+        for (removed_bytes, all_bytes) in self.removed_bytes.iter_mut().zip(writes.file_bytes()) {
+            *removed_bytes += new_bytes.min(all_bytes.saturating_sub(*removed_bytes));
+        }
         writes.removed_bytes = self.removed_bytes;
     }
 }

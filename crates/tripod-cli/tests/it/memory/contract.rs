@@ -113,6 +113,14 @@ fn a_command_that_has_written_files_runs_again_only_where_reruns_are_expected() 
 }
 
 #[test]
+fn the_output_of_one_process_does_not_hide_the_files_of_another() {
+    let script = r#"
+        t map --mem 60M "seq 100000; ./job 'open(sys.argv[2], \"a\").write(40 * \"x\"); grow(200)' {}; :" ::: rows
+        grep -c has_written_files .tripod/runs/1/events.jsonl"#;
+    check(script, "1\n1\n");
+}
+
+#[test]
 fn rows_are_seen_although_another_process_has_just_written_to_their_page() {
     let script = r#"echo head > rows
         t map --mem 60M "./job 'open(sys.argv[2], \"a\").write(40 * \"x\"); grow(200)' {}" ::: rows
@@ -126,9 +134,10 @@ fn temporary_files_and_output_do_not_count_as_written_files() {
         for writes in 'open("temp", "w").write(100000 * "x"); os.remove("temp")' 'print(100000 * "x")' \
             'kept = open("temp", "w+"); os.remove("temp"); kept.write(100000 * "x"); kept.seek(0)' \
             'kept = open("filled", "w"); kept.write(100000 * "x"); kept.flush()'; do
-            anew; t parallel "./job '$writes; work()'" ::: a; said '; it runs again'
-        done"#;
-    check(script, &"0\n".repeat(4));
+            anew; t map --mem 60M "./job '$writes; sys.stdout.flush(); grow(200)' {}" ::: a
+            grep -c has_written_files .tripod/runs/1/events.jsonl
+        done; :"#;
+    check(script, &"1\n0\n".repeat(4));
 }
 
 #[test]

@@ -77,6 +77,16 @@ fn no_room_is_kept_for_an_idle_command() {
 }
 
 #[test]
+fn room_is_kept_for_an_idle_command_of_unknown_size_that_has_written_files() {
+    let behind = |has_guessed_claim| {
+        let idle = Command { activity: Activity::Idle, ..steady(10, 800, 900) };
+        let writer = Command { has_written_files: true, has_guessed_claim, ..idle };
+        verdicts(cap(1000), &[writer, outgrown(300)])
+    };
+    assert_eq!([true, false].map(behind), [[RUN, PAUSE], [RUN, RUN]]);
+}
+
+#[test]
 fn the_victim_has_the_lowest_priority_then_no_promise_and_then_the_most_memory() {
     let [oldest, large, small] = [500, 400, 100].map(outgrown);
     assert_eq!(verdicts(cap(1000), &[oldest, large, small]), [OVERRUN, KILL, PAUSE]);
@@ -93,6 +103,8 @@ fn a_command_that_has_written_files_is_killed_last() {
     assert_eq!(verdicts(cap(1000), &[oldest, written(large), small]), [OVERRUN, PAUSE, KILL]);
     let both_younger = [oldest, written(large), written(small)];
     assert_eq!(verdicts(cap(1000), &both_younger), [KILL, PAUSE, PAUSE]);
+    let tiny = [outgrown(10), written(outgrown(590)), written(large)];
+    assert_eq!(verdicts(cap(1000), &tiny)[..2], [OVERRUN, KILL], "that kill would not help");
     let all = [oldest, large, small].map(written);
     assert_eq!(verdicts(cap(1000), &all), [OVERRUN, KILL, PAUSE]);
     let machine = Pool { bound: Bound::Machine, ..cap(1000) };
