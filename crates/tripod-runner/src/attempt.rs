@@ -8,10 +8,12 @@ use tripod_machine::tuning::SHORTAGE_LASTS;
 use tripod_scheduler::TaskContext;
 
 use crate::command::{self, Finished, Outcome, Output, RunnerContext, Spec};
-use crate::monitor::{DOUBT_MAX, MemoryMonitor, Ticket};
+use crate::monitor::{MemoryMonitor, Ticket};
 use crate::{Need, SAMPLE_EVERY};
 
-const SERVER_POLL_EVERY: Duration = Duration::from_millis(2);
+const SERVER_POLL_EVERY: Duration = Duration::from_millis(5);
+/// The user is told of a wait for a server that lasts this long. Ending a server takes less.
+const SERVER_WAIT_TOLD_AFTER: Duration = Duration::from_secs(2);
 
 /// The memory that a command started with, and how long the command waited for it.
 #[derive(Debug, Default, Clone, Copy)]
@@ -98,7 +100,7 @@ impl Attempt {
 async fn wait_for_servers(environment: &RunnerContext) -> Duration {
     let began = Instant::now();
     while let Some(name) = environment.monitor.awaited_server() {
-        if began.elapsed() >= DOUBT_MAX / 5 {
+        if began.elapsed() >= SERVER_WAIT_TOLD_AFTER {
             environment.leftovers.doubted(&name);
         }
         tokio::time::sleep(SERVER_POLL_EVERY).await;

@@ -28,7 +28,7 @@ use crate::Limits;
 use command::MonitoredCommand;
 use commands::Commands;
 pub(crate) use handle::MonitorHandle;
-pub(crate) use servers::{DOUBT_MAX, Trust};
+pub(crate) use servers::Trust;
 pub(crate) use surroundings::Others;
 pub(crate) use termination::Dismissal;
 pub(crate) use ticket::Ticket;
@@ -266,7 +266,7 @@ impl MemoryMonitor {
 
     /// The name of a [server](servers) for which new commands have to wait.
     pub(crate) fn awaited_server(&self) -> Option<String> {
-        self.lock().commands.servers.awaited(Instant::now()).map(str::to_owned)
+        self.lock().commands.servers.awaited().map(str::to_owned)
     }
 
     /// Takes the name of a server that was ended since the last call, although no other command is known to have used it.

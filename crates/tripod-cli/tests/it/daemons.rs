@@ -21,6 +21,7 @@ def echo(client):
         print('asked', file=sys.stderr, flush=True); client.send(b'!')
 path = os.path.abspath(sys.argv[1])
 listener = socket.socket(socket.AF_UNIX); listener.bind(path); listener.listen()
+port = socket.create_server(('127.0.0.1', 0)) if 'port' in path.split('/')[-1] else None
 signal.signal(signal.SIGTERM, stop); note('started')
 ready, is_ready = os.pipe()
 if os.fork():
@@ -88,6 +89,15 @@ fn each_command_can_start_a_server_at_a_fixed_address() {
             done
         done"#;
     check(script, &"0\n9 started 9 stopped 0 1\n".repeat(4));
+}
+
+#[test]
+fn commands_without_a_server_do_not_keep_a_port_from_the_next_command() {
+    // The first command runs until the plain server is gone. A daemon stays for as long as that command runs.
+    let script = r#"
+        t map -j2 "case {} in 1) sh once 'test -e done';; *) ./serve port plain; [ {} = 2 ] || : > done; esac" ::: 1 2 3
+        t map -j2 "case {} in 1) sh after-first;; *) ./serve port; esac" ::: 1 2 3"#;
+    check(script, &"0 started stopped started stopped\n".repeat(2));
 }
 
 #[test]

@@ -5,8 +5,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tripod_text::units::Size;
 
-use crate::monitor::DOUBT_MAX;
-
 /// The messages for the user about leftover processes. Only the first message of each kind is kept.
 #[derive(Debug, Default)]
 pub struct Messages(Mutex<Unread>);
@@ -45,9 +43,8 @@ impl Messages {
     }
 
     pub(crate) fn doubted(&self, name: &str) {
-        let seconds = DOUBT_MAX.as_secs();
         let text = format!(
-            "the next command waits up to {seconds} s, until it is clear whether other commands use `{name}`"
+            "new commands wait for the running ones, which may use the `{name}` that a command has left; to avoid this, stop it in that command"
         );
         self.add("doubted", |unread| unread.texts.push(text));
     }

@@ -19,11 +19,10 @@ use rule::{Others, Usage};
 
 mod rule;
 
-/// How long new commands wait at most until it shows whether a server is shared.
-pub(crate) const DOUBT_MAX: Duration = Duration::from_secs(10);
-/// How often to look at a server that is being ended, at one for which commands may wait, and at any other.
+/// How often to look at a server that is being ended, and at most and at least how often at any other. The looks become
+/// rarer as the use of a server stays in doubt.
 const LEAVING_LOOK_EVERY: Duration = Duration::from_millis(2);
-const DOUBTED_LOOK_EVERY: Duration = Duration::from_millis(50);
+const LOOK_EVERY_MIN: Duration = Duration::from_millis(50);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -48,6 +47,7 @@ pub(super) struct Server {
     kind: u64,
     /// The name of the process that listens.
     program: String,
+    has_port: bool,
     usage: Usage,
     taken: Instant,
     due: Instant,
@@ -65,22 +65,16 @@ pub(crate) enum Trust {
     AlsoPeers,
 }
 
-impl Server {
-    fn is_doubted(&self, now: Instant) -> bool {
-        self.usage == Usage::Unknown && now < self.taken + DOUBT_MAX
-    }
-}
-
 impl Servers {
     fn is_private(&self, server: &Server) -> bool {
         self.private.contains(&(server.kind, server.program.clone()))
     }
 
     /// The name of a server for which new commands have to wait.
-    pub(super) fn awaited(&self, now: Instant) -> Option<&str> {
+    pub(super) fn awaited(&self) -> Option<&str> {
         let is_awaited = |server: &&Server| match server.dismissal {
             Some(_) => server.was_offered,
-            None => server.is_doubted(now),
+            None => server.usage == Usage::Unknown,
         };
         self.all.iter().find(is_awaited).map(|server| &*server.program)
     }
@@ -104,7 +98,8 @@ impl Servers {
     pub(super) fn note_end(&mut self, kind: u64, id: u64, is_success: bool, now: Instant) {
         for server in self.all.iter_mut().filter(|server| server.usage == Usage::Unknown) {
             server.due = now;
-            if is_success && server.kind == kind && server.owner_id != id {
+            // Some commands of a kind may need no server, and the next one its port.
+            if is_success && !server.has_port && server.kind == kind && server.owner_id != id {
                 server.usage = Usage::Likely;
             }
         }
@@ -188,8 +183,11 @@ impl Commands {
         let processes = family([root]);
         let program = table::name(*processes.pids.iter().find(|pid| sockets.listens(**pid))?)?;
         let kind = self.accounts[command.entry.number].request.features.kind;
-        // A named resource, such as a port, goes to the next command now.
+        let has_port = sockets.has_port(&processes.pids);
+        // A script that says `server --port 8000 &` relies on the end of that server. And a named resource, such as a
+        // port, goes to the next command now.
         let is_private = trust == Trust::OnlyConnections
+            || (has_port && !groups::has_left_session(root))
             || !command.entry.uses.is_empty()
             || self.servers.private.contains(&(kind, program.clone()));
         Some(Server {
@@ -199,6 +197,7 @@ impl Commands {
             owner_number: command.entry.number,
             kind,
             program,
+            has_port,
             usage: if is_private { Usage::Private } else { Usage::Unknown },
             taken: now,
             due: now,
@@ -229,7 +228,10 @@ impl Commands {
         server.due = now
             + match server.dismissal {
                 Some(_) => LEAVING_LOOK_EVERY,
-                None if server.is_doubted(now) => DOUBTED_LOOK_EVERY,
+                None if server.usage == Usage::Unknown => {
+                    (now.saturating_duration_since(server.taken) / 20)
+                        .clamp(LOOK_EVERY_MIN, LOOK_EVERY)
+                }
                 None => LOOK_EVERY,
             };
         server

@@ -135,8 +135,14 @@ impl WriteMeter {
     fn note_removals(&mut self, cancelled_bytes: u64, writes: &mut Writes) {
         let earlier_bytes = std::mem::replace(&mut self.cancelled_bytes, cancelled_bytes);
         let new_bytes = cancelled_bytes.saturating_sub(earlier_bytes);
-        for (removed_bytes, all_bytes) in self.removed_bytes.iter_mut().zip(writes.file_bytes()) {
-            *removed_bytes += new_bytes.min(all_bytes.saturating_sub(*removed_bytes));
+        let [sent_bytes, dirtied_bytes] = writes.file_bytes();
+        let [of_sent, of_dirtied] = &mut self.removed_bytes;
+        *of_dirtied += new_bytes.min(dirtied_bytes.saturating_sub(*of_dirtied));
+        // If more pages went than the bytes can have filled, they say nothing of the bytes. SQLite removes such a file
+        // after each commit.
+        let kept_bytes = sent_bytes.saturating_sub(*of_sent);
+        if new_bytes <= writes::in_pages(kept_bytes) {
+            *of_sent += new_bytes.min(kept_bytes);
         }
         writes.removed_bytes = self.removed_bytes;
     }

@@ -121,6 +121,15 @@ fn the_output_of_one_process_does_not_hide_the_files_of_another() {
 }
 
 #[test]
+fn a_small_commit_is_not_hidden_by_the_files_that_the_database_removes() {
+    let script = r#"
+        ./job 'sqlite3.connect("db").executescript("pragma journal_mode = wal; create table t(x)")'; sync db
+        t map --mem 60M "./job 'db = sqlite3.connect(\"db\"); db.executescript(\"insert into t values(1)\"); db.close(); grow(200)' {}" ::: a
+        grep -c has_written_files .tripod/runs/1/events.jsonl"#;
+    check(script, "1\n1\n");
+}
+
+#[test]
 fn rows_are_seen_although_another_process_has_just_written_to_their_page() {
     let script = r#"echo head > rows
         t map --mem 60M "./job 'open(sys.argv[2], \"a\").write(40 * \"x\"); grow(200)' {}" ::: rows

@@ -37,6 +37,13 @@ impl Sockets {
         own.iter().any(|it| self.listener(*it).is_some() && !is_inherited(it))
     }
 
+    /// Whether one of the processes is known to listen on a TCP port.
+    pub fn has_port(&self, pids: &[i32]) -> bool {
+        let unix = || self.unix.get_or_init(connections::unix_sockets);
+        let mut sockets = visible_sockets_of(pids).into_iter();
+        sockets.any(|it| !unix().contains_key(&it) && self.listener(it).is_some())
+    }
+
     /// Whether both sets of processes are known to listen at one address. Of two programs that have bound the same path,
     /// the later one has replaced the earlier.
     pub fn share_address(&self, one: &[i32], other: &[i32]) -> bool {
@@ -172,6 +179,7 @@ mod tests {
         assert_eq!(of_each(|sockets, pids| sockets.listens(pids[0])), [false; 2], "inherited");
         drop((unix, tcp));
         assert_eq!(of_each(|sockets, pids| sockets.listens(pids[0])), [true; 2]);
+        assert_eq!(of_each(Sockets::has_port), [false, true]);
         assert!(!Sockets::default().listens(clients[0].pids()[0]));
 
         std::fs::remove_file(&path).unwrap();

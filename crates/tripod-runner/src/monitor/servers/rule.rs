@@ -11,7 +11,7 @@ pub(super) enum Usage {
     /// Commands start such servers for themselves.
     Private,
     Unknown,
-    /// A command of the owner's kind has succeeded without starting such a server.
+    /// A command of the owner's kind has succeeded without starting such a server, and the server holds no port.
     Likely,
     /// Another command was connected to the server.
     Seen,
