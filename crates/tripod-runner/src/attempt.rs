@@ -71,7 +71,7 @@ impl Attempt {
                 break;
             }
             tokio::select! {
-                waited = wait_for_servers(&environment) => waited_for_others += waited,
+                waited = wait_for_servers(&environment, request.features.kind) => waited_for_others += waited,
                 () = environment.gate.until_closed() => return None,
                 () = context.cancelled() => return None,
             }
@@ -97,9 +97,9 @@ impl Attempt {
 }
 
 /// Waits until each server that an earlier command has left is gone, or stays for good. Returns how long that took.
-async fn wait_for_servers(environment: &RunnerContext) -> Duration {
+async fn wait_for_servers(environment: &RunnerContext, kind: u64) -> Duration {
     let began = Instant::now();
-    while let Some(name) = environment.monitor.awaited_server() {
+    while let Some(name) = environment.monitor.awaited_server(kind) {
         if began.elapsed() >= SERVER_WAIT_TOLD_AFTER {
             environment.leftovers.doubted(&name);
         }

@@ -30,8 +30,7 @@ use super::gate::Gate;
 use super::leftovers::{self, EndlessPrograms, Messages};
 pub use super::monitor::Paused;
 use super::monitor::{
-    MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, OutputPipes, Trust, marking,
-    own_marker,
+    MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, OutputPipes, marking, own_marker,
 };
 use super::partial_files::{Evidence, PartialFiles};
 use super::sharing::Sharing;
@@ -473,13 +472,10 @@ async fn finish_leftovers(
     if !end.has_leftovers || end.reason.is_some() || end.exit.wanted_terminal {
         return;
     }
-    let trust = match end.exit.status {
-        ExitStatus::Code(0) => Trust::AlsoPeers,
-        _ => Trust::OnlyConnections,
-    };
+    let has_failed = end.exit.status != ExitStatus::Code(0);
     tokio::select! {
         biased;
-        result = leftovers::finish(monitor, shared, trust) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
+        result = leftovers::finish(monitor, shared, has_failed) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
         () = context.cancelled() => end.reason = context.stop_reason(),
     }
     if end.reason.is_some() {

@@ -19,14 +19,14 @@ use tripod_os::signal::SIGINT;
 
 use super::CommandError;
 use super::command::RunnerContext;
-use super::monitor::{Dismissal, MonitorHandle, Trust};
+use super::monitor::{Dismissal, MonitorHandle};
 pub(crate) use messages::Messages;
 
 mod messages;
 
 const POLL_EVERY_MIN: Duration = Duration::from_millis(1);
 const POLL_EVERY_MAX: Duration = Duration::from_millis(50);
-/// How long an [endless program](EndlessPrograms) may take to open its pipe, or to end by itself.
+/// How long a busy server or [endless program](EndlessPrograms) may take to open its pipe, or to end by itself.
 const SETTLE_TIME: Duration = Duration::from_millis(250);
 /// A leftover process that reads from a pipe is killed after being idle for this long. A feeder, which is a leftover
 /// that writes to such a pipe, is killed after this time even if it is busy, and so is a leftover without
@@ -209,18 +209,19 @@ impl Observations {
         &mut self,
         all: Vec<Leftover>,
         monitor: &MonitorHandle,
-        messages: &Messages,
-        trust: Trust,
+        has_failed: bool,
     ) -> Vec<Leftover> {
         let are_apart = Vec::from_iter(all.iter().map(|tree| self.is_apart(tree, &all)));
         let mut rest = Vec::new();
         for (tree, is_apart) in all.into_iter().zip(are_apart) {
-            let name = tree.name();
+            // A server that its command has just told to stop ends by itself.
+            let has_settled =
+                self.waited >= if tree.usage.has_busy { SETTLE_TIME } else { 2 * POLL_EVERY_MIN };
             let is_daemon = tree.is_daemon();
-            if !(is_apart && monitor.hand_over(tree.root, trust)) {
+            if is_apart && has_settled && monitor.hand_over(tree.root, has_failed) {
+                self.has_cut_work |= !is_daemon && monitor.has_leaving_server();
+            } else {
                 rest.push(tree);
-            } else if !is_daemon && monitor.has_leaving_server() {
-                self.note_cut(&name, messages);
             }
         }
         rest
@@ -235,7 +236,7 @@ impl Observations {
 pub(super) async fn finish(
     monitor: &MonitorHandle,
     shared: &RunnerContext,
-    trust: Trust,
+    has_failed: bool,
 ) -> Result<bool, CommandError> {
     let messages = &shared.leftovers;
     let mut seen = Observations::default();
@@ -258,7 +259,7 @@ pub(super) async fn finish(
         let all: Vec<_> = roots.into_iter().map(|root| Leftover::of(root, inherited)).collect();
         let is_paused = monitor.state() == State::Paused;
         seen.observe(&all, if is_paused { Duration::ZERO } else { interval });
-        let all = seen.hand_over_servers(all, monitor, messages, trust);
+        let all = seen.hand_over_servers(all, monitor, has_failed);
         monitor.set_done(!all.iter().any(|tree| seen.is_reader(tree)));
         working =
             all.iter().find(|tree| !tree.is_daemon() && !seen.is_reader(tree)).map(Leftover::name);

@@ -28,7 +28,6 @@ use crate::Limits;
 use command::MonitoredCommand;
 use commands::Commands;
 pub(crate) use handle::MonitorHandle;
-pub(crate) use servers::Trust;
 pub(crate) use surroundings::Others;
 pub(crate) use termination::Dismissal;
 pub(crate) use ticket::Ticket;
@@ -264,9 +263,9 @@ impl MemoryMonitor {
         }
     }
 
-    /// The name of a [server](servers) for which new commands have to wait.
-    pub(crate) fn awaited_server(&self) -> Option<String> {
-        self.lock().commands.servers.awaited().map(str::to_owned)
+    /// The name of a [server](servers) for which a command of this `kind` has to wait.
+    pub(crate) fn awaited_server(&self, kind: u64) -> Option<String> {
+        self.lock().commands.servers.awaited(kind).map(str::to_owned)
     }
 
     /// Takes the name of a server that was ended since the last call, although no other command is known to have used it.

@@ -43,6 +43,7 @@ for step in sys.argv[2:] + [':']:
 END
 sed -i "1c#!$(python3 -c 'import sys; print(sys.executable)')" serve ask; chmod +x serve ask
 echo 'until eval "$1"; do sleep 0.01; done' > once; echo 'sh once "grep -qs is_final .tripod/runs/1/events.jsonl"' > after-first
+echo "sh once 'test \$(grep -c is_final .tripod/runs/1/events.jsonl) -ge 2'" > after-second
 t() { rm -rf log .tripod; timeout 100 tripod "$@" > /dev/null 2> err; echo $? $(cat log); cat err >&2; }
 "#;
 
@@ -89,6 +90,20 @@ fn each_command_can_start_a_server_at_a_fixed_address() {
             done
         done"#;
     check(script, &"0\n9 started 9 stopped 0 1\n".repeat(4));
+}
+
+#[test]
+fn daemons_of_several_projects_stay_for_their_users_and_not_for_the_next_command() {
+    // The third command uses the first one's daemon after the second has left another. The first may even fail.
+    let script = r#"
+        for end in true false; do
+            rm -f here; t map -j3 "case {} in
+                1) ./serve one; sh once 'test -e here -a -e two'; $end;;
+                2) ./serve two; sh after-first;;
+                3) : > here; sh after-second; ./ask one || echo lost >> log; false;;
+                4) ./serve one; esac" ::: 1 2 3 4
+        done"#;
+    check(script, &"1 started started stopped stopped started stopped\n".repeat(2));
 }
 
 #[test]

@@ -452,6 +452,10 @@ pub fn waits_to_write(pid: i32) -> bool {
     procfs::sleep_of(pid) == Some(procfs::Sleep::Write)
 }
 
+pub fn has_one_thread(pid: i32) -> bool {
+    current_stat(pid).is_some_and(|stat| stat.threads == 1)
+}
+
 /// Whether `pid` has reaped a child. Always false outside Linux.
 pub(super) fn has_reaped(pid: i32) -> bool {
     procfs::read_faults_of_children(pid).is_some_and(|faults| faults > 0)

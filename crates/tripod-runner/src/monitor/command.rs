@@ -52,6 +52,7 @@ pub(super) struct MonitoredCommand {
     paused_since: Option<Instant>,
     /// Since when the command has done its work, and only waits for the end of its background processes.
     pub(super) done: Option<Instant>,
+    pub(super) has_left_server: bool,
 }
 
 /// The life cycle of a command.
@@ -97,6 +98,7 @@ impl MonitoredCommand {
             paused: None,
             paused_since: None,
             done: None,
+            has_left_server: false,
         }
     }
 

@@ -11,7 +11,7 @@ use tripod_os::signal::Signal;
 
 use super::command::MonitoredCommand;
 use super::commands::Commands;
-use super::{MemoryMonitor, Paused, Trust};
+use super::{MemoryMonitor, Paused};
 use crate::partial_files::Evidence;
 
 /// Registers a command with the monitor until dropped.
@@ -51,9 +51,9 @@ impl MonitorHandle {
     }
 
     /// Leaves the leftover `root` to the monitor if it is a [server](super::servers), and returns whether it is one.
-    pub(crate) fn hand_over(&self, root: i32, trust: Trust) -> bool {
+    pub(crate) fn hand_over(&self, root: i32, has_failed: bool) -> bool {
         let (mut shared, now) = (self.monitor.lock(), Instant::now());
-        let is_server = shared.commands.take_server(self.id, root, trust, now);
+        let is_server = shared.commands.take_server(self.id, root, has_failed, now);
         self.monitor.schedule_review(&mut shared);
         is_server
     }
@@ -78,12 +78,15 @@ impl MonitorHandle {
 
     /// Records that the command has ended, so that its remaining processes are killed when they are found.
     pub(crate) fn end(&self, is_success: bool) {
-        self.with(MonitoredCommand::set_ended);
+        let needed_none = self.with(|command| {
+            command.set_ended();
+            is_success && !command.has_left_server
+        });
         let mut shared = self.monitor.lock();
         let Commands { accounts, servers, .. } = &mut shared.commands;
         accounts[self.number].stage = Stage::Ending;
         let (kind, now) = (accounts[self.number].request.features.kind, Instant::now());
-        servers.note_end(kind, self.id, is_success, now);
+        servers.note_end(kind, needed_none, now);
         // Decide now, before the next command starts.
         shared.commands.review_servers(now);
         self.monitor.schedule_review(&mut shared);

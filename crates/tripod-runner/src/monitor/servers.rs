@@ -3,7 +3,6 @@
 //! Other commands may use a server, so it is taken away from its command, and ended when [`rule`] finds it needless. No
 //! command starts while a server that it might use is being ended.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tripod_machine::estimates::Activity;
@@ -12,7 +11,7 @@ use tripod_os::process::daemons::Sockets;
 use tripod_os::process::table::{self, Processes};
 use tripod_os::process::{groups, spares_leftovers};
 
-use super::command::Phase;
+use super::command::{MonitoredCommand, Phase};
 use super::commands::Commands;
 use super::termination::Dismissal;
 use rule::{Others, Usage};
@@ -28,8 +27,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Servers {
     pub(super) all: Vec<Server>,
-    /// The kinds of command that start a program as a server for themselves, each with the name of that program.
-    private: BTreeSet<(u64, String)>,
     /// When the servers of paused commands were last looked at.
     paused_looked: Option<Instant>,
     /// A server that was ended although no other command is known to have used it.
@@ -47,7 +44,9 @@ pub(super) struct Server {
     kind: u64,
     /// The name of the process that listens.
     program: String,
-    has_port: bool,
+    /// Whether a later command may need the server's address, although other commands of its kind do not: the server
+    /// holds a port, or its command has failed and so may have missed to stop it.
+    may_be_in_the_way: bool,
     usage: Usage,
     taken: Instant,
     due: Instant,
@@ -57,24 +56,12 @@ pub(super) struct Server {
     was_offered: bool,
 }
 
-/// Whether a server may be taken for shared without a connection to it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Trust {
-    /// Its command has failed, and so may have missed to stop it.
-    OnlyConnections,
-    AlsoPeers,
-}
-
 impl Servers {
-    fn is_private(&self, server: &Server) -> bool {
-        self.private.contains(&(server.kind, server.program.clone()))
-    }
-
-    /// The name of a server for which new commands have to wait.
-    pub(super) fn awaited(&self) -> Option<&str> {
+    /// The name of a server for which a new command of this `kind` has to wait.
+    pub(super) fn awaited(&self, kind: u64) -> Option<&str> {
         let is_awaited = |server: &&Server| match server.dismissal {
             Some(_) => server.was_offered,
-            None => server.usage == Usage::Unknown,
+            None => server.usage == Usage::Unknown && server.kind == kind,
         };
         self.all.iter().find(is_awaited).map(|server| &*server.program)
     }
@@ -94,13 +81,20 @@ impl Servers {
         self.all.iter().map(|server| server.due).min()
     }
 
-    /// Makes a review due, because a command has ended.
-    pub(super) fn note_end(&mut self, kind: u64, id: u64, is_success: bool, now: Instant) {
-        for server in self.all.iter_mut().filter(|server| server.usage == Usage::Unknown) {
-            server.due = now;
-            // Some commands of a kind may need no server, and the next one its port.
-            if is_success && !server.has_port && server.kind == kind && server.owner_id != id {
-                server.usage = Usage::Likely;
+    /// Makes a review due, because a command has ended. `needed_none` says that it has succeeded, and has left no server.
+    pub(super) fn note_end(&mut self, kind: u64, needed_none: bool, now: Instant) {
+        for index in 0..self.all.len() {
+            let server = &self.all[index];
+            // Only one server of a program stays on this evidence, or their number would have no bound.
+            let has_rival =
+                self.all.iter().any(|it| it.usage == Usage::Likely && it.program == server.program);
+            let is_likely =
+                needed_none && server.kind == kind && !server.may_be_in_the_way && !has_rival;
+            if let server @ Server { usage: Usage::Unknown, dismissal: None, .. } =
+                &mut self.all[index]
+            {
+                server.due = now;
+                server.usage = if is_likely { Usage::Likely } else { Usage::Unknown };
             }
         }
     }
@@ -109,9 +103,17 @@ impl Servers {
 impl Commands {
     /// Takes the orphan `root` away from the command with this ID if it is a server, and decides whether it stays. Returns
     /// whether it is a server.
-    pub(super) fn take_server(&mut self, id: u64, root: i32, trust: Trust, now: Instant) -> bool {
+    pub(super) fn take_server(
+        &mut self,
+        id: u64,
+        root: i32,
+        has_failed: bool,
+        now: Instant,
+    ) -> bool {
         let sockets = Sockets::default();
-        let Some(server) = self.server_at(id, root, trust, &sockets, now) else { return false };
+        let Some(server) = self.server_at(id, root, has_failed, &sockets, now) else {
+            return false;
+        };
         let server = self.judge(server, &sockets, now);
         self.add_server(root, server);
         true
@@ -127,8 +129,10 @@ impl Commands {
         let roots = Vec::from_iter(self.orphans.of(&command.marker).filter(is_apart));
         let (sockets, count) = (Sockets::default(), self.servers.all.len());
         for root in roots {
-            let server = self.server_at(id, root, Trust::OnlyConnections, &sockets, now);
-            if let Some(server) = server.filter(|server| self.is_connected(server, &sockets)) {
+            let server = self.server_at(id, root, true, &sockets, now);
+            if let Some(server) =
+                server.filter(|it| self.is_connected(it, self.twins(it, &sockets) == 0, &sockets))
+            {
                 self.add_server(root, Server { usage: Usage::Seen, was_offered: true, ..server });
             }
         }
@@ -175,7 +179,7 @@ impl Commands {
         &self,
         id: u64,
         root: i32,
-        trust: Trust,
+        has_failed: bool,
         sockets: &Sockets,
         now: Instant,
     ) -> Option<Server> {
@@ -186,10 +190,8 @@ impl Commands {
         let has_port = sockets.has_port(&processes.pids);
         // A script that says `server --port 8000 &` relies on the end of that server. And a named resource, such as a
         // port, goes to the next command now.
-        let is_private = trust == Trust::OnlyConnections
-            || (has_port && !groups::has_left_session(root))
-            || !command.entry.uses.is_empty()
-            || self.servers.private.contains(&(kind, program.clone()));
+        let is_private =
+            (has_port && !groups::has_left_session(root)) || !command.entry.uses.is_empty();
         Some(Server {
             marker: format!("{}/{root}", command.marker),
             owner_id: id,
@@ -197,19 +199,20 @@ impl Commands {
             owner_number: command.entry.number,
             kind,
             program,
-            has_port,
+            may_be_in_the_way: has_port || has_failed,
             usage: if is_private { Usage::Private } else { Usage::Unknown },
             taken: now,
             due: now,
             processes,
             dismissal: None,
-            was_offered: !is_private,
+            was_offered: false,
         })
     }
 
     fn add_server(&mut self, root: i32, server: Server) {
         self.orphans.reassign(root, &server.marker);
         if let Some(owner) = self.get(server.owner_id) {
+            owner.has_left_server = true;
             owner.tree.give_up(root, &server.processes.pids);
         }
         self.servers.all.push(server);
@@ -237,79 +240,73 @@ impl Commands {
         server
     }
 
-    fn is_needed(&mut self, server: &mut Server, sockets: &Sockets) -> bool {
-        let mut others = self.others_of(server);
+    fn is_needed(&self, server: &mut Server, sockets: &Sockets) -> bool {
+        let is_seen = server.usage == Usage::Seen;
         if spares_leftovers()
-            || (server.usage == Usage::Seen && rule::is_needed(server.usage, others))
+            || (is_seen && rule::is_needed(server.usage, self.others_of(server, 0)))
         {
             return true;
         }
-        if server.usage != Usage::Seen
-            && !self.servers.is_private(server)
-            && self.has_twin(server, sockets)
-        {
-            self.servers.private.insert((server.kind, server.program.clone()));
-        }
-        if server.usage != Usage::Seen && self.servers.is_private(server) {
-            server.usage = Usage::Private;
-        }
-        others.is_connected = self.is_connected(server, sockets);
-        if others.is_connected {
-            (server.usage, server.was_offered) = (Usage::Seen, true);
-        }
-        rule::is_needed(server.usage, others)
+        let is_private = server.usage == Usage::Private;
+        let twins = if is_private { 0 } else { self.twins(server, sockets) };
+        let is_connected = self.is_connected(server, twins == 0, sockets);
+        let others = Others { is_connected, ..self.others_of(server, twins) };
+        server.usage = if is_connected { Usage::Seen } else { server.usage };
+        let is_needed = rule::is_needed(server.usage, others);
+        server.was_offered |= is_needed || (twins == 0 && !is_private);
+        is_needed
     }
 
-    fn others_of(&self, server: &Server) -> Others {
+    /// The other commands, of which `twins` have a server like this one.
+    fn others_of(&self, server: &Server, twins: usize) -> Others {
         let has_owner_ended = server.usage != Usage::Seen;
-        let mut others = Others::default();
-        let (mut any_runs, mut any_waits) = (false, false);
+        let (mut any_runs, mut any_waits, mut any_works, mut peers) = (false, false, false, 0);
         for (number, account) in self.accounts.all().filter(|(_, it)| !it.request.is_service) {
             match account.stage {
                 Stage::Waiting | Stage::Admitted => any_waits = true,
                 Stage::Running if !(has_owner_ended && number == server.owner_number) => {
                     let works = account.activity() != Activity::Lasting;
                     any_runs = true;
-                    others.any_works |= works;
-                    others.peer_works |= works && account.request.features.kind == server.kind;
+                    any_works |= works;
+                    peers += usize::from(works && account.request.features.kind == server.kind);
                 }
                 Stage::Running | Stage::Resting | Stage::Ending => {}
             }
         }
-        Others { is_next_due: any_waits && !any_runs, ..others }
+        let is_next_due = any_waits && !any_runs;
+        Others { is_connected: false, any_works, peer_lacks_one: peers > twins, is_next_due }
     }
 
-    /// Whether another command than the owner is connected to `server`, or may be waiting for a connection.
-    fn is_connected(&self, server: &Server, sockets: &Sockets) -> bool {
-        let (pids, clients) = (&server.processes.pids, || self.processes_of_others(server));
+    /// Whether another command than the owner is connected to `server`, or may be waiting for a connection. A connection
+    /// to a server that hides its sockets counts only if the server `is_unique`.
+    fn is_connected(&self, server: &Server, is_unique: bool, sockets: &Sockets) -> bool {
+        let (pids, clients) =
+            (&server.processes.pids, || self.processes_of_others(server).concat());
         self.all.iter().any(|command| command.id != server.owner_id)
-            && ((!self.servers.is_private(server) && sockets.may_be_connected(pids, clients))
+            && ((is_unique && sockets.may_be_connected(pids, clients))
                 || sockets.are_connected(pids, clients)
                 || sockets.has_waiting_client(pids))
     }
 
-    /// Whether another command runs the program of `server` as a server too, at another address.
-    fn has_twin(&self, server: &Server, sockets: &Sockets) -> bool {
-        let is_twin = |pid: i32| {
+    /// How many other commands run the program of `server` as a server too, at another address.
+    fn twins(&self, server: &Server, sockets: &Sockets) -> usize {
+        let is_twin = |&pid: &i32| {
             table::name(pid).as_ref() == Some(&server.program)
                 && sockets.listens(pid)
                 && !sockets.share_address(&[pid], &server.processes.pids)
         };
-        let others = self.servers.all.iter().filter(|other| other.owner_id != server.owner_id);
-        let mut pids = self.processes_of_others(server);
-        pids.extend(others.flat_map(|other| &other.processes.pids));
-        pids.extend(family(self.orphans.unattributed()).pids);
-        pids.into_iter().any(is_twin)
+        let strays = self.orphans.unattributed().map(|root| family([root]).pids);
+        let all = self.processes_of_others(server).into_iter().chain(strays);
+        all.filter(|pids| pids.iter().any(is_twin)).count()
     }
 
-    /// The present processes of all commands but the owner of `server`.
-    fn processes_of_others(&self, server: &Server) -> Vec<i32> {
-        let others = self.all.iter().filter(|command| command.id != server.owner_id);
-        let roots = others.flat_map(|command| {
+    /// The present processes of each command but the owner of `server`.
+    fn processes_of_others(&self, server: &Server) -> Vec<Vec<i32>> {
+        let of = |command: &MonitoredCommand| {
             let first = if let Phase::Running(pid) = command.phase() { Some(pid) } else { None };
-            first.into_iter().chain(self.orphans.of(&command.marker))
-        });
-        family(roots).pids
+            family(first.into_iter().chain(self.orphans.of(&command.marker))).pids
+        };
+        self.all.iter().filter(|command| command.id != server.owner_id).map(of).collect()
     }
 }
 

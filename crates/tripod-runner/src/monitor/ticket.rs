@@ -34,7 +34,10 @@ impl Ticket {
     /// [one of them](MemoryMonitor::awaited_server) first.
     pub(crate) fn begin(&self) -> bool {
         let commands = &mut self.monitor.lock().commands;
-        let may_begin = commands.servers.awaited().is_none();
+        let may_begin = commands
+            .servers
+            .awaited(commands.accounts[self.number].request.features.kind)
+            .is_none();
         if may_begin {
             commands.accounts[self.number].stage = Stage::Running;
         }

@@ -13,10 +13,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tripod_os::process::open_files::OpenFile;
+use tripod_os::process::table;
 use tripod_os::process::writes::{self, Counts};
 
-/// Fewer bytes than this are evidence only if a page was dirtied and they cannot have been output. A runtime sends a few
-/// bytes to files of the kernel, and a shell prints a word.
+/// Fewer bytes than this are no evidence if they may have been output, as a shell's word is. Nor are they without a dirtied
+/// page in a process with threads: the JVM sends a few bytes to files of the kernel.
 const SENT_BYTES_MIN: u64 = 32;
 
 /// The pipes through which the runner reads the output of a command.
@@ -67,9 +68,7 @@ impl Writes {
         let of = |&ProcessWrites { sent_bytes, dirtied_bytes, sends_only_to_files }: &_| {
             let unprinted_bytes = sent_bytes.saturating_sub(output_bytes);
             match sent_bytes.min(all_sent_bytes.saturating_sub(output_bytes)) {
-                _ if sends_only_to_files && unprinted_bytes >= SENT_BYTES_MIN => {
-                    [unprinted_bytes; 2]
-                }
+                _ if sends_only_to_files && unprinted_bytes > 0 => [unprinted_bytes; 2],
                 ..SENT_BYTES_MIN if unprinted_bytes == 0 => [0; 2],
                 bytes => [bytes.min(dirtied_bytes), dirtied_bytes],
             }
@@ -126,7 +125,8 @@ impl WriteMeter {
                 .saturating_sub(writes::in_pages(unnamed_bytes) + writes::mapped_bytes(pid));
         }
         let sends_only_to_files = dirtied_bytes == 0
-            && sent_bytes >= output_bytes + SENT_BYTES_MIN
+            && sent_bytes > output_bytes
+            && (sent_bytes >= output_bytes + SENT_BYTES_MIN || table::has_one_thread(pid))
             && writes::sends_only_to_files_and(pid, &self.output.names);
         ProcessWrites { sent_bytes, dirtied_bytes, sends_only_to_files }
     }

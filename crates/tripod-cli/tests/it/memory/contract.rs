@@ -132,7 +132,7 @@ fn a_small_commit_is_not_hidden_by_the_files_that_the_database_removes() {
 #[test]
 fn rows_are_seen_although_another_process_has_just_written_to_their_page() {
     let script = r#"echo head > rows
-        t map --mem 60M "./job 'open(sys.argv[2], \"a\").write(40 * \"x\"); grow(200)' {}" ::: rows
+        t map --mem 60M "echo row >> {}; ./job 'grow(200)'; :" ::: rows
         grep -q '"has_written_files":true' .tripod/runs/1/events.jsonl && echo seen"#;
     check(script, "1\nseen\n");
 }

@@ -2,16 +2,16 @@
 //!
 //! Two scripts look alike, and need opposite answers. In `gpg -d {}`, the first command starts an agent that all others
 //! use. In `server --port 800{%} & test {}`, each command starts a server of its own, and needs the port that an earlier
-//! command had. A connection proves the first case, and a second server of the same program the second. Until either
-//! shows, the server stays for the commands of the same kind, and new commands wait.
+//! command had. A connection proves the first case, and a server in each running command the second. Until either
+//! shows, the server stays for the commands of the same kind, and new commands of that kind wait.
 
 /// What is known of the use of a server by other commands than its owner, which has started it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Usage {
-    /// Commands start such servers for themselves.
+    /// The way in which the server was started shows that it is meant for its owner alone.
     Private,
     Unknown,
-    /// A command of the owner's kind has succeeded without starting such a server, and the server holds no port.
+    /// A command of the owner's kind has succeeded without starting a server.
     Likely,
     /// Another command was connected to the server.
     Seen,
@@ -23,8 +23,8 @@ pub(super) struct Others {
     /// Whether one of them is connected to the server, or waits to be.
     pub(super) is_connected: bool,
     pub(super) any_works: bool,
-    /// Whether a command of the owner's kind works.
-    pub(super) peer_works: bool,
+    /// Whether a command of the owner's kind works, and has no such server of its own.
+    pub(super) peer_lacks_one: bool,
     /// Whether no command runs, and the next one is about to start.
     pub(super) is_next_due: bool,
 }
@@ -33,8 +33,8 @@ pub(super) fn is_needed(usage: Usage, others: Others) -> bool {
     others.is_connected
         || match usage {
             Usage::Private => false,
-            Usage::Unknown => others.peer_works,
-            Usage::Likely => others.peer_works || others.is_next_due,
+            Usage::Unknown => others.peer_lacks_one,
+            Usage::Likely => others.peer_lacks_one || others.is_next_due,
             Usage::Seen => others.any_works || others.is_next_due,
         }
 }
@@ -53,7 +53,7 @@ mod tests {
         assert_eq!(kept(nobody), [false; 4]);
         assert_eq!(kept(Others { any_works: true, ..nobody }), [false, false, false, true]);
         assert_eq!(kept(Others { is_next_due: true, ..nobody }), [false, false, true, true]);
-        let peer = Others { any_works: true, peer_works: true, ..nobody };
+        let peer = Others { any_works: true, peer_lacks_one: true, ..nobody };
         assert_eq!(kept(peer), [false, true, true, true]);
         assert_eq!(kept(Others { is_connected: true, ..nobody }), [true; 4]);
     }
