@@ -598,13 +598,14 @@ impl Engine<'_> {
             composed.may_have_printed()
                 || (self.reporter.is_passed_through(job) && finished.output.has_received_any())
         });
-        let allows_retries = job.composed.is_none() || job.options.retries > 0;
         let (runs_again, consequence) = match finished.has_written_files {
             _ if has_printed => {
                 (false, "; it does not run again, since its output may have been passed on")
             }
             _ if job.need.is_service => (true, ""),
-            true if allows_retries => (true, "; it had written files, and it runs again"),
+            true if !job.need.runs_once_after_writes => {
+                (true, "; it had written files, and it runs again")
+            }
             true => (false, "; it does not run again, since it had written files"),
             false => (true, "; it runs again"),
         };

@@ -43,6 +43,8 @@ pub struct Need {
     pub is_service: bool,
     /// Whether the command must never run a second time.
     pub runs_once: bool,
+    /// Whether that holds once it [has written files](Finished::has_written_files). The caller then refuses the rerun.
+    pub runs_once_after_writes: bool,
     /// The files that killed attempts have left.
     pub partial_files: PartialFiles,
     /// Whether the command starts without asking the ledger for memory.
@@ -169,6 +171,7 @@ impl Need {
             // depend on a service.
             may_pause: spec.terminal.is_none() && !self.is_service,
             runs_once: self.runs_once,
+            runs_once_after_writes: self.runs_once_after_writes,
             is_service: self.is_service,
         }
     }

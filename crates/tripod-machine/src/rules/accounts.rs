@@ -27,6 +27,8 @@ pub struct Request {
     pub may_pause: bool,
     /// Whether the command must not run a second time, so that a kill makes it fail.
     pub runs_once: bool,
+    /// Whether that holds once the command has written files.
+    pub runs_once_after_writes: bool,
     pub is_service: bool,
 }
 
@@ -141,6 +143,8 @@ impl Account {
 
     fn command(&self) -> Command {
         let Request { prior, priority, may_pause, runs_once, is_service, .. } = self.request;
+        let has_written_files = self.history.last.has_written_files;
+        let runs_once = runs_once || (self.request.runs_once_after_writes && has_written_files);
         Command {
             scope: Scope::Run,
             priority,
@@ -157,7 +161,7 @@ impl Account {
             },
             may_pause,
             may_rerun: !is_service && !runs_once,
-            has_written_files: self.history.last.has_written_files,
+            has_written_files,
             has_guessed_claim: self.began_unknown
                 || prior.known().is_none_or(|it| it.claim_bytes < self.used_bytes()),
             holds_wanted_lock: self.holds_wanted_lock,

@@ -231,3 +231,23 @@ fn the_larger_command_stays_first_when_the_size_of_both_is_learned() {
     let verdicts = accounts.decide(&limits).verdicts;
     assert_eq!([1, 2].map(|number| verdicts[&number] == PAUSE), [true, false]);
 }
+
+#[test]
+fn a_command_that_would_fail_for_its_files_is_left_to_the_kernel() {
+    use crate::estimates::Observation;
+    use crate::rules::accounts::{Accounts, Request, RunLimits};
+    let kills = [false, true].map(|runs_once_after_writes| {
+        let mut accounts = Accounts::default();
+        for number in [1, 2] {
+            accounts.add(number, Request { runs_once_after_writes, ..Request::default() });
+            accounts[number].start(std::time::Duration::ZERO);
+            let writer =
+                Observation { used_bytes: 600, has_written_files: true, ..Default::default() };
+            accounts[number].observe(writer);
+        }
+        let pools = &[Pool { bound: Bound::Machine, ..cap(1000) }];
+        let limits = RunLimits { pools, rivals: &[], jobs: 2, is_stalled: false, unseen_bytes: 0 };
+        accounts.decide(&limits).verdicts.values().filter(|it| matches!(it, Kill(_))).count()
+    });
+    assert_eq!(kills, [1, 0]);
+}
