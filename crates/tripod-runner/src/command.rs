@@ -35,7 +35,7 @@ use super::monitor::{
 use super::partial_files::{Evidence, PartialFiles};
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
-use super::{CommandError, STOP_GRACE};
+use super::{CommandError, GROUP_GRACE, STOP_GRACE};
 pub use outcome::{Finished, Outcome, Remote};
 pub use output::{Output, Stream};
 use output::{Sink, collect};
@@ -62,9 +62,6 @@ pub fn with_slot(text: &OsStr, slot: Option<u32>) -> OsString {
     OsString::from_vec([&filled, rest].concat())
 }
 
-/// How long to wait for the remaining processes of an ended command to die after they were signalled. After that, the
-/// runner continues without them.
-pub(crate) const GROUP_GRACE: Duration = Duration::from_secs(5);
 const GROUP_POLL_EVERY: Duration = Duration::from_millis(1);
 /// How long to wait for the exit status of a process that looks ended. A process also looks ended if only its first
 /// thread has ended.
@@ -475,7 +472,7 @@ async fn finish_leftovers(
     let has_failed = end.exit.status != ExitStatus::Code(0);
     tokio::select! {
         biased;
-        result = leftovers::finish(monitor, shared, has_failed) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
+        result = leftovers::finish(monitor, &shared.leftovers, &shared.endless, has_failed) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
         () = context.cancelled() => end.reason = context.stop_reason(),
     }
     if end.reason.is_some() {

@@ -18,7 +18,6 @@ use tripod_os::process::{groups, own_id, supervisor};
 use tripod_os::signal::SIGINT;
 
 use super::CommandError;
-use super::command::RunnerContext;
 use super::monitor::{Dismissal, MonitorHandle};
 pub(crate) use messages::Messages;
 
@@ -235,10 +234,10 @@ impl Observations {
 /// If the result of the command may be incomplete.
 pub(super) async fn finish(
     monitor: &MonitorHandle,
-    shared: &RunnerContext,
+    messages: &Messages,
+    endless: &EndlessPrograms,
     has_failed: bool,
 ) -> Result<bool, CommandError> {
-    let messages = &shared.leftovers;
     let mut seen = Observations::default();
     let mut interval = Duration::ZERO;
     let mut inherited = None;
@@ -263,7 +262,7 @@ pub(super) async fn finish(
         monitor.set_done(!all.iter().any(|tree| seen.is_reader(tree)));
         working =
             all.iter().find(|tree| !tree.is_daemon() && !seen.is_reader(tree)).map(Leftover::name);
-        let due = seen.due(&all, &shared.endless);
+        let due = seen.due(&all, endless);
         seen.dismiss(&due, messages);
         if let Some(tree) = all.first().filter(|_| seen.waited >= WAIT_MAX / 2) {
             match all.iter().find(|tree| seen.is_reader(tree)) {

@@ -96,6 +96,10 @@ const DEADLOCK_AFTER: Duration = Duration::from_secs(1);
 /// How long after a command's own grace period the scheduler drops its task.
 const STOP_GRACE: Duration = Duration::from_secs(10);
 
+/// How long to wait for the remaining processes of an ended command to die after they were signalled. After that, the
+/// runner continues without them.
+const GROUP_GRACE: Duration = Duration::from_secs(5);
+
 /// Why a command has no result.
 #[derive(Debug)]
 pub enum NoResult {

@@ -41,6 +41,7 @@ mod kernel_kills;
 mod orphans;
 mod pace;
 mod queue;
+mod server_review;
 mod servers;
 mod starting;
 mod surroundings;

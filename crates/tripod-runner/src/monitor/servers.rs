@@ -1,34 +1,22 @@
 //! The servers that commands have left behind: processes that listen on a socket, such as the agent of gpg.
 //!
 //! Other commands may use a server, so it is taken away from its command, and ended when [`rule`] finds it needless. No
-//! command starts while a server that it might use is being ended.
+//! command starts while a server that it might use is being ended. [`server_review`](super::server_review) finds the facts.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use tripod_machine::estimates::Activity;
-use tripod_machine::rules::accounts::Stage;
-use tripod_os::process::daemons::Sockets;
-use tripod_os::process::table::{self, Processes};
-use tripod_os::process::{groups, spares_leftovers};
+use tripod_os::process::table::Processes;
 
-use super::command::{MonitoredCommand, Phase};
-use super::commands::Commands;
 use super::termination::Dismissal;
-use rule::{Others, Usage};
+use rule::Usage;
 
-mod rule;
-
-/// How often to look at a server that is being ended, and at most and at least how often at any other. The looks become
-/// rarer as the use of a server stays in doubt.
-const LEAVING_LOOK_EVERY: Duration = Duration::from_millis(2);
-const LOOK_EVERY_MIN: Duration = Duration::from_millis(50);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+pub(super) mod rule;
 
 #[derive(Debug, Default)]
 pub(super) struct Servers {
     pub(super) all: Vec<Server>,
     /// When the servers of paused commands were last looked at.
-    paused_looked: Option<Instant>,
+    pub(super) paused_looked: Option<Instant>,
     /// A server that was ended although no other command is known to have used it.
     pub(super) stopped_unused: Option<String>,
 }
@@ -38,22 +26,22 @@ pub(super) struct Server {
     /// Stands for the server among the [orphans](super::orphans), as the marker of a command does.
     pub(super) marker: String,
     /// The command that has started the server, and the marker that the server's processes have inherited from it.
-    owner_id: u64,
+    pub(super) owner_id: u64,
     pub(super) owner_marker: String,
-    owner_number: u64,
-    kind: u64,
+    pub(super) owner_number: u64,
+    pub(super) kind: u64,
     /// The name of the process that listens.
-    program: String,
+    pub(super) program: String,
     /// Whether a later command may need the server's address, although other commands of its kind do not: the server
     /// holds a port, or its command has failed and so may have missed to stop it.
-    may_be_in_the_way: bool,
-    usage: Usage,
-    taken: Instant,
-    due: Instant,
+    pub(super) may_be_in_the_way: bool,
+    pub(super) usage: Usage,
+    pub(super) taken: Instant,
+    pub(super) due: Instant,
     pub(super) processes: Processes,
-    dismissal: Option<Dismissal>,
+    pub(super) dismissal: Option<Dismissal>,
     /// Whether other commands have had the chance to rely on the server.
-    was_offered: bool,
+    pub(super) was_offered: bool,
 }
 
 impl Servers {
@@ -76,7 +64,7 @@ impl Servers {
         self.all.iter().map(|server| server.processes.used_bytes).sum()
     }
 
-    /// When the next [review](Commands::review_servers) is due.
+    /// When the next review is due.
     pub(super) fn due(&self) -> Option<Instant> {
         self.all.iter().map(|server| server.due).min()
     }
@@ -98,221 +86,4 @@ impl Servers {
             }
         }
     }
-}
-
-impl Commands {
-    /// Takes the orphan `root` away from the command with this ID if it is a server, and decides whether it stays. Returns
-    /// whether it is a server.
-    pub(super) fn take_server(
-        &mut self,
-        id: u64,
-        root: i32,
-        has_failed: bool,
-        now: Instant,
-    ) -> bool {
-        let sockets = Sockets::default();
-        let Some(server) = self.server_at(id, root, has_failed, &sockets, now) else {
-            return false;
-        };
-        let server = self.judge(server, &sockets, now);
-        self.add_server(root, server);
-        true
-    }
-
-    /// Takes away the servers to which other commands are connected, before the command with this ID is paused or ended.
-    /// Returns whether it had any.
-    pub(super) fn take_used_servers(&mut self, id: u64, now: Instant) -> bool {
-        let Some(command) = self.all.iter().find(|command| command.id == id) else { return false };
-        // A signal for the command goes to its whole process group.
-        let is_apart =
-            |root: &i32| groups::group_of(*root).map(Phase::Running) != Some(command.phase());
-        let roots = Vec::from_iter(self.orphans.of(&command.marker).filter(is_apart));
-        let (sockets, count) = (Sockets::default(), self.servers.all.len());
-        for root in roots {
-            let server = self.server_at(id, root, true, &sockets, now);
-            if let Some(server) =
-                server.filter(|it| self.is_connected(it, self.twins(it, &sockets) == 0, &sockets))
-            {
-                self.add_server(root, Server { usage: Usage::Seen, was_offered: true, ..server });
-            }
-        }
-        self.servers.all.len() > count
-    }
-
-    /// Ends the servers that are no longer needed, and forgets those that are gone.
-    pub(super) fn review_servers(&mut self, now: Instant) {
-        if self.has_paused() && self.servers.paused_looked.is_none_or(|at| now >= at + LOOK_EVERY) {
-            self.servers.paused_looked = Some(now);
-            let paused = self.all.iter().filter(|command| command.paused_for().is_some());
-            for id in Vec::from_iter(paused.map(|command| command.id)) {
-                self.take_used_servers(id, now);
-            }
-        }
-        if self.servers.due().is_none_or(|due| now < due) {
-            return;
-        }
-        self.find_orphans(now);
-        let sockets = Sockets::default();
-        while let Some(index) = self.servers.all.iter().position(|server| now >= server.due) {
-            let mut server = self.servers.all.swap_remove(index);
-            let is_left = match &mut server.dismissal {
-                Some(dismissal) => dismissal.advance(now),
-                None => {
-                    server.processes = family(self.orphans.of(&server.marker));
-                    self.orphans.of(&server.marker).next().is_some()
-                }
-            };
-            if is_left {
-                let server = self.judge(server, &sockets, now);
-                self.servers.all.push(server);
-            }
-        }
-    }
-
-    /// Makes the review of all servers due. Returns whether any is left that will be ended.
-    pub(super) fn hurry_servers(&mut self, now: Instant) -> bool {
-        self.servers.all.iter_mut().for_each(|server| server.due = server.due.min(now));
-        !self.servers.all.is_empty() && !spares_leftovers()
-    }
-
-    fn server_at(
-        &self,
-        id: u64,
-        root: i32,
-        has_failed: bool,
-        sockets: &Sockets,
-        now: Instant,
-    ) -> Option<Server> {
-        let command = self.all.iter().find(|command| command.id == id)?;
-        let processes = family([root]);
-        let program = table::name(*processes.pids.iter().find(|pid| sockets.listens(**pid))?)?;
-        let kind = self.accounts[command.entry.number].request.features.kind;
-        let has_port = sockets.has_port(&processes.pids);
-        // A script that says `server --port 8000 &` relies on the end of that server. And a named resource, such as a
-        // port, goes to the next command now.
-        let is_private =
-            (has_port && !groups::has_left_session(root)) || !command.entry.uses.is_empty();
-        Some(Server {
-            marker: format!("{}/{root}", command.marker),
-            owner_id: id,
-            owner_marker: command.marker.clone(),
-            owner_number: command.entry.number,
-            kind,
-            program,
-            may_be_in_the_way: has_port || has_failed,
-            usage: if is_private { Usage::Private } else { Usage::Unknown },
-            taken: now,
-            due: now,
-            processes,
-            dismissal: None,
-            was_offered: false,
-        })
-    }
-
-    fn add_server(&mut self, root: i32, server: Server) {
-        self.orphans.reassign(root, &server.marker);
-        if let Some(owner) = self.get(server.owner_id) {
-            owner.has_left_server = true;
-            owner.tree.give_up(root, &server.processes.pids);
-        }
-        self.servers.all.push(server);
-    }
-
-    /// Updates what is known of a `server` that is not in the list, and begins to end it if it is needless.
-    fn judge(&mut self, mut server: Server, sockets: &Sockets, now: Instant) -> Server {
-        if server.dismissal.is_none() && !self.is_needed(&mut server, sockets) {
-            let is_root = |pid: &i32| self.orphans.has(*pid);
-            let roots = Vec::from_iter(server.processes.pids.iter().copied().filter(is_root));
-            server.dismissal = Some(Dismissal::begin(&roots));
-            if matches!(server.usage, Usage::Private | Usage::Unknown) {
-                self.servers.stopped_unused = Some(server.program.clone());
-            }
-        }
-        server.due = now
-            + match server.dismissal {
-                Some(_) => LEAVING_LOOK_EVERY,
-                None if server.usage == Usage::Unknown => {
-                    (now.saturating_duration_since(server.taken) / 20)
-                        .clamp(LOOK_EVERY_MIN, LOOK_EVERY)
-                }
-                None => LOOK_EVERY,
-            };
-        server
-    }
-
-    fn is_needed(&self, server: &mut Server, sockets: &Sockets) -> bool {
-        let is_seen = server.usage == Usage::Seen;
-        if spares_leftovers()
-            || (is_seen && rule::is_needed(server.usage, self.others_of(server, 0)))
-        {
-            return true;
-        }
-        let is_private = server.usage == Usage::Private;
-        let twins = if is_private { 0 } else { self.twins(server, sockets) };
-        let is_connected = self.is_connected(server, twins == 0, sockets);
-        let others = Others { is_connected, ..self.others_of(server, twins) };
-        server.usage = if is_connected { Usage::Seen } else { server.usage };
-        let is_needed = rule::is_needed(server.usage, others);
-        server.was_offered |= is_needed || (twins == 0 && !is_private);
-        is_needed
-    }
-
-    /// The other commands, of which `twins` have a server like this one.
-    fn others_of(&self, server: &Server, twins: usize) -> Others {
-        let has_owner_ended = server.usage != Usage::Seen;
-        let (mut any_runs, mut any_waits, mut any_works, mut peers) = (false, false, false, 0);
-        for (number, account) in self.accounts.all().filter(|(_, it)| !it.request.is_service) {
-            match account.stage {
-                Stage::Waiting | Stage::Admitted => any_waits = true,
-                Stage::Running if !(has_owner_ended && number == server.owner_number) => {
-                    let works = account.activity() != Activity::Lasting;
-                    any_runs = true;
-                    any_works |= works;
-                    peers += usize::from(works && account.request.features.kind == server.kind);
-                }
-                Stage::Running | Stage::Resting | Stage::Ending => {}
-            }
-        }
-        let is_next_due = any_waits && !any_runs;
-        Others { is_connected: false, any_works, peer_lacks_one: peers > twins, is_next_due }
-    }
-
-    /// Whether another command than the owner is connected to `server`, or may be waiting for a connection. A connection
-    /// to a server that hides its sockets counts only if the server `is_unique`.
-    fn is_connected(&self, server: &Server, is_unique: bool, sockets: &Sockets) -> bool {
-        let (pids, clients) =
-            (&server.processes.pids, || self.processes_of_others(server).concat());
-        self.all.iter().any(|command| command.id != server.owner_id)
-            && ((is_unique && sockets.may_be_connected(pids, clients))
-                || sockets.are_connected(pids, clients)
-                || sockets.has_waiting_client(pids))
-    }
-
-    /// How many other commands run the program of `server` as a server too, at another address.
-    fn twins(&self, server: &Server, sockets: &Sockets) -> usize {
-        let is_twin = |&pid: &i32| {
-            table::name(pid).as_ref() == Some(&server.program)
-                && sockets.listens(pid)
-                && !sockets.share_address(&[pid], &server.processes.pids)
-        };
-        let strays = self.orphans.unattributed().map(|root| family([root]).pids);
-        let all = self.processes_of_others(server).into_iter().chain(strays);
-        all.filter(|pids| pids.iter().any(is_twin)).count()
-    }
-
-    /// The present processes of each command but the owner of `server`.
-    fn processes_of_others(&self, server: &Server) -> Vec<Vec<i32>> {
-        let of = |command: &MonitoredCommand| {
-            let first = if let Phase::Running(pid) = command.phase() { Some(pid) } else { None };
-            family(first.into_iter().chain(self.orphans.of(&command.marker))).pids
-        };
-        self.all.iter().filter(|command| command.id != server.owner_id).map(of).collect()
-    }
-}
-
-/// The processes below these children of this process. After an error, some are missing until the next review.
-fn family(roots: impl IntoIterator<Item = i32>) -> Processes {
-    let mut processes = Processes::default();
-    roots.into_iter().for_each(|root| drop(processes.add_child_tree(root)));
-    processes
 }

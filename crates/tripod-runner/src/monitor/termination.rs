@@ -15,7 +15,7 @@ use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
 use tripod_os::signal::{self, SIGCONT, Signal};
 
-use crate::command::GROUP_GRACE;
+use crate::GROUP_GRACE;
 
 #[derive(Debug)]
 pub(super) struct Termination {

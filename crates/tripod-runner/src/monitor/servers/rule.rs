@@ -7,7 +7,7 @@
 
 /// What is known of the use of a server by other commands than its owner, which has started it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Usage {
+pub(crate) enum Usage {
     /// The way in which the server was started shows that it is meant for its owner alone.
     Private,
     Unknown,
@@ -19,17 +19,17 @@ pub(super) enum Usage {
 
 /// The other commands of the run. One that may never end, or waits for a lock that the server may hold, does not work.
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Others {
+pub(crate) struct Others {
     /// Whether one of them is connected to the server, or waits to be.
-    pub(super) is_connected: bool,
-    pub(super) any_works: bool,
+    pub(crate) is_connected: bool,
+    pub(crate) any_works: bool,
     /// Whether a command of the owner's kind works, and has no such server of its own.
-    pub(super) peer_lacks_one: bool,
+    pub(crate) peer_lacks_one: bool,
     /// Whether no command runs, and the next one is about to start.
-    pub(super) is_next_due: bool,
+    pub(crate) is_next_due: bool,
 }
 
-pub(super) fn is_needed(usage: Usage, others: Others) -> bool {
+pub(crate) fn is_needed(usage: Usage, others: Others) -> bool {
     others.is_connected
         || match usage {
             Usage::Private => false,
