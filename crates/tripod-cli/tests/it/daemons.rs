@@ -100,7 +100,7 @@ fn daemons_of_several_projects_stay_for_their_users_and_not_for_the_next_command
             rm -f here; t map -j3 "case {} in
                 1) ./serve one; sh once 'test -e here -a -e two'; $end;;
                 2) ./serve two; sh after-first;;
-                3) : > here; sh after-second; ./ask one || echo lost >> log; false;;
+                3) : > here; sh after-second; test -S one || echo lost >> log; false;;
                 4) ./serve one; esac" ::: 1 2 3 4
         done"#;
     check(script, &"1 started started stopped stopped started stopped\n".repeat(2));

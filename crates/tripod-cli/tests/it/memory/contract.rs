@@ -16,12 +16,14 @@ held = []
 def until(condition):
     while not condition():
         time.sleep(0.005)
-def seen():
+def seen(keeps_child=False):
     # Tripod raises the score of each process that it finds.
     with open('/proc/self/oom_score_adj', 'w') as score:
         score.write('999')
-    with subprocess.Popen('cat', stdin=subprocess.PIPE) as child:
-        until(lambda: open(f'/proc/{child.pid}/oom_score_adj').read() == '1000\n')
+    child = subprocess.Popen('cat', stdin=subprocess.PIPE)
+    until(lambda: open(f'/proc/{child.pid}/oom_score_adj').read() == '1000\n')
+    # A child that ends right after its first measurement may be taken for a victim.
+    held.append(child) if keeps_child else child.communicate()
 def grow(mib):
     for _ in range(mib):
         held.append(b'x' * (1 << 20))
@@ -80,7 +82,7 @@ fn a_command_that_waits_for_its_lost_process_is_ended() {
 
 #[test]
 fn the_kill_of_another_program_costs_no_rerun() {
-    let script = r#"t map "./job 'seen(); count_a_kill(); seen(); seen(); print(1)' >> {}" ::: out
+    let script = r#"t map "./job 'seen(True); count_a_kill(); seen(True); seen(True); print(1)' >> {}" ::: out
         said 'killed an unknown process'"#;
     check(script, "0 1\n");
 }
@@ -94,7 +96,7 @@ fn a_kill_elsewhere_on_a_machine_with_memory_to_spare_is_blamed_on_nobody() {
         done'
         for available in 90000000 1000000; do
             printf 'MemTotal: 100000000 kB\nMemAvailable: %s kB\n' $available > meminfo
-            anew; t map "./job 'seen(); count_a_kill(); seen(); seen()' {}" ::: a; grep -c 'killed an unknown' err
+            anew; t map "./job 'seen(True); count_a_kill(); seen(True); seen(True)' {}" ::: a; grep -c 'killed an unknown' err
         done; :"#;
     check(script, "0\n0\n0\n1\n");
 }
