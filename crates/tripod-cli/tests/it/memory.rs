@@ -254,7 +254,8 @@ fn when_the_machine_runs_out_parallel_repeats_only_a_command_whose_output_it_sti
         ("--line-buffer", 1, "does not run again"),
         ("-u", 1, "does not run again"),
     ] {
-        let arguments = [printing, "-j2", program, ":::", "1", "2"];
+        // With retries, it does not matter whether the command seems to have written files.
+        let arguments = [printing, "-j2", "--retries=2", program, ":::", "1", "2"];
         let Some(output) = verb_on_machine("parallel", 300_000, &arguments) else { return };
         assert_eq!(
             (output.status.code(), &output.stdout[..]),

@@ -65,6 +65,17 @@ fn check(script: &str, expected: &str) {
     crate::fleet::check(None, &format!("{SETUP}\n{script}"), expected);
 }
 
+/// Like [`check`], in a tmpfs. Some file systems on disks count their own records as writes, and `parallel` then refuses
+/// a rerun now and then.
+#[track_caller]
+fn check_in_tmpfs(script: &str, expected: &str) {
+    let Ok(folder) = tempfile::tempdir_in("/dev/shm") else {
+        return tripod_testing::skip("/dev/shm");
+    };
+    let enter = format!("cp alone vmstat '{0}'; cd '{0}'", folder.path().display());
+    check(&format!("{enter}\n{script}"), expected);
+}
+
 #[test]
 fn a_pipeline_that_has_lost_a_program_runs_again_and_is_named_at_the_end() {
     let script = r#"
@@ -72,7 +83,7 @@ fn a_pipeline_that_has_lost_a_program_runs_again_and_is_named_at_the_end() {
             anew; t $verb "$WORK | cat > {}" ::: out; said '1 command ran again'; said 'was writing .*/out'
         done
         anew; echo out | t xargs sh -c "$WORK | cat > \$0"; said '1 command ran again'"#;
-    check(script, &"0 first second\n".repeat(4));
+    check_in_tmpfs(script, &"0 first second\n".repeat(4));
 }
 
 #[test]
@@ -169,7 +180,7 @@ fn a_rerun_that_skips_its_work_fails_until_the_file_is_removed() {
             run() { t $verb "$@" "[ -e {} ] || $WORK > {}" ::: out; }
             anew; run; said "left $PWD/out incomplete"; run --resume; rm out; run --resume
         done; ls log*"#;
-    check(script, &("1 first\n1 first\n0 first second\n".repeat(3) + "log\n"));
+    check_in_tmpfs(script, &("1 first\n1 first\n0 first second\n".repeat(3) + "log\n"));
 }
 
 #[test]

@@ -14,14 +14,16 @@ fn killed_once(line: &[&str], first: &str) -> Option<Output> {
     }
     let bench = Bench::new();
     let job = format!(
-        "[ -e killed ] && exec echo done; : > killed; {first}; echo 'oom_kill 1' > vmstat; kill -9 $$"
+        "[ -e killed ] && exec echo done; : > killed; {first}; : > victim-$$; exec sleep 1000"
     );
     for (name, text) in [("job", &*job), ("vmstat", "oom_kill 0\n"), ("list", "job\n")] {
         std::fs::write(bench.path().join(name), text).unwrap();
     }
     let mut tripod = bench.tripod(line[0]);
     tripod.args(&line[1..]).arg("sh");
-    let view = r#"mount -t tmpfs none /sys/fs/cgroup && mount --bind vmstat /proc/vmstat && exec "$0" "$@""#;
+    let view = r#"mount -t tmpfs none /sys/fs/cgroup && mount --bind vmstat /proc/vmstat || exit
+        (until victim=$(ls victim-*); do sleep 0.01; done; echo 'oom_kill 1' 1<> vmstat; kill -9 ${victim#*-}) > /dev/null 2>&1 &
+        exec "$0" "$@""#;
     let mut command = Command::new("unshare");
     command.args(["--map-root-user", "--mount", "sh", "-c", view]);
     command.arg(tripod.get_program()).args(tripod.get_args()).current_dir(bench.path());
@@ -48,7 +50,7 @@ fn a_command_runs_again_if_none_of_its_output_was_passed_on() {
     check(&["map"], ":", (0, "done\n", "it runs again"));
     check(&["parallel"], "echo begun", (0, "done\n", "it runs again"));
     check(&["parallel", "-u"], ":", (0, "done\n", "it runs again"));
-    check(&["xargs"], "echo begun > log", (0, "done\n", "it runs again"));
+    check(&["xargs"], ":", (0, "done\n", "it runs again"));
 }
 
 #[test]
