@@ -108,10 +108,11 @@ fn daemons_of_several_projects_stay_for_their_users_and_not_for_the_next_command
 
 #[test]
 fn commands_without_a_server_do_not_keep_a_port_from_the_next_command() {
-    // The first command runs until the plain server is gone. A daemon stays for as long as that command runs.
+    // The first command runs until the third has had the port.
     let script = r#"
-        t map -j2 "case {} in 1) sh once 'test -e done';; *) ./serve port plain; [ {} = 2 ] || : > done; esac" ::: 1 2 3
-        t map -j2 "case {} in 1) sh after-first;; *) ./serve port; esac" ::: 1 2 3"#;
+        for kind in plain daemon; do
+            rm -f done; t map -j2 "case {} in 1) sh once 'test -e done';; *) ./serve port $kind; [ {} = 2 ] || : > done; esac" ::: 1 2 3
+        done"#;
     check(script, &"0 started stopped started stopped\n".repeat(2));
 }
 

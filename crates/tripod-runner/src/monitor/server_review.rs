@@ -107,11 +107,8 @@ impl Commands {
         let processes = family([root]);
         let program = table::name(*processes.pids.iter().find(|pid| sockets.listens(**pid))?)?;
         let kind = self.accounts[command.entry.number].request.features.kind;
-        let has_port = sockets.has_port(&processes.pids);
-        // A script that says `server --port 8000 &` relies on the end of that server. And a named resource, such as a
-        // port, goes to the next command now.
-        let is_private =
-            (has_port && !groups::has_left_session(root)) || !command.entry.uses.is_empty();
+        // Scripts rely on a port being free after its command, and so on a named resource.
+        let is_private = sockets.has_port(&processes.pids) || !command.entry.uses.is_empty();
         Some(Server {
             marker: format!("{}/{root}", command.marker),
             owner_id: id,
@@ -119,7 +116,7 @@ impl Commands {
             owner_number: command.entry.number,
             kind,
             program,
-            may_be_in_the_way: has_port || has_failed,
+            has_owner_failed: has_failed,
             usage: if is_private { Usage::Private } else { Usage::Unknown },
             taken: now,
             due: now,

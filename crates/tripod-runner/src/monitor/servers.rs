@@ -32,9 +32,8 @@ pub(super) struct Server {
     pub(super) kind: u64,
     /// The name of the process that listens.
     pub(super) program: String,
-    /// Whether a later command may need the server's address, although other commands of its kind do not: the server
-    /// holds a port, or its command has failed and so may have missed to stop it.
-    pub(super) may_be_in_the_way: bool,
+    /// A command that has failed may have missed to stop its server.
+    pub(super) has_owner_failed: bool,
     pub(super) usage: Usage,
     pub(super) taken: Instant,
     pub(super) due: Instant,
@@ -77,7 +76,7 @@ impl Servers {
             let has_rival =
                 self.all.iter().any(|it| it.usage == Usage::Likely && it.program == server.program);
             let is_likely =
-                needed_none && server.kind == kind && !server.may_be_in_the_way && !has_rival;
+                needed_none && server.kind == kind && !server.has_owner_failed && !has_rival;
             if let server @ Server { usage: Usage::Unknown, dismissal: None, .. } =
                 &mut self.all[index]
             {
