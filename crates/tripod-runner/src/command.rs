@@ -184,17 +184,23 @@ pub(crate) async fn run<O: Output>(
             *directory = of_slot;
         }
     }
-    let directory = || spec.directory.clone().unwrap_or_else(|| ".".into());
+    let named = || NamedFiles {
+        words: spec.program.words(),
+        directory: spec.directory.clone().unwrap_or_else(|| ".".into()),
+        variables: spec.variables.clone(),
+        since: began,
+    };
     let mut evidence = None;
     let work = async {
         finished.obstacle = need.partial_files.obstacle_to_start().await;
         if finished.obstacle.is_some() {
             return Outcome::OutOfMemory;
         }
-        if need.doubtful_kill_at_bytes.is_some() {
-            partial_files::clean_pages(directory()).await;
-        }
-        match start(shared, &spec, entry, threads, slot, context).await {
+        let folders_to_watch = match need.doubtful_kill_at_bytes {
+            Some(_) => partial_files::prepare_rerun(named()).await,
+            None => Vec::new(),
+        };
+        match start(shared, &spec, entry, threads, slot, folders_to_watch, context).await {
             Ok(started) => {
                 supervise(shared, started, &spec, context, &mut finished, &mut evidence).await
             }
@@ -209,12 +215,6 @@ pub(crate) async fn run<O: Output>(
     };
     finished.wall_time = clock.elapsed();
     if let Some(evidence) = evidence {
-        let named = || NamedFiles {
-            words: spec.program.words(),
-            directory: directory(),
-            variables: spec.variables.clone(),
-            since: began,
-        };
         finished.judge_by_files(need, evidence, named).await;
     }
     if finished.has_cut_work {
@@ -255,6 +255,7 @@ async fn start(
     entry: Entry,
     threads: ThreadCount,
     slot: Slot,
+    folders_to_watch: Vec<PathBuf>,
     context: &TaskContext,
 ) -> io::Result<RunningProcess> {
     let (out, out_writer) = output::new_pipe()?;
@@ -285,8 +286,13 @@ async fn start(
     };
     let names = [&out, &err].into_iter().filter_map(writes::name_of_pipe).collect();
     let pipes = Arc::new(OutputPipes { names, ..OutputPipes::default() });
-    let monitor =
-        shared.monitor.add(NewCommand { entry, marker, group, output: Arc::clone(&pipes) });
+    let monitor = shared.monitor.add(NewCommand {
+        entry,
+        marker,
+        group,
+        output: Arc::clone(&pipes),
+        folders_to_watch,
+    });
     let in_order = shared.gate.start().await;
     let starter = spec.starter.clone();
     let terminal = spec.terminal.clone();

@@ -50,6 +50,7 @@ mod starting;
 mod surroundings;
 mod termination;
 mod ticket;
+mod tmpfs_writes;
 mod warm;
 mod writes;
 
@@ -145,6 +146,8 @@ pub(crate) struct NewCommand {
     pub(crate) marker: String,
     pub(crate) group: Option<CommandGroup>,
     pub(crate) output: Arc<OutputPipes>,
+    /// For a rerun that has to show whether the killed attempt had written files: the folders in which it may write.
+    pub(crate) folders_to_watch: Vec<std::path::PathBuf>,
 }
 
 impl MemoryMonitor {

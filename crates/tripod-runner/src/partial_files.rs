@@ -21,7 +21,7 @@ use tripod_os::private;
 use tripod_os::process::{open_files, own_id};
 use tripod_text::printable::one_line;
 
-pub(crate) use named::NamedFiles;
+pub(crate) use named::{NamedFiles, paths_below};
 pub(crate) use writer::Writer;
 
 mod named;
@@ -78,12 +78,21 @@ impl Evidence {
     }
 }
 
-/// Makes the kernel count the next write to each file in the file system of `directory`. It counts only clean pages.
-pub(crate) async fn clean_pages(directory: PathBuf) {
-    let flush = move || tripod_os::disk::sync_file_system(&File::open(directory)?);
-    if let Err(error) = on_blocking_thread(flush).await {
-        tracing::debug!(%error, "cannot flush the file system before a rerun");
-    }
+/// Prepares a rerun that has to show whether the killed attempt had written files, and returns the folders in which it may
+/// write. Their file systems are flushed, because the kernel counts a write only to a clean page.
+pub(crate) async fn prepare_rerun(named: NamedFiles) -> Vec<PathBuf> {
+    on_blocking_thread(move || {
+        let folders = named.folders();
+        let with_device = folders.iter().filter_map(|it| Some((it.metadata().ok()?.dev(), it)));
+        for folder in BTreeMap::from_iter(with_device).into_values() {
+            let flushed = File::open(folder).and_then(|it| tripod_os::disk::sync_file_system(&it));
+            if let Err(error) = flushed {
+                tracing::debug!(%error, "cannot flush a file system before a rerun");
+            }
+        }
+        folders
+    })
+    .await
 }
 
 #[derive(Debug)]

@@ -77,7 +77,7 @@ pub(super) fn unknown_children(commands: &[MonitoredCommand]) -> io::Result<Vec<
 impl MonitoredCommand {
     /// A command that is about to start; `id` is its position in the order of starts.
     pub(super) fn new(id: u64, command: NewCommand, started: Instant) -> Self {
-        let NewCommand { entry, marker, group, output } = command;
+        let NewCommand { entry, marker, group, output, folders_to_watch } = command;
         let now = clock::now();
         Self {
             id,
@@ -93,7 +93,7 @@ impl MonitoredCommand {
             termination: None,
             killed_for: None,
             loss: Loss::None,
-            files: FileNotes::new(output),
+            files: FileNotes::new(output, folders_to_watch),
             phase: Phase::Starting,
             began: started,
             paused: None,

@@ -325,6 +325,7 @@ impl Commands {
     /// Notes the files and locks of the commands whose notes are oldest. The others have to wait if they would delay the
     /// next sample. `prepare` gets each command with its position, just before its note.
     fn note_files(&mut self, now: Instant, mut prepare: impl FnMut(usize, &mut MonitoredCommand)) {
+        self.exclude_files_of_others();
         let is_tight = self.all.iter().any(|it| !matches!(it.verdict, Verdict::Run { .. }));
         let mut due = Vec::from_iter(self.all.iter_mut().enumerate().filter(|(_, it)| {
             !it.is_being_terminated() && it.files.is_due(&it.tree, it.ran(now), is_tight, now)
@@ -346,6 +347,16 @@ impl Commands {
         }));
         for (command, is_holder) in self.all.iter().zip(self.locks.find_holders(&files)) {
             self.accounts[command.entry.number].holds_wanted_lock = is_holder;
+        }
+    }
+
+    /// Tells each command whose writes to a tmpfs are watched which files the other commands are filling.
+    fn exclude_files_of_others(&mut self) {
+        for index in 0..self.all.len() {
+            let Some(mut tmpfs) = self.all[index].files.tmpfs.take() else { continue };
+            let others = self.all.iter().filter(|it| it.id != self.all[index].id);
+            tmpfs.exclude(&others.flat_map(|it| it.files.filled()).collect());
+            self.all[index].files.tmpfs = Some(tmpfs);
         }
     }
 

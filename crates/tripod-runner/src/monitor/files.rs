@@ -15,6 +15,7 @@ use tripod_os::process::tree::Tree;
 use tripod_os::process::{table, writes};
 
 use super::commands::SAMPLE_INTERVAL_MAX;
+use super::tmpfs_writes::TmpfsWrites;
 use super::writes::{OutputPipes, WriteMeter, Writes};
 use crate::partial_files::{Evidence, Writer, Written};
 
@@ -41,6 +42,7 @@ pub(super) struct FileNotes {
     appends: BTreeMap<PathBuf, Append>,
     outputs: BTreeSet<(PathBuf, Writer)>,
     meter: WriteMeter,
+    pub(super) tmpfs: Option<TmpfsWrites>,
     /// The largest size of the command in any note.
     peak_bytes: u64,
     first_write: Option<FirstWrite>,
@@ -95,13 +97,27 @@ impl Held {
 }
 
 impl FileNotes {
-    pub(super) fn new(output: Arc<OutputPipes>) -> Self {
-        Self { meter: WriteMeter::new(output), ..Self::default() }
+    pub(super) fn new(output: Arc<OutputPipes>, folders_to_watch: Vec<PathBuf>) -> Self {
+        let tmpfs = TmpfsWrites::watch(folders_to_watch);
+        Self { meter: WriteMeter::new(output), tmpfs, ..Self::default() }
     }
 
     /// Whether the command has written files that a rerun may write twice, as of the last note.
     pub(super) fn has_written_files(&self) -> bool {
         self.latest.writes.are_unexplained()
+            || self.tmpfs.as_ref().is_some_and(TmpfsWrites::has_any)
+    }
+
+    /// The files that the command has open and that a rerun may write again, as of the last note.
+    fn repeatable(&self) -> impl Iterator<Item = PathBuf> {
+        let files = self.latest.files.iter().filter(|held| held.may_be_written_again());
+        files.map(|held| held.file.path.clone())
+    }
+
+    /// The files that the command has open only to fill them, as of the last note.
+    pub(super) fn filled(&self) -> impl Iterator<Item = PathBuf> {
+        let files = self.latest.files.iter().filter(|held| held.writer.is_some());
+        files.map(|held| held.file.path.clone())
     }
 
     /// The size that the command had reached before it wrote files, if it has grown by an eighth since.
@@ -134,6 +150,7 @@ impl FileNotes {
         let clean = self.appends.iter().filter(|(_, it)| it.clean_len.is_some() && !it.is_log);
         let lens = BTreeMap::from_iter(clean.map(|(path, _)| (path.clone(), len_of(path))));
         let pids = Vec::from_iter(processes.iter().take(PROCESSES_MAX).map(|(pid, _)| *pid));
+        let noted_at = writes::file_time();
         let counts = Vec::from_iter(pids.iter().filter_map(|&it| Some((it, writes::counts(it)?))));
         let files = Vec::from_iter(pids.iter().flat_map(|pid| held_by(*pid, &pids)));
         // A dying process shows no command line, and then no files. The note from its lifetime is the better one.
@@ -147,6 +164,14 @@ impl FileNotes {
         let note = Note { used_bytes: tree.used_bytes(), files, writes };
         self.earlier = std::mem::replace(&mut self.latest, note);
         self.taken = Some(now);
+        if let Some(mut tmpfs) = self.tmpfs.take() {
+            tmpfs.note(
+                noted_at,
+                self.latest.writes.sent_elsewhere_bytes(),
+                self.repeatable().collect(),
+            );
+            self.tmpfs = Some(tmpfs);
+        }
         let used_bytes = self.latest.used_bytes;
         let write = FirstWrite { peak_before_bytes: self.peak_bytes, used_after_bytes: used_bytes };
         self.first_write = self.has_written_files().then(|| self.first_write.unwrap_or(write));
@@ -208,7 +233,7 @@ impl FileNotes {
             outputs: self.outputs,
             may_have_gone_on: !is_exact,
             has_written_files: notes[0].writes.are_unexplained(),
-            has_sent_elsewhere: notes[0].writes.has_sent_elsewhere(),
+            has_sent_elsewhere: notes[0].writes.sent_elsewhere_bytes() > 0,
             has_sent_without_a_pipe: notes[0].writes.has_sent_without_a_pipe(),
             ..Evidence::default()
         };

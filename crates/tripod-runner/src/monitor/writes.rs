@@ -62,9 +62,9 @@ impl Writes {
         self.file_bytes().into_iter().zip(self.removed_bytes).all(|(all, removed)| all > removed)
     }
 
-    /// Whether more bytes were sent than the output and the open files explain.
-    pub(super) fn has_sent_elsewhere(&self) -> bool {
-        self.sent_bytes() > self.output.read_bytes.load(Ordering::Relaxed)
+    /// How many more bytes were sent than the output and the open files explain.
+    pub(super) fn sent_elsewhere_bytes(&self) -> u64 {
+        self.sent_bytes().saturating_sub(self.output.read_bytes.load(Ordering::Relaxed))
     }
 
     pub(super) fn has_sent_without_a_pipe(&self) -> bool {

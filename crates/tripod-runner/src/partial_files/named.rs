@@ -34,12 +34,29 @@ pub(crate) struct NamedFiles {
 impl NamedFiles {
     /// Whether a file has changed that the command or one of its scripts names, other than those that are `explained`.
     pub(crate) fn has_change(&self, explained: impl Fn(&Path) -> bool) -> bool {
+        let mut files = self.paths().into_iter().flat_map(|path| files_at(&path));
+        files.any(|it| self.has_changed(&it) && !explained(&it))
+    }
+
+    /// The folders in which the command may write files of computed names: its directory, the folders that it names, and
+    /// those in which it names a missing file, as `out/part-` does.
+    pub(crate) fn folders(&self) -> Vec<PathBuf> {
+        let folder_of = |path: PathBuf| match path.canonicalize() {
+            Ok(path) => path.is_dir().then_some(path),
+            Err(_) => path.parent()?.canonicalize().ok().filter(|it| it.is_dir()),
+        };
+        let paths = BTreeSet::from_iter(self.paths().into_iter().chain([self.directory.clone()]));
+        let folders = paths.into_iter().filter_map(folder_of);
+        Vec::from_iter(BTreeSet::from_iter(folders.filter(|it| open_files::is_of_user(it))))
+    }
+
+    /// The paths that the command and its scripts name.
+    fn paths(&self) -> Vec<PathBuf> {
         let of_words =
             Vec::from_iter(self.words.iter().flat_map(|it| self.paths_in(it)).take(NAMES_MAX));
         let scripts = of_words.iter().filter_map(|path| script_at(path));
         let of_scripts = scripts.flat_map(|text| self.paths_in(OsStr::from_bytes(&text)));
-        let paths = of_words.iter().cloned().chain(of_scripts.take(NAMES_MAX));
-        paths.flat_map(|path| files_at(&path)).any(|it| self.has_changed(&it) && !explained(&it))
+        of_words.iter().cloned().chain(of_scripts.take(NAMES_MAX)).collect()
     }
 
     /// Whether the command's directory is in a tmpfs, and a file below it has changed that is not `explained`.
@@ -47,15 +64,8 @@ impl NamedFiles {
         let top = self.directory.canonicalize().ok().filter(|it| writes::is_in_tmpfs(it));
         // This process keeps its logs and its output open.
         let own = BTreeSet::from_iter(open_files::of(own_id()).into_iter().map(|file| file.path));
-        let mut paths = VecDeque::from_iter(top);
-        let breadth_first = std::iter::from_fn(|| {
-            let path = paths.pop_front()?;
-            let entries = fs::read_dir(&path).into_iter().flatten().flatten();
-            paths.extend(entries.take(NAMES_MAX - paths.len()).map(|entry| entry.path()));
-            Some(path)
-        });
         let is_news = |it: PathBuf| self.has_changed(&it) && !own.contains(&it) && !explained(&it);
-        breadth_first.take(NAMES_MAX).any(is_news)
+        top.is_some_and(|top| paths_below(&top).any(is_news))
     }
 
     fn has_changed(&self, path: &Path) -> bool {
@@ -101,6 +111,18 @@ impl NamedFiles {
         }
         expanded
     }
+}
+
+/// The first few thousand paths below `top`, those of the upper folders first.
+pub(crate) fn paths_below(top: &Path) -> impl Iterator<Item = PathBuf> {
+    let mut paths = VecDeque::from([top.to_owned()]);
+    let breadth_first = std::iter::from_fn(move || {
+        let path = paths.pop_front()?;
+        let entries = fs::read_dir(&path).into_iter().flatten().flatten();
+        paths.extend(entries.take(NAMES_MAX - paths.len()).map(|entry| entry.path()));
+        Some(path)
+    });
+    breadth_first.take(NAMES_MAX)
 }
 
 /// The beginning of the file at `path`, if that is a script.

@@ -195,6 +195,7 @@ fn a_rerun_shows_whether_the_bytes_of_a_killed_attempt_went_to_a_file_or_to_a_pi
             afresh; $ALONE map --json $on "$(job "$ROW")" ::: a 2> err | grep -c '"rerun_after_writes":true'
         done"#;
     check(script, "1\n0\n1\n1\n");
+    check_in_tmpfs(script, "1\n0\n1\n1\n");
 }
 
 #[test]
