@@ -9,16 +9,11 @@ or root and control groups of version 1. Exits with 1 if a job fails under Tripo
 import argparse
 import json
 import os
-import re
 import resource
-import signal
 import statistics
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from operator import truediv
 from pathlib import Path
@@ -26,39 +21,13 @@ from pathlib import Path
 import contestants
 import project
 from agents import Outcome
+from control_groups import group_or_scope
 
 AGENTS = 8
 LIMIT_IN_LARGEST = 3
 RIVALS = ["unmanaged", "flock", "leasehold"]
 CONTESTANTS = [*RIVALS, "tripod"]
 TRIPOD_ROWS = ["Tripod, first run", "Tripod, learned"]
-
-
-@contextmanager
-def limited(limit_bytes: int) -> Iterator[list[str]]:
-    """The words that start a program in a new control group. Kills the processes that remain in it."""
-    name = f"agents-{os.getpid()}-{time.monotonic_ns()}"
-    own = re.search(r":memory:/(.*)", Path("/proc/self/cgroup").read_text())
-    if not own:
-        properties = [f"-pMemoryMax={limit_bytes}", "-pMemorySwapMax=0", "-pOOMPolicy=continue"]
-        try:
-            yield ["systemd-run", "-q", "--user", "--scope", "--collect", f"--unit={name}", *properties]
-        finally:
-            subprocess.run(["systemctl", "--user", "kill", "-sKILL", f"{name}.scope"], capture_output=True, check=False)
-        return
-    group = Path("/sys/fs/cgroup/memory", own[1], name)
-    members = group / "cgroup.procs"
-    group.mkdir()
-    try:
-        (group / "memory.limit_in_bytes").write_text(str(limit_bytes))
-        (group / "memory.swappiness").write_text("0")
-        yield ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(members)]
-    finally:
-        while pids := members.read_text().split():
-            for pid in pids:
-                with suppress(ProcessLookupError):
-                    os.kill(int(pid), signal.SIGKILL)
-        group.rmdir()
 
 
 @dataclass(frozen=True)
@@ -74,7 +43,7 @@ class Bench:
             project.git(tree, "clean", "-fdx")
         script = Path(__file__).resolve().with_name("agents.py")
         words = [str(word) for word in (sys.executable, script, seed, self.options.scale, *self.worktrees)]
-        with limited(self.limit_bytes) as start:
+        with group_or_scope(self.limit_bytes, "OOMPolicy=continue") as start:
             try:
                 output = subprocess.check_output(start + words, cwd=self.repository, env=environment, timeout=self.options.deadline)
             except subprocess.TimeoutExpired:

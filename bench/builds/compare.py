@@ -15,6 +15,7 @@ import sys
 from pathlib import Path
 
 from cache import Cache
+from control_groups import require_version_1
 from projects import PROJECTS
 from steps import PROCESSORS, record, replay, roomy, tight
 
@@ -59,6 +60,7 @@ def parse() -> argparse.Namespace:
 
 def main() -> int:
     options = parse()
+    require_version_1()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # So that the build and its group are removed.
     cache = Cache(options.cache.resolve())
     held = [STEPS[options.step](cache, project, options) for project in options.projects]

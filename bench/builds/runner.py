@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cache import Cache, digest
-from group import fresh_group
+from control_groups import control_group
 
 SAMPLE_SECONDS = 0.02
 
@@ -68,21 +68,21 @@ class Runner(NamedTuple):
             words, variables = [str(share.binary), "--", *words], variables | share.variables(slots)
         log = self.cache.path("logs", f"{self.build.name}.{label}.log")
         failure, peak_bytes = "", 0
-        with log.open("w") as file, fresh_group(self.limit_bytes) as group:
+        with log.open("w") as file, control_group(self.limit_bytes) as group:
             began, cpu_before = time.monotonic(), cpu_seconds_of_children()
             child = subprocess.Popen(
-                group.entry() + words, cwd=folder, env=variables, stdin=subprocess.DEVNULL, stdout=file, stderr=file, process_group=0
+                group.entry + words, cwd=folder, env=variables, stdin=subprocess.DEVNULL, stdout=file, stderr=file, process_group=0
             )
             with open(os.pidfd_open(child.pid), "rb") as ended:
                 while not failure and not select.select([ended], [], [], SAMPLE_SECONDS)[0]:
                     peak_bytes = max(peak_bytes, group.anonymous_bytes())
                     if watch:
-                        watch(group.members())
+                        watch(group.processes())
                     if time.monotonic() - began > self.timeout_seconds:
                         failure = "timeout"
-                    elif not share and group.kills():
+                    elif not share and group.kernel_kills():
                         failure = "killed"
-            seconds, kills = time.monotonic() - began, group.kills()
+            seconds, kills = time.monotonic() - began, group.kernel_kills()
             child.kill()
         if child.wait() and not failure:
             failure = f"exit code {child.returncode}"

@@ -27,7 +27,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cache import Cache, digest
-from group import fresh_group
+from control_groups import control_group, require_version_1
 from processes import PAGE_BYTES, TICKS_PER_SECOND
 from runner import SAMPLE_SECONDS, Share
 from suite_projects import SUITES, TOOLS, WORKERS, Suite
@@ -114,19 +114,19 @@ class Bench:
         shutil.copytree(self.source, self.folder, symlinks=True)
         log = self.cache.path("logs", f"{self.suite.name}.{container}.{'share' if binary else 'alone'}.log")
         words, variables = shlex.split(self.suite.command), self.variables
-        with tempfile.TemporaryDirectory() as home, log.open("w") as file, fresh_group(limit_bytes) as group:
+        with tempfile.TemporaryDirectory() as home, log.open("w") as file, control_group(limit_bytes) as group:
             if binary:
                 words = [str(binary), "--", *words]
                 variables = variables | Share(binary, Path(home)).variables(WORKERS) | {"TRIPOD_LOG": "debug"}
             began, progress, peak_bytes = time.monotonic(), Progress(), 0
             child = subprocess.Popen(
-                group.entry() + words, cwd=self.folder, env=variables, stdin=subprocess.DEVNULL, stdout=file, stderr=file, process_group=0
+                group.entry + words, cwd=self.folder, env=variables, stdin=subprocess.DEVNULL, stdout=file, stderr=file, process_group=0
             )
             while child.poll() is None and time.monotonic() - began < self.timeout_seconds and progress.still_seconds < GIVE_UP_SECONDS:
                 peak_bytes = max(peak_bytes, group.anonymous_bytes())
-                progress.sample(group.members())
+                progress.sample(group.processes())
                 time.sleep(SAMPLE_SECONDS)
-            code, seconds, kills = child.poll(), time.monotonic() - began, group.kills()
+            code, seconds, kills = child.poll(), time.monotonic() - began, group.kernel_kills()
         child.wait()
         if code is not None and code < 0:
             code = 128 - code  # As a shell reports a signal.
@@ -191,6 +191,7 @@ def parse() -> argparse.Namespace:
 
 def main() -> int:
     options = parse()
+    require_version_1()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # So that the suite and its group are removed.
     cache = Cache(options.cache.resolve())
     print(f"{'':22}{'MiB':>6}{'alone':>8}{'s':>6}{'tripod':>8}{'s':>6}{'still, s':>9}{'kernel kills':>14}", flush=True)

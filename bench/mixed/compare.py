@@ -10,17 +10,15 @@ import argparse
 import json
 import os
 import random
-import re
 import shutil
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
+from control_groups import group_or_scope
 from workloads import WORKLOADS, sizes
 
 LIMIT_IN_LARGEST = 3.2
@@ -28,26 +26,6 @@ FIXED_JOBS = [2, 3, 8]
 # Tripod's default is one job for each processor. More jobs help commands that sleep, but slow down those that compute,
 # because the commands then displace each other in the processor's cache.
 TRIPOD_VERBS = ["map", "map -j 8"]
-
-
-@contextmanager
-def limited(limit_bytes: int) -> Iterator[list[str]]:
-    """The words that start a program in a new control group."""
-    own = re.search(r":memory:/(.*)", Path("/proc/self/cgroup").read_text())
-    if not own:
-        yield ["systemd-run", "-q", "--user", "--scope", "-p", f"MemoryMax={limit_bytes}", "-p", "MemorySwapMax=0"]
-        return
-    group = Path("/sys/fs/cgroup/memory", own[1], f"mixed-{os.getpid()}")
-    group.mkdir()
-    try:
-        (group / "memory.limit_in_bytes").write_text(str(limit_bytes))
-        (group / "memory.swappiness").write_text("0")
-        yield ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(group / "cgroup.procs")]
-    finally:
-        # After a kill, xargs leaves its other commands running.
-        while (group / "cgroup.procs").read_text():
-            time.sleep(0.05)
-        group.rmdir()
 
 
 def run(words: list[str], inputs: list[Path]) -> tuple[float | None, str]:
@@ -79,7 +57,7 @@ def compare(name: str, options: argparse.Namespace, folder: Path) -> bool:
     reruns = 0
     for _ in range(options.rounds):
         for tool in list(times):
-            with limited(limit_bytes) as start:
+            with group_or_scope(limit_bytes) as start:
                 seconds, summary = run(start + tools[tool], inputs)
             if seconds is None:
                 del times[tool]

@@ -1,15 +1,13 @@
 #!/usr/bin/env python3
 """Compares Python workers under `tripod work` with Celery and RQ, whose Redis has `appendfsync always`.
 
-It needs redis-server and `pip install 'celery[redis]' rq ./python`; `memory` also needs root. With version 2 of control
-groups, TRIPOD_GROUP must name a group that can have children with the memory controller.
+It needs redis-server and `pip install 'celery[redis]' rq ./python`; `memory` also needs root.
 """
 
 import argparse
 import contextlib
 import os
 import random
-import re
 import signal
 import socket
 import statistics
@@ -26,6 +24,7 @@ import jobs
 import redis
 import rq
 import tripod
+from control_groups import control_group
 
 PYTHON = [sys.executable, "-m"]
 PROCESSORS = len(os.sched_getaffinity(0))
@@ -150,19 +149,10 @@ def noop(program: str, rounds: int) -> None:
 
 def memory(program: str, rounds: int) -> None:
     sizes = [mib for mib, count in zip(jobs.MIB, COUNTS, strict=True) for _ in range(count)]
-    own = "".join(re.findall(r":memory:(.*)", Path("/proc/self/cgroup").read_text()))
-    group = Path(os.environ.get("TRIPOD_GROUP", f"/sys/fs/cgroup/memory{own}"), f"tripod-bench-{os.getpid()}")
     competitors = {"tripod": partial(on_tripod, program, True), "tripod, one kind": partial(on_tripod, program, False)}
     competitors |= {f"celery -c {count}": partial(on_celery, count) for count in (1, 2, 3)}
-    enter = ["sh", "-c", 'echo $$ > "$0" && exec "$@"', f"{group}/cgroup.procs"]
-    group.mkdir()
-    try:
-        for name, limit in [("max", "1G"), ("swap.max", "0"), ("limit_in_bytes", "1G"), ("memsw.limit_in_bytes", "1G")]:
-            if (file := group / f"memory.{name}").exists():
-                file.write_text(limit)
-        times = contest({name: partial(measure, it, sizes, *enter) for name, it in competitors.items()}, rounds)
-    finally:
-        group.rmdir()
+    with control_group(1 << 30) as group:
+        times = contest({name: partial(measure, it, sizes, *group.entry) for name, it in competitors.items()}, rounds)
     best = min((seconds for name, seconds in times.items() if name.startswith("celery")), key=statistics.median)
     for name, seconds in times.items():
         print(f"{name}: {statistics.median(seconds):.1f} s, {ratio(seconds, best)} times the best of Celery")

@@ -65,8 +65,8 @@ mkdir "$folder/files"
 install -s "${TRIPOD:-$(target_folder)/release/tripod}" "$folder/files/tripod"
 install xtask/verify/guest/{checks.py,allocate,desktop} docs/guide/tripod.service "$folder/files"
 mkdir -p "$folder/files/xtask/verify"
-cp -r xtask/verify/real_programs "$folder/files/xtask/verify"
-cp -r bench/mixed "$folder/files"
+cp -rL xtask/verify/real_programs "$folder/files/xtask/verify"
+cp -rL bench/mixed "$folder/files"
 for suite in ${SUITES:-bookworm trixie}; do
     image=${IMAGES:-$(target_folder)/guests}/$suite
     grep -qsx "$tools" "$image/tools" || make_image "$suite" "$image" >&2

@@ -6,18 +6,14 @@
 #
 # Needs root, g++, make, cargo and python3, and takes 7 to 15 minutes.
 # It fails if nothing is killed without tripod, or if under it a command fails or the memory exceeds the budget. Times
-# are only printed. With version 2 of control groups, TRIPOD_GROUP must name a group that can have children with the
-# memory controller.
+# are only printed.
 set -euo pipefail
 tripod="$(realpath "$1")" rounds="${2:-1}"
+control_groups="$(dirname "$(realpath "${BASH_SOURCE[0]}")")/control_groups.py"
+group="$("$control_groups" create)"
 folder="$(mktemp -d)"
-own="$(sed -n 's/^[0-9]*:memory://p' /proc/self/cgroup)"
-group="${TRIPOD_GROUP:-/sys/fs/cgroup/memory$own}/tripod-share-check-$$"
-trap 'rmdir "$group"; rm -rf "$folder"' EXIT
-mkdir "$group"
-for limit in memory.max memory.limit_in_bytes; do
-    [[ ! -e "$group/$limit" ]] || echo 2G >"$group/$limit"
-done
+trap '"$control_groups" remove "$group"; rm -rf "$folder"' EXIT
+"$control_groups" limit "$group" $((2 << 30))
 export TRIPOD_SHARE_DIR="$folder/ledger" XDG_DATA_HOME="$folder/data" XDG_CONFIG_HOME="$folder/config"
 cd "$folder"
 
@@ -71,7 +67,7 @@ anonymous_mib() { awk '$1 == "anon" || $1 == "total_rss" { print int($2 / 104857
 # Runs all projects, so many at once and with these words in front. Sets `failed`, `peak_mib` and `seconds`.
 # What has not ended after 150 seconds has failed.
 contest() {
-    local title="$1" at_once="$2" before="$3" begin="$EPOCHREALTIME" deadline=$((SECONDS + 150)) runner now
+    local title="$1" at_once="$2" before="$3" begin="$EPOCHREALTIME" deadline=$((SECONDS + 150)) runner now end
     touch "${projects[@]/%//failed}"
     touch ./*/src/lib.rs
     (
@@ -82,18 +78,16 @@ contest() {
             sh -c 'cd {} && script -qec "$BEFORE $(cat command)" output </dev/null >/dev/null && rm failed'
     ) &
     runner=$! peak_mib=0
-    while kill -0 "$runner" 2>/dev/null; do
+    # A group at its limit may page its programs in and out for hours before the kernel kills one.
+    while kill -0 "$runner" 2>/dev/null && ((SECONDS < deadline)); do
         now="$(anonymous_mib)"
         ((now <= peak_mib)) || peak_mib="$now"
-        # A group at its limit may page its programs in and out for hours before the kernel kills one.
-        ((SECONDS < deadline)) || xargs -r kill -KILL <"$group/cgroup.procs" 2>/dev/null || true
         sleep 0.05
     done
-    while grep -q . "$group/cgroup.procs"; do
-        xargs -r kill -KILL <"$group/cgroup.procs" 2>/dev/null || true
-    done
+    end="$EPOCHREALTIME"
+    "$control_groups" kill "$group"
     failed="$(find . -maxdepth 2 -name failed | wc -l)"
-    seconds="$(awk "BEGIN { printf \"%.1f\", ${EPOCHREALTIME/,/.} - ${begin/,/.} }")"
+    seconds="$(awk "BEGIN { printf \"%.1f\", ${end/,/.} - ${begin/,/.} }")"
     printf '%-28s %6s s, peak %4d MiB, %2d failed, %d paused\n' \
         "$title" "$seconds" "$peak_mib" "$failed" "$(cat ./*/output | grep -c 'tripod: paused' || true)"
 }
@@ -115,7 +109,7 @@ shared "first run" --json
 peaks="$(sed -n 's/.*"memory_peak_bytes":\([0-9]*\).*/\1/p' ./*/output)"
 awk '{ sum += $1; all = all " " int($1 / 1048576) } END { printf "they want %.1f GiB; in MiB:%s\n", sum / 2^30, all }' <<<"$peaks"
 
-# An order by hand that has failed once is out. Each line of `times` is a round: the best by hand, unknown, learned.
+# An order by hand that has failed once is out. Each line of `times.txt` is a round: the best by hand, unknown, learned.
 by_hand=(2 3)
 for ((round = 0; round < rounds; round++)); do
     survivors=() survivors_seconds=()
@@ -129,12 +123,12 @@ for ((round = 0; round < rounds; round++)); do
     shared "unknown" --no-learn
     unknown="$seconds"
     shared "learned" ""
-    echo "$best $unknown $seconds" >>times
+    echo "$best $unknown $seconds" >>times.txt
 done
 python3 - <<'END'
 from statistics import median
 
-rounds = [[float(word) for word in line.split()] for line in open("times")]
+rounds = [[float(word) for word in line.split()] for line in open("times.txt")]
 for column, name in enumerate(["unknown", "learned"], 1):
     ratios = [times[column] / times[0] for times in rounds]
     print(f"{name} / the best by hand: {median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")

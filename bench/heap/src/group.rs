@@ -1,22 +1,22 @@
 //! Starts servers and batch jobs in a control group.
 //!
-//! It needs root. With version 2 of control groups, `TRIPOD_GROUP` must name a group that can have children with the memory
-//! controller.
+//! It needs root, and Python for `xtask/verify/control_groups.py`.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
 
 use crate::{Result, allocator};
 
 /// The part of the control group that Tripod gets as its budget, whatever the load and the allocator.
 const BUDGET_PERCENT: f64 = 80.0;
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../xtask/verify/control_groups.py");
 
 pub struct Group {
     inner: usize,
-    path: PathBuf,
+    path: String,
 }
 
 /// A server, which is killed when this is dropped.
@@ -28,30 +28,14 @@ pub struct Server {
 impl Group {
     /// For servers with the allocator `NAMES[inner]`.
     pub fn new(inner: usize) -> Result<Self> {
-        let own = fs::read_to_string("/proc/self/cgroup")?;
-        let own =
-            own.lines().find_map(|line| Some(line.split_once(":memory:")?.1)).unwrap_or_default();
-        let parent = std::env::var("TRIPOD_GROUP").unwrap_or(format!("/sys/fs/cgroup/memory{own}"));
-        let path = Path::new(&parent).join(format!("tripod-bench-{}", std::process::id()));
-        fs::create_dir(&path)?;
-        Ok(Self { inner, path })
+        Ok(Self { inner, path: control_groups(&["create"])? })
     }
 
     /// Limits it to a fifth of what the load wants, without swap. Returns Tripod's budget in MiB.
     pub fn limit_for(&self, wanted_mib: f64) -> Result<u32> {
         let limit_mib = wanted_mib / 5.0;
         println!("{}, in a control group of {limit_mib:.0} MiB", allocator::NAMES[self.inner]);
-        let bytes = ((limit_mib as u64) << 20).to_string();
-        for (file, value) in [
-            ("memory.max", &*bytes),
-            ("memory.swap.max", "0"),
-            ("memory.limit_in_bytes", &bytes),
-            ("memory.memsw.limit_in_bytes", &bytes),
-        ] {
-            if self.path.join(file).exists() {
-                fs::write(self.path.join(file), value)?;
-            }
-        }
+        control_groups(&["limit", &self.path, &((limit_mib as u64) << 20).to_string()])?;
         Ok((limit_mib * BUDGET_PERCENT / 100.0) as u32)
     }
 
@@ -60,7 +44,8 @@ impl Group {
         let mut command = allocator::command(self.inner, is_counted)?;
         let mut process =
             command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        if let Err(error) = fs::write(self.path.join("cgroup.procs"), process.id().to_string()) {
+        let members = Path::new(&self.path).join("cgroup.procs");
+        if let Err(error) = fs::write(members, process.id().to_string()) {
             process.kill()?;
             return Err(error.into());
         }
@@ -82,8 +67,18 @@ impl Group {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        let _ = fs::remove_dir(&self.path);
+        let _ = control_groups(&["remove", &self.path]);
     }
+}
+
+/// Runs the script, and returns what it prints.
+fn control_groups(arguments: &[&str]) -> Result<String> {
+    let output = Command::new(SCRIPT).args(arguments).stderr(Stdio::inherit()).output();
+    let output = output.map_err(|error| format!("cannot run {SCRIPT}: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("cannot {} the control group", arguments[0]).into());
+    }
+    Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
 }
 
 impl Server {

@@ -24,7 +24,7 @@ import time
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import containers
+import control_groups
 import references
 from bars import Comparison, judge
 from cases import cases_of, parse_options
@@ -80,7 +80,7 @@ def main() -> int:
         return 0
     # The container is emptied and removed on the way out.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    containers.require_control_groups("real-crates", may_skip=options.quick)
+    control_groups.require_control_groups("real-crates", may_skip=options.quick)
     if options.probe:
         return 0
     # The websockets need about a thousand descriptors on each side.

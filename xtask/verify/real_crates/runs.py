@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 
 import origin
 from catalogue import Program
-from containers import Container, control_group
+from control_groups import Container, control_group
 from inputs import original
 
 PROGRAMS_BINARY = "real-crates-programs"

@@ -28,7 +28,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import bars
-import containers
+import control_groups
 import namespaces
 import packages
 import references
@@ -73,7 +73,7 @@ def main() -> int:
     # The container is emptied and removed on the way out.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     os.umask(0o022)
-    containers.require_control_groups("real-programs", may_skip=options.quick)
+    control_groups.require_control_groups("real-programs", may_skip=options.quick)
     if options.probe:
         return 0
     if not options.tripod.is_file():
@@ -82,7 +82,7 @@ def main() -> int:
     if tools and not namespaces.are_allowed():
         if not options.quick:
             sys.exit("the roomy half cannot make a network namespace; run it as root, or pass --half tight")
-        containers.report_skip("real-programs", "root for its roomy half")
+        control_groups.report_skip("real-programs", "root for its roomy half")
         tools = []
     packages.install_missing([*programs, *tools])
     if tools and not shutil.which("ip", path=packages.ENVIRONMENT["PATH"]):

@@ -18,6 +18,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import containers
+import control_groups
 import kinds
 import packages
 
@@ -159,7 +160,7 @@ def figures(folder: Path) -> list[str]:
     with TemporaryDirectory(dir="/dev/shm") as tmpfs:
         shutil.copy(folder / "file", f"{tmpfs}/index")
         for number, (kind, line) in enumerate(kinds.write(folder).items()):
-            with containers.control_group(1 << 30, None) as group:
+            with control_groups.control_group(1 << 30) as group:
                 command = [*group.entry, *line.split(), "file", f"{tmpfs}/index", ":::", f"{tmpfs}/{number}"]
                 run = subprocess.Popen([folder / "tripod", "map", "--json", "--no-log", "--no-learn", *command], cwd=folder,
                                        env=packages.ENVIRONMENT | {"TRIPOD_SHARE_DIR": f"{folder}/share"}, stdout=subprocess.PIPE)
@@ -208,7 +209,7 @@ def holds(name: str, faults: list[str]) -> bool:
 
 def main() -> int:
     options = parse_options()
-    if os.geteuid() != 0 or containers.IS_VERSION_2 or containers.parent_group() is None:
+    if os.geteuid() != 0 or control_groups.IS_VERSION_2 or control_groups.parent_group() is None:
         sys.exit("this check needs root, and the memory controller of version 1")
     if options.probe:
         return 0

@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from containers import CONTAINERS, Container
+from containers import CONTAINERS
+from control_groups import Container
 from packages import ENVIRONMENT
 from programs import Program
 

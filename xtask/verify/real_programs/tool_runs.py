@@ -11,7 +11,7 @@ from pathlib import Path
 from textwrap import dedent
 
 import namespaces
-from containers import Container, control_group
+from control_groups import Container, control_group
 from runs import Launcher, checksums, new_home, with_environment
 from tools import COUNT, Tool
 

@@ -1,0 +1,1 @@
+../../xtask/verify/control_groups.py
