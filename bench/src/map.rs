@@ -2,9 +2,8 @@
 //!
 //! There are four workloads. A thousand runs of `true` show the cost of a tool per command: the
 //! wall and CPU time of the whole run, including startup, divided by the number of commands.
-//! Compressing files shows whether a tool slows real work down. Files of mixed sizes in a control
-//! group of 1 GiB show whether it finds the right number of concurrent commands itself; see
-//! [`mixed`]. Text on standard input shows how fast a tool deals it out; see [`pipe`].
+//! Compressing files shows whether a tool slows real work down. Text on standard input shows how
+//! fast a tool deals it out; see [`pipe`]. A single command shows the cost of a run itself.
 //!
 //! All tools get the same list on standard input, and as many jobs as there are processors. Their
 //! output is compared, to ensure that they do the same work.
@@ -30,7 +29,6 @@ use tools::{Contender, Tools};
 
 mod files;
 mod floor;
-mod mixed;
 mod pipe;
 mod tools;
 
@@ -64,7 +62,6 @@ pub(crate) struct MapArgs {
 pub(crate) enum Workload {
     Overhead,
     Work,
-    Mixed,
     Pipe,
     Start,
 }
@@ -76,7 +73,6 @@ struct Amount {
     true_rounds: u32,
     files: usize,
     file_rounds: u32,
-    mixed_files: usize,
     pipe_bytes: u64,
 }
 
@@ -90,7 +86,6 @@ impl Amount {
             true_rounds: given.unwrap_or(true_rounds),
             files,
             file_rounds: given.unwrap_or(file_rounds),
-            mixed_files: if args.quick { 14 } else { 140 },
             pipe_bytes: if args.quick { 50_000_000 } else { 1_000_000_000 },
         }
     }
@@ -120,7 +115,6 @@ pub(crate) fn run(args: &MapArgs, out: &mut impl Write) -> Result<Vec<Target>, B
             Workload::Overhead => overhead(&tools, &amount)?,
             Workload::Start => start(&tools, 5 * amount.true_rounds)?,
             Workload::Work => work(&tools, &amount)?,
-            Workload::Mixed => mixed::run(&tools, amount.mixed_files, amount.file_rounds)?,
             Workload::Pipe => pipe::run(&tools, amount.pipe_bytes, amount.file_rounds)?,
         };
         print(out, text)?;
@@ -185,7 +179,7 @@ fn work(tools: &Tools, amount: &Amount) -> Result<(String, Vec<Target>), BenchEr
     Ok((text, work_targets(&rows)))
 }
 
-/// Workload 5: the cost of a run itself.
+/// Workload 4: the cost of a run itself.
 fn start(tools: &Tools, rounds: u32) -> Result<(String, Vec<Target>), BenchError> {
     let contenders = tools.one_command();
     let lines = ["word".to_owned()];
@@ -204,7 +198,7 @@ fn start(tools: &Tools, rounds: u32) -> Result<(String, Vec<Target>), BenchError
     let table = report::comparison(&rows, 2);
     let commands = command_lines(&contenders);
     Ok((
-        format!("5. One command: ms from start to end, median of {rounds}\n{table}\n{commands}\n"),
+        format!("4. One command: ms from start to end, median of {rounds}\n{table}\n{commands}\n"),
         targets(&rows),
     ))
 }

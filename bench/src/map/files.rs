@@ -39,37 +39,13 @@ impl Files {
     /// # Errors
     /// If there are fewer, or `find` cannot be run.
     pub(super) fn find(count: usize) -> Result<Self, BenchError> {
-        Self::look(FIND, |text| first_lines(text, count))
-    }
-
-    /// Finds `count` files of mixed sizes from 100 KiB to 16 MiB, evenly spread by name.
-    ///
-    /// # Errors
-    /// If there are fewer, or `find` cannot be run.
-    pub(super) fn find_mixed(count: usize) -> Result<Self, BenchError> {
-        let words = FIND.map(|word| match word {
-            "+200k" => "+100k",
-            "-513k" => "-16M",
-            other => other,
-        });
-        Self::look(words, |text| {
-            let found = first_lines(text, count)?.len().max(text.lines().count());
-            let lines = first_lines(text, found)?;
-            Ok(lines.into_iter().step_by(found / count).take(count).collect())
-        })
-    }
-
-    fn look(
-        words: [&str; 12],
-        choose: impl FnOnce(&str) -> Result<Vec<String>, BenchError>,
-    ) -> Result<Self, BenchError> {
         let mut command = Command::new("find");
-        command.args(words).stdin(Stdio::null());
+        command.args(FIND).stdin(Stdio::null());
         // The exit code is ignored, because unreadable directories are skipped.
         let output = command
             .output()
             .map_err(|source| BenchError::Start { command: "find".to_owned(), source })?;
-        let paths = choose(&String::from_utf8_lossy(&output.stdout))?;
+        let paths = first_lines(&String::from_utf8_lossy(&output.stdout), count)?;
         let sizes = paths.iter().map(|path| fs::metadata(path).map(|file| file.len()));
         let bytes: io::Result<u64> = sizes.sum();
         let bytes = bytes.map_err(BenchError::prepare("tell the sizes of the files"))?;

@@ -1,4 +1,4 @@
-//! Workload 4: how fast a tool deals out its standard input to commands.
+//! Workload 3: how fast a tool deals out its standard input to commands.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -31,7 +31,7 @@ pub(super) fn run(
     let rows = rows(&contenders, &taken, |seconds| seconds);
     let rounds = rounds_of(&taken);
     let text = format!(
-        "4. `wc -l` of {} bytes on standard input: s per run, median of {rounds}\n{}\n{}   \
+        "3. `wc -l` of {} bytes on standard input: s per run, median of {rounds}\n{}\n{}   \
          The counts of all blocks add up to the lines of the input.\n\n",
         thousands(lines * LINE.len() as u64),
         report::comparison(&rows, 2),

@@ -32,7 +32,6 @@ fn a_quick_run_is_smaller_and_given_rounds_hold_for_both_workloads() {
         true_rounds: 7,
         files: 200,
         file_rounds: 6,
-        mixed_files: 140,
         pipe_bytes: 1_000_000_000,
     };
     assert_eq!(amount, expected);

@@ -110,25 +110,6 @@ impl Tools {
         ]
     }
 
-    /// The same with fixed numbers of jobs, and with tools that choose the number themselves.
-    pub(super) fn compress_unasked(&self) -> Vec<(String, Contender)> {
-        let own = r#"xz -9 -c "$1" | wc -c"#;
-        let template = "xz -9 -c {} | wc -c";
-        let fixed = (1..=4).map(|jobs: u32| {
-            let jobs = jobs.to_string();
-            let words = ["-P", &jobs, "-d", "\\n", "-n1", SHELL, "-c", own, "sh"];
-            (format!("xargs -P {jobs}"), self.contender(XARGS, &words))
-        });
-        let memfree = ["--plain", "--memfree", "200M", template];
-        let tripod = || self.contender(TRIPOD, &["map", template]);
-        let found = [
-            ("parallel --memfree", self.contender(PARALLEL, &memfree)),
-            ("tripod, first run", tripod()),
-            ("tripod, second run", tripod()),
-        ];
-        fixed.chain(found.map(|(name, contender)| (name.to_owned(), contender))).collect()
-    }
-
     fn contender(&self, name: &'static str, arguments: &[&str]) -> Contender {
         let (tool, program) = match name {
             XARGS_SHELL => (XARGS, XARGS.into()),
@@ -147,12 +128,8 @@ impl Contender {
     /// # Errors
     /// If it cannot be started or fails.
     pub(super) fn run(&self, input: &Path) -> Result<Run, BenchError> {
-        self.run_with(input, Command::new(&self.program))
-    }
-
-    /// The same, with `command` as a wrapper that gets the tool and its arguments.
-    pub(super) fn run_with(&self, input: &Path, mut command: Command) -> Result<Run, BenchError> {
         let input = File::open(input).map_err(BenchError::prepare("read the arguments"))?;
+        let mut command = Command::new(&self.program);
         command.args(&self.arguments).stdin(Stdio::from(input)).env("PARALLEL_SHELL", SHELL);
         for name in UNSET {
             command.env_remove(name);
@@ -165,10 +142,6 @@ impl Contender {
         }
         let Run { status, stderr, .. } = run;
         Err(BenchError::Failed { command: self.command_line(), status, stderr })
-    }
-
-    pub(super) fn program(&self) -> &Path {
-        &self.program
     }
 
     /// The command line as a user would type it.
