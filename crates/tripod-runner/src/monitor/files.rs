@@ -153,9 +153,10 @@ impl FileNotes {
         let noted_at = writes::file_time();
         let counts = Vec::from_iter(pids.iter().filter_map(|&it| Some((it, writes::counts(it)?))));
         let files = Vec::from_iter(pids.iter().flat_map(|pid| held_by(*pid, &pids)));
-        // A dying process shows no command line, and then no files. The note from its lifetime is the better one.
+        // A dying process shows no command line, and then no files and counts. The note from its lifetime is the better one.
         let has_files = files.iter().chain(&self.latest.files).any(|it| it.pid == pids[0]);
-        if has_files && table::words(pids[0]).is_empty() {
+        let has_sent = self.latest.writes.sent_elsewhere_bytes() > 0;
+        if (has_files || has_sent) && table::words(pids[0]).is_empty() {
             return;
         }
         let repeatable = files.iter().filter(|held| held.may_be_written_again());

@@ -45,9 +45,11 @@ impl NamedFiles {
             Ok(path) => path.is_dir().then_some(path),
             Err(_) => path.parent()?.canonicalize().ok().filter(|it| it.is_dir()),
         };
-        let paths = BTreeSet::from_iter(self.paths().into_iter().chain([self.directory.clone()]));
+        let paths = BTreeSet::from_iter(self.paths());
         let folders = paths.into_iter().filter_map(folder_of);
-        Vec::from_iter(BTreeSet::from_iter(folders.filter(|it| open_files::is_of_user(it))))
+        // In a script, `/` alone is a division.
+        let folders = folders.filter(|it| *it != Path::new("/") && open_files::is_of_user(it));
+        Vec::from_iter(BTreeSet::from_iter(folders.chain(self.directory.canonicalize())))
     }
 
     /// The paths that the command and its scripts name.

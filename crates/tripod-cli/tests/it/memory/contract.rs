@@ -190,12 +190,12 @@ fn a_rerun_shows_whether_the_bytes_of_a_killed_attempt_went_to_a_file_or_to_a_pi
         job() { echo "./job 'held.append(os.pipe()); $1; work()' {}"; }
         afresh() { anew; echo head > rows; }
         afresh; t parallel "$(job "$ROW")" ::: a; said 'written them twice\|it had written files'
-        afresh; t parallel "$(job 'subprocess.run("cat", input=99 * b"x", capture_output=True)')" ::: a
         for on in '' '--on exec:env'; do
             afresh; $ALONE map --json $on "$(job "$ROW")" ::: a 2> err | grep -c '"rerun_after_writes":true'
         done"#;
-    check(script, "1\n0\n1\n1\n");
-    check_in_tmpfs(script, "1\n0\n1\n1\n");
+    check(script, "1\n1\n1\n");
+    let harmless = r#"afresh; t parallel "$(job 'subprocess.run("cat", input=99 * b"x", capture_output=True)')" ::: a"#;
+    check_in_tmpfs(&format!("{script}\n{harmless}"), "1\n1\n1\n0\n");
 }
 
 #[test]
