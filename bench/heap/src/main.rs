@@ -1,12 +1,10 @@
-//! `tripod-bench-heap cost` measures `CountingAllocator` beside the allocators that it wraps, and `service` a web service
-//! with more load than memory. `soak` loads one with many kinds of routes for ten minutes. `batch` converts JSON
-//! files of mixed sizes.
+//! `tripod-bench-heap service` measures a web service with more load than memory. `soak` loads one
+//! with many kinds of routes for ten minutes. `batch` converts JSON files of mixed sizes.
 //! Each competitor runs in a process of its own, and they take turns.
 
 mod allocator;
 mod batch;
 mod convert;
-mod cost;
 mod crowd;
 mod group;
 #[allow(dead_code, reason = "it belongs to tripod-bench")]
@@ -26,6 +24,9 @@ use std::time::Duration;
 
 /// Doubled while a target is undecided.
 const ROUNDS: u32 = 6;
+const USAGE: &str = "\
+usage: tripod-bench-heap service [ALLOCATOR] [ROUNDS] | soak ALLOCATOR [SECONDS] | \
+batch ALLOCATOR [ROUNDS]; ALLOCATOR is malloc, mimalloc or jemalloc";
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -34,7 +35,6 @@ fn main() -> Result<()> {
     let inner =
         |name| allocator::NAMES.iter().position(|known| *known == name).ok_or("no such allocator");
     match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
-        ["cost"] => cost::compare(),
         ["service"] => service::compare(0, ROUNDS),
         ["service", name] => service::compare(inner(name)?, ROUNDS),
         ["service", name, rounds] => {
@@ -43,13 +43,14 @@ fn main() -> Result<()> {
         ["soak", name] => soak::run(inner(name)?, Duration::from_secs(600)),
         ["soak", name, seconds] => soak::run(inner(name)?, Duration::from_secs(seconds.parse()?)),
         ["batch", name] => batch::compare(inner(name)?, ROUNDS),
-        ["batch", name, rounds] => batch::compare(inner(name)?, rounds.parse::<NonZeroU32>()?.get()),
-        ["convert", directory, limit, number] => convert::run(directory.as_ref(), limit, number.parse()?),
-        ["work", work] => cost::work(work),
+        ["batch", name, rounds] => {
+            batch::compare(inner(name)?, rounds.parse::<NonZeroU32>()?.get())
+        }
+        ["convert", directory, limit, number] => {
+            convert::run(directory.as_ref(), limit, number.parse()?)
+        }
         ["serve", limit, number] => server::serve(limit, number.parse()?),
-        _ => Err("usage: tripod-bench-heap cost | service [ALLOCATOR] [ROUNDS] | soak ALLOCATOR [SECONDS] | \
-                  batch ALLOCATOR [ROUNDS]; ALLOCATOR is malloc, mimalloc or jemalloc"
-            .into()),
+        _ => Err(USAGE.into()),
     }
 }
 
