@@ -19,7 +19,7 @@ use tripod_api::{NewSchedule, Policy, QueueSettings, Rescheduling, Selection, Su
 
 use limits::SchemaLimits;
 
-#[path = "../../crates/tripod-server/src/http/limits.rs"]
+#[path = "../../program/server/src/http/limits.rs"]
 #[allow(dead_code, reason = "the server checks more than bodies")]
 mod limits;
 

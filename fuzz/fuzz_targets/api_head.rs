@@ -7,7 +7,7 @@
 use libfuzzer_sys::fuzz_target;
 use url::{Host, Url};
 
-#[path = "../../crates/tripod-server/src/access/origin.rs"]
+#[path = "../../program/server/src/access/origin.rs"]
 mod origin;
 
 /// The part before the first line feed is the host, the rest is the origin.

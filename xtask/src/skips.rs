@@ -1,7 +1,7 @@
 //! The tests that have left something unchecked, because the machine lacks what they need.
 //!
 //! Cargo counts such a test as passed. So the test appends a line `NAME lacks WHAT` to the file that [`VARIABLE`] names
-//! (`crates/tripod-testing`), and `ci` and `verify` read that file.
+//! (`support/testing`), and `ci` and `verify` read that file.
 
 use std::path::Path;
 use std::{env, fs, io};

@@ -19,7 +19,7 @@ use crate::error::TaskError;
 
 const TARGET: &str = "wasm32-unknown-unknown";
 const DIST: &str = "crates/tripod-dashboard/dist";
-const STATIC: &str = "crates/tripod-web/static";
+const STATIC: &str = "dashboard/static";
 const PROGRAM: &str = "tripod.wasm";
 
 /// Builds the page and stores it. With `is_check`, only compares it with the stored page. Returns whether the stored

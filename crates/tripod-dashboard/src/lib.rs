@@ -4,7 +4,7 @@
 //! addresses, so it works below any path. It leaves out the features that the server does not have. For a service
 //! without a task server, it shows only the metrics.
 //!
-//! The files in `dist` are made by `cargo xtask web` from `crates/tripod-web`. They are stored compressed, and contain
+//! The files in `dist` are made by `cargo xtask web` from `dashboard`. They are stored compressed, and contain
 //! no reference to another site.
 //!
 //! `docs/design/dashboard.md` explains the design, and lists the limits.

@@ -8,21 +8,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::Finding;
 use super::imports::Module;
+use super::manifests::member_folder;
 use super::tree::Tree;
 
-pub(super) const CRATES: &[&str] = &[
-    "tripod-cli",
-    "tripod-batch",
-    "tripod-fleet",
-    "tripod-os",
-    "tripod-text",
-    "tripod-machine",
-    "tripod-share",
-    "tripod-runner",
-    "tripod-client",
-    "tripod-work",
-    "tripod-server",
-];
+/// The crates outside `program/` that are checked too.
+const OTHERS: [&str; 4] =
+    ["crates/tripod-cli", "crates/tripod-client", "support/os", "support/text"];
 
 /// The path of a module from the root of its crate.
 type Path<'a> = &'a [&'a str];
@@ -31,7 +22,10 @@ type Path<'a> = &'a [&'a str];
 type Graph<'a> = BTreeMap<Path<'a>, BTreeMap<Path<'a>, String>>;
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
-    CRATES.iter().flat_map(|name| check_crate(tree, &format!("crates/{name}/src"))).collect()
+    let folders = BTreeSet::from_iter(tree.paths().filter_map(member_folder));
+    let checked =
+        folders.into_iter().filter(|it| it.starts_with("program/") || OTHERS.contains(it));
+    checked.flat_map(|folder| check_crate(tree, &format!("{folder}/src"))).collect()
 }
 
 fn check_crate(tree: &Tree, sources: &str) -> Vec<Finding> {
@@ -106,7 +100,7 @@ mod tests {
 
     /// Returns the findings in a crate with these files, without the crate's folder.
     fn findings(files: &[(&str, &str)]) -> Vec<String> {
-        const SOURCES: &str = "crates/tripod-os/src/";
+        const SOURCES: &str = "support/os/src/";
         let paths: Vec<_> = files.iter().map(|(file, _)| format!("{SOURCES}{file}")).collect();
         let files: Vec<_> = paths.iter().zip(files).map(|(path, file)| (&**path, file.1)).collect();
         let findings = check(&Tree::of(&files));

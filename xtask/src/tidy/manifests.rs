@@ -46,8 +46,8 @@ pub(super) fn workspace(tree: &Tree) -> Table {
 pub(super) fn member_folder(path: &str) -> Option<&str> {
     let mut parts = path.split('/');
     let folder_parts = match parts.next()? {
-        "crates" => 2,
-        "xtask" => 1,
+        "crates" | "program" | "support" => 2,
+        "dashboard" | "xtask" => 1,
         _ => return None,
     };
     let (end, _) = path.match_indices('/').nth(folder_parts - 1)?;

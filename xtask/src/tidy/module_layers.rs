@@ -16,7 +16,7 @@ type Layer = (&'static str, &'static [&'static str]);
 
 const LAYERS: [(&str, &[Layer]); 3] = [
     (
-        "crates/tripod-machine/src",
+        "program/machine/src",
         &[
             ("resources", &[]),
             ("tuning", &[]),

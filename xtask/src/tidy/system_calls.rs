@@ -1,6 +1,7 @@
 //! Only `tripod-os` makes system calls, so that a port to another operating system changes a single crate.
 
 use super::Finding;
+use super::manifests::member_folder;
 use super::tree::Tree;
 
 const OS: &str = "tripod-os";
@@ -8,9 +9,8 @@ const SIGNS: [&str; 4] = ["libc::", "rustix::", "\"/proc", "\"/sys"];
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let is_checked = |file: &str| {
-        file.starts_with("crates/")
-            && file.split('/').nth(1) != Some(OS)
-            && file.split('/').nth(2) == Some("src")
+        let folder = member_folder(file).filter(|it| !["support/os", "xtask"].contains(it));
+        folder.is_some_and(|folder| file[folder.len()..].starts_with("/src/"))
             && file.ends_with(".rs")
             && !file.ends_with("/tests.rs")
     };
@@ -39,7 +39,7 @@ mod tests {
     #[test]
     fn only_the_crate_for_the_system_and_tests_may_call_it() {
         let text = "use libc::SIGINT;\nlet a = 1;\nread(\"/proc/self\");\n#[cfg(test)]\nmod tests {\nuse rustix::fs;";
-        let files = [("crates/tripod-memory/src/a.rs", text), ("crates/tripod-os/src/a.rs", text)];
+        let files = [("crates/tripod-memory/src/a.rs", text), ("support/os/src/a.rs", text)];
         assert_places(
             check,
             &files,

@@ -1,6 +1,7 @@
 //! The page on unsafe code lists each module that has some, and each proof that a comment names exists.
 
 use super::Finding;
+use super::manifests::member_folder;
 use super::tree::Tree;
 
 const PAGE: &str = "docs/design/unsafe.md";
@@ -36,7 +37,8 @@ fn has_unsafe(text: &str) -> bool {
 /// The crate's name without `tripod-`, and the path below its `src`; `None` for tests and other files.
 fn library_source(path: &str) -> Option<(&str, &str)> {
     let is_test = path.ends_with("/tests.rs") || path.ends_with("/model.rs");
-    path.strip_prefix("crates/tripod-")?.split_once("/src/").filter(|_| !is_test)
+    let folder = member_folder(path).filter(|folder| *folder != "xtask" && !is_test)?;
+    Some((folder.rsplit(['/', '-']).next()?, path[folder.len()..].strip_prefix("/src/")?))
 }
 
 /// Whether a row of the crate names the file, or a folder that contains it.
@@ -59,14 +61,14 @@ mod tests {
     fn a_module_that_the_table_lacks_is_found() {
         let page = (PAGE, "| os | `a.rs`, `b/` | calls |\n| web | `c.rs` | calls |");
         let files =
-            ["a.rs", "b/d.rs", "c.rs", "e/tests.rs"].map(|it| format!("crates/tripod-os/src/{it}"));
+            ["a.rs", "b/d.rs", "c.rs", "e/tests.rs"].map(|it| format!("support/os/src/{it}"));
         let [a, b, c, e] = files.each_ref().map(|path| (path.as_str(), "let x = unsafe { *p };"));
         assert_places(check, &[page, a, b, c, e], &[c.0]);
     }
 
     #[test]
     fn a_proof_that_does_not_exist_is_found() {
-        let source = ("crates/tripod-os/src/a.rs", "// SAFETY: it fits (proof `fits`).");
+        let source = ("support/os/src/a.rs", "// SAFETY: it fits (proof `fits`).");
         assert_places(check, &[source, (PROPERTIES, "fn fits(")], &[]);
         assert_places(check, &[source, (PROPERTIES, "fn fits_well(")], &[source.0]);
     }

@@ -30,7 +30,7 @@ mod layout;
 mod scale;
 #[path = "../../../crates/tripod-memory/src/accounting/ledger/sums.rs"]
 mod sums;
-#[path = "../../../crates/tripod-os/src/memory/geometry.rs"]
+#[path = "../../../support/os/src/memory/geometry.rs"]
 mod sys;
 #[path = "../../../crates/tripod-memory/src/api/counting/tag.rs"]
 mod tag;

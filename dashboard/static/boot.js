@@ -1,5 +1,5 @@
 // The browser's side of the dashboard: it reports events to the WebAssembly program, and carries out its requests. The
-// program itself is Rust; see crates/tripod-web/src/app.rs.
+// program itself is Rust; see dashboard/src/app.rs.
 
 const page = document.getElementById('page');
 const nodes = [page];
