@@ -34,10 +34,12 @@ const TESTS: [Step; 3] = [
     step("real-crates", "xtask/verify/real_crates/compare.py --quick"),
 ];
 
-const BESIDE_TEST: [Step; 3] = [
+const BESIDE_TEST: [Step; 4] = [
     // It has a build folder of its own, so it does not keep `TESTS` from starting.
     step("web", "cargo xtask web --check"),
     step("clippy", "cargo clippy --workspace --all-targets --all-features --locked -- -D warnings"),
+    // In the workspace, the program turns on features of the crates below the three parts. A user's program does not.
+    step("parts-alone", "cargo clippy --package=tripod-scheduler --locked -- -D warnings"),
     // The tests leave time on the processors, and the step `real-crates` then finds its programs built.
     step("real-crates-build", "xtask/verify/real_crates/compare.py --quick --build-only"),
 ];

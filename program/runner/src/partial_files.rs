@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tripod_machine::estimates::hash;
 use tripod_os::private;
-use tripod_os::process::{open_files, own_id};
+use tripod_os::process::{open_files, own_id, writes};
 use tripod_text::printable::one_line;
 
 pub(crate) use named::{NamedFiles, paths_below};
@@ -85,7 +85,7 @@ pub(crate) async fn prepare_rerun(named: NamedFiles) -> Vec<PathBuf> {
         let folders = named.folders();
         let with_device = folders.iter().filter_map(|it| Some((it.metadata().ok()?.dev(), it)));
         for folder in BTreeMap::from_iter(with_device).into_values() {
-            let flushed = File::open(folder).and_then(|it| tripod_os::disk::sync_file_system(&it));
+            let flushed = File::open(folder).and_then(|it| writes::sync_file_system(&it));
             if let Err(error) = flushed {
                 tracing::debug!(%error, "cannot flush a file system before a rerun");
             }

@@ -54,16 +54,6 @@ pub fn sync_all(file: &File) -> io::Result<()> {
     file.sync_all().or_else(|error| sync_if_unsupported(file, error))
 }
 
-/// Writes all changed pages of the file system that holds `file` to its disk. Outside Linux, this does nothing.
-#[cfg_attr(
-    any(miri, not(target_os = "linux")),
-    allow(unused_variables, reason = "it does nothing")
-)]
-pub fn sync_file_system(file: &File) -> io::Result<()> {
-    on_linux!(rustix::fs::syncfs(file)?);
-    Ok(())
-}
-
 /// As [`File::sync_data`], but it also works on the network disks of macOS.
 pub fn sync_data(file: &File) -> io::Result<()> {
     file.sync_data().or_else(|error| sync_if_unsupported(file, error))

@@ -461,9 +461,13 @@ fn hot_paths() -> Check {
 
 /// Code outside a feature does not need code behind it. README's first command builds the program this way.
 fn lints_without_features() -> Check {
-    let command = "clippy --package=tripod-metrics --package=tripod-history --package=tripod-memory --package=tripod \
-                   --package=tripod-cli --no-default-features --locked -- -D warnings";
-    Check::new("no-features", Load::Machine, cargo(&Vec::from_iter(command.split(' '))))
+    // One by one, since cargo joins the features of all packages in one call.
+    let line = format!(
+        "for part in -metrics -history -memory -scheduler -queue '' -cli; do \
+         {} clippy --package=tripod$part --no-default-features --locked -- -D warnings || exit; done",
+        cargo(&[]).join(" ")
+    );
+    Check::new("no-features", Load::Machine, ["sh", "-c", &line].map(str::to_owned).to_vec())
 }
 
 /// The documentation of all items builds, and its links lead somewhere.

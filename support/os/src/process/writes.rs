@@ -48,6 +48,17 @@ pub fn file_time() -> SystemTime {
     SystemTime::now()
 }
 
+/// Writes all changed pages of the file system that holds `file` to its disk, so that the next write to each of them is
+/// counted. Outside Linux, this does nothing.
+#[cfg_attr(
+    any(miri, not(target_os = "linux")),
+    allow(unused_variables, reason = "it does nothing")
+)]
+pub fn sync_file_system(file: &std::fs::File) -> std::io::Result<()> {
+    on_linux!(rustix::fs::syncfs(file)?);
+    Ok(())
+}
+
 /// Rounds `bytes` up to whole pages.
 pub fn in_pages(bytes: u64) -> u64 {
     bytes.next_multiple_of(rustix::param::page_size() as u64)
