@@ -17,7 +17,7 @@ use tripod_text::console::{self, EXIT_USAGE, say};
 use tripod_text::failure::Failure;
 
 use crate::settings::SettingsError;
-use crate::verbs::{Verb, map, no_effect, parallel, run, xargs};
+use crate::verbs::{Verb, map, option_rules, parallel, run, xargs};
 
 mod allocator;
 mod help;
@@ -95,7 +95,7 @@ impl Cli {
                 words.splice(2..2, flags);
                 matches = Self::matches(&words);
             }
-            no_effect::check_batch(&typed, &matches);
+            option_rules::check_batch(&typed, &matches);
         }
         Ok(Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
     }

@@ -38,11 +38,10 @@ mod log;
 mod ls;
 mod man;
 pub(crate) mod map;
-pub(crate) mod no_effect;
 #[cfg(feature = "seal")]
 mod open;
+pub(crate) mod option_rules;
 mod output;
-mod overwrite;
 pub(crate) mod parallel;
 #[cfg(feature = "serve")]
 mod pause;

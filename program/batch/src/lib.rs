@@ -9,6 +9,7 @@
 //! | [`output`] | captures the output of commands, and prints results and progress |
 //! | [`input`] | reads arguments and blocks of data |
 //! | [`log`] | writes the run log, resumes from it, and reads it for other verbs |
+//! | [`overwrite`] | refuses an output that would replace an input |
 //! | [`tasks`] | jobs and what holds them back: task files, dependencies, services, up-to-date checks |
 //! | [`engine`] | the event loop: submits jobs to [`tripod_runner`], retries them, and stops the run |
 #![allow(
@@ -24,6 +25,7 @@ pub mod input;
 pub mod log;
 pub mod named_files;
 pub mod output;
+pub mod overwrite;
 pub mod tasks;
 pub mod template;
 

@@ -2,7 +2,7 @@
 //!
 //! For reading, [`units`] parses sizes and durations, [`text_file`] decodes files as editors save them, and `pem` reads
 //! certificates and keys. For showing, [`console`](mod@crate::console) has messages and the log, [`failure`] the error
-//! that ends a verb, [`table`] tables, and [`printable`] escapes untrusted text.
+//! that ends a verb, [`no_effect`] warnings about options, [`table`] tables, and [`printable`] escapes untrusted text.
 #![allow(
     missing_docs,
     clippy::missing_errors_doc,
@@ -12,6 +12,7 @@
 
 pub mod console;
 pub mod failure;
+pub mod no_effect;
 #[cfg(feature = "pem")]
 pub mod pem;
 pub mod printable;

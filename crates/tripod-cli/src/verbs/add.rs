@@ -25,12 +25,12 @@ use tripod_text::failure::{Failure, OutputError, VerbResult};
 use tripod_text::text_file::{self, TextFileError};
 use tripod_text::units::{parse_duration, parse_size, whole_ms};
 
-use super::overwrite::ProtectedFiles;
 use super::remote::filter::parse_label;
 use super::remote::time::{parse_start, warn_if_long_past};
 use super::remote::{ServerArgs, print_as};
 use super::unread_input::UnreadInput;
 use super::wait;
+use tripod_batch::overwrite::ProtectedFiles;
 
 const AFTER_HELP: &str = "\
 The server runs COMMAND on its own machine, within its memory budget. A COMMAND of one word is run by `sh -c`; \

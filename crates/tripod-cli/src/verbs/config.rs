@@ -11,8 +11,8 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
 use super::output::{RECORD_VERSION, print_or, write_json};
-use super::overwrite::ProtectedFiles;
 use crate::settings::{self, Origin, Setting};
+use tripod_batch::overwrite::ProtectedFiles;
 
 /// The column in which the origins begin.
 const ORIGIN_COLUMN: usize = 46;

@@ -13,7 +13,7 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
 use super::output::write_record;
-use super::overwrite::ProtectedFiles;
+use tripod_batch::overwrite::ProtectedFiles;
 
 mod backup;
 pub(super) mod files;

@@ -16,9 +16,9 @@ use tripod_text::console::say;
 use tripod_text::failure::{Failure, VerbResult};
 
 use self::file::{KeyFile, NewKeyFile};
-use super::no_effect;
 use super::output::{print, write_record};
-use super::overwrite::ProtectedFiles;
+use tripod_batch::overwrite::ProtectedFiles;
+use tripod_text::no_effect;
 
 mod file;
 mod prompt;

@@ -15,11 +15,11 @@ use tripod_text::units::plural;
 
 use super::launch::Launch;
 use super::launch::fleet::{FleetArgs, WorkDirectory};
-use super::overwrite::BatchFiles;
 use super::unread_input::{UnreadInput, is_stdin};
 use args::misplaced::{self, quoted};
 use args::{MapArgs, split_lists};
 use tripod_batch::input::{BlockInput, Input, Lack, ListOrigin, Source};
+use tripod_batch::overwrite::BatchFiles;
 use tripod_batch::tasks::Work;
 use tripod_batch::template::{Shell, Syntax, Template, TemplateError, Text};
 
@@ -163,7 +163,8 @@ fn check_outputs(
     command: &[OsString],
     input: &Input,
 ) -> Result<BatchFiles, Failure> {
-    let mut files = BatchFiles::new(args.output.has_files(), args.log.as_deref());
+    let mut files =
+        BatchFiles::new(crate::settings::files(), args.output.has_files(), args.log.as_deref());
     files.add_command_line(command, &input.lists);
     files.add_arguments(&fleet.send);
     files.read.add_all("--send-all", &fleet.send_all);

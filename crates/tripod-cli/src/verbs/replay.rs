@@ -21,10 +21,10 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::text_file;
 use tripod_text::units::Elapsed;
 
-use super::no_effect;
 use super::output::{RECORD_VERSION, print_or, write_json};
-use super::overwrite::ProtectedFiles;
 use tripod_batch::log::{Details, RunLog};
+use tripod_batch::overwrite::ProtectedFiles;
+use tripod_text::no_effect;
 
 const AFTER_HELP: &str = "\
 LOG is a file in the Standard Workload Format, plain or compressed with gzip, such as those of the \

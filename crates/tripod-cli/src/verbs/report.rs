@@ -15,11 +15,11 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
 use super::output::{print_or, write_record};
-use super::overwrite::{ProtectedFiles, has_other_than_html};
 use totals::Totals;
 use tripod_batch::log::location::{self, REPORT};
 use tripod_batch::log::{Details, RunLog};
 use tripod_batch::named_files::paths_in;
+use tripod_batch::overwrite::{ProtectedFiles, has_other_than_html};
 
 mod activity;
 pub(super) mod outputs;

@@ -15,9 +15,9 @@ use tripod_text::printable::one_line;
 
 use super::launch::{BatchArgs, Launch};
 use super::output::print_or;
-use super::overwrite::BatchFiles;
 use super::unread_input::{UnreadInput, is_stdin};
 use tripod_batch::input::Source;
+use tripod_batch::overwrite::BatchFiles;
 use tripod_batch::tasks::file::{TaskFile, TaskList};
 use tripod_batch::tasks::{RecordStore, Work};
 use tripod_batch::template::Syntax;
@@ -116,7 +116,8 @@ fn check_outputs(
     file: &TaskFile,
     tasks: &TaskList,
 ) -> Result<BatchFiles, Failure> {
-    let mut files = BatchFiles::new(args.output.has_files(), args.log.as_deref());
+    let mut files =
+        BatchFiles::new(crate::settings::files(), args.output.has_files(), args.log.as_deref());
     files.read.add_input("the task file", &file.path);
     files.read.add_all("the sheet", tasks.sources().sheets());
     files.add_arguments(tasks.input_files());

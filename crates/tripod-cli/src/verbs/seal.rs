@@ -18,7 +18,7 @@ use tripod_text::units::Size;
 use self::progress::ByteProgress;
 use self::public_keys::PublicKeyError;
 use crate::verbs::key::{KeyError, KeyFileArgs};
-use crate::verbs::overwrite::has_plain_data;
+use tripod_batch::overwrite::has_plain_data;
 
 mod kept;
 pub(super) mod progress;

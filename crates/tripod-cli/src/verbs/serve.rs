@@ -21,7 +21,7 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::{parse_duration, parse_memory};
 
 use super::cluster::member_failure;
-use super::no_effect;
+use tripod_text::no_effect;
 
 const AFTER_HELP: &str = "\
 Only your user can connect to the socket, so it needs no token. The loopback address needs none \

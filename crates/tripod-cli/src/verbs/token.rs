@@ -18,7 +18,7 @@ use tripod_text::printable::one_line;
 
 use super::data::files;
 use super::output::print;
-use super::overwrite::ProtectedFiles;
+use tripod_batch::overwrite::ProtectedFiles;
 
 const CLUSTER_TOKENS: &str = "/v1/cluster/tokens";
 

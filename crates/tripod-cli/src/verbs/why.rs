@@ -15,13 +15,13 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::Elapsed;
 
 use super::output::{print_or, write_record};
-use super::overwrite::ProtectedFiles;
 #[cfg(feature = "serve")]
 use super::remote::{self, ServerArgs};
 use super::report::outputs::stderr_tail;
 use command::CommandExplanation;
 use run::RunExplanation;
 use tripod_batch::log::{Details, RunLog, find_command, location};
+use tripod_batch::overwrite::ProtectedFiles;
 
 mod command;
 mod run;

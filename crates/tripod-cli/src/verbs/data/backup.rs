@@ -21,8 +21,8 @@ use tripod_text::units::plural;
 
 use super::files;
 use crate::verbs::output::{print, write_record};
-use crate::verbs::overwrite::ProtectedFiles;
 use crate::verbs::remote::{ServerArgs, client_failure, runtime};
+use tripod_batch::overwrite::ProtectedFiles;
 
 #[derive(Debug, Args)]
 pub(super) struct BackupArgs {

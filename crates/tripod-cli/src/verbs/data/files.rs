@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use tripod::queue::cluster::FOLDER;
 use tripod_server::access::tokens;
 
-use crate::verbs::overwrite::ProtectedFiles;
+use tripod_batch::overwrite::ProtectedFiles;
 
 const LOCK: &str = "log.lock";
 

@@ -12,7 +12,7 @@ use tripod_os::secret;
 use tripod_text::console::say;
 
 use super::{KeyError, prompt};
-use crate::verbs::no_effect;
+use tripod_text::no_effect;
 
 /// The content of a key file, with its password.
 pub(super) struct KeyFile {

@@ -16,8 +16,8 @@ use tripod_text::failure::Failure;
 use tripod_text::text_file::{self, TextFileError};
 
 use super::client_failure;
-use crate::verbs::no_effect;
-use crate::verbs::overwrite::ProtectedFiles;
+use tripod_batch::overwrite::ProtectedFiles;
+use tripod_text::no_effect;
 
 const TOKEN_FILE_BYTES_MAX: u64 = 1 << 20;
 

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use regex::bytes::{Regex, RegexBuilder};
 
-use crate::verbs::no_effect;
 use tripod_batch::input::{BlockInput, Columns, Csv, Grouping, Input, Items, ListOrigin, ListSpec};
 use tripod_batch::log::identity::Identity;
 use tripod_batch::template::{Bundling, Syntax};
+use tripod_text::no_effect;
 
 /// How the arguments are read and shared out.
 #[derive(Debug, Args)]
