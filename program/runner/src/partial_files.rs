@@ -21,7 +21,7 @@ use tripod_os::private;
 use tripod_os::process::{open_files, own_id, writes};
 use tripod_text::printable::one_line;
 
-pub(crate) use named::{NamedFiles, paths_below};
+pub(crate) use named::NamedFiles;
 pub(crate) use writer::Writer;
 
 mod named;
@@ -49,8 +49,6 @@ pub(crate) struct Evidence {
     pub(crate) has_written_files: bool,
     /// Whether the attempt has sent bytes that are neither output nor in its open files. They may have gone to pipes.
     pub(crate) has_sent_elsewhere: bool,
-    /// Whether a process has sent such bytes itself, and had no pipe open at the end.
-    pub(crate) has_sent_without_a_pipe: bool,
     /// The smallest size at which a command of this kind, this attempt included, has written files and then grown.
     pub(crate) early_write_at_bytes: Option<u64>,
     /// The files that the attempt had open at its end, and that a rerun may write again.
@@ -61,11 +59,8 @@ impl Evidence {
     /// Whether a killed attempt has written files that a rerun may write twice: by the kernel's counts, by the commands of
     /// its kind, or by the `named` files.
     pub(crate) async fn shows_written_files(&self, named: NamedFiles) -> bool {
-        let (repeatable, is_unpiped) = (self.repeatable.clone(), self.has_sent_without_a_pipe);
-        let has_change = move || {
-            let explained = |path: &Path| repeatable.contains(path);
-            named.has_change(explained) || (is_unpiped && named.has_change_in_tmpfs(explained))
-        };
+        let repeatable = self.repeatable.clone();
+        let has_change = move || named.has_change(|path| repeatable.contains(path));
         self.has_written_files
             || (self.has_sent_elsewhere
                 && (self.early_write_at_bytes.is_some() || on_blocking_thread(has_change).await))

@@ -235,7 +235,6 @@ impl FileNotes {
             may_have_gone_on: !is_exact,
             has_written_files: notes[0].writes.are_unexplained(),
             has_sent_elsewhere: notes[0].writes.sent_elsewhere_bytes() > 0,
-            has_sent_without_a_pipe: notes[0].writes.has_sent_without_a_pipe(),
             ..Evidence::default()
         };
         for note in notes {

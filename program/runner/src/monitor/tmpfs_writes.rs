@@ -3,14 +3,16 @@
 //! The kernel still counts the bytes that a command sends, and stamps each file with the time of its last change. A command
 //! has written a file if both have moved between two [notes](super::files), and no other command has had that file open.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use tripod_os::process::{open_files, own_id, writes};
 
-use crate::partial_files::paths_below;
+/// How many paths below a folder are looked at.
+const PATHS_MAX: usize = 4096;
 
 /// The files that one attempt has written below some folders of a tmpfs.
 #[derive(Debug)]
@@ -77,6 +79,18 @@ impl TmpfsWrites {
     }
 }
 
+/// The first paths below `top`, those of the upper folders first.
+fn paths_below(top: &Path) -> impl Iterator<Item = PathBuf> {
+    let mut paths = VecDeque::from([top.to_owned()]);
+    let breadth_first = std::iter::from_fn(move || {
+        let path = paths.pop_front()?;
+        let entries = fs::read_dir(&path).into_iter().flatten().flatten();
+        paths.extend(entries.take(PATHS_MAX - paths.len()).map(|entry| entry.path()));
+        Some(path)
+    });
+    breadth_first.take(PATHS_MAX)
+}
+
 /// When a file was last written or renamed; `None` if it is empty, or no file.
 fn changed_at(path: &Path) -> Option<SystemTime> {
     let file = path.metadata().ok().filter(|file| file.is_file() && file.len() > 0)?;
@@ -87,8 +101,6 @@ fn changed_at(path: &Path) -> Option<SystemTime> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     /// Runs `test` on the watch of an empty folder; the test names files within that folder.

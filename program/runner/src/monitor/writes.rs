@@ -43,8 +43,6 @@ struct ProcessWrites {
     /// The part of `sent_bytes` that can only have gone to files and to the output. That finds the writes which dirty no
     /// page: to a tmpfs, or to the end of a file to which another process has just appended.
     certain_bytes: u64,
-    /// Whether the process itself has sent such bytes and has no pipe open. They may have been the input of an ended child.
-    has_sent_without_a_pipe: bool,
 }
 
 /// The state that is kept from one measurement of the [`Writes`] to the next.
@@ -67,10 +65,6 @@ impl Writes {
         self.sent_bytes().saturating_sub(self.output.read_bytes.load(Ordering::Relaxed))
     }
 
-    pub(super) fn has_sent_without_a_pipe(&self) -> bool {
-        self.processes.iter().any(|process| process.has_sent_without_a_pipe)
-    }
-
     fn sent_bytes(&self) -> u64 {
         self.processes.iter().map(|process| process.sent_bytes).sum()
     }
@@ -80,7 +74,7 @@ impl Writes {
         let output_bytes = self.output.read_bytes.load(Ordering::Relaxed);
         let all_sent_bytes = self.sent_bytes();
         // It is unknown which process has printed. Without a dirtied page, each may have printed all of the output.
-        let of = |&ProcessWrites { sent_bytes, dirtied_bytes, certain_bytes, .. }: &_| {
+        let of = |&ProcessWrites { sent_bytes, dirtied_bytes, certain_bytes }: &_| {
             let unprinted_bytes = sent_bytes.saturating_sub(output_bytes);
             match sent_bytes.min(all_sent_bytes.saturating_sub(output_bytes)) {
                 _ if certain_bytes > output_bytes => [certain_bytes - output_bytes; 2],
@@ -148,16 +142,13 @@ impl WriteMeter {
             bytes > output_bytes
                 && (bytes >= output_bytes + SENT_BYTES_MIN || table::has_one_thread(pid))
         };
-        let has_sent_without_a_pipe = dirtied_bytes == 0
-            && is_evidence(sent_bytes)
-            && writes::sends_only_to_files_and(pid, &self.output.names)
-            && is_evidence(
-                sent_bytes.saturating_sub(writes::sent_by_children_bytes(pid, counts.sent_bytes)),
-            );
         // A pipe to a child is gone with that child.
-        let is_certain = has_sent_without_a_pipe && !table::has_reaped(pid);
+        let is_certain = dirtied_bytes == 0
+            && is_evidence(sent_bytes)
+            && !table::has_reaped(pid)
+            && writes::sends_only_to_files_and(pid, &self.output.names);
         let certain_bytes = if is_certain { sent_bytes } else { 0 };
-        ProcessWrites { sent_bytes, dirtied_bytes, certain_bytes, has_sent_without_a_pipe }
+        ProcessWrites { sent_bytes, dirtied_bytes, certain_bytes }
     }
 
     /// The kernel cancels whole pages. What a removal cancels beyond the bytes written so far must not hide later writes.

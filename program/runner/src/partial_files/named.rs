@@ -3,7 +3,7 @@
 //! The kernel counts no page for a write to a tmpfs, or to the end of a file to which another command has just appended.
 //! So its counts cannot tell `date >> rows` from `now=$(date)`. The time of `rows` can.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::Read;
@@ -11,7 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use tripod_os::process::{open_files, own_id, writes};
+use tripod_os::process::open_files;
 
 /// How much of a script is read, and how many names are looked up.
 const SCRIPT_BYTES_MAX: u64 = 64 << 10;
@@ -34,7 +34,7 @@ pub(crate) struct NamedFiles {
 impl NamedFiles {
     /// Whether a file has changed that the command or one of its scripts names, other than those that are `explained`.
     pub(crate) fn has_change(&self, explained: impl Fn(&Path) -> bool) -> bool {
-        let mut files = self.paths().into_iter().flat_map(|path| files_at(&path));
+        let mut files = self.paths().into_iter().flat_map(|path| path.canonicalize());
         files.any(|it| self.has_changed(&it) && !explained(&it))
     }
 
@@ -59,15 +59,6 @@ impl NamedFiles {
         let scripts = of_words.iter().filter_map(|path| script_at(path));
         let of_scripts = scripts.flat_map(|text| self.paths_in(OsStr::from_bytes(&text)));
         of_words.iter().cloned().chain(of_scripts.take(NAMES_MAX)).collect()
-    }
-
-    /// Whether the command's directory is in a tmpfs, and a file below it has changed that is not `explained`.
-    pub(crate) fn has_change_in_tmpfs(&self, explained: impl Fn(&Path) -> bool) -> bool {
-        let top = self.directory.canonicalize().ok().filter(|it| writes::is_in_tmpfs(it));
-        // This process keeps its logs and its output open.
-        let own = BTreeSet::from_iter(open_files::of(own_id()).into_iter().map(|file| file.path));
-        let is_news = |it: PathBuf| self.has_changed(&it) && !own.contains(&it) && !explained(&it);
-        top.is_some_and(|top| paths_below(&top).any(is_news))
     }
 
     fn has_changed(&self, path: &Path) -> bool {
@@ -115,18 +106,6 @@ impl NamedFiles {
     }
 }
 
-/// The first few thousand paths below `top`, those of the upper folders first.
-pub(crate) fn paths_below(top: &Path) -> impl Iterator<Item = PathBuf> {
-    let mut paths = VecDeque::from([top.to_owned()]);
-    let breadth_first = std::iter::from_fn(move || {
-        let path = paths.pop_front()?;
-        let entries = fs::read_dir(&path).into_iter().flatten().flatten();
-        paths.extend(entries.take(NAMES_MAX - paths.len()).map(|entry| entry.path()));
-        Some(path)
-    });
-    breadth_first.take(NAMES_MAX)
-}
-
 /// The beginning of the file at `path`, if that is a script.
 fn script_at(path: &Path) -> Option<Vec<u8>> {
     let path = path.canonicalize().ok().filter(|it| open_files::is_of_user(it) && it.is_file())?;
@@ -135,23 +114,6 @@ fn script_at(path: &Path) -> Option<Vec<u8>> {
     let ending = path.extension().unwrap_or_default();
     let has_ending = SCRIPT_ENDINGS.iter().any(|it| ending.eq_ignore_ascii_case(it));
     (has_ending || text.starts_with(b"#!")).then_some(text)
-}
-
-/// The real path of the file `path`. A new file counts no page only in a tmpfs. There, `path` can also be the folder of the
-/// files, or the beginning of their names, as for `split`.
-fn files_at(path: &Path) -> Vec<PathBuf> {
-    let (folder, prefix) = match path.canonicalize() {
-        Ok(file) if !file.is_dir() => return vec![file],
-        Ok(folder) => (Some(folder), OsStr::new("")),
-        Err(_) => (
-            path.parent().and_then(|it| it.canonicalize().ok()),
-            path.file_name().unwrap_or_default(),
-        ),
-    };
-    let folder = folder.filter(|it| writes::is_in_tmpfs(it));
-    let entries = folder.into_iter().flat_map(fs::read_dir).flatten().flatten();
-    let named = entries.filter(|it| it.file_name().as_bytes().starts_with(prefix.as_bytes()));
-    named.map(|entry| entry.path()).collect()
 }
 
 #[cfg(test)]

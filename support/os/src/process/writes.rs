@@ -69,17 +69,6 @@ pub fn name_of_pipe(pipe: impl AsFd) -> Option<PathBuf> {
     Some(format!("pipe:[{}]", rustix::fs::fstat(pipe).ok()?.st_ino).into())
 }
 
-/// The part of the `sent_bytes` of `pid` that comes from the children that it has reaped. That part also includes the threads
-/// that have ended.
-pub fn sent_by_children_bytes(pid: i32, sent_bytes: u64) -> u64 {
-    if !table::has_reaped(pid) {
-        return 0;
-    }
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let texts = threads.flat_map(|thread| kernel_file::read(thread.path().join("io")));
-    sent_bytes.saturating_sub(texts.flat_map(|text| crate::cgroup::stat(&text, "wchar:")).sum())
-}
-
 /// Whether `pid` has nothing open for writing but files and these `pipes`. A descriptor above 2 that it has inherited from this process counts as unused.
 pub fn sends_only_to_files_and(pid: i32, pipes: &[PathBuf]) -> bool {
     let is_inherited = |link: &Path, target: &PathBuf| {

@@ -155,12 +155,12 @@ fn rows_are_seen_although_another_process_has_just_written_to_their_page() {
 #[test]
 fn writes_that_send_no_page_to_a_disk_are_seen_in_the_files_that_the_command_names() {
     let script = r#"
-        for writes in 'date >> rows' 'echo $(date) >> rows' 'seq 9 | split -l 3 - part.' 'now=$(date)'; do
+        for writes in 'date >> rows' 'echo $(date) >> rows' 'now=$(date)'; do
             anew; echo head > rows; touch -d @0 rows
             t map --mem 60M "$writes; ./job 'grow(200)' {}; :" ::: a | cut -c1
             grep -c has_written_files .tripod/runs/1/events.jsonl
         done; :"#;
-    check_in_tmpfs(script, &("1\n1\n".repeat(3) + "1\n0\n"));
+    check_in_tmpfs(script, &("1\n1\n".repeat(2) + "1\n0\n"));
 }
 
 #[test]
@@ -177,10 +177,10 @@ fn parallel_sees_a_row_that_sends_no_page_to_a_disk_beside_the_output() {
 fn the_pipe_of_an_ended_child_does_not_hide_a_row_in_a_file_of_unknown_name() {
     let script = r#"
         for row in 'open("ro" + "ws", "a").write("x")' 'None'; do
-            anew; t map --mem 60M "./job 'subprocess.run(\"cat\", input=99 * b\"x\", capture_output=True); $row; grow(200)' {}" ::: a
-            grep -c has_written_files .tripod/runs/1/events.jsonl
-        done; :"#;
-    check_in_tmpfs(script, "1\n1\n1\n0\n");
+            anew; t parallel "./job 'subprocess.run(\"cat\", input=99 * b\"x\", capture_output=True); $row; work()'" ::: a
+        done
+        anew; t parallel "seq 9 | split -l 3 - part.; ./job 'work()'" ::: a"#;
+    check_in_tmpfs(script, "1\n0\n1\n");
 }
 
 #[test]
