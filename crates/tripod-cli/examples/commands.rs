@@ -26,17 +26,17 @@ use tokio::sync::mpsc;
 use tripod::MetricsCollector;
 use tripod_api::{Command, Word};
 use tripod_machine::ledger;
-use tripod_os::process::supervisor::{self, Role};
-use tripod_runner::Limits;
+use tripod_os::process::supervisor::{self, ForkRole};
+use tripod_runner::RunnerLimits;
 use tripod_runner::signals::Signals;
 use tripod_server::commands::{
-    CommandEnd, CommandSettings, CommandTask, CommandThread, Ending, TaskAttempt,
+    CommandEnd, CommandEnding, CommandSettings, CommandTask, CommandThread, TaskAttempt,
 };
 
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 const GRACE: Duration = Duration::from_secs(1);
 
-/// The commands that have ended as [`Ending::Interrupted`].
+/// The commands that have ended as [`CommandEnding::Interrupted`].
 static INTERRUPTED: Mutex<Vec<u64>> = Mutex::new(Vec::new());
 
 fn main() -> ExitCode {
@@ -45,8 +45,8 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     match supervisor::split() {
-        Ok(Role::Supervisor(code)) => code,
-        Ok(Role::Runner(signals)) => {
+        Ok(ForkRole::Supervisor(code)) => code,
+        Ok(ForkRole::Runner(signals)) => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime = runtime.expect("the system has a thread");
             let served = runtime.block_on(serve(settings, signals));
@@ -66,7 +66,7 @@ fn settings() -> Option<CommandSettings> {
     let budget_bytes = arguments.next()?.parse::<u64>().ok()? << 20;
     let jobs: NonZeroUsize = arguments.next()?.parse().ok()?;
     Some(CommandSettings {
-        limits: Limits::strict(jobs, budget_bytes),
+        limits: RunnerLimits::strict(jobs, budget_bytes),
         ledger: ledger::Settings::load().ok()?,
         folder,
         output_bytes_max: OUTPUT_BYTES_MAX,
@@ -107,7 +107,7 @@ async fn serve(settings: CommandSettings, signals: std::os::fd::OwnedFd) -> io::
 async fn handle(commands: CommandThread, request: Value) {
     if let Some(id) = request["run"].as_u64() {
         let end = commands.run(task(id, &request)).await;
-        if end.ending == Ending::Interrupted {
+        if end.ending == CommandEnding::Interrupted {
             INTERRUPTED.lock().expect("no holder panics").push(id);
         }
         respond(&record(id, &end));

@@ -45,18 +45,18 @@ pub(crate) struct Setting {
     /// The name of the flag, without dashes.
     pub(crate) name: String,
     pub(crate) value: OsString,
-    pub(crate) origin: Origin,
+    pub(crate) origin: SettingOrigin,
 }
 
 /// Where a setting was made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub(crate) enum Origin {
+pub(crate) enum SettingOrigin {
     Variable { variable: String },
     File { file: PathBuf, line: usize },
 }
 
-impl fmt::Display for Origin {
+impl fmt::Display for SettingOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Variable { variable } => write!(f, "${variable}"),
@@ -71,7 +71,7 @@ pub(crate) enum SettingsError {
     #[error("cannot read {path}: {}", error.with_remedy("make the file readable, or remove it"))]
     Read { path: PathBuf, error: TextFileError },
     #[error("{origin}: {problem}")]
-    Bad { origin: Origin, problem: SettingProblem },
+    Bad { origin: SettingOrigin, problem: SettingProblem },
 }
 
 /// The problem with one setting, or with one line of a settings file.
@@ -141,7 +141,7 @@ fn from_environment(arg: &Arg) -> Option<Setting> {
     let name = name_of(arg).to_owned();
     let variable = variable(&name);
     let value = env::var_os(&variable).filter(|value| !value.is_empty())?;
-    Some(Setting { name, value, origin: Origin::Variable { variable } })
+    Some(Setting { name, value, origin: SettingOrigin::Variable { variable } })
 }
 
 /// Warnings about variables that look like misspelt settings, such as `TRIPOD_MEMORY`. Other

@@ -90,7 +90,7 @@ pub use value::{QueryValue, Sample};
 
 use self::eval::{Evaluation, Grid};
 use self::lower::TIME_MAX_MS;
-use self::plan::Plan;
+use self::plan::QueryPlan;
 use self::series::{Matrix, Series};
 use crate::source::{SeriesPoints, Source};
 
@@ -135,10 +135,10 @@ impl Engine {
         check_time(time_ms)?;
         let matrix = self.evaluate(source, &plan, Grid::moment(time_ms))?;
         Ok(match plan {
-            Plan::Text(value) => QueryValue::String { time_ms, value },
-            Plan::Scalar(_) => QueryValue::Scalar(matrix[0].points[0]),
-            Plan::Vector(_) => QueryValue::Vector(matrix.into_iter().map(sample).collect()),
-            Plan::Range(_) => QueryValue::Matrix(owned(matrix)),
+            QueryPlan::Text(value) => QueryValue::String { time_ms, value },
+            QueryPlan::Scalar(_) => QueryValue::Scalar(matrix[0].points[0]),
+            QueryPlan::Vector(_) => QueryValue::Vector(matrix.into_iter().map(sample).collect()),
+            QueryPlan::Range(_) => QueryValue::Matrix(owned(matrix)),
         })
     }
 
@@ -158,9 +158,9 @@ impl Engine {
         let grid = self.grid(start_ms, end_ms, step_ms)?;
         let plan = lower::plan(query)?;
         let kind = match plan {
-            Plan::Range(_) => "range vector",
-            Plan::Text(_) => "string",
-            Plan::Scalar(_) | Plan::Vector(_) => {
+            QueryPlan::Range(_) => "range vector",
+            QueryPlan::Text(_) => "string",
+            QueryPlan::Scalar(_) | QueryPlan::Vector(_) => {
                 let mut matrix = self.evaluate(source, &plan, grid)?;
                 matrix.sort_by(|a, b| a.labels.cmp(&b.labels));
                 return Ok(QueryValue::Matrix(owned(matrix)));
@@ -190,7 +190,12 @@ impl Engine {
         Ok(grid)
     }
 
-    fn evaluate(&self, source: &dyn Source, plan: &Plan, grid: Grid) -> Result<Matrix, QueryError> {
+    fn evaluate(
+        &self,
+        source: &dyn Source,
+        plan: &QueryPlan,
+        grid: Grid,
+    ) -> Result<Matrix, QueryError> {
         Evaluation::new(source, &self.limits, self.stop.as_ref(), grid).run(plan)
     }
 }

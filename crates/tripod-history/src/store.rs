@@ -59,11 +59,11 @@ pub use maintain::Maintained;
 use maintain::Pipeline;
 pub use maintain::{FlushError, MaintenanceStats};
 pub use open::{Finding, OpenError};
-use open::{Opened, Unended};
+use open::{LoadedStore, Unended};
 pub use recording::AppendError;
 use recording::Recording;
 pub(crate) use span::Span;
-use stats::Counts;
+use stats::MaintenanceCounters;
 pub use stats::StoreStats;
 use tiers::Tiers;
 
@@ -94,7 +94,7 @@ pub struct Store {
     tiers: RwLock<Tiers>,
     pipeline: Mutex<Pipeline>,
     catalog: Mutex<Catalog>,
-    counts: Mutex<Counts>,
+    counts: Mutex<MaintenanceCounters>,
 }
 
 impl Store {
@@ -105,7 +105,7 @@ impl Store {
     pub fn in_memory(config: StoreConfig) -> Result<Self, ConfigError> {
         config.check()?;
         let tiers = open::empty_tiers(&config);
-        let opened = Opened {
+        let opened = LoadedStore {
             downsamplers: open::downsamplers(&tiers),
             sequences: vec![1; tiers.all.len()],
             unended: None,
@@ -156,11 +156,12 @@ impl Store {
         config: StoreConfig,
         dir: Option<PathBuf>,
         disk: Arc<dyn Disk>,
-        opened: Opened,
+        opened: LoadedStore,
         flushed_ms: Option<i64>,
     ) -> Self {
-        let Opened { tiers, catalog, downsamplers, sequences, unended, dir_lock, damaged, .. } =
-            opened;
+        let LoadedStore {
+            tiers, catalog, downsamplers, sequences, unended, dir_lock, damaged, ..
+        } = opened;
         let mut recording = Recording::default();
         if let Some(Unended { last_ms, columns }) = unended {
             columns.into_iter().for_each(|column| recording.end(column, last_ms.saturating_add(1)));
@@ -174,7 +175,10 @@ impl Store {
             tiers: RwLock::new(tiers),
             pipeline: Mutex::new(pipeline),
             catalog: Mutex::new(catalog),
-            counts: Mutex::new(Counts { blocks_damaged: damaged, ..Counts::default() }),
+            counts: Mutex::new(MaintenanceCounters {
+                blocks_damaged: damaged,
+                ..MaintenanceCounters::default()
+            }),
         }
     }
 

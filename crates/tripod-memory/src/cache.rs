@@ -24,7 +24,7 @@ use crate::accounting::ledger::{NodeId, ROOT};
 use crate::cache::depot::{BATCH_MAX, Batch};
 use crate::cache::guard::{CREDITS, Guard, MAGAZINES, Revoked};
 use crate::sync::{AtomicPtr, AtomicU32, AtomicU64, Ordering};
-use crate::sys::heap::{self, Shared};
+use crate::sys::heap::{self, FallibleArc};
 
 /// The newest buffer in a thread's cache for one size class at the collector's last sample, and how many buffers had
 /// been acquired by then.
@@ -164,12 +164,12 @@ pub(crate) struct CacheResult<T> {
 
 /// The counters of a thread for one class.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct ClassCounters {
     pub(crate) acquires: u64,
     pub(crate) requested_bytes: u64,
 }
 
-impl Counts {
+impl ClassCounters {
     pub(crate) fn add(&mut self, more: Self) {
         self.acquires += more.acquires;
         self.requested_bytes += more.requested_bytes;
@@ -178,7 +178,7 @@ impl Counts {
 
 impl Cache {
     /// Creates an empty cache; `None` if the allocation fails.
-    pub(crate) fn new(layouts: &[ClassLayout], sure: SureClasses) -> Option<Shared<Self>> {
+    pub(crate) fn new(layouts: &[ClassLayout], sure: SureClasses) -> Option<FallibleArc<Self>> {
         let mut has_room = true;
         let mut slots = |class: usize| {
             let count = layouts.get(class).map_or(0, |layout| limit_max(layout.size_bytes));
@@ -196,7 +196,7 @@ impl Cache {
             credits: std::array::from_fn(|_| Credit::new()),
             magazines,
         };
-        if has_room { Shared::new(cache) } else { None }
+        if has_room { FallibleArc::new(cache) } else { None }
     }
 
     #[inline(always)]
@@ -520,9 +520,9 @@ impl Cache {
         self.magazines[class].count(len);
     }
 
-    pub(crate) fn counts(&self, class: usize) -> Counts {
+    pub(crate) fn counts(&self, class: usize) -> ClassCounters {
         let magazine = &self.magazines[class];
-        Counts {
+        ClassCounters {
             acquires: magazine.acquires.load(Ordering::Relaxed),
             requested_bytes: magazine.requested.load(Ordering::Relaxed),
         }

@@ -25,16 +25,16 @@ use crate::accounting::arena::{RegionId, SizeClassArena, Slot};
 use crate::accounting::classes::SizeClasses;
 use crate::accounting::handle::{LEN_MAX, NO_CLASS, NODE_MAX};
 use crate::accounting::layout::ClassLayout;
-use crate::accounting::ledger::{Charge, Ledger, NodeId, ROOT, Refusal};
+use crate::accounting::ledger::{Charge, ChargeRefusal, Ledger, NodeId, ROOT};
 use crate::api::budget::BudgetError;
 use crate::api::buffer::AcquireError;
 use crate::cache::depot::{BATCH_MAX, Batch, Depot};
 use crate::cache::guard::MAGAZINES;
-use crate::cache::{Cache, Counts};
-use crate::engine::header::Header;
+use crate::cache::{Cache, ClassCounters};
+use crate::engine::header::RegionHeader;
 use crate::engine::leaks::{Leaks, OnLeak};
-use crate::engine::meter::Meter;
-use crate::engine::record::Record;
+use crate::engine::meter::EngineMetrics;
+use crate::engine::record::BudgetRecord;
 use crate::pressure::SystemMemory;
 use crate::sync::{Condvar, Mutex, MutexGuard, Ordering};
 use crate::sys::heap;
@@ -69,7 +69,7 @@ pub(crate) mod waiters;
 pub use collect::CollectStats;
 pub(crate) use collect::Ttl;
 use registry::Registered;
-pub(crate) use sums::{ClassSums, Sums};
+pub(crate) use sums::{ClassSums, EngineTotals};
 
 /// The state that a manager shares with its budgets, reservations and buffers.
 ///
@@ -86,7 +86,7 @@ pub(crate) struct Engine {
     /// Signalled when bytes that were being discarded are back with the system, and when a thread has handed its cached
     /// memory back.
     changed: Condvar,
-    pub(crate) meter: Meter,
+    pub(crate) meter: EngineMetrics,
     pub(crate) ttl: collect::Ttl,
     pub(crate) housekeeping: housekeeping::Housekeeping,
     pub(crate) leaks: Leaks,
@@ -96,7 +96,7 @@ pub(crate) struct Engine {
 
 /// The size of a buffer, as the engine sees it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Size {
+pub(crate) struct BufferSize {
     /// The buffer's size class, or [`NO_CLASS`].
     pub(crate) class: usize,
     pub(crate) capacity_bytes: u64,
@@ -116,7 +116,7 @@ struct State {
     /// The budgets that were overdrawn at the last update, so that their published overdraft may have to be reset.
     overdrawn: Vec<NodeId>,
     /// The budgets, indexed by node.
-    records: Vec<Arc<Record>>,
+    records: Vec<Arc<BudgetRecord>>,
     children: BTreeMap<(NodeId, Arc<str>), NodeId>,
     caches: Vec<Registered>,
     /// The parts that are revoked on every thread's cache, so that the threads may not use them. These are flags of
@@ -130,7 +130,7 @@ struct State {
     debt_bytes: u64,
     /// The counters of each class that no thread's cache holds: those of ended threads, and of buffers that were handed
     /// out without a cache. The last entry is for buffers with their own mapping.
-    retired: Box<[Counts]>,
+    retired: Box<[ClassCounters]>,
     /// How many buffers needed new memory, by class.
     misses: Box<[u64]>,
     collection: collect::CollectionState,
@@ -152,13 +152,13 @@ pub(crate) enum ReclaimMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shortage {
     /// The ledger refused.
-    Refused(Refusal),
+    Refused(ChargeRefusal),
     /// The system refused.
     System,
 }
 
-impl From<Refusal> for Shortage {
-    fn from(refusal: Refusal) -> Self {
+impl From<ChargeRefusal> for Shortage {
+    fn from(refusal: ChargeRefusal) -> Self {
         Self::Refused(refusal)
     }
 }
@@ -175,13 +175,13 @@ impl Engine {
         classes: SizeClasses,
         layouts: Box<[ClassLayout]>,
         ttl: collect::Ttl,
-        meter: Meter,
+        meter: EngineMetrics,
         (system, on_leak): (SystemMemory, Option<OnLeak>),
     ) -> Arc<Self> {
         let count = classes.count();
         Arc::new_cyclic(|own| {
             let number = numbers::Number::take();
-            let root = Arc::new(Record::root(
+            let root = Arc::new(BudgetRecord::root(
                 own.as_ptr(),
                 local::entry(number.get()),
                 budget_bytes,
@@ -203,7 +203,7 @@ impl Engine {
                 holds: 0,
                 leaving_bytes: 0,
                 debt_bytes: 0,
-                retired: vec![Counts::default(); count + 1].into(),
+                retired: vec![ClassCounters::default(); count + 1].into(),
                 misses: vec![0; count + 1].into(),
                 collection: collect::CollectionState::default(),
                 is_closed: false,
@@ -238,32 +238,32 @@ impl Engine {
     }
 
     /// Returns the size of a buffer for `len` bytes.
-    pub(crate) fn buffer_size(&self, len: usize) -> Result<Size, AcquireError> {
+    pub(crate) fn buffer_size(&self, len: usize) -> Result<BufferSize, AcquireError> {
         let (class, capacity) = match self.classes.class_of(len) {
             _ if len == 0 => (NO_CLASS, Some(0)),
             Some(class) => (class, Some(self.classes.size(class))),
             None => (NO_CLASS, large::capacity(len)),
         };
         let capacity = capacity.ok_or(AcquireError::TooLong { len, max_bytes: LEN_MAX })?;
-        Ok(Size { class, capacity_bytes: capacity as u64 })
+        Ok(BufferSize { class, capacity_bytes: capacity as u64 })
     }
 
-    pub(crate) fn root(&self) -> Arc<Record> {
+    pub(crate) fn root(&self) -> Arc<BudgetRecord> {
         self.lock().records[ROOT].clone()
     }
 
-    pub(crate) fn record(&self, node: NodeId) -> Arc<Record> {
+    pub(crate) fn record(&self, node: NodeId) -> Arc<BudgetRecord> {
         self.lock().records[node].clone()
     }
 
     /// Finds the child of `parent` called `name`, or creates it. A child without a limit follows its parent's limit.
     pub(crate) fn child(
         &self,
-        parent: &Record,
+        parent: &BudgetRecord,
         name: &str,
         limit_bytes: Option<u64>,
         wipes: bool,
-    ) -> Result<Arc<Record>, BudgetError> {
+    ) -> Result<Arc<BudgetRecord>, BudgetError> {
         let mut state = self.lock();
         let key = (parent.node, Arc::from(name));
         let parent_bytes = parent.limit_bytes();
@@ -294,7 +294,7 @@ impl Engine {
             return Err(BudgetError::TooMany { max: NODE_MAX });
         }
         let node = state.ledger.add_node(parent.node, limit_bytes.unwrap_or(u64::MAX));
-        let record = Arc::new(Record::child(parent, key.1.clone(), node, asked_bytes, wipes));
+        let record = Arc::new(BudgetRecord::child(parent, key.1.clone(), node, asked_bytes, wipes));
         match state.records.get_mut(node) {
             // The node is reused from a budget that was removed.
             Some(place) => *place = record.clone(),
@@ -306,7 +306,7 @@ impl Engine {
 
     /// Removes the budget of `record` if it has no children, only one handle refers to it, and nothing is charged to
     /// it. Returns whether the budget was removed.
-    pub(crate) fn remove_child(&self, record: &Arc<Record>) -> bool {
+    pub(crate) fn remove_child(&self, record: &Arc<BudgetRecord>) -> bool {
         let Some(parent) = record.parent else { return false };
         let mut state = self.lock();
         if state.is_needed(record) {
@@ -495,7 +495,7 @@ impl Engine {
                 return Err(state);
             };
             let size = self.classes.size(class);
-            mapping::begin(base, Header::new(self, region.0, size));
+            mapping::begin(base, RegionHeader::new(self, region.0, size));
         }
         let is_committed = state.arenas[class].commit();
         debug_assert!(is_committed, "there is a vacant span");
@@ -589,7 +589,7 @@ impl Engine {
 
     fn count_uncached(&self, class: usize, len: usize) {
         let mut state = self.lock();
-        state.retired[class].add(Counts { acquires: 1, requested_bytes: len as u64 });
+        state.retired[class].add(ClassCounters { acquires: 1, requested_bytes: len as u64 });
     }
 
     fn wake_collector(&self) {
@@ -619,7 +619,7 @@ fn new_depot() -> OnceLock<Box<Depot>> {
 
 impl State {
     /// Whether a budget has child budgets, another handle, a spiller, or a reservation without bytes.
-    fn is_needed(&self, record: &Arc<Record>) -> bool {
+    fn is_needed(&self, record: &Arc<BudgetRecord>) -> bool {
         let mut below = self.children.range((record.node, Arc::from(""))..);
         let has_children = below.next().is_some_and(|((above, _), _)| *above == record.node);
         // A reference count of 2 is expected: for the caller's handle and for the engine's list of records.

@@ -35,7 +35,7 @@ pub(crate) use block::{BLOCK_HEAD, Block, RecoveredBlock};
 pub(crate) use chunk::CHUNK_CELLS;
 pub(crate) use group::FloatTotal;
 pub(crate) use mapping::{Extent, PAGE_BYTES};
-pub(crate) use sums::Sums;
+pub(crate) use sums::SlotReader;
 
 use std::collections::BTreeMap;
 

@@ -11,10 +11,10 @@ use std::panic::Location;
 use std::path::Path;
 use std::time::SystemTime;
 
-use self::parts::Guests;
+use self::parts::IncludedFamilies;
 pub use self::parts::PartMetrics;
 use crate::counter::{Counter, FloatCounter};
-use crate::definition::{Definition, Shape, SummaryShape, check_labels};
+use crate::definition::{Definition, SeriesType, SummaryShape, check_labels};
 use crate::error::{ConflictKind, RegisterError};
 use crate::family::{DEFAULT_SERIES_MAX, Family, FamilyBuilder, with_outcome};
 use crate::gauge::Gauge;
@@ -24,9 +24,9 @@ use crate::metric::Metric;
 use crate::page::{self, Format, OpenMetrics, Text004};
 use crate::resume::{self, PersistentCells, ResumeError, Resumed};
 use crate::sampler::SamplerBuilder;
-use crate::scan::{Extent, FamilyScan, Scan};
+use crate::scan::{FamilyScan, Scan, ScanExtent};
 use crate::series::SeriesSet;
-use crate::shared::Shared;
+use crate::shared::CollectorState;
 use crate::snapshot::{self, Snapshot};
 use crate::summary::{DEFAULT_QUANTILES, DEFAULT_WINDOWS, Summary};
 use crate::sync::{Arc, Ordering, RwLock, read, write};
@@ -61,7 +61,7 @@ struct Inner {
     constant_labels: Vec<(String, String)>,
     /// The constant labels in exposition format.
     constant: String,
-    shared: Arc<Shared>,
+    shared: Arc<CollectorState>,
     overflowed: std::sync::OnceLock<Family<Counter>>,
     registry: RwLock<Registry>,
     /// The history that a sampler writes to.
@@ -229,7 +229,7 @@ impl MetricsCollector {
         name: impl Into<String>,
         help: impl Into<String>,
     ) -> FamilyBuilder<Counter> {
-        self.describe(name.into(), help.into(), Shape::Counter, Location::caller())
+        self.describe(name.into(), help.into(), SeriesType::Counter, Location::caller())
     }
 
     /// Declares a family of counters with fractional values; rules as for
@@ -240,14 +240,14 @@ impl MetricsCollector {
         name: impl Into<String>,
         help: impl Into<String>,
     ) -> FamilyBuilder<FloatCounter> {
-        self.describe(name.into(), help.into(), Shape::FloatCounter, Location::caller())
+        self.describe(name.into(), help.into(), SeriesType::FloatCounter, Location::caller())
     }
 
     /// Declares a family of gauges; rules as for [`counter`](Self::counter), but the name must not
     /// end in `_total`.
     #[track_caller]
     pub fn gauge(&self, name: impl Into<String>, help: impl Into<String>) -> FamilyBuilder<Gauge> {
-        self.describe(name.into(), help.into(), Shape::Gauge, Location::caller())
+        self.describe(name.into(), help.into(), SeriesType::Gauge, Location::caller())
     }
 
     /// Declares a family of histograms; rules as for [`gauge`](Self::gauge).
@@ -260,7 +260,7 @@ impl MetricsCollector {
         name: impl Into<String>,
         help: impl Into<String>,
     ) -> FamilyBuilder<Histogram> {
-        let shape = Shape::classic(DEFAULT_BUCKETS.to_vec());
+        let shape = SeriesType::classic(DEFAULT_BUCKETS.to_vec());
         self.describe(name.into(), help.into(), shape, Location::caller())
     }
 
@@ -273,7 +273,7 @@ impl MetricsCollector {
     ) -> FamilyBuilder<Summary> {
         let quantiles = DEFAULT_QUANTILES.to_vec();
         let windows = DEFAULT_WINDOWS.to_vec();
-        let shape = Shape::Summary(Arc::new(SummaryShape { quantiles, windows }));
+        let shape = SeriesType::Summary(Arc::new(SummaryShape { quantiles, windows }));
         self.describe(name.into(), help.into(), shape, Location::caller())
     }
 
@@ -282,7 +282,7 @@ impl MetricsCollector {
     /// Rules as for [`gauge`](Self::gauge), but the name must end in `_seconds`.
     #[track_caller]
     pub fn timer(&self, name: impl Into<String>, help: impl Into<String>) -> FamilyBuilder<Timer> {
-        let shape = Shape::classic(DEFAULT_BUCKETS.to_vec());
+        let shape = SeriesType::classic(DEFAULT_BUCKETS.to_vec());
         self.describe(name.into(), help.into(), shape, Location::caller()).unit("seconds")
     }
 
@@ -385,7 +385,7 @@ impl MetricsCollector {
     }
 
     /// Reads the numbers of all series, without their names.
-    pub(crate) fn scan(&self, extent: Extent) -> Scan {
+    pub(crate) fn scan(&self, extent: ScanExtent) -> Scan {
         let time = self.inner.shared.now();
         let families = self.sets().into_iter().map(|set| FamilyScan::new(set, extent));
         Scan { time, families: families.collect() }
@@ -453,7 +453,7 @@ impl MetricsCollector {
         self.inner.shared.now()
     }
 
-    pub(crate) fn shared(&self) -> &Arc<Shared> {
+    pub(crate) fn shared(&self) -> &Arc<CollectorState> {
         &self.inner.shared
     }
 
@@ -486,7 +486,7 @@ impl MetricsCollector {
     ) -> Self {
         let constant = builder.constant();
         let MetricsCollectorBuilder { constant_labels, clock, shows_created } = builder;
-        let mut shared = Shared::new(clock, persistent);
+        let mut shared = CollectorState::new(clock, persistent);
         shared.shows_created = shows_created;
         let collector = Self {
             inner: Arc::new(Inner {
@@ -531,7 +531,7 @@ impl MetricsCollector {
         &self,
         name: String,
         help: String,
-        shape: Shape,
+        shape: SeriesType,
         place: &'static Location<'static>,
     ) -> FamilyBuilder<M> {
         let definition = Definition {
@@ -598,7 +598,7 @@ struct Registry {
     families: BTreeMap<String, Arc<SeriesSet>>,
     /// Maps each line name that an export may contain, in any format, to the family that exports it.
     lines: BTreeMap<String, Arc<SeriesSet>>,
-    guests: Guests,
+    guests: IncludedFamilies,
 }
 
 impl Registry {

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use crate::cells::{self, Slot};
 use crate::exemplars::{self, ExemplarError};
-use crate::series::Held;
+use crate::series::SeriesRef;
 use crate::snapshot::Exemplar;
 
 /// Counts events, exactly, in a `u64`.
@@ -31,11 +31,11 @@ use crate::snapshot::Exemplar;
 #[derive(Clone)]
 pub struct Counter {
     slot: Slot,
-    held: Held,
+    held: SeriesRef,
 }
 
 impl Counter {
-    pub(crate) fn new(slot: Slot, held: Held) -> Self {
+    pub(crate) fn new(slot: Slot, held: SeriesRef) -> Self {
         Self { slot, held }
     }
 
@@ -108,11 +108,11 @@ impl std::fmt::Debug for Counter {
 #[derive(Clone)]
 pub struct FloatCounter {
     slot: Slot,
-    held: Held,
+    held: SeriesRef,
 }
 
 impl FloatCounter {
-    pub(crate) fn new(slot: Slot, held: Held) -> Self {
+    pub(crate) fn new(slot: Slot, held: SeriesRef) -> Self {
         Self { slot, held }
     }
 
@@ -145,7 +145,7 @@ impl std::fmt::Debug for FloatCounter {
 
 /// Checks an exemplar and stores it for a bucket of a series.
 pub(crate) fn keep_exemplar(
-    held: &Held,
+    held: &SeriesRef,
     bucket: i32,
     value: f64,
     labels: &[(&str, &str)],

@@ -23,7 +23,7 @@ pub const OVERFLOW_LABEL: &str = "otel_metric_overflow";
 
 /// The type of the series of a family, with its parameters.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Shape {
+pub(crate) enum SeriesType {
     /// See [`Counter`](crate::Counter).
     Counter,
     /// See [`FloatCounter`](crate::FloatCounter).
@@ -48,7 +48,7 @@ pub(crate) struct SummaryShape {
     pub(crate) windows: Vec<Duration>,
 }
 
-impl Shape {
+impl SeriesType {
     /// A histogram with these bounds, which may be unchecked.
     pub(crate) fn classic(bounds: Vec<f64>) -> Self {
         Self::Classic(Arc::new(Bounds::new(bounds)))
@@ -67,7 +67,7 @@ impl Shape {
 /// The definition of a family.
 #[derive(Debug, Clone)]
 pub(crate) struct Definition {
-    pub(crate) shape: Shape,
+    pub(crate) shape: SeriesType,
     pub(crate) name: String,
     pub(crate) help: String,
     /// The unit, if one was declared. The name must end in it.
@@ -140,10 +140,10 @@ impl Definition {
             return Some(ConflictKind::Labels);
         }
         match (&self.shape, &other.shape) {
-            (Shape::Classic(ours), Shape::Classic(theirs)) if ours != theirs => {
+            (SeriesType::Classic(ours), SeriesType::Classic(theirs)) if ours != theirs => {
                 Some(ConflictKind::Buckets)
             }
-            (Shape::Summary(ours), Shape::Summary(theirs)) if ours != theirs => {
+            (SeriesType::Summary(ours), SeriesType::Summary(theirs)) if ours != theirs => {
                 Some(ConflictKind::Quantiles)
             }
             (ours, theirs) if ours != theirs => Some(ConflictKind::Type),
@@ -167,34 +167,36 @@ impl Definition {
     /// The line names of the family in all formats; no other family may use them.
     pub(crate) fn line_names(&self) -> Vec<String> {
         let suffixes: &[&str] = match self.shape {
-            Shape::Counter | Shape::FloatCounter => &["", "_total", "_created"],
-            Shape::Gauge => &[""],
-            Shape::Classic(_) | Shape::Exponential(_) => {
+            SeriesType::Counter | SeriesType::FloatCounter => &["", "_total", "_created"],
+            SeriesType::Gauge => &[""],
+            SeriesType::Classic(_) | SeriesType::Exponential(_) => {
                 &["", "_bucket", "_sum", "_count", "_created"]
             }
-            Shape::Summary(_) => &["", "_sum", "_count", "_created"],
+            SeriesType::Summary(_) => &["", "_sum", "_count", "_created"],
         };
         suffixes.iter().map(|suffix| format!("{}{suffix}", self.family_name())).collect()
     }
 }
 
-fn checked_shape(name: &str, shape: Shape) -> Result<Shape, RegisterError> {
+fn checked_shape(name: &str, shape: SeriesType) -> Result<SeriesType, RegisterError> {
     match shape {
-        Shape::Classic(bounds) => match checked_bounds(bounds.finite()) {
-            Some(checked) => Ok(Shape::Classic(Arc::new(Bounds::new(checked.to_vec())))),
+        SeriesType::Classic(bounds) => match checked_bounds(bounds.finite()) {
+            Some(checked) => Ok(SeriesType::Classic(Arc::new(Bounds::new(checked.to_vec())))),
             None => {
                 let buckets = bounds.finite().to_vec();
                 Err(RegisterError::InvalidBuckets { name: name.to_owned(), buckets })
             }
         },
-        Shape::Exponential(schema) if schema > Scale::SCHEMA_MAX => {
+        SeriesType::Exponential(schema) if schema > Scale::SCHEMA_MAX => {
             Err(RegisterError::InvalidSchema { name: name.to_owned(), schema })
         }
-        Shape::Summary(summary) if !is_summary(&summary) => Err(RegisterError::InvalidSummary {
-            name: name.to_owned(),
-            quantiles: summary.quantiles.clone(),
-            windows: summary.windows.clone(),
-        }),
+        SeriesType::Summary(summary) if !is_summary(&summary) => {
+            Err(RegisterError::InvalidSummary {
+                name: name.to_owned(),
+                quantiles: summary.quantiles.clone(),
+                windows: summary.windows.clone(),
+            })
+        }
         shape => Ok(shape),
     }
 }

@@ -63,10 +63,10 @@ use std::time::Duration;
 use metrics::{Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
 use self::handle::Handle;
-use self::registry::{Refusal, Registry};
+use self::registry::{FacadeRefusal, Registry};
 use crate::collector::MetricsCollector;
 use crate::counter::Counter;
-use crate::definition::{Definition, Shape, SummaryShape};
+use crate::definition::{Definition, SeriesType, SummaryShape};
 use crate::error::RegisterError;
 use crate::family::{DEFAULT_SERIES_MAX, Family};
 use crate::summary::{DEFAULT_QUANTILES, DEFAULT_WINDOWS};
@@ -115,9 +115,9 @@ pub struct FacadeRecorderBuilder {
 /// How a recorder creates families.
 #[derive(Debug, Clone)]
 struct Options {
-    distribution: Shape,
+    distribution: SeriesType,
     /// Classic buckets for names that match; the first match applies.
-    buckets: Vec<(String, Shape)>,
+    buckets: Vec<(String, SeriesType)>,
     series_max: usize,
     idle_timeout: Option<Duration>,
     place: &'static Location<'static>,
@@ -127,7 +127,7 @@ impl FacadeRecorderBuilder {
     /// Creates exponential histograms of this schema; default: 3. See
     /// [`exponential`](crate::FamilyBuilder::exponential).
     pub fn exponential(mut self, schema: u8) -> Self {
-        self.options.distribution = Shape::Exponential(schema);
+        self.options.distribution = SeriesType::Exponential(schema);
         self
     }
 
@@ -135,7 +135,8 @@ impl FacadeRecorderBuilder {
     pub fn summaries(mut self) -> Self {
         let quantiles = DEFAULT_QUANTILES.to_vec();
         let windows = DEFAULT_WINDOWS.to_vec();
-        self.options.distribution = Shape::Summary(Arc::new(SummaryShape { quantiles, windows }));
+        self.options.distribution =
+            SeriesType::Summary(Arc::new(SummaryShape { quantiles, windows }));
         self
     }
 
@@ -158,7 +159,7 @@ impl FacadeRecorderBuilder {
     /// # Ok::<(), tripod_metrics::RegisterError>(())
     /// ```
     pub fn buckets(mut self, pattern: impl Into<String>, bounds: impl Into<Vec<f64>>) -> Self {
-        self.options.buckets.push((pattern.into(), Shape::classic(bounds.into())));
+        self.options.buckets.push((pattern.into(), SeriesType::classic(bounds.into())));
         self
     }
 
@@ -205,7 +206,7 @@ impl FacadeRecorderBuilder {
         };
         // Start each counter at 0. If a counter first appears with a count above 0, queries show no increase for that
         // count.
-        Refusal::ALL.into_iter().for_each(|refusal| recorder.count(refusal, 0));
+        FacadeRefusal::ALL.into_iter().for_each(|refusal| recorder.count(refusal, 0));
         Ok(recorder)
     }
 }
@@ -230,7 +231,7 @@ impl FacadeRecorder {
     #[track_caller]
     pub fn builder(collector: &MetricsCollector) -> FacadeRecorderBuilder {
         let options = Options {
-            distribution: Shape::Exponential(3),
+            distribution: SeriesType::Exponential(3),
             buckets: Vec::new(),
             series_max: DEFAULT_SERIES_MAX,
             idle_timeout: None,
@@ -290,7 +291,7 @@ impl FacadeRecorder {
         described.unwrap_or_else(|refusal| self.count(refusal, 1));
     }
 
-    fn count(&self, refusal: Refusal, times: u64) {
+    fn count(&self, refusal: FacadeRefusal, times: u64) {
         let counted = self.refused.add(&[refusal.as_str()], times);
         debug_assert!(counted.is_ok(), "{counted:?}");
     }
@@ -351,16 +352,16 @@ impl Options {
         Ok(())
     }
 
-    fn checked(&self, shape: &Shape) -> Result<Shape, RegisterError> {
+    fn checked(&self, shape: &SeriesType) -> Result<SeriesType, RegisterError> {
         let name = "histograms_of_the_facade".to_owned();
         let help = DEFAULT_HELP.to_owned();
         Ok(self.definition(name, help, None, shape.clone()).check(&[])?.shape)
     }
 
-    fn shape(&self, kind: Kind, facade_name: &str) -> Shape {
+    fn shape(&self, kind: Kind, facade_name: &str) -> SeriesType {
         match kind {
-            Kind::Counter => Shape::Counter,
-            Kind::Gauge => Shape::Gauge,
+            Kind::Counter => SeriesType::Counter,
+            Kind::Gauge => SeriesType::Gauge,
             Kind::Histogram => {
                 let mut buckets = self.buckets.iter();
                 let found = buckets.find(|(pattern, _)| name::matches(pattern, facade_name));
@@ -374,7 +375,7 @@ impl Options {
         name: String,
         help: String,
         unit: Option<String>,
-        shape: Shape,
+        shape: SeriesType,
     ) -> Definition {
         Definition {
             shape,

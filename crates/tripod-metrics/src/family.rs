@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crate::collector::MetricsCollector;
 use crate::counter::{Counter, FloatCounter};
-use crate::definition::{Definition, Shape, SummaryShape};
+use crate::definition::{Definition, SeriesType, SummaryShape};
 use crate::error::{LabelError, RegisterError};
 use crate::gauge::{self, Gauge};
 use crate::histogram::{Histogram, observe_classic, observe_exponential};
 use crate::metric::{Access, Metric};
-use crate::reading::Reading;
+use crate::reading::ObserverReading;
 use crate::series::{Observer, OwnedCell, SeriesSet};
 use crate::summary::Summary;
 use crate::sync::{Arc, Ordering};
@@ -134,7 +134,7 @@ impl FamilyBuilder<Histogram> {
     /// Bounds are inclusive, finite and strictly ascending, at most 508. The bucket up to +Inf is
     /// implied and may be omitted.
     pub fn buckets(mut self, upper_bounds: impl Into<Vec<f64>>) -> Self {
-        self.definition.shape = Shape::classic(upper_bounds.into());
+        self.definition.shape = SeriesType::classic(upper_bounds.into());
         self
     }
 
@@ -155,7 +155,7 @@ impl FamilyBuilder<Histogram> {
     /// A series with values outside this range gets further bounds, which other series may lack. For fewer lines, choose
     /// your own [`buckets`](Self::buckets).
     pub fn exponential(mut self, schema: u8) -> Self {
-        self.definition.shape = Shape::Exponential(schema);
+        self.definition.shape = SeriesType::Exponential(schema);
         self
     }
 }
@@ -164,13 +164,13 @@ impl FamilyBuilder<Timer> {
     /// Sets the upper bounds of the buckets in seconds; default: [`DEFAULT_BUCKETS`](crate::DEFAULT_BUCKETS). The
     /// bounds follow the same rules as the bounds of a histogram.
     pub fn buckets(mut self, upper_bounds: impl Into<Vec<f64>>) -> Self {
-        self.definition.shape = Shape::classic(upper_bounds.into());
+        self.definition.shape = SeriesType::classic(upper_bounds.into());
         self
     }
 
     /// Uses exponential buckets, as for histograms.
     pub fn exponential(mut self, schema: u8) -> Self {
-        self.definition.shape = Shape::Exponential(schema);
+        self.definition.shape = SeriesType::Exponential(schema);
         self
     }
 }
@@ -191,7 +191,7 @@ impl FamilyBuilder<Summary> {
     }
 
     fn summary_mut(&mut self) -> &mut SummaryShape {
-        let Shape::Summary(summary) = &mut self.definition.shape else {
+        let SeriesType::Summary(summary) = &mut self.definition.shape else {
             unreachable!("this is a builder of summaries");
         };
         Arc::make_mut(summary)
@@ -328,7 +328,7 @@ impl Family<Counter> {
         values: &[&str],
         observer: impl Fn() -> Option<u64> + Send + Sync + 'static,
     ) -> Result<(), LabelError> {
-        let observer = move || observer().map(Reading::Count);
+        let observer = move || observer().map(ObserverReading::Count);
         self.set.observe(values, Observer(Arc::new(observer)))
     }
 }
@@ -359,7 +359,7 @@ impl Family<FloatCounter> {
         values: &[&str],
         observer: impl Fn() -> Option<f64> + Send + Sync + 'static,
     ) -> Result<(), LabelError> {
-        let observer = move || observer().filter(|total| *total >= 0.0).map(Reading::Value);
+        let observer = move || observer().filter(|total| *total >= 0.0).map(ObserverReading::Value);
         self.set.observe(values, Observer(Arc::new(observer)))
     }
 }
@@ -373,7 +373,7 @@ impl Family<Histogram> {
     pub fn observe(&self, values: &[&str], value: f64) -> Result<(), LabelError> {
         let SeriesSet { definition, shared, .. } = &*self.set;
         self.set.record(values, |cell| match (cell, &definition.shape) {
-            (OwnedCell::Slot(slot), Shape::Classic(bounds)) => {
+            (OwnedCell::Slot(slot), SeriesType::Classic(bounds)) => {
                 observe_classic(shared, bounds, *slot, value);
             }
             (OwnedCell::Exponential(series), _) => observe_exponential(shared, series, value),
@@ -482,7 +482,7 @@ impl Family<Gauge> {
         values: &[&str],
         observer: impl Fn() -> Option<f64> + Send + Sync + 'static,
     ) -> Result<(), LabelError> {
-        let observer = move || observer().map(Reading::Value);
+        let observer = move || observer().map(ObserverReading::Value);
         self.set.observe(values, Observer(Arc::new(observer)))
     }
 }

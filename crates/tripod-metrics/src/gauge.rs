@@ -3,7 +3,7 @@
 //! The cell holds the bits of an `f64`, and any thread may access it at any time. All accesses are
 //! `Relaxed`, because the number is independent of other memory.
 
-use crate::series::Held;
+use crate::series::SeriesRef;
 use crate::sync::{Arc, AtomicU64, Ordering};
 
 /// A number that goes up and down, an `f64`.
@@ -28,11 +28,11 @@ use crate::sync::{Arc, AtomicU64, Ordering};
 pub struct Gauge {
     bits: Arc<AtomicU64>,
     /// Keeps the series from being removed.
-    held: Held,
+    held: SeriesRef,
 }
 
 impl Gauge {
-    pub(crate) fn new(bits: Arc<AtomicU64>, held: Held) -> Self {
+    pub(crate) fn new(bits: Arc<AtomicU64>, held: SeriesRef) -> Self {
         Self { bits, held }
     }
 

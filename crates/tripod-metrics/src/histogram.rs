@@ -8,8 +8,8 @@ use crate::cells::{self, Slot};
 use crate::counter::keep_exemplar;
 use crate::exemplars::ExemplarError;
 use crate::exponential::{Distribution, EXPONENT_MAX, Exponential};
-use crate::series::Held;
-use crate::shared::Shared;
+use crate::series::SeriesRef;
+use crate::shared::CollectorState;
 use crate::snapshot::{ExponentialSnapshot, HistogramSnapshot};
 use crate::sync::Arc;
 
@@ -53,7 +53,7 @@ pub const DEFAULT_BUCKETS: [f64; 11] =
 #[derive(Clone)]
 pub struct Histogram {
     buckets: Buckets,
-    held: Held,
+    held: SeriesRef,
 }
 
 #[derive(Clone)]
@@ -63,11 +63,11 @@ enum Buckets {
 }
 
 impl Histogram {
-    pub(crate) fn classic(bounds: Arc<Bounds>, slot: Slot, held: Held) -> Self {
+    pub(crate) fn classic(bounds: Arc<Bounds>, slot: Slot, held: SeriesRef) -> Self {
         Self { buckets: Buckets::Classic { bounds, slot }, held }
     }
 
-    pub(crate) fn exponential(series: Arc<Exponential>, held: Held) -> Self {
+    pub(crate) fn exponential(series: Arc<Exponential>, held: SeriesRef) -> Self {
         Self { buckets: Buckets::Exponential(series), held }
     }
 
@@ -147,7 +147,7 @@ impl std::fmt::Debug for Histogram {
 
 /// Records a value in classic buckets.
 #[inline]
-pub(crate) fn observe_classic(shared: &Shared, bounds: &Bounds, slot: Slot, value: f64) {
+pub(crate) fn observe_classic(shared: &CollectorState, bounds: &Bounds, slot: Slot, value: f64) {
     let Some(summand) = summand(shared, value) else { return };
     let bucket = bounds.bucket_of(value);
     if !cells::try_observe(slot, bucket, summand) {
@@ -157,7 +157,7 @@ pub(crate) fn observe_classic(shared: &Shared, bounds: &Bounds, slot: Slot, valu
 
 /// Records a value in exponential buckets.
 #[inline(never)]
-pub(crate) fn observe_exponential(shared: &Shared, series: &Exponential, value: f64) {
+pub(crate) fn observe_exponential(shared: &CollectorState, series: &Exponential, value: f64) {
     let Some(summand) = summand(shared, value) else { return };
     series.observe(value, summand);
 }
@@ -165,7 +165,7 @@ pub(crate) fn observe_exponential(shared: &Shared, series: &Exponential, value: 
 /// Returns the amount that `value` adds to the sum, which is 0 for an infinite value. Returns `None` for NaN, and
 /// counts it as dropped.
 #[inline]
-fn summand(shared: &Shared, value: f64) -> Option<f64> {
+fn summand(shared: &CollectorState, value: f64) -> Option<f64> {
     if value.is_finite() {
         return Some(value);
     }
@@ -178,7 +178,11 @@ fn summand(shared: &Shared, value: f64) -> Option<f64> {
 }
 
 /// Reads classic buckets.
-pub(crate) fn read_classic(shared: &Shared, bounds: &Bounds, slot: Slot) -> HistogramSnapshot {
+pub(crate) fn read_classic(
+    shared: &CollectorState,
+    bounds: &Bounds,
+    slot: Slot,
+) -> HistogramSnapshot {
     let mut counts = vec![0; bounds.buckets()];
     let sum = shared.cells.read_block(slot, &mut counts);
     let mut count = 0_u64;

@@ -41,8 +41,8 @@ use tripod_frames::Number;
 
 use crate::collector::MetricsCollector;
 use crate::definition::Definition;
-use crate::samples::{Part, Sample};
-use crate::scan::{Columns, Reader, Scan};
+use crate::samples::{Sample, SamplePart};
+use crate::scan::{ColumnReader, Columns, Scan};
 use crate::snapshot::Kind;
 
 /// The name of the series that is 1 at every tick, which shows when the process was running.
@@ -182,7 +182,7 @@ impl Recorder {
 
     fn up(&mut self) -> ColumnId {
         let Self { store, constant_labels, up, .. } = self;
-        let labels = || labels_of(UP, constant_labels, Part::Value);
+        let labels = || labels_of(UP, constant_labels, SamplePart::Value);
         *up.get_or_insert_with(|| store.column(&labels(), ColumnKind::Gauge))
     }
 
@@ -216,7 +216,7 @@ impl Recorder {
     }
 }
 
-impl Reader for NextRow<'_> {
+impl ColumnReader for NextRow<'_> {
     type Column = ColumnId;
 
     fn open(
@@ -246,16 +246,16 @@ fn is_due(logged: Option<SystemTime>, now: SystemTime) -> bool {
     since.is_none_or(|since| since >= LOG_INTERVAL)
 }
 
-fn labels_of(family: &str, labels: &[(String, String)], part: Part) -> Labels {
+fn labels_of(family: &str, labels: &[(String, String)], part: SamplePart) -> Labels {
     let name = format!("{family}{}", part.suffix());
     let mut text = String::new();
     let own = labels.iter().map(|(name, value)| (&**name, &**value));
     Labels::new(own.chain(part.label_text(&mut text)).chain([(NAME_LABEL, &*name)]))
 }
 
-fn kind_of(family: Kind, part: Part) -> ColumnKind {
+fn kind_of(family: Kind, part: SamplePart) -> ColumnKind {
     match (family, part) {
-        (Kind::Gauge, _) | (_, Part::Quantile(_)) => ColumnKind::Gauge,
+        (Kind::Gauge, _) | (_, SamplePart::Quantile(_)) => ColumnKind::Gauge,
         _ => ColumnKind::Cumulative,
     }
 }
@@ -318,7 +318,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
-    use crate::scan::Extent;
+    use crate::scan::ScanExtent;
 
     /// A collector with a clock that only the test advances.
     fn with_clock() -> (MetricsCollector, Arc<AtomicU64>) {
@@ -342,7 +342,7 @@ mod tests {
         for _ in 0..100 {
             family.add(&["a"], 3).unwrap();
             sizes.observe(0.5);
-            recorder.tick(&metrics.scan(Extent::All));
+            recorder.tick(&metrics.scan(ScanExtent::All));
             seconds.fetch_add(1, Ordering::SeqCst);
         }
         recorder.end(metrics.now());
@@ -380,7 +380,7 @@ mod tests {
         let mut recorder = Recorder::new(&metrics, store);
         for value in [5, 0, 7] {
             level.store(value, Ordering::SeqCst);
-            recorder.tick(&metrics.scan(Extent::All));
+            recorder.tick(&metrics.scan(ScanExtent::All));
             seconds.fetch_add(1, Ordering::SeqCst);
         }
         let series = metrics.query("level", &[], start..=metrics.now()).unwrap();
@@ -414,7 +414,7 @@ mod tests {
         std::fs::remove_dir_all(dir.path()).unwrap();
         for _ in 0..130 {
             jobs.inc();
-            recorder.tick(&metrics.scan(Extent::All));
+            recorder.tick(&metrics.scan(ScanExtent::All));
             seconds.fetch_add(1, Ordering::SeqCst);
         }
         let page = metrics.encode_text();

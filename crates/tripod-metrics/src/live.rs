@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::definition::Definition;
 use crate::samples::Sample;
-use crate::scan::{Columns, Reader, Scan};
+use crate::scan::{ColumnReader, Columns, Scan};
 use crate::stream::{Encoder, FamilyInfo, Frame, Number, Subscription, Take};
 use crate::wire::unix_ms;
 
@@ -159,7 +159,7 @@ impl Source {
     }
 }
 
-impl Reader for NextFrame {
+impl ColumnReader for NextFrame {
     type Column = u32;
 
     fn open(

@@ -1,11 +1,11 @@
 //! What all metric types have in common.
 
 use crate::counter::{Counter, FloatCounter};
-use crate::definition::Shape;
+use crate::definition::SeriesType;
 use crate::error::LabelError;
 use crate::gauge::Gauge;
 use crate::histogram::Histogram;
-use crate::series::{Held, OwnedCell, SeriesSet};
+use crate::series::{OwnedCell, SeriesRef, SeriesSet};
 use crate::summary::Summary;
 use crate::sync::Arc;
 use crate::timer::{OUTCOMES, Timer};
@@ -43,7 +43,7 @@ pub trait Sealed: Clone + Send + Sync + 'static {
 fn find_one<M>(
     family: Access<'_>,
     values: &[&str],
-    make: impl FnOnce(Held, OwnedCell) -> Option<M>,
+    make: impl FnOnce(SeriesRef, OwnedCell) -> Option<M>,
 ) -> Result<M, LabelError> {
     let (held, cell) = family.0.hold(values)?;
     Ok(make(held, cell).expect("the type of a family matches its metric"))
@@ -70,7 +70,7 @@ sealed!(Summary, OwnedCell::Summary(series) => series);
 impl Sealed for Histogram {
     fn find(family: Access<'_>, values: &[&str]) -> Result<Self, LabelError> {
         find_one(family, values, |held, cell| match (cell, &held.set.definition.shape) {
-            (OwnedCell::Slot(slot), Shape::Classic(bounds)) => {
+            (OwnedCell::Slot(slot), SeriesType::Classic(bounds)) => {
                 Some(Self::classic(Arc::clone(bounds), slot, held))
             }
             (OwnedCell::Exponential(series), _) => Some(Self::exponential(series, held)),

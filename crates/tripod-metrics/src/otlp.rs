@@ -35,7 +35,7 @@ use std::time::Instant;
 
 use crate::push::{Pusher, QueueLimits, RetryQueue, Step, Transport};
 use crate::snapshot::{FamilySnapshot, SeriesSnapshot, Snapshot, Value};
-use crate::wire::{self, Message, unix_nanos};
+use crate::wire::{self, MessageWriter, unix_nanos};
 
 /// The maximum number of series per request.
 pub const SERIES_PER_REQUEST_MAX: usize = 2000;
@@ -177,7 +177,7 @@ fn shape(value: &Value) -> u32 {
 }
 
 fn write_resource_metrics(
-    message: &mut Message<'_>,
+    message: &mut MessageWriter<'_>,
     resource: &[(String, String)],
     metrics: &[Metric<'_>],
     time_nanos: u64,
@@ -194,7 +194,7 @@ fn write_resource_metrics(
     });
 }
 
-fn write_metric(message: &mut Message<'_>, metric: &Metric<'_>, time_nanos: u64) {
+fn write_metric(message: &mut MessageWriter<'_>, metric: &Metric<'_>, time_nanos: u64) {
     let Metric { family, series } = metric;
     message.text(1, &family.name);
     message.text(2, &family.help);
@@ -213,7 +213,7 @@ fn write_metric(message: &mut Message<'_>, metric: &Metric<'_>, time_nanos: u64)
     });
 }
 
-fn write_attributes(message: &mut Message<'_>, field: u32, attributes: &[(String, String)]) {
+fn write_attributes(message: &mut MessageWriter<'_>, field: u32, attributes: &[(String, String)]) {
     for (name, value) in attributes {
         message.message(field, |message| {
             message.text(1, name);

@@ -10,10 +10,10 @@ mod text;
 pub(crate) use openmetrics::OpenMetrics;
 pub(crate) use text::Text004;
 
-use crate::cells::Sums;
-use crate::definition::{Definition, Shape};
+use crate::cells::SlotReader;
+use crate::definition::{Definition, SeriesType};
 use crate::histogram::read_classic;
-use crate::reading::Reading;
+use crate::reading::ObserverReading;
 use crate::series::{Cell, SeriesSet, SeriesView, ValueView};
 use crate::snapshot::{Exemplar, HistogramSnapshot, Kind, SummarySnapshot};
 use crate::summary::summary_snapshot;
@@ -74,7 +74,7 @@ pub(crate) fn write_family<F: Format, E>(
     prefix.push_str(constant);
     prefix.push_str(if constant.is_empty() { "" } else { "," });
     let family = Family { definition, prefix, constant };
-    let mut sums = Sums::new(&set.shared.cells);
+    let mut sums = SlotReader::new(&set.shared.cells);
     let mut is_first = true;
     let mut from = Some(0);
     while let Some(start) = from {
@@ -95,13 +95,13 @@ fn write_series<F: Format>(
     out: &mut String,
     family: &Family<'_>,
     set: &SeriesSet,
-    sums: &mut Sums<'_>,
+    sums: &mut SlotReader<'_>,
     view: SeriesView<'_>,
     now_ms: u64,
 ) {
     let line = Line { family, labels: view.labels };
     match (&view.value, &family.definition.shape) {
-        (ValueView::Cell(Cell::Slot(slot)), Shape::Counter) => {
+        (ValueView::Cell(Cell::Slot(slot)), SeriesType::Counter) => {
             line.start(out);
             number::write_whole(out, sums.bits(*slot));
             end_counter::<F>(out, set, view.id.position);
@@ -120,23 +120,23 @@ fn write_other<F: Format>(
     out: &mut String,
     line: &Line<'_>,
     set: &SeriesSet,
-    sums: &mut Sums<'_>,
+    sums: &mut SlotReader<'_>,
     view: &SeriesView<'_>,
     now_ms: u64,
 ) {
     let shape = &line.family.definition.shape;
     match &view.value {
-        ValueView::Observed(Reading::Count(count)) => {
+        ValueView::Observed(ObserverReading::Count(count)) => {
             line.start(out);
             number::write_whole(out, *count);
             out.push('\n');
         }
-        ValueView::Observed(Reading::Value(value)) => line.write_float(out, *value),
+        ValueView::Observed(ObserverReading::Value(value)) => line.write_float(out, *value),
         ValueView::Cell(Cell::Gauge(bits)) => {
             line.write_float(out, f64::from_bits(bits.load(Ordering::Relaxed)));
         }
         ValueView::Cell(Cell::Slot(slot)) => match shape {
-            Shape::Classic(bounds) => {
+            SeriesType::Classic(bounds) => {
                 let snapshot = read_classic(&set.shared, bounds, *slot);
                 let exemplars = exemplars::<F>(set, view.id.position);
                 write_histogram::<F>(out, line, &snapshot, &exemplars);

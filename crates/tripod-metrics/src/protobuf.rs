@@ -13,7 +13,7 @@ use crate::snapshot::{
     Exemplar, ExponentialSnapshot, FamilySnapshot, HistogramSnapshot, Kind, SeriesSnapshot,
     Snapshot, SummarySnapshot, Value,
 };
-use crate::wire::{Message, put_delimited};
+use crate::wire::{MessageWriter, put_delimited};
 
 /// The `Content-Type` of [`encode`]d bytes.
 pub const PROTOBUF_CONTENT_TYPE: &str = "application/vnd.google.protobuf; \
@@ -44,7 +44,7 @@ pub fn encode(snapshot: &Snapshot) -> Vec<u8> {
     out
 }
 
-fn write_family(message: &mut Message<'_>, family: &FamilySnapshot) {
+fn write_family(message: &mut MessageWriter<'_>, family: &FamilySnapshot) {
     message.text(1, &family.name);
     message.text(2, &family.help);
     message.uint(
@@ -66,7 +66,7 @@ fn write_family(message: &mut Message<'_>, family: &FamilySnapshot) {
     }
 }
 
-fn write_series(message: &mut Message<'_>, name: &str, series: &SeriesSnapshot) {
+fn write_series(message: &mut MessageWriter<'_>, name: &str, series: &SeriesSnapshot) {
     write_labels(message, &series.labels);
     match &series.value {
         Value::Counter(count) => write_counter(message, series, *count as f64),
@@ -88,7 +88,7 @@ fn write_series(message: &mut Message<'_>, name: &str, series: &SeriesSnapshot) 
     }
 }
 
-fn write_labels(message: &mut Message<'_>, labels: &[(String, String)]) {
+fn write_labels(message: &mut MessageWriter<'_>, labels: &[(String, String)]) {
     for (name, value) in labels {
         message.message(1, |message| {
             message.text(1, name);
@@ -97,7 +97,7 @@ fn write_labels(message: &mut Message<'_>, labels: &[(String, String)]) {
     }
 }
 
-fn write_counter(message: &mut Message<'_>, series: &SeriesSnapshot, value: f64) {
+fn write_counter(message: &mut MessageWriter<'_>, series: &SeriesSnapshot, value: f64) {
     message.message(3, |message| {
         message.double(1, value);
         if let Some(exemplar) = &series.exemplar {
@@ -107,7 +107,7 @@ fn write_counter(message: &mut Message<'_>, series: &SeriesSnapshot, value: f64)
     });
 }
 
-fn write_summary(message: &mut Message<'_>, summary: &SummarySnapshot) {
+fn write_summary(message: &mut MessageWriter<'_>, summary: &SummarySnapshot) {
     message.uint(1, summary.count);
     message.double(2, summary.sum);
     for (quantile, value) in &summary.quantiles {
@@ -118,7 +118,7 @@ fn write_summary(message: &mut Message<'_>, summary: &SummarySnapshot) {
     }
 }
 
-fn write_classic(message: &mut Message<'_>, histogram: &HistogramSnapshot) {
+fn write_classic(message: &mut MessageWriter<'_>, histogram: &HistogramSnapshot) {
     message.uint(1, histogram.count);
     message.double(2, histogram.sum);
     for (index, (bound, count)) in histogram.buckets.iter().enumerate() {
@@ -134,7 +134,7 @@ fn write_classic(message: &mut Message<'_>, histogram: &HistogramSnapshot) {
 }
 
 /// Writes the fields that a native histogram has beyond those of a classic one.
-fn write_native(message: &mut Message<'_>, histogram: &ExponentialSnapshot) {
+fn write_native(message: &mut MessageWriter<'_>, histogram: &ExponentialSnapshot) {
     message.sint(5, histogram.schema.into());
     message.double(6, histogram.zero_threshold);
     message.uint(7, histogram.zero_count);
@@ -158,7 +158,7 @@ fn write_native(message: &mut Message<'_>, histogram: &ExponentialSnapshot) {
     }
 }
 
-fn write_exemplar(message: &mut Message<'_>, exemplar: &Exemplar) {
+fn write_exemplar(message: &mut MessageWriter<'_>, exemplar: &Exemplar) {
     write_labels(message, &exemplar.labels);
     message.double(2, exemplar.value);
     message.timestamp(3, exemplar.time);

@@ -134,7 +134,7 @@ mod tests {
 
     use super::*;
     use crate::MetricsCollector;
-    use crate::scan::Extent;
+    use crate::scan::ScanExtent;
 
     #[test]
     fn growth_is_exact_and_each_second_of_the_time_between() {
@@ -148,7 +148,7 @@ mod tests {
         jobs.add(1 << 60);
         let mut meter = RateMeter::default();
         let mut tick = || {
-            meter.tick(metrics.scan(Extent::Cumulative));
+            meter.tick(metrics.scan(ScanExtent::Cumulative));
             Rates::clone(&meter.rates(&[]))
         };
         let first = tick();
@@ -184,17 +184,17 @@ mod tests {
         let jobs = jobs.idle_timeout(Duration::from_secs(5)).register().unwrap();
         let mut meter = RateMeter::default();
         jobs.add(&["old"], 7).unwrap();
-        meter.tick(metrics.scan(Extent::Cumulative));
+        meter.tick(metrics.scan(ScanExtent::Cumulative));
         wait_until(|| {
             seconds.fetch_add(5, Ordering::SeqCst);
             metrics.maintain() > 0
         });
         jobs.add(&["new"], 9).unwrap();
-        meter.tick(metrics.scan(Extent::Cumulative));
+        meter.tick(metrics.scan(ScanExtent::Cumulative));
         let rates = meter.rates(&[]);
         assert!(rates.series.iter().all(|series| series.name != "jobs_total"), "{rates:?}");
         seconds.fetch_add(1, Ordering::SeqCst);
-        meter.tick(metrics.scan(Extent::Cumulative));
+        meter.tick(metrics.scan(ScanExtent::Cumulative));
         let rates = meter.rates(&[("zone".to_owned(), "b".to_owned())]);
         let jobs = rates.series.iter().find(|series| series.name == "jobs_total").unwrap();
         let labels = [("zone", "b"), ("x", "new")].map(|(a, b)| (a.to_owned(), b.to_owned()));

@@ -30,7 +30,7 @@ use crate::push::{PushError, Pusher, QueueLimits, RetryQueue, Step, Transport};
 use crate::samples::{self, Sample};
 use crate::snapshot::spans;
 use crate::snapshot::{Exemplar, ExponentialSnapshot, SeriesSnapshot, Snapshot, Value};
-use crate::wire::{self, Message, unix_ms};
+use crate::wire::{self, MessageWriter, unix_ms};
 
 /// The maximum number of series per request, as in Prometheus itself.
 pub const SERIES_PER_REQUEST_MAX: usize = 2000;
@@ -255,7 +255,7 @@ impl Batches {
         }
     }
 
-    fn add(&mut self, labels: &[(&str, &str)], write_rest: impl FnOnce(&mut Message<'_>)) {
+    fn add(&mut self, labels: &[(&str, &str)], write_rest: impl FnOnce(&mut MessageWriter<'_>)) {
         let mut encoded = std::mem::take(&mut self.labels);
         encoded.clear();
         if self.shared_labels.is_empty() {
@@ -276,7 +276,7 @@ impl Batches {
         self.labels = encoded;
     }
 
-    fn add_encoded(&mut self, labels: &[u8], write_rest: impl FnOnce(&mut Message<'_>)) {
+    fn add_encoded(&mut self, labels: &[u8], write_rest: impl FnOnce(&mut MessageWriter<'_>)) {
         if self.series_count == SERIES_PER_REQUEST_MAX {
             self.cut();
         }
@@ -382,7 +382,7 @@ fn sorted<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<(&'a str,
 
 /// Writes the labels that have a value. An empty value means that there is no such label, and the specification forbids
 /// sending it.
-fn write_labels(message: &mut Message<'_>, labels: &[(&str, &str)]) {
+fn write_labels(message: &mut MessageWriter<'_>, labels: &[(&str, &str)]) {
     for (name, value) in labels.iter().filter(|(_, value)| !value.is_empty()) {
         message.message(1, |message| {
             message.text(1, name);
@@ -391,7 +391,7 @@ fn write_labels(message: &mut Message<'_>, labels: &[(&str, &str)]) {
     }
 }
 
-fn write_sample(series: &mut Message<'_>, value: f64, time_ms: i64) {
+fn write_sample(series: &mut MessageWriter<'_>, value: f64, time_ms: i64) {
     series.message(2, |message| {
         message.double(1, value);
         message.int(2, time_ms);
@@ -399,7 +399,7 @@ fn write_sample(series: &mut Message<'_>, value: f64, time_ms: i64) {
 }
 
 fn write_exemplars<'a>(
-    series: &mut Message<'_>,
+    series: &mut MessageWriter<'_>,
     exemplars: impl IntoIterator<Item = &'a Exemplar>,
 ) {
     for exemplar in exemplars {
@@ -412,7 +412,7 @@ fn write_exemplars<'a>(
     }
 }
 
-fn write_native(message: &mut Message<'_>, histogram: &ExponentialSnapshot, time_ms: i64) {
+fn write_native(message: &mut MessageWriter<'_>, histogram: &ExponentialSnapshot, time_ms: i64) {
     message.uint(1, histogram.count);
     message.double(3, with_ordinary_nan(histogram.sum));
     message.sint(4, histogram.schema.into());

@@ -18,7 +18,7 @@ use crate::collector::MetricsCollector;
 use crate::history::Recorder;
 use crate::live::{Live, Subscriber};
 use crate::rates::{RateMeter, Rates};
-use crate::scan::Extent;
+use crate::scan::ScanExtent;
 
 /// Builds a [`Sampler`].
 #[derive(Debug)]
@@ -202,7 +202,7 @@ impl TickConsumers {
     fn tick(&self) {
         self.collector.maintain();
         let is_followed = self.live.subscriber_count() > 0;
-        let scan = self.collector.scan(if is_followed { Extent::All } else { self.extent() });
+        let scan = self.collector.scan(if is_followed { ScanExtent::All } else { self.extent() });
         #[cfg(feature = "history")]
         if let Some(recorder) = &self.recorder {
             recorder.lock().unwrap_or_else(PoisonError::into_inner).tick(&scan);
@@ -214,15 +214,15 @@ impl TickConsumers {
     }
 
     fn send_frame(&self) {
-        self.live.tick(&self.collector.scan(Extent::All));
+        self.live.tick(&self.collector.scan(ScanExtent::All));
     }
 
-    fn extent(&self) -> Extent {
+    fn extent(&self) -> ScanExtent {
         #[cfg(feature = "history")]
         if self.recorder.is_some() {
-            return Extent::All;
+            return ScanExtent::All;
         }
-        Extent::Cumulative
+        ScanExtent::Cumulative
     }
 
     /// Ends all series in the history, if there is one, and ends the subscriptions of the live stream.

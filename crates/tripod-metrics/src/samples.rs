@@ -11,13 +11,13 @@ use crate::stream::Number;
 /// One number of a series.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Sample {
-    pub(crate) part: Part,
+    pub(crate) part: SamplePart,
     pub(crate) number: Number,
 }
 
 /// Which part of its series a number is, such as a bucket or the sum.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Part {
+pub(crate) enum SamplePart {
     /// The value of a counter or gauge.
     Value,
     /// The number of values up to a bound.
@@ -27,7 +27,7 @@ pub(crate) enum Part {
     Count,
 }
 
-impl Part {
+impl SamplePart {
     /// The suffix that this part adds to the name of the family.
     pub(crate) fn suffix(self) -> &'static str {
         match self {
@@ -61,7 +61,7 @@ impl Part {
 ///
 /// An exponential histogram is converted to classic buckets, as in the text format.
 pub(crate) fn for_each(name: &str, value: &Value, mut each: impl FnMut(Sample)) {
-    let mut plain = |number| each(Sample { part: Part::Value, number });
+    let mut plain = |number| each(Sample { part: SamplePart::Value, number });
     match value {
         Value::Counter(count) => plain(Number::Whole(*count)),
         Value::FloatCounter(value) | Value::Gauge(value) => plain(Number::Float(*value)),
@@ -85,22 +85,22 @@ pub(crate) fn for_each_of_family<'a>(
 
 fn for_each_bucket(histogram: &HistogramSnapshot, mut each: impl FnMut(Sample)) {
     for (bound, count) in &histogram.buckets {
-        each(Sample { part: Part::Bucket(*bound), number: Number::Whole(*count) });
+        each(Sample { part: SamplePart::Bucket(*bound), number: Number::Whole(*count) });
     }
     each_total(histogram.sum, histogram.count, each);
 }
 
 fn for_each_quantile(summary: &SummarySnapshot, mut each: impl FnMut(Sample)) {
     for (quantile, value) in &summary.quantiles {
-        each(Sample { part: Part::Quantile(*quantile), number: Number::Float(*value) });
+        each(Sample { part: SamplePart::Quantile(*quantile), number: Number::Float(*value) });
     }
     each_total(summary.sum, summary.count, each);
 }
 
 /// Calls `each` with the sum of all values, and then with their count.
 pub(crate) fn each_total(sum: f64, count: u64, mut each: impl FnMut(Sample)) {
-    each(Sample { part: Part::Sum, number: Number::Float(sum) });
-    each(Sample { part: Part::Count, number: Number::Whole(count) });
+    each(Sample { part: SamplePart::Sum, number: Number::Float(sum) });
+    each(Sample { part: SamplePart::Count, number: Number::Whole(count) });
 }
 
 #[cfg(test)]

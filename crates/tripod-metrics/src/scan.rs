@@ -7,12 +7,12 @@ mod columns;
 
 use std::time::SystemTime;
 
-use crate::cells::Sums;
-use crate::samples::{self, Part, Sample};
+use crate::cells::SlotReader;
+use crate::samples::{self, Sample, SamplePart};
 use crate::series::{Cell, SeriesId, SeriesSet, SeriesView, ValueView};
 use crate::snapshot::{self, Kind};
 use crate::sync::Arc;
-pub(crate) use columns::{Columns, Reader};
+pub(crate) use columns::{ColumnReader, Columns};
 
 /// The numbers of all series.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct FamilyScan {
 
 /// Which numbers to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Extent {
+pub(crate) enum ScanExtent {
     /// Only the values of counters, and the sums and counts of histograms and summaries.
     Cumulative,
     All,
@@ -41,12 +41,12 @@ pub(crate) enum Extent {
 
 impl FamilyScan {
     /// Reads the series of a family, in order of their positions.
-    pub(crate) fn new(set: Arc<SeriesSet>, extent: Extent) -> Self {
+    pub(crate) fn new(set: Arc<SeriesSet>, extent: ScanExtent) -> Self {
         let mut series = Vec::new();
         let mut samples = Vec::new();
-        if extent == Extent::All || set.definition.kind() != Kind::Gauge {
+        if extent == ScanExtent::All || set.definition.kind() != Kind::Gauge {
             let observed = set.ask_observers();
-            let mut sums = Sums::new(&set.shared.cells);
+            let mut sums = SlotReader::new(&set.shared.cells);
             let now_ms = set.shared.now_ms();
             let mut from = Some(0);
             while let Some(start) = from {
@@ -77,20 +77,23 @@ impl FamilyScan {
 
 fn read(
     set: &SeriesSet,
-    sums: &mut Sums<'_>,
+    sums: &mut SlotReader<'_>,
     view: &SeriesView<'_>,
     now_ms: u64,
-    extent: Extent,
+    extent: ScanExtent,
     mut each: impl FnMut(Sample),
 ) {
-    if let (Extent::Cumulative, ValueView::Cell(Cell::Summary(summary))) = (extent, &view.value) {
+    if let (ScanExtent::Cumulative, ValueView::Cell(Cell::Summary(summary))) = (extent, &view.value)
+    {
         // Skip the quantiles, which take far longer to compute than everything else.
         let state = summary.distribution.read();
         return samples::each_total(state.sum, state.count(), each);
     }
     let value = snapshot::value(set, sums, view, now_ms);
     samples::for_each(&set.definition.name, &value, |sample| {
-        if extent == Extent::All || matches!(sample.part, Part::Value | Part::Sum | Part::Count) {
+        if extent == ScanExtent::All
+            || matches!(sample.part, SamplePart::Value | SamplePart::Sum | SamplePart::Count)
+        {
             each(sample);
         }
     });

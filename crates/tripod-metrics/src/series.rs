@@ -15,12 +15,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use self::table::{Row, SeriesTable};
 use self::values::Column;
-use crate::definition::{Definition, OVERFLOW_LABEL, Shape};
+use crate::definition::{Definition, OVERFLOW_LABEL, SeriesType};
 use crate::error::LabelError;
 use crate::exemplars::Exemplars;
 use crate::labels::{parse_pairs, write_pair};
-use crate::reading::Reading;
-use crate::shared::Shared;
+use crate::reading::ObserverReading;
+use crate::shared::CollectorState;
 #[cfg(feature = "promql")]
 use crate::snapshot::Exemplar;
 use crate::sync::{Arc, Mutex, RwLock, read, write};
@@ -30,7 +30,7 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
 /// A callback that returns the value of a series; `None` omits it.
 #[derive(Clone)]
-pub(crate) struct Observer(pub(crate) Arc<dyn Fn() -> Option<Reading> + Send + Sync>);
+pub(crate) struct Observer(pub(crate) Arc<dyn Fn() -> Option<ObserverReading> + Send + Sync>);
 
 impl std::fmt::Debug for Observer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -42,7 +42,7 @@ impl std::fmt::Debug for Observer {
 #[derive(Debug)]
 pub(crate) struct SeriesSet {
     pub(crate) definition: Definition,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<CollectorState>,
     pub(crate) exemplars: Exemplars,
     id: u64,
     /// Increases when cached look-ups may have become invalid; see [`cache`].
@@ -58,7 +58,7 @@ pub(crate) struct SeriesSet {
 }
 
 /// A reference to a series, which keeps it from being removed.
-pub(crate) struct Held {
+pub(crate) struct SeriesRef {
     pub(crate) set: Arc<SeriesSet>,
     pub(crate) position: u32,
     /// Distinguishes the held series from a later series at the same position. A gauge can be removed while it is held.
@@ -84,11 +84,11 @@ pub(crate) struct SeriesView<'a> {
 /// Where to read the value of a series.
 pub(crate) enum ValueView<'a> {
     Cell(Cell<'a>),
-    Observed(Reading),
+    Observed(ObserverReading),
 }
 
 impl SeriesSet {
-    pub(crate) fn new(definition: Definition, shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(definition: Definition, shared: Arc<CollectorState>) -> Self {
         let column = Column::new(Arc::clone(&shared), &definition);
         let table = SeriesTable::new(column, definition.idle_timeout.is_none());
         Self {
@@ -129,7 +129,7 @@ impl SeriesSet {
         write: impl FnOnce(&OwnedCell),
     ) -> Result<(), LabelError> {
         let removes = self.definition.idle_timeout.is_some();
-        let family = cache::Family { id: self.id, generation: &self.generation, removes };
+        let family = cache::FamilyGeneration { id: self.id, generation: &self.generation, removes };
         match cache::with_remembered(family, values, write) {
             Ok(()) => Ok(()),
             Err(write) => self.record_slowly(values, write),
@@ -157,7 +157,10 @@ impl SeriesSet {
     }
 
     /// Returns a reference to the series with these values, creating it if necessary.
-    pub(crate) fn hold(self: &Arc<Self>, values: &[&str]) -> Result<(Held, OwnedCell), LabelError> {
+    pub(crate) fn hold(
+        self: &Arc<Self>,
+        values: &[&str],
+    ) -> Result<(SeriesRef, OwnedCell), LabelError> {
         self.check_count(values)?;
         self.hold_text(&self.text(values), || self.observed(values))
     }
@@ -168,7 +171,7 @@ impl SeriesSet {
     pub(crate) fn hold_pairs(
         self: &Arc<Self>,
         pairs: &[(&str, &str)],
-    ) -> Result<(Held, OwnedCell), LabelError> {
+    ) -> Result<(SeriesRef, OwnedCell), LabelError> {
         let mut text = String::new();
         pairs.iter().for_each(|(name, value)| write_pair(&mut text, name, value));
         let values: Vec<&str> = pairs.iter().map(|(_, value)| *value).collect();
@@ -179,11 +182,11 @@ impl SeriesSet {
         self: &Arc<Self>,
         text: &str,
         observed: impl Fn() -> LabelError,
-    ) -> Result<(Held, OwnedCell), LabelError> {
+    ) -> Result<(SeriesRef, OwnedCell), LabelError> {
         self.with_series(text, |table, position, _| {
             let cell = table.cell(position).ok_or_else(&observed)?.to_owned();
             table.hold(position);
-            Ok((Held { set: Arc::clone(self), position, birth: table.birth(position) }, cell))
+            Ok((SeriesRef { set: Arc::clone(self), position, birth: table.birth(position) }, cell))
         })
     }
 
@@ -283,7 +286,7 @@ impl SeriesSet {
     }
 
     /// Calls the observers, without holding a lock.
-    pub(crate) fn ask_observers(&self) -> Vec<(SeriesId, Reading)> {
+    pub(crate) fn ask_observers(&self) -> Vec<(SeriesId, ObserverReading)> {
         let observers: Vec<(SeriesId, Observer)> = {
             let table = read(&self.table);
             let rows = table.observers().iter().filter_map(|(position, observer)| {
@@ -303,7 +306,7 @@ impl SeriesSet {
         &self,
         from: usize,
         most: usize,
-        observed: &[(SeriesId, Reading)],
+        observed: &[(SeriesId, ObserverReading)],
         mut show: impl FnMut(SeriesView<'_>),
     ) -> Option<usize> {
         let table = read(&self.table);
@@ -351,7 +354,7 @@ impl SeriesSet {
 
     /// Advances the windows of summaries.
     pub(crate) fn advance(&self, now_ms: u64) {
-        if !matches!(self.definition.shape, Shape::Summary(_)) {
+        if !matches!(self.definition.shape, SeriesType::Summary(_)) {
             return;
         }
         let mut from = Some(0);
@@ -404,14 +407,14 @@ fn owned(values: &[&str]) -> Vec<String> {
     values.iter().map(|value| (*value).to_owned()).collect()
 }
 
-impl Clone for Held {
+impl Clone for SeriesRef {
     fn clone(&self) -> Self {
         self.if_present(SeriesTable::hold);
         Self { set: Arc::clone(&self.set), ..*self }
     }
 }
 
-impl Held {
+impl SeriesRef {
     fn if_present(&self, action: fn(&SeriesTable, u32)) {
         let table = read(&self.set.table);
         if table.birth(self.position) == self.birth {
@@ -420,7 +423,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for SeriesRef {
     fn drop(&mut self) {
         self.if_present(SeriesTable::release_hold);
     }

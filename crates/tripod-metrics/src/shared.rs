@@ -8,7 +8,7 @@ use crate::resume::PersistentCells;
 use crate::sync::Arc;
 
 /// The cells, the clock and the counters of the collector itself.
-pub(crate) struct Shared {
+pub(crate) struct CollectorState {
     pub(crate) cells: Arc<Cells>,
     /// Counts NaN values that histograms and summaries dropped.
     pub(crate) dropped: Slot,
@@ -21,7 +21,7 @@ pub(crate) struct Shared {
     clock: Box<dyn Fn() -> SystemTime + Send + Sync>,
 }
 
-impl Shared {
+impl CollectorState {
     pub(crate) fn new(
         clock: Box<dyn Fn() -> SystemTime + Send + Sync>,
         persistent: Option<Arc<PersistentCells>>,
@@ -57,7 +57,7 @@ impl Shared {
     }
 }
 
-impl Drop for Shared {
+impl Drop for CollectorState {
     fn drop(&mut self) {
         if let Some(persistent) = &self.persistent {
             persistent.end();
@@ -65,7 +65,7 @@ impl Drop for Shared {
     }
 }
 
-impl std::fmt::Debug for Shared {
+impl std::fmt::Debug for CollectorState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Shared").finish_non_exhaustive()
     }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::definition::Shape;
+use crate::definition::SeriesType;
 use crate::exponential::{Distribution, Scale};
 use crate::histogram::observe_exponential;
-use crate::series::{Held, WindowedSummary};
+use crate::series::{SeriesRef, WindowedSummary};
 use crate::snapshot::SummarySnapshot;
 use crate::sync::Arc;
 
@@ -44,11 +44,11 @@ pub const DEFAULT_WINDOWS: [Duration; 3] =
 #[derive(Clone)]
 pub struct Summary {
     series: Arc<WindowedSummary>,
-    held: Held,
+    held: SeriesRef,
 }
 
 impl Summary {
-    pub(crate) fn new(series: Arc<WindowedSummary>, held: Held) -> Self {
+    pub(crate) fn new(series: Arc<WindowedSummary>, held: SeriesRef) -> Self {
         Self { series, held }
     }
 
@@ -89,23 +89,23 @@ impl std::fmt::Debug for Summary {
     }
 }
 
-fn windows(shape: &Shape) -> &[Duration] {
+fn windows(shape: &SeriesType) -> &[Duration] {
     match shape {
-        Shape::Summary(summary) => &summary.windows,
+        SeriesType::Summary(summary) => &summary.windows,
         _ => &DEFAULT_WINDOWS,
     }
 }
 
 /// Reads a summary as it is exported.
 pub(crate) fn summary_snapshot(
-    shape: &Shape,
+    shape: &SeriesType,
     series: &WindowedSummary,
     now_ms: u64,
 ) -> SummarySnapshot {
     let (state, within) = series.read(now_ms);
     let scale = Scale::of_summaries();
     let quantiles = match shape {
-        Shape::Summary(summary) => &summary.quantiles[..],
+        SeriesType::Summary(summary) => &summary.quantiles[..],
         _ => &[],
     };
     let of = |within: &Distribution| -> Vec<(f64, f64)> {

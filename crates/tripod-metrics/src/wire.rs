@@ -14,11 +14,11 @@ const LENGTH_DELIMITED: u64 = 2;
 
 /// Appends the fields of a message.
 #[derive(Debug)]
-pub(crate) struct Message<'a> {
+pub(crate) struct MessageWriter<'a> {
     out: &'a mut Vec<u8>,
 }
 
-impl Message<'_> {
+impl MessageWriter<'_> {
     fn tag(&mut self, field: u32, wire_type: u64) {
         varint::put(self.out, u64::from(field) << 3 | wire_type);
     }
@@ -66,7 +66,7 @@ impl Message<'_> {
     }
 
     /// Writes a nested message.
-    pub(crate) fn message(&mut self, field: u32, write: impl FnOnce(&mut Message<'_>)) {
+    pub(crate) fn message(&mut self, field: u32, write: impl FnOnce(&mut MessageWriter<'_>)) {
         self.tag(field, LENGTH_DELIMITED);
         put_delimited(self.out, write);
     }
@@ -95,16 +95,16 @@ impl Message<'_> {
 
 /// Appends the fields of a message without its length, as for a request body.
 #[cfg(any(test, feature = "otlp", feature = "remote-write"))]
-pub(crate) fn put(out: &mut Vec<u8>, write: impl FnOnce(&mut Message<'_>)) {
-    write(&mut Message { out });
+pub(crate) fn put(out: &mut Vec<u8>, write: impl FnOnce(&mut MessageWriter<'_>)) {
+    write(&mut MessageWriter { out });
 }
 
 /// Appends a message preceded by its length.
-pub(crate) fn put_delimited(out: &mut Vec<u8>, write: impl FnOnce(&mut Message<'_>)) {
+pub(crate) fn put_delimited(out: &mut Vec<u8>, write: impl FnOnce(&mut MessageWriter<'_>)) {
     // Most messages are shorter than 128 bytes, so one byte is reserved for the length.
     let start = out.len();
     out.push(0);
-    write(&mut Message { out });
+    write(&mut MessageWriter { out });
     let length = out.len() - start - 1;
     if length < 0x80 {
         out[start] = length as u8;

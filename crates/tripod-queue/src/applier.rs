@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::command::{Action, Claim, Command};
 use crate::effect::Effect;
-use crate::shared::{Answer, Change, Engine, Grant, Lease, State};
-use crate::syncer::Group;
+use crate::shared::{Change, CommandResult, Engine, Lease, LeasesInFlight, TableState};
+use crate::syncer::PendingResponses;
 use crate::telemetry::Telemetry;
 use crate::time::Timestamp;
 
@@ -17,14 +17,14 @@ pub(crate) struct Applier {
 
 impl Applier {
     /// Applies the next commands. `are_here` says whether they were requested in this process. Only then do new leases
-    /// get a `Grant`, which delivers them, or releases them when it is dropped.
+    /// get a `LeasesInFlight`, which delivers them, or releases them when it is dropped.
     pub(crate) fn apply(
         &mut self,
         now: Timestamp,
         actions: Vec<Action>,
         are_here: bool,
-        news: &mut Group,
-    ) -> Vec<Answer> {
+        news: &mut PendingResponses,
+    ) -> Vec<CommandResult> {
         if let Some(telemetry) = &mut self.telemetry {
             telemetry.show_new(&actions);
         }
@@ -38,14 +38,14 @@ impl Applier {
                 telemetry.count(&state.table, &effects);
             }
             let grant = if are_here { self.grant(&state, index, &effects) } else { None };
-            answers.push(Answer { grant, effects });
+            answers.push(CommandResult { grant, effects });
         }
         self.engine.memory.weigh(&state.table);
         answers
     }
 
     /// Collects the leases that log entry `index` has granted, for delivery to their worker; `None` if it granted none.
-    fn grant(&self, state: &State, index: u64, effects: &[Effect]) -> Option<Grant> {
+    fn grant(&self, state: &TableState, index: u64, effects: &[Effect]) -> Option<LeasesInFlight> {
         if !matches!(effects.first(), Some(Effect::Leased(_))) {
             return None;
         }
@@ -54,14 +54,20 @@ impl Applier {
             let (task, steps) = state.table.task_with_steps(*id)?;
             Some(Lease { claim: Claim { task: *id, token: index }, task, steps })
         });
-        Some(Grant { leases: leases.collect(), engine: Arc::clone(&self.engine) })
+        Some(LeasesInFlight { leases: leases.collect(), engine: Arc::clone(&self.engine) })
     }
 
     /// Adds the changes for subscribers to `news`, and also the callers to wake because the task that they wait for has
     /// ended or is gone.
-    fn notice(&self, state: &mut State, index: u64, effects: &[Effect], news: &mut Group) {
-        let is_heard = self.engine.changes.receiver_count() > 0;
-        if !is_heard && state.ends.is_empty() {
+    fn notice(
+        &self,
+        state: &mut TableState,
+        index: u64,
+        effects: &[Effect],
+        news: &mut PendingResponses,
+    ) {
+        let has_subscribers = self.engine.changes.receiver_count() > 0;
+        if !has_subscribers && state.ends.is_empty() {
             return;
         }
         for id in effects.iter().filter_map(Effect::task) {
@@ -72,7 +78,7 @@ impl Applier {
             if task_state.is_final() {
                 news.ended.extend(state.ends.remove(&id).into_iter().flatten());
             }
-            if is_heard {
+            if has_subscribers {
                 let queue = Arc::clone(queue);
                 let at = state.table.now();
                 news.changes.push(Change { index, at, task: id, queue, state: task_state });

@@ -9,15 +9,15 @@ pub(crate) const JUMP_MIN: Duration = Duration::from_secs(2);
 
 /// A reading of both clocks.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reading {
+pub(crate) struct BothClocks {
     pub(crate) wall: Timestamp,
     /// Monotonic time.
     pub(crate) steady: Duration,
 }
 
 /// The source of readings.
-pub(crate) trait Watch: Send {
-    fn read(&self) -> Reading;
+pub(crate) trait ClockSource: Send {
+    fn read(&self) -> BothClocks;
 }
 
 /// The clocks of the system.
@@ -32,9 +32,9 @@ impl Default for SystemWatch {
     }
 }
 
-impl Watch for SystemWatch {
-    fn read(&self) -> Reading {
-        Reading { wall: SystemTime::now().into(), steady: self.begin.elapsed() }
+impl ClockSource for SystemWatch {
+    fn read(&self) -> BothClocks {
+        BothClocks { wall: SystemTime::now().into(), steady: self.begin.elapsed() }
     }
 }
 
@@ -46,7 +46,7 @@ impl Watch for SystemWatch {
 #[derive(Clone, Debug)]
 pub(crate) struct Clock {
     /// The time at which this clock last matched the wall clock, or else at which it started.
-    anchor: Reading,
+    anchor: BothClocks,
     now: Timestamp,
     steady: Duration,
 }
@@ -69,17 +69,17 @@ impl Clock {
     /// Continues from the last time of a table. The time since then, while no queue was open,
     /// counts as a jump.
     pub(crate) fn new(now: Timestamp, steady: Duration) -> Self {
-        Self { anchor: Reading { wall: now, steady }, now, steady }
+        Self { anchor: BothClocks { wall: now, steady }, now, steady }
     }
 
     /// Advances the time by the monotonic clock alone, and ignores the wall clock.
-    pub(crate) fn pass(&mut self, reading: Reading) -> ClockReading {
+    pub(crate) fn pass(&mut self, reading: BothClocks) -> ClockReading {
         let now = self.now + reading.steady.saturating_sub(self.steady);
         *self = Self::new(now, reading.steady);
         ClockReading { now, jump: Jump::None }
     }
 
-    pub(crate) fn tell(&mut self, reading: Reading) -> ClockReading {
+    pub(crate) fn tell(&mut self, reading: BothClocks) -> ClockReading {
         let expected = self.now + reading.steady.saturating_sub(self.steady);
         let back = expected.since(reading.wall);
         if back >= JUMP_MIN {
@@ -105,8 +105,8 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    fn reading(wall_ms: u64, steady_ms: u64) -> Reading {
-        Reading { wall: Timestamp::from_ms(wall_ms), steady: Duration::from_millis(steady_ms) }
+    fn reading(wall_ms: u64, steady_ms: u64) -> BothClocks {
+        BothClocks { wall: Timestamp::from_ms(wall_ms), steady: Duration::from_millis(steady_ms) }
     }
 
     /// The time in milliseconds, and the jump.

@@ -242,7 +242,7 @@ impl Decode for Raised {
 
 /// The tasks that a worker can take.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Wanted {
+pub(crate) struct LeaseFilter {
     pub(crate) queues: Vec<Arc<str>>,
     /// `None` for all kinds.
     pub(crate) kinds: Option<Vec<Arc<str>>>,
@@ -353,7 +353,7 @@ impl Action {
     }
 
     /// The queues and kinds that this action asks for, if it is a request for leases.
-    pub(crate) fn wanted(&self) -> Option<Wanted> {
+    pub(crate) fn wanted(&self) -> Option<LeaseFilter> {
         let (queues, kinds) = match self {
             Self::Lease { queues, .. } => (queues, None),
             Self::LeaseKinds { queues, kinds, .. } => (queues, Some(kinds)),
@@ -361,7 +361,7 @@ impl Action {
             Self::Raising { raised } => return raised.0.wanted(),
             _ => return None,
         };
-        Some(Wanted { queues: queues.clone(), kinds: kinds.cloned() })
+        Some(LeaseFilter { queues: queues.clone(), kinds: kinds.cloned() })
     }
 
     /// The number of tasks that this action asks to lease; 0 for other actions.

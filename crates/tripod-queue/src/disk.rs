@@ -6,7 +6,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::Path;
 
-use tripod_os::disk::{self, Capacity};
+use tripod_os::disk::{self, DiskCapacity};
 use tripod_os::replace::{FileSystem, Written};
 
 #[cfg(any(test, fuzzing))]
@@ -38,10 +38,10 @@ pub(crate) trait Disk: Debug + Send + Sync {
     fn sync_dir(&self, directory: &Path) -> io::Result<()>;
 
     /// Locks a file against other processes, and creates it if necessary.
-    fn lock(&self, path: &Path) -> Result<Lock, LockError>;
+    fn lock(&self, path: &Path) -> Result<FileLock, LockError>;
 
     /// The size of the file system that has `directory`, and its free space; `None` if the system does not report them.
-    fn capacity(&self, _directory: &Path) -> Option<Capacity> {
+    fn capacity(&self, _directory: &Path) -> Option<DiskCapacity> {
         None
     }
 
@@ -97,11 +97,11 @@ impl Written for &dyn DiskFile {
 
 /// A lock on a file, released on drop or when the process ends.
 #[derive(Debug)]
-pub(crate) struct Lock {
+pub(crate) struct FileLock {
     file: Option<File>,
 }
 
-impl Drop for Lock {
+impl Drop for FileLock {
     fn drop(&mut self) {
         // Closing the file is not enough, because a child process that another thread is starting
         // has it open too.
@@ -110,7 +110,7 @@ impl Drop for Lock {
 }
 
 #[cfg(any(test, fuzzing))]
-impl Lock {
+impl FileLock {
     /// A lock on nothing.
     pub(crate) fn none() -> Self {
         Self { file: None }
@@ -143,7 +143,7 @@ impl Disk for RealDisk {
         Some(time(file)?.wrapping_add(time(link).unwrap_or(0)))
     }
 
-    fn capacity(&self, directory: &Path) -> Option<Capacity> {
+    fn capacity(&self, directory: &Path) -> Option<DiskCapacity> {
         disk::capacity(directory)
     }
 
@@ -195,7 +195,7 @@ impl Disk for RealDisk {
         disk::sync_directory(directory)
     }
 
-    fn lock(&self, path: &Path) -> Result<Lock, LockError> {
+    fn lock(&self, path: &Path) -> Result<FileLock, LockError> {
         let mut options = disk::private_file();
         // The file is private, because any process that can open it can lock it.
         let open = options.create(true).truncate(false).write(true).open(path);
@@ -209,7 +209,7 @@ impl Disk for RealDisk {
         }
         // The process ID is informational; the lock works without it.
         let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
-        Ok(Lock { file: Some(file) })
+        Ok(FileLock { file: Some(file) })
     }
 }
 

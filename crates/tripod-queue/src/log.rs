@@ -102,7 +102,7 @@ impl Batch {
     }
 
     /// Completes the records for their position in a log, and returns the bytes to write.
-    fn seal(&mut self, key: record::Key, first: u64, durable: u64) -> &[u8] {
+    fn seal(&mut self, key: record::SegmentKey, first: u64, durable: u64) -> &[u8] {
         let mut rest = &mut self.records[..];
         let mut index = first;
         while let Some(bytes) = record_bytes(rest) {

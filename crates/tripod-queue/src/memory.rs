@@ -17,7 +17,7 @@ const RESULT_BYTES_MAX_IF_FULL: usize = 1 << 10;
 
 /// The memory of all tasks, and its limit.
 #[derive(Debug)]
-pub(crate) struct Memory {
+pub(crate) struct TableMemory {
     bytes_max: u64,
     /// The memory of all tasks. Only the writer changes it. It orders no other memory: all accesses are Relaxed.
     bytes: AtomicU64,
@@ -28,7 +28,7 @@ pub(crate) struct Memory {
     favoured: AtomicU64,
 }
 
-impl Memory {
+impl TableMemory {
     pub(crate) fn new(bytes_max: u64, table: &Table) -> Self {
         Self {
             bytes_max,

@@ -18,7 +18,7 @@ use tokio::sync::{broadcast, oneshot};
 use tripod_metrics::{MetricsCollector, PartMetrics};
 
 use crate::backup::Backup;
-use crate::clock::{SystemWatch, Watch};
+use crate::clock::{ClockSource, SystemWatch};
 use crate::command::{Action, AfterFailure, Claim, QueueSettings, Schedule};
 use crate::effect::{Effect, Refusal};
 use crate::error::{OpenError, QueueError};
@@ -27,7 +27,7 @@ use crate::log::{LogOptions, SegmentLog};
 use crate::open::restore;
 use crate::policy::Policy;
 use crate::remark::{Remark, Remarks};
-use crate::shared::{Answer, Ask, Change, Durability, Engine, Lease, Request};
+use crate::shared::{Ask, Change, CommandResult, Durability, Engine, Lease, WriterRequest};
 use crate::snapshot::SnapshotError;
 use crate::snapshot_thread;
 use crate::syncer;
@@ -154,7 +154,7 @@ impl DurableQueueBuilder {
         self.open_at(Box::new(SystemWatch::default()))
     }
 
-    fn open_at(self, watch: Box<dyn Watch>) -> Result<DurableQueue, OpenError> {
+    fn open_at(self, watch: Box<dyn ClockSource>) -> Result<DurableQueue, OpenError> {
         #[cfg(feature = "cluster")]
         crate::cluster::keep_out(&self.directory)?;
         let log = SegmentLog::open(&self.directory, self.log.clone())?;
@@ -164,7 +164,7 @@ impl DurableQueueBuilder {
     fn start(
         self,
         mut log: Box<dyn QueueLog>,
-        watch: Box<dyn Watch>,
+        watch: Box<dyn ClockSource>,
     ) -> Result<DurableQueue, OpenError> {
         let restored = restore(&self.directory, &mut *log)?;
         let engine = Arc::new(Engine::new(restored.table, restored.applied, self.memory_bytes_max));
@@ -286,7 +286,7 @@ struct Inner {
 }
 
 impl Inner {
-    fn post(&self, request: Request) {
+    fn post(&self, request: WriterRequest) {
         if self.gathers_calls {
             self.engine.post_with_others(request);
         } else {
@@ -546,7 +546,7 @@ impl DurableQueue {
         waits: bool,
     ) -> Result<Vec<Lease>, QueueError> {
         let (ask, answer) = self.ask(request.action());
-        self.inner.post(Request::Lease { ask, waits });
+        self.inner.post(WriterRequest::Lease { ask, waits });
         let answer = self.answer(answer).await?;
         if let [Effect::Refused(refusal)] = &answer.effects[..] {
             return Err(refusal.clone().into());
@@ -996,7 +996,7 @@ impl DurableQueue {
     /// Performs an action that is accepted or refused as a whole.
     async fn act(&self, action: Action) -> Result<Vec<Effect>, QueueError> {
         let (ask, answer) = self.ask(action);
-        self.inner.post(Request::Act(ask));
+        self.inner.post(WriterRequest::Act(ask));
         let mut effects = self.answer(answer).await?.effects;
         match &effects[..] {
             [Effect::Refused(_)] => Err(refusal(effects.remove(0))),
@@ -1016,12 +1016,12 @@ impl DurableQueue {
     /// Performs an action on `len` tasks.
     async fn each(&self, action: Action, len: usize) -> Result<Answers, QueueError> {
         let (ask, answer) = self.ask(action);
-        self.inner.post(Request::Act(ask));
+        self.inner.post(WriterRequest::Act(ask));
         let effects = self.answer(answer).await?.effects;
         Ok(effects.into_iter().take(len).map(state).collect())
     }
 
-    fn ask(&self, action: Action) -> (Ask, oneshot::Receiver<Result<Answer, QueueError>>) {
+    fn ask(&self, action: Action) -> (Ask, oneshot::Receiver<Result<CommandResult, QueueError>>) {
         let needs_level_6 = match &action {
             Action::Enqueue { tasks } => tasks.iter().any(|task| task.delay_ms > 0),
             Action::Complete { .. }
@@ -1047,8 +1047,8 @@ impl DurableQueue {
 
     async fn answer(
         &self,
-        answer: oneshot::Receiver<Result<Answer, QueueError>>,
-    ) -> Result<Answer, QueueError> {
+        answer: oneshot::Receiver<Result<CommandResult, QueueError>>,
+    ) -> Result<CommandResult, QueueError> {
         answer.await.unwrap_or_else(|_| Err(self.inner.engine.stopped()))
     }
 
@@ -1067,7 +1067,7 @@ impl DurableQueue {
             return Ok(());
         }
         let (reply, looked) = oneshot::channel();
-        self.inner.engine.post(Request::LookAtDisk(reply));
+        self.inner.engine.post(WriterRequest::LookAtDisk(reply));
         let _ = looked.await;
         ask()
     }

@@ -21,7 +21,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use tripod_os::disk::Capacity;
+use tripod_os::disk::DiskCapacity;
 
 use crate::command::Action;
 use crate::error::QueueError;
@@ -55,9 +55,9 @@ impl DiskNeed {
 
 /// The known facts about the disk of a log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Space {
+pub(crate) struct DiskFacts {
     /// The size and free space of the disk; `None` if the system does not report them.
-    pub(crate) disk: Option<Capacity>,
+    pub(crate) disk: Option<DiskCapacity>,
     pub(crate) segment_bytes: u64,
     pub(crate) has_spare: bool,
 }
@@ -100,8 +100,12 @@ impl Room {
     };
 
     /// Works out what a disk has room for. Calls `measure_files` only if space is tight.
-    pub(crate) fn of(space: Space, need: DiskNeed, measure_files: impl FnOnce() -> Files) -> Self {
-        let Space { disk, segment_bytes, has_spare } = space;
+    pub(crate) fn of(
+        space: DiskFacts,
+        need: DiskNeed,
+        measure_files: impl FnOnce() -> Files,
+    ) -> Self {
+        let DiskFacts { disk, segment_bytes, has_spare } = space;
         let free_bytes = disk.map_or(u64::MAX, |disk| disk.free_bytes);
         let kept_bytes = need.tasks_bytes + 4 * segment_bytes;
         let is_tight = !has_spare || free_bytes < 2 * kept_bytes;
@@ -232,8 +236,8 @@ mod tests {
 
     /// With 100 MiB of tasks and segments of 32 MiB.
     fn room(free_mib: u64, files_mib: u64, unfinished_mib: u64) -> Room {
-        let disk = Some(Capacity { total_bytes: 600 * MIB, free_bytes: free_mib * MIB });
-        let space = Space { disk, segment_bytes: 32 * MIB, has_spare: true };
+        let disk = Some(DiskCapacity { total_bytes: 600 * MIB, free_bytes: free_mib * MIB });
+        let space = DiskFacts { disk, segment_bytes: 32 * MIB, has_spare: true };
         let need = DiskNeed { tasks_bytes: 100 * MIB, snapshot_bytes: 90 * MIB };
         let files = Files { bytes: files_mib * MIB, unfinished_bytes: unfinished_mib * MIB };
         Room::of(space, need, || files)
@@ -269,8 +273,8 @@ mod tests {
 
     #[test]
     fn a_quota_shows_as_a_missing_spare_segment() {
-        let disk = Some(Capacity { total_bytes: 1 << 41, free_bytes: 1 << 40 });
-        let space = Space { disk, segment_bytes: MIB, has_spare: false };
+        let disk = Some(DiskCapacity { total_bytes: 1 << 41, free_bytes: 1 << 40 });
+        let space = DiskFacts { disk, segment_bytes: MIB, has_spare: false };
         let limit = DiskLimit::default();
         limit.publish(Room::of(space, DiskNeed::of(&Table::default()), Files::default));
         assert!(limit.admit_tasks(0, 1).is_err() && limit.admit_result(1025).is_err());

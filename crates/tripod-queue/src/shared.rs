@@ -18,7 +18,7 @@ use crate::command::{Action, Claim};
 use crate::effect::Effect;
 use crate::error::QueueError;
 use crate::inbox::Inbox;
-use crate::memory::Memory;
+use crate::memory::TableMemory;
 use crate::room::DiskLimit;
 use crate::step::Step;
 use crate::table::Table;
@@ -49,7 +49,7 @@ pub enum Durability {
 
 /// A request to the writer.
 #[derive(Debug)]
-pub(crate) enum Request {
+pub(crate) enum WriterRequest {
     Act(Ask),
     /// Asks for leases. If there is no task and `waits` is set, the request waits for one.
     Lease {
@@ -69,16 +69,16 @@ pub(crate) enum Request {
 pub(crate) struct Ask {
     pub(crate) action: Action,
     pub(crate) durability: Durability,
-    pub(crate) reply: Reply,
+    pub(crate) reply: ReplySender,
 }
 
-pub(crate) type Reply = oneshot::Sender<Result<Answer, QueueError>>;
+pub(crate) type ReplySender = oneshot::Sender<Result<CommandResult, QueueError>>;
 
 /// The result of a command.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct CommandResult {
     pub(crate) effects: Vec<Effect>,
-    pub(crate) grant: Option<Grant>,
+    pub(crate) grant: Option<LeasesInFlight>,
 }
 
 /// A leased task with the proof of its lease.
@@ -95,25 +95,25 @@ pub struct Lease {
 
 /// Leases on their way to the worker. If the worker is gone, they are released.
 #[derive(Debug)]
-pub(crate) struct Grant {
+pub(crate) struct LeasesInFlight {
     pub(crate) leases: Vec<Lease>,
     pub(crate) engine: Arc<Engine>,
 }
 
-impl Grant {
+impl LeasesInFlight {
     pub(crate) fn take(mut self) -> Vec<Lease> {
         std::mem::take(&mut self.leases)
     }
 }
 
-impl Drop for Grant {
+impl Drop for LeasesInFlight {
     fn drop(&mut self) {
         let held: Vec<_> = self.leases.iter().map(|lease| lease.claim).collect();
         if !held.is_empty() {
             let (reply, _) = oneshot::channel();
             let action = Action::Decline { held };
             let ask = Ask { action, durability: Durability::None, reply };
-            self.engine.inbox.put_back(Request::Act(ask));
+            self.engine.inbox.put_back(WriterRequest::Act(ask));
             self.engine.wake_front();
         }
     }
@@ -137,13 +137,13 @@ pub struct Change {
 
 #[derive(Debug)]
 pub(crate) struct Engine {
-    inbox: Inbox<Request>,
-    state: Mutex<State>,
+    inbox: Inbox<WriterRequest>,
+    state: Mutex<TableState>,
     failure: OnceLock<String>,
     pub(crate) changes: broadcast::Sender<Change>,
     /// The size of the newest snapshot.
     pub(crate) snapshot_bytes: AtomicU64,
-    pub(crate) memory: Memory,
+    pub(crate) memory: TableMemory,
     pub(crate) disk: DiskLimit,
     /// Only set in a member of a cluster, where an async task takes the requests in place of the writer thread. Each
     /// request or applied entry adds a permit, so that task can sleep until several have arrived.
@@ -154,7 +154,7 @@ pub(crate) struct Engine {
 
 /// The table and related state.
 #[derive(Debug)]
-pub(crate) struct State {
+pub(crate) struct TableState {
     pub(crate) table: Table,
     /// The last log entry applied to the table.
     pub(crate) applied: u64,
@@ -192,10 +192,10 @@ impl Drop for Announcement {
 impl Engine {
     pub(crate) fn new(table: Table, applied: u64, memory_bytes_max: u64) -> Self {
         Self {
-            memory: Memory::new(memory_bytes_max, &table),
+            memory: TableMemory::new(memory_bytes_max, &table),
             disk: DiskLimit::default(),
             inbox: Inbox::new(),
-            state: Mutex::new(State { table, applied, ends: BTreeMap::new(), is_over: false }),
+            state: Mutex::new(TableState { table, applied, ends: BTreeMap::new(), is_over: false }),
             failure: OnceLock::new(),
             front: OnceLock::new(),
             member: OnceLock::new(),
@@ -204,7 +204,7 @@ impl Engine {
         }
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, TableState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -214,14 +214,14 @@ impl Engine {
     }
 
     /// Queues a request. If the queue is closed, the reply channel is dropped.
-    pub(crate) fn post(&self, request: Request) {
+    pub(crate) fn post(&self, request: WriterRequest) {
         self.inbox.post(request);
         self.wake_front();
     }
 
     /// Queues a request for the writer, which takes it together with those of the other tasks that are ready on this
     /// thread. A separate task wakes the writer, so the request does not depend on another poll of its caller.
-    pub(crate) fn post_with_others(self: &Arc<Self>, request: Request) {
+    pub(crate) fn post_with_others(self: &Arc<Self>, request: WriterRequest) {
         if self.inbox.post_quietly(request, thread::current().id()) {
             let announcement = Announcement(Arc::clone(self));
             if let Ok(runtime) = Handle::try_current() {
@@ -237,12 +237,12 @@ impl Engine {
     }
 
     /// Takes all queued requests. Waits for one up to `patience`, or until the queue is closed.
-    pub(crate) fn take(&self, patience: Duration) -> Vec<Request> {
+    pub(crate) fn take(&self, patience: Duration) -> Vec<WriterRequest> {
         self.inbox.take(patience)
     }
 
     /// Takes the requests left when the queue was closed; `None` once there are none.
-    pub(crate) fn take_last(&self) -> Option<Vec<Request>> {
+    pub(crate) fn take_last(&self) -> Option<Vec<WriterRequest>> {
         self.inbox.receive(Duration::ZERO)
     }
 

@@ -6,7 +6,7 @@ use std::sync::mpsc::Receiver;
 
 use tokio::sync::oneshot;
 
-use crate::shared::{Engine, Request};
+use crate::shared::{Engine, WriterRequest};
 use crate::snapshot::{SnapshotError, SnapshotWriter};
 
 /// The number of bytes to copy from the table at a time. Each copy holds up the writer for about 100 µs.
@@ -46,13 +46,13 @@ pub(crate) fn take(engine: &Engine, directory: &Path, is_open: bool) -> Result<(
     // The snapshot must not contain entries that the log could still lose.
     if is_open {
         let (reply, synced) = oneshot::channel();
-        engine.post(Request::Sync(reply));
+        engine.post(WriterRequest::Sync(reply));
         if synced.blocking_recv().is_err() {
             return Ok(());
         }
     }
     let oldest = snapshot.finish_on_disk(is_tight)?;
     engine.snapshot_bytes.store(bytes, Ordering::Relaxed);
-    engine.post(Request::Release(oldest + 1));
+    engine.post(WriterRequest::Release(oldest + 1));
     Ok(())
 }

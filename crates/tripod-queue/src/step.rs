@@ -11,7 +11,7 @@ use crate::time::Timestamp;
 pub(crate) type Results = Vec<(Arc<str>, Arc<[u8]>)>;
 
 /// The name of a step, and the tasks that the step adds as children.
-pub(crate) type Group = (Arc<str>, Vec<NewTask>);
+pub(crate) type StepChildren = (Arc<str>, Vec<NewTask>);
 
 /// A part of a task that later attempts need not repeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +118,7 @@ variants!(AfterSave {
 });
 
 impl AfterSave {
-    pub(crate) fn children(&self) -> &[Group] {
+    pub(crate) fn children(&self) -> &[StepChildren] {
         match self {
             Self::Release { children, .. } => children,
             Self::Renew { .. } | Self::Fail { .. } => &[],

@@ -11,24 +11,24 @@ use tripod_metrics::Histogram;
 use crate::group_commit::GroupCommit;
 use crate::inbox::Inbox;
 use crate::log::{LogError, Syncing};
-use crate::shared::{Answer, Change, Engine, PANICKED, Reply};
+use crate::shared::{Change, CommandResult, Engine, PANICKED, ReplySender};
 
 /// The longest time that the syncer sleeps if nothing wakes it.
 const PATIENCE: Duration = Duration::from_secs(3_600);
 
 /// Responses to send once the entries before them are durable.
 #[derive(Debug, Default)]
-pub(crate) struct Group {
-    pub(crate) answers: Vec<(Reply, Answer)>,
+pub(crate) struct PendingResponses {
+    pub(crate) answers: Vec<(ReplySender, CommandResult)>,
     pub(crate) syncs: Vec<oneshot::Sender<()>>,
     pub(crate) ended: Vec<oneshot::Sender<()>>,
     pub(crate) changes: Vec<Change>,
 }
 
 /// Groups, each with the sync that covers it.
-pub(crate) type SyncInbox = Inbox<(Syncing, Group)>;
+pub(crate) type SyncInbox = Inbox<(Syncing, PendingResponses)>;
 
-impl Group {
+impl PendingResponses {
     /// Whether any caller waits for the entries of this group to become durable.
     pub(crate) fn is_awaited(&self) -> bool {
         self.callers() > 0
@@ -52,7 +52,7 @@ impl Group {
 }
 
 /// Sends a response. Leases are released if the receiver is gone.
-pub(crate) fn give(reply: Reply, answer: Answer) {
+pub(crate) fn give(reply: ReplySender, answer: CommandResult) {
     let _ = reply.send(Ok(answer));
 }
 
@@ -91,13 +91,14 @@ pub(crate) fn run(engine: &Engine, inbox: &SyncInbox, seconds: &Histogram) {
         seconds.observe(took.as_secs_f64());
         // Count the callers before answering, so that a caller who returns at once is not counted twice.
         groups = inbox.take(Duration::ZERO);
-        let callers = covered.iter().map(Group::callers).sum::<usize>() + callers(&groups);
+        let callers =
+            covered.iter().map(PendingResponses::callers).sum::<usize>() + callers(&groups);
         covered.into_iter().for_each(|group| group.tell(engine));
         group_commit.end(Instant::now(), took, callers);
     }
 }
 
-fn callers(groups: &[(Syncing, Group)]) -> usize {
+fn callers(groups: &[(Syncing, PendingResponses)]) -> usize {
     groups.iter().map(|(_, group)| group.callers()).sum()
 }
 
@@ -105,7 +106,7 @@ fn callers(groups: &[(Syncing, Group)]) -> usize {
 fn gather(
     group_commit: &GroupCommit,
     inbox: &SyncInbox,
-    groups: &mut Vec<(Syncing, Group)>,
+    groups: &mut Vec<(Syncing, PendingResponses)>,
 ) -> bool {
     let mut have_waited = false;
     while let Some(patience) = group_commit.patience(Instant::now(), callers(groups)) {
@@ -123,8 +124,8 @@ fn gather(
 fn sync(
     engine: &Engine,
     mut syncs: Vec<Syncing>,
-    groups: Vec<Group>,
-) -> Result<Vec<Group>, LogError> {
+    groups: Vec<PendingResponses>,
+) -> Result<Vec<PendingResponses>, LogError> {
     // The last sync covers those before it.
     if let Some(last) = syncs.pop() {
         // Callers read the reason when their replies are dropped, so it must be set first.

@@ -57,7 +57,7 @@ pub(crate) use activity::{EndedLease, LeaseOutcome};
 pub use failures::FailedAttempt;
 pub(crate) use failures::shortened;
 pub use headline::headline;
-pub(crate) use history::Run;
+pub(crate) use history::SuccessfulStart;
 pub use history::{History, Start, StartOutcome};
 pub use hooks::HOOK_LABEL;
 pub(crate) use last_runs::LastRuns;
@@ -71,7 +71,7 @@ pub use trouble::Trouble;
 pub(crate) use weight::{TASK_BYTES, TEXT_BYTES};
 pub use why::{Obstacle, Reason};
 
-use crate::command::{Action, Command, QueueSettings, Remarked, Schedule, Wanted};
+use crate::command::{Action, Command, LeaseFilter, QueueSettings, Remarked, Schedule};
 use crate::effect::{Effect, Refusal};
 use crate::remark::Remarks;
 use crate::task::{TaskId, TaskState};
@@ -130,7 +130,7 @@ pub struct Table {
     paused_schedules: BTreeSet<Arc<str>>,
     /// Blocked tasks to cancel, each with the dependency that will never succeed. Empty between
     /// commands.
-    doomed: VecDeque<(TaskId, TaskId)>,
+    to_cancel: VecDeque<(TaskId, TaskId)>,
     /// The tasks that the last command has both ended and removed, each with its queue and whether
     /// an attempt has ended with it. For the metrics; not part of the state.
     unkept: BTreeMap<TaskId, (u32, bool)>,
@@ -179,7 +179,7 @@ impl Table {
             prune_at: Timestamp::MAX,
             schedules: BTreeMap::new(),
             paused_schedules: BTreeSet::new(),
-            doomed: VecDeque::new(),
+            to_cancel: VecDeque::new(),
             unkept: BTreeMap::new(),
             ended_leases: Vec::new(),
             progressed_after: BTreeMap::new(),
@@ -212,11 +212,15 @@ impl Table {
     fn carry_out(&mut self, index: u64, action: Action) -> Vec<Effect> {
         match action {
             Action::Enqueue { tasks } => self.enqueue(tasks),
-            Action::Lease { queues, worker, tasks_max, duration_ms } => {
-                self.lease(index, &Wanted { queues, kinds: None }, &worker, tasks_max, duration_ms)
-            }
+            Action::Lease { queues, worker, tasks_max, duration_ms } => self.lease(
+                index,
+                &LeaseFilter { queues, kinds: None },
+                &worker,
+                tasks_max,
+                duration_ms,
+            ),
             Action::LeaseKinds { queues, kinds, worker, tasks_max, duration_ms } => {
-                let wanted = Wanted { queues, kinds: Some(kinds) };
+                let wanted = LeaseFilter { queues, kinds: Some(kinds) };
                 self.lease(index, &wanted, &worker, tasks_max, duration_ms)
             }
             Action::Save { held, results, then } => self.save(held, results, *then),

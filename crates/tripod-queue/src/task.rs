@@ -8,9 +8,9 @@ use tripod_scheduler::Priority;
 
 use crate::codec::{Decode, DecodeError, Encode, record, variants};
 use crate::holder;
-use crate::marks::{Marks, decode_extended, encode_extended};
 use crate::numbered_key;
-use crate::table::{HOOK_LABEL, Run};
+use crate::table::{HOOK_LABEL, SuccessfulStart};
+use crate::task_flags::{TaskFlags, decode_extended, encode_extended};
 use crate::time::Timestamp;
 
 /// The ID of a task: 1 for the first one in a queue directory, and never reused.
@@ -225,7 +225,7 @@ pub struct NewTask {
 /// The fields of a new task that level 6 has added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extension {
-    pub(crate) marks: Marks,
+    pub(crate) marks: TaskFlags,
     pub(crate) expiry: Option<Expiry>,
 }
 
@@ -320,7 +320,7 @@ impl NewTask {
     /// Sets the priority; within a queue, tasks of higher priority start first.
     pub fn priority(mut self, priority: Priority) -> Self {
         self.priority = priority;
-        self.extension.marks.set(Marks::OWN_PRIORITY, priority == Priority::default());
+        self.extension.marks.set(TaskFlags::OWN_PRIORITY, priority == Priority::default());
         self
     }
 
@@ -333,7 +333,7 @@ impl NewTask {
     /// Sets the earliest start to `delay` after the task is added.
     pub fn delay(mut self, delay: Duration) -> Self {
         self.delay_ms = whole_ms(delay);
-        self.extension.marks.set(Marks::OWN_DELAY, self.delay_ms == 0);
+        self.extension.marks.set(TaskFlags::OWN_DELAY, self.delay_ms == 0);
         self
     }
 
@@ -353,7 +353,7 @@ impl NewTask {
     /// After that many failures, the task is [dead](TaskState::Dead).
     pub fn attempts(mut self, max: u32) -> Self {
         self.attempts.max = max.max(1);
-        self.extension.marks.set(Marks::OWN_ATTEMPTS, max == Attempts::default().max);
+        self.extension.marks.set(TaskFlags::OWN_ATTEMPTS, max == Attempts::default().max);
         self
     }
 
@@ -363,7 +363,7 @@ impl NewTask {
         let short = |duration| u32::try_from(whole_ms(duration)).unwrap_or(u32::MAX);
         self.attempts.initial_ms = short(initial);
         self.attempts.cap_ms = short(cap);
-        self.extension.marks.set(Marks::OWN_BACKOFF, self.attempts.has_default_backoff());
+        self.extension.marks.set(TaskFlags::OWN_BACKOFF, self.attempts.has_default_backoff());
         self
     }
 
@@ -379,7 +379,7 @@ impl NewTask {
     /// Leaves the attempts without a time limit, even if the task's [function](crate::Function) has one.
     pub fn without_timeout(mut self) -> Self {
         self.timeout_ms = 0;
-        self.extension.marks.set(Marks::OWN_TIMEOUT, true);
+        self.extension.marks.set(TaskFlags::OWN_TIMEOUT, true);
         self
     }
 
@@ -529,7 +529,7 @@ pub struct EndInfo {
     /// The error; empty if the attempt succeeded.
     pub error: Arc<str>,
     /// The start with which the task has succeeded. It is encoded with the task's other fields of level 6.
-    pub(crate) run: Option<Run>,
+    pub(crate) run: Option<SuccessfulStart>,
 }
 
 impl EndInfo {

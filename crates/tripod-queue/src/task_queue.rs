@@ -42,7 +42,7 @@ use crate::error::{OpenError, QueueError};
 use crate::queue::{DurableQueue, Enqueued};
 use crate::task::NewTask;
 use crate::typed::to_json;
-use lease_worker::{Event, Events, Handler, LeaseWorker, tell};
+use lease_worker::{Handler, LeaseEvent, LeaseEventSender, LeaseWorker, tell};
 use source::TaskSource;
 
 /// A durable queue whose tasks run in this process.
@@ -108,7 +108,7 @@ struct LeaseThreadOwner {
     /// For each queue with handlers, whether they have kinds.
     has_kinds: Mutex<BTreeMap<Arc<str>, bool>>,
     scheduler: TaskScheduler,
-    lease_worker: Events,
+    lease_worker: LeaseEventSender,
     /// The runtime of the lease thread.
     #[cfg(feature = "remote")]
     runtime: tokio::runtime::Handle,
@@ -148,7 +148,7 @@ impl LeaseThreadOwner {
     }
 
     /// Sends an event to the lease thread, and waits until it is processed or the thread has ended.
-    async fn ask(&self, event: impl FnOnce(oneshot::Sender<()>) -> Event) {
+    async fn ask(&self, event: impl FnOnce(oneshot::Sender<()>) -> LeaseEvent) {
         let (reply, answer) = oneshot::channel();
         tell(&self.lease_worker, event(reply));
         // Without a response, the thread had already ended.
@@ -158,7 +158,7 @@ impl LeaseThreadOwner {
 
 impl Drop for LeaseThreadOwner {
     fn drop(&mut self) {
-        tell(&self.lease_worker, Event::Abandon);
+        tell(&self.lease_worker, LeaseEvent::Abandon);
         let thread = self.thread.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         // The lease thread drops the handlers, and the last clone may have been in one of them.
         let thread = thread.filter(|thread| thread.thread().id() != thread::current().id());
@@ -307,7 +307,7 @@ impl<'a> Registration<'a> {
         R: Serialize,
         W: Future<Output = Result<R, Failure>> + Send + 'static,
     {
-        let run = move |attempt: Attempt| -> lease_worker::Work {
+        let run = move |attempt: Attempt| -> lease_worker::HandlerFuture {
             let work = attempt.arguments().map(|arguments| handler(attempt, arguments));
             Box::pin(async move { Ok(to_json("result", &work?.await?)?) })
         };
@@ -382,7 +382,7 @@ impl<'a> Registration<'a> {
         drop(has_kinds);
         let limits = KindLimits::new().concurrency(handler.concurrency);
         owner.scheduler.limit_kind(Arc::clone(&handler.name), limits);
-        let registered = owner.lease_worker.send(Event::Register(Arc::new(handler)));
+        let registered = owner.lease_worker.send(LeaseEvent::Register(Arc::new(handler)));
         registered.map_err(|_| QueueError::Closed)
     }
 }

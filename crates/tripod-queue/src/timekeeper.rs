@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::clock::{Clock, ClockReading, JUMP_MIN, Jump, Reading};
+use crate::clock::{BothClocks, Clock, ClockReading, JUMP_MIN, Jump};
 use crate::command::Action;
 use crate::table::Table;
 use crate::task::whole_ms;
@@ -42,7 +42,7 @@ pub(crate) struct Timekeeper {
 
 /// The current time, and the actions that adjust the table if the clock was set.
 #[derive(Debug)]
-pub(crate) struct Advance {
+pub(crate) struct ClockAdvance {
     pub(crate) now: Timestamp,
     /// The time to log the adjustments with.
     pub(crate) adjusted_at: Timestamp,
@@ -66,7 +66,7 @@ impl Timekeeper {
         }
     }
 
-    pub(crate) fn advance(&mut self, reading: Reading, table: &Table) -> Advance {
+    pub(crate) fn advance(&mut self, reading: BothClocks, table: &Table) -> ClockAdvance {
         self.before = self.clock.clone();
         let ClockReading { now, jump } = self.tell(reading, table);
         let has_looked = std::mem::replace(&mut self.has_looked, true);
@@ -102,7 +102,7 @@ impl Timekeeper {
                 adjusted_at = now + by;
             }
         }
-        Advance { now, adjusted_at, adjustments }
+        ClockAdvance { now, adjusted_at, adjustments }
     }
 
     /// Undoes the last reading, so that its jump is detected again. For a jump whose adjustments could not be logged,
@@ -113,7 +113,7 @@ impl Timekeeper {
 
     /// Returns the current time. This is the wall clock's time, unless that clock has gone back and is not believed
     /// yet.
-    fn tell(&mut self, reading: Reading, table: &Table) -> ClockReading {
+    fn tell(&mut self, reading: BothClocks, table: &Table) -> ClockReading {
         let tell = self.clock.tell(reading);
         let Jump::Back(by) = tell.jump else {
             self.behind_since = None;

@@ -13,18 +13,18 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 use crate::applier::Applier;
-use crate::clock::Watch;
+use crate::clock::ClockSource;
 use crate::codec::Encode;
-use crate::command::{Action, Wanted};
+use crate::command::{Action, LeaseFilter};
 use crate::error::QueueError;
 use crate::log::{Batch, Log, LogError, SegmentLog};
 use crate::room::{DiskNeed, Room};
-use crate::shared::{Answer, Ask, Durability, Engine, PANICKED, Reply, Request};
-use crate::syncer::{Group, SyncInbox, give};
+use crate::shared::{Ask, CommandResult, Durability, Engine, PANICKED, ReplySender, WriterRequest};
+use crate::syncer::{PendingResponses, SyncInbox, give};
 use crate::task::whole_ms;
 use crate::telemetry::Telemetry;
 use crate::time::Timestamp;
-use crate::timekeeper::{Advance, Timekeeper};
+use crate::timekeeper::{ClockAdvance, Timekeeper};
 
 /// A write to the log that no caller waits for is synced after this time at the latest.
 const SYNC_AFTER: Duration = Duration::from_millis(50);
@@ -59,13 +59,13 @@ type Workers = VecDeque<(Ask, bool)>;
 pub(crate) struct Writer {
     engine: Arc<Engine>,
     log: Box<dyn QueueLog>,
-    watch: Box<dyn Watch>,
+    watch: Box<dyn ClockSource>,
     timekeeper: Timekeeper,
     batch: Batch,
-    waiting: BTreeMap<Wanted, Workers>,
+    waiting: BTreeMap<LeaseFilter, Workers>,
     /// The responses to send immediately. `late` has the responses to send when everything is durable.
-    early: Vec<(Reply, Answer)>,
-    late: Group,
+    early: Vec<(ReplySender, CommandResult)>,
+    late: PendingResponses,
     syncer: Arc<SyncInbox>,
     unsynced_since: Option<Instant>,
     /// The bytes logged since the last snapshot began.
@@ -98,7 +98,7 @@ impl Writer {
     pub(crate) fn new(
         engine: Arc<Engine>,
         log: Box<dyn QueueLog>,
-        watch: Box<dyn Watch>,
+        watch: Box<dyn ClockSource>,
         snapshot_after_bytes: u64,
         syncer: Arc<SyncInbox>,
         snapshots: SyncSender<()>,
@@ -113,7 +113,7 @@ impl Writer {
             batch: Batch::default(),
             waiting: BTreeMap::new(),
             early: Vec::new(),
-            late: Group::default(),
+            late: PendingResponses::default(),
             syncer,
             unsynced_since: None,
             logged_bytes: 0,
@@ -168,9 +168,9 @@ impl Writer {
         Ok(())
     }
 
-    fn round(&mut self, requests: Vec<Request>) -> Result<Timestamp, LogError> {
+    fn round(&mut self, requests: Vec<WriterRequest>) -> Result<Timestamp, LogError> {
         let reading = self.watch.read();
-        let Advance { now, adjusted_at, adjustments } =
+        let ClockAdvance { now, adjusted_at, adjustments } =
             self.timekeeper.advance(reading, &self.engine.state().table);
         if self.apply(adjusted_at, adjustments)?.is_err() {
             self.timekeeper.take_back();
@@ -180,11 +180,11 @@ impl Writer {
         let mut lookers = Vec::new();
         for request in requests {
             match request {
-                Request::Act(ask) => asks.push(ask),
-                Request::Lease { ask, waits } => self.queue_up(ask, waits),
-                Request::Sync(reply) => self.late.syncs.push(reply),
-                Request::LookAtDisk(reply) => lookers.push(reply),
-                Request::Release(before) => {
+                WriterRequest::Act(ask) => asks.push(ask),
+                WriterRequest::Lease { ask, waits } => self.queue_up(ask, waits),
+                WriterRequest::Sync(reply) => self.late.syncs.push(reply),
+                WriterRequest::LookAtDisk(reply) => lookers.push(reply),
+                WriterRequest::Release(before) => {
                     self.log
                         .release(before)
                         .inspect_err(|error| self.engine.fail(error.to_string()))?;
@@ -257,7 +257,7 @@ impl Writer {
         Ok(())
     }
 
-    fn keep(&mut self, durability: Durability, reply: Reply, answer: Answer) {
+    fn keep(&mut self, durability: Durability, reply: ReplySender, answer: CommandResult) {
         match durability {
             Durability::Fsync => self.late.answers.push((reply, answer)),
             Durability::Written | Durability::None => self.early.push((reply, answer)),
@@ -270,7 +270,7 @@ impl Writer {
         &mut self,
         now: Timestamp,
         mut actions: Vec<Action>,
-    ) -> Result<Result<Vec<Answer>, QueueError>, LogError> {
+    ) -> Result<Result<Vec<CommandResult>, QueueError>, LogError> {
         if actions.is_empty() {
             return Ok(Ok(Vec::new()));
         }
@@ -339,7 +339,7 @@ impl Writer {
             while self.serve_some(now, wanted, workers)? {}
             while let Some(place) = workers.iter().position(|(_, waits)| !waits) {
                 if let Some((ask, _)) = workers.remove(place) {
-                    give(ask.reply, Answer { effects: Vec::new(), grant: None });
+                    give(ask.reply, CommandResult { effects: Vec::new(), grant: None });
                 }
             }
         }
@@ -352,7 +352,7 @@ impl Writer {
     fn serve_some(
         &mut self,
         now: Timestamp,
-        wanted: &Wanted,
+        wanted: &LeaseFilter,
         workers: &mut Workers,
     ) -> Result<bool, LogError> {
         workers.retain(|(ask, _)| !ask.reply.is_closed());

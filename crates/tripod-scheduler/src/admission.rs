@@ -4,7 +4,7 @@
 //! A task that has to wait goes back to the queue, and the [`requester`] makes it ready again once its memory is free.
 //! [`deadlocks`] handles running code that waits for buffers and reservations.
 //!
-//! This module knows the engine only through the trait [`Engine`].
+//! This module knows the engine only through the trait [`AdmissionHost`].
 
 mod deadlocks;
 mod engine;
@@ -24,11 +24,11 @@ use tripod_memory::watch::QueueOf;
 use tripod_model::Priority;
 
 use crate::heap::{Attempt, Awaits, Heap, Sort, TaskFacts};
-use crate::queue::{Cause, NEVER, Start, TaskId};
+use crate::queue::{Cause, NEVER, TaskId, TaskStart};
 use crate::reports::error::{SubmitError, TaskError};
-use deadlocks::Waits;
+use deadlocks::WaitingRequests;
 pub(crate) use deadlocks::describe_holders;
-pub(crate) use engine::{Applicant, Engine};
+pub(crate) use engine::{AdmissionHost, Applicant};
 pub(crate) use holdings::Holdings;
 use requester::MemoryRequester;
 #[cfg(feature = "tower")]
@@ -41,7 +41,7 @@ pub(crate) struct Admission {
     pub(crate) heap: Option<Heap>,
     pub(crate) budget: Option<Budget>,
     requester: MemoryRequester,
-    waits: Waits,
+    waits: WaitingRequests,
 }
 
 impl Admission {
@@ -85,10 +85,10 @@ impl Admission {
     /// back into the queue and returns false. A task that was told to stop in the meantime starts anyway, and reacts
     /// when it is polled.
     #[inline]
-    pub(crate) fn admit<E: Engine>(
+    pub(crate) fn admit<E: AdmissionHost>(
         &self,
         engine: &E,
-        start: &Start<E::Payload>,
+        start: &TaskStart<E::Payload>,
         task: &E::Task,
         now_ns: u64,
     ) -> bool {
@@ -123,7 +123,7 @@ impl Admission {
     }
 
     /// Reserves the memory that a task needs to start; false if it is not free.
-    fn reserve<P>(&self, start: &Start<P>, holdings: &Holdings) -> bool {
+    fn reserve<P>(&self, start: &TaskStart<P>, holdings: &Holdings) -> bool {
         let Some(budget) = &self.budget else { return true };
         let reserved = QueueOf(budget).reserve_in_turn(start.memory_bytes).or_else(|refused| {
             if !start.may_overtake {
@@ -140,7 +140,7 @@ impl Admission {
 
     /// Polls a future as a part of `task`, unless the task is paused.
     #[inline]
-    pub(crate) fn poll<E: Engine, R>(
+    pub(crate) fn poll<E: AdmissionHost, R>(
         &self,
         engine: &E,
         task: &E::Task,
@@ -160,7 +160,7 @@ impl Admission {
         };
         let Some(result) = heap.poll(&attempt, task.is_stopping(), engine.now_ns(), cx, resumed)
         else {
-            if heap.is_at_ceiling() {
+            if heap.is_at_safe_limit() {
                 timeout::resume(engine, task);
             } else if attempt.is_paused() {
                 timeout::suspend(engine, task, cx);
@@ -172,7 +172,7 @@ impl Admission {
     }
 
     /// Measures the heap of blocking tasks. Async tasks are measured after each poll instead.
-    pub(crate) fn measure_blocking_tasks(&self, engine: &impl Engine) {
+    pub(crate) fn measure_blocking_tasks(&self, engine: &impl AdmissionHost) {
         let Some(heap) = &self.heap else { return };
         for attempt in heap.holders().iter().filter(|it| it.task.sort == Sort::Blocking) {
             if let Some(task) = engine.task(attempt.task.id) {
@@ -183,7 +183,7 @@ impl Admission {
 
     /// Releases the memory of an attempt that has ended.
     #[inline]
-    pub(crate) fn end_attempt<E: Engine>(&self, engine: &E, task: &E::Task) {
+    pub(crate) fn end_attempt<E: AdmissionHost>(&self, engine: &E, task: &E::Task) {
         if let Some((heap, light)) = self.heap.as_ref().zip(task.light().take()) {
             heap.end_light(task.id(), light);
         } else if let Some(holdings) = task.holdings() {
@@ -193,7 +193,7 @@ impl Admission {
     }
 
     /// Releases the memory of a task that has left the queue without starting, and cancels its request for memory.
-    pub(crate) fn withdraw<E: Engine>(&self, engine: &E, task: &E::Task) {
+    pub(crate) fn withdraw<E: AdmissionHost>(&self, engine: &E, task: &E::Task) {
         if let (Some(holdings), Some(_)) = (task.holdings(), &self.budget) {
             self.requester.cancel(task.id());
             self.close_heap(engine, holdings, false);
@@ -202,7 +202,7 @@ impl Admission {
     }
 
     #[inline]
-    fn close_heap(&self, engine: &impl Engine, holdings: &Holdings, is_complete: bool) {
+    fn close_heap(&self, engine: &impl AdmissionHost, holdings: &Holdings, is_complete: bool) {
         if let Some(heap) = &self.heap
             && let Some(attempt) = holdings.heap.as_ref().and_then(|of_task| of_task.end())
         {
@@ -211,7 +211,7 @@ impl Admission {
     }
 
     /// Starts or resumes the tasks whose heap now has room. Returns the time by which this must be called again.
-    fn review_heap(&self, engine: &impl Engine) -> u64 {
+    fn review_heap(&self, engine: &impl AdmissionHost) -> u64 {
         let Some(heap) = &self.heap else { return NEVER };
         self.recall_credit(engine);
         let review = heap.review(|| self.awaits(engine), engine.now_ns());
@@ -222,12 +222,12 @@ impl Admission {
         }
         review.woken.iter().for_each(|attempt| engine.resume(attempt));
         if let Some((attempt, needed_bytes)) = review.hopeless {
-            fail_at_ceiling(engine, &attempt, needed_bytes);
+            fail_at_safe_limit(engine, &attempt, needed_bytes);
         }
         review.next_ns.unwrap_or(NEVER)
     }
 
-    fn awaits(&self, engine: &impl Engine) -> Awaits {
+    fn awaits(&self, engine: &impl AdmissionHost) -> Awaits {
         let (awaiting, awaited) = engine.read_queue(|queue| queue.awaits());
         let seniority = |id: TaskId| Some(engine.task(id)?.holdings()?.attempt()?.seniority);
         let [awaiting, awaited, in_queue] = [awaiting, awaited, self.tasks_in_queue()]
@@ -267,7 +267,7 @@ fn open_attempt(
 }
 
 /// Gives a task whose heap has no room back to the queue; false if it has to start after all.
-fn return_for_heap(engine: &impl Engine, heap: &Heap, attempt: &Attempt) -> bool {
+fn return_for_heap(engine: &impl AdmissionHost, heap: &Heap, attempt: &Attempt) -> bool {
     let id = attempt.task.id;
     // If the budget is zero, even a task that would run alone cannot start.
     if let Some(needed_bytes) = heap.need_in_closed_budget(attempt) {
@@ -284,7 +284,7 @@ fn return_for_heap(engine: &impl Engine, heap: &Heap, attempt: &Attempt) -> bool
 }
 
 /// Ends a waiting task whose need the container or the machine cannot hold.
-fn fail_at_ceiling(engine: &impl Engine, attempt: &Attempt, needed_bytes: u64) {
+fn fail_at_safe_limit(engine: &impl AdmissionHost, attempt: &Attempt, needed_bytes: u64) {
     let id = attempt.task.id;
     tracing::error!(task = %id, needed_bytes, "a task fails, because the container or the machine cannot hold its heap");
     if !attempt.is_paused() {
@@ -300,7 +300,7 @@ fn fail_at_ceiling(engine: &impl Engine, attempt: &Attempt, needed_bytes: u64) {
 }
 
 /// Records how much a task has allocated, and stops the task if it exceeds its own heap limit.
-fn measure<E: Engine>(
+fn measure<E: AdmissionHost>(
     engine: &E,
     heap: &Heap,
     task: &E::Task,

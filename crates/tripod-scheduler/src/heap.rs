@@ -45,14 +45,14 @@ use tripod_memory::heap::{
 use tripod_model::Priority;
 
 pub(crate) use attempt::{Attempt, BatchPlace, Sort, TaskFacts};
-use attempt::{AttemptState, Limits, Status};
+use attempt::{AttemptState, GateStatus, MemoryAtOpening};
 #[cfg(feature = "tower")]
-pub(crate) use class::Outlook;
+pub(crate) use class::LightForecast;
 pub(crate) use class::{Class, Forecasts};
-pub(crate) use forecast::Ending;
+pub(crate) use forecast::HandlerEnding;
 pub(crate) use light::Light;
 pub(crate) use rule::{Awaits, SETTLE_NS, STALL_NS, Seniority};
-use rule::{Gate, Grant, Situation};
+use rule::{Gate, HeapSituation, RunPermission};
 
 /// How many threads can poll tasks without sharing a cache line. Within these bounds, there are two shards for each processor.
 const SHARDS: RangeInclusive<usize> = 8..=128;
@@ -83,7 +83,7 @@ pub(crate) struct Heap {
     pub(crate) changed: Notify,
     arrivals: AtomicU64,
     /// The lowest size that the heap outside of tasks has had. It is passed to the rule as
-    /// [`Situation::initial_bytes`].
+    /// [`HeapSituation::initial_bytes`].
     initial_bytes: AtomicU64,
     /// Whether the control group had too little room when it was last checked.
     lacks_room: AtomicBool,
@@ -92,8 +92,8 @@ pub(crate) struct Heap {
     /// When a standstill was last logged.
     logged_ns: AtomicU64,
     warnings: explain::Warnings,
-    /// Whether only the ceiling keeps a standstill from ending.
-    is_at_ceiling: AtomicBool,
+    /// Whether only the safe limit keeps a standstill from ending.
+    is_at_safe_limit: AtomicBool,
     options: HeapOptions,
     measures: host::Measures,
     handoffs: handoff::Handoffs,
@@ -132,7 +132,7 @@ impl Heap {
             blocking: AtomicUsize::new(0),
             logged_ns: AtomicU64::new(0),
             warnings: explain::Warnings::default(),
-            is_at_ceiling: AtomicBool::new(false),
+            is_at_safe_limit: AtomicBool::new(false),
             options,
             measures: host::Measures::default(),
             handoffs: handoff::Handoffs::new(is_counted),
@@ -187,9 +187,9 @@ impl Heap {
         )
     }
 
-    fn limits(&self, now_ns: u64) -> Limits {
+    fn limits(&self, now_ns: u64) -> MemoryAtOpening {
         self.read_meter(now_ns);
-        Limits {
+        MemoryAtOpening {
             budget_bytes: self.limit_bytes(),
             native_bytes: self.native_room_bytes(),
             is_counted: self.is_counted,
@@ -206,7 +206,7 @@ impl Heap {
             self.take_measures(&attempt.task, now_ns);
             return self.ask(attempt, Some(given_bytes), now_ns);
         }
-        state.status = Status::Running;
+        state.status = GateStatus::Running;
         self.report(attempt, state, None);
         true
     }
@@ -229,7 +229,7 @@ impl Heap {
         let need = self.is_limited().then(|| attempt.need(&state));
         let is_thorough = attempt.task.sort != Sort::Blocking
             && need.is_some_and(|need| !self.is_counted || attempt.is_new(&state, need));
-        let asks = matches!(state.status, Status::Running | Status::Resumed)
+        let asks = matches!(state.status, GateStatus::Running | GateStatus::Resumed)
             && need.is_some_and(|need| attempt.must_ask(&state, need));
         if (asks || state.is_paused()) && !is_stopping {
             drop(state);
@@ -240,8 +240,8 @@ impl Heap {
             }
             state = attempt.state();
         }
-        if matches!(state.status, Status::Running | Status::Resumed) {
-            state.status = Status::Polled;
+        if matches!(state.status, GateStatus::Running | GateStatus::Resumed) {
+            state.status = GateStatus::Polled;
         }
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
         state.began_ns.get_or_insert(now_ns);
@@ -292,9 +292,9 @@ impl Heap {
             self.log_excess(now_ns);
         }
         let mut state = attempt.state();
-        if matches!(state.status, Status::Polled | Status::Running) {
+        if matches!(state.status, GateStatus::Polled | GateStatus::Running) {
             state.busy_ns += now_ns.saturating_sub(std::mem::replace(&mut state.polled_ns, now_ns));
-            state.status = Status::Running;
+            state.status = GateStatus::Running;
             attempt.set_given(&mut state, given_bytes);
             attempt.measure(&mut state, is_pending, now_ns);
             // After its last poll, a task stays in the gate until it is closed, so that its end counts as progress.
@@ -309,9 +309,9 @@ impl Heap {
         let has_native = attempt.native_forecast_bytes() > 0;
         let is_short = has_native && self.gate().has_waiters();
         let mut state = attempt.state();
-        let status = std::mem::replace(&mut state.status, Status::Ended);
-        if status != Status::Unstarted {
-            attempt.teach(&state, is_complete.then(Ending::default));
+        let status = std::mem::replace(&mut state.status, GateStatus::Ended);
+        if status != GateStatus::Unstarted {
+            attempt.teach(&state, is_complete.then(HandlerEnding::default));
         }
         if is_complete {
             attempt.teach_end(&state);
@@ -322,8 +322,8 @@ impl Heap {
         }
         attempt.release_to(&mut state, 0);
         attempt.set_given(&mut state, 0);
-        let is_known =
-            state.reported.is_some() || matches!(status, Status::Unstarted | Status::Paused);
+        let is_known = state.reported.is_some()
+            || matches!(status, GateStatus::Unstarted | GateStatus::Paused);
         let (run_ns, awaits_work) = (state.age_ns(now_ns), state.awaits_work);
         drop(state);
         if awaits_work {
@@ -371,9 +371,9 @@ impl Heap {
         let mut state = attempt.state();
         match state.status {
             // The task of a request can end on another thread, so the attempt may have ended meanwhile.
-            Status::Ended => return true,
-            Status::Unstarted => {}
-            _ => (state.status, state.paused_ns) = (Status::Paused, now_ns),
+            GateStatus::Ended => return true,
+            GateStatus::Unstarted => {}
+            _ => (state.status, state.paused_ns) = (GateStatus::Paused, now_ns),
         }
         drop(state);
         let Some(grant) =
@@ -393,7 +393,7 @@ impl Heap {
         self.carry_out(&mut gate, &grant, now_ns);
         drop(gate);
         if grant.is_beyond {
-            self.log_loan(attempt, now_ns);
+            self.log_exemption(attempt, now_ns);
         }
         true
     }
@@ -401,7 +401,7 @@ impl Heap {
     fn decide<R>(
         &self,
         now_ns: u64,
-        decide: impl FnOnce(&Situation<'_>) -> Option<R>,
+        decide: impl FnOnce(&HeapSituation<'_>) -> Option<R>,
     ) -> Option<R> {
         let (load, room) = self.budget.as_ref()?;
         let mut load = load.now();
@@ -419,7 +419,7 @@ impl Heap {
             self.lacks_room.store(!fits, Relaxed);
             fits
         };
-        decide(&Situation {
+        decide(&HeapSituation {
             now_ns,
             load,
             initial_bytes: self.initial_bytes.load(Relaxed),
@@ -434,14 +434,14 @@ impl Heap {
     fn carry_out(
         &self,
         gate: &mut Gate<Arc<Attempt>>,
-        Grant { task, claim, is_loan, .. }: &Grant<Arc<Attempt>>,
+        RunPermission { task, claim, is_exempt, .. }: &RunPermission<Arc<Attempt>>,
         now_ns: u64,
     ) {
         let mut state = task.state();
-        if state.status == Status::Ended {
+        if state.status == GateStatus::Ended {
             return;
         }
-        task.take(&mut state, *claim, *is_loan, now_ns);
+        task.take(&mut state, *claim, *is_exempt, now_ns);
         self.calm.note_grant(claim.need);
         let hold = task.hold(&state).unwrap_or_default();
         state.reported = Some(hold);
@@ -462,7 +462,7 @@ impl Heap {
         drop(state);
         let mut gate = self.gate();
         let mut state = attempt.state();
-        if matches!(state.status, Status::Ended | Status::Paused) {
+        if matches!(state.status, GateStatus::Ended | GateStatus::Paused) {
             return;
         }
         done_ns.inspect(|now_ns| gate.note_done(attempt.seniority, *now_ns));
@@ -536,9 +536,9 @@ impl Heap {
             .filter(|bytes| *bytes > 0)
     }
 
-    /// Whether tasks are at a standstill that no loan can end.
-    pub(crate) fn is_at_ceiling(&self) -> bool {
-        self.is_at_ceiling.load(Relaxed)
+    /// Whether tasks are at a standstill that no exemption can end.
+    pub(crate) fn is_at_safe_limit(&self) -> bool {
+        self.is_at_safe_limit.load(Relaxed)
     }
 
     pub(crate) fn lacks_room(&self) -> bool {

@@ -53,11 +53,11 @@ use tripod_model::Priority;
 
 use crate::queue::discipline::Discipline;
 use crate::queue::drain::Drain;
-use crate::queue::lifecycle::{Event, Outcome, State};
+use crate::queue::lifecycle::{LifecycleEnd, LifecycleEvent, LifecycleState};
 
 #[cfg(feature = "tower")]
-pub(crate) use admission::Line;
-pub(crate) use cold_fields::{ColdFields, Family};
+pub(crate) use admission::WaitingLine;
+pub(crate) use cold_fields::{CancelScope, ColdFields};
 pub(crate) use credit::{CreditPermit, EndedOnCredit, StartedOnCredit};
 pub(crate) use limiter::Rate;
 pub(crate) use slots::Executor;
@@ -70,7 +70,7 @@ use level::QueuePosition;
 use limiter::Limiters;
 use loans::Loans;
 use priority_queue::PriorityQueue;
-use slots::{List, Slots};
+use slots::{SlotList, Slots};
 use wheel::Wheel;
 
 /// A time that is never reached.
@@ -108,7 +108,7 @@ pub(crate) struct Rules {
 
 /// Why a task was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum SubmitRefusal {
     Full,
     Closed,
     /// A task that the new one depends on does not exist, or was forgotten.
@@ -117,7 +117,7 @@ pub(crate) enum Refusal {
 
 /// A task that starts now and has its permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Start<P> {
+pub(crate) struct TaskStart<P> {
     pub(crate) id: TaskId,
     pub(crate) payload: P,
     pub(crate) priority: Priority,
@@ -145,24 +145,24 @@ pub(crate) enum Cause {
 
 /// Something that the caller has to do for a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effect<P> {
+pub(crate) enum TaskEffect<P> {
     /// The task has ended while it waited for its first or next attempt. Drop its future and resolve its handle.
-    Discard { id: TaskId, payload: P, outcome: Outcome, cause: Option<Cause> },
+    Discard { id: TaskId, payload: P, outcome: LifecycleEnd, cause: Option<Cause> },
     /// The task is running and has to stop.
-    Stop { payload: P, outcome: Outcome },
+    Stop { payload: P, outcome: LifecycleEnd },
     /// The task's grace period is over, so its future has to be dropped.
     Abort { payload: P },
     /// The task's priority was raised.
     Raise { payload: P, priority: Priority },
     /// The task starts at once, with the permits of tasks that await it.
-    Start { start: Start<P>, executor: Executor },
+    Start { start: TaskStart<P>, executor: Executor },
 }
 
 /// The result of [`Queue::finish`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Finished {
+pub(crate) struct FinishResult {
     pub(crate) priority: Priority,
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: LifecycleEnd,
     pub(crate) attempt: EndedAttempt,
 }
 
@@ -238,7 +238,7 @@ pub(crate) struct Queue<P> {
     loans: Loans,
     wheel: Wheel,
     /// Tasks that wait for memory.
-    memory_waiters: [List; Priority::COUNT],
+    memory_waiters: [SlotList; Priority::COUNT],
     /// How many tasks have got memory after a wait.
     memory_grants: u64,
     /// Whether the set of tasks that wait for memory has changed since the caller last asked.
@@ -258,7 +258,7 @@ pub(crate) struct Queue<P> {
     arrivals: u32,
     /// How many tasks of each priority or a higher one have started; may wrap.
     started: [u32; Priority::COUNT],
-    families: HashMap<Family, BTreeSet<TaskId>>,
+    families: HashMap<CancelScope, BTreeSet<TaskId>>,
     /// Whether a group has lost its last member since the caller last asked.
     has_group_ended: bool,
     waiting: [u32; Priority::COUNT],
@@ -333,10 +333,10 @@ impl<P: Copy> Queue<P> {
         executor: Executor,
         cold: Option<Box<ColdFields>>,
         payload: P,
-        effects: &mut Vec<Effect<P>>,
-    ) -> Result<TaskId, Refusal> {
+        effects: &mut Vec<TaskEffect<P>>,
+    ) -> Result<TaskId, SubmitRefusal> {
         if self.refuses_all() {
-            return Err(Refusal::Closed);
+            return Err(SubmitRefusal::Closed);
         }
         if let Some(cold) = &cold {
             self.check_known(cold)?;
@@ -344,7 +344,7 @@ impl<P: Copy> Queue<P> {
         let is_full = self.is_full();
         let victim = if is_full { self.find_victim(priority) } else { None };
         if is_full && victim.is_none() {
-            return Err(Refusal::Full);
+            return Err(SubmitRefusal::Full);
         }
         let slot = self.slots.take();
         let id = self.slots.id(slot);
@@ -363,7 +363,7 @@ impl<P: Copy> Queue<P> {
         if let Some(victim) = victim
             && self.waiting() > self.rules.waiting_max
         {
-            self.stop(now, self.slots.id(victim), Event::Expired, effects);
+            self.stop(now, self.slots.id(victim), LifecycleEvent::Expired, effects);
         }
         Ok(id)
     }
@@ -462,8 +462,8 @@ impl<P: Copy> Queue<P> {
         executor: Executor,
         priority: Priority,
         room: usize,
-        starts: &mut Vec<Start<P>>,
-        effects: &mut Vec<Effect<P>>,
+        starts: &mut Vec<TaskStart<P>>,
+        effects: &mut Vec<TaskEffect<P>>,
     ) {
         for _ in 0..room + CHECKS_MAX {
             if starts.len() >= room {
@@ -487,7 +487,7 @@ impl<P: Copy> Queue<P> {
 
     /// Whether a task that has `ColdFields` (options such as limits and expiry) may start now. If not, this also
     /// throttles or ends the task.
-    fn may_start(&mut self, now: u64, slot: u32, effects: &mut Vec<Effect<P>>) -> bool {
+    fn may_start(&mut self, now: u64, slot: u32, effects: &mut Vec<TaskEffect<P>>) -> bool {
         self.note_dequeued(slot);
         if self.waiting_ns(slot) <= now {
             // The task's time limit has passed, but its timer has not fired yet.
@@ -522,11 +522,11 @@ impl<P: Copy> Queue<P> {
     }
 
     #[inline]
-    fn start(&mut self, now: u64, slot: u32, is_overdue: bool) -> Start<P> {
+    fn start(&mut self, now: u64, slot: u32, is_overdue: bool) -> TaskStart<P> {
         self.unlist_oldest(slot);
         let id = self.slots.id(slot);
         let entry = &mut self.slots[slot];
-        entry.step(now, Event::Started);
+        entry.step(now, LifecycleEvent::Started);
         entry.attempt = entry.attempt.saturating_add(1);
         let priority = entry.priority;
         let waited_ns = now.saturating_sub(entry.queued_at);
@@ -537,7 +537,7 @@ impl<P: Copy> Queue<P> {
         self.count_start(priority);
         let (memory_bytes, may_overtake) =
             if is_plain { (0, false) } else { self.apply_start(now, slot) };
-        Start { id, payload, priority, waited_ns, memory_bytes, may_overtake, is_overdue }
+        TaskStart { id, payload, priority, waited_ns, memory_bytes, may_overtake, is_overdue }
     }
 
     #[inline]
@@ -578,7 +578,7 @@ impl<P: Copy> Queue<P> {
     /// Ends a running task and takes its permits back. Tasks that waited for its kind or key may then be queued, and
     /// tasks that depend on it are unblocked or cancelled.
     ///
-    /// `event` is [`Event::Returned`], [`Event::Failed`] or [`Event::Stopped`].
+    /// `event` is [`LifecycleEvent::Returned`], [`LifecycleEvent::Failed`] or [`LifecycleEvent::Stopped`].
     ///
     /// # Panics
     /// If the task is not running, because its permit would be returned twice.
@@ -587,16 +587,18 @@ impl<P: Copy> Queue<P> {
         &mut self,
         now: u64,
         id: TaskId,
-        event: Event,
-        effects: &mut Vec<Effect<P>>,
-    ) -> Finished {
+        event: LifecycleEvent,
+        effects: &mut Vec<TaskEffect<P>>,
+    ) -> FinishResult {
         let slot = self.slots.find(id).expect("a task that runs is known");
         self.settle_loans(slot);
         let attempt = self.attempt(now, slot);
         let entry = &mut self.slots[slot];
-        self.stopping -= u32::from(matches!(entry.state, State::Stopping(_)));
+        self.stopping -= u32::from(matches!(entry.state, LifecycleState::Stopping(_)));
         entry.step(now, event);
-        let State::Ended(outcome) = entry.state else { unreachable!("{event:?} is final") };
+        let LifecycleState::Ended(outcome) = entry.state else {
+            unreachable!("{event:?} is final")
+        };
         entry.payload.take().expect("a task ends once");
         let priority = entry.priority;
         let has_cold_fields = entry.cold.is_some();
@@ -611,7 +613,7 @@ impl<P: Copy> Queue<P> {
         } else {
             self.remember(now, slot);
         }
-        Finished { priority, outcome, attempt }
+        FinishResult { priority, outcome, attempt }
     }
 
     /// Describes a task's attempt that ends now.
@@ -633,12 +635,12 @@ impl<P: Copy> Queue<P> {
     /// Postpones a task whose attempt failed until its next attempt; `None` if it was told to stop.
     pub(crate) fn retry(&mut self, now: u64, id: TaskId, due_ns: u64) -> Option<EndedAttempt> {
         let slot = self.slots.find(id)?;
-        if self.slots[slot].state != State::Running {
+        if self.slots[slot].state != LifecycleState::Running {
             return None;
         }
         self.settle_loans(slot);
         let attempt = self.attempt(now, slot);
-        self.step(now, slot, Event::RetryPlanned);
+        self.step(now, slot, LifecycleEvent::RetryPlanned);
         let entry = &mut self.slots[slot];
         self.executors[entry.executor as usize].leave(entry.priority);
         self.waiting[entry.priority.index()] += 1;
@@ -652,7 +654,7 @@ impl<P: Copy> Queue<P> {
         Some(attempt)
     }
 
-    fn step(&mut self, now: u64, slot: u32, event: Event) {
+    fn step(&mut self, now: u64, slot: u32, event: LifecycleEvent) {
         self.slots[slot].step(now, event);
     }
 

@@ -11,15 +11,15 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tripod_fleet::client::Event;
+use tripod_fleet::client::FleetEvent;
 use tripod_metrics::MetricsCollector;
 use tripod_os::process;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::terminal::Terminal;
 use tripod_os::signal::{self, SIGINT, SIGSTOP, SIGTSTP};
-use tripod_runner::command::Outcome;
+use tripod_runner::command::CommandOutcome;
 use tripod_runner::signals::Signals;
-use tripod_runner::{CommandError, Limits, NoResult, Notice, RetryReason, Runner, Setup};
+use tripod_runner::{CommandError, NoResult, Notice, RetryReason, Runner, RunnerLimits, Setup};
 use tripod_text::console::ignore_broken_pipe;
 use tripod_text::printable;
 use tripod_text::units::{Elapsed, whole_ms};
@@ -27,10 +27,10 @@ use tripod_text::units::{Elapsed, whole_ms};
 use crate::input::Argument;
 use crate::log::journal::{Journal, JournalError};
 use crate::output::{
-    CommandReport, ConsoleWriter, Displays, Finished, GateCloser, JobResult, OmissionCause,
+    CommandReport, ConsoleWriter, Displays, FinishedJob, GateCloser, JobResult, OmissionCause,
     Progress, ProgressSnapshot, Refresh, Summary,
 };
-use crate::tasks::{Decision, Effect, Job, PortConflict, TaskGraph, Work};
+use crate::tasks::{BatchWork, Decision, EffectOnDependents, Job, PortConflict, TaskGraph};
 use crate::{EXIT_FAILED, Stop};
 use attempts::{AttemptInputs, Attempts, EndedAttempt};
 use backlog::{Backlog, Order};
@@ -105,7 +105,7 @@ enum JobError {
 
 /// Runs `work`, and returns how the process has to end. The supervisor forwards signals through `signals`.
 pub fn run(
-    work: &Work,
+    work: &BatchWork,
     reporting: &Reporting,
     plan: BatchPlan,
     signals: OwnedFd,
@@ -127,8 +127,8 @@ pub fn run(
 }
 
 struct Engine<'a> {
-    work: &'a Work,
-    limits: Limits,
+    work: &'a BatchWork,
+    limits: RunnerLimits,
     retry_delay: Option<Duration>,
     front_end: Option<Arc<dyn FrontEnd>>,
     intake: Intake<'a>,
@@ -154,7 +154,7 @@ struct Engine<'a> {
 /// Starting a run, and its loop.
 impl<'a> Engine<'a> {
     async fn start(
-        work: &'a Work,
+        work: &'a BatchWork,
         reporting: &'a Reporting,
         plan: BatchPlan,
         signals: OwnedFd,
@@ -354,17 +354,17 @@ impl<'a> Engine<'a> {
         let mut has_changed = false;
         for event in self.executor.take_events(self.backlog.len()) {
             match event {
-                Event::Message(message) => self.stderr.line(format!("tripod: {message}")),
-                Event::Worker(record) => {
+                FleetEvent::Message(message) => self.stderr.line(format!("tripod: {message}")),
+                FleetEvent::Worker(record) => {
                     has_changed = true;
                     self.executor.worker_file.iter_mut().for_each(|file| file.add(&record));
                     self.journal.worker(record);
                 }
-                Event::Pause { number, paused_for } => {
+                FleetEvent::Pause { number, paused_for } => {
                     self.submitted.log_pause(number, paused_for, &self.journal);
                 }
-                Event::NoUsableWorkers { .. } if self.stopping.level.is_some() => {}
-                Event::NoUsableWorkers { mut reasons, lacks_directory } => {
+                FleetEvent::NoUsableWorkers { .. } if self.stopping.level.is_some() => {}
+                FleetEvent::NoUsableWorkers { mut reasons, lacks_directory } => {
                     if lacks_directory {
                         reasons += "; let files travel with --send and --return, or name a directory there with --wd, such as `--wd .`";
                     }
@@ -602,14 +602,15 @@ impl Engine<'_> {
         }
         if finished.lacks_budget() && self.submitted.has_services() {
             // Services held part of the budget, so the message of `OutOfMemory` would be wrong.
-            finished.outcome = Outcome::Error(CommandError::Given(JobError::NoRoom.to_string()));
+            finished.outcome =
+                CommandOutcome::Error(CommandError::Given(JobError::NoRoom.to_string()));
         }
         self.conclude_job(job, finished);
     }
 
     /// Says that a command was killed for memory. Returns whether it may run again. Under `tripod parallel` and `xargs`, a
     /// command must neither print anything twice nor write files twice unasked, since it would not under the GNU programs.
-    fn announce_rerun(&self, job: &Job, finished: &Finished) -> bool {
+    fn announce_rerun(&self, job: &Job, finished: &FinishedJob) -> bool {
         let has_printed = job.composed.as_ref().is_some_and(|composed| {
             composed.may_have_printed()
                 || (self.reporter.is_passed_through(job) && finished.output.has_received_any())
@@ -651,15 +652,15 @@ impl Engine<'_> {
     fn prepare_retry(
         &mut self,
         job: &mut Job,
-        finished: &Finished,
+        finished: &FinishedJob,
         reason: Option<RetryReason>,
     ) -> bool {
         let outcome = &finished.outcome;
         if !self.graph.restart(job.number) {
             return false;
         }
-        let has_failed =
-            !outcome.is_success() && !matches!(outcome, Outcome::Killed | Outcome::OutOfMemory);
+        let has_failed = !outcome.is_success()
+            && !matches!(outcome, CommandOutcome::Killed | CommandOutcome::OutOfMemory);
         match reason {
             Some(RetryReason::OutOfMemory) => {
                 self.statistics.counts.memory_stops += 1;
@@ -681,7 +682,7 @@ impl Engine<'_> {
 
     /// Logs, counts and prints the final result of a job, and releases or blocks its dependents. Stops the run if the
     /// result calls for that, as with `--halt`.
-    fn conclude_job(&mut self, job: Job, finished: Finished) {
+    fn conclude_job(&mut self, job: Job, finished: FinishedJob) {
         let attempt = job.attempt();
         let is_service = job.need.is_service;
         // Ctrl-C reaches only the command that has the terminal, so the run learns of it from that command's outcome.
@@ -690,7 +691,7 @@ impl Engine<'_> {
             self.stopping.has_taken_ctrl_c |= finished.outcome.signal().is_some();
             self.on_signal(Some(SIGINT));
         }
-        if self.stopping.has_enough_results() && finished.outcome == Outcome::Killed {
+        if self.stopping.has_enough_results() && finished.outcome == CommandOutcome::Killed {
             // The run has reached the goal of `--halt`, so this killed command does not count as a failure.
             self.journal.ended(attempt, &finished);
             let report = self.reporter.report(&job, finished);
@@ -708,7 +709,8 @@ impl Engine<'_> {
             self.journal.ended(attempt, &report.finished);
         } else {
             self.journal.concluded(attempt, &report, || self.intake.paths_of(&report));
-            if matches!(report.finished.outcome, Outcome::Exited(_)) && !report.is_success() {
+            if matches!(report.finished.outcome, CommandOutcome::Exited(_)) && !report.is_success()
+            {
                 self.signalled.note_failure(Instant::now(), attempt.entry);
             }
         }
@@ -728,7 +730,7 @@ impl Engine<'_> {
     }
 
     /// Shows the result that the earlier run has saved for `job`, instead of running the job again.
-    fn show_saved(&mut self, mut job: Job, finished: Finished) {
+    fn show_saved(&mut self, mut job: Job, finished: FinishedJob) {
         let report = self.reporter.saved_report(&mut job, finished);
         self.intake.resumption.check_files(&job.files);
         self.add_rows(job.entry, &report);
@@ -756,9 +758,9 @@ impl Engine<'_> {
             self.graph.note_failure(report.number);
         }
         let effect = if report.is_success() || report.is_failure_allowed {
-            Effect::Unblocks { has_run: !report.is_saved }
+            EffectOnDependents::Unblocks { has_run: !report.is_saved }
         } else {
-            Effect::Blocks(OmissionCause::Failed(report.number))
+            EffectOnDependents::Blocks(OmissionCause::Failed(report.number))
         };
         self.graph.ended(report.number, effect);
         if let Err(error) = self.reporter.show(JobResult::Command(Box::new(report))) {
@@ -773,10 +775,10 @@ impl Engine<'_> {
         let effect = if let OmissionCause::Skipped(skip) = cause {
             self.statistics.counts.skipped += 1;
             self.journal.skipped(job.entry, skip);
-            Effect::Unblocks { has_run: false }
+            EffectOnDependents::Unblocks { has_run: false }
         } else {
             self.statistics.counts.not_run += 1;
-            Effect::Blocks(cause)
+            EffectOnDependents::Blocks(cause)
         };
         if let Err(error) = self.reporter.show_omission(job.number, cause) {
             self.abort(error, Stop::Starts);
@@ -916,10 +918,10 @@ impl Engine<'_> {
 }
 
 /// Whether a command with this `outcome` would have been rerun or completed if the run had not been stopped.
-fn would_continue(job: &Job, outcome: &Outcome) -> bool {
+fn would_continue(job: &Job, outcome: &CommandOutcome) -> bool {
     match outcome {
-        Outcome::Killed | Outcome::Starved(_) => true,
-        Outcome::OutOfMemory => false,
+        CommandOutcome::Killed | CommandOutcome::Starved(_) => true,
+        CommandOutcome::OutOfMemory => false,
         _ => !outcome.is_success() && job.has_retries(),
     }
 }

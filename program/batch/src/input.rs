@@ -114,7 +114,7 @@ pub struct ListSpec {
 }
 
 /// Arguments that were opened and not yet read, except for a header.
-pub enum Source {
+pub enum ArgumentSource {
     /// Arguments from lists, which are read far ahead and sent in batches.
     Lists(Box<ArgumentReader>),
     /// Blocks of data, or the commands that `tripod parallel` or `xargs` has composed. They are sent one at a time.
@@ -153,7 +153,7 @@ impl From<Values> for Argument {
     }
 }
 
-impl Source {
+impl ArgumentSource {
     /// A source that gives each of `arguments` to one command.
     pub fn given(arguments: Vec<OsString>) -> Self {
         let list = List::Given(arguments.into_iter());
@@ -378,7 +378,7 @@ mod tests {
     #[test]
     fn a_long_row_takes_places_in_the_channel_by_its_length() {
         let row = io::Cursor::new(vec![b'x'; 3 * batch_bytes_max()]);
-        let mut channel = Source::Lists(Box::new(reader(row))).start().unwrap();
+        let mut channel = ArgumentSource::Lists(Box::new(reader(row))).start().unwrap();
         let lens = iter::from_fn(|| channel.blocking_recv()).map(|batch| batch.unwrap().len());
         assert_eq!(Vec::from_iter(lens), [1, 0, 0, 0]);
     }

@@ -4,7 +4,7 @@
 //! order, and the [`Printer`] writes it on a thread of its own. Messages go through the [`ConsoleWriter`], which keeps
 //! them from disturbing the progress bar. That bar is one of the [`Displays`].
 
-pub use capture::{Capture, CapturedStream, Finished, GateCloser};
+pub use capture::{Capture, CapturedStream, FinishedJob, GateCloser};
 pub use composed::{ComposedCommand, RemoteSetup};
 pub use console_writer::ConsoleWriter;
 pub use displays::{Displays, Refresh};

@@ -1,14 +1,14 @@
 //! Jobs, and the conditions that they wait for before they can start.
 //!
-//! [`Work`] says what a batch runs: one template for many arguments, or the named tasks that [`file`](mod@file)
+//! [`BatchWork`] says what a batch runs: one template for many arguments, or the named tasks that [`file`](mod@file)
 //! reads. Each command becomes a [`Job`] and passes through the [`TaskGraph`], where it waits for its dependencies,
 //! its up-to-date check and its services. A job of `tripod map` has none of these, and passes at once.
 
 pub use freshness::RecordStore;
 pub use graph::{Decision, PortConflict, TaskGraph};
 pub use job::Job;
-pub use step::Effect;
-pub use work::{CommandOptions, NamedTask, TaskRole, Work, index_of};
+pub use step::EffectOnDependents;
+pub use work::{BatchWork, CommandOptions, NamedTask, TaskRole, index_of};
 
 mod checks;
 mod dependencies;

@@ -196,9 +196,9 @@ fn remedy(interpreter: &str, placeholder: Placeholder) -> String {
 
 /// Text with placeholders that is not a command, such as the name of a directory.
 #[derive(Debug, Clone)]
-pub struct Text(Vec<Segment>);
+pub struct NameTemplate(Vec<Segment>);
 
-impl Text {
+impl NameTemplate {
     pub fn parse(text: &OsStr, syntax: &Syntax) -> Result<Self, TemplateError> {
         Ok(Self(scan::literal_word(text.as_bytes(), syntax)?))
     }

@@ -14,25 +14,25 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, Semaphore, oneshot};
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_os::process::reaper::Reaper;
-use tripod_runner::command::{Finished, Output};
+use tripod_runner::command::{FinishedCommand, Output};
 use tripod_runner::gate::Gate;
-use tripod_runner::{Need, NoResult};
+use tripod_runner::{CommandNeed, NoResult};
 
-use crate::engine::Plan;
+use crate::engine::EnginePlan;
 use crate::engine::start::OwnProgram;
 use crate::engine::tool::{self, ExitCleanup};
 use crate::files;
-use crate::frame::{Bytes, Command, FilePlace, FromClient, Setup};
-use crate::rules::{Action, Rules, WorkerId};
+use crate::frame::{Bytes, CommandFrame, FilePlace, FromClient, Setup};
+use crate::rules::{FleetAction, Rules, WorkerId};
 use attempts::RemoteAttempt;
 pub use directory::SharedDirectory;
 use host_files::HostFiles;
 use link::Link;
 pub use record::{EarlierWorkers, WorkerRecord, WorkerState};
 use sources::WorkerSource;
-pub use view::{Machine, Running, Totals};
+pub use view::{FleetTotals, Machine, RemoteCommandView};
 
 mod attempts;
 mod carrier;
@@ -67,7 +67,7 @@ pub const CLEANUP_TIME: Duration = Duration::from_secs(15);
 /// How a run uses other machines.
 #[derive(Debug)]
 pub struct Config {
-    pub plan: Plan,
+    pub plan: EnginePlan,
     pub setup: Setup,
     /// The files that are sent to each worker once, for all commands.
     pub common_files: Vec<PathBuf>,
@@ -82,24 +82,24 @@ pub struct Config {
 }
 
 /// The parts of the surrounding run that the client uses.
-pub struct Surroundings {
+pub struct RunServices {
     pub reaper: Reaper,
     pub gate: Arc<Gate>,
     /// Whether the reader of live output is ready for more.
     pub is_reader_ready: Box<dyn Fn() -> bool>,
     pub earlier: EarlierWorkers,
     /// The totals over all workers, which the client keeps up to date for other threads.
-    pub totals: Arc<Mutex<Totals>>,
+    pub totals: Arc<Mutex<FleetTotals>>,
 }
 
 /// Opens the standard input of a command, on a thread that may block.
 pub type OpenInput = Arc<dyn Fn() -> io::Result<File> + Send + Sync>;
 
 /// A command to run on a worker.
-pub struct Job {
+pub struct RemoteJob {
     pub number: u64,
     pub label: String,
-    pub command: Command,
+    pub command: CommandFrame,
     /// The files to send.
     pub files: Vec<PathBuf>,
     pub input: Option<OpenInput>,
@@ -110,7 +110,7 @@ pub struct Job {
 pub type OnStart = Box<dyn FnOnce(&str, u64, Duration)>;
 
 #[derive(Debug)]
-pub enum Event {
+pub enum FleetEvent {
     Message(String),
     Worker(WorkerRecord),
     /// A worker has paused the command with this number, or lets it continue.
@@ -157,7 +157,7 @@ struct Client<O> {
     logins: Rc<Semaphore>,
     /// How many bytes of output and returned files each worker may send before it has to wait for new credit.
     window_bytes: u64,
-    surroundings: Surroundings,
+    surroundings: RunServices,
     sources: Vec<WorkerSource>,
     host_files: Option<HostFiles>,
     links: BTreeMap<WorkerId, Link>,
@@ -173,11 +173,11 @@ struct Client<O> {
     /// Whether the user has been warned that commands are expected to take longer than a worker lives.
     is_short_lifetime_told: bool,
     exit_cleanups: Vec<ExitCleanup>,
-    events: Vec<Event>,
+    events: Vec<FleetEvent>,
     /// Notified when there is an event, or room for a command.
     changed: Rc<Notify>,
     /// The highest value that each total has had so far.
-    peak: Totals,
+    peak: FleetTotals,
     /// The hashes of the names of returned files, to detect a name that is returned twice. `None` after the user was
     /// warned of one.
     returned: Option<HashSet<u64>>,
@@ -192,12 +192,12 @@ macro_rules! opaque_debug {
         }
     )*};
 }
-opaque_debug!(Surroundings, Job, Fleet<O>);
+opaque_debug!(RunServices, RemoteJob, Fleet<O>);
 
 impl<O: Output> Fleet<O> {
     /// Starts the client, which begins to ask for workers. First removes the jobs that earlier runs have left in Slurm or
     /// Kubernetes, and arranges for this run's jobs to be removed when the process ends.
-    pub async fn start(config: Config, surroundings: Surroundings) -> io::Result<Self> {
+    pub async fn start(config: Config, surroundings: RunServices) -> io::Result<Self> {
         let Config { plan, setup, common_files, common_root, delay, halts, failed_root } = config;
         tripod_os::files::raise_open_limit(descriptors_for(plan.workers()));
         let mut exit_cleanups = Vec::new();
@@ -241,7 +241,7 @@ impl<O: Output> Fleet<O> {
                 exit_cleanups,
                 events: Vec::new(),
                 changed: Rc::clone(&changed),
-                peak: Totals::default(),
+                peak: FleetTotals::default(),
                 returned: Some(HashSet::new()),
             })
         });
@@ -256,13 +256,13 @@ impl<O: Output> Fleet<O> {
     }
 
     /// Returns the new events, and notes how many commands are still to be submitted.
-    pub fn take_events(&self, backlog: usize) -> Vec<Event> {
+    pub fn take_events(&self, backlog: usize) -> Vec<FleetEvent> {
         let mut client = self.client.borrow_mut();
         client.backlog = backlog;
         std::mem::take(&mut client.events)
     }
 
-    pub fn has_room_for(&self, need: &Need) -> bool {
+    pub fn has_room_for(&self, need: &CommandNeed) -> bool {
         let client = self.client.borrow();
         client.rules.waiting().len() < WAITING_MAX[usize::from(need.expected.is_some())]
             && client.attempts.len() < client.peak.jobs.saturating_add(BEYOND_JOBS_MAX)
@@ -271,11 +271,11 @@ impl<O: Output> Fleet<O> {
     /// Submits a command. If its worker goes away, its outcome is a [shortage](tripod_runner::command::Outcome::is_shortage).
     pub fn submit(
         &self,
-        job: Job,
-        need: &Need,
+        job: RemoteJob,
+        need: &CommandNeed,
         output: O,
         on_start: OnStart,
-    ) -> impl Future<Output = Result<Finished<O>, NoResult>> + Send + use<O> {
+    ) -> impl Future<Output = Result<FinishedCommand<O>, NoResult>> + Send + use<O> {
         let (done, result) = oneshot::channel();
         let mut client = self.client.borrow_mut();
         client.submit(job, need, output, on_start, done);
@@ -284,8 +284,8 @@ impl<O: Output> Fleet<O> {
     }
 
     /// The largest budget that a command can get.
-    pub fn ceiling_bytes(&self) -> u64 {
-        self.client.borrow().rules.ceiling_bytes()
+    pub fn largest_budget_bytes(&self) -> u64 {
+        self.client.borrow().rules.largest_budget_bytes()
     }
 
     /// Starts no more commands.
@@ -363,13 +363,13 @@ impl<O: Output> Client<O> {
         self.begun.elapsed()
     }
 
-    fn add_event(&mut self, event: Event) {
+    fn add_event(&mut self, event: FleetEvent) {
         self.events.push(event);
         self.changed.notify_one();
     }
 
     fn say(&mut self, message: String) {
-        self.add_event(Event::Message(message));
+        self.add_event(FleetEvent::Message(message));
     }
 
     fn review(&mut self) {
@@ -405,14 +405,14 @@ impl<O: Output> Client<O> {
     fn apply_actions(&mut self) {
         while let Some(action) = self.rules.next_action() {
             match action {
-                Action::Run { worker, ticket, number, reservation_bytes } => {
+                FleetAction::Run { worker, ticket, number, reservation_bytes } => {
                     self.deliver(worker, ticket, number, reservation_bytes);
                 }
-                Action::Withdraw { worker, ticket } => self.withdraw(worker, ticket),
-                Action::Disconnect(worker) => self.disconnect(worker),
-                Action::Forget(worker) => self.forget(worker),
-                Action::Conclude(number, fate) => self.conclude(number, fate),
-                Action::Tell(worker, finding) => self.tell(worker, finding),
+                FleetAction::Withdraw { worker, ticket } => self.withdraw(worker, ticket),
+                FleetAction::Disconnect(worker) => self.disconnect(worker),
+                FleetAction::Forget(worker) => self.forget(worker),
+                FleetAction::Conclude(number, verdict) => self.conclude(number, verdict),
+                FleetAction::Tell(worker, finding) => self.tell(worker, finding),
             }
         }
     }

@@ -15,7 +15,7 @@ use tripod_os::process::reaper::Reaper;
 
 pub use hosts::{HostList, Login};
 use kubernetes::Kubernetes;
-use pool::{Grant, Obstacle, Resource, Shape, Status, WorkerPool};
+use pool::{GrantedResources, RequestObstacle, RequestStatus, Resource, WorkerPool, WorkerSize};
 use slurm::Slurm;
 use start::NoWorker;
 
@@ -39,7 +39,7 @@ pub enum Target {
 
 /// The user's options for the engines.
 #[derive(Debug, Default, Clone)]
-pub struct Options {
+pub struct EngineOptions {
     pub targets: Vec<Target>,
     pub engine_args: Vec<OsString>,
     /// A command for the shell that replaces `ssh`.
@@ -87,7 +87,7 @@ pub enum PlanError {
 
 /// The engines of a run. Those that request jobs or pods have accepted a trial request; no host has been contacted.
 #[derive(Debug)]
-pub struct Plan {
+pub struct EnginePlan {
     pub(crate) engines: Vec<Engine>,
     /// A random text that marks this run's jobs in Slurm or Kubernetes, and names its directory for the files of failed
     /// commands.
@@ -134,7 +134,7 @@ pub(crate) struct WorkerRequest {
     pub(crate) tag: String,
     pub(crate) number: u64,
     /// The size of the worker. It matters only for a pool.
-    pub(crate) shape: Shape,
+    pub(crate) shape: WorkerSize,
 }
 
 impl std::str::FromStr for Target {
@@ -157,7 +157,7 @@ impl std::str::FromStr for Target {
     }
 }
 
-impl Options {
+impl EngineOptions {
     /// Whether the user wants new Slurm jobs, even within an allocation.
     fn asks_for_jobs(&self) -> bool {
         let describes_workers = self.workers.is_some()
@@ -168,9 +168,9 @@ impl Options {
     }
 }
 
-impl Plan {
+impl EnginePlan {
     /// Creates the engines, and asks Slurm and Kubernetes whether they would accept jobs with these `options`.
-    pub fn new(options: &Options) -> Result<Self, PlanError> {
+    pub fn new(options: &EngineOptions) -> Result<Self, PlanError> {
         options.check_arguments()?;
         let tag = start::random_tag()?;
         let mut engines = Vec::new();
@@ -320,9 +320,9 @@ impl Engine {
         reaper: &Reaper,
         order: &WorkerRequest,
         carrier_words: &str,
-    ) -> Status {
+    ) -> RequestStatus {
         match self {
-            Self::Fixed(_) => Status::Running(self.expected_grant(order)),
+            Self::Fixed(_) => RequestStatus::Running(self.expected_grant(order)),
             Self::Slurm(slurm) => slurm.status(reaper, order, carrier_words).await,
             Self::Kubernetes(kubernetes) => kubernetes.status(reaper, order).await,
         }
@@ -333,7 +333,7 @@ impl Engine {
     pub(crate) fn give_up(
         &self,
         order: &WorkerRequest,
-        obstacle: Obstacle,
+        obstacle: RequestObstacle,
         is_final: bool,
     ) -> NoWorker {
         let reason = tool::in_one_line(obstacle.reason.lines());
@@ -375,11 +375,13 @@ impl Engine {
     }
 
     /// The resources that the worker for `order` gets, unless the engine reports something else.
-    pub(crate) fn expected_grant(&self, order: &WorkerRequest) -> Grant {
+    pub(crate) fn expected_grant(&self, order: &WorkerRequest) -> GrantedResources {
         match self {
-            Self::Fixed(carrier) => Grant { processors: carrier.processors, ..Grant::default() },
+            Self::Fixed(carrier) => {
+                GrantedResources { processors: carrier.processors, ..GrantedResources::default() }
+            }
             Self::Slurm(slurm) => slurm.expected_grant(order.shape),
-            Self::Kubernetes(_) => Grant {
+            Self::Kubernetes(_) => GrantedResources {
                 place: None,
                 processors: Some(order.shape.processors),
                 memory_bytes: Some(order.shape.memory_bytes),
@@ -389,7 +391,7 @@ impl Engine {
     }
 
     /// The command of a carrier that runs `sh` on the worker's machine, or in the job or pod of `grant`.
-    pub(crate) fn carrier(&self, order: &WorkerRequest, grant: &Grant) -> Command {
+    pub(crate) fn carrier(&self, order: &WorkerRequest, grant: &GrantedResources) -> Command {
         let words = match self {
             Self::Fixed(carrier) => carrier.words.clone(),
             Self::Slurm(slurm) => slurm.words(order),

@@ -14,7 +14,7 @@ use tempfile::TempPath;
 use tripod_os::replace::{Durability, RealFileSystem, replace_on};
 use tripod_text::printable::one_line;
 
-use crate::frame::{Outbox, PAYLOAD_BYTES_MAX, Piece};
+use crate::frame::{Outbox, PAYLOAD_BYTES_MAX, TransferPiece};
 
 pub(crate) mod wildcards;
 
@@ -137,19 +137,19 @@ fn visit(
 pub(crate) async fn send<F: Serialize>(
     outbox: &Outbox,
     entries: &[FileToSend],
-    frame: impl Fn(Piece) -> F,
+    frame: impl Fn(TransferPiece) -> F,
 ) -> io::Result<()> {
     for FileToSend { path, name, is_directory, stamp, is_unchanged, stays } in entries {
         outbox.room().await;
         if *is_directory {
-            outbox.send(&frame(Piece::Directory { name: name.into(), mode: stamp.mode }));
+            outbox.send(&frame(TransferPiece::Directory { name: name.into(), mode: stamp.mode }));
             continue;
         }
         let file = File::open(path).map_err(about(name))?;
         let metadata = file.metadata()?;
         let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
         let bytes = metadata.len();
-        outbox.send(&frame(Piece::Begin {
+        outbox.send(&frame(TransferPiece::Begin {
             name: name.into(),
             bytes,
             mode: metadata.mode(),
@@ -157,7 +157,10 @@ pub(crate) async fn send<F: Serialize>(
             is_unchanged: *is_unchanged,
             inode: stays.then_some(metadata.ino()),
         }));
-        if stream(outbox, file.take(bytes), &frame(Piece::Data)).await.map_err(about(name))? < bytes
+        if stream(outbox, file.take(bytes), &frame(TransferPiece::Data))
+            .await
+            .map_err(about(name))?
+            < bytes
         {
             return Err(about(name)(io::Error::other("it has changed meanwhile")));
         }
@@ -253,7 +256,7 @@ impl Arrival {
     }
 
     /// Writes the next piece of an arriving file below `root`. After an error, all further pieces are dropped.
-    pub(crate) fn take(&mut self, root: &Path, piece: &Piece, payload: &[u8]) {
+    pub(crate) fn take(&mut self, root: &Path, piece: &TransferPiece, payload: &[u8]) {
         if self.error.is_none()
             && let Err(error) = self.write(root, piece, payload)
         {
@@ -265,15 +268,16 @@ impl Arrival {
         *self = Self { error: self.error.take().or(Some(error)), ..Self::default() };
     }
 
-    fn write(&mut self, root: &Path, piece: &Piece, payload: &[u8]) -> io::Result<()> {
+    fn write(&mut self, root: &Path, piece: &TransferPiece, payload: &[u8]) -> io::Result<()> {
         let is_too_much = self.files.len() + self.directories.len() > ENTRIES_MAX;
         match (piece, &mut self.open) {
-            (Piece::Directory { name, mode }, None) if !is_too_much => {
+            (TransferPiece::Directory { name, mode }, None) if !is_too_much => {
                 self.directories.push((root.join(name.path()), *mode))
             }
-            (&Piece::Begin { ref name, bytes, mode, modified, is_unchanged, inode }, None)
-                if !is_too_much =>
-            {
+            (
+                &TransferPiece::Begin { ref name, bytes, mode, modified, is_unchanged, inode },
+                None,
+            ) if !is_too_much => {
                 let path = root.join(name.path());
                 let file = match (is_unchanged && path.exists())
                     || is_original(&path, inode, modified)
@@ -283,7 +287,7 @@ impl Arrival {
                 };
                 self.open = Some(OpenFile { file, left_bytes: bytes, modified });
             }
-            (Piece::Data, Some(open)) if payload.len() as u64 <= open.left_bytes => {
+            (TransferPiece::Data, Some(open)) if payload.len() as u64 <= open.left_bytes => {
                 open.left_bytes -= payload.len() as u64;
                 if let Some((file, (_, path))) = open.file.as_mut().zip(self.files.last()) {
                     file.write_all(payload).map_err(about(path))?;
@@ -371,8 +375,8 @@ impl Arrival {
 mod tests {
     use super::*;
 
-    fn begin(name: &str, bytes: u64) -> Piece {
-        Piece::Begin {
+    fn begin(name: &str, bytes: u64) -> TransferPiece {
+        TransferPiece::Begin {
             name: name.into(),
             bytes,
             mode: 0o4755,
@@ -384,9 +388,13 @@ mod tests {
 
     #[test]
     fn files_appear_whole_or_not_at_all() {
-        let whole =
-            [(begin("a", 2), ""), (Piece::Data, "ab"), (begin("in/b", 1), ""), (Piece::Data, "c")];
-        let arrive = |pieces: &[(Piece, &str)]| {
+        let whole = [
+            (begin("a", 2), ""),
+            (TransferPiece::Data, "ab"),
+            (begin("in/b", 1), ""),
+            (TransferPiece::Data, "c"),
+        ];
+        let arrive = |pieces: &[(TransferPiece, &str)]| {
             let root = tempfile::tempdir().unwrap();
             let mut arrival = Arrival::default();
             pieces
@@ -398,7 +406,7 @@ mod tests {
         let (is_done, root) = arrive(&whole);
         assert!(is_done && fs::read(root.path().join("in/b")).unwrap() == b"c");
         assert_eq!(root.path().join("a").metadata().unwrap().mode() & 0o7000, 0);
-        let too_long = [whole[0].clone(), (Piece::Data, "abc")];
+        let too_long = [whole[0].clone(), (TransferPiece::Data, "abc")];
         let too_early = [whole[0].clone(), whole[2].clone()];
         for pieces in [&whole[..3], &whole[1..], &too_long, &too_early] {
             let (is_done, root) = arrive(pieces);

@@ -3,7 +3,7 @@
 //! A frame is the length of its payload, a blank, a line of JSON, the payload, and a line feed. The final line feed
 //! makes `srun` pass the frame on at once. Both sides are the same program or have the same [`PROTOCOL`].
 //!
-//! The client trusts no frame: see [`Limits::OF_WORKER`], and `client::link` for the values.
+//! The client trusts no frame: see [`FrameLimits::OF_WORKER`], and `client::link` for the values.
 
 use std::ffi::{OsStr, OsString};
 use std::num::NonZeroU32;
@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use tripod_machine::rules::bank::Bound;
-use tripod_runner::Demand;
+use tripod_machine::rules::bankers_algorithm::Bound;
+use tripod_runner::RemoteNeed;
 use tripod_runner::command::Paused;
 use tripod_runner::command::Program;
 
 pub(crate) use backlog::Backlog;
-pub use decoder::{Decoder, FrameError, Limits};
+pub use decoder::{Decoder, FrameError, FrameLimits};
 pub(crate) use outbox::Outbox;
 
 mod backlog;
@@ -49,7 +49,7 @@ pub const LOCALE: [&str; 10] = [
 ];
 
 /// Identifies one delivery of a command to a worker, so that a late frame is never attributed to another delivery.
-pub type Ticket = u64;
+pub type DeliveryId = u64;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -93,36 +93,36 @@ pub enum FromWorker {
     /// Asks to renew the lease. `usage` has the used and the reserved bytes of the largest commands.
     Ping {
         sent: Duration,
-        usage: Vec<(Ticket, u64, u64)>,
+        usage: Vec<(DeliveryId, u64, u64)>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        paused: Vec<(Ticket, Bound)>,
+        paused: Vec<(DeliveryId, Bound)>,
         used_bytes: u64,
     },
     Started {
-        ticket: Ticket,
+        ticket: DeliveryId,
         reserved_bytes: u64,
         waited: Duration,
     },
     /// The number of the job slot of a command that has started.
     Slot {
-        ticket: Ticket,
+        ticket: DeliveryId,
         number: u32,
     },
     Output {
-        ticket: Ticket,
+        ticket: DeliveryId,
         is_error: bool,
     },
     File {
-        ticket: Ticket,
-        piece: Piece,
+        ticket: DeliveryId,
+        piece: TransferPiece,
         /// Whether the command has failed, so that the file is only a leftover and not a result.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_left_over: bool,
     },
-    Ended(Ended),
+    Ended(EndedFrame),
     /// The worker gives the command back. It has not started there, and never will.
     Returned {
-        ticket: Ticket,
+        ticket: DeliveryId,
     },
     /// A message for the user.
     Note(String),
@@ -162,30 +162,30 @@ pub enum FromClient {
     /// A piece of a file. It comes before the [`Run`](Self::Run) of its ticket. A file without a ticket is for all
     /// commands. `root` is the directory of the command, if the file belongs there.
     File {
-        ticket: Option<Ticket>,
+        ticket: Option<DeliveryId>,
         root: Option<Bytes>,
-        piece: Piece,
+        piece: TransferPiece,
     },
     /// The command will not come, so its files and its input are not needed.
     Discard {
-        ticket: Ticket,
+        ticket: DeliveryId,
     },
     /// The payload is a part of the standard input of a command.
     Input {
-        ticket: Ticket,
+        ticket: DeliveryId,
     },
     Run {
-        ticket: Ticket,
+        ticket: DeliveryId,
         reservation_bytes: u64,
-        command: Arc<Command>,
+        command: Arc<CommandFrame>,
     },
     /// Asks the worker to give back a command that has not started.
     Withdraw {
-        ticket: Ticket,
+        ticket: DeliveryId,
     },
     /// Terminates a command, and ends the transfer of its files. A command that has not started is given back.
     Cancel {
-        ticket: Ticket,
+        ticket: DeliveryId,
     },
     /// Asks whether a lost worker on the same machine, or one of an earlier run, is [gone](FromWorker::Gone). The
     /// receiver also tells that worker to end, and kills any commands that have outlived it.
@@ -282,13 +282,13 @@ impl FilePlace {
 
 /// A command, as a worker needs to know it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Command {
+pub struct CommandFrame {
     /// The command's number in the run. `attempt` is the number of this attempt.
     #[serde(default)]
     pub number: u64,
     #[serde(default)]
     pub attempt: u32,
-    pub call: Call,
+    pub call: ProgramCall,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub niceness: Option<u8>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -303,7 +303,7 @@ pub struct Command {
     pub cancel_grace: Option<Duration>,
     /// An index into [`Priority::ALL`](tripod_scheduler::Priority::ALL).
     pub priority: usize,
-    pub demand: Demand,
+    pub demand: RemoteNeed,
     /// The files to send back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub returns: Vec<Bytes>,
@@ -312,7 +312,7 @@ pub struct Command {
 /// A [`Program`], without the path that the client has found for it on its own machine.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Call {
+pub enum ProgramCall {
     /// `for_sh` is set if Tripod has chosen the shell, and `sh` could run the text from that index on.
     Script {
         shell: Bytes,
@@ -329,7 +329,7 @@ pub enum Call {
 /// A part of the transfer of files.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Piece {
+pub enum TransferPiece {
     Directory {
         name: Bytes,
         mode: u32,
@@ -353,9 +353,9 @@ pub enum Piece {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Ended {
-    pub ticket: Ticket,
-    pub end: End,
+pub struct EndedFrame {
+    pub ticket: DeliveryId,
+    pub end: ExitFrame,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peak_bytes: Option<u64>,
     pub reserved_bytes: u64,
@@ -378,7 +378,7 @@ pub struct Ended {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum End {
+pub enum ExitFrame {
     Code(u8),
     Signal(i32),
     TimedOut,
@@ -436,7 +436,7 @@ impl<'de> Deserialize<'de> for Bytes {
     }
 }
 
-impl Call {
+impl ProgramCall {
     pub fn new(program: Program, for_sh: Option<usize>) -> Self {
         let all = |texts: Vec<OsString>| texts.into_iter().map(Bytes).collect();
         match program {

@@ -1,5 +1,5 @@
 //! Which command runs on which worker, and which result counts. This is a plain state machine: its decisions are
-//! [`Action`]s.
+//! [`FleetAction`]s.
 //!
 //! A command is in one place: in the queue, with one worker under one ticket, or held as a failure that may be the
 //! fault of its machine. It leaves a worker only when the worker reports it, is known to be gone, or has outlived its
@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::frame::Ticket;
+use crate::frame::DeliveryId;
 use crate::lease;
-pub(crate) use health::Ending;
 use health::Health;
+pub(crate) use health::HealthEvidence;
 
 mod health;
 #[cfg(test)]
@@ -61,28 +61,28 @@ pub(crate) struct ComingWorkers {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Action {
+pub(crate) enum FleetAction {
     Run {
         worker: WorkerId,
-        ticket: Ticket,
+        ticket: DeliveryId,
         number: u64,
         reservation_bytes: u64,
     },
     Withdraw {
         worker: WorkerId,
-        ticket: Ticket,
+        ticket: DeliveryId,
     },
     /// Nothing more of this worker may be read or answered.
     Disconnect(WorkerId),
     /// The worker and its commands are surely gone.
     Forget(WorkerId),
     /// The command with this number is finished as far as the rules are concerned.
-    Conclude(u64, Fate),
-    Tell(WorkerId, Finding),
+    Conclude(u64, ResultVerdict),
+    Tell(WorkerId, HealthFinding),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Fate {
+pub(crate) enum ResultVerdict {
     /// The result that its worker has sent counts.
     Counts,
     /// The worker's result does not count, because the machine may be at fault. The command is to be submitted again.
@@ -101,7 +101,7 @@ pub(crate) enum Fate {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Finding {
+pub(crate) enum HealthFinding {
     /// Commands keep failing on the worker. The failures are held until another worker has a result.
     Suspected,
     /// A command that has failed on the worker has succeeded elsewhere.
@@ -131,14 +131,14 @@ pub(crate) struct Rules {
     queue: VecDeque<WaitingCommand>,
     /// The history of each command that has come back from a worker, by command number.
     histories: BTreeMap<u64, History>,
-    tickets: Ticket,
-    actions: VecDeque<Action>,
+    tickets: DeliveryId,
+    actions: VecDeque<FleetAction>,
 }
 
 #[derive(Debug, Default, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Worker {
     pub(crate) offer: Offer,
-    pub(crate) phase: Phase,
+    pub(crate) phase: WorkerPhase,
     /// Whether the worker's connection has closed and may be replaced. The worker keeps its commands meanwhile, and
     /// gets no new ones.
     pub(crate) is_detached: bool,
@@ -147,7 +147,7 @@ pub(crate) struct Worker {
     answered: Duration,
     /// When a command last ended on this worker, or was given back by it. At first, when the worker arrived.
     pub(crate) active: Duration,
-    commands: BTreeMap<Ticket, Placed>,
+    commands: BTreeMap<DeliveryId, Placed>,
     pub(crate) reserved_bytes: u64,
     health: Health,
     is_named_too_small: bool,
@@ -158,7 +158,7 @@ pub(crate) struct Worker {
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Phase {
+pub(crate) enum WorkerPhase {
     /// The worker gets no commands: not yet, or no more.
     #[default]
     Closed,
@@ -237,7 +237,7 @@ impl Rules {
         }
     }
 
-    pub(crate) fn next_action(&mut self) -> Option<Action> {
+    pub(crate) fn next_action(&mut self) -> Option<FleetAction> {
         self.actions.pop_front()
     }
 
@@ -262,7 +262,7 @@ impl Rules {
     /// Sets whether a connected worker gets new commands.
     pub(crate) fn set_open(&mut self, id: WorkerId, is_open: bool) {
         if self.is_connected(id) {
-            self.set_phase(id, if is_open { Phase::Open } else { Phase::Closed });
+            self.set_phase(id, if is_open { WorkerPhase::Open } else { WorkerPhase::Closed });
         }
     }
 
@@ -276,9 +276,9 @@ impl Rules {
         self.workers.get(&id).map_or(Duration::ZERO, |worker| now.saturating_sub(worker.heard))
     }
 
-    fn set_phase(&mut self, id: WorkerId, phase: Phase) {
+    fn set_phase(&mut self, id: WorkerId, phase: WorkerPhase) {
         self.change(id, |worker| worker.phase = phase);
-        let usable = self.workers.values().filter(|worker| worker.phase != Phase::Lost);
+        let usable = self.workers.values().filter(|worker| worker.phase != WorkerPhase::Lost);
         self.largest_budget_bytes = usable.map(|it| it.offer.budget_bytes).max().unwrap_or(0);
     }
 
@@ -286,22 +286,22 @@ impl Rules {
         let worker = self.workers.get_mut(&id)?;
         self.by_load.remove(&(worker.load(), id));
         let result = change(worker);
-        let takes_commands = worker.phase == Phase::Open && !worker.is_detached;
+        let takes_commands = worker.phase == WorkerPhase::Open && !worker.is_detached;
         self.by_load.extend(takes_commands.then(|| (worker.load(), id)));
         Some(result)
     }
 
     pub(crate) fn is_connected(&self, id: WorkerId) -> bool {
-        self.workers.get(&id).is_some_and(|worker| worker.phase != Phase::Lost)
+        self.workers.get(&id).is_some_and(|worker| worker.phase != WorkerPhase::Lost)
     }
 
-    pub(crate) fn hear(&mut self, now: Duration, id: WorkerId) {
+    pub(crate) fn record_contact(&mut self, now: Duration, id: WorkerId) {
         self.workers.entry(id).and_modify(|worker| worker.heard = now);
     }
 
     /// Returns whether to answer a worker's ping, and if so records the time of the answer.
     pub(crate) fn answer(&mut self, now: Duration, id: WorkerId) -> bool {
-        let worker = self.workers.get_mut(&id).filter(|worker| worker.phase != Phase::Lost);
+        let worker = self.workers.get_mut(&id).filter(|worker| worker.phase != WorkerPhase::Lost);
         worker.map(|worker| worker.answered = now).is_some()
     }
 
@@ -315,9 +315,9 @@ impl Rules {
     /// commands, unless the run starts no more commands.
     pub(crate) fn lose(&mut self, id: WorkerId) {
         if self.is_connected(id) {
-            self.set_phase(id, Phase::Lost);
+            self.set_phase(id, WorkerPhase::Lost);
             self.accept_held(id);
-            self.actions.push_back(Action::Disconnect(id));
+            self.actions.push_back(FleetAction::Disconnect(id));
         }
         if self.is_closed {
             // Nothing will run again, so there is no reason to wait.
@@ -344,7 +344,7 @@ impl Rules {
                 Progress::Travelling | Progress::Delivered(_) | Progress::Withdrawn => !is_orderly,
             };
             if may_have_run && placed.command.expected_use.runs_once {
-                self.conclude(placed.command.number, Fate::MayHaveRun);
+                self.conclude(placed.command.number, ResultVerdict::MayHaveRun);
                 continue;
             }
             let (Progress::Started(started), number) = (placed.progress, placed.command.number)
@@ -355,19 +355,19 @@ impl Rules {
             let history = self.histories.entry(number).or_default();
             history.ran = history.ran.max(worker.heard.min(now).saturating_sub(started));
             *if is_orderly { &mut history.departures } else { &mut history.losses } += 1;
-            let fate = if worker.offer.lifetime.is_some_and(|time| history.ran > time / 5 * 4) {
-                Fate::TooLong
+            let verdict = if worker.offer.lifetime.is_some_and(|time| history.ran > time / 5 * 4) {
+                ResultVerdict::TooLong
             } else if history.losses >= LOSSES_MAX || history.departures >= DEPARTURES_MAX {
-                Fate::LostWorkers(history.losses + history.departures)
+                ResultVerdict::LostWorkers(history.losses + history.departures)
             } else {
-                Fate::Displaced
+                ResultVerdict::Displaced
             };
-            self.conclude(number, fate);
+            self.conclude(number, verdict);
         }
-        self.actions.push_back(Action::Forget(id));
+        self.actions.push_back(FleetAction::Forget(id));
     }
 
-    fn take_commands(&mut self, id: WorkerId) -> BTreeMap<Ticket, Placed> {
+    fn take_commands(&mut self, id: WorkerId) -> BTreeMap<DeliveryId, Placed> {
         let take = |worker: &mut Worker| {
             worker.reserved_bytes = 0;
             std::mem::take(&mut worker.commands)
@@ -379,7 +379,7 @@ impl Rules {
         let has_started = matches!(placed.progress, Progress::Started(_));
         self.conclude(
             placed.command.number,
-            if has_started { Fate::Displaced } else { Fate::NotRun },
+            if has_started { ResultVerdict::Displaced } else { ResultVerdict::NotRun },
         );
     }
 
@@ -389,7 +389,7 @@ impl Rules {
         let silence =
             if self.is_hurried { self.silence.min(HURRIED_SILENCE) } else { self.silence };
         let is_due = |(_, worker): &(WorkerId, &Worker)| match worker.phase {
-            Phase::Lost => now >= self.lease_end(worker),
+            WorkerPhase::Lost => now >= self.lease_end(worker),
             _ => now >= worker.heard.saturating_add(silence),
         };
         for id in Vec::from_iter(self.workers().filter(is_due).map(|(id, _)| id)) {
@@ -404,7 +404,7 @@ impl Rules {
 impl Rules {
     pub(crate) fn submit(&mut self, number: u64, expected_use: ExpectedUse) {
         match self.histories.contains_key(&number) {
-            _ if self.is_closed => self.conclude(number, Fate::NotRun),
+            _ if self.is_closed => self.conclude(number, ResultVerdict::NotRun),
             true => self.queue.push_front(WaitingCommand { number, expected_use }),
             false => self.queue.push_back(WaitingCommand { number, expected_use }),
         }
@@ -415,28 +415,28 @@ impl Rules {
     }
 
     /// The command that a frame with this ticket is about; `None` if the frame is late or false.
-    pub(crate) fn number_of(&self, id: WorkerId, ticket: Ticket) -> Option<u64> {
-        let worker = self.workers.get(&id).filter(|worker| worker.phase != Phase::Lost)?;
+    pub(crate) fn number_of(&self, id: WorkerId, ticket: DeliveryId) -> Option<u64> {
+        let worker = self.workers.get(&id).filter(|worker| worker.phase != WorkerPhase::Lost)?;
         Some(worker.commands.get(&ticket)?.command.number)
     }
 
-    fn progress(&mut self, id: WorkerId, ticket: Ticket) -> Option<&mut Progress> {
+    fn progress(&mut self, id: WorkerId, ticket: DeliveryId) -> Option<&mut Progress> {
         Some(&mut self.workers.get_mut(&id)?.commands.get_mut(&ticket)?.progress)
     }
 
-    pub(crate) fn delivered(&mut self, now: Duration, id: WorkerId, ticket: Ticket) {
+    pub(crate) fn delivered(&mut self, now: Duration, id: WorkerId, ticket: DeliveryId) {
         if let Some(progress @ Progress::Travelling) = self.progress(id, ticket) {
             *progress = Progress::Delivered(now);
         }
     }
 
-    pub(crate) fn started(&mut self, now: Duration, id: WorkerId, ticket: Ticket) {
+    pub(crate) fn started(&mut self, now: Duration, id: WorkerId, ticket: DeliveryId) {
         self.progress(id, ticket).into_iter().for_each(|it| *it = Progress::Started(now));
     }
 
     /// Handles a command that a worker gives back unstarted: puts it at the front of the queue, unless the run starts no
     /// more commands.
-    pub(crate) fn returned(&mut self, now: Duration, id: WorkerId, ticket: Ticket) {
+    pub(crate) fn returned(&mut self, now: Duration, id: WorkerId, ticket: DeliveryId) {
         let Some(placed) = self.take(now, id, ticket) else { return };
         if self.is_closed || matches!(placed.progress, Progress::Started(_)) {
             return self.abandon(placed);
@@ -449,7 +449,7 @@ impl Rules {
         self.queue.push_front(placed.command);
     }
 
-    fn take(&mut self, now: Duration, id: WorkerId, ticket: Ticket) -> Option<Placed> {
+    fn take(&mut self, now: Duration, id: WorkerId, ticket: DeliveryId) -> Option<Placed> {
         self.number_of(id, ticket)?;
         self.change(id, |worker| {
             let placed = worker.commands.remove(&ticket)?;
@@ -460,11 +460,11 @@ impl Rules {
         })?
     }
 
-    fn conclude(&mut self, number: u64, fate: Fate) {
-        if !matches!(fate, Fate::Doubted | Fate::Displaced) {
+    fn conclude(&mut self, number: u64, verdict: ResultVerdict) {
+        if !matches!(verdict, ResultVerdict::Doubted | ResultVerdict::Displaced) {
             self.histories.remove(&number);
         }
-        self.actions.push_back(Action::Conclude(number, fate));
+        self.actions.push_back(FleetAction::Conclude(number, verdict));
     }
 
     /// Starts no more commands: the waiting commands end as not run, and workers are asked to give back the commands that
@@ -472,7 +472,7 @@ impl Rules {
     pub(crate) fn close(&mut self) {
         self.is_closed = true;
         while let Some(waiting) = self.queue.pop_front() {
-            self.conclude(waiting.number, Fate::NotRun);
+            self.conclude(waiting.number, ResultVerdict::NotRun);
         }
         for id in Vec::from_iter(self.workers.keys().copied()) {
             self.accept_held(id);
@@ -486,7 +486,7 @@ impl Rules {
     }
 
     /// Asks a worker to give back the commands that have not started, and for whose tickets `is_wanted` returns true.
-    fn withdraw(&mut self, id: WorkerId, is_wanted: impl Fn(Ticket) -> bool) {
+    fn withdraw(&mut self, id: WorkerId, is_wanted: impl Fn(DeliveryId) -> bool) {
         let commands =
             self.workers.get_mut(&id).into_iter().flat_map(|it| it.commands.iter_mut().rev());
         let waits = |placed: &Placed| {
@@ -494,7 +494,7 @@ impl Rules {
         };
         for (&ticket, placed) in commands.filter(|(ticket, it)| waits(it) && is_wanted(**ticket)) {
             placed.progress = Progress::Withdrawn;
-            self.actions.push_back(Action::Withdraw { worker: id, ticket });
+            self.actions.push_back(FleetAction::Withdraw { worker: id, ticket });
         }
     }
 }

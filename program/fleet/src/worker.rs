@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::net::unix::pipe;
 use tokio::time::timeout;
-use tripod_os::process::supervisor::{self, Role};
+use tripod_os::process::supervisor::{self, ForkRole};
 use tripod_os::process::{self, table};
 use tripod_os::{clock, host};
 use tripod_runner::signals::Signals;
@@ -21,7 +21,9 @@ use tripod_text::console::ignore_broken_pipe;
 use tripod_text::failure::VerbResult;
 
 use crate::engine::start::{self, GREETING, SPARES_LEFTOVERS};
-use crate::frame::{Decoder, FromClient, FromWorker, Limits, Outbox, PROTOCOL, WorkerIdentity};
+use crate::frame::{
+    Decoder, FrameLimits, FromClient, FromWorker, Outbox, PROTOCOL, WorkerIdentity,
+};
 use connection::Connection;
 use scratch::Scratch;
 use session::Session;
@@ -55,13 +57,13 @@ pub fn main(words: Vec<OsString>) -> VerbResult {
     }
     let supervisor = process::own_id();
     match supervisor::split()? {
-        Role::Supervisor(code) => {
+        ForkRole::Supervisor(code) => {
             if code != ExitCode::SUCCESS {
                 Scratch::new(None).remove_abandoned();
             }
             Ok(code)
         }
-        Role::Runner(signals) => {
+        ForkRole::Runner(signals) => {
             let runtime = tripod_runner::runtime::current_thread()?;
             let ended = tokio::task::LocalSet::new().block_on(&runtime, work(signals, supervisor));
             runtime.shutdown_background();
@@ -84,7 +86,7 @@ async fn work(signals: OwnedFd, supervisor: i32) -> io::Result<()> {
     let outbox =
         Arc::new(Outbox::new(pipe::Sender::from_owned_fd_unchecked(stream(io::stdout())?)?, 0));
     let mut signals = Signals::listen(signals)?;
-    let mut decoder = Decoder::new(Limits::OF_CLIENT);
+    let mut decoder = Decoder::new(FrameLimits::OF_CLIENT);
     let writer = Arc::clone(&outbox);
     tokio::task::spawn_local(async move { writer.write_all().await });
     let greeted = clock::with_sleep();
@@ -130,7 +132,7 @@ async fn work(signals: OwnedFd, supervisor: i32) -> io::Result<()> {
         }
         _ => return Ok(()),
     };
-    if let Err(machine::Unfit { reason, lacks_directory }) = result {
+    if let Err(machine::UnfitMachine { reason, lacks_directory }) = result {
         outbox.send(&FromWorker::Unfit { reason, lacks_directory });
     }
     let _ = timeout(FLUSH_TIMEOUT, outbox.flushed()).await;

@@ -25,7 +25,7 @@ use batches::CommandLines;
 use command::{XargsCommand, XargsRun};
 use options::{TABLE, XargsOptions};
 use tripod_batch::input::Argument;
-use tripod_batch::input::splitter::Place;
+use tripod_batch::input::splitter::InputPosition;
 use tripod_batch::overwrite::ProtectedFiles;
 use tripod_text::no_effect;
 
@@ -71,9 +71,9 @@ enum ItemError {
     #[error(
         "{place} is too long for a command line, which has room for {limit}; -s sets the limit"
     )]
-    LongItem { place: Place, limit: Size },
+    LongItem { place: InputPosition, limit: Size },
     #[error("unmatched {} in {place}; with -0 or -d '\\n', quotes are plain text", char::from(*quote))]
-    UnclosedQuote { place: Place, quote: u8 },
+    UnclosedQuote { place: InputPosition, quote: u8 },
     #[error("-I needs a text to replace")]
     EmptyPlaceholder,
     #[error(transparent)]

@@ -21,10 +21,10 @@ use tripod_os::user_dirs;
 use tripod_text::units::{Elapsed, Size};
 
 pub use load::{Load, Loads};
+pub(crate) use need::{Budgets, RunningPeers};
 pub use need::{Estimate, Prior};
-pub(crate) use need::{Peers, Space};
 pub use peaks::{Features, Peak, Peaks, hash};
-pub use usage_history::{Activity, Observation, UsageHistory};
+pub use usage_history::{EndOutlook, Observation, UsageHistory};
 
 mod load;
 mod need;
@@ -84,13 +84,13 @@ pub struct UnsavedEstimates {
 
 /// A kind of command: commands that share their estimates, such as those with the same template.
 #[derive(Debug, Clone)]
-pub struct Kind {
+pub struct CommandKind {
     /// Identifies similar commands: the words of their template.
     pub text: Arc<str>,
     program: String,
 }
 
-impl Kind {
+impl CommandKind {
     pub fn of(words: &[OsString]) -> Self {
         let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
         // For `LC_ALL=C /usr/bin/sort -u {} | ...`, the program is `sort`.
@@ -189,7 +189,7 @@ impl Learning {
 
     /// Describes the estimates for `kind`, if there are enough results. For example:
     /// `xz: 0.1 s + 1.3 s/MiB, 48 MiB + 11.0 MiB/MiB, and up to 5 MiB more`.
-    pub fn describe(&self, kind: &Kind) -> Option<String> {
+    pub fn describe(&self, kind: &CommandKind) -> Option<String> {
         let growth = self.learner.growth(&kind.text);
         let forecast =
             self.forecast(&kind.text, None).filter(|known| known.runs >= SHOWN_FROM_RUNS)?;

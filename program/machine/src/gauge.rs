@@ -10,7 +10,7 @@
 
 /// The memory of the machine's programs, and how much of it the commands were last known to use.
 #[derive(Debug, Clone, Copy)]
-pub struct Reading {
+pub struct GaugeReading {
     pub machine_bytes: u64,
     pub own_bytes: u64,
 }
@@ -18,12 +18,12 @@ pub struct Reading {
 #[derive(Debug, Default)]
 pub struct Gauge {
     /// The reading from the last time that all commands were measured.
-    baseline: Option<Reading>,
+    baseline: Option<GaugeReading>,
     /// Whether the machine's figure has ever changed. A sandbox may show a constant.
     is_live: bool,
 }
 
-impl Reading {
+impl GaugeReading {
     fn rest_bytes(self) -> i128 {
         i128::from(self.machine_bytes) - i128::from(self.own_bytes)
     }
@@ -31,7 +31,11 @@ impl Reading {
 
 impl Gauge {
     /// Whether the known sizes are off by at most `tolerance_bytes`. That is `None` if something needs close attention.
-    pub fn is_level(&mut self, reading: Option<Reading>, tolerance_bytes: Option<u64>) -> bool {
+    pub fn is_level(
+        &mut self,
+        reading: Option<GaugeReading>,
+        tolerance_bytes: Option<u64>,
+    ) -> bool {
         reading.zip(self.baseline).is_some_and(|(new, old)| {
             self.is_live |= new.machine_bytes != old.machine_bytes;
             let change_bytes = new.rest_bytes().abs_diff(old.rest_bytes());
@@ -41,7 +45,7 @@ impl Gauge {
 
     /// Records that all commands were measured. The machine's figure has to be from before the first measurement, so that
     /// growth in the meantime shows in the next reading.
-    pub fn set_baseline(&mut self, reading: Reading) {
+    pub fn set_baseline(&mut self, reading: GaugeReading) {
         self.baseline = Some(reading);
     }
 }

@@ -100,12 +100,12 @@ impl fmt::Display for Name {
 
 /// A request for units of a resource, written as `gpu=2`, or as `gpu` for one unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Request {
+pub struct ResourceRequest {
     name: Name,
     count: u8,
 }
 
-impl Request {
+impl ResourceRequest {
     /// Asks for the lock with this name, which may be any text.
     pub fn lock(name: &str) -> Result<Self, ResourceError> {
         if name.is_empty() {
@@ -120,13 +120,13 @@ impl Request {
     }
 }
 
-impl fmt::Display for Request {
+impl fmt::Display for ResourceRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}={}", self.name, self.count)
     }
 }
 
-impl FromStr for Request {
+impl FromStr for ResourceRequest {
     type Err = ResourceError;
 
     fn from_str(text: &str) -> Result<Self, ResourceError> {
@@ -230,7 +230,7 @@ impl Resources {
     /// Checks requests against the resources of the machine. If two requests name the same resource, the last one counts.
     pub(crate) fn uses(
         &self,
-        requests: &[Request],
+        requests: &[ResourceRequest],
         is_nested: bool,
     ) -> Result<Uses, ResourceError> {
         let counts: BTreeMap<Name, u8> = requests.iter().map(|it| (it.name, it.count)).collect();

@@ -1,6 +1,6 @@
 //! Decides which command starts, is paused, or is killed to run again. All functions here are pure.
 //!
-//! **[`bank`] is the rule for memory.** It keeps the commands of a run or a server within three bounds: their own budget,
+//! **[`bankers_algorithm`] is the rule for memory.** It keeps the commands of a run or a server within three bounds: their own budget,
 //! the budget that all callers share, and the memory that other programs leave. [`accounts`] supplies the run's commands
 //! with their estimates, [`single`] supplies the one command of `tripod share`, [`jobs`] the jobs within that command,
 //! and [`rivals`] the commands of other callers.
@@ -13,13 +13,13 @@
 //!
 //! In every queue, [`overtaking`] says how much memory later commands may take while an earlier one waits.
 
-pub use entry::{Entry, EntryId, Seniority, State};
+pub use entry::{Entry, EntryId, EntryState, Seniority};
 pub(crate) use pool::MACHINE;
 pub use queue::WaitCause;
 pub use readings::Readings;
 
 pub mod accounts;
-pub mod bank;
+pub mod bankers_algorithm;
 mod entry;
 mod forecast;
 pub mod jobs;
@@ -89,9 +89,11 @@ impl LedgerView {
     /// command's start, or for more job tokens. `None` if `entry` has no open claim.
     fn conclude_claim(&self, entry: &Entry) -> Option<Entry> {
         match entry.state {
-            State::Claiming if self.fits(entry) => Some(Entry { state: State::Running, ..*entry }),
-            State::Claiming => {
-                Some(Entry { state: State::Waiting, uses: entry.uses.released(), ..*entry })
+            EntryState::Claiming if self.fits(entry) => {
+                Some(Entry { state: EntryState::Running, ..*entry })
+            }
+            EntryState::Claiming => {
+                Some(Entry { state: EntryState::Waiting, uses: entry.uses.released(), ..*entry })
             }
             _ => self.conclude_token_claim(entry),
         }
@@ -102,7 +104,7 @@ impl LedgerView {
         let is_doubled = others.flat_map(|other| other.uses.iter()).any(|theirs| {
             claim.uses.iter().any(|own| own.key() == theirs.key() && own.units & theirs.units != 0)
         });
-        let fits_in = |pool: pool::Pool| {
+        let fits_in = |pool: pool::SharedBudget| {
             let held_bytes: u64 = self.holders_in(pool.group).map(Entry::held_bytes).sum();
             held_bytes <= pool.budget_bytes || self.is_exempt(claim, pool)
         };

@@ -168,9 +168,9 @@ pub fn unmeasured_bytes_max(sizes: impl ExactSizeIterator<Item = u64>, room_byte
 }
 
 /// How much a command of `share` may grow or shrink before it is measured again: its `room_bytes`, but at least half of the
-/// cushion, and at most an eighth of its size, so that the peaks of its jobs are seen.
+/// pause margin, and at most an eighth of its size, so that the peaks of its jobs are seen.
 pub fn unwatched_bytes_max(used_bytes: u64, room_bytes: u64, budget_bytes: u64) -> u64 {
-    room_bytes.min(used_bytes / 8).max(cushion_bytes(budget_bytes) / 2)
+    room_bytes.min(used_bytes / 8).max(pause_margin_bytes(budget_bytes) / 2)
 }
 
 /// The age at which a command counts as settled, if it last grew at the age `grew_until`. A command that grows slowly has
@@ -225,7 +225,7 @@ pub(crate) const RELEASED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Once a command has waited this long, other members should give up memory that they only keep for later. A command also
 /// counts as active for this long after it has started or last worked.
-pub(crate) const PRESSES_AFTER: Duration = Duration::from_secs(2);
+pub(crate) const REQUESTS_RELEASE_AFTER: Duration = Duration::from_secs(2);
 
 /// The part of a budget that even the largest command leaves to small commands, such as editors.
 pub(crate) fn kept_for_small_bytes(budget_bytes: u64) -> u64 {
@@ -244,7 +244,7 @@ pub(crate) fn observed_need_bytes(peak_bytes: u64) -> u64 {
 
 /// How many commands may have started without asking for memory. Each may take `NEGLIGIBLE_BYTES` before it is paused, and
 /// together they may take half of the available memory.
-pub(crate) fn unasked_commands_max(available_bytes: u64) -> u64 {
+pub(crate) fn unqueued_commands_max(available_bytes: u64) -> u64 {
     available_bytes / 2 / NEGLIGIBLE_BYTES
 }
 
@@ -267,7 +267,7 @@ pub(crate) const NICENESS: i32 = 5;
 
 /// The last part of a budget, in which growing commands are paused. A command can take this much memory before its pause
 /// takes effect.
-pub(crate) fn cushion_bytes(budget_bytes: u64) -> u64 {
+pub(crate) fn pause_margin_bytes(budget_bytes: u64) -> u64 {
     (budget_bytes / 16).min(16 * MIB)
 }
 
@@ -279,7 +279,7 @@ pub(crate) fn allowance_bytes(budget_bytes: u64, callers: u64) -> u64 {
 }
 
 /// How much more memory a command that is being killed may allocate while it removes its partial output. The amount has
-/// to fit into the last part of the budget, which `cushion_bytes` keeps free.
+/// to fit into the last part of the budget, which `pause_margin_bytes` keeps free.
 pub const CLEAN_UP_BYTES: u64 = 4 * MIB;
 
 /// How long a command may take to remove its partial output: the usual time between SIGTERM and SIGKILL. After a kill for
@@ -293,13 +293,13 @@ pub fn output_bytes_max(budget_bytes: u64) -> u64 {
 
 /// How much memory stays available to other programs on a machine with this budget: a tenth of its memory. Less than 32
 /// MiB would not help them, and 4 GiB are enough to react in time.
-pub fn floor_bytes(budget_bytes: u64) -> u64 {
+pub fn machine_reserve_bytes(budget_bytes: u64) -> u64 {
     (budget_bytes / 8).clamp(32 * MIB, 4096 * MIB)
 }
 
 /// With less available memory than this, the kernel drops the pages of running programs, and is about to kill.
-pub fn exhausted_bytes(floor_bytes: u64) -> u64 {
-    floor_bytes / 4
+pub fn exhausted_bytes(machine_reserve_bytes: u64) -> u64 {
+    machine_reserve_bytes / 4
 }
 
 /// How much of a container of `capacity_bytes` stays free if a kill by the kernel would end the whole container. A
@@ -310,9 +310,9 @@ pub fn container_margin_bytes(capacity_bytes: u64, stride_bytes: u64) -> u64 {
 }
 
 /// With less available memory than this, a command of `share` that still grows is killed. The kernel's ceiling leaves
-/// half of `floor_bytes` available, and a command at the ceiling can page for minutes before the kernel kills it.
-pub(crate) fn runaway_bytes(floor_bytes: u64) -> u64 {
-    floor_bytes / 4 * 3
+/// half of `machine_reserve_bytes` available, and a command at the ceiling can page for minutes before the kernel kills it.
+pub(crate) fn runaway_bytes(machine_reserve_bytes: u64) -> u64 {
+    machine_reserve_bytes / 4 * 3
 }
 
 /// While all processes stall for memory for this percentage of the time, new commands wait for the running ones.

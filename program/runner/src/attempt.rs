@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use tripod_machine::tuning::SHORTAGE_LASTS;
 use tripod_scheduler::TaskContext;
 
-use crate::command::{self, Finished, Outcome, Output, RunnerContext, Spec};
-use crate::monitor::{Admission, MemoryMonitor, Ticket};
-use crate::{Need, SAMPLE_EVERY};
+use crate::command::{self, CommandOutcome, FinishedCommand, Output, RunnerContext, Spec};
+use crate::monitor::{AdmissionFacts, MemoryMonitor, Ticket};
+use crate::{CommandNeed, SAMPLE_EVERY};
 
 const SERVER_POLL_EVERY: Duration = Duration::from_millis(5);
 /// The user is told of a wait for a server that lasts this long. Ending a server takes less.
@@ -17,7 +17,7 @@ const SERVER_WAIT_TOLD_AFTER: Duration = Duration::from_secs(2);
 
 /// The memory that a command started with, and how long the command waited for it.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Start {
+pub struct StartFacts {
     pub reserved_bytes: u64,
     /// The most memory that the command may plausibly need; `None` if its estimate is only a guess.
     pub claim_bytes: Option<u64>,
@@ -33,9 +33,9 @@ pub(crate) struct Attempt {
     pub(crate) environment: Arc<RunnerContext>,
     pub(crate) ticket: Ticket,
     pub(crate) spec: Spec,
-    pub(crate) need: Need,
+    pub(crate) need: CommandNeed,
     /// The memory that the machine should have free before the command starts, because the kernel killed its last attempt
-    /// while other programs held the memory. See [`Need::awaited_bytes`].
+    /// while other programs held the memory. See [`CommandNeed::awaited_bytes`].
     pub(crate) awaited_bytes: Option<u64>,
 }
 
@@ -45,11 +45,11 @@ impl Attempt {
     pub(crate) async fn run<O: Output>(
         self,
         output: O,
-        on_start: impl FnOnce(Start),
+        on_start: impl FnOnce(StartFacts),
         context: &TaskContext,
-    ) -> Option<Finished<O>> {
+    ) -> Option<FinishedCommand<O>> {
         let Self { environment, ticket, mut spec, need, awaited_bytes } = self;
-        let Admission { request, estimate, threads, waited_for_memory, waited_for_processors } =
+        let AdmissionFacts { request, estimate, threads, waited_for_memory, waited_for_processors } =
             ticket.take_admission();
         let entry = need.entry(&spec, &request, estimate.expected_bytes);
         let asked = Instant::now();
@@ -79,7 +79,7 @@ impl Attempt {
                 () = context.cancelled() => return None,
             }
         }
-        on_start(Start {
+        on_start(StartFacts {
             reserved_bytes: estimate.expected_bytes,
             claim_bytes: request.prior.known().map(|_| estimate.claim_bytes),
             waited_for_memory,
@@ -88,7 +88,12 @@ impl Attempt {
         });
         let admission = match admission {
             Ok(admission) => admission,
-            Err(problem) => return Some(Finished::without_a_run(output, Outcome::Error(problem))),
+            Err(problem) => {
+                return Some(FinishedCommand::without_a_run(
+                    output,
+                    CommandOutcome::Error(problem),
+                ));
+            }
         };
         spec.variables.extend(admission.variables());
         let finished =

@@ -15,7 +15,7 @@ use tokio::net::unix::pipe;
 use tokio::sync::Notify;
 use tripod_machine::resources::Uses;
 use tripod_machine::rules::Entry;
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_machine::tuning::CLEAN_UP_TIME;
 use tripod_os::process::cgroup::{CommandGroup, CommandGroups};
 use tripod_os::process::launch::{Redirected, id_of};
@@ -33,12 +33,12 @@ pub use super::monitor::Paused;
 use super::monitor::{
     MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, OutputPipes, marking, own_marker,
 };
-use super::partial_files::{self, Evidence, NamedFiles};
+use super::partial_files::{self, NamedFiles, WriteEvidence};
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
 use super::threads::ThreadCount;
-use super::{CommandError, GROUP_GRACE, Need, STOP_GRACE};
-pub use outcome::{Finished, Outcome, Remote};
+use super::{CommandError, CommandNeed, GROUP_GRACE, STOP_GRACE};
+pub use outcome::{CommandOutcome, FinishedCommand, Remote};
 pub use output::{Output, Stream};
 use output::{Sink, collect};
 pub use program::Program;
@@ -164,11 +164,11 @@ pub(crate) async fn run<O: Output>(
     mut spec: Spec,
     entry: Entry,
     threads: ThreadCount,
-    need: Need,
+    need: CommandNeed,
     output: O,
     context: &TaskContext,
-) -> Finished<O> {
-    let mut finished = Finished::without_a_run(output, Outcome::Killed);
+) -> FinishedCommand<O> {
+    let mut finished = FinishedCommand::without_a_run(output, CommandOutcome::Killed);
     let (clock, began) = (Instant::now(), writes::file_time());
     if let Some(timeout) = spec.timeout {
         // This deadline catches a start that hangs. The command's own timeout begins when its process exists.
@@ -194,7 +194,7 @@ pub(crate) async fn run<O: Output>(
     let work = async {
         finished.obstacle = need.partial_files.obstacle_to_start().await;
         if finished.obstacle.is_some() {
-            return Outcome::OutOfMemory;
+            return CommandOutcome::OutOfMemory;
         }
         let folders_to_watch = match need.doubtful_kill_at_bytes {
             Some(_) => partial_files::prepare_rerun(named()).await,
@@ -204,8 +204,10 @@ pub(crate) async fn run<O: Output>(
             Ok(started) => {
                 supervise(shared, started, &spec, context, &mut finished, &mut evidence).await
             }
-            Err(error) if is_shortage(&error) => Outcome::Starved(start_error(&spec, &error)),
-            Err(error) => Outcome::Error(start_error(&spec, &error)),
+            Err(error) if is_shortage(&error) => {
+                CommandOutcome::Starved(start_error(&spec, &error))
+            }
+            Err(error) => CommandOutcome::Error(start_error(&spec, &error)),
         }
     };
     finished.outcome = tokio::select! {
@@ -374,9 +376,9 @@ async fn supervise<O: Output>(
     started: RunningProcess,
     spec: &Spec,
     context: &TaskContext,
-    finished: &mut Finished<O>,
-    evidence: &mut Option<Evidence>,
-) -> Outcome {
+    finished: &mut FinishedCommand<O>,
+    evidence: &mut Option<WriteEvidence>,
+) -> CommandOutcome {
     let RunningProcess { mut child, monitor, out, err, pipes, slot: _slot } = started;
     let mut output_error = None;
     let has_ended = Notify::new();
@@ -413,7 +415,7 @@ async fn supervise<O: Output>(
     };
     let End { exit, reason, problem, has_cut_work, .. } = match end {
         Ok(end) => end,
-        Err(problem) => return Outcome::Error(problem),
+        Err(problem) => return CommandOutcome::Error(problem),
     };
     finished.has_cut_work = has_cut_work;
     finished.user_time = exit.user_time;
@@ -433,20 +435,25 @@ async fn supervise<O: Output>(
         }
     }
     match (output_error, reason) {
-        _ if exit.wanted_terminal => Outcome::Error(CommandError::WantedTerminal),
-        (Some(error), _) => Outcome::Error(CommandError::Output(error.to_string())),
-        (None, Some(StopReason::TimedOut)) => Outcome::TimedOut,
-        (None, Some(_)) => Outcome::Killed,
+        _ if exit.wanted_terminal => CommandOutcome::Error(CommandError::WantedTerminal),
+        (Some(error), _) => CommandOutcome::Error(CommandError::Output(error.to_string())),
+        (None, Some(StopReason::TimedOut)) => CommandOutcome::TimedOut,
+        (None, Some(_)) => CommandOutcome::Killed,
         (None, None) if finished.killed_for.is_some() || finished.was_killed_by_system => {
-            Outcome::OutOfMemory
+            CommandOutcome::OutOfMemory
         }
-        (None, None) => problem.map_or(Outcome::Exited(exit.status), Outcome::Error),
+        (None, None) => problem.map_or(CommandOutcome::Exited(exit.status), CommandOutcome::Error),
     }
 }
 
 /// If the rule or the kernel has killed a process of the command for memory, notes that in `finished`. The exit code
 /// cannot tell: a pipeline that has lost its first program still exits with 0.
-fn note_kill<O>(monitor: &MonitorHandle, exit: Exit, label: &str, finished: &mut Finished<O>) {
+fn note_kill<O>(
+    monitor: &MonitorHandle,
+    exit: Exit,
+    label: &str,
+    finished: &mut FinishedCommand<O>,
+) {
     finished.killed_for = monitor.killed_for();
     if finished.killed_for.is_some() {
         return;

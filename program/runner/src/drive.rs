@@ -60,7 +60,7 @@ impl Runner {
         self.turn_due = now + SAMPLE_EVERY;
         self.throttle.raise(now, self.limits.jobs.get());
         self.environment.groups.iter().for_each(CommandGroups::renew_limits);
-        self.is_pressed =
+        self.others_lack_memory =
             self.environment.sharing.take_turn(self.monitor(), self.limits.cap == Cap::Strict);
     }
 

@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use tripod_machine::rules::State;
+use tripod_machine::rules::EntryState;
 use tripod_os::process::pipes::Ends;
 use tripod_os::process::table::{self, Processes};
 use tripod_os::process::{busy, groups, own_id, supervisor};
 
 use super::CommandError;
-use super::monitor::{Dismissal, MonitorHandle};
+use super::monitor::{MonitorHandle, OrphanTermination};
 pub(crate) use messages::Messages;
 
 mod messages;
@@ -96,9 +96,9 @@ impl Leftover {
 struct Observations {
     /// The roots that have read their input from a pipe. They may close it before their work is done.
     readers: BTreeSet<i32>,
-    dismissals: Vec<Dismissal>,
+    dismissals: Vec<OrphanTermination>,
     /// The processes that have not obeyed SIGKILL.
-    unstoppable: Vec<Dismissal>,
+    unstoppable: Vec<OrphanTermination>,
     waited: Duration,
     /// How long the leftovers have been idle. Processor time that they use reduces it.
     idle: Duration,
@@ -186,7 +186,7 @@ impl Observations {
             }
         }
         let roots = Vec::from_iter(due.iter().map(|leftover| leftover.root));
-        self.dismissals.extend((!roots.is_empty()).then(|| Dismissal::begin(&roots)));
+        self.dismissals.extend((!roots.is_empty()).then(|| OrphanTermination::begin(&roots)));
     }
 
     fn note_cut(&mut self, name: &str, messages: &Messages) {
@@ -232,7 +232,7 @@ pub(super) async fn finish(
     let mut interval = Duration::ZERO;
     let mut inherited = None;
     let mut working = None;
-    while monitor.state() != State::Evicted {
+    while monitor.state() != EntryState::Evicted {
         seen.advance_dismissals();
         let is_ending_any = !seen.dismissals.is_empty() || monitor.has_leaving_server();
         let mut roots = monitor.leftovers();
@@ -246,7 +246,7 @@ pub(super) async fn finish(
         }
         let inherited = inherited.get_or_insert_with(|| Ends::of(&[own_id()]));
         let all: Vec<_> = roots.into_iter().map(|root| Leftover::of(root, inherited)).collect();
-        let is_paused = monitor.state() == State::Paused;
+        let is_paused = monitor.state() == EntryState::Paused;
         seen.observe(&all, if is_paused { Duration::ZERO } else { interval });
         let all = seen.hand_over_servers(all, monitor);
         monitor.set_done(!all.iter().any(|tree| seen.is_reader(tree)));
@@ -263,7 +263,7 @@ pub(super) async fn finish(
         interval = (2 * interval).clamp(POLL_EVERY_MIN, POLL_EVERY_MAX);
         tokio::time::sleep(interval).await;
     }
-    if let Some(name) = working.filter(|_| monitor.state() == State::Evicted) {
+    if let Some(name) = working.filter(|_| monitor.state() == EntryState::Evicted) {
         seen.note_cut(&name, messages);
     }
     seen.abandoned.map_or(Ok(seen.has_cut_work), |name| {

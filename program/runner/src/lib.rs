@@ -1,7 +1,7 @@
 //! Runs commands under a memory budget, for `tripod map`, `run`, `parallel`, `xargs`, `serve` and `work`, and for the
 //! workers of `--on`.
 //!
-//! The [`Runner`] starts, pauses and kills commands as [the rule](tripod_machine::rules::bank) says, and decides whether
+//! The [`Runner`] starts, pauses and kills commands as [the rule](tripod_machine::rules::bankers_algorithm) says, and decides whether
 //! to rerun them. The caller chooses the commands, polls [the runner's loop](Runner::drive), handles retries and
 //! reports results. A command passes these modules:
 //!
@@ -38,7 +38,7 @@ use tripod_machine::estimates::{Learning, Measurement, Peaks, UnsavedEstimates};
 use tripod_machine::ledger;
 use tripod_memory::{MemoryManager, Reservation};
 use tripod_metrics::MetricsCollector;
-use tripod_os::capacity::Memory;
+use tripod_os::capacity::MemoryGauge;
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::reaper::Reaper;
 use tripod_os::process::{delegation, oom};
@@ -48,14 +48,14 @@ use tripod_scheduler::{
 };
 
 use attempt::Attempt;
-pub use attempt::Start;
-use command::{Finished, Outcome, Output, RunnerContext, Spec};
+pub use attempt::StartFacts;
+use command::{CommandOutcome, FinishedCommand, Output, RunnerContext, Spec};
 pub use drive::Notice;
 pub use error::CommandError;
 use gate::Gate;
-pub use limits::{Cap, Limits};
+pub use limits::{Cap, RunnerLimits};
 use monitor::{MemoryMonitor, Ticket};
-pub use need::{Demand, Need};
+pub use need::{CommandNeed, RemoteNeed};
 use sharing::Sharing;
 use slots::Slots;
 use submitted::{Submitted, SubmittedCommand};
@@ -140,7 +140,7 @@ const AHEAD_MAX_OF_LONG: usize = 2;
 pub struct Setup {
     /// The part of metric names that follows the prefix: `map` gives `tripod_map_...`.
     pub name: &'static str,
-    pub limits: Limits,
+    pub limits: RunnerLimits,
     pub ledger: ledger::Settings,
     /// How many commands to submit beyond those that run, so that one is always ready.
     pub queued_max: usize,
@@ -160,7 +160,7 @@ pub struct Setup {
 #[derive(Debug)]
 pub struct Runner {
     name: &'static str,
-    limits: Limits,
+    limits: RunnerLimits,
     /// Mirrors the commands' reservations in the memory manager, so that its metrics show them. The rest of the budget is
     /// left for the commands' output.
     reserved: Reservation,
@@ -188,7 +188,7 @@ pub struct Runner {
     /// When a task of a warm command (see `warm.rs`) last asked or waited for memory in the ledger.
     last_request: Option<Instant>,
     turn_of_others: Option<warm::TurnOfOthers>,
-    is_pressed: bool,
+    others_lack_memory: bool,
 }
 
 impl Runner {
@@ -232,7 +232,7 @@ impl Runner {
             warn(problem.to_owned());
         }
         let has_moved = groups.as_ref().is_some_and(CommandGroups::is_in_own_scope);
-        let seen_memory = if has_moved { Memory::find() } else { sharing.memory() };
+        let seen_memory = if has_moved { MemoryGauge::find() } else { sharing.memory() };
         let is_limited_unit = groups.is_none() && seen_memory.group() != 0;
         let dies_whole =
             oom::kills_whole_group() || (is_limited_unit && delegation::unit_ends_at_a_kill());
@@ -273,7 +273,7 @@ impl Runner {
             stuck_since: None,
             last_request: None,
             turn_of_others: None,
-            is_pressed: false,
+            others_lack_memory: false,
         })
     }
 
@@ -285,7 +285,7 @@ impl Runner {
     /// Whether this command can be submitted. A long command is submitted only shortly before it can
     /// start, so that the latest forecasts decide which is next. With one job, no command is
     /// submitted ahead, since it would overtake a command that has to run again.
-    pub fn has_room_for(&self, need: &Need) -> bool {
+    pub fn has_room_for(&self, need: &CommandNeed) -> bool {
         if self.limits.is_one_by_one() {
             return self.submitted.jobs() == 0;
         }
@@ -296,19 +296,19 @@ impl Runner {
 
     /// Whether a command that has no [room](Self::has_room_for) is worth submitting all the same, because it may fit into
     /// a gap: in memory if its size is known, or on the processors if some commands are light.
-    pub fn wants_more_choice(&self, need: &Need) -> bool {
+    pub fn wants_more_choice(&self, need: &CommandNeed) -> bool {
         let monitor = self.monitor();
         let has_light_commands = || monitor.jobs() > self.limits.usual_jobs().get();
         self.has_room()
             && ((need.expected.is_some() && monitor.blocked().is_some()) || has_light_commands())
     }
 
-    pub fn update_forecast(&self, need: &mut Need) {
+    pub fn update_forecast(&self, need: &mut CommandNeed) {
         need.expected = self.learning.forecast(&need.kind, need.size_bytes);
     }
 
     /// Updates the duration forecast and the memory estimate of a command that is about to be submitted.
-    pub fn estimate(&self, need: &mut Need) {
+    pub fn estimate(&self, need: &mut CommandNeed) {
         self.update_forecast(need);
         need.set_prior(self.monitor().with_peaks(|peaks| peaks.prior(need.features)));
     }
@@ -322,14 +322,16 @@ impl Runner {
     ///
     /// # Errors
     /// If the runner was stopped.
-    pub fn submit<O: Output, S: FnOnce(Start) + Send + 'static>(
+    pub fn submit<O: Output, S: FnOnce(StartFacts) + Send + 'static>(
         &mut self,
         spec: Spec,
-        need: &Need,
+        need: &CommandNeed,
         output: O,
         on_start: S,
-    ) -> Result<impl Future<Output = Result<Finished<O>, NoResult>> + Send + use<O, S>, SubmitError>
-    {
+    ) -> Result<
+        impl Future<Output = Result<FinishedCommand<O>, NoResult>> + Send + use<O, S>,
+        SubmitError,
+    > {
         let number = spec.number;
         let label = spec.label.clone();
         let request = need.request(&spec);
@@ -376,8 +378,8 @@ impl Runner {
     pub fn ended<O>(
         &mut self,
         number: u64,
-        need: &mut Need,
-        finished: &Finished<O>,
+        need: &mut CommandNeed,
+        finished: &FinishedCommand<O>,
     ) -> RetryDecision {
         self.release(number);
         let forecasts_changed = self.learn(need, finished);
@@ -393,7 +395,7 @@ impl Runner {
     }
 
     /// Learns from a command that has ended here or elsewhere. Returns whether forecasts may have changed much.
-    pub fn learn<O>(&mut self, need: &mut Need, finished: &Finished<O>) -> bool {
+    pub fn learn<O>(&mut self, need: &mut CommandNeed, finished: &FinishedCommand<O>) -> bool {
         need.note_files(finished);
         self.telemetry.record(finished, need.expected.as_ref());
         // The peak of a local command was already recorded, before the next command could start.
@@ -409,15 +411,19 @@ impl Runner {
             })
     }
 
-    fn prepare_rerun<O>(&mut self, need: &mut Need, finished: &Finished<O>) -> Option<RetryReason> {
+    fn prepare_rerun<O>(
+        &mut self,
+        need: &mut CommandNeed,
+        finished: &FinishedCommand<O>,
+    ) -> Option<RetryReason> {
         match finished.outcome {
-            Outcome::OutOfMemory => need
+            CommandOutcome::OutOfMemory => need
                 .recover(
                     finished,
                     self.limits.budget_bytes.max(self.monitor().totals().budget_bytes),
                 )
                 .then_some(RetryReason::OutOfMemory),
-            Outcome::Starved(_) if self.submitted.jobs() > 0 && !self.is_stopping => {
+            CommandOutcome::Starved(_) if self.submitted.jobs() > 0 && !self.is_stopping => {
                 self.throttle.lower(Instant::now(), self.monitor().running().len());
                 Some(RetryReason::Starved)
             }

@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 
 use tripod_machine::allocation::{self, Allocation};
-use tripod_machine::rules::bank::Processors;
+use tripod_machine::rules::bankers_algorithm::Processors;
 use tripod_machine::{ledger, tuning};
 use tripod_os::capacity;
 
@@ -11,7 +11,7 @@ use crate::RESERVATION_BYTES_MIN;
 
 /// Limits of the number and the memory of commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct RunnerLimits {
     /// The most commands that run at once.
     pub jobs: NonZeroUsize,
     pub processors: Processors,
@@ -33,7 +33,7 @@ pub enum Cap {
     Following { bytes_max: u64 },
 }
 
-impl Limits {
+impl RunnerLimits {
     pub fn strict(jobs: NonZeroUsize, budget_bytes: u64) -> Self {
         let processors =
             Processors { count: allocation::processors().get() as u32, is_auto: false };

@@ -1,4 +1,4 @@
-//! The driver of the [rule](tripod_machine::rules::bank): a thread that measures the commands of a run, and starts,
+//! The driver of the [rule](tripod_machine::rules::bankers_algorithm): a thread that measures the commands of a run, and starts,
 //! pauses, resumes and kills them.
 //!
 //! The thread has a priority as high as the system allows, so that commands that use every processor do not delay it.
@@ -15,23 +15,23 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use tripod_machine::estimates::Peaks;
-use tripod_machine::rules::accounts::Request;
-use tripod_machine::rules::bank::{Bound, Wait};
-use tripod_machine::rules::{Entry, State};
+use tripod_machine::rules::accounts::StartRequest;
+use tripod_machine::rules::bankers_algorithm::{Bound, StartObstacle};
+use tripod_machine::rules::{Entry, EntryState};
 use tripod_machine::tuning;
-use tripod_os::capacity::Memory;
+use tripod_os::capacity::MemoryGauge;
 use tripod_os::process::cgroup::CommandGroup;
 use tripod_os::process::{descriptor_table, own_id, spares_leftovers, table, thread_priority};
 use tripod_scheduler::{TaskId, TaskScheduler};
 
-use crate::Limits;
+use crate::RunnerLimits;
 use command::MonitoredCommand;
 use commands::Commands;
 pub(crate) use handle::MonitorHandle;
 pub use load::ProcessorUse;
-pub(crate) use surroundings::Others;
-pub(crate) use termination::Dismissal;
-pub(crate) use ticket::{Admission, Ticket};
+pub(crate) use surroundings::OtherCallers;
+pub(crate) use termination::OrphanTermination;
+pub(crate) use ticket::{AdmissionFacts, Ticket};
 pub(crate) use writes::OutputPipes;
 
 mod command;
@@ -81,7 +81,7 @@ struct Shared {
 
 /// The memory of all commands of this run together, as of the last sample.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct Totals {
+pub struct MemoryTotals {
     /// The budget of the run at present.
     pub budget_bytes: u64,
     pub used_bytes: u64,
@@ -90,7 +90,7 @@ pub struct Totals {
 
 /// A snapshot of a command that is running or paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Running {
+pub struct CommandSnapshot {
     pub number: u64,
     pub started: Instant,
     /// The time since `started`, without pauses.
@@ -129,7 +129,7 @@ impl std::fmt::Display for Shortage {
 
 /// The memory use of a warm command (a process that runs one task after the other), measured after a task.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Usage {
+pub struct WarmUsage {
     pub used_bytes: u64,
     /// The peak since the end of its previous task.
     pub peak_bytes: u64,
@@ -157,7 +157,7 @@ impl MemoryMonitor {
     /// # Errors
     /// If the system refuses to create a thread.
     pub(crate) fn start(
-        limits: Limits,
+        limits: RunnerLimits,
         peaks: Peaks,
         scheduler: TaskScheduler,
     ) -> io::Result<Arc<Self>> {
@@ -180,7 +180,7 @@ impl MemoryMonitor {
     }
 
     /// A monitor without a thread.
-    pub(crate) fn idle(limits: Limits, peaks: Peaks, scheduler: TaskScheduler) -> Arc<Self> {
+    pub(crate) fn idle(limits: RunnerLimits, peaks: Peaks, scheduler: TaskScheduler) -> Arc<Self> {
         let shared = Mutex::new(Shared {
             commands: Commands::new(limits, peaks),
             sample_due: None,
@@ -191,18 +191,19 @@ impl MemoryMonitor {
 
     /// Tells the monitor where to measure the memory that is available to the commands, and how large the machine's
     /// budget is. With `dies_whole`, a kill by the kernel would end this process too.
-    pub(crate) fn watch(&self, memory: Memory, machine_budget_bytes: u64, dies_whole: bool) {
+    pub(crate) fn watch(&self, memory: MemoryGauge, machine_budget_bytes: u64, dies_whole: bool) {
         tripod_os::capacity::start_reader();
         let commands = &mut self.lock().commands;
         commands.kernel_kills.open_counter();
         commands.surroundings.dies_whole = dies_whole;
         commands.surroundings.memory = Some(memory);
-        commands.surroundings.floor_bytes = tuning::floor_bytes(machine_budget_bytes);
+        commands.surroundings.machine_reserve_bytes =
+            tuning::machine_reserve_bytes(machine_budget_bytes);
         commands.totals.budget_bytes = commands.surroundings.budget_bytes();
     }
 
     /// Adds a command to the waiting ones. The delay of its `task` ends when the rule admits the command.
-    pub(crate) fn enqueue(&self, number: u64, request: Request, task: TaskId) {
+    pub(crate) fn enqueue(&self, number: u64, request: StartRequest, task: TaskId) {
         let commands = &mut self.lock().commands;
         commands.accounts.add(number, request);
         commands.queue.add(number, task);
@@ -312,7 +313,7 @@ impl MemoryMonitor {
         }
     }
 
-    pub fn totals(&self) -> Totals {
+    pub fn totals(&self) -> MemoryTotals {
         self.lock().commands.totals
     }
 
@@ -328,7 +329,7 @@ impl MemoryMonitor {
     }
 
     pub(crate) fn waits_for_processors(&self) -> bool {
-        self.lock().commands.queue.first_wait == Some(Wait::Processors)
+        self.lock().commands.queue.first_wait == Some(StartObstacle::Processors)
     }
 
     /// Takes the name of a leftover process that was killed since the last call, and whose command is unknown.
@@ -343,17 +344,17 @@ impl MemoryMonitor {
     }
 
     /// The running commands, the oldest first.
-    pub fn running(&self) -> Vec<Running> {
+    pub fn running(&self) -> Vec<CommandSnapshot> {
         let commands = &self.lock().commands;
         let now = Instant::now();
-        let running = |command: &MonitoredCommand| Running {
+        let running = |command: &MonitoredCommand| CommandSnapshot {
             number: command.entry.number,
             started: command.started,
             ran: command.ran(now),
             used_bytes: command.tree.used_bytes(),
             reserved_bytes: commands.accounts[command.entry.number].reserved_bytes(),
             paused_for: command.paused_for(),
-            is_killed: command.entry.state == State::Evicted,
+            is_killed: command.entry.state == EntryState::Evicted,
         };
         commands.all.iter().map(running).collect()
     }
@@ -372,7 +373,7 @@ impl MemoryMonitor {
         commands.all.iter().map(measured).collect()
     }
 
-    pub(crate) fn set_others(&self, others: Others) {
+    pub(crate) fn set_others(&self, others: OtherCallers) {
         let mut shared = self.lock();
         let earlier = std::mem::replace(&mut shared.commands.surroundings.others, others);
         if shared.commands.all.is_empty() {
@@ -408,7 +409,7 @@ impl MemoryMonitor {
         Some(if is_stalled {
             Shortage::Stalls
         } else {
-            Shortage::Free(bytes + surroundings.floor_bytes)
+            Shortage::Free(bytes + surroundings.machine_reserve_bytes)
         })
     }
 

@@ -7,17 +7,17 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tripod_machine::estimates::{Estimate, Features, Prior, hash};
 use tripod_machine::rules::Entry;
-use tripod_machine::rules::accounts::Request;
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::accounts::StartRequest;
+use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_machine::tuning;
 use tripod_scheduler::adaptive::Forecast;
 
-use super::command::{Finished, Spec};
+use super::command::{FinishedCommand, Spec};
 use super::partial_files::PartialFiles;
 
 /// The estimates of a command's memory and duration. They are kept across attempts.
 #[derive(Debug, Default, Clone)]
-pub struct Need {
+pub struct CommandNeed {
     /// The kind of the command, for estimates.
     pub(super) kind: Arc<str>,
     /// The size of the command's input.
@@ -60,7 +60,7 @@ pub struct Need {
 
 /// The estimates for a command, as a client sends them to a worker.
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
-pub struct Demand {
+pub struct RemoteNeed {
     /// The expected memory. Older clients and workers lack `prior` and `features`, and use only this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     known_bytes: Option<u64>,
@@ -81,7 +81,7 @@ pub struct Demand {
     ready_commands: usize,
 }
 
-impl Need {
+impl CommandNeed {
     /// Creates the need of a command. Commands with the same `kind` and the same `arguments` count as the same command.
     /// `arguments` is `None` if commands cannot be told apart by them.
     pub fn new(
@@ -99,7 +99,7 @@ impl Need {
     }
 
     /// The need of a command that a client has sent.
-    pub fn of_demand(demand: Demand, reservation_bytes: u64) -> Self {
+    pub fn of_demand(demand: RemoteNeed, reservation_bytes: u64) -> Self {
         let of_earlier_client = demand.known_bytes.map(|_| Prior::Given(reservation_bytes));
         Self {
             features: demand.features,
@@ -124,8 +124,8 @@ impl Need {
         }
     }
 
-    pub fn demand(&self) -> Demand {
-        Demand {
+    pub fn demand(&self) -> RemoteNeed {
+        RemoteNeed {
             known_bytes: self.prior.known().map(|known| self.asked_bytes(known.expected_bytes)),
             duration_us: self.duration().map(|it| it.as_micros().try_into().unwrap_or(u64::MAX)),
             prior: Some(self.prior),
@@ -154,7 +154,7 @@ impl Need {
     }
 
     /// Keeps what the next attempt has to know about the files of this one.
-    pub(super) fn note_files<O>(&mut self, finished: &Finished<O>) {
+    pub(super) fn note_files<O>(&mut self, finished: &FinishedCommand<O>) {
         if let Some(files) = &finished.partial_files {
             self.partial_files.clone_from(files);
         }
@@ -168,7 +168,7 @@ impl Need {
 
     /// Records that the command was killed for memory, so that its next attempt gets more. Returns false if another attempt
     /// is not allowed, would give a wrong result, or is useless because the command cannot get more than it had.
-    pub fn recover<O>(&mut self, finished: &Finished<O>, budget_bytes: u64) -> bool {
+    pub fn recover<O>(&mut self, finished: &FinishedCommand<O>, budget_bytes: u64) -> bool {
         if self.runs_once || finished.obstacle.is_some() {
             return false;
         }
@@ -190,8 +190,8 @@ impl Need {
         was_crowded_out.then(|| budget_bytes.min(self.killed_at_bytes * tuning::RERUN_FACTOR))
     }
 
-    pub(super) fn request(&self, spec: &Spec) -> Request {
-        Request {
+    pub(super) fn request(&self, spec: &Spec) -> StartRequest {
+        StartRequest {
             features: self.features,
             prior: self.prior,
             is_rerun: self.memory_stops > 0,
@@ -211,7 +211,7 @@ impl Need {
     }
 
     /// The ledger entry of the command, once the rule has admitted it with this `request` and `expected_bytes`.
-    pub(super) fn entry(&self, spec: &Spec, request: &Request, expected_bytes: u64) -> Entry {
+    pub(super) fn entry(&self, spec: &Spec, request: &StartRequest, expected_bytes: u64) -> Entry {
         Entry {
             number: spec.number,
             need_bytes: self.asked_bytes(expected_bytes),
@@ -237,19 +237,19 @@ impl Need {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Outcome;
+    use crate::command::CommandOutcome;
 
-    fn killed_at(bytes: u64) -> Finished<()> {
-        Finished {
+    fn killed_at(bytes: u64) -> FinishedCommand<()> {
+        FinishedCommand {
             memory_peak_bytes: Some(bytes),
             killed_for: Some(Bound::Budget),
-            ..Finished::without_a_run((), Outcome::OutOfMemory)
+            ..FinishedCommand::without_a_run((), CommandOutcome::OutOfMemory)
         }
     }
 
     #[test]
     fn a_killed_command_gets_twice_its_peak_then_everything_and_then_fails() {
-        let mut need = Need::new("any".into(), None, None, Some(10));
+        let mut need = CommandNeed::new("any".into(), None, None, Some(10));
         for expected_bytes in [140, u64::MAX] {
             assert!(need.recover(&killed_at(70), 1000));
             need.set_prior(None);
@@ -261,6 +261,6 @@ mod tests {
 
     #[test]
     fn a_command_that_has_exceeded_the_whole_cap_is_not_run_again() {
-        assert!(!Need::default().recover(&killed_at(1001), 1000));
+        assert!(!CommandNeed::default().recover(&killed_at(1001), 1000));
     }
 }

@@ -37,10 +37,10 @@ const TAIL_BYTES: u64 = 4096;
 
 /// What the monitor has seen of an attempt.
 #[derive(Debug, Default)]
-pub(crate) struct Evidence {
+pub(crate) struct WriteEvidence {
     /// The size of the attempt at its end, and the files that it was writing then.
     pub(crate) used_bytes: u64,
-    pub(crate) written: BTreeMap<PathBuf, Written>,
+    pub(crate) written: BTreeMap<PathBuf, WriteMode>,
     /// The files that the attempt has filled at any time.
     pub(crate) outputs: BTreeSet<(PathBuf, Writer)>,
     /// Whether the rest of the attempt could go on for a moment after a kill, as it can after the kernel's.
@@ -55,7 +55,7 @@ pub(crate) struct Evidence {
     pub(crate) repeatable: BTreeSet<PathBuf>,
 }
 
-impl Evidence {
+impl WriteEvidence {
     /// Whether a killed attempt has written files that a rerun may write twice: by the kernel's counts, by the commands of
     /// its kind, or by the `named` files.
     pub(crate) async fn shows_written_files(&self, named: NamedFiles) -> bool {
@@ -91,7 +91,7 @@ pub(crate) async fn prepare_rerun(named: NamedFiles) -> Vec<PathBuf> {
 }
 
 #[derive(Debug)]
-pub(crate) enum Written {
+pub(crate) enum WriteMode {
     /// `writer` is the program that had the file open only to fill it, if there was one.
     InPlace { writer: Option<Writer> },
     /// The file was standard output, opened with `>>`. While it has the `clean_len`, the attempt has written nothing.
@@ -138,7 +138,7 @@ enum State {
 
 /// How an attempt has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum AttemptExit {
     Killed,
     /// With `forbids_copies`, the rerun must not leave a file of its own beside a partial one.
     Exited {
@@ -190,13 +190,17 @@ impl PartialFiles {
     }
 
     /// Returns the partial files after one more attempt, and the obstacle that they are to a right result.
-    pub(crate) async fn review(self, end: End, evidence: Evidence) -> (Self, Option<String>) {
+    pub(crate) async fn review(
+        self,
+        end: AttemptExit,
+        evidence: WriteEvidence,
+    ) -> (Self, Option<String>) {
         on_blocking_thread(move || self.after(end, evidence)).await
     }
 
-    fn after(self, end: End, evidence: Evidence) -> (Self, Option<String>) {
+    fn after(self, end: AttemptExit, evidence: WriteEvidence) -> (Self, Option<String>) {
         let mut files = self.unchanged();
-        let End::Exited { is_success, peak_bytes, forbids_copies } = end else {
+        let AttemptExit::Exited { is_success, peak_bytes, forbids_copies } = end else {
             files.add(evidence);
             let obstacle = files.doubling();
             return (files, obstacle);
@@ -222,7 +226,7 @@ impl PartialFiles {
         self
     }
 
-    fn add(&mut self, killed: Evidence) {
+    fn add(&mut self, killed: WriteEvidence) {
         // Commands inherit some files from this process, which looks after their output itself.
         let own = BTreeSet::from_iter(open_files::of(own_id()).into_iter().map(|file| file.path));
         for (path, written) in killed.written.into_iter().filter(|(path, _)| !own.contains(path)) {
@@ -300,21 +304,21 @@ impl PartialFile {
 }
 
 impl State {
-    fn of(path: &Path, written: Written, may_have_gone_on: bool) -> Option<Self> {
+    fn of(path: &Path, written: WriteMode, may_have_gone_on: bool) -> Option<Self> {
         let Ok(file) = path.metadata() else {
             let writer = match written {
-                Written::InPlace { writer } => Some(writer?).filter(|it| it.is_told_name),
-                Written::Appended { .. } => None,
+                WriteMode::InPlace { writer } => Some(writer?).filter(|it| it.is_told_name),
+                WriteMode::Appended { .. } => None,
             };
             return may_have_gone_on.then_some(Self::Vanished { writer });
         };
         let (len, changed) = file.is_file().then(|| (file.len(), changed_at(&file)))?;
         Some(match written {
-            Written::Appended { clean_len } if len > 0 && clean_len != Some(len) => {
+            WriteMode::Appended { clean_len } if len > 0 && clean_len != Some(len) => {
                 Self::Appended { len, tail_hash: hash_before(path, len).unwrap_or(0) }
             }
-            Written::Appended { .. } => Self::Written { len, changed, writer: None },
-            Written::InPlace { writer } => Self::Written { len, changed, writer },
+            WriteMode::Appended { .. } => Self::Written { len, changed, writer: None },
+            WriteMode::InPlace { writer } => Self::Written { len, changed, writer },
         })
     }
 }

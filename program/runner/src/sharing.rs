@@ -14,16 +14,16 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tripod_machine::ledger::label::Label;
-use tripod_machine::ledger::reason::{Reason, describe_yield};
+use tripod_machine::ledger::reason::{WaitExplanation, describe_yield};
 use tripod_machine::ledger::{self, Member, Settings};
 use tripod_machine::resources::{Name, Uses};
-use tripod_machine::rules::bank::Bound;
-use tripod_machine::rules::{Entry, LedgerView, State};
+use tripod_machine::rules::bankers_algorithm::Bound;
+use tripod_machine::rules::{Entry, EntryState, LedgerView};
 use tripod_machine::tuning::STALLED_PERCENT;
-use tripod_os::capacity::Memory;
+use tripod_os::capacity::MemoryGauge;
 use tripod_os::process::cgroup::CommandGroups;
 
-use super::monitor::{MemoryMonitor, Others};
+use super::monitor::{MemoryMonitor, OtherCallers};
 use super::{CommandError, SMALL_BYTES};
 
 /// The number of the entry that asks for more memory for a warm command. Commands have numbers from 1.
@@ -61,7 +61,7 @@ struct Membership {
 
 /// A command's right to run. Its entry leaves the ledger when this is dropped.
 #[derive(Debug)]
-pub(super) struct Admission<'a> {
+pub(super) struct LedgerPermit<'a> {
     sharing: &'a Sharing,
     number: u64,
 }
@@ -89,7 +89,7 @@ impl Sharing {
     }
 
     /// The memory of the control group in which the run was started.
-    pub(super) fn memory(&self) -> Memory {
+    pub(super) fn memory(&self) -> MemoryGauge {
         self.lock().memory.member.viewer().memory().clone()
     }
 
@@ -97,8 +97,8 @@ impl Sharing {
     ///
     /// # Errors
     /// If the command needs resources, and either the ledger cannot be used or the wait is a deadlock.
-    pub(super) async fn enter(&self, entry: &Entry) -> Result<Admission<'_>, CommandError> {
-        let admission = Admission { sharing: self, number: entry.number };
+    pub(super) async fn enter(&self, entry: &Entry) -> Result<LedgerPermit<'_>, CommandError> {
+        let admission = LedgerPermit { sharing: self, number: entry.number };
         self.lock().rejoin_if_enclosing_command_ended();
         let for_resources = self.lock().resources.as_mut().map(|resources| resources.ask(entry));
         let uses = if for_resources.is_some() { Uses::default() } else { entry.uses };
@@ -145,7 +145,7 @@ impl Sharing {
     pub(super) fn withdraw_request(&self) {
         // Other members have to see the granted memory in the command's own entry before the request disappears.
         self.lock().memory.turn();
-        drop(Admission { sharing: self, number: REQUEST });
+        drop(LedgerPermit { sharing: self, number: REQUEST });
     }
 
     /// Replaces the entry of a warm command that begins or ends a task. Other members see the entry after the next turn,
@@ -154,9 +154,9 @@ impl Sharing {
         let membership = &mut self.lock().memory;
         let now = ledger::now();
         let earlier = membership.member.entry(entry.number).copied();
-        if membership.accounts && earlier.is_none_or(|it| it.state != State::Evicted) {
+        if membership.accounts && earlier.is_none_or(|it| it.state != EntryState::Evicted) {
             membership.member.add(Entry {
-                state: State::Running,
+                state: EntryState::Running,
                 arrived: now,
                 started: now,
                 active: now,
@@ -191,7 +191,7 @@ impl Sharing {
         let seen =
             ledger.as_ref().map(|it| (it.rivals_of(member), it.shared_pools(member, strict_bytes)));
         let (rivals, pools) = seen.unwrap_or_default();
-        monitor.set_others(Others { rivals, pools, is_stalled });
+        monitor.set_others(OtherCallers { rivals, pools, is_stalled });
         if let Some(ledger) = &ledger {
             membership.explain_pause(ledger, monitor);
         }
@@ -296,7 +296,7 @@ impl Membership {
             if self.accounts && self.member.entry(entry.number).is_none() {
                 let now = ledger::now();
                 self.member.add(Entry {
-                    state: State::Running,
+                    state: EntryState::Running,
                     arrived: now,
                     active: now,
                     ..*entry
@@ -348,7 +348,7 @@ impl Membership {
     fn explain(&mut self, ledger: &LedgerView) {
         let viewer = self.member.viewer();
         let own = self.member.id();
-        let reason = Reason::of_member(ledger, own);
+        let reason = WaitExplanation::of_member(ledger, own);
         self.reason = reason.as_ref().map(|reason| format!("it {}", reason.describe(viewer)));
         // A wait for another command of this run needs no message, unless that is a service, which does not end by itself.
         let waits = reason.filter(|reason| {
@@ -370,7 +370,7 @@ impl Membership {
     }
 }
 
-impl Admission<'_> {
+impl LedgerPermit<'_> {
     /// The variables that tell the command its resources, and that it is accounted for.
     pub(super) fn variables(&self) -> Vec<(OsString, OsString)> {
         self.sharing
@@ -381,7 +381,7 @@ impl Admission<'_> {
     }
 }
 
-impl Drop for Admission<'_> {
+impl Drop for LedgerPermit<'_> {
     fn drop(&mut self) {
         for membership in self.sharing.lock().each() {
             membership.waiting.remove(&self.number);

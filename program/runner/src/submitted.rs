@@ -6,8 +6,8 @@ use std::time::Duration;
 use tripod_scheduler::TaskId;
 use tripod_scheduler::adaptive::Forecast;
 
-use super::Need;
-use super::monitor::Running;
+use super::CommandNeed;
+use super::monitor::CommandSnapshot;
 
 /// The submitted commands, by their numbers.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub(crate) struct SubmittedCommand {
     /// The command's task in the scheduler.
     pub(crate) task: TaskId,
     pub(crate) label: String,
-    pub(crate) need: Need,
+    pub(crate) need: CommandNeed,
 }
 
 impl Submitted {
@@ -59,7 +59,7 @@ impl Submitted {
     /// The forecast of each command, and how long it has run.
     pub(crate) fn progress(
         &self,
-        running: Vec<Running>,
+        running: Vec<CommandSnapshot>,
     ) -> impl Iterator<Item = (Option<&Forecast>, Duration)> {
         let elapsed: HashMap<u64, Duration> =
             running.into_iter().map(|c| (c.number, c.ran)).collect();

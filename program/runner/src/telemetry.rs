@@ -7,7 +7,7 @@ use tripod_metrics::MetricsCollector;
 use tripod_metrics::{Counter, Family, FloatCounter, Histogram};
 use tripod_scheduler::adaptive::Forecast;
 
-use super::command::{Finished, Outcome};
+use super::command::{CommandOutcome, FinishedCommand};
 use super::monitor::MemoryMonitor;
 
 /// Upper bounds in seconds, from a millisecond to an hour.
@@ -56,7 +56,7 @@ impl Telemetry {
             .labels(["outcome"])
             .register()?;
         // Start each counter at zero: a counter that first appears with a count shows no increase.
-        for outcome in Outcome::NAMES {
+        for outcome in CommandOutcome::NAMES {
             attempts.add(&[outcome], 0)?;
         }
         let histogram = |name: &str, help: &str, bounds: &[f64]| {
@@ -92,14 +92,14 @@ impl Telemetry {
     }
 
     /// Records an attempt that has ended, and its forecast.
-    pub(crate) fn record<O>(&self, finished: &Finished<O>, expected: Option<&Forecast>) {
+    pub(crate) fn record<O>(&self, finished: &FinishedCommand<O>, expected: Option<&Forecast>) {
         if let Ok(attempts) = self.attempts.with(&[finished.outcome.name()]) {
             attempts.inc();
         }
         let seconds = finished.wall_time.as_secs_f64();
         self.seconds.observe(seconds);
         // The duration of a command that did not end by itself would distort the statistics.
-        if let (Some(expected), Outcome::Exited(_)) = (expected, &finished.outcome) {
+        if let (Some(expected), CommandOutcome::Exited(_)) = (expected, &finished.outcome) {
             let expected_seconds = expected.duration.as_secs_f64().max(EXPECTED_SECONDS_MIN);
             self.duration_ratio.observe(finished.ran().as_secs_f64() / expected_seconds);
         }
@@ -124,7 +124,7 @@ mod tests {
     #[tokio::test]
     async fn forecasts_and_reservations_can_be_compared_with_measurements() {
         let metrics = MetricsCollector::new();
-        let limits = crate::Limits::strict(std::num::NonZeroUsize::MIN, 1 << 30);
+        let limits = crate::RunnerLimits::strict(std::num::NonZeroUsize::MIN, 1 << 30);
         let monitor = MemoryMonitor::idle(
             limits,
             Default::default(),
@@ -135,12 +135,12 @@ mod tests {
         let task = TaskProfile::new("any");
         learner.note_duration(&task, Duration::from_secs(2));
         let expected = learner.forecast(&task);
-        for outcome in [Outcome::Exited(ExitStatus::Code(0)), Outcome::OutOfMemory] {
-            let finished = Finished {
+        for outcome in [CommandOutcome::Exited(ExitStatus::Code(0)), CommandOutcome::OutOfMemory] {
+            let finished = FinishedCommand {
                 wall_time: Duration::from_secs(3),
                 memory_peak_bytes: Some(100),
                 memory_reserved_bytes: 400,
-                ..Finished::without_a_run((), outcome)
+                ..FinishedCommand::without_a_run((), outcome)
             };
             telemetry.record(&finished, expected.as_ref());
         }

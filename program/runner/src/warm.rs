@@ -7,7 +7,7 @@ use tripod_machine::rules::Entry;
 use tripod_scheduler::Priority;
 
 use super::Runner;
-use super::monitor::Usage;
+use super::monitor::WarmUsage;
 
 /// The most memory that a task without an estimate requests from the machine's ledger. If that is too little, the task is
 /// rerun.
@@ -108,7 +108,7 @@ impl Runner {
 
     /// Gives the part of a warm command's reservation that it does not use back to the run's budget. Call this after the
     /// command's start, or after a task that took the time `ran`.
-    pub fn rest(&self, number: u64, ran: Option<Duration>) -> Usage {
+    pub fn rest(&self, number: u64, ran: Option<Duration>) -> WarmUsage {
         let entry = Entry { number, has_cap: true, ..Entry::default() };
         self.monitor().rest(entry, ran.is_some_and(|ran| ran < INSTANT))
     }
@@ -147,8 +147,8 @@ impl Runner {
 
     /// Whether other callers lack memory. The runner's owner then has to end the warm commands that have no task and are
     /// not small.
-    pub fn is_pressed(&self) -> bool {
-        self.is_pressed
+    pub fn others_lack_memory(&self) -> bool {
+        self.others_lack_memory
     }
 
     /// Leaves the memory of a command that is about to end to other callers, for up to `time`. Otherwise they could run

@@ -1,12 +1,12 @@
 //! The current activity of a runner, for the dashboard.
 
 use tripod_api::{Estimate, RunningCommand, Workload};
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_text::units::{Size, whole_ms};
 
 use super::Runner;
 use super::eta::Eta;
-use super::monitor::Running;
+use super::monitor::CommandSnapshot;
 
 /// How many running commands to list.
 const RUNNING_MAX: usize = 100;
@@ -32,7 +32,7 @@ impl Runner {
         Workload { running: shown.collect(), limit: self.limit(&running, has_more), left }
     }
 
-    fn limit(&self, running: &[Running], has_more: bool) -> Option<String> {
+    fn limit(&self, running: &[CommandSnapshot], has_more: bool) -> Option<String> {
         let jobs = self.limits.jobs.get();
         let by_jobs = match self.throttle.jobs().filter(|lowered| *lowered < jobs) {
             Some(_) => Some("the system is short of processes or file descriptors".to_owned()),

@@ -14,7 +14,7 @@ use tripod_api::{Problem, ProblemKind};
 
 use crate::problems::forbidden;
 use origin::{is_from, is_loopback};
-use tokens::sessions::Sponsor;
+use tokens::sessions::SessionCreator;
 use tokens::{Role, Token, Tokens};
 
 mod origin;
@@ -121,11 +121,11 @@ impl Caller {
     ///
     /// A session may run commands, so a loopback connection without a token is not enough. A session cannot sponsor
     /// another, since it could then stay signed in for ever.
-    pub(crate) fn sponsor(&self) -> Option<Sponsor> {
+    pub(crate) fn sponsor(&self) -> Option<SessionCreator> {
         match &self.credential {
-            Credential::Owner => Some(Sponsor::Owner),
+            Credential::Owner => Some(SessionCreator::Owner),
             Credential::Token(token) if self.may_run_commands() => {
-                Some(Sponsor::Token(token.sha256[..].into()))
+                Some(SessionCreator::Token(token.sha256[..].into()))
             }
             _ => None,
         }

@@ -22,8 +22,8 @@ use tripod_api::{Command, Workload};
 use tripod_machine::ledger;
 use tripod_machine::resources::Uses;
 use tripod_os::private;
-use tripod_runner::Limits;
-use tripod_runner::command::{Finished, Program, Spec};
+use tripod_runner::RunnerLimits;
+use tripod_runner::command::{FinishedCommand, Program, Spec};
 
 use command_queue::{StoredCommand, decode, stored_command};
 use driver::{Driver, DriverRequest};
@@ -47,7 +47,7 @@ const SYSTEMD_VARIABLES: [&str; 6] = [
 /// The configuration of [`CommandThread`].
 #[derive(Debug)]
 pub struct CommandSettings {
-    pub limits: Limits,
+    pub limits: RunnerLimits,
     pub ledger: ledger::Settings,
     /// The directory for output; created if it does not exist.
     pub folder: PathBuf,
@@ -149,19 +149,19 @@ impl CommandTask {
 /// A command that has ended.
 #[derive(Debug)]
 pub struct CommandEnd {
-    pub ending: Ending,
+    pub ending: CommandEnding,
     /// Why the command did not succeed, as a phrase; empty if it did.
     pub reason: String,
     /// How often the command was killed for memory and rerun with more.
     pub memory_stops: u32,
     /// The result of the last run; `None` if the command did not run, or its result is unknown.
-    pub last_run: Option<Finished<OutputLog>>,
+    pub last_run: Option<FinishedCommand<OutputLog>>,
 }
 
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, strum::AsRefStr)]
 #[strum(serialize_all = "snake_case")]
-pub enum Ending {
+pub enum CommandEnding {
     Succeeded,
     /// The command exited with a code other than 0, or by a signal that the server did not send.
     Failed,
@@ -226,7 +226,7 @@ impl CommandThread {
         let (reply, end) = oneshot::channel();
         let is_stopped = !self.send(|driver| driver.accept(command, reply));
         async move {
-            let lost = if is_stopped { Ending::NotStarted } else { Ending::Error };
+            let lost = if is_stopped { CommandEnding::NotStarted } else { CommandEnding::Error };
             end.await.unwrap_or_else(|_| CommandEnd::without_a_run(lost))
         }
     }
@@ -272,10 +272,10 @@ impl CommandThread {
 
 impl CommandEnd {
     /// The end of a command that did not run, or whose result is unknown.
-    fn without_a_run(ending: Ending) -> Self {
+    fn without_a_run(ending: CommandEnding) -> Self {
         let reason = match ending {
-            Ending::Cancelled => "cancelled before it started",
-            Ending::NotStarted => "the server was stopped before it started",
+            CommandEnding::Cancelled => "cancelled before it started",
+            CommandEnding::NotStarted => "the server was stopped before it started",
             _ => "the server lost track of the command",
         };
         Self { ending, reason: reason.to_owned(), memory_stops: 0, last_run: None }

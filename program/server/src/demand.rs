@@ -72,7 +72,7 @@ impl Demands {
             }
             let Some(demand) = demands.get_mut(name) else { continue };
             demand.waiting += 1;
-            demand.hear(now(), &request.worker);
+            demand.record(now(), &request.worker);
             queues.push(name.as_str());
         }
         WaitingRequest { demands: self, worker: &request.worker, queues }
@@ -94,14 +94,14 @@ impl Drop for WaitingRequest<'_> {
         for name in &self.queues {
             if let Some(demand) = demands.get_mut(*name) {
                 demand.waiting = demand.waiting.saturating_sub(1);
-                demand.hear(now(), self.worker);
+                demand.record(now(), self.worker);
             }
         }
     }
 }
 
 impl Requests {
-    fn hear(&mut self, now: Time, worker: &str) {
+    fn record(&mut self, now: Time, worker: &str) {
         match self.workers.iter().position(|(name, _)| name == worker) {
             Some(index) => {
                 self.workers[index].1 = now;

@@ -89,7 +89,7 @@ impl AskedKinds {
                 all.insert(name.clone(), QueueRequests::default());
             }
             if let Some(requests) = all.get_mut(name) {
-                requests.hear(request, memory_bytes, 1);
+                requests.record(request, memory_bytes, 1);
             }
         }
         Asking { kinds: self, request, memory_bytes }
@@ -169,7 +169,7 @@ impl Drop for Asking<'_> {
         let mut all = self.kinds.lock();
         for name in &self.request.queues {
             if let Some(requests) = all.get_mut(name) {
-                requests.hear(self.request, self.memory_bytes, -1);
+                requests.record(self.request, self.memory_bytes, -1);
             }
         }
     }
@@ -177,14 +177,14 @@ impl Drop for Asking<'_> {
 
 impl QueueRequests {
     /// Records that a request begins (`change` is 1) or ends (`change` is -1).
-    fn hear(&mut self, request: &LeaseRequest, memory_bytes: u64, change: i32) {
+    fn record(&mut self, request: &LeaseRequest, memory_bytes: u64, change: i32) {
         let now = Instant::now();
-        let hear = |requests: &mut Requests| {
+        let record = |requests: &mut Requests| {
             requests.waiting = requests.waiting.saturating_add_signed(change);
             requests.last_at = Some(now);
             requests.last_worker.clone_from(&request.worker);
         };
-        let Some(kinds) = &request.kinds else { return hear(&mut self.for_all_kinds) };
+        let Some(kinds) = &request.kinds else { return record(&mut self.for_all_kinds) };
         if self.by_kind.len() > KINDS_MAX {
             self.by_kind.retain(|_, by_memory| by_memory.values().any(|it| it.waiting > 0));
         }
@@ -196,7 +196,7 @@ impl QueueRequests {
             if by_memory.len() > SIZES_MAX {
                 by_memory.retain(|_, requests| requests.waiting > 0);
             }
-            hear(by_memory.entry(memory_bytes).or_default());
+            record(by_memory.entry(memory_bytes).or_default());
         }
     }
 }

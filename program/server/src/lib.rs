@@ -36,7 +36,7 @@ use std::time::Duration;
 pub use error::{ServeError, TlsError};
 pub use lifecycle::run;
 pub use members::MemberOptions;
-pub use options::{Options, Requirement};
+pub use options::{Requirement, ServerOptions};
 
 pub mod access;
 pub mod backup;

@@ -21,7 +21,7 @@ use tripod::queue::log::LogError;
 use tripod::queue::{DurableQueue, OpenError};
 use tripod_machine::ledger;
 use tripod_os::{capacity, private, systemd};
-use tripod_runner::{Limits, monitor};
+use tripod_runner::{RunnerLimits, monitor};
 
 use crate::access::tokens::Tokens;
 use crate::access::{self, ListenerKind};
@@ -40,7 +40,7 @@ use crate::routes::{self, RequestHandler, history};
 use crate::server::Server;
 use crate::trouble_cache::Troubles;
 use crate::watchdog;
-use crate::{Options, ServeError, demand, worker};
+use crate::{ServeError, ServerOptions, demand, worker};
 use listeners::{ConnectionContext, Listeners, listener_kind};
 use signals::ServerSignals;
 
@@ -71,7 +71,11 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// The caller is the runner process of [`split`](tripod_os::process::supervisor::split), which provides `signals`. A
 /// second signal ends that process at once.
-pub fn run(options: &Options, signals: OwnedFd, on_ready: &dyn Fn(&str)) -> Result<(), ServeError> {
+pub fn run(
+    options: &ServerOptions,
+    signals: OwnedFd,
+    on_ready: &dyn Fn(&str),
+) -> Result<(), ServeError> {
     if private::is_planted(&options.directory) {
         return Err(ServeError::Planted(options.directory.clone()));
     }
@@ -113,7 +117,7 @@ fn start_runtime() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 /// Checks the limits, and that the listeners can be opened, without opening the queue.
-fn check_options(options: &Options, has_tokens: bool) -> Result<(), ServeError> {
+fn check_options(options: &ServerOptions, has_tokens: bool) -> Result<(), ServeError> {
     limits(options)?;
     certificate(options)?;
     let runtime = tripod_runner::runtime::current_thread()?;
@@ -129,7 +133,7 @@ struct OpenedQueue {
 }
 
 /// Opens the queue in a directory. A server that was just killed may still hold the lock.
-fn open_queue(options: &Options) -> Result<OpenedQueue, ServeError> {
+fn open_queue(options: &ServerOptions) -> Result<OpenedQueue, ServeError> {
     let directory = &options.directory;
     let start = Instant::now();
     let mut timeout = Duration::ZERO;
@@ -158,7 +162,7 @@ fn open_queue(options: &Options) -> Result<OpenedQueue, ServeError> {
 }
 
 async fn serve(
-    options: &Options,
+    options: &ServerOptions,
     opened: OpenedQueue,
     secret: Option<Secret>,
     mut signals: ServerSignals,
@@ -221,7 +225,7 @@ async fn serve(
 /// Creates the state of the server. Must be called before there are connections, because the thread
 /// for commands would keep them open.
 fn create_server(
-    options: &Options,
+    options: &ServerOptions,
     OpenedQueue { queue, membership, metrics }: OpenedQueue,
     routes: &[Arc<Route>],
 ) -> Result<Server, ServeError> {
@@ -307,7 +311,7 @@ async fn follow_tokens(server: Arc<Server>) {
     server.shutdown.run_until_cancelled(server.tokens.follow()).await;
 }
 
-fn certificate(options: &Options) -> Result<Option<Arc<Certificate>>, ServeError> {
+fn certificate(options: &ServerOptions) -> Result<Option<Arc<Certificate>>, ServeError> {
     let files = options.tls_files.as_ref();
     Ok(files.map(|(chain, key)| Certificate::read(chain, key)).transpose()?)
 }
@@ -351,9 +355,9 @@ fn report_on_process(metrics: &MetricsCollector) -> Option<RuntimeMetrics> {
 }
 
 /// The memory and concurrency limits for commands, and the ledger that they share.
-fn limits(options: &Options) -> Result<(Limits, ledger::Settings), ServeError> {
+fn limits(options: &ServerOptions) -> Result<(RunnerLimits, ledger::Settings), ServeError> {
     let ledger = ledger::Settings::load()?;
-    let limits = Limits::of_options(options.jobs, options.command_memory_bytes, &ledger);
+    let limits = RunnerLimits::of_options(options.jobs, options.command_memory_bytes, &ledger);
     Ok((limits.ok_or(ServeError::BudgetTooSmall)?, ledger))
 }
 

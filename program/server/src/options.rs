@@ -8,7 +8,7 @@ use crate::members::MemberOptions;
 
 /// The configuration of a server. The help of `tripod serve` gives the defaults.
 #[derive(Debug)]
-pub struct Options {
+pub struct ServerOptions {
     pub directory: PathBuf,
     pub listen: SocketAddr,
     pub socket: PathBuf,

@@ -23,8 +23,8 @@ pub(crate) type WorkersByName = BTreeMap<String, WorkerState>;
 pub(crate) struct Roster(Mutex<WorkersByName>);
 
 impl Roster {
-    pub(crate) fn hear_request(&self, request: &LeaseRequest) {
-        self.hear(&request.worker, |worker| {
+    pub(crate) fn record_request(&self, request: &LeaseRequest) {
+        self.record(&request.worker, |worker| {
             for queue in &request.queues {
                 if !worker.queues.contains(queue)
                     && worker.queues.len() < tripod_api::limits::QUEUES_MAX
@@ -35,11 +35,11 @@ impl Roster {
         });
     }
 
-    pub(crate) fn hear_status(&self, status: &WorkerStatus) {
-        self.hear(&status.name, |worker| worker.status.clone_from(status));
+    pub(crate) fn record_status(&self, status: &WorkerStatus) {
+        self.record(&status.name, |worker| worker.status.clone_from(status));
     }
 
-    fn hear(&self, name: &str, change: impl FnOnce(&mut WorkerState)) {
+    fn record(&self, name: &str, change: impl FnOnce(&mut WorkerState)) {
         let now = Time::from(SystemTime::now());
         let mut all = self.lock();
         if !all.contains_key(name) {

@@ -24,7 +24,7 @@ use tripod_text::units::whole_ms;
 
 use crate::access::lease_owner;
 use crate::commands::command_queue::runs_once;
-use crate::commands::{CommandEnd, CommandTask, Ending, TaskAttempt};
+use crate::commands::{CommandEnd, CommandEnding, CommandTask, TaskAttempt};
 use crate::server::Server;
 use orphans::{RENEW_EVERY, STOP_AFTER};
 
@@ -245,12 +245,12 @@ async fn finish(
         server.peaks.note(&lease.task.kind, bytes);
     }
     // The signal may have been meant for the server: systemd signals all processes of a unit, in any order.
-    if let (Ending::Failed, Some(run)) = (end.ending, &end.last_run)
+    if let (CommandEnding::Failed, Some(run)) = (end.ending, &end.last_run)
         && is_stop_request(run.outcome.signal(), run.outcome.exit_code())
     {
         server.sleep(SIGNAL_PATIENCE).await;
         if server.is_stopping() {
-            end.ending = Ending::Interrupted;
+            end.ending = CommandEnding::Interrupted;
         }
     }
     loop {
@@ -301,8 +301,8 @@ async fn renew_until_end(
     }
     tracing::warn!(task = %lease.claim.task, "stopping a command, since another member may take it over");
     let mut end = ended.await;
-    if end.ending == Ending::Cancelled {
-        end.ending = Ending::Interrupted;
+    if end.ending == CommandEnding::Cancelled {
+        end.ending = CommandEnding::Interrupted;
     }
     end
 }
@@ -325,11 +325,11 @@ async fn record_end(server: &Server, claim: Claim, end: &CommandEnd) -> Result<(
     let reason = end.reason.as_str();
     let peak_bytes = end.last_run.as_ref().and_then(|run| run.memory_peak_bytes);
     let remark = Remark::default().memory_peak_bytes(peak_bytes).unstarted(end.last_run.is_none());
-    let remark = remark.reason(if end.ending == Ending::Interrupted { reason } else { "" });
+    let remark = remark.reason(if end.ending == CommandEnding::Interrupted { reason } else { "" });
     let queue = &server.queue.remarking([(claim.task, remark)]);
     tracing::debug!(task = %claim.task, ending = end.ending.as_ref(), reason, "a command has ended");
     match (end.ending, &end.last_run) {
-        (Ending::Succeeded, Some(run)) => {
+        (CommandEnding::Succeeded, Some(run)) => {
             let mut result = json!({
                 "wall_ms": whole_ms(run.wall_time),
                 "user_ms": whole_ms(run.user_time),
@@ -344,9 +344,9 @@ async fn record_end(server: &Server, claim: Claim, end: &CommandEnd) -> Result<(
             }
             queue.complete(claim, result.to_string()).await.map(drop)
         }
-        (Ending::Interrupted, _) => release_interrupted(queue, vec![claim]).await,
-        (Ending::NotStarted, _) => queue.release(&[claim]).await.map(drop),
-        (Ending::Cancelled, _) => queue.fail(claim, "", AfterFailure::Never).await.map(drop),
+        (CommandEnding::Interrupted, _) => release_interrupted(queue, vec![claim]).await,
+        (CommandEnding::NotStarted, _) => queue.release(&[claim]).await.map(drop),
+        (CommandEnding::Cancelled, _) => queue.fail(claim, "", AfterFailure::Never).await.map(drop),
         _ => queue.fail(claim, reason, AfterFailure::Backoff).await.map(drop),
     }
 }

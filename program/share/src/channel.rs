@@ -8,7 +8,7 @@ use tripod_os::process::supervisor;
 
 /// A message between the proxy and the watcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Message {
+pub(super) enum ProxyMessage {
     /// From the proxy: it has received this signal.
     Received(i32),
     /// From the watcher: the command was suspended by this signal.
@@ -44,29 +44,29 @@ pub(super) fn fork() -> io::Result<Forked> {
 }
 
 impl Channel {
-    pub(super) fn send(&self, message: Message) {
+    pub(super) fn send(&self, message: ProxyMessage) {
         let byte = |signal: i32| u8::try_from(signal).expect("there are fewer signals");
         let bytes = match message {
-            Message::Received(signal) => [0, byte(signal)],
-            Message::Stopped(signal) => [1, byte(signal)],
-            Message::Continued => [2, 0],
-            Message::Ended(ExitStatus::Signal(signal)) => [3, byte(signal)],
-            Message::Ended(ExitStatus::Code(code)) => [4, code],
+            ProxyMessage::Received(signal) => [0, byte(signal)],
+            ProxyMessage::Stopped(signal) => [1, byte(signal)],
+            ProxyMessage::Continued => [2, 0],
+            ProxyMessage::Ended(ExitStatus::Signal(signal)) => [3, byte(signal)],
+            ProxyMessage::Ended(ExitStatus::Code(code)) => [4, code],
         };
         // A write error is ignored: if the other process has ended, `receive` notices that.
         let _ = (&self.outgoing).write_all(&bytes);
     }
 
     /// Blocks until there is a message; `None` if the other process has ended.
-    pub(super) fn receive(&self) -> Option<Message> {
+    pub(super) fn receive(&self) -> Option<ProxyMessage> {
         let mut bytes = [0; 2];
         (&self.incoming).read_exact(&mut bytes).ok()?;
         Some(match bytes {
-            [0, signal] => Message::Received(signal.into()),
-            [1, signal] => Message::Stopped(signal.into()),
-            [2, _] => Message::Continued,
-            [3, signal] => Message::Ended(ExitStatus::Signal(signal.into())),
-            [_, code] => Message::Ended(ExitStatus::Code(code)),
+            [0, signal] => ProxyMessage::Received(signal.into()),
+            [1, signal] => ProxyMessage::Stopped(signal.into()),
+            [2, _] => ProxyMessage::Continued,
+            [3, signal] => ProxyMessage::Ended(ExitStatus::Signal(signal.into())),
+            [_, code] => ProxyMessage::Ended(ExitStatus::Code(code)),
         })
     }
 }

@@ -22,7 +22,7 @@ const ROWS_MAX: usize = 40;
 
 /// A command that has ended. It has neither exit code nor signal if it gave up waiting.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Ended {
+pub(super) struct EndedCommand {
     #[serde(flatten)]
     pub(super) label: Label,
     pub(super) exit_code: Option<u8>,
@@ -41,7 +41,7 @@ struct Record {
     r#type: String,
     ended_unix_ms: u64,
     #[serde(flatten)]
-    ended: Ended,
+    ended: EndedCommand,
 }
 
 /// The paths of the previous full file and of the current file.
@@ -50,7 +50,7 @@ fn files() -> Option<[PathBuf; 2]> {
     Some(["share-ended.1.jsonl", "share-ended.jsonl"].map(|name| folder.join(name)))
 }
 
-impl Ended {
+impl EndedCommand {
     pub(super) fn save(self) {
         let record = Record {
             v: VERSION,

@@ -15,7 +15,7 @@ use tripod_text::console::say;
 use tripod_text::units::unix_ms;
 
 use identity::CommandIdentity;
-use runs::{Outcome, Run, RunFile};
+use runs::{LearnedRun, RunEnding, RunFile};
 
 mod identity;
 mod job_peaks;
@@ -35,7 +35,7 @@ const FADES_AFTER: Duration = Duration::from_hours(30 * 24);
 
 /// Where the size that a command asks for comes from.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Need {
+pub(super) enum SizeSource {
     Given,
     Learned,
     /// The size was learned from a run that a signal has ended.
@@ -47,11 +47,11 @@ pub(super) enum Need {
 
 /// The time and memory that a run has used.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Usage {
+pub(super) struct RunUsage {
     /// How long the command ran, without its pauses.
     pub(super) ran: Duration,
     pub(super) peak_bytes: u64,
-    /// As in [`Run`].
+    /// As in [`LearnedRun`].
     pub(super) base_bytes: u64,
     pub(super) overflows: bool,
     /// The processor time of the run; zero if it was not measured.
@@ -68,7 +68,7 @@ struct Expectation {
     work: (Duration, Duration),
     /// How reliable the expected peak is: it comes from a complete run, from a killed run, or from a run with other
     /// arguments.
-    need: Need,
+    need: SizeSource,
     /// Whether a complete run had the same words and directory.
     is_own: bool,
 }
@@ -79,7 +79,7 @@ pub(super) struct Estimate {
     /// The file of earlier runs; `None` with `--no-learn`, or if the user has no data directory.
     file: Option<RunFile>,
     /// A run that an earlier version of Tripod has stored in its own format. It is copied to `file` with the next run.
-    inherited: Option<Run>,
+    inherited: Option<LearnedRun>,
     expected: Expectation,
     /// Whether the last run of the same command has shown that its jobs do not fit together.
     pub(super) overflows: bool,
@@ -114,7 +114,7 @@ impl Estimate {
         JobPeaks::new(self.file.clone(), self.identity.project)
     }
 
-    pub(super) fn need(&self) -> Need {
+    pub(super) fn need(&self) -> SizeSource {
         self.expected.need
     }
 
@@ -129,8 +129,8 @@ impl Estimate {
 
     /// Saves the time and memory of a run for later estimates, unless both this run and the earlier ones were trivial.
     /// `was_signalled` says that the command was asked to end, so that the run does not count as complete.
-    pub(super) fn learn(&self, status: ExitStatus, was_signalled: bool, used: Usage) {
-        let Usage { ran, peak_bytes, base_bytes, overflows, processor_time } = used;
+    pub(super) fn learn(&self, status: ExitStatus, was_signalled: bool, used: RunUsage) {
+        let RunUsage { ran, peak_bytes, base_bytes, overflows, processor_time } = used;
         // `timeout` and shells report the end of their program by these codes.
         let is_complete = !was_signalled
             && matches!(status, ExitStatus::Code(code) if !matches!(code, 124 | 129..=192));
@@ -138,8 +138,8 @@ impl Estimate {
         let is_trivial = ran.max(duration.unwrap_or_default()) < TRIVIAL.0
             && peak_bytes.max(expected_bytes.unwrap_or(0)) < TRIVIAL.1;
         let Some(file) = self.file.as_ref().filter(|_| !(is_own && is_trivial)) else { return };
-        let outcome = if is_complete { Outcome::Complete } else { Outcome::Killed };
-        let run = Run {
+        let outcome = if is_complete { RunEnding::Complete } else { RunEnding::Killed };
+        let run = LearnedRun {
             ran,
             peak_bytes,
             base_bytes,
@@ -171,14 +171,14 @@ impl Expectation {
     }
 
     /// Computes the expectation from `runs`, which are ordered from oldest to newest.
-    fn of(identity: &CommandIdentity, runs: &[Run]) -> Self {
+    fn of(identity: &CommandIdentity, runs: &[LearnedRun]) -> Self {
         let mut expected = Self::default();
         for likeness in [3, 2, 1] {
             let is_own = likeness == 3;
             let similar =
                 runs.iter().rev().filter(|run| run.identity.likeness(identity) == likeness);
-            let mut complete: Vec<&Run> = Vec::new();
-            for run in similar.filter(|run| run.outcome != Outcome::Forgotten) {
+            let mut complete: Vec<&LearnedRun> = Vec::new();
+            for run in similar.filter(|run| run.outcome != RunEnding::Forgotten) {
                 let has_faded =
                     complete.first().is_some_and(|latest| run.ended + FADES_AFTER < latest.ended);
                 if has_faded || (is_own && complete.len() == RECENT_RUNS) {
@@ -187,7 +187,7 @@ impl Expectation {
                 // Ignore a killed run if a complete run came after it: a runaway that was fixed since must not keep
                 // reserving the whole machine.
                 let is_outdated =
-                    run.outcome == Outcome::Killed && likeness > 1 && !complete.is_empty();
+                    run.outcome == RunEnding::Killed && likeness > 1 && !complete.is_empty();
                 if !is_outdated {
                     expected.base_bytes = expected.base_bytes.max(run.base_bytes);
                 }
@@ -195,12 +195,12 @@ impl Expectation {
                 if run.peak_bytes > expected.peak_bytes.unwrap_or(0) && !is_outdated {
                     expected.peak_bytes = Some(run.peak_bytes);
                     expected.need = match run.outcome {
-                        _ if likeness == 1 => Need::Guessed,
-                        Outcome::Complete => Need::Learned,
-                        _ => Need::CutShort,
+                        _ if likeness == 1 => SizeSource::Guessed,
+                        RunEnding::Complete => SizeSource::Learned,
+                        _ => SizeSource::CutShort,
                     };
                 }
-                complete.extend((run.outcome == Outcome::Complete).then_some(run));
+                complete.extend((run.outcome == RunEnding::Complete).then_some(run));
             }
             if let Ok(count @ 1..) = u32::try_from(complete.len()) {
                 let total: Duration = complete.iter().map(|run| run.ran).sum();
@@ -221,13 +221,13 @@ impl Expectation {
 /// Forgets the runs in this repository or directory that have the program and verb of `words`, or all its runs if
 /// `words` is empty. The peaks of its jobs go in either case. Returns how many runs were removed.
 pub(super) fn forget(words: &[OsString]) -> io::Result<usize> {
-    let mark = new_run(CommandIdentity::of(words), Outcome::Forgotten);
+    let mark = new_run(CommandIdentity::of(words), RunEnding::Forgotten);
     let Some(file) = RunFile::of(&mark.identity) else { return Ok(0) };
     let mut count = 0;
     file.update(|runs| {
         count = runs
             .extract_if(.., |run| mark.forgets(&run.identity))
-            .filter(|run| run.outcome != Outcome::Forgotten)
+            .filter(|run| run.outcome != RunEnding::Forgotten)
             .count();
         runs.push(mark);
     })?;
@@ -242,9 +242,9 @@ pub(super) fn forget_all() -> io::Result<()> {
     }
 }
 
-fn new_run(identity: CommandIdentity, outcome: Outcome) -> Run {
+fn new_run(identity: CommandIdentity, outcome: RunEnding) -> LearnedRun {
     let ended = Duration::from_millis(unix_ms(SystemTime::now()));
-    Run {
+    LearnedRun {
         identity,
         outcome,
         ended,
@@ -259,7 +259,7 @@ fn new_run(identity: CommandIdentity, outcome: Outcome) -> Run {
 /// Reads the estimate for this command from the older file format, which has no single runs. There, the key of a
 /// command (its kind) is the directory and the words, joined by NUL. The name of the file is the checksum of the key
 /// modulo 64.
-fn inherited_run(words: &[OsString], identity: CommandIdentity) -> Option<Run> {
+fn inherited_run(words: &[OsString], identity: CommandIdentity) -> Option<LearnedRun> {
     let directory = std::env::current_dir().unwrap_or_default().into_os_string();
     let words: Vec<_> =
         [&directory].into_iter().chain(words).map(|word| word.to_string_lossy()).collect();
@@ -267,11 +267,11 @@ fn inherited_run(words: &[OsString], identity: CommandIdentity) -> Option<Run> {
     let file = runs::folder()?.join(format!("{:02}", crc32c::crc32c(kind.as_bytes()) % 64));
     let forecast = Learning::of_file(Some(file), say).forecast(&kind.into(), None)?;
     let peak_bytes = forecast.memory_peak_bytes.unwrap_or(0);
-    Some(Run {
+    Some(LearnedRun {
         ran: forecast.duration,
         peak_bytes,
         base_bytes: peak_bytes,
-        ..new_run(identity, Outcome::Complete)
+        ..new_run(identity, RunEnding::Complete)
     })
 }
 
@@ -281,8 +281,8 @@ mod tests {
 
     const OWN: CommandIdentity = CommandIdentity { project: 1, verb: 1, words: 1, directory: 1 };
 
-    fn run(identity: CommandIdentity, outcome: Outcome, day: u64, peak_bytes: u64) -> Run {
-        Run {
+    fn run(identity: CommandIdentity, outcome: RunEnding, day: u64, peak_bytes: u64) -> LearnedRun {
+        LearnedRun {
             identity,
             outcome,
             ended: Duration::from_hours(24 * day),
@@ -296,15 +296,15 @@ mod tests {
 
     #[test]
     fn a_peak_fades_after_eight_complete_runs_or_a_month() {
-        let mut runs = vec![run(OWN, Outcome::Complete, 0, 900)];
-        runs.extend([run(OWN, Outcome::Killed, 0, 5); 20]);
-        runs.extend([run(OWN, Outcome::Complete, 1, 100); 7]);
+        let mut runs = vec![run(OWN, RunEnding::Complete, 0, 900)];
+        runs.extend([run(OWN, RunEnding::Killed, 0, 5); 20]);
+        runs.extend([run(OWN, RunEnding::Complete, 1, 100); 7]);
         assert_eq!(Expectation::of(&OWN, &runs).peak_bytes, Some(900));
-        runs.push(run(OWN, Outcome::Complete, 1, 50));
+        runs.push(run(OWN, RunEnding::Complete, 1, 50));
         assert_eq!(Expectation::of(&OWN, &runs).peak_bytes, Some(100));
         let worktree = CommandIdentity { directory: 2, ..OWN };
         assert_eq!(Expectation::of(&worktree, &runs).peak_bytes, Some(900));
-        runs.push(run(OWN, Outcome::Complete, 32, 20));
+        runs.push(run(OWN, RunEnding::Complete, 32, 20));
         assert_eq!(Expectation::of(&worktree, &runs).peak_bytes, Some(20));
     }
 
@@ -312,10 +312,10 @@ mod tests {
     fn a_short_command_that_was_starved_once_does_not_wait_for_processors() {
         let load = |processor_ms| {
             let processor_time = Duration::from_millis(processor_ms);
-            let ended = Run {
+            let ended = LearnedRun {
                 ran: Duration::from_secs(7),
                 processor_time,
-                ..run(OWN, Outcome::Complete, 0, 1)
+                ..run(OWN, RunEnding::Complete, 0, 1)
             };
             Expectation::of(&OWN, &[ended]).load()
         };
@@ -324,7 +324,7 @@ mod tests {
 
     #[test]
     fn a_runaway_stops_counting_once_the_command_has_ended_by_itself() {
-        let runs = [run(OWN, Outcome::Killed, 0, 9000), run(OWN, Outcome::Complete, 0, 100)];
+        let runs = [run(OWN, RunEnding::Killed, 0, 9000), run(OWN, RunEnding::Complete, 0, 100)];
         assert_eq!(Expectation::of(&OWN, &runs).peak_bytes, Some(100));
     }
 
@@ -332,12 +332,14 @@ mod tests {
     fn a_killed_run_only_raises_what_the_most_similar_runs_say() {
         let other = CommandIdentity { words: 2, ..OWN };
         for (killed_bytes, expected_bytes) in [(10, 300), (500, 500)] {
-            let runs =
-                [run(other, Outcome::Complete, 0, 300), run(OWN, Outcome::Killed, 0, killed_bytes)];
+            let runs = [
+                run(other, RunEnding::Complete, 0, 300),
+                run(OWN, RunEnding::Killed, 0, killed_bytes),
+            ];
             let expected = Expectation::of(&OWN, &runs);
             assert_eq!((expected.peak_bytes, expected.duration), (Some(expected_bytes), None));
             assert_eq!(expected.work, (Duration::from_secs(2), Duration::from_secs(1)));
-            assert_eq!(expected.need == Need::Guessed, killed_bytes < 300);
+            assert_eq!(expected.need == SizeSource::Guessed, killed_bytes < 300);
         }
     }
 }

@@ -15,9 +15,9 @@ use tripod_os::process::tree::Tree;
 use tripod_text::units::Size;
 
 use crate::estimate::JobPeaks;
-use family::Family;
+use family::ProcessFamily;
 pub(crate) use program::NestedCall;
-pub(crate) use summary::{JobSize, Summary};
+pub(crate) use summary::{JobSize, JobsSummary};
 
 mod ending;
 mod family;
@@ -42,7 +42,7 @@ struct Job {
 /// The jobs of a command, by the numbers of their heads.
 #[derive(Debug)]
 pub(crate) struct Jobs {
-    family: Family,
+    family: ProcessFamily,
     jobs: BTreeMap<u64, Job>,
     accounts: JobAccounts,
     learned: JobPeaks,
@@ -59,22 +59,22 @@ pub(crate) struct Jobs {
     preparing: Vec<i32>,
     /// The memory of the command at the last decision; `None` while no job may be paused.
     room: Option<JobRoom>,
-    witnesses: BTreeSet<i32>,
+    watching_parents: BTreeSet<i32>,
     locks: Locks,
     locks_due: Instant,
     kills: ending::Kills,
-    pub(crate) summary: Summary,
+    pub(crate) summary: JobsSummary,
 }
 
 pub(crate) fn is_build_tool(program: &std::ffi::OsStr) -> bool {
     let role = program::Program::of(&[program.to_string_lossy().into_owned()]).role;
-    matches!(role, program::Role::BuildTool { .. })
+    matches!(role, program::BuildRole::BuildTool { .. })
 }
 
 impl Jobs {
     pub(crate) fn new(learned: JobPeaks, pauses_early: bool) -> Self {
         Self {
-            family: Family::default(),
+            family: ProcessFamily::default(),
             jobs: BTreeMap::new(),
             accounts: JobAccounts::default(),
             learned,
@@ -85,11 +85,11 @@ impl Jobs {
             are_tools_held: false,
             preparing: Vec::new(),
             room: None,
-            witnesses: BTreeSet::new(),
+            watching_parents: BTreeSet::new(),
             locks: Locks::default(),
             locks_due: Instant::now(),
             kills: ending::Kills::default(),
-            summary: Summary::default(),
+            summary: JobsSummary::default(),
         }
     }
 
@@ -128,7 +128,7 @@ impl Jobs {
             self.accounts[number].is_of_build = pausing == Pausing::Early;
             let is_late = matches!(pausing, Pausing::Halfway | Pausing::Late);
             self.summary.has_paused_late |= is_late && self.accounts[number].is_paused;
-            let compiles = members.iter().any(|it| it.program.role == program::Role::Compiler);
+            let compiles = members.iter().any(|it| it.program.role == program::BuildRole::Compiler);
             self.summary.may_have_harmed |= !compiles && self.accounts[number].is_paused;
             self.accounts[number].pausing =
                 if self.pauses_early && is_late { Pausing::Early } else { pausing };
@@ -227,8 +227,8 @@ impl Jobs {
         }
         let members = self.paused().flat_map(|(_, job)| self.family.members(job.head));
         let pids = members.map(|it| it.process.pid).chain(tools).collect();
-        self.witnesses = self.family.witnesses(&pids, &self.witnesses);
-        tree.hold(&pids, self.witnesses.clone());
+        self.watching_parents = self.family.watching_parents(&pids, &self.watching_parents);
+        tree.hold(&pids, self.watching_parents.clone());
     }
 
     /// The build tools that should start no more jobs. They have to run while a job may be waiting for them to read its
@@ -310,7 +310,7 @@ impl Jobs {
     }
 
     fn has_tool(&self) -> bool {
-        self.family.all().any(family::Relative::is_tool)
+        self.family.all().any(family::FamilyProcess::is_tool)
     }
 
     /// Whether new jobs are about to appear.

@@ -15,7 +15,7 @@ use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use tripod_machine::ledger::{self, Member};
-use tripod_machine::rules::{Entry, LedgerView, State};
+use tripod_machine::rules::{Entry, EntryState, LedgerView};
 use tripod_os::process::busy;
 use tripod_os::{capacity, fifo};
 
@@ -194,7 +194,7 @@ impl Jobserver {
             self.extra_allowed = self.extra_allowed.min(self.extra_issued.saturating_sub(unused));
         }
         let may_lack_tokens = unused == 0 && entry.tokens < entry.tokens_max;
-        if !may_lack_tokens || entry.state != State::Running {
+        if !may_lack_tokens || entry.state != EntryState::Running {
             self.sleepers = Sleepers::default();
         } else if let Some(busy) = self.sleepers.sample(now, busy::descendant_threads) {
             self.extra_allowed = sleepers::extra_tokens(self.extra_issued, 1 + entry.tokens, busy);

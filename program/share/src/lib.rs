@@ -17,21 +17,21 @@ use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::settings::parse_memory;
 use tripod_machine::ledger::settings::priority_parser;
 use tripod_machine::ledger::{self, Member, Settings};
-use tripod_machine::resources::{Request, Uses};
-use tripod_machine::rules::{Entry, State};
+use tripod_machine::resources::{ResourceRequest, Uses};
+use tripod_machine::rules::{Entry, EntryState};
 use tripod_model::Priority;
-use tripod_os::process::launch::{self, Call};
+use tripod_os::process::launch::{self, ProgramStart};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_text::console::say;
 use tripod_text::failure::Failure;
 use tripod_text::printable;
 use tripod_text::units::{DurationError, parse_duration, parse_jobs, whole_ms};
 
-use ended::Ended;
-use estimate::{Estimate, Need, Usage};
+use ended::EndedCommand;
+use estimate::{Estimate, RunUsage, SizeSource};
 use jobs::NestedCall;
 use notice::Notices;
-use shims::{Repeats, Surroundings};
+use shims::{Repeats, StartEnvironment};
 use wait::{NotAdmitted, WaitAllowance};
 
 mod channel;
@@ -130,11 +130,11 @@ struct CommandArgs {
 
     /// Wait for N units of a resource from the settings, such as gpu=1; can be repeated
     #[arg(long = "use", value_name = "NAME=N")]
-    uses: Vec<Request>,
+    uses: Vec<ResourceRequest>,
 
     /// Wait until no other command has the lock NAME, which can be any text; can be repeated
-    #[arg(long = "lock", value_name = "NAME", value_parser = Request::lock)]
-    locks: Vec<Request>,
+    #[arg(long = "lock", value_name = "NAME", value_parser = ResourceRequest::lock)]
+    locks: Vec<ResourceRequest>,
 
     /// Give up with exit code 75 if the command cannot start within TIME, such as 10m; 0 does not wait. Pauses count too, and end when TIME is used up
     #[arg(long, value_name = "TIME", value_parser = parse_max_wait)]
@@ -185,7 +185,7 @@ enum Verb {
 #[derive(Debug)]
 struct Invocation {
     words: Vec<OsString>,
-    surroundings: Surroundings,
+    surroundings: StartEnvironment,
     /// The command's request to the ledger.
     entry: Entry,
     /// The size given with `--mem`. `limit_bytes` is the size given with `--max-mem`.
@@ -200,20 +200,20 @@ struct Invocation {
     notices: Notices,
     patience: WaitAllowance,
     /// The record for the list of ended commands, filled in as far as it is known.
-    ended: Ended,
+    ended: EndedCommand,
 }
 
 impl Invocation {
     /// Saves the time and memory of the ended command for later estimates, and adds the command to the list for
     /// `tripod share ls --ended`.
-    fn record_end(&mut self, status: ExitStatus, was_signalled: bool, used: Usage) {
+    fn record_end(&mut self, status: ExitStatus, was_signalled: bool, used: RunUsage) {
         self.estimate.learn(status, was_signalled, used);
         let (exit_code, signal) = match status {
             ExitStatus::Code(code) => (Some(code), None),
             ExitStatus::Signal(signal) => (None, Some(signal)),
         };
         let known = std::mem::take(&mut self.ended);
-        Ended {
+        EndedCommand {
             exit_code,
             signal,
             ran_ms: whole_ms(used.ran),
@@ -317,7 +317,7 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
         pauses_early: args.pause_early,
     });
     if args.shim && runner::starts_application(&args.words) {
-        return Ok(replace_with(args.words, &Surroundings::default(), args.jobs, &repeats));
+        return Ok(replace_with(args.words, &StartEnvironment::default(), args.jobs, &repeats));
     }
     let has_events = args.json && settings.accounts;
     settings.accounts &= args.mem.is_some() || !estimate::is_query(&args.words);
@@ -333,23 +333,24 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     let mut notices = Notices::new(args.json, args.quiet);
     let mut patience = WaitAllowance::new(args.max_wait);
     let started = entry.arrived;
-    let running = Entry { state: State::Running, started, active: started, ..entry };
-    let admitted = if need == Need::Learned && !args.json && watch::ends_before_first_turn(&entry) {
-        // Start without asking the ledger, since using its files would take longer than the command. If the command
-        // runs longer than expected, its first turn adds it to the ledger.
-        member.add(running);
-        Ok(())
-    } else {
-        member.add(entry);
-        match wait::until_admitted(&mut member, need, base_bytes, &mut notices, &mut patience) {
-            // The jobs of a build can take turns without a ledger, as in a container in which nothing is writable.
-            Err(NotAdmitted::LedgerUnusable) if may_run_unwatched && may_slow => {
-                member.add(running);
-                Ok(())
+    let running = Entry { state: EntryState::Running, started, active: started, ..entry };
+    let admitted =
+        if need == SizeSource::Learned && !args.json && watch::ends_before_first_turn(&entry) {
+            // Start without asking the ledger, since using its files would take longer than the command. If the command
+            // runs longer than expected, its first turn adds it to the ledger.
+            member.add(running);
+            Ok(())
+        } else {
+            member.add(entry);
+            match wait::until_admitted(&mut member, need, base_bytes, &mut notices, &mut patience) {
+                // The jobs of a build can take turns without a ledger, as in a container in which nothing is writable.
+                Err(NotAdmitted::LedgerUnusable) if may_run_unwatched && may_slow => {
+                    member.add(running);
+                    Ok(())
+                }
+                admitted => admitted,
             }
-            admitted => admitted,
-        }
-    };
+        };
     if let Some((bytes, own)) = base_bytes.zip(member.entry(COMMAND))
         && own.need_bytes <= bytes
     {
@@ -357,7 +358,7 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     }
     notices.is_build = base_bytes.is_some();
     let waited_ms = whole_ms(ledger::now().saturating_sub(entry.arrived));
-    let ended = Ended { label, waited_ms, ..Ended::default() };
+    let ended = EndedCommand { label, waited_ms, ..EndedCommand::default() };
     Ok(match admitted {
         Ok(()) => {
             let invocation = Invocation {
@@ -390,9 +391,9 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
 }
 
 /// The command's entry for the ledger, and the source of the memory size in it.
-fn request(args: &CommandArgs, estimate: &Estimate, uses: Uses) -> (Entry, Need) {
+fn request(args: &CommandArgs, estimate: &Estimate, uses: Uses) -> (Entry, SizeSource) {
     let need_bytes = args.mem.or_else(|| estimate.memory_bytes(args.rerun)).unwrap_or(0);
-    let need = if args.mem.is_some() { Need::Given } else { estimate.need() };
+    let need = if args.mem.is_some() { SizeSource::Given } else { estimate.need() };
     let entry = Entry {
         number: COMMAND,
         priority: args.priority,
@@ -400,7 +401,7 @@ fn request(args: &CommandArgs, estimate: &Estimate, uses: Uses) -> (Entry, Need)
         expected: estimate.duration(),
         load: estimate.load(),
         need_bytes: need_bytes.min(args.max_mem.unwrap_or(u64::MAX)),
-        is_guess: need == Need::Guessed,
+        is_guess: need == SizeSource::Guessed,
         may_pause: !args.no_pause,
         may_rerun: args.rerun,
         uses,
@@ -411,18 +412,18 @@ fn request(args: &CommandArgs, estimate: &Estimate, uses: Uses) -> (Entry, Need)
 
 /// If the caller is a shim, replaces the first word with the path of the real program. Refuses a command that keeps
 /// calling itself.
-fn find_program(args: &mut CommandArgs, repeats: &Repeats) -> Result<Surroundings, Failure> {
+fn find_program(args: &mut CommandArgs, repeats: &Repeats) -> Result<StartEnvironment, Failure> {
     let program = &mut args.words[0];
     let name = program.display().to_string();
     if repeats.count >= Repeats::MAX {
         return Err(Failure::new(CallError::CallsItself(name)).exit_code(EXIT_CANNOT_RUN));
     }
     if !args.shim {
-        return Ok(Surroundings::of_program(program));
+        return Ok(StartEnvironment::of_program(program));
     }
     let found = shims::find_tool(program, repeats)
         .ok_or_else(|| Failure::new(CallError::OnlyShim(name)).exit_code(EXIT_NOT_FOUND))?;
-    let surroundings = Surroundings::of_tool(program, &found);
+    let surroundings = StartEnvironment::of_tool(program, &found);
     *program = found.into();
     Ok(surroundings)
 }
@@ -430,14 +431,14 @@ fn find_program(args: &mut CommandArgs, repeats: &Repeats) -> Result<Surrounding
 /// Replaces this process with the command. Returns only if that fails.
 fn replace_with(
     mut words: Vec<OsString>,
-    surroundings: &Surroundings,
+    surroundings: &StartEnvironment,
     jobs: Option<NonZeroUsize>,
     repeats: &Repeats,
 ) -> ExitCode {
     let mut variables = jobserver::limits::of_jobs(&mut words, jobs);
     variables.push(repeats.variable());
     variables.extend(surroundings.variables());
-    let call = Call { words: &words, name: surroundings.name.as_deref(), variables };
+    let call = ProgramStart { words: &words, name: surroundings.name.as_deref(), variables };
     ExitCode::from(cannot_start(&words, &launch::replace(call)))
 }
 

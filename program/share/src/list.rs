@@ -10,9 +10,9 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 use tripod_machine::ledger::label::{Label, PausedJob};
-use tripod_machine::ledger::reason::Reason;
+use tripod_machine::ledger::reason::WaitExplanation;
 use tripod_machine::ledger::{Settings, Viewer};
-use tripod_machine::rules::{Entry, LedgerView, State};
+use tripod_machine::rules::{Entry, EntryState, LedgerView};
 use tripod_text::failure::{Failure, OutputError, VerbResult};
 use tripod_text::table::{Cell, Table};
 use tripod_text::units::{Elapsed, Size, plural, whole_ms};
@@ -65,7 +65,7 @@ struct Row {
     /// How long it has run, or waited.
     elapsed: Duration,
     ends_in: Option<Duration>,
-    reason: Option<Reason>,
+    reason: Option<WaitExplanation>,
 }
 
 /// The budget for the commands of this control group, and how much of it is taken.
@@ -129,12 +129,13 @@ fn rows(viewer: &Viewer, ledger: &LedgerView, absent: &[Entry]) -> Vec<Row> {
     };
     let holders = ledger.holders().map(|entry| match entry.state {
         _ if entry.active.is_zero() => row(entry, "stopped", None),
-        State::Paused | State::Evicted => row(entry, "paused", None),
+        EntryState::Paused | EntryState::Evicted => row(entry, "paused", None),
         _ => row(entry, "running", None),
     });
     let waiters = ledger.queue().map(|(entry, claim)| {
-        let reason =
-            |obstacle| Reason::new(ledger, entry, obstacle, starts.get(&entry.id()).copied());
+        let reason = |obstacle| {
+            WaitExplanation::new(ledger, entry, obstacle, starts.get(&entry.id()).copied())
+        };
         row(entry, "waiting", claim.err().map(reason))
     });
     holders.chain(waiters).chain(absent.iter().map(|entry| row(entry, "stopped", None))).collect()

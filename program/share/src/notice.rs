@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tripod_machine::ledger::Viewer;
-use tripod_machine::ledger::reason::{Reason, describe_yield};
+use tripod_machine::ledger::reason::{WaitExplanation, describe_yield};
 use tripod_machine::rules::{Entry, LedgerView};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::runtime::Runtime;
 use tripod_text::console::say;
 use tripod_text::units::{Elapsed, Size, plural, whole_ms};
 
-use crate::jobs::{JobSize, Summary};
+use crate::jobs::{JobSize, JobsSummary};
 
 /// The version of the records.
 pub(super) const VERSION: u32 = 1;
@@ -69,7 +69,7 @@ impl Notices {
     }
 
     /// Reports why the command waits. On a terminal, the line is kept up to date, and removed when the command starts.
-    pub(super) fn waiting(&mut self, viewer: &Viewer, reason: &Reason) {
+    pub(super) fn waiting(&mut self, viewer: &Viewer, reason: &WaitExplanation) {
         let has_told = std::mem::replace(&mut self.has_told, true);
         if self.form == NoticeFormat::Text && is_on_screen() {
             let width = usize::from(console::Term::stderr().size().1).saturating_sub(1);
@@ -82,21 +82,32 @@ impl Notices {
     }
 
     /// Says that `--max-wait` has run out, while the command waits to start or to run again, for this `reason`.
-    pub(super) fn gave_up(&mut self, viewer: &Viewer, reason: Option<&Reason>, waited: Duration) {
+    pub(super) fn gave_up(
+        &mut self,
+        viewer: &Viewer,
+        reason: Option<&WaitExplanation>,
+        waited: Duration,
+    ) {
         self.give_up(&format!("gave up after {}", Elapsed(waited)), viewer, reason, waited);
     }
 
     pub(super) fn deadlocked(
         &mut self,
         viewer: &Viewer,
-        reason: Option<&Reason>,
+        reason: Option<&WaitExplanation>,
         waited: Duration,
     ) {
         let text = "gave up, because nested commands take locks or resources in opposite orders";
         self.give_up(text, viewer, reason, waited);
     }
 
-    fn give_up(&mut self, text: &str, viewer: &Viewer, reason: Option<&Reason>, waited: Duration) {
+    fn give_up(
+        &mut self,
+        text: &str,
+        viewer: &Viewer,
+        reason: Option<&WaitExplanation>,
+        waited: Duration,
+    ) {
         let mut fields = reason.map_or_else(|| json!({}), reason_fields);
         fields["waited_ms"] = whole_ms(waited).into();
         let why =
@@ -237,8 +248,8 @@ impl Notices {
     }
 
     /// Says that jobs have had to take turns, if they have.
-    pub(super) fn slowed(&mut self, summary: &Summary) {
-        let Summary { budget_bytes: Some(bytes), paused_jobs, largest, .. } = summary else {
+    pub(super) fn slowed(&mut self, summary: &JobsSummary) {
+        let JobsSummary { budget_bytes: Some(bytes), paused_jobs, largest, .. } = summary else {
             return;
         };
         let text = format!(
@@ -290,7 +301,7 @@ impl Notices {
 }
 
 /// The fields that say why a command waits.
-pub(super) fn reason_fields(reason: &Reason) -> Value {
+pub(super) fn reason_fields(reason: &WaitExplanation) -> Value {
     let behind: Vec<u32> = reason.blockers.iter().take(100).map(|rival| rival.pid).collect();
     json!({ "reason": reason.obstacle.name(), "behind": behind, "starts_in_ms": reason.left.map(whole_ms) })
 }

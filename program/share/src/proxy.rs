@@ -11,7 +11,7 @@ use tripod_os::process::{delegation, ending, inherited, own_id, supervisor, tabl
 use tripod_os::signal::{SIGCHLD, SIGKILL};
 use tripod_text::console::say;
 
-use super::channel::{self, Channel, Forked, Message};
+use super::channel::{self, Channel, Forked, ProxyMessage};
 use super::{COMMAND, EXIT_OWN_FAILURE, Invocation, watch};
 
 /// Runs the command of `member`, which the ledger has admitted.
@@ -57,7 +57,7 @@ fn relay(signals: &SignalQueue, channel: &Channel, watcher: i32) -> Option<ExitS
             // after it has ended.
             let is_own = [watcher, own_id()].contains(&sender);
             if signal != SIGCHLD && !is_own {
-                channel.send(Message::Received(signal));
+                channel.send(ProxyMessage::Received(signal));
             }
         }
     };
@@ -70,15 +70,15 @@ fn relay(signals: &SignalQueue, channel: &Channel, watcher: i32) -> Option<ExitS
             continue;
         }
         match channel.receive()? {
-            Message::Stopped(signal) => {
+            ProxyMessage::Stopped(signal) => {
                 ending::raise_default(signal);
                 // Pass SIGCONT on before answering. Otherwise the watcher would see a command that is still stopped,
                 // and stop this process again.
                 pass_on_signals();
-                channel.send(Message::Continued);
+                channel.send(ProxyMessage::Continued);
             }
-            Message::Ended(status) => return Some(status),
-            Message::Received(_) | Message::Continued => {}
+            ProxyMessage::Ended(status) => return Some(status),
+            ProxyMessage::Received(_) | ProxyMessage::Continued => {}
         }
     }
 }

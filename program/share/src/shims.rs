@@ -20,7 +20,7 @@ use tripod_text::units::DurationError;
 
 use crate::jobs::NestedCall;
 pub(crate) use script::expand_script_call;
-use script::{Caller, MARK, quoted};
+use script::{MARK, ShimTarget, quoted};
 
 pub(super) mod inspect;
 mod script;
@@ -132,7 +132,7 @@ pub(super) fn install(args: &InstallArgs) -> VerbResult {
     let installed = lasting_path(small.as_ref().unwrap_or(&own));
     let name = installed.file_name().unwrap_or_default();
     let stand_in = stand_in::write(&directory, name).map_err(failed_at(&directory))?;
-    let caller = Caller::new(installed, small.is_some(), stand_in, args.max_wait.as_deref());
+    let caller = ShimTarget::new(installed, small.is_some(), stand_in, args.max_wait.as_deref());
     let caller = caller.map_err(failed_at(&directory))?;
     for tool in &tools {
         let path = directory.join(tool);
@@ -195,14 +195,14 @@ pub(super) fn find_tool(tool: &OsStr, repeats: &Repeats) -> Option<PathBuf> {
 
 /// The `argv[0]` and the variables with which a command is started.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Surroundings {
+pub(super) struct StartEnvironment {
     /// The command's `argv[0]`, if that differs from its path.
     pub(super) name: Option<OsString>,
     path: Option<OsString>,
     pub(super) nested: Option<NestedCall>,
 }
 
-impl Surroundings {
+impl StartEnvironment {
     /// The tool of a shim runs as if there were no shims: they are not in its `PATH`, and it is called by its name. So
     /// a wrapper such as ccache finds the next tool, and `$(MAKE)` is `make`. The programs that the tool starts need no
     /// shims, since they count as part of its command.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tripod_machine::estimates::Observation;
 use tripod_machine::ledger;
-use tripod_machine::rules::single::Single;
+use tripod_machine::rules::single::SingleCommand;
 use tripod_machine::rules::{Entry, LedgerView};
 use tripod_os::process::cgroup::CommandGroup;
 use tripod_os::process::daemons::Daemons;
@@ -25,7 +25,7 @@ use super::jobserver::Jobserver;
 pub(super) struct StartedCommand {
     pub(super) pid: i32,
     pub(super) tree: Tree,
-    pub(super) account: Single,
+    pub(super) account: SingleCommand,
     pub(super) jobs: Jobs,
     /// Whether Tripod has killed the command or one of its jobs, because the machine had no more memory.
     pub(super) was_runaway: bool,
@@ -42,7 +42,7 @@ pub(super) struct StartedCommand {
     /// Since when the ledger has paused the command.
     paused: Option<Instant>,
     guard: Option<PauseGuard>,
-    policy: Option<thread_priority::Policy>,
+    policy: Option<thread_priority::SchedulingPolicy>,
     /// Since when the user has suspended the command, as by Ctrl-Z.
     pub(super) suspended: Option<Instant>,
     /// How long the command was paused by the ledger or suspended by the user, in total.
@@ -57,7 +57,7 @@ pub(super) struct StartedCommand {
 impl StartedCommand {
     pub(super) fn new(
         pid: i32,
-        account: Single,
+        account: SingleCommand,
         jobs: Jobs,
         group: Option<CommandGroup>,
         jobserver: Option<Jobserver>,

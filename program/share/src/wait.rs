@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use tripod_machine::ledger::reason::Reason;
+use tripod_machine::ledger::reason::WaitExplanation;
 use tripod_machine::ledger::{self, Member};
 use tripod_machine::rules::{Entry, LedgerView, WaitCause};
 
 use super::COMMAND;
-use super::estimate::Need;
+use super::estimate::SizeSource;
 use super::notice::Notices;
 
 /// Why the command was not admitted. The reason has already been printed.
@@ -17,7 +17,7 @@ pub(super) enum NotAdmitted {
     LedgerUnusable,
 }
 
-impl Need {
+impl SizeSource {
     /// Whether the command should start without a reservation instead of waiting for one. It is paused if it grows.
     fn should_drop_reservation(self, ledger: &LedgerView, entry: &Entry) -> bool {
         let is_optional = match self {
@@ -73,7 +73,7 @@ impl WaitAllowance {
 /// [`NotAdmitted`]; the member has then left the ledger.
 pub(super) fn until_admitted(
     member: &mut Member,
-    need: Need,
+    need: SizeSource,
     base_bytes: Option<u64>,
     notices: &mut Notices,
     patience: &mut WaitAllowance,
@@ -103,7 +103,7 @@ pub(super) fn until_admitted(
             continue;
         }
         if left.is_zero() {
-            let reason = Reason::of_member(&ledger, member.id());
+            let reason = WaitExplanation::of_member(&ledger, member.id());
             if reason.as_ref().is_some_and(|reason| reason.obstacle == WaitCause::Processors) {
                 // Do not give up only for lack of processors: start anyway, since the command then merely runs more
                 // slowly.
@@ -114,7 +114,7 @@ pub(super) fn until_admitted(
             break NotAdmitted::GaveUp;
         }
         if member.entry(COMMAND).is_some_and(|entry| ledger::is_deadlocked(&ledger, entry)) {
-            let reason = Reason::of_member(&ledger, member.id());
+            let reason = WaitExplanation::of_member(&ledger, member.id());
             notices.deadlocked(member.viewer(), reason.as_ref(), patience.waited());
             break NotAdmitted::GaveUp;
         }
@@ -128,7 +128,7 @@ pub(super) fn until_admitted(
 /// Says why the command waits, unless the user knows that already.
 pub(super) fn report_reason(member: &Member, ledger: &LedgerView, notices: &mut Notices) {
     if notices.wants_reason()
-        && let Some(reason) = Reason::of_member(ledger, member.id())
+        && let Some(reason) = WaitExplanation::of_member(ledger, member.id())
     {
         notices.waiting(member.viewer(), &reason);
     }

@@ -8,12 +8,12 @@ use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use tripod_machine::ledger::Member;
-use tripod_machine::rules::single::Single;
+use tripod_machine::rules::single::SingleCommand;
 use tripod_machine::rules::{Entry, processors};
 use tripod_machine::{cgroups, tuning};
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::groups::{group_of, own_group};
-use tripod_os::process::launch::Call;
+use tripod_os::process::launch::ProgramStart;
 use tripod_os::process::reaper::{self, ChildEvent, ExitStatus};
 use tripod_os::process::rerun_input::RerunInput;
 use tripod_os::process::signal_queue::SignalQueue;
@@ -22,8 +22,8 @@ use tripod_os::signal::{
     self, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU,
 };
 
-use super::channel::{Channel, Message};
-use super::estimate::Usage;
+use super::channel::{Channel, ProxyMessage};
+use super::estimate::RunUsage;
 use super::group_signals::GroupSignals;
 use super::jobs::{self, Jobs};
 use super::started::StartedCommand;
@@ -131,8 +131,11 @@ impl Watcher {
         // If the system refuses a group, the command is measured without one.
         let dies_whole = entry.may_rerun || self.invocation.limit_bytes.is_some();
         let group = self.groups.as_ref().and_then(|groups| groups.take(dies_whole).ok());
-        let call =
-            Call { words: &words, name: self.invocation.surroundings.name.as_deref(), variables };
+        let call = ProgramStart {
+            words: &words,
+            name: self.invocation.surroundings.name.as_deref(),
+            variables,
+        };
         let niceness = processors::niceness(entry.priority);
         let pid = match self.signals.spawn(call, group.as_ref(), niceness) {
             Ok(pid) => pid,
@@ -142,7 +145,7 @@ impl Watcher {
         self.invocation.ended.reserved_bytes = entry.share_bytes();
         self.started = Some(StartedCommand::new(
             pid,
-            Single::new(&entry, self.killed_bytes),
+            SingleCommand::new(&entry, self.killed_bytes),
             Jobs::new(
                 self.invocation.estimate.job_peaks(),
                 self.invocation.estimate.overflows || self.invocation.pauses_early,
@@ -204,7 +207,7 @@ impl Watcher {
 
     fn on_message(&mut self) -> Option<ExitStatus> {
         match self.channel.receive() {
-            Some(Message::Received(signal)) => return self.pass_on(signal),
+            Some(ProxyMessage::Received(signal)) => return self.pass_on(signal),
             Some(_) => self.is_proxy_stopped = false,
             None => {
                 // The proxy was killed. The signal was meant for the command, so kill the command too.
@@ -261,7 +264,7 @@ impl Watcher {
         let is_suspended = self.started.as_ref().is_some_and(|started| started.suspended.is_some());
         if is_suspended && !self.is_proxy_stopped {
             self.is_proxy_stopped = true;
-            self.channel.send(Message::Stopped(self.stop_signal));
+            self.channel.send(ProxyMessage::Stopped(self.stop_signal));
         } else if !is_suspended && self.is_proxy_stopped {
             signal::send(self.proxy, SIGCONT);
         }
@@ -321,7 +324,7 @@ impl Watcher {
             let overflows = ((started.was_runaway || started.has_lost_job)
                 && summary.was_crowded(peak_bytes))
                 || (self.invocation.estimate.overflows && summary.has_paused_late);
-            let used = Usage { ran, peak_bytes, base_bytes, overflows, processor_time };
+            let used = RunUsage { ran, peak_bytes, base_bytes, overflows, processor_time };
             self.invocation.notices.slowed(summary);
             if matches!(status, ExitStatus::Code(1..))
                 && started.signalled.is_none()
@@ -345,7 +348,7 @@ impl Watcher {
         }
         // The caller may start its next command in the same control group as soon as the proxy ends.
         drop(self.groups.take());
-        self.channel.send(Message::Ended(status));
+        self.channel.send(ProxyMessage::Ended(status));
     }
 
     fn entry(&self) -> &Entry {

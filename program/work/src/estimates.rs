@@ -11,12 +11,12 @@ use serde_json::Value;
 use tripod_api::hints;
 use tripod_api::work::Lease;
 use tripod_machine::estimates::{
-    Estimate, Features, Kind, Learning, Measurement, Peak, Peaks, Prior, hash,
+    CommandKind, Estimate, Features, Learning, Measurement, Peak, Peaks, Prior, hash,
 };
 use tripod_machine::tuning::with_margin;
 use tripod_text::units::parse_size;
 
-use crate::rules::Need;
+use crate::rules::TaskNeed;
 
 /// How many tasks that were killed for memory are remembered. At the limit, the task with the lowest ID is forgotten. A
 /// limit is needed because other workers may finish such tasks, and their entries would then stay.
@@ -65,7 +65,7 @@ struct KindOfTasks {
 impl Estimates {
     pub(crate) fn new(words: &[OsString], budget_bytes: u64, learning: &Learning) -> Self {
         Self {
-            program: Kind::of(words).text,
+            program: CommandKind::of(words).text,
             budget_bytes,
             peaks: learning.stored_peaks().into(),
             kinds: HashMap::new(),
@@ -118,7 +118,7 @@ impl Estimates {
         Some(&self.kinds.get(kind)?.usual)
     }
 
-    pub(crate) fn need<'a>(&self, facts: &'a TaskFacts) -> Need<'a> {
+    pub(crate) fn need<'a>(&self, facts: &'a TaskFacts) -> TaskNeed<'a> {
         let killed = facts.task.and_then(|task| self.killed.get(&task));
         let (kills, had_bytes) = killed.copied().unwrap_or_default();
         let prior = self.prior(facts).after_kills(kills, had_bytes);
@@ -130,7 +130,7 @@ impl Estimates {
             _ => known,
         });
         let bounded = |bytes: u64| bytes.min(self.budget_bytes);
-        Need {
+        TaskNeed {
             kind: &facts.kind,
             load: &facts.load,
             bytes: estimate.map(|it| bounded(it.expected_bytes)),

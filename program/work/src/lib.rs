@@ -24,7 +24,7 @@ use std::time::Duration;
 use tripod::queue::QueueError;
 use tripod_client::Client;
 use tripod_machine::ledger;
-use tripod_runner::Limits;
+use tripod_runner::RunnerLimits;
 
 pub use worker::run;
 
@@ -38,13 +38,13 @@ mod time_slice;
 mod worker;
 
 #[derive(Debug)]
-pub struct Options {
+pub struct WorkOptions {
     pub client: Client,
     /// The program and its arguments; not empty.
     pub words: Vec<OsString>,
     /// The variables that the program gets in addition to the environment of this process.
     pub variables: Vec<(OsString, OsString)>,
-    pub limits: Limits,
+    pub limits: RunnerLimits,
     pub ledger: ledger::Settings,
     /// Whether to use and update the estimates of earlier workers.
     pub learns: bool,

@@ -20,11 +20,13 @@ use tripod::Priority;
 use tripod_machine::resources::Uses;
 use tripod_os::process::template::Template;
 use tripod_os::signal::Signal;
-use tripod_runner::command::{Finished, Output, Program, Spec, Starter, Stream};
-use tripod_runner::{Need, NoResult, Runner};
+use tripod_runner::command::{FinishedCommand, Output, Program, Spec, Starter, Stream};
+use tripod_runner::{CommandNeed, NoResult, Runner};
 
-use crate::Options;
-use crate::protocol::{self, FORK_VARIABLE, Failure, LINE_BYTES_MAX, Message, VARIABLES};
+use crate::WorkOptions;
+use crate::protocol::{
+    self, FORK_VARIABLE, LINE_BYTES_MAX, ProcessMessage, TaskFailure, VARIABLES,
+};
 
 /// The time between SIGTERM and SIGKILL.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(3);
@@ -33,12 +35,12 @@ const LAST_LINES_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) enum ProcessEvent {
-    Line(Result<Message, Failure>),
+    Line(Result<ProcessMessage, TaskFailure>),
     /// A line of plain text that the process has written while it crashed, such as a part of a stack trace.
     LastWords(String),
     /// The process has ended. This event comes after all its lines.
     Ended {
-        result: Box<Result<Finished<Inherited>, NoResult>>,
+        result: Box<Result<FinishedCommand<Inherited>, NoResult>>,
         has_read_all: bool,
     },
 }
@@ -52,7 +54,7 @@ pub(crate) struct Channel {
 
 /// How a process comes into being.
 #[derive(Debug)]
-pub(crate) enum Origin {
+pub(crate) enum ProcessOrigin {
     Program,
     /// The program is started, and asked to be the template.
     ProgramAsTemplate,
@@ -69,7 +71,7 @@ impl Output for Inherited {
     }
 }
 
-impl Starter for Origin {
+impl Starter for ProcessOrigin {
     fn spawn(&self, mut command: Command) -> io::Result<Child> {
         command.stdout(Stdio::inherit()).stderr(Stdio::inherit()).spawn()
     }
@@ -92,9 +94,9 @@ impl Channel {
     /// `events`, with its `number`.
     pub(crate) fn open(
         runner: &mut Runner,
-        options: &Options,
+        options: &WorkOptions,
         number: u64,
-        origin: Origin,
+        origin: ProcessOrigin,
         (bytes, priority): (u64, Priority),
         events: UnboundedSender<(u64, ProcessEvent)>,
     ) -> io::Result<Self> {
@@ -102,9 +104,9 @@ impl Channel {
         socket.set_nonblocking(true)?;
         let (reader, mut writer) =
             tokio::net::UnixStream::from_std(socket.try_clone()?)?.into_split();
-        let mut need = Need::of_warm_start(bytes);
+        let mut need = CommandNeed::of_warm_start(bytes);
         // A template is never paused, is killed last, and does not count as a job.
-        need.is_service = matches!(origin, Origin::ProgramAsTemplate);
+        need.is_service = matches!(origin, ProcessOrigin::ProgramAsTemplate);
         let ended = runner.submit(
             spec(options, number, origin, priority, theirs.into()),
             &need,
@@ -170,7 +172,8 @@ async fn read_lines(reader: OwnedReadHalf, tell: impl Fn(ProcessEvent)) -> io::R
             continue;
         }
         let read = protocol::parse(&line).transpose();
-        has_last_words |= matches!(&read, Some(Ok(Message::Ready(ready))) if ready.last_words);
+        has_last_words |=
+            matches!(&read, Some(Ok(ProcessMessage::Ready(ready))) if ready.last_words);
         let is_last = !is_whole || matches!(read, Some(Err(_)));
         // A process can be killed in the middle of a line.
         if let Some(read) = read.filter(|read| is_whole || read.is_ok()) {
@@ -183,15 +186,15 @@ async fn read_lines(reader: OwnedReadHalf, tell: impl Fn(ProcessEvent)) -> io::R
 }
 
 fn spec(
-    options: &Options,
+    options: &WorkOptions,
     number: u64,
-    origin: Origin,
+    origin: ProcessOrigin,
     priority: Priority,
     input: OwnedFd,
 ) -> Spec {
     let name = options.words[0].clone();
     let arguments = options.words[1..].to_vec();
-    let fork = matches!(origin, Origin::ProgramAsTemplate).then_some(FORK_VARIABLE);
+    let fork = matches!(origin, ProcessOrigin::ProgramAsTemplate).then_some(FORK_VARIABLE);
     let own = VARIABLES.into_iter().chain(fork).map(|(name, value)| (name.into(), value.into()));
     Spec {
         number,

@@ -19,23 +19,23 @@ pub(crate) const VARIABLES: [(&str, &str); 2] = [VERSION, FIELDS];
 pub(crate) const FORK_VARIABLE: (&str, &str) = ("TRIPOD_WORK_FORK", "1");
 pub(crate) const LINE_BYTES_MAX: usize = tripod_api::limits::BODY_BYTES_MAX;
 
-pub(crate) type Steps = BTreeMap<String, Box<RawValue>>;
+pub(crate) type StepResults = BTreeMap<String, Box<RawValue>>;
 
 /// A line from a process.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(crate) enum Message {
+pub(crate) enum ProcessMessage {
     Ready(Ready),
     Heartbeat {
         #[serde(default)]
-        steps: Steps,
+        steps: StepResults,
         progress: Option<Box<RawValue>>,
     },
     Complete {
         result: Option<Box<RawValue>>,
     },
-    Fail(Failure),
-    Release(Wait),
+    Fail(TaskFailure),
+    Release(WaitRequest),
     /// The process wants no task after this one.
     Retire {},
 }
@@ -80,7 +80,7 @@ pub(crate) struct Abilities {
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Failure {
+pub(crate) struct TaskFailure {
     pub(crate) error: String,
     pub(crate) retry: Retry,
     /// The memory budget that the task has outgrown, here or on an earlier worker. The server then leaves the task to a
@@ -91,8 +91,8 @@ pub(crate) struct Failure {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Wait {
-    pub(crate) steps: Steps,
+pub(crate) struct WaitRequest {
+    pub(crate) steps: StepResults,
     pub(crate) delay_ms: Option<u64>,
     pub(crate) children: BTreeMap<String, Vec<Child>>,
     /// Whether the worker returns the task before a process has got it.
@@ -102,23 +102,23 @@ pub(crate) struct Wait {
 
 /// The answer to a heartbeat: nothing, or why its steps were refused.
 #[derive(Debug, Serialize)]
-pub(crate) struct Answer {
+pub(crate) struct HeartbeatAnswer {
     #[serde(flatten)]
-    pub(crate) refusal: Option<Failure>,
+    pub(crate) refusal: Option<TaskFailure>,
 }
 
-impl Failure {
+impl TaskFailure {
     pub(crate) fn new(error: String) -> Self {
         Self { error, retry: Retry::Backoff, outgrew_bytes: None }
     }
 }
 
 /// Reads a line; `None` if it is blank.
-pub(crate) fn parse(line: &[u8]) -> Result<Option<Message>, Failure> {
+pub(crate) fn parse(line: &[u8]) -> Result<Option<ProcessMessage>, TaskFailure> {
     let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii();
     let invalid = |problem: String, retry| {
         let start = String::from_utf8_lossy(&text[..text.len().min(120)]);
-        Failure {
+        TaskFailure {
             error: format!(
                 "the program has sent an invalid line: {problem:.300}; it begins with {start}"
             ),
@@ -130,7 +130,9 @@ pub(crate) fn parse(line: &[u8]) -> Result<Option<Message>, Failure> {
         return Err(invalid(format!("it has more than {LINE_BYTES_MAX} bytes"), Retry::Never));
     }
     match (!text.is_empty()).then(|| serde_json::from_slice(text)).transpose() {
-        Ok(Some(Message::Ready(ready))) if ready.queues.is_empty() || ready.kinds.is_empty() => {
+        Ok(Some(ProcessMessage::Ready(ready)))
+            if ready.queues.is_empty() || ready.kinds.is_empty() =>
+        {
             Err(invalid("it needs at least one queue and one kind".to_owned(), Retry::Backoff))
         }
         read => read.map_err(|error| invalid(error.to_string(), Retry::Backoff)),
@@ -170,7 +172,7 @@ mod tests {
         assert!(matches!(read(" \r\n"), Ok(None)));
         assert!(matches!(
             read("\u{feff}{\"complete\": {}}\r\n"),
-            Ok(Some(Message::Complete { result: None }))
+            Ok(Some(ProcessMessage::Complete { result: None }))
         ));
         for (text, cause) in [
             ("hello", "it begins with hello"),

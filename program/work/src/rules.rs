@@ -1,6 +1,6 @@
 //! Which task fits into which process, and which process has to go. No clock, lock or I/O.
 //!
-//! Whether a task fits beside others is decided by [the rule for commands](tripod_machine::rules::bank). For that rule, a
+//! Whether a task fits beside others is decided by [the rule for commands](tripod_machine::rules::bankers_algorithm). For that rule, a
 //! process with a task is a command that needs what the process uses, plus the need of the task. **Every task fits once no other runs**, with
 //! the whole budget and a fresh process if necessary. Smaller tasks may [overtake](overtaking) a waiting task only if that does not
 //! delay it, or while older tasks block it anyway. A model that was loaded earlier blocks it in the same way, until the
@@ -10,15 +10,15 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use tripod::Priority;
-use tripod_machine::estimates::{Activity, Estimate};
-use tripod_machine::rules::bank::{Bound, Command, Pool, Scope};
+use tripod_machine::estimates::{EndOutlook, Estimate};
+use tripod_machine::rules::bankers_algorithm::{Bound, CommandFacts, Pool, Scope};
 use tripod_machine::rules::overtaking;
 use tripod_machine::tuning::with_margin;
-use tripod_runner::{Limits, RESERVATION_BYTES_MIN, SMALL_BYTES};
+use tripod_runner::{RESERVATION_BYTES_MIN, RunnerLimits, SMALL_BYTES};
 
 /// The memory that a task adds to a fresh process.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Need<'a> {
+pub(crate) struct TaskNeed<'a> {
     pub(crate) kind: &'a str,
     /// The key in [`KeptMemory`] for the memory that the task leaves in its process.
     pub(crate) load: &'a str,
@@ -43,7 +43,7 @@ struct LeftBytes {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum ProcessPhase {
     Starting,
     Idle,
     Busy,
@@ -54,7 +54,7 @@ pub(crate) enum Phase {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProcessSnapshot<'a> {
     pub(crate) number: u64,
-    pub(crate) phase: Phase,
+    pub(crate) phase: ProcessPhase,
     /// The sequence number of the process's latest task among all tasks that this worker has started; 0 if it has had
     /// none.
     pub(crate) turn: u64,
@@ -62,13 +62,13 @@ pub(crate) struct ProcessSnapshot<'a> {
     /// in which the process may not be terminated for another kind.
     pub(crate) loaded_turn: Option<u64>,
     /// The process's memory and estimate.
-    pub(crate) command: Command,
+    pub(crate) command: CommandFacts,
     pub(crate) kept: &'a KeptMemory,
 }
 
 #[derive(Debug)]
 pub(crate) struct ProcessPool<'a> {
-    pub(crate) limits: Limits,
+    pub(crate) limits: RunnerLimits,
     /// The processes by seniority.
     pub(crate) processes: Vec<ProcessSnapshot<'a>>,
     /// The memory that a process uses before its first task.
@@ -95,16 +95,16 @@ pub(crate) enum Placement {
 }
 
 /// The part of the budget for each process, if as many run as `--jobs` allows.
-pub(crate) fn equal_share_bytes(limits: Limits) -> u64 {
+pub(crate) fn equal_share_bytes(limits: RunnerLimits) -> u64 {
     (limits.budget_bytes / limits.jobs.get() as u64).max(RESERVATION_BYTES_MIN)
 }
 
 /// A command that is expected to stay at `bytes`.
-pub(crate) fn command_of(bytes: u64) -> Command {
-    Command {
+pub(crate) fn command_of(bytes: u64) -> CommandFacts {
+    CommandFacts {
         estimate: Estimate::exactly(bytes),
-        activity: Activity::Lasting,
-        ..Command::default()
+        activity: EndOutlook::Lasting,
+        ..CommandFacts::default()
     }
 }
 
@@ -137,7 +137,7 @@ impl KeptMemory {
 
     /// Whether the process seems to leak: its total growth, `grown_bytes`, is well above the memory that single tasks
     /// have left.
-    pub(crate) fn is_leak(&self, grown_bytes: u64, limits: Limits) -> bool {
+    pub(crate) fn is_leak(&self, grown_bytes: u64, limits: RunnerLimits) -> bool {
         grown_bytes
             > 2 * self.0.values().map(|left| left.most_bytes).sum::<u64>()
                 + SMALL_BYTES.max(equal_share_bytes(limits) / 4)
@@ -151,15 +151,15 @@ impl ProcessSnapshot<'_> {
 }
 
 impl ProcessPool<'_> {
-    pub(crate) fn count(&self, phase: Phase) -> usize {
+    pub(crate) fn count(&self, phase: ProcessPhase) -> usize {
         self.processes.iter().filter(|process| process.phase == phase).count()
     }
 
-    pub(crate) fn place(&self, need: Need<'_>) -> Placement {
-        let is_busy = |it: &ProcessSnapshot<'_>| it.phase == Phase::Busy;
+    pub(crate) fn place(&self, need: TaskNeed<'_>) -> Placement {
+        let is_busy = |it: &ProcessSnapshot<'_>| it.phase == ProcessPhase::Busy;
         let has_busy = self.processes.iter().any(is_busy);
         let fits_fresh = || !has_busy || self.fits(need, self.whole_bytes(need), is_busy, 0);
-        let idle = self.processes.iter().filter(|process| process.phase == Phase::Idle);
+        let idle = self.processes.iter().filter(|process| process.phase == ProcessPhase::Idle);
         // Prefer the process that needs the least additional memory, then the one that worked last, so that others stay
         // idle and can end.
         let best = idle.min_by_key(|it| (self.more_bytes_in(it, need), Reverse(it.turn)));
@@ -186,8 +186,9 @@ impl ProcessPool<'_> {
         if self.fits(need, reservation_bytes, |it| it.number != number, 0) {
             return Placement::Start { number, used_bytes, reservation_bytes };
         }
-        let stays = |it: &ProcessSnapshot<'_>| it.number != number && it.phase != Phase::Ending;
-        let spare = self.processes.iter().filter(|it| stays(it) && it.phase != Phase::Busy);
+        let stays =
+            |it: &ProcessSnapshot<'_>| it.number != number && it.phase != ProcessPhase::Ending;
+        let spare = self.processes.iter().filter(|it| stays(it) && it.phase != ProcessPhase::Busy);
         let spare = spare.max_by_key(|it| (it.loaded_turn.is_none(), it.command.reserved_bytes()));
         let spare = spare.filter(|_| !self.fits(need, reservation_bytes, stays, 0));
         spare.map_or(Placement::AfterStop, ProcessSnapshot::make_room)
@@ -195,14 +196,18 @@ impl ProcessPool<'_> {
 
     /// Whether a task with this `need` may be leased. `awaited` is a task that has found no room, with the sequence
     /// number at which it began to wait; the new task must not delay it.
-    pub(crate) fn may_lease(&self, need: Need<'_>, awaited: Option<(Need<'_>, u64)>) -> bool {
-        let may_overtake = |(awaited, turn): (Need<'_>, u64)| {
+    pub(crate) fn may_lease(
+        &self,
+        need: TaskNeed<'_>,
+        awaited: Option<(TaskNeed<'_>, u64)>,
+    ) -> bool {
+        let may_overtake = |(awaited, turn): (TaskNeed<'_>, u64)| {
             let [awaited_bytes, own_bytes] = [awaited, need].map(|it| self.whole_bytes(it));
             let is_older = |it: &ProcessSnapshot<'_>| {
-                let busy_turn = (it.phase == Phase::Busy).then_some(it.turn);
+                let busy_turn = (it.phase == ProcessPhase::Busy).then_some(it.turn);
                 it.loaded_turn.or(busy_turn).is_some_and(|older| older <= turn)
             };
-            let busy = self.processes.iter().filter(|it| it.phase == Phase::Busy);
+            let busy = self.processes.iter().filter(|it| it.phase == ProcessPhase::Busy);
             let busy = busy.map(|it| it.command.reserved_bytes());
             need.kind == awaited.kind
                 || self.waits_for_machine
@@ -216,7 +221,7 @@ impl ProcessPool<'_> {
     }
 
     /// About how many tasks with this need fit beside the present reservations.
-    pub(crate) fn room_for(&self, need: Need<'_>) -> usize {
+    pub(crate) fn room_for(&self, need: TaskNeed<'_>) -> usize {
         let reserved_bytes = self.processes.iter().map(|it| it.command.reserved_bytes()).sum();
         let room_bytes = self.limits.budget_bytes.saturating_sub(reserved_bytes);
         usize::try_from(room_bytes / self.more_bytes(need)).unwrap_or(usize::MAX)
@@ -224,12 +229,12 @@ impl ProcessPool<'_> {
 
     /// Whether to start a process, which takes `start_bytes`, for a task with this need. The number of processes at
     /// most doubles in one step.
-    pub(crate) fn wants_process(&self, need: Need<'_>, start_bytes: u64) -> bool {
-        let starting = self.count(Phase::Starting);
+    pub(crate) fn wants_process(&self, need: TaskNeed<'_>, start_bytes: u64) -> bool {
+        let starting = self.count(ProcessPhase::Starting);
         let more_bytes = self.more_bytes(need);
         self.processes.len() < self.limits.jobs.get()
-            && self.count(Phase::Idle) == 0
-            && starting < self.count(Phase::Busy).max(1)
+            && self.count(ProcessPhase::Idle) == 0
+            && starting < self.count(ProcessPhase::Busy).max(1)
             && !self.is_braking
             && !(self.waits_for_machine && self.fresh_bytes >= SMALL_BYTES)
             && self.fits(
@@ -241,11 +246,11 @@ impl ProcessPool<'_> {
     }
 
     /// The memory that a fresh process and its task need together.
-    pub(crate) fn whole_bytes(&self, need: Need<'_>) -> u64 {
+    pub(crate) fn whole_bytes(&self, need: TaskNeed<'_>) -> u64 {
         self.fresh_bytes + self.more_bytes(need)
     }
 
-    fn more_bytes(&self, need: Need<'_>) -> u64 {
+    fn more_bytes(&self, need: TaskNeed<'_>) -> u64 {
         // A process reserves a little more than it uses.
         let share_bytes = equal_share_bytes(self.limits) - equal_share_bytes(self.limits) / 16;
         // Large imports leave little of an equal share, but the tasks of such programs are rarely small. So guess at
@@ -256,7 +261,7 @@ impl ProcessPool<'_> {
         need.bytes.unwrap_or(guess_bytes).max(RESERVATION_BYTES_MIN)
     }
 
-    fn more_bytes_in(&self, process: &ProcessSnapshot<'_>, need: Need<'_>) -> u64 {
+    fn more_bytes_in(&self, process: &ProcessSnapshot<'_>, need: TaskNeed<'_>) -> u64 {
         let bytes = self.more_bytes(need);
         let kept_bytes = process.kept.of(need.load);
         if need.is_rerun {
@@ -271,7 +276,7 @@ impl ProcessPool<'_> {
     /// `promised_bytes` for further tasks.
     fn fits(
         &self,
-        need: Need<'_>,
+        need: TaskNeed<'_>,
         bytes: u64,
         counts: impl Fn(&ProcessSnapshot<'_>) -> bool,
         promised_bytes: u64,
@@ -283,7 +288,10 @@ impl ProcessPool<'_> {
         let pool =
             Pool { bound: Bound::Budget, scope: Scope::Run, budget_bytes, limit_bytes: u64::MAX };
         // The priority of a task is unknown until it is leased.
-        pool.admits(&Command { estimate, priority: Priority::Low, ..Command::default() }, &running)
+        pool.admits(
+            &CommandFacts { estimate, priority: Priority::Low, ..CommandFacts::default() },
+            &running,
+        )
     }
 }
 

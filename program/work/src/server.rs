@@ -13,8 +13,8 @@ use tripod_api::work::{
 use tripod_api::{Claim, Outcomes, RawValue};
 use tripod_client::Client;
 
-use crate::protocol::{Failure, Wait};
-pub(crate) use reports::Reply;
+use crate::protocol::{TaskFailure, WaitRequest};
+pub(crate) use reports::ReportReply;
 use reports::Reports;
 
 mod reports;
@@ -32,10 +32,10 @@ const REQUESTS_MAX: usize = 256;
 
 /// How an attempt has ended.
 #[derive(Debug)]
-pub(crate) enum Report {
+pub(crate) enum AttemptReport {
     Complete(Option<Box<RawValue>>),
-    Fail(Failure),
-    Release(Wait),
+    Fail(TaskFailure),
+    Release(WaitRequest),
 }
 
 #[derive(Debug)]
@@ -52,7 +52,7 @@ pub(crate) enum ServerEvent {
     /// The server has heard the state of this worker, or could not be told.
     StatusTold,
     /// The answer to the heartbeat of a process.
-    Saved(Claim, Reply),
+    Saved(Claim, ReportReply),
     /// The leases were renewed, except for these tasks, which have to stop.
     Renewed(Vec<Claim>),
     Completed(Vec<Claim>),
@@ -228,19 +228,24 @@ impl Server {
         });
     }
 
-    pub(crate) fn report(&mut self, claim: Claim, report: Report, memory_peak_bytes: Option<u64>) {
+    pub(crate) fn report(
+        &mut self,
+        claim: Claim,
+        report: AttemptReport,
+        memory_peak_bytes: Option<u64>,
+    ) {
         let (reports, Claim { task, token }) = (self.reports.clone(), claim);
         match report {
-            Report::Complete(result) => {
+            AttemptReport::Complete(result) => {
                 let completion = Completion { task, token, result, memory_peak_bytes };
                 self.backlog_bytes += bytes_of(&completion);
                 self.completions.push_back(completion);
             }
-            Report::Fail(failure) => drop(self.pending.spawn(async move {
+            AttemptReport::Fail(failure) => drop(self.pending.spawn(async move {
                 reports.fail(claim, failure, memory_peak_bytes).await;
                 ServerEvent::Reported(claim)
             })),
-            Report::Release(Wait { steps, delay_ms, children, is_unstarted }) => {
+            AttemptReport::Release(WaitRequest { steps, delay_ms, children, is_unstarted }) => {
                 drop(self.pending.spawn(async move {
                     reports
                         .release(Release {

@@ -22,7 +22,7 @@ use crate::estimates::{Estimates, TaskFacts};
 use crate::process::{ProcessEvent, STOP_GRACE};
 use crate::protocol::{Abilities, Crash};
 use crate::server::{Server, ServerEvent};
-use crate::{Options, WorkError};
+use crate::{WorkError, WorkOptions};
 use declaring::Declaring;
 use forking::TemplateProcess;
 use leasing::Leasing;
@@ -42,7 +42,7 @@ const LAST_REPORTS_WITHIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 struct Worker {
-    options: Options,
+    options: WorkOptions,
     /// The name of this worker at the server.
     name: String,
     runner: Runner,
@@ -86,7 +86,7 @@ struct WaitingTask {
 
 /// Runs tasks until a signal arrives from the supervisor through `signals`, or the worker gives up with an error.
 /// Running tasks then get `options.drain` to finish.
-pub async fn run(options: Options, signals: OwnedFd) -> Result<(), WorkError> {
+pub async fn run(options: WorkOptions, signals: OwnedFd) -> Result<(), WorkError> {
     let mut signals = Signals::listen(signals)?;
     let mut has_supervisor = true;
     let (sender, mut events) = mpsc::unbounded_channel();
@@ -114,7 +114,7 @@ pub async fn run(options: Options, signals: OwnedFd) -> Result<(), WorkError> {
 
 impl Worker {
     fn new(
-        options: Options,
+        options: WorkOptions,
         events: UnboundedSender<(u64, ProcessEvent)>,
     ) -> Result<Self, WorkError> {
         let setup = Setup {

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::kind::Kind;
-use super::read::{Ids, Malformed, Reader};
+use super::read::{FrameReader, Ids, Malformed};
 use super::table::{FamilyRow, FrameDictionary, Row, SeriesView};
 use super::value::{self, Number};
 use super::varint;
@@ -90,7 +90,7 @@ impl Decoder {
     /// key frame ([`needs_key_frame`](Self::needs_key_frame)). The state does not change, except
     /// that a malformed delta frame clears it. A refused key frame changes nothing.
     pub fn apply(&mut self, frame: &[u8]) -> Result<(), DecodeError> {
-        let mut reader = Reader::new(frame);
+        let mut reader = FrameReader::new(frame);
         let header = read_header(&mut reader)?;
         match header.kind {
             FrameKind::Key => {
@@ -103,7 +103,11 @@ impl Decoder {
         }
     }
 
-    fn apply_delta(&mut self, reader: &mut Reader<'_>, header: &Header) -> Result<(), DecodeError> {
+    fn apply_delta(
+        &mut self,
+        reader: &mut FrameReader<'_>,
+        header: &Header,
+    ) -> Result<(), DecodeError> {
         let found = header.sequence;
         if !self.in_step {
             return Err(DecodeError::KeyFrameMissing { sequence: found });
@@ -177,7 +181,7 @@ struct Header {
     time_ms: i64,
 }
 
-fn read_header(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
+fn read_header(reader: &mut FrameReader<'_>) -> Result<Header, DecodeError> {
     let start = reader.bytes(MAGIC.len() + 1).map_err(|_| DecodeError::Foreign)?;
     if start[..MAGIC.len()] != MAGIC[..] || start[MAGIC.len()] != VERSION {
         return Err(DecodeError::Foreign);
@@ -192,7 +196,10 @@ fn read_header(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
     Ok(Header { kind, epoch, sequence, time_ms: varint::unzigzag(reader.varint()?) })
 }
 
-fn read_key_frame(reader: &mut Reader<'_>, header: &Header) -> Result<FrameDictionary, Malformed> {
+fn read_key_frame(
+    reader: &mut FrameReader<'_>,
+    header: &Header,
+) -> Result<FrameDictionary, Malformed> {
     let mut table = FrameDictionary::new(header.epoch, header.sequence, header.time_ms);
     read_symbols(reader, &mut table)?;
     read_families(reader, &mut table)?;
@@ -214,7 +221,7 @@ fn read_key_frame(reader: &mut Reader<'_>, header: &Header) -> Result<FrameDicti
 }
 
 fn read_delta(
-    reader: &mut Reader<'_>,
+    reader: &mut FrameReader<'_>,
     table: &mut FrameDictionary,
     changed: &mut Vec<u32>,
 ) -> Result<(), Malformed> {
@@ -249,7 +256,10 @@ fn read_delta(
     reader.end()
 }
 
-fn read_symbols(reader: &mut Reader<'_>, table: &mut FrameDictionary) -> Result<(), Malformed> {
+fn read_symbols(
+    reader: &mut FrameReader<'_>,
+    table: &mut FrameDictionary,
+) -> Result<(), Malformed> {
     for _ in 0..reader.count()? {
         let text = Arc::from(reader.text()?);
         if table.push_symbol(text).is_err() {
@@ -259,7 +269,10 @@ fn read_symbols(reader: &mut Reader<'_>, table: &mut FrameDictionary) -> Result<
     Ok(())
 }
 
-fn read_families(reader: &mut Reader<'_>, table: &mut FrameDictionary) -> Result<(), Malformed> {
+fn read_families(
+    reader: &mut FrameReader<'_>,
+    table: &mut FrameDictionary,
+) -> Result<(), Malformed> {
     for _ in 0..reader.count()? {
         let name = read_symbol(reader, table)?;
         let help = read_symbol(reader, table)?;
@@ -279,7 +292,7 @@ fn read_families(reader: &mut Reader<'_>, table: &mut FrameDictionary) -> Result
     Ok(())
 }
 
-fn read_row(reader: &mut Reader<'_>, table: &FrameDictionary) -> Result<Row, Malformed> {
+fn read_row(reader: &mut FrameReader<'_>, table: &FrameDictionary) -> Result<Row, Malformed> {
     let family = reader.index(table.families().len() + 1, "an unknown family")?;
     let Some(family) = family.checked_sub(1) else {
         return Err(reader.malformed("a series without a family"));
@@ -296,6 +309,6 @@ fn read_row(reader: &mut Reader<'_>, table: &FrameDictionary) -> Result<Row, Mal
     Ok(Row { family: family as u32, labels: labels.into_boxed_slice(), value })
 }
 
-fn read_symbol(reader: &mut Reader<'_>, table: &FrameDictionary) -> Result<u32, Malformed> {
+fn read_symbol(reader: &mut FrameReader<'_>, table: &FrameDictionary) -> Result<u32, Malformed> {
     reader.index(table.symbols().len(), "an unknown symbol").map(|index| index as u32)
 }

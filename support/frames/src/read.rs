@@ -9,12 +9,12 @@ pub(super) struct Malformed {
 
 /// A read position in a frame.
 #[derive(Debug)]
-pub(super) struct Reader<'a> {
+pub(super) struct FrameReader<'a> {
     rest: &'a [u8],
     length: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> FrameReader<'a> {
     pub(super) fn new(frame: &'a [u8]) -> Self {
         Self { rest: frame, length: frame.len() }
     }
@@ -101,7 +101,7 @@ impl Ids {
     /// The next ID, which must be below `limit`.
     pub(super) fn read(
         &mut self,
-        reader: &mut Reader<'_>,
+        reader: &mut FrameReader<'_>,
         limit: usize,
     ) -> Result<usize, Malformed> {
         let left = limit.saturating_sub(self.next);

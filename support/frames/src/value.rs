@@ -4,7 +4,7 @@
 //! and floats with few decimals, are written as a difference in units of their last digit. The encoder and the decoder
 //! compute the difference with the same IEEE operations, so they agree on every machine.
 
-use super::read::{Malformed, Reader};
+use super::read::{FrameReader, Malformed};
 use super::varint;
 
 /// A value of a series.
@@ -63,7 +63,7 @@ pub(super) fn put_value(out: &mut Vec<u8>, value: Number) {
     }
 }
 
-pub(super) fn read_value(reader: &mut Reader<'_>) -> Result<Number, Malformed> {
+pub(super) fn read_value(reader: &mut FrameReader<'_>) -> Result<Number, Malformed> {
     match reader.byte()? {
         0 => Ok(Number::Whole(reader.varint()?)),
         1 => {
@@ -85,7 +85,7 @@ pub(super) fn put_change(out: &mut Vec<u8>, old: Number, new: Number) {
     }
 }
 
-pub(super) fn read_change(reader: &mut Reader<'_>, old: Number) -> Result<Number, Malformed> {
+pub(super) fn read_change(reader: &mut FrameReader<'_>, old: Number) -> Result<Number, Malformed> {
     match old {
         Number::Whole(old) => {
             let difference = varint::unzigzag(reader.varint()?);
@@ -113,7 +113,7 @@ fn put_float_change(out: &mut Vec<u8>, old: f64, new: f64) {
     out.extend_from_slice(&bytes[..length as usize]);
 }
 
-fn read_float_change(reader: &mut Reader<'_>, old: f64) -> Result<f64, Malformed> {
+fn read_float_change(reader: &mut FrameReader<'_>, old: f64) -> Result<f64, Malformed> {
     if reader.peek()? & 1 == 0 {
         let token = reader.varint()?;
         let scale = SCALES[(token >> 1 & 3) as usize];
@@ -157,7 +157,7 @@ mod tests {
     fn length_of_change(old: Number, new: Number) -> usize {
         let mut out = Vec::new();
         put_change(&mut out, old, new);
-        let mut reader = Reader::new(&out);
+        let mut reader = FrameReader::new(&out);
         assert_eq!(read_change(&mut reader, old), Ok(new), "{old:?} to {new:?}: {out:?}");
         assert!(reader.end().is_ok(), "{old:?} to {new:?}: {out:?}");
         out.len()
@@ -208,10 +208,10 @@ mod tests {
     #[test]
     fn a_difference_that_cannot_be_is_refused() {
         // 1/3 is not a whole number of thousandths.
-        let mut reader = Reader::new(&[0b100]);
+        let mut reader = FrameReader::new(&[0b100]);
         assert!(read_change(&mut reader, Number::Float(1.0 / 3.0)).is_err());
         // The header says 8 trailing bytes.
-        let mut reader = Reader::new(&[0b111_0011, 0, 0, 0, 0, 0, 0, 0, 0]);
+        let mut reader = FrameReader::new(&[0b111_0011, 0, 0, 0, 0, 0, 0, 0, 0]);
         assert!(read_change(&mut reader, Number::Float(0.5)).is_err());
     }
 }

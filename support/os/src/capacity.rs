@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use rustix::process::{Resource, geteuid, getrlimit};
 
 use self::levels::Level;
-use self::reader::Reader;
-use crate::cgroup::{Cgroup, CgroupPath, Limits, Psi, RUN_PREFIX, Version};
+use self::reader::CapacityReader;
+use crate::cgroup::{Cgroup, CgroupPath, GroupLimits, Psi, RUN_PREFIX, Version};
 use crate::headroom::{self, MachineMemory, is_swappiness_zero};
 use crate::kernel_file;
 
@@ -33,7 +33,7 @@ pub fn processors() -> NonZeroUsize {
 /// The memory in bytes that is available without swapping, according to the system and the
 /// limits of control groups. `None` if unknown.
 pub fn available_memory_bytes() -> Option<u64> {
-    Memory::find().available_bytes()
+    MemoryGauge::find().available_bytes()
 }
 
 /// The memory of the machine, without the limits of control groups. `None` if unknown.
@@ -73,14 +73,14 @@ pub fn program_bytes() -> Option<u64> {
 /// How long [`machine_without_delay`] waits for a reading.
 const READING_TIME_MAX: Duration = Duration::from_millis(10);
 
-static READER: OnceLock<Arc<Reader<Option<MachineMemory>>>> = OnceLock::new();
+static READER: OnceLock<Arc<CapacityReader<Option<MachineMemory>>>> = OnceLock::new();
 
 /// Under gVisor, starts a thread for [`machine_without_delay`]. There, a read of `/proc/meminfo` can take most of a second
 /// while programs grow fast, which is just when they have to be watched.
 pub fn start_reader() {
     if crate::host::is_gvisor()
         && READER.get().is_none()
-        && let Ok(reader) = Reader::start(machine)
+        && let Ok(reader) = CapacityReader::start(machine)
     {
         READER.get_or_init(|| reader);
     }
@@ -98,7 +98,7 @@ pub fn default_budget_of(available_bytes: u64) -> u64 {
 
 /// The memory that this process may use, for repeated measurements.
 #[derive(Debug, Clone)]
-pub struct Memory {
+pub struct MemoryGauge {
     /// This process's control groups and their ancestors, of the hierarchies that set a limit.
     levels: Vec<Level>,
     /// The inode of the control group with the lowest limit.
@@ -110,7 +110,7 @@ pub struct Memory {
     own: Vec<Cgroup>,
 }
 
-impl Memory {
+impl MemoryGauge {
     pub fn find() -> Self {
         let mut paths = CgroupPath::own();
         paths.dedup_by_key(|path| path.version);
@@ -274,9 +274,9 @@ pub(crate) fn is_common_slice(group: &Path) -> bool {
 
 /// The limits of `group`. The group of a Tripod command counts as unlimited: its limits follow its current use, so they
 /// do not show how much it can get.
-fn limits(group: &Cgroup) -> Limits {
+fn limits(group: &Cgroup) -> GroupLimits {
     if is_of_command(group) {
-        Limits { hard_bytes: None, soft_bytes: None }
+        GroupLimits { hard_bytes: None, soft_bytes: None }
     } else {
         group.limits()
     }
@@ -303,8 +303,8 @@ mod tests {
 
     use super::*;
 
-    fn unlimited() -> Memory {
-        Memory { levels: Vec::new(), tightest: None, shared: Vec::new(), own: Vec::new() }
+    fn unlimited() -> MemoryGauge {
+        MemoryGauge { levels: Vec::new(), tightest: None, shared: Vec::new(), own: Vec::new() }
     }
 
     #[test]
@@ -315,7 +315,7 @@ mod tests {
         write("proc/pressure/memory", "full avg10=40.00\n");
         let group =
             Cgroup { version: Version::V2, directory: root.path().into(), hides_ancestors: false };
-        let memory = Memory { levels: vec![Level::new(group)], ..unlimited() };
+        let memory = MemoryGauge { levels: vec![Level::new(group)], ..unlimited() };
         let percent_with = |available_kib: u64, mapped_kib: u64| {
             let rows = format!("MemAvailable: {available_kib} kB\nMapped: {mapped_kib} kB\n");
             write("proc/meminfo", &format!("MemTotal: 1000 kB\n{rows}"));

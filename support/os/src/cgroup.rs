@@ -50,7 +50,7 @@ pub struct Cgroup {
 
 /// The memory limits of a group; `None` for no limit.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct GroupLimits {
     pub hard_bytes: Option<u64>,
     /// Above this, the kernel slows the processes down and reclaims memory.
     pub soft_bytes: Option<u64>,
@@ -110,12 +110,12 @@ impl CgroupPath {
 
 impl Cgroup {
     /// The limits of the group, and in version 1 of its hidden ancestors. Version 2 does not tell those.
-    pub fn limits(&self) -> Limits {
+    pub fn limits(&self) -> GroupLimits {
         let (hard_bytes, soft_bytes) = match self.version {
             Version::V1 => (self.limit_of_version_1("memory.limit_in_bytes", "memory"), None),
             Version::V2 => (self.read_bytes("memory.max"), self.read_bytes("memory.high")),
         };
-        Limits { hard_bytes, soft_bytes }
+        GroupLimits { hard_bytes, soft_bytes }
     }
 
     /// Whether the limit of the group is that of an ancestor which the mount does not show.
@@ -172,7 +172,7 @@ impl Cgroup {
     }
 }
 
-impl Limits {
+impl GroupLimits {
     pub fn lowest_bytes(self) -> Option<u64> {
         self.hard_bytes.into_iter().chain(self.soft_bytes).min()
     }

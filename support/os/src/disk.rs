@@ -91,7 +91,7 @@ pub fn reserve(file: &File, len: u64) -> io::Result<()> {
 
 /// The size of a file system.
 #[derive(Clone, Copy, Debug)]
-pub struct Capacity {
+pub struct DiskCapacity {
     pub total_bytes: u64,
     /// The space that is left for ordinary users.
     pub free_bytes: u64,
@@ -100,11 +100,11 @@ pub struct Capacity {
 /// The size of the file system that contains `path`; `None` if it reports no size, and on systems other than Unix.
 #[cfg(any(feature = "disk", feature = "program"))]
 #[cfg_attr(any(miri, not(unix)), allow(unused_variables, reason = "it does not tell"))]
-pub fn capacity(path: &std::path::Path) -> Option<Capacity> {
+pub fn capacity(path: &std::path::Path) -> Option<DiskCapacity> {
     cfg_select! {
         all(unix, not(miri)) => {
             let disk = rustix::fs::statvfs(path).ok().filter(|disk| disk.f_blocks > 0)?;
-            Some(Capacity {
+            Some(DiskCapacity {
                 total_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
                 free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
             })

@@ -20,14 +20,14 @@ pub mod cgroup;
 pub mod daemons;
 pub mod delegation;
 pub mod descriptor_table;
-pub mod doom;
 pub mod ending;
-pub mod fate;
 #[cfg(target_os = "freebsd")]
 pub(crate) mod freebsd;
 pub mod groups;
 pub mod inherited;
 pub mod job_terminal;
+pub mod kill_at_exit;
+pub mod kill_detector;
 pub mod launch;
 pub mod leaks;
 pub mod locks;

@@ -14,20 +14,20 @@ pub use rustix::process::Signal;
 
 pub mod pipe;
 
-/// A bit for each signal that ever had an [`Action`] with a handler.
+/// A bit for each signal that ever had an [`SignalAction`] with a handler.
 static HANDLED: AtomicU64 = AtomicU64::new(0);
 
 fn bit(signal: i32) -> u64 {
     1_u64.rotate_left(signal.cast_unsigned())
 }
 
-/// Removes the handlers of all [`Action`]s, as an exec would, and discards their pending signals: a child gets the
+/// Removes the handlers of all [`SignalAction`]s, as an exec would, and discards their pending signals: a child gets the
 /// terminal's signals until it has left the process group. It writes to no memory but its stack.
 #[cfg(target_os = "linux")]
 pub(crate) fn reset_handlers() {
     let handled = HANDLED.load(Ordering::SeqCst);
     for signal in numbers().filter(|signal| handled & bit(*signal) != 0) {
-        if Action::of(libc::SIG_IGN, 0).install(signal).0.sa_sigaction != libc::SIG_IGN {
+        if SignalAction::of(libc::SIG_IGN, 0).install(signal).0.sa_sigaction != libc::SIG_IGN {
             reset(signal);
         }
     }
@@ -49,12 +49,12 @@ pub(crate) fn numbers() -> std::ops::RangeInclusive<i32> {
 }
 
 /// Gives `signal` its default action, and returns the previous one.
-pub(crate) fn reset(signal: i32) -> Action {
-    Action::of(libc::SIG_DFL, 0).install(signal)
+pub(crate) fn reset(signal: i32) -> SignalAction {
+    SignalAction::of(libc::SIG_DFL, 0).install(signal)
 }
 
 pub(crate) fn ignore(signal: i32) {
-    Action::of(libc::SIG_IGN, 0).install(signal);
+    SignalAction::of(libc::SIG_IGN, 0).install(signal);
 }
 
 /// Whether `signal` has arrived while it is blocked.
@@ -65,9 +65,9 @@ pub(crate) fn is_pending(signal: i32) -> bool {
 }
 
 /// The action that a process takes when a signal arrives.
-pub(crate) struct Action(libc::sigaction);
+pub(crate) struct SignalAction(libc::sigaction);
 
-impl Action {
+impl SignalAction {
     /// # Safety
     /// `handler` must be safe to run at any moment (signal-safety(7)).
     pub(crate) unsafe fn calling(

@@ -17,7 +17,7 @@ use std::{env, panic, process};
 
 use self::lanes::{BLOCK_BYTES, CHECKSUM_COPIES, LANES_MAX, Lanes, STRIPES_MAX, SUMS_BYTES};
 use self::layout::{ClassLayout, HEADER_BYTES};
-use self::sums::Sums;
+use self::sums::BudgetSums;
 use self::sys::{PAGE_BYTES_MIN, REGION_ALIGN};
 
 #[path = "../../../crates/tripod-memory/src/accounting/handle.rs"]
@@ -134,7 +134,7 @@ fn sums_never_wrap(inputs: Inputs) -> Option<bool> {
     let [limit, charged, reserved, bytes, of_reservation, removed, way, _] =
         inputs.map(|word| word as u64);
     assume(reserved <= charged && of_reservation <= bytes && removed <= reserved)?;
-    let before = Sums { charged, reserved, peak: charged, ..Sums::new(limit) };
+    let before = BudgetSums { charged, reserved, peak: charged, ..BudgetSums::new(limit) };
     let mut sums = before;
     let is_within_limit = match way {
         0 => {

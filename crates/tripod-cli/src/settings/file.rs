@@ -6,7 +6,7 @@ use toml::de::DeTable;
 use tripod_machine::ledger::settings::{TABLE, text_of};
 use tripod_text::text_file::{self, Lines, lookalike};
 
-use super::{Origin, Setting, SettingProblem, SettingsError};
+use super::{Setting, SettingOrigin, SettingProblem, SettingsError};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -19,7 +19,8 @@ pub(super) fn read(path: &Path, is_user_file: bool) -> Result<Vec<Setting>, Sett
     let text = text_file::read(path, FILE_BYTES_MAX)
         .map_err(|error| SettingsError::Read { path: path.to_owned(), error })?;
     let lines = Lines::of(&text);
-    let origin = |start: usize| Origin::File { file: path.to_owned(), line: lines.at(start) };
+    let origin =
+        |start: usize| SettingOrigin::File { file: path.to_owned(), line: lines.at(start) };
     let table = DeTable::parse(&text).map_err(|error| {
         let start = error.span().map_or(0, |span| span.start);
         let lookalike = lookalike(&text, lines.at(start));

@@ -11,7 +11,7 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
 use super::output::{RECORD_VERSION, print_or, write_json};
-use crate::settings::{self, Origin, Setting};
+use crate::settings::{self, Setting, SettingOrigin};
 use tripod_batch::overwrite::ProtectedFiles;
 
 /// The column in which the origins begin.
@@ -49,8 +49,8 @@ pub(super) fn run(args: &ConfigArgs, mut options: Command) -> VerbResult {
     settings::flags(&options, &settings).map_err(Failure::usage)?;
     // Protect only the files that contain settings. An empty file may be the output, as in `tripod config > tripod.toml`.
     let files = settings.iter().filter_map(|setting| match &setting.origin {
-        Origin::File { file, .. } => Some(file),
-        Origin::Variable { .. } => None,
+        SettingOrigin::File { file, .. } => Some(file),
+        SettingOrigin::Variable { .. } => None,
     });
     ProtectedFiles::default().add_all("the settings file", files).check_stdout()?;
     let options: Vec<_> =
@@ -73,7 +73,7 @@ struct EffectiveSetting<'a> {
     value: Option<Cow<'a, str>>,
     /// Where the value was set; `None` for the default value.
     #[serde(flatten)]
-    origin: Option<&'a Origin>,
+    origin: Option<&'a SettingOrigin>,
     #[serde(skip)]
     help: String,
 }

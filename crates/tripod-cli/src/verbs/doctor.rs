@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use tripod_machine::ledger::{Settings, Viewer};
-use tripod_os::capacity::{self, Memory};
+use tripod_os::capacity::{self, MemoryGauge};
 use tripod_os::host;
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::delegation::NoDelegation;
@@ -56,7 +56,7 @@ pub(super) fn run() -> VerbResult {
 type Line = (&'static str, String);
 
 fn budget(settings: &Settings) -> Vec<Line> {
-    let memory = Memory::find();
+    let memory = MemoryGauge::find();
     let available = memory
         .available_bytes()
         .map_or("an unknown amount".to_owned(), |bytes| Size(bytes).to_string());

@@ -9,12 +9,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
 use clap::{Args, Command, FromArgMatches};
-use tripod_batch::input::Source;
-use tripod_batch::tasks::Work;
+use tripod_batch::input::ArgumentSource;
+use tripod_batch::tasks::BatchWork;
 use tripod_batch::template::{Shell, Template};
 use tripod_gnu::Batch;
 use tripod_gnu::getopt::{GivenOptions, OptionError};
-use tripod_machine::estimates::Kind;
+use tripod_machine::estimates::CommandKind;
 use tripod_os::process;
 use tripod_text::failure::Failure;
 
@@ -28,12 +28,12 @@ const SETTINGS: [&str; 4] = ["mem", "task-mem", "priority", "no-learn"];
 pub(super) fn run(mut launch: Launch, batch: Batch) -> Result<ExitCode, Failure> {
     let Batch { front_end, template, commands } = batch;
     let options = Box::new(launch.command_options()?);
-    let kind = (!template.is_empty()).then(|| Kind::of(&template));
-    let work = Work::Map { template: Template::of_lines(Shell::default()), kind, options };
+    let kind = (!template.is_empty()).then(|| CommandKind::of(&template));
+    let work = BatchWork::Map { template: Template::of_lines(Shell::default()), kind, options };
     launch.front_end = Some(front_end);
     launch.limits = launch.limits.softened();
     process::spare_leftovers();
-    launch.run(&work, Source::Stream(commands), &template)
+    launch.run(&work, ArgumentSource::Stream(commands), &template)
 }
 
 /// The options of a run: the settings, and Tripod's own options among `given`.

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use tripod_machine::{allocation, ledger};
 use tripod_os::process;
-use tripod_os::process::supervisor::{self, Role};
-use tripod_runner::{Limits, RESERVATION_BYTES_MIN};
+use tripod_os::process::supervisor::{self, ForkRole};
+use tripod_runner::{RESERVATION_BYTES_MIN, RunnerLimits};
 use tripod_text::console::{ignore_broken_pipe, say};
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::Size;
@@ -22,12 +22,12 @@ use tripod_text::units::Size;
 pub(crate) use args::{BatchArgs, PerMachine, RUN_HEADING};
 use fleet::FleetRequest;
 use tripod_batch::engine::{self, Advice, BatchPlan, FrontEnd, Reporting, StartError};
-use tripod_batch::input::Source;
+use tripod_batch::input::ArgumentSource;
 use tripod_batch::log::identity::Identity;
 use tripod_batch::log::journal::{LogDirChoice, Resume, RunLogDir, RunLogDirError};
 use tripod_batch::output::joblog::Joblog;
 use tripod_batch::output::{Hosts, OptionTemplates, ProgressMode, TagOption};
-use tripod_batch::tasks::{CommandOptions, Work};
+use tripod_batch::tasks::{BatchWork, CommandOptions};
 use tripod_batch::template::Syntax;
 
 mod args;
@@ -73,7 +73,7 @@ pub(super) struct Launch {
     pub(super) args: BatchArgs,
     /// The identity of the run's work. The verb adds its own options to it.
     pub(super) identity: Identity,
-    pub(super) limits: Limits,
+    pub(super) limits: RunnerLimits,
     pub(super) ledger: ledger::Settings,
     pub(super) templates: OptionTemplates,
     /// A warning to print before the first command.
@@ -144,7 +144,7 @@ impl Launch {
     /// of the budget.
     pub(super) fn reserve_blocks(&mut self, block_bytes: usize) -> Result<NonZeroUsize, Failure> {
         let block_bytes = block_bytes as u64;
-        let Limits { jobs, budget_bytes, .. } = self.limits;
+        let RunnerLimits { jobs, budget_bytes, .. } = self.limits;
         // Half of the budget stays for the commands.
         let fitting = usize::try_from(budget_bytes / 2 / block_bytes).unwrap_or(usize::MAX);
         let spare = self.fleet.as_ref().map_or(1, |fleet| WORKER_BLOCKS * fleet.workers());
@@ -158,7 +158,12 @@ impl Launch {
 
     /// Runs `work` for the arguments of `source`, or only prints its commands, and returns the exit code. A later run
     /// can resume this one if it has the same `command`.
-    pub(super) fn run(self, work: &Work, mut source: Source, command: &[OsString]) -> VerbResult {
+    pub(super) fn run(
+        self,
+        work: &BatchWork,
+        mut source: ArgumentSource,
+        command: &[OsString],
+    ) -> VerbResult {
         let Self {
             args,
             mut identity,
@@ -214,13 +219,13 @@ impl Launch {
 }
 
 /// Forks into a supervisor and the process that runs the engine. If either dies, the other kills all commands.
-fn supervise(work: &Work, reporting: &Reporting, plan: BatchPlan) -> VerbResult {
+fn supervise(work: &BatchWork, reporting: &Reporting, plan: BatchPlan) -> VerbResult {
     if plan.fleet.is_some() {
         supervisor::let_children_finish(tripod_fleet::client::CLEANUP_TIME);
     }
     let signals = match supervisor::split().map_err(LaunchError::Fork)? {
-        Role::Supervisor(code) => return Ok(code),
-        Role::Runner(signals) => signals,
+        ForkRole::Supervisor(code) => return Ok(code),
+        ForkRole::Runner(signals) => signals,
     };
     // The engine does nearly all of its work on one thread.
     tripod_os::memory::share_one_arena();
@@ -241,7 +246,7 @@ fn limits(
     args: &BatchArgs,
     ledger: &ledger::Settings,
     fleet: Option<&FleetRequest>,
-) -> Result<Limits, Failure> {
+) -> Result<RunnerLimits, Failure> {
     let too_small = |option, bytes, example| {
         LaunchError::TooSmall { option, bytes }
             .hint(format!("a bare number counts bytes, write for example {example}"))
@@ -253,10 +258,10 @@ fn limits(
         [given_bytes, args.task_mem].into_iter().flatten().all(|it| it >= RESERVATION_BYTES_MIN)
     }) {
         let jobs = fleet.expected_jobs(args.jobs.as_ref().map(|jobs| &*jobs.text));
-        return Ok(Limits::of_machine(jobs, ledger).ok_or(LaunchError::UnknownMemory)?);
+        return Ok(RunnerLimits::of_machine(jobs, ledger).ok_or(LaunchError::UnknownMemory)?);
     }
-    let given = given_bytes.map(|bytes| Limits::strict(jobs, bytes));
-    let Some(limits) = given.or_else(|| Limits::of_machine(jobs, ledger)) else {
+    let given = given_bytes.map(|bytes| RunnerLimits::strict(jobs, bytes));
+    let Some(limits) = given.or_else(|| RunnerLimits::of_machine(jobs, ledger)) else {
         return Err(LaunchError::UnknownMemory.hint("give a budget with --mem"));
     };
     let budget_bytes = limits.budget_bytes;
@@ -293,7 +298,7 @@ fn listen(args: &BatchArgs) -> Result<Option<(TcpListener, Hosts)>, Failure> {
 fn open_logs(
     args: &BatchArgs,
     identity: Identity,
-    source: &mut Source,
+    source: &mut ArgumentSource,
 ) -> Result<Option<RunLogDir>, Failure> {
     let log = if args.no_log { None } else { open_run_log(args, identity, source)? };
     if let Some(path) = args.output.joblog.as_ref().and_then(Joblog::path) {
@@ -309,7 +314,7 @@ fn open_logs(
 fn open_run_log(
     args: &BatchArgs,
     identity: Identity,
-    source: &mut Source,
+    source: &mut ArgumentSource,
 ) -> Result<Option<RunLogDir>, Failure> {
     let choice = LogDirChoice {
         named: args.log.as_deref(),
@@ -336,7 +341,7 @@ fn log_failure(error: RunLogDirError) -> Failure {
         RunLogDirError::OtherFile { .. } | RunLogDirError::Enclosing { .. } => {
             "choose another directory with --log"
         }
-        RunLogDirError::OtherWork { .. } => "repeat it as it was, or choose a new --log directory",
+        RunLogDirError::OtherWork { .. } => "repeat it was, or choose a new --log directory",
         RunLogDirError::Newer { .. } => "use a newer tripod",
         RunLogDirError::OtherCommand { own: None, .. } => return Failure::usage(error),
         RunLogDirError::OtherCommand { own: Some(log), .. } => {

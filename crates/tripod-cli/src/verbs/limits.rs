@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use tripod_batch::log::machines::Capacity;
+use tripod_batch::log::machines::MachineCapacity;
 use tripod_batch::log::timeline::{AttemptSpan, QueueLength};
 use tripod_batch::log::{RunLog, RunStatus};
 use tripod_batch::output::Summary;
@@ -14,7 +14,7 @@ pub(super) const HANDOVER_MS: u64 = 100;
 /// Why no more commands ran.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Limit {
+pub(super) enum LimitingFactor {
     /// The maximum number of commands was running.
     Jobs,
     /// Under `-j auto`, or by the stated threads of commands, the processors were taken.
@@ -81,7 +81,7 @@ fn describe_jobs(log: &RunLog) -> String {
     }
 }
 
-impl Limit {
+impl LimitingFactor {
     /// Says what the limit was in the run of `log`, and suggests a remedy.
     pub(super) fn describe(self, log: &RunLog) -> String {
         match self {
@@ -143,32 +143,32 @@ impl LimitTimes {
     }
 
     /// The limit that applied longest, and for how many milliseconds.
-    pub(super) fn longest(mut self) -> (Limit, u64) {
+    pub(super) fn longest(mut self) -> (LimitingFactor, u64) {
         let all = [
-            Limit::Jobs,
-            Limit::Processors,
-            Limit::Memory,
-            Limit::Others,
-            Limit::Output,
-            Limit::Workers,
-            Limit::Input,
-            Limit::End,
+            LimitingFactor::Jobs,
+            LimitingFactor::Processors,
+            LimitingFactor::Memory,
+            LimitingFactor::Others,
+            LimitingFactor::Output,
+            LimitingFactor::Workers,
+            LimitingFactor::Input,
+            LimitingFactor::End,
         ];
         let times = all.map(|limit| (limit, *self.ms_mut(limit)));
         // Reverse the order, so that in a tie the earlier limit wins, which is more specific.
         times.into_iter().rev().max_by_key(|(_, ms)| *ms).unwrap_or(times[0])
     }
 
-    fn ms_mut(&mut self, limit: Limit) -> &mut u64 {
+    fn ms_mut(&mut self, limit: LimitingFactor) -> &mut u64 {
         match limit {
-            Limit::Jobs => &mut self.jobs_ms,
-            Limit::Processors => &mut self.processors_ms,
-            Limit::Memory => &mut self.memory_ms,
-            Limit::Others => &mut self.others_ms,
-            Limit::Output => &mut self.output_ms,
-            Limit::Workers => &mut self.workers_ms,
-            Limit::Input => &mut self.input_ms,
-            Limit::End => &mut self.end_ms,
+            LimitingFactor::Jobs => &mut self.jobs_ms,
+            LimitingFactor::Processors => &mut self.processors_ms,
+            LimitingFactor::Memory => &mut self.memory_ms,
+            LimitingFactor::Others => &mut self.others_ms,
+            LimitingFactor::Output => &mut self.output_ms,
+            LimitingFactor::Workers => &mut self.workers_ms,
+            LimitingFactor::Input => &mut self.input_ms,
+            LimitingFactor::End => &mut self.end_ms,
         }
     }
 }
@@ -181,42 +181,45 @@ struct Span {
 }
 
 impl Span {
-    fn limit(&self, log: &RunLog) -> Limit {
+    fn limit(&self, log: &RunLog) -> LimitingFactor {
         let attempts = &log.timeline.attempts;
         let next = attempts.get(attempts.partition_point(|it| it.start_ms < self.until_ms));
         let asked_bytes = next.or(attempts.last()).map_or(0, |it| it.asked_bytes.get());
         let fleet = log.machines.at(self.from_ms);
-        let here = Capacity { workers: 1, jobs: log.jobs, budget_bytes: log.memory_budget_bytes };
-        let Capacity { workers, jobs, budget_bytes } = fleet.unwrap_or(here);
+        let here =
+            MachineCapacity { workers: 1, jobs: log.jobs, budget_bytes: log.memory_budget_bytes };
+        let MachineCapacity { workers, jobs, budget_bytes } = fleet.unwrap_or(here);
         // The workers of `-j auto` begin with a job for each processor.
         let usual = match log.has_auto_jobs {
-            true if fleet.is_some() || self.queue.running < jobs.cast_signed() => Limit::Processors,
-            _ => Limit::Jobs,
+            true if fleet.is_some() || self.queue.running < jobs.cast_signed() => {
+                LimitingFactor::Processors
+            }
+            _ => LimitingFactor::Jobs,
         };
         if workers == 0 && (self.queue.waiting > 0 || self.queue.running > 0) {
-            Limit::Workers
+            LimitingFactor::Workers
         } else if workers > 0 && self.queue.running >= jobs.cast_signed() {
             usual
         } else if self.queue.waiting <= 0 && self.from_ms < log.timeline.read_ms {
-            Limit::Input
+            LimitingFactor::Input
         } else if self.queue.waiting <= 0 || (next.is_none() && log.state() != RunStatus::Running) {
-            Limit::End
+            LimitingFactor::End
         } else if next.is_some_and(|next| self.is_wait_for_others(next)) {
-            Limit::Others
+            LimitingFactor::Others
         } else if next.is_some_and(|next| self.is_wait_for_memory(next)) {
-            Limit::Memory
+            LimitingFactor::Memory
         } else if next.is_some_and(|next| next.has_waited_for_processors) {
-            Limit::Processors
+            LimitingFactor::Processors
         } else if self.reserved_bytes(log) + workers * asked_bytes > budget_bytes {
-            Limit::Memory
+            LimitingFactor::Memory
         } else if self.until_ms - self.from_ms < HANDOVER_MS {
             usual
         } else if fleet
             .is_some_and(|_| log.machines.at(self.until_ms).is_some_and(|it| it.workers != workers))
         {
-            Limit::Workers
+            LimitingFactor::Workers
         } else {
-            Limit::Output
+            LimitingFactor::Output
         }
     }
 

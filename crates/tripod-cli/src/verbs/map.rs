@@ -8,7 +8,7 @@ use std::path::Path;
 
 use tripod_fleet::frame::FilePlace;
 use tripod_machine::allocation::Allocation;
-use tripod_machine::estimates::Kind;
+use tripod_machine::estimates::CommandKind;
 use tripod_os::files;
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::plural;
@@ -18,10 +18,10 @@ use super::launch::fleet::{FleetArgs, WorkDirectory};
 use super::unread_input::{UnreadInput, is_stdin};
 use args::misplaced::{self, quoted};
 use args::{MapArgs, split_lists};
-use tripod_batch::input::{BlockInput, Input, Lack, ListOrigin, Source};
+use tripod_batch::input::{ArgumentSource, BlockInput, Input, Lack, ListOrigin};
 use tripod_batch::overwrite::BatchFiles;
-use tripod_batch::tasks::Work;
-use tripod_batch::template::{Shell, Syntax, Template, TemplateError, Text};
+use tripod_batch::tasks::BatchWork;
+use tripod_batch::template::{NameTemplate, Shell, Syntax, Template, TemplateError};
 
 pub(crate) mod args;
 
@@ -82,7 +82,7 @@ pub(super) fn run(args: MapArgs) -> VerbResult {
     let shell = launch.args.shell.clone().unwrap_or_default();
     let texts = option_texts(&launch, wd.as_deref(), &fleet);
     let rows = input.grouping.count();
-    let opened = Source::open(input, |header, count| {
+    let opened = ArgumentSource::open(input, |header, count| {
         let syntax = Syntax {
             names: header.names.clone(),
             has_loose_names: header.is_loose,
@@ -101,20 +101,21 @@ pub(super) fn run(args: MapArgs) -> VerbResult {
         request.wants_slots = launch.templates.shows_job_slot();
     }
     let parse = |names: &[OsString]| {
-        names.iter().map(|name| Text::parse_name(name, &of_names)).collect::<Result<_, _>>()
+        names.iter().map(|name| NameTemplate::parse_name(name, &of_names)).collect::<Result<_, _>>()
     };
     launch.templates.sent = parse(&fleet.send).map_err(Failure::usage)?;
     launch.templates.returned = parse(&fleet.returns).map_err(Failure::usage)?;
     launch.templates.common.clone_from(&fleet.send_all);
     let (template, kind) = match &command[..] {
         [] => (Template::of_lines(shell), None),
-        words => {
-            (Template::parse(words, &syntax, shell).map_err(Failure::usage)?, Some(Kind::of(words)))
-        }
+        words => (
+            Template::parse(words, &syntax, shell).map_err(Failure::usage)?,
+            Some(CommandKind::of(words)),
+        ),
     };
     protected.check_first_arguments(launch.args.output.joblog.as_ref(), &mut source)?;
     let source = protected.guard(source, template.clone(), &launch.templates);
-    let work = Work::Map { template, kind, options: Box::new(launch.command_options()?) };
+    let work = BatchWork::Map { template, kind, options: Box::new(launch.command_options()?) };
     launch.warning = misplaced::operator_as_word(&command).or_else(|| {
         let others = plural(Allocation::own().other_nodes as usize, "other node");
         (fleet.on.is_empty() && Allocation::own().other_nodes > 0)
@@ -142,7 +143,7 @@ fn lack_of(
     shell: &Shell,
 ) -> Option<Lack> {
     let lack = |syntax: &Syntax| {
-        let of_texts = texts.iter().filter_map(|text| Text::parse(text, syntax).err());
+        let of_texts = texts.iter().filter_map(|text| NameTemplate::parse(text, syntax).err());
         let mut errors =
             Template::check(command, syntax, shell.clone()).err().into_iter().chain(of_texts);
         errors.find_map(|error| match error {

@@ -15,7 +15,7 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
 use super::output::{print_or, write_record};
-use totals::Totals;
+use totals::RunTotals;
 use tripod_batch::log::location::{self, REPORT};
 use tripod_batch::log::{Details, RunLog};
 use tripod_batch::named_files::paths_in;
@@ -59,7 +59,7 @@ pub(super) fn run(args: &ReportArgs) -> VerbResult {
             .add_all("a file of the run,", named_files(&log))
             .check_output("--output", Some(path))?;
     }
-    let totals = Totals::of(&log);
+    let totals = RunTotals::of(&log);
     if args.json {
         return to_stdout(|out| write_record(out, "totals", &totals));
     }

@@ -16,10 +16,10 @@ use tripod_text::printable::one_line;
 use super::launch::{BatchArgs, Launch};
 use super::output::print_or;
 use super::unread_input::{UnreadInput, is_stdin};
-use tripod_batch::input::Source;
+use tripod_batch::input::ArgumentSource;
 use tripod_batch::overwrite::BatchFiles;
 use tripod_batch::tasks::file::{TaskFile, TaskList};
-use tripod_batch::tasks::{RecordStore, Work};
+use tripod_batch::tasks::{BatchWork, RecordStore};
 use tripod_batch::template::Syntax;
 
 const AFTER_HELP: &str = "\
@@ -105,8 +105,9 @@ pub(super) fn run(args: RunArgs) -> VerbResult {
         }
     }
     let _input = (!is_stdin(&file.path)).then(|| UnreadInput::watch("let the task read a file"));
-    let source = Source::given(tasks.iter().map(|task| OsString::from(&task.name)).collect());
-    let work = Work::Tasks { tasks, shell };
+    let source =
+        ArgumentSource::given(tasks.iter().map(|task| OsString::from(&task.name)).collect());
+    let work = BatchWork::Tasks { tasks, shell };
     launch.run(&work, source, &["tripod".into(), "run".into(), file.path.into()])
 }
 

@@ -12,10 +12,10 @@ use std::time::Duration;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args};
 use tripod::queue::cluster::is_member;
-use tripod_os::process::supervisor::{self, Role};
+use tripod_os::process::supervisor::{self, ForkRole};
 use tripod_os::socket::{self, SocketError};
 use tripod_server::members::{FirstToken, Invitation, JoinError, Peers, parse_address, parse_name};
-use tripod_server::{MemberOptions, Options, Requirement, ServeError};
+use tripod_server::{MemberOptions, Requirement, ServeError, ServerOptions};
 use tripod_text::console::{self, LogFormat, say};
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::{parse_duration, parse_memory};
@@ -146,7 +146,7 @@ fn parse_election_timeout(text: &str) -> Result<Duration, Box<dyn Error + Send +
     Ok(is_usable.then_some(timeout).ok_or("it must be from 200ms to 1m")?)
 }
 
-impl From<ServeArgs> for Options {
+impl From<ServeArgs> for ServerOptions {
     fn from(args: ServeArgs) -> Self {
         let member = args.member;
         Self {
@@ -176,10 +176,10 @@ impl From<ServeArgs> for Options {
 pub(super) fn run(args: ServeArgs) -> VerbResult {
     warn_of_member_options(&args);
     let log_format = args.log_format;
-    let options = Options::from(args);
+    let options = ServerOptions::from(args);
     let served = match supervisor::split() {
-        Ok(Role::Supervisor(code)) => return Ok(code),
-        Ok(Role::Runner(signals)) => {
+        Ok(ForkRole::Supervisor(code)) => return Ok(code),
+        Ok(ForkRole::Runner(signals)) => {
             console::detach();
             tripod_server::run(&options, signals, &|url| {
                 announce(&options.directory, url, &options.socket, log_format)

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
-use tripod_machine::estimates::{Kind, Learning};
+use tripod_machine::estimates::{CommandKind, Learning};
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::Elapsed;
 
@@ -107,7 +107,7 @@ pub(super) fn run(args: &WhyArgs) -> VerbResult {
 fn learned(log: &RunLog) -> Option<String> {
     let words: Vec<OsString> = log.template.iter().map(OsString::from).collect();
     let learning = Learning::start(true, |problem| tracing::warn!(problem));
-    learning.describe(&Kind::of(&words)).filter(|_| !log.has_names && !words.is_empty())
+    learning.describe(&CommandKind::of(&words)).filter(|_| !log.has_names && !words.is_empty())
 }
 
 /// The number of the command that the user has `asked` for, by number or by argument. If several commands have that

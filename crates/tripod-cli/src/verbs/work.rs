@@ -12,12 +12,12 @@ use std::time::Duration;
 use clap::Args;
 use tripod::queue::QueueError;
 use tripod_machine::ledger;
-use tripod_os::process::supervisor::{self, Role};
-use tripod_runner::Limits;
+use tripod_os::process::supervisor::{self, ForkRole};
+use tripod_runner::RunnerLimits;
 use tripod_text::console::LogFormat;
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::{parse_duration, parse_memory};
-use tripod_work::{Options, WorkError};
+use tripod_work::{WorkError, WorkOptions};
 
 use super::remote::{QUEUE_HINT, ServerArgs, TOKEN_HINT};
 
@@ -88,13 +88,14 @@ fn parse_lease(text: &str) -> Result<Duration, Box<dyn Error + Send + Sync>> {
 pub(super) fn run(args: WorkArgs) -> VerbResult {
     let (client, variables) = args.server.client_and_variables()?;
     let ledger = ledger::Settings::load().map_err(Failure::usage)?;
-    let limits =
-        Limits::of_options(args.jobs, args.mem, &ledger).ok_or(NoBudget).map_err(Failure::usage)?;
+    let limits = RunnerLimits::of_options(args.jobs, args.mem, &ledger)
+        .ok_or(NoBudget)
+        .map_err(Failure::usage)?;
     let WorkArgs { words, drain, lease, no_learn, fork: forks, .. } = args;
     if forks && !cfg!(target_os = "linux") {
         return Err(Failure::usage(NoForks));
     }
-    let options = Options {
+    let options = WorkOptions {
         client,
         words,
         variables,
@@ -106,8 +107,8 @@ pub(super) fn run(args: WorkArgs) -> VerbResult {
         lease,
     };
     let signals = match supervisor::split().map_err(WorkError::from)? {
-        Role::Supervisor(code) => return Ok(code),
-        Role::Runner(signals) => signals,
+        ForkRole::Supervisor(code) => return Ok(code),
+        ForkRole::Runner(signals) => signals,
     };
     tripod_text::console::detach();
     let runtime = tripod_runner::runtime::current_thread().map_err(WorkError::from)?;

@@ -5,18 +5,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use serde_json::json;
 
-use crate::harness::{Bench, assert_session, stdout, transcript_with};
+use crate::harness::{TestDir, assert_session, stdout, transcript_with};
 use crate::seal::shell;
 use crate::serve::Server;
 
 #[track_caller]
-fn sh(bench: &Bench, line: &str) -> String {
+fn sh(bench: &TestDir, line: &str) -> String {
     let output = shell(bench, &format!("set -e; export TRIPOD_URL=unix:socket; {line}"));
     assert!(output.status.success(), "{line}: {output:?}");
     stdout(&output).trim().to_owned()
 }
 
-fn terminal(bench: &Bench) -> impl Fn(&str) -> String {
+fn terminal(bench: &TestDir) -> impl Fn(&str) -> String {
     |line| {
         transcript_with(
             &shell(bench, &format!("export TRIPOD_URL=unix:socket; {line}")),
@@ -31,7 +31,7 @@ const STATE: &str = "tripod show --json 1; tripod schedules --json; tripod token
 
 #[test]
 fn a_backup_under_load_has_all_that_was_acknowledged() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     assert_eq!(server.get("/v1/backup").status, 403);
     sh(&bench, "tripod queues --add mail; tripod pause mail; tripod add --wait -- true
@@ -102,7 +102,7 @@ fn a_backup_under_load_has_all_that_was_acknowledged() {
 
 #[test]
 fn a_backup_can_be_checked_and_restored_without_running_its_tasks() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     sh(
         &bench,
@@ -126,7 +126,7 @@ fn a_backup_can_be_checked_and_restored_without_running_its_tasks() {
 
 #[test]
 fn the_ids_of_tasks_that_a_repair_discards_are_not_given_again() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     for payload in ["kept", "damaged", "lost"] {
         server.add(&json!({ "payload": payload }));
@@ -140,7 +140,7 @@ fn the_ids_of_tasks_that_a_repair_discards_are_not_given_again() {
 
 #[test]
 fn a_backup_of_version_2_is_restored() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/backup-2");
     sh(&bench, &format!("tripod data restore '{file}' tasks"));
     let server = Server::start(&bench, &[]);

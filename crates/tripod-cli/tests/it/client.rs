@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tripod_testing::{is_installed, skip, wait_until};
 
 use crate::harness::{
-    Ears, assert_session, send, stderr, stdout, transcript_with, within_deadline,
+    PipeReader, assert_session, send, stderr, stdout, transcript_with, within_deadline,
 };
 
 /// A server in a temporary directory; stopped on drop.
@@ -187,7 +187,7 @@ fn ls_waits_only_if_a_server_may_be_on_its_way() {
             "unshare --map-root-user --pid --fork --mount-proc script -qec '{script}' /dev/null"
         );
         stdout(&crate::seal::shell(
-            &crate::harness::Bench::new(),
+            &crate::harness::TestDir::new(),
             &format!("export XDG_RUNTIME_DIR=$PWD; {line}"),
         ))
     };
@@ -575,7 +575,7 @@ fn a_command_that_is_leased_ahead_is_shown_as_queued() {
     for _ in 0..3 {
         server.ok(&["add", "--", "exec > fifo; echo; exec sleep 600"]);
     }
-    Ears::open(&fifo).lines(2);
+    PipeReader::open(&fifo).lines(2);
     wait_until(|| !server.json(&["show", "3"])[0]["lease"].is_null());
     let table = server.ok(&["ls"]);
     let [_, third, second, first] = table.lines().collect::<Vec<_>>()[..] else {

@@ -10,7 +10,7 @@ use serde_json::json;
 use tripod_testing::{until, wait_until};
 
 use crate::browser::Browser;
-use crate::harness::Ears;
+use crate::harness::PipeReader;
 use crate::serve::JSON;
 use lab::{Lab, THREE};
 
@@ -207,7 +207,7 @@ fn a_command_waits_for_its_member_unless_any_may_run_it() {
     lab.found();
     let fifo = lab.bench.fifo();
     lab.sh("a", "tripod add --on any -- 'echo $MACHINE; test -e ../moved || { exec 3> ../fifo; echo $MACHINE >&3; sleep 1000; }'");
-    let (ears, lines) = Ears::open(&fifo).lines(1);
+    let (pipe_reader, lines) = PipeReader::open(&fifo).lines(1);
     let [first, other] = [true, false]
         .map(|is_it| THREE.into_iter().find(|name| (*name == lines[0]) == is_it).unwrap());
     lab.sh(
@@ -230,7 +230,7 @@ fn a_command_waits_for_its_member_unless_any_may_run_it() {
     assert_eq!(followed.next().unwrap(), first);
 
     lab.isolate(first);
-    ears.until_all_are_gone();
+    pipe_reader.until_all_are_gone();
     let second = lab.sh(other, "tripod wait 1; tripod log 1");
     assert_ne!(second, first);
     assert_eq!(Vec::from_iter(followed), [second], "the output is not followed to the next member");

@@ -8,10 +8,12 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use serde_json::{Value, json};
 use tripod_testing::wait_until;
 
-use crate::harness::{Bench, Ears, example, hog, quiet_machine, runner_of, send, within_deadline};
+use crate::harness::{
+    PipeReader, TestDir, example, hog, quiet_machine, runner_of, send, within_deadline,
+};
 
 struct Server {
-    bench: Bench,
+    bench: TestDir,
     child: Child,
     orders: ChildStdin,
     answers: Option<BufReader<ChildStdout>>,
@@ -19,10 +21,10 @@ struct Server {
 
 impl Server {
     fn start(budget_mib: u64, jobs: usize) -> Self {
-        Self::start_on(Bench::new(), budget_mib, jobs)
+        Self::start_on(TestDir::new(), budget_mib, jobs)
     }
 
-    fn start_on(bench: Bench, budget_mib: u64, jobs: usize) -> Self {
+    fn start_on(bench: TestDir, budget_mib: u64, jobs: usize) -> Self {
         let mut command = Command::new(example("commands"));
         command.arg("output").args([budget_mib.to_string(), jobs.to_string()]);
         command.env("TRIPOD_SHARE_DIR", bench.ledger());
@@ -149,7 +151,7 @@ fn output_is_readable_during_the_run_and_limited() {
 fn commands_that_exceed_their_memory_are_rerun_with_more() {
     let folder = tempfile::tempdir().unwrap();
     let machine = quiet_machine();
-    let mut server = Server::start_on(Bench::on_quiet_machine(&machine), 300, 4);
+    let mut server = Server::start_on(TestDir::on_quiet_machine(&machine), 300, 4);
     for id in 1..=4 {
         // All hold 55 MiB before any takes more, so that pauses cannot help.
         let script = format!(
@@ -207,11 +209,11 @@ fn a_cancelled_command_can_clean_up_and_leaves_no_process() {
     let fifo = server.bench.fifo();
     let script = format!("trap 'echo tidy; exit 0' TERM; {TREE} sleep 1000 & wait");
     server.order(&json!({"run": 1, "script": script}));
-    let (ears, _) = Ears::open(&fifo).lines(1);
+    let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
     assert_eq!(server.ask(&json!({"running": null}))["running"], json!([1]));
     let end = server.ask(&json!({"cancel": 1}));
     assert_eq!((&end["ending"], &end["reason"]), (&"cancelled".into(), &"cancelled".into()));
-    assert_eq!(ears.until_all_are_gone(), "");
+    assert_eq!(pipe_reader.until_all_are_gone(), "");
     assert_eq!(server.output("1.1.out"), "tidy\n");
     assert_eq!(server.ask(&json!({"run": 2, "script": ":"}))["ending"], "succeeded");
 }
@@ -222,15 +224,15 @@ fn a_stop_waits_for_commands_until_its_deadline() {
     let fifo = server.bench.fifo();
     // This command ignores SIGTERM.
     server.order(&json!({"run": 1, "script": format!("trap '' TERM; {TREE} sleep 1000")}));
-    let (ears, _) = Ears::open(&fifo).lines(1);
+    let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
     server.order(&json!({"run": 2, "script": "echo up > fifo; sleep 0.2"}));
-    let (ears, _) = ears.lines(1);
+    let (pipe_reader, _) = pipe_reader.lines(1);
     server.order(&json!({"run": 3, "script": "echo never"}));
     server.order(&json!({"stop_ms": 600}));
     let mut answers = server.answers(4);
     assert_eq!(answers.pop().unwrap(), json!({"stopped": [1]}));
     assert_eq!(endings(answers), ["interrupted", "succeeded", "not_started"]);
-    assert_eq!(ears.until_all_are_gone(), "");
+    assert_eq!(pipe_reader.until_all_are_gone(), "");
     assert!(server.child.wait().unwrap().success());
 }
 
@@ -239,14 +241,14 @@ fn kill_9_of_the_server_leaves_no_process() {
     let mut server = Server::start(100, 2);
     let fifo = server.bench.fifo();
     server.order(&json!({"run": 1, "script": format!("{TREE} sleep 1000")}));
-    let (ears, _) = Ears::open(&fifo).lines(1);
+    let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
     send("-KILL", runner_of(server.child.id()).unwrap());
-    assert_eq!(ears.until_all_are_gone(), "");
+    assert_eq!(pipe_reader.until_all_are_gone(), "");
 }
 
 #[test]
 fn a_placeholder_keeps_its_value_where_the_parameters_of_the_script_change() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for script in [
         "f() { echo out/{}; }; f other",
         "function f { echo out/{}; }; f",

@@ -15,7 +15,7 @@ mod tokens;
 use serde_json::{Value, json};
 
 use crate::browser::Browser;
-use crate::harness::{Bench, stdout};
+use crate::harness::{TestDir, stdout};
 use crate::serve::Server;
 
 /// What somebody may call a task.
@@ -48,12 +48,12 @@ fn origin(server: &Server) -> String {
 struct Scene {
     browser: Browser,
     server: Server,
-    bench: Bench,
+    bench: TestDir,
 }
 
 impl Scene {
     fn new() -> Option<Self> {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         Some(Self { browser: Browser::start()?, server: Server::start(&bench, &[]), bench })
     }
 
@@ -96,7 +96,7 @@ const IS_LIVE: &str = "document.querySelector('.state.on') !== null";
 #[test]
 fn the_page_shows_what_a_token_allows() {
     let Some(mut browser) = Browser::start() else { return };
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let token = |name: &str, role: &str| {
         let mut command = bench.tripod("token");
         let output = command.args(["add", "tasks", name, "--role", role]).output().unwrap();
@@ -148,7 +148,7 @@ fn the_page_shows_what_a_token_allows() {
 #[ignore = "slow"]
 fn a_link_signs_in_the_owner_who_may_cancel_a_command() {
     let Some(mut browser) = Browser::start() else { return };
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let client = |verb: &str, arguments: &[&str]| {
         let output = bench.tripod(verb).args(["--server", "unix:socket"]).args(arguments).output();
@@ -188,7 +188,7 @@ fn a_link_signs_in_the_owner_who_may_cancel_a_command() {
 #[ignore = "slow"]
 fn schedules_are_run_paused_and_removed() {
     let Some(mut browser) = Browser::start() else { return };
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let schedule =
         json!({ "cron": "30 2 * * *", "zone": "Europe/Berlin", "task": { "payload": 7 } });

@@ -1,10 +1,10 @@
 //! `tripod doctor`. `cargo xtask verify guest` has the cases with control groups.
 
-use crate::harness::{Bench, stdout};
+use crate::harness::{TestDir, stdout};
 
 #[test]
 fn it_names_the_budget_and_why_the_kernel_does_not_hold_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mut doctor = bench.tripod("doctor");
     // The developer may have shims.
     doctor.env("HOME", bench.home()).env("PATH", "/usr/bin:/bin");
@@ -39,7 +39,7 @@ fn it_names_the_budget_and_why_the_kernel_does_not_hold_it() {
 #[cfg(target_os = "linux")]
 #[ignore = "slow"]
 fn it_runs_under_valgrind() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let arguments = ["--quiet", "--tool=none", env!("CARGO_BIN_EXE_tripod"), "doctor"];
     let Ok(output) = bench.program("valgrind").args(arguments).output() else {
         return tripod_testing::skip("valgrind (Debian package `valgrind`)");

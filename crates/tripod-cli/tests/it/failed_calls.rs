@@ -3,7 +3,7 @@
 
 use tripod_testing::is_installed;
 
-use crate::harness::{Bench, stderr, stdout};
+use crate::harness::{TestDir, stderr, stdout};
 
 const SWEEP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../xtask/verify/sweep/sweep.py");
 
@@ -11,7 +11,7 @@ fn holds(arguments: &str) {
     if !is_installed("python3") {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mut sweep = bench.program(SWEEP);
     sweep.args([env!("CARGO_BIN_EXE_tripod"), "--jobs=1"]).args(shlex::split(arguments).unwrap());
     let output = sweep.output().unwrap();

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use tripod_testing::is_installed;
 
-use crate::harness::{Bench, can_be_another_user, hog, stderr, stdout};
+use crate::harness::{TestDir, can_be_another_user, hog, stderr, stdout};
 
 mod exec;
 mod kubernetes;
@@ -66,7 +66,7 @@ pub(crate) fn check(engine: Option<&str>, script: &str, expected: &str) {
     if engine.is_some() && !can_be_another_user() {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mut command = bench.program("timeout");
     command.args(["--kill-after=5", "900"]);
     command.args(

@@ -7,7 +7,7 @@ use fastrand::Rng;
 use tripod_testing::is_installed;
 
 use crate::harness::{
-    Bench, Ears, assert_session, hog, run_on, send, stderr, stdout, wait, within_deadline,
+    PipeReader, TestDir, assert_session, hog, run_on, send, stderr, stdout, wait, within_deadline,
 };
 use oracle::{Case, Oracle, Verdict, hold};
 
@@ -82,7 +82,7 @@ fn scripts_do_the_same_with_links_of_those_names() {
     }
 }
 
-fn run(bench: &Bench, line: &[&str], input: &'static [u8]) -> Output {
+fn run(bench: &TestDir, line: &[&str], input: &'static [u8]) -> Output {
     let mut command = bench.tripod(line[0]);
     command.args(&line[1..]).env("HOME", bench.home()).env("PARALLEL_SHELL", "sh");
     within_deadline(move || run_on(command, input))
@@ -90,7 +90,7 @@ fn run(bench: &Bench, line: &[&str], input: &'static [u8]) -> Output {
 
 #[test]
 fn a_missing_option_is_refused_by_name_with_the_way_to_do_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     assert_session!(bench.terminal(""), @r"
     $ tripod parallel --nonall touch ::: ran
     exit code: 255
@@ -118,7 +118,7 @@ fn a_missing_option_is_refused_by_name_with_the_way_to_do_it() {
 
 #[test]
 fn there_is_no_summary_and_no_log_unless_asked_for() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     // Settings of `tripod map` would change what the line means.
     std::fs::write(bench.path().join("tripod.toml"), "retries = 5\ntag = true\nquiet = false\n")
         .unwrap();
@@ -134,7 +134,7 @@ fn there_is_no_summary_and_no_log_unless_asked_for() {
 
 #[test]
 fn the_oldest_command_goes_on_beyond_the_budget_with_a_message() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let hog = hog();
     for verb in ["parallel", "xargs"] {
         let output = run(
@@ -150,7 +150,7 @@ fn the_oldest_command_goes_on_beyond_the_budget_with_a_message() {
 
 #[test]
 fn a_hangup_lets_running_commands_finish_and_sigterm_stops_them() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     for (signal, expected, code) in [("-HUP", "a\n", 0), ("-TERM", "", 255)] {
         let mut command = bench.tripod("parallel");
@@ -164,12 +164,12 @@ fn a_hangup_lets_running_commands_finish_and_sigterm_stops_them() {
         ]);
         command.env("PARALLEL_SHELL", "sh").env("HOME", bench.home()).stdin(Stdio::piped());
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let (ears, _) = Ears::open(&fifo).lines(1);
+        let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
         send(signal, child.id());
         let mut note = String::new();
         BufReader::new(child.stderr.take().unwrap()).read_line(&mut note).unwrap();
         let output = wait(child);
-        ears.until_all_are_gone();
+        pipe_reader.until_all_are_gone();
         assert_eq!(
             (stdout(&output).as_str(), output.status.code()),
             (expected, Some(code)),

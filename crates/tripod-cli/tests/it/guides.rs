@@ -10,7 +10,7 @@ use std::process::Command;
 
 use tripod_testing::is_installed;
 
-use crate::harness::{Bench, run_on, stderr, stdout, within_deadline};
+use crate::harness::{TestDir, run_on, stderr, stdout, within_deadline};
 use crate::serve::Server;
 
 struct Page {
@@ -129,7 +129,7 @@ const NOT_RUN: &[(&str, &str)] = &[
 
 /// A user who types the commands.
 struct Reader {
-    bench: Bench,
+    bench: TestDir,
     server: Option<Server>,
     /// The shell variables set so far.
     variables: String,
@@ -138,7 +138,7 @@ struct Reader {
 
 impl Reader {
     fn new() -> Self {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         let programs = bench.home().join("bin");
         fs::create_dir(&programs).unwrap();
         std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_tripod"), programs.join("tripod")).unwrap();
@@ -265,7 +265,7 @@ fn the_commands_of_the_guides_succeed() {
 
 #[test]
 fn every_route_is_in_the_manual() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let document = server.get("/v1/openapi.json").body;
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/formats/serve.md");

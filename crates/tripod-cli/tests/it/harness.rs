@@ -39,14 +39,14 @@ pub(crate) fn lacks_linux() -> bool {
 }
 
 /// A temporary directory to run the binary in.
-pub(crate) struct Bench {
+pub(crate) struct TestDir {
     folder: TempDir,
     /// The home directory, so that the settings and estimates of the user have no effect.
     home: TempDir,
     _machine: Option<RwLockReadGuard<'static, ()>>,
 }
 
-impl Bench {
+impl TestDir {
     pub(crate) fn new() -> Self {
         Self::of(Some(shared_machine()))
     }
@@ -214,9 +214,9 @@ pub(crate) fn within_deadline<T: Send + 'static>(work: impl FnOnce() -> T + Send
 }
 
 /// The reading end of a named pipe that commands hold open while they run.
-pub(crate) struct Ears(BufReader<File>);
+pub(crate) struct PipeReader(BufReader<File>);
 
-impl Ears {
+impl PipeReader {
     /// Waits until the first command has opened the pipe.
     pub(crate) fn open(fifo: &Path) -> Self {
         let fifo = fifo.to_owned();

@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use crate::harness::{Bench, run_on, stderr, stdout};
+use crate::harness::{TestDir, run_on, stderr, stdout};
 
 #[test]
 fn arguments_come_from_standard_input_a_file_or_the_command_line() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("list"), "a\nb c\n").unwrap();
     for (arguments, input) in [
         (&["-kq", "echo", "-a", "list"][..], "ignored as part of the command"),
@@ -26,14 +26,14 @@ fn arguments_come_from_standard_input_a_file_or_the_command_line() {
 
 #[test]
 fn the_number_and_the_parts_of_a_path_are_filled_in() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let output = bench.run(&["-kq", "echo {#} {} {.} {/} {//}", ":::", "d/a.txt", "b.tar.gz"], b"");
     assert_eq!(stdout(&output), "1 d/a.txt d/a a.txt d\n2 b.tar.gz b.tar b.tar.gz .\n");
 }
 
 #[test]
 fn no_arguments_are_no_commands() {
-    let output = Bench::new().run(&["echo"], b"");
+    let output = TestDir::new().run(&["echo"], b"");
     assert!(output.status.success());
     assert!(stderr(&output).contains("0 commands: 0 succeeded"), "{}", stderr(&output));
     assert_eq!(stdout(&output), "");
@@ -45,21 +45,21 @@ fn no_arguments_are_no_commands() {
 fn thousands_of_arguments_each_run_once() {
     let count = std::env::var("TRIPOD_ARGUMENTS").map_or(2000, |count| count.parse().unwrap());
     let input: String = (0..count).map(|i| format!("{i}\n")).collect();
-    let output = Bench::new().run(&["-k", "-j", "4", "echo"], input.as_bytes());
+    let output = TestDir::new().run(&["-k", "-j", "4", "echo"], input.as_bytes());
     // Not assert_eq: nobody wants to read thousands of numbers twice.
     assert!(stdout(&output) == input, "{}", stderr(&output));
 }
 
 #[test]
 fn an_operator_stays_a_word_and_one_line_says_so() {
-    let output = Bench::new().run(&["-k", "echo", "{}", ">", "out", ":::", "a", "b"], b"");
+    let output = TestDir::new().run(&["-k", "echo", "{}", ">", "out", ":::", "a", "b"], b"");
     assert_eq!(stdout(&output), "a > out\nb > out\n");
     assert_eq!(stderr(&output).matches("tripod parallel").count(), 1, "{}", stderr(&output));
 }
 
 #[test]
 fn a_count_of_lines_with_blanks_names_the_option_that_splits_them() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("a file"), "").unwrap();
     for (option, input, count) in [
         ("-L1", "a b\nc d\n", 1),
@@ -74,7 +74,7 @@ fn a_count_of_lines_with_blanks_names_the_option_that_splits_them() {
 
 #[test]
 fn words_are_counted_by_lines_as_xargs_does() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let input = b"a 'b c'\n\n  \nd \ne\nf\\ \ng\nh\\\ni ''\n";
     for count in ["-L1", "-L2", "-n2"] {
         let words = [count, "sh", "-c", "printf '[%s]' \"$@\"; echo", "sh"];
@@ -87,7 +87,7 @@ fn words_are_counted_by_lines_as_xargs_does() {
 
 #[test]
 fn borrowed_options_mean_what_they_do_in_gnu_parallel() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("A"), "a\nb\n").unwrap();
     fs::write(bench.path().join("B"), "1\n2\n").unwrap();
     for (line, expected) in [
@@ -105,7 +105,7 @@ fn borrowed_options_mean_what_they_do_in_gnu_parallel() {
 
 #[test]
 fn a_job_log_is_continued_after_a_plus_and_printed_for_a_dash() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let run = |log, argument| stdout(&bench.run(&["--joblog", log, "true", ":::", argument], b""));
     let commands = |table: String| -> Vec<_> {
         table.lines().map(|line| line.rsplit('\t').next().unwrap().to_owned()).collect()
@@ -119,7 +119,7 @@ fn a_job_log_is_continued_after_a_plus_and_printed_for_a_dash() {
 
 #[test]
 fn a_script_gives_what_bash_gives() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("settings"), "level=9").unwrap();
     let scripts = [
         "[ a == a ] && echo same",
@@ -150,7 +150,7 @@ fn a_script_gives_what_bash_gives() {
 
 #[test]
 fn a_script_that_relies_on_sh_gives_what_sh_gives() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for script in ["echo \"a\\tb\"", "UID=7; echo $UID", "set -e; a=$(false; echo b); echo $a"] {
         let sh = std::process::Command::new("/bin/sh").args(["-c", script]).output().unwrap();
         assert_eq!(stdout(&bench.run(&[":::", script], b"")), stdout(&sh), "{script}");
@@ -159,7 +159,7 @@ fn a_script_that_relies_on_sh_gives_what_sh_gives() {
 
 #[test]
 fn a_name_that_no_column_has_is_refused_with_the_columns() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for (header, said) in [
         ("From,To\nFROM,TO", "\"From\", \"To\""),
         ("from,TO,To", "\"TO\", \"To\""),
@@ -182,7 +182,7 @@ fn a_name_that_no_column_has_is_refused_with_the_columns() {
 
 #[test]
 fn a_table_may_be_saved_in_any_usual_way() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for table in [
         "sample_id,note\na,\"x, y\"\nb,z\n",
         "sample_id,note\r\n,\r\na,\"x, y\"\n\n  \n\"\",\r\nb,z\r\n,\r\n",
@@ -204,7 +204,7 @@ fn a_table_may_be_saved_in_any_usual_way() {
 
 #[test]
 fn a_table_is_read_in_another_way_only_if_the_command_needs_that() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for (options, table, expected) in [
         (&["--csv", "echo {1}"][..], "a;b\n", "a;b\n"),
         (&["--csv", "echo {2}"], "a;b\n", "b\n"),
@@ -225,7 +225,7 @@ fn a_table_is_read_in_another_way_only_if_the_command_needs_that() {
 
 #[test]
 fn only_the_command_fails_whose_argument_would_become_code() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let script = "sqlite3() { echo \"$2\"; }; sqlite3 db \"select '{}'\"";
     let arguments = ["-k", script, ":::", "a b", "'; drop table t; --", "c"];
     let output = bench.run(&arguments, b"");
@@ -244,13 +244,13 @@ fn only_the_command_fails_whose_argument_would_become_code() {
 #[test]
 fn braces_of_other_programs_stay_text_beside_columns() {
     let script = "v=1; echo {from} ${v} %{code} \\{text} | awk '{print}'";
-    let output = Bench::new().run(&["--csv", "--header", ":", script], b"from\na\n");
+    let output = TestDir::new().run(&["--csv", "--header", ":", script], b"from\na\n");
     assert_eq!(stdout(&output), "a 1 %{code} {text}\n", "{}", stderr(&output));
 }
 
 #[test]
 fn lines_may_end_in_cr() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let table =
         bench.run(&["-k", "--csv", "--header", ":", "echo {to}"], b"from,to\ra,\"b\nc\"\rd,e\r");
     assert_eq!(stdout(&table), "b\nc\ne\n");
@@ -259,7 +259,7 @@ fn lines_may_end_in_cr() {
 
 #[test]
 fn a_long_column_that_the_command_does_not_use_does_no_harm() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let long = "A".repeat(200_000);
     for (options, table) in [
         (&["--colsep", "\\t+"][..], format!("a\t{long}\t\tx\nb\tshort\ty\n")),
@@ -279,7 +279,7 @@ fn a_long_column_that_the_command_does_not_use_does_no_harm() {
 
 #[test]
 fn a_long_line_gives_all_its_words() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let words: Vec<_> = (0..2000).map(|number| format!("{number:0100}")).collect();
     for option in ["-X", "-L1"] {
         let output =
@@ -291,13 +291,13 @@ fn a_long_line_gives_all_its_words() {
 #[test]
 fn only_the_command_fails_that_uses_a_value_too_long_for_the_system() {
     let input = format!("a\n{}\nb\n", "x".repeat(7 << 20));
-    let output = Bench::new().run(&["-k", "echo"], input.as_bytes());
+    let output = TestDir::new().run(&["-k", "echo"], input.as_bytes());
     assert_eq!((output.status.code(), &*stdout(&output)), (Some(1), "a\nb\n"));
 }
 
 #[test]
 fn input_that_cannot_be_split_is_refused_with_its_place() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("stray"), "a\n\"b\nc\n").unwrap();
     for (line, printed, said) in [
         ("map -a /dev/zero echo", "", "/dev/zero: line 1 is longer than 16 MiB"),

@@ -7,14 +7,14 @@ use std::os::unix::process::ExitStatusExt;
 use serde_json::Value;
 
 use crate::harness::{
-    Bench, as_other_user, assert_session, can_be_another_user, run_on, send, stderr, stdout, wait,
-    within_deadline,
+    TestDir, as_other_user, assert_session, can_be_another_user, run_on, send, stderr, stdout,
+    wait, within_deadline,
 };
 use crate::seal::{command, done, shell, tripod, two_people};
 use crate::terminal::Terminal;
 
 /// The number of keys in a file without a password.
-pub(crate) fn key_count(bench: &Bench, file: &str) -> usize {
+pub(crate) fn key_count(bench: &TestDir, file: &str) -> usize {
     count(&done(bench, &["key", "show", "--json", "--keys", file], b""))
 }
 
@@ -24,8 +24,8 @@ fn count(shown: &[u8]) -> usize {
 }
 
 /// Creates the password files `right` and `wrong`.
-fn passwords() -> Bench {
-    let bench = Bench::new();
+fn passwords() -> TestDir {
+    let bench = TestDir::new();
     for (name, password) in [("right", "correct horse\n"), ("wrong", "battery staple\n")] {
         fs::write(bench.path().join(name), password).unwrap();
         set_mode(&bench, name, 0o600);
@@ -33,13 +33,13 @@ fn passwords() -> Bench {
     bench
 }
 
-fn set_mode(bench: &Bench, name: &str, mode: u32) {
+fn set_mode(bench: &TestDir, name: &str, mode: u32) {
     fs::set_permissions(bench.path().join(name), Permissions::from_mode(mode)).unwrap();
 }
 
 #[test]
 fn an_old_key_opens_old_files_after_a_rotation() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     done(&bench, &["key", "generate"], b"");
     let old = done(&bench, &["seal"], b"old");
     done(&bench, &["key", "rotate"], b"");
@@ -96,7 +96,7 @@ fn an_export_replaces_no_file() {
 
 #[test]
 fn generate_does_not_replace_keys_that_were_just_created() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let slow = command(&bench, &["key", "generate", "--password-file", "fifo"]).spawn().unwrap();
     // When it opens the password file, it has already found that there are no keys.
@@ -154,7 +154,7 @@ fn an_export_can_have_another_password() {
 
 #[test]
 fn an_interrupted_prompt_restores_the_terminal() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for signal in ["-INT", "-TERM", "-HUP", "-QUIT"] {
         let terminal = Terminal::new();
         let asking = terminal.run(&command(&bench, &["key", "generate", "--password"]));
@@ -169,7 +169,7 @@ fn an_interrupted_prompt_restores_the_terminal() {
 
 #[test]
 fn the_prompt_is_repeated_after_a_suspension() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let terminal = Terminal::new();
     let asking = terminal.run(&command(&bench, &["key", "generate", "--password"]));
     terminal.read_until("New password");
@@ -197,7 +197,7 @@ fn keys_are_never_overwritten_in_place() {
 
 #[test]
 fn keys_are_not_written_to_a_file_that_others_can_read() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let generated = shell(&bench, "tripod key generate --keys /dev/stdout > keys");
     assert_eq!(
         (generated.status.code(), fs::read(bench.path().join("keys")).unwrap().len()),

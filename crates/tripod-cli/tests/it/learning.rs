@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use crate::harness::{Bench, stderr};
+use crate::harness::{TestDir, stderr};
 
 /// The record of each command that started, from the latest run log.
-fn started(bench: &Bench) -> Vec<serde_json::Value> {
+fn started(bench: &TestDir) -> Vec<serde_json::Value> {
     let runs = fs::read_dir(bench.path().join(".tripod/runs")).unwrap();
     let latest = runs.map(|entry| entry.unwrap().path()).max().unwrap();
     let events = fs::read_to_string(latest.join("events.jsonl")).unwrap();
@@ -15,7 +15,7 @@ fn started(bench: &Bench) -> Vec<serde_json::Value> {
 
 #[test]
 fn the_next_run_knows_what_commands_take_and_starts_the_longest_first() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for (name, kib) in [("a", 1), ("b", 900), ("c", 4)] {
         fs::write(bench.path().join(name), vec![b'x'; kib << 10]).unwrap();
     }
@@ -41,7 +41,7 @@ fn the_next_run_knows_what_commands_take_and_starts_the_longest_first() {
 
 #[test]
 fn a_damaged_memory_is_said_once_and_set_aside() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let learned = bench.home().join("tripod/learned");
     fs::create_dir_all(learned.parent().unwrap()).unwrap();
     fs::write(&learned, "what?").unwrap();
@@ -55,7 +55,7 @@ fn a_damaged_memory_is_said_once_and_set_aside() {
 
 #[test]
 fn one_job_keeps_the_order_whatever_was_learned_and_whatever_runs_again() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for (name, bytes) in [("a", 1 << 10), ("b", 1 << 20), ("c", 4 << 20)] {
         std::fs::write(bench.path().join(name), vec![0; bytes]).unwrap();
     }
@@ -73,7 +73,7 @@ fn one_job_keeps_the_order_whatever_was_learned_and_whatever_runs_again() {
 
 #[test]
 fn one_job_runs_tasks_in_the_order_of_their_file() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tasks = "[task.a]\ncommand = 'printf a >> order'\n\
         [task.b]\ncommand = 'printf b >> order; : > made'\nafter = 'a'\noutputs = ['made']\n\
         [task.c]\ncommand = 'printf c >> order'\n";

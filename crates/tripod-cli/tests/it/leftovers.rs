@@ -4,7 +4,7 @@ use std::path::Path;
 
 use tripod_testing::is_installed;
 
-use crate::harness::{Bench, lacks_linux, stderr, stdout};
+use crate::harness::{TestDir, lacks_linux, stderr, stdout};
 
 /// `sh hold NAME` is a command that keeps the lock NAME and writes its process ID to `fifo`. `state NAME` asks the kernel
 /// about that lock. `crash` waits for such a command, and kills both processes of the last job at once.
@@ -23,7 +23,7 @@ fn check(script: &str, expected: &str) {
     if !is_installed("pgrep") {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     bench.fifo();
     let programs = Path::new(env!("CARGO_BIN_EXE_tripod")).parent().unwrap();
     let mut bash = bench.program("timeout");

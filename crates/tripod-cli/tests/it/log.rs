@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use crate::harness::{Bench, run_on, stderr, stdout};
+use crate::harness::{TestDir, run_on, stderr, stdout};
 
 /// The events of the log in `folder`.
 fn events(folder: &Path) -> Vec<serde_json::Value> {
@@ -13,7 +13,7 @@ fn events(folder: &Path) -> Vec<serde_json::Value> {
 
 #[test]
 fn a_run_leaves_a_log_of_what_it_did() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let program = "printf 'out %s\\n' {}; [ {} != b ] || { echo why >&2; exit 3; }; : two\n: lines";
     let output = bench.run(&["-kj1", program, ":::", "a", "b"], b"");
     assert_eq!(output.status.code(), Some(1));
@@ -59,7 +59,7 @@ fn a_run_leaves_a_log_of_what_it_did() {
 
 #[test]
 fn only_long_outputs_have_files_of_their_own() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let program = "printf '%*s\\n' {} x; echo {} >&2";
     let sizes = ["10", "70000", "60000", "3000000"];
     let run = |more: &[&str]| bench.run(&[more, &["-kq", program, ":::"], &sizes].concat(), b"");
@@ -81,7 +81,7 @@ fn only_long_outputs_have_files_of_their_own() {
 
 #[test]
 fn commands_whose_output_was_lost_run_again() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let program = "echo {} >> ran; echo out {}";
     let run =
         |more: &[&str]| bench.run(&[more, &["-kqj1", program, ":::", "a", "b"]].concat(), b"");
@@ -95,7 +95,7 @@ fn commands_whose_output_was_lost_run_again() {
 
 #[test]
 fn lost_output_stays_lost_when_more_is_added() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let run = |more: &[&str], arguments: &[&str]| {
         let words = [more, &["-kqj1", "echo out {}", ":::"], arguments].concat();
         stdout(&bench.run(&words, b""))
@@ -111,7 +111,7 @@ fn lost_output_stays_lost_when_more_is_added() {
 #[test]
 fn files_that_are_not_of_a_log_are_not_touched() {
     for (name, text) in [("events.jsonl", "{\"x\":1}"), ("lock", "key")] {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         let file = bench.path().join("d").join(name);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(&file, text).unwrap();
@@ -124,7 +124,7 @@ fn files_that_are_not_of_a_log_are_not_touched() {
 
 #[test]
 fn a_log_can_share_its_directory_with_the_arguments() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::create_dir(bench.path().join("output")).unwrap();
     fs::write(bench.path().join("output/data"), "").unwrap();
     let run = || bench.run(&["-kq", "--log", ".", "echo"], b"a\noutput/data\nlock\n./lock\n7\n");
@@ -136,7 +136,7 @@ fn a_log_can_share_its_directory_with_the_arguments() {
 
 #[test]
 fn a_named_log_that_cannot_be_written_is_worth_a_refusal() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::create_dir(bench.path().join("d")).unwrap();
     std::os::unix::fs::symlink("/nowhere", bench.path().join("d/output")).unwrap();
     let output = bench.run(&["--log", "d", "echo", ":::", "a"], b"");
@@ -145,7 +145,7 @@ fn a_named_log_that_cannot_be_written_is_worth_a_refusal() {
 
 #[test]
 fn a_run_that_could_not_start_is_not_the_latest() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     assert!(bench.run(&["-q", "echo {} >> ran", ":::", "a"], b"").status.success());
     let failing = bench.map(&["--tty", "true", ":::", "x"]);
     // A session of its own has no terminal.
@@ -160,7 +160,7 @@ fn a_run_that_could_not_start_is_not_the_latest() {
 
 #[test]
 fn a_log_in_any_place_is_no_argument_of_its_own_run() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("a"), "").unwrap();
     let mut command = bench.tripod("map");
     command.args(["-k", "--logs", "home", "echo"]).env("XDG_STATE_HOME", bench.path().join("s"));
@@ -175,7 +175,7 @@ fn a_log_in_any_place_is_no_argument_of_its_own_run() {
 
 #[test]
 fn logs_can_go_to_the_home_directory_and_are_found_there() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let work = bench.path().join("work");
     let home = bench.path().join("home");
     fs::create_dir_all(&work).unwrap();
@@ -202,7 +202,7 @@ fn logs_can_go_to_the_home_directory_and_are_found_there() {
 
 #[test]
 fn each_run_has_a_directory_of_its_own_unless_one_is_named_or_none_is_wanted() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for _ in 0..2 {
         assert!(bench.run(&["true", ":::", "a"], b"").status.success());
     }
@@ -217,7 +217,7 @@ fn each_run_has_a_directory_of_its_own_unless_one_is_named_or_none_is_wanted() {
 
 #[test]
 fn only_a_log_that_was_asked_for_is_worth_a_refusal() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join(".tripod"), "in the way").unwrap();
     let output = bench.run(&["-q", "echo", ":::", "a"], b"");
     assert_eq!((output.status.code(), stdout(&output)), (Some(0), "a\n".to_owned()));
@@ -233,7 +233,7 @@ fn only_a_log_that_was_asked_for_is_worth_a_refusal() {
 
 #[test]
 fn a_log_that_is_taken_away_does_not_stop_the_run() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let program = "rm -rf .tripod; echo {}";
     let output = bench.run(&["-kq", program, ":::", "a", "b", "c"], b"");
     assert_eq!((output.status.code(), stdout(&output)), (Some(0), "a\nb\nc\n".to_owned()));
@@ -244,7 +244,7 @@ fn a_log_that_is_taken_away_does_not_stop_the_run() {
 
 #[test]
 fn a_log_is_not_overwritten() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     assert!(bench.run(&["--log", "log", "echo", ":::", "a"], b"").status.success());
     let output = bench.run(&["--log", "log", "echo", ":::", "b"], b"");
     assert_eq!((output.status.code(), stdout(&output)), (Some(2), String::new()));
@@ -253,7 +253,7 @@ fn a_log_is_not_overwritten() {
 
 #[test]
 fn of_fifty_one_runs_the_oldest_goes_unless_it_is_alive() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let run = |number: u32| bench.path().join(format!(".tripod/runs/{number}"));
     for number in 1..=52 {
         fs::create_dir_all(run(number)).unwrap();
@@ -269,7 +269,7 @@ fn of_fifty_one_runs_the_oldest_goes_unless_it_is_alive() {
 
 #[test]
 fn runs_without_commands_remove_old_ones_too() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let run = |number: u32| bench.path().join(format!(".tripod/runs/{number}"));
     for number in 1..=50 {
         fs::create_dir_all(run(number).join("output")).unwrap();
@@ -282,7 +282,7 @@ fn runs_without_commands_remove_old_ones_too() {
 
 #[test]
 fn the_log_is_no_argument_of_its_own_run() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     std::fs::write(bench.path().join("a"), "").unwrap();
     let first = bench.run(&["echo {}"], b"a\n");
     assert!(first.status.success());

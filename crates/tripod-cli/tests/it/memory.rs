@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 use tripod_testing::is_installed;
 
 use crate::harness::{
-    Bench, can_mount, hog, lacks_linux, quiet_machine, records, run_on, stderr, within_deadline,
+    TestDir, can_mount, hog, lacks_linux, quiet_machine, records, run_on, stderr, within_deadline,
 };
 
 mod calm;
@@ -25,7 +25,7 @@ fn check(arguments: &[&str], sizes: &[u64], budget_mib: u64) -> serde_json::Valu
     let input: String = sizes.iter().map(|size| format!("{size}\n")).collect();
     let arguments = [&["--json", "--mem", &budget], arguments, &[&program]].concat();
     let machine = quiet_machine();
-    let output = Bench::on_quiet_machine(&machine).run(&arguments, input.as_bytes());
+    let output = TestDir::on_quiet_machine(&machine).run(&arguments, input.as_bytes());
     let records = records(&output);
     let (summary, commands) = records.split_last().unwrap();
     assert_eq!(output.status.code(), Some(0), "{summary}\n{}", stderr(&output));
@@ -68,7 +68,7 @@ fn a_command_that_can_never_fit_fails_and_the_others_finish() {
     let program = format!("{} {{}} 0.1", hog().display());
     let arguments =
         ["--json", "--mem", "200M", "-j", "4", &program, ":::", "20", "1000", "30", "40"];
-    let output = Bench::new().run(&arguments, b"");
+    let output = TestDir::new().run(&arguments, b"");
     assert_eq!(output.status.code(), Some(1));
     let records = records(&output);
     let outcomes: Vec<_> = records
@@ -97,7 +97,7 @@ fn the_command_of_lower_priority_is_killed_although_it_is_older() {
          [task.urgent]\npriority = 'high'\nmemory = '20M'\nafter = 'gate'\ncommand = '{hog} 120 0.1'\n",
         hog = hog().display()
     );
-    let bench = Bench::new();
+    let bench = TestDir::new();
     std::fs::write(bench.path().join("tasks.toml"), tasks).unwrap();
     let mut run = bench.tripod("run");
     run.args(["--json", "-k", "-j", "2", "--mem", "200M", "tasks.toml"]);
@@ -116,7 +116,7 @@ fn a_child_that_borrows_the_memory_of_its_parent_does_not_count() {
     // The child of `posix_spawn` waits for the pipe before it executes its program.
     let python = "import os; held = b'x' * (100 << 20); open('full', 'w'); \
         os.posix_spawn('/bin/true', ['true'], {}, file_actions=[(os.POSIX_SPAWN_OPEN, 0, 'pipe', os.O_RDONLY, 0)])";
-    let bench = Bench::new();
+    let bench = TestDir::new();
     std::fs::write(bench.path().join("spawn.py"), python).unwrap();
     let program = "mkfifo pipe; python3 {} & until test -e full; do sleep 0.01; done; sleep 0.3; : > pipe; wait";
     let output = bench.run(&["--json", "--mem", "170M", program, ":::", "spawn.py"], b"");
@@ -134,7 +134,7 @@ fn the_memory_of_a_command_is_that_of_its_whole_tree() {
     let hog = hog();
     let hog = hog.display();
     let program = format!("{hog} 60 3 & setsid {hog} 60 3 & {hog} {{}} 3; wait");
-    let output = Bench::new().run(&["--json", "--mem", "1G", &program, ":::", "60"], b"");
+    let output = TestDir::new().run(&["--json", "--mem", "1G", &program, ":::", "60"], b"");
     let record = &records(&output)[0];
     let peak = record["memory_peak_bytes"].as_u64().unwrap();
     assert!((180 * MIB..240 * MIB).contains(&peak), "{record}");
@@ -144,7 +144,7 @@ fn the_memory_of_a_command_is_that_of_its_whole_tree() {
 fn a_process_that_has_left_the_tree_is_held_to_the_budget_too() {
     let program = format!(": {{}}; (setsid {} 2000 &) ; sleep 1000", hog().display());
     let arguments = ["--json", "--mem", "100M", &program, ":::", "x"];
-    let output = Bench::new().run(&arguments, b"");
+    let output = TestDir::new().run(&arguments, b"");
     let records = records(&output);
     assert_eq!(records[0]["outcome"], "out_of_memory", "{}", records[0]);
     let peak = records[1]["memory_peak_bytes"].as_u64().unwrap();
@@ -162,7 +162,7 @@ fn verb_on_machine(verb: &str, available_kib: u64, arguments: &[&str]) -> Option
     if lacks_linux() || !can_mount("mount --bind /dev/null /proc/meminfo") {
         return None;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let meminfo = bench.path().join("meminfo");
     std::fs::write(&meminfo, format!("MemAvailable: {available_kib} kB\n")).unwrap();
     let mut map = bench.tripod(verb);
@@ -269,7 +269,7 @@ fn when_the_machine_runs_out_parallel_repeats_only_a_command_whose_output_it_sti
 
 #[test]
 fn without_the_file_of_peaks_the_estimates_of_earlier_releases_count() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let program = format!("{} {{}} 0.2", hog().display());
     let reserved_bytes = |size| {
         let output = bench.run(&["--json", "--mem", "1G", &program, ":::", size], b"");

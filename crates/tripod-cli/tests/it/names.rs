@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
-use crate::harness::{Bench, stderr};
+use crate::harness::{TestDir, stderr};
 
 const NASTY: [&[u8]; 20] = [
     b"plain",
@@ -45,7 +45,7 @@ fn files_in(folder: &Path) -> BTreeSet<Vec<u8>> {
 
 /// Runs `program` over every nasty file by `-0` and checks that each run saw its own file alone.
 fn check_reads_each(program: &[&str]) {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let names = make_files(bench.path());
     let arguments = [&["-0", "--no-log", "--progress", "none"], program].concat();
     let output = bench.run(&arguments, &NASTY.join(&0));
@@ -75,7 +75,7 @@ fn several_words_take_nasty_names_too() {
 
 #[test]
 fn nasty_names_can_be_removed_and_renamed() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     make_files(bench.path());
     let output = bench.run(&["-0", "-q", "--no-log", "mv {} {}.moved"], &NASTY.join(&0));
     assert!(output.status.success(), "{}", stderr(&output));
@@ -89,7 +89,7 @@ fn nasty_names_can_be_removed_and_renamed() {
 
 #[test]
 fn what_dry_run_prints_does_the_same_when_typed_into_a_shell() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let names = make_files(bench.path());
     let output = bench.run(&["-0", "--dry-run", "cat \"{}\" '{}' | head -c 1000; {#}"], b"");
     assert!(output.status.success() && output.stdout.is_empty());
@@ -108,7 +108,7 @@ fn what_dry_run_prints_does_the_same_when_typed_into_a_shell() {
 
 #[test]
 fn arguments_that_are_no_files_keep_their_dash() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let output = bench.run(&["-k", "-q", "printf '%s\\n' {}", ":::", "-5", "--x", "-"], b"");
     assert_eq!(output.stdout, b"-5\n--x\n-\n");
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde_json::json;
 use tripod_testing::{skip, wait_until};
 
-use crate::harness::{Bench, run_on, stdout, uninterrupted};
+use crate::harness::{TestDir, run_on, stdout, uninterrupted};
 use crate::serve::{JSON, Reply, Server, read};
 
 /// Less than the 15 s between two keep-alive comments, which could push an event through a buffer.
@@ -35,7 +35,7 @@ impl Drop for Nginx {
 impl Nginx {
     /// Starts nginx as a proxy for `server`. If it is not installed, prints a note and returns
     /// `None`.
-    fn start(bench: &Bench, server: &Server) -> Option<Self> {
+    fn start(bench: &TestDir, server: &Server) -> Option<Self> {
         let socket = bench.path().join("nginx");
         let listen = format!("listen unix:{};", socket.display());
         let guide = include_str!("../../../../docs/guide/production.md");
@@ -48,7 +48,7 @@ impl Nginx {
     }
 
     /// The same with any `server` block.
-    pub(crate) fn with_server(bench: &Bench, block: &str) -> Option<Self> {
+    pub(crate) fn with_server(bench: &TestDir, block: &str) -> Option<Self> {
         let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
             .map(|name| format!("{name}_temp_path {name};\n"))
             .concat();
@@ -96,7 +96,7 @@ impl Nginx {
 #[test]
 #[ignore = "slow"]
 fn long_waits_and_events_work_behind_nginx() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let Some(nginx) = Nginx::start(&bench, &server) else { return };
     assert_eq!(nginx.ask("GET", "/v1/queues", "", "").status, 403, "there is no token yet");

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::harness::{
-    Bench, OTHER_USER, as_other_user, can_be_another_user, run_on, stderr, stdout, wait,
+    OTHER_USER, TestDir, as_other_user, can_be_another_user, run_on, stderr, stdout, wait,
 };
 use crate::serve::Server;
 
@@ -36,7 +36,7 @@ fn count(folder: &Path) -> usize {
 
 #[test]
 fn map_removes_only_directories_of_runs() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let home = bench.path().join(".tripod");
     archive(&bench.path().join("archive"));
     fs::create_dir(&home).unwrap();
@@ -57,7 +57,7 @@ fn run_logs_of_another_user_are_not_used() {
     if !can_be_another_user() {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let home = bench.path().join(".tripod");
     let run = home.join("runs/1");
     fs::create_dir_all(run.join("output")).unwrap();
@@ -85,7 +85,7 @@ fn run_logs_of_another_user_are_not_used() {
 
 #[test]
 fn run_logs_and_estimates_are_private() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let home = bench.path().join(".tripod");
     fs::create_dir(&home).unwrap();
     set_mode(&home, 0o775);
@@ -107,7 +107,7 @@ fn run_logs_and_estimates_are_private() {
 
 #[test]
 fn a_report_replaces_a_link_instead_of_following_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     assert!(bench.run(&["echo {}", ":::", "a"], b"").status.success());
     let diary = bench.path().join("diary");
     fs::write(&diary, "dear").unwrap();
@@ -122,7 +122,7 @@ fn a_report_replaces_a_link_instead_of_following_it() {
 
 #[test]
 fn a_server_does_not_replace_a_regular_file_by_its_socket() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let notes = bench.path().join("notes.txt");
     fs::write(&notes, "dear").unwrap();
     let mut serve = bench.tripod("serve");
@@ -138,7 +138,7 @@ fn clients_do_not_connect_to_a_socket_of_another_user() {
     if !can_be_another_user() {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let folder = bench.path().join("tripod");
     fs::create_dir(&folder).unwrap();
     let socket = UnixListener::bind(folder.join("tripod.sock")).unwrap();
@@ -160,7 +160,7 @@ fn clients_do_not_connect_to_a_socket_of_another_user() {
 
 #[test]
 fn the_directory_of_a_server_is_private() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tasks = bench.path().join("tasks");
     let names = |server: &Server| {
         server
@@ -190,7 +190,7 @@ fn another_user_cannot_lock_a_server_out_of_its_directory() {
     if !can_be_another_user() {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     bench.open_to_others();
     let server = Server::start(&bench, &[]);
     for path in ["tasks", "tasks/log.lock"] {
@@ -207,7 +207,7 @@ fn tokens_of_another_user_are_not_used() {
     if !can_be_another_user() {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let add = |name| {
         let mut add = bench.tripod("token");
         add.args(["add", "tasks", name, "--role", "read"]);

@@ -6,11 +6,11 @@ use std::process::Stdio;
 
 use tripod_testing::skip;
 
-use crate::harness::{Bench, Ears, records, stderr, stdout, wait};
+use crate::harness::{PipeReader, TestDir, records, stderr, stdout, wait};
 
 #[test]
 fn keep_order_prints_in_the_order_of_the_arguments() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     // The first ends last: it waits until all others have said that they are done.
     let fifo = bench.fifo();
     let program = format!(
@@ -26,7 +26,7 @@ fn keep_order_prints_in_the_order_of_the_arguments() {
 
 #[test]
 fn without_keep_order_a_result_is_printed_as_soon_as_it_is_there() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let program = format!("if [ {{}} = 0 ]; then cat '{}'; fi; echo {{}}", fifo.display());
     let mut child = bench
@@ -47,7 +47,7 @@ fn without_keep_order_a_result_is_printed_as_soon_as_it_is_there() {
 #[test]
 fn lines_of_different_commands_are_never_mixed() {
     let program = "i=0; while [ $i -lt 200 ]; do printf '%s' {} {} {}; echo; i=$((i+1)); done";
-    let output = Bench::new().run(&["-q", "-j", "8", program, ":::", "a", "b", "c", "d"], b"");
+    let output = TestDir::new().run(&["-q", "-j", "8", program, ":::", "a", "b", "c", "d"], b"");
     let text = stdout(&output);
     assert_eq!(text.lines().count(), 800);
     assert!(text.lines().all(|line| matches!(line, "aaa" | "bbb" | "ccc" | "ddd")));
@@ -58,7 +58,7 @@ fn output_far_beyond_what_is_held_in_memory_is_complete() {
     let program = "yes {} | head -c 20000000; yes {} | head -c 3000000 >&2";
     // The portable code counts the pages of libraries for each process.
     let budget = if crate::harness::is_portable() { "40M" } else { "8M" };
-    let output = Bench::new().run(&["-kq", "--mem", budget, program, ":::", "ab", "cd"], b"");
+    let output = TestDir::new().run(&["-kq", "--mem", budget, program, ":::", "ab", "cd"], b"");
     assert!(output.status.success());
     for (bytes, len) in [(&output.stdout, 20_000_000), (&output.stderr, 3_000_000)] {
         assert_eq!(bytes.len(), 2 * len);
@@ -69,7 +69,7 @@ fn output_far_beyond_what_is_held_in_memory_is_complete() {
 
 #[test]
 fn a_failure_is_shown_at_once_and_again_in_the_summary() {
-    let output = Bench::new().run(&["-k", "exit {}", ":::", "0", "3"], b"");
+    let output = TestDir::new().run(&["-k", "exit {}", ":::", "0", "3"], b"");
     assert_eq!(output.status.code(), Some(1));
     let text = stderr(&output);
     let shown: Vec<_> = text.lines().collect();
@@ -80,7 +80,7 @@ fn a_failure_is_shown_at_once_and_again_in_the_summary() {
 
 #[test]
 fn retries_run_a_failed_command_again_and_say_how_often() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let program = "echo x >> tries-{}; [ $(wc -l < tries-{}) -ge {} ]";
     let output = bench.run(&["--json", "--retries", "2", program, ":::", "1", "3", "9"], b"");
     assert_eq!(output.status.code(), Some(1));
@@ -99,7 +99,7 @@ fn retries_run_a_failed_command_again_and_say_how_often() {
 
 #[test]
 fn the_pause_before_a_retry_doubles() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let options = ["--retries", "2", "--retry-delay", "0.1", "--log", "log", "false", ":::", "a"];
     assert_eq!(bench.run(&options, b"").status.code(), Some(1));
     let log = std::fs::read_to_string(bench.path().join("log/events.jsonl")).unwrap();
@@ -117,7 +117,7 @@ fn the_pause_before_a_retry_doubles() {
 
 #[test]
 fn arguments_are_shuffled_and_none_is_lost() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let numbers: Vec<String> = (0..200).map(|number| number.to_string()).collect();
     let words: Vec<&str> = numbers.iter().map(String::as_str).collect();
     let options = ["--shuf", "-j1", "echo", ":::"];
@@ -130,7 +130,7 @@ fn arguments_are_shuffled_and_none_is_lost() {
 
 #[test]
 fn a_command_has_variables_that_shells_would_drop() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for words in [&["printenv"][..], &["printenv", "{}"]] {
         let mut command = bench.map(&[&["-q"], words, &[":::", "a.b"]].concat());
         assert_eq!(stdout(&command.env("a.b", "kept").output().unwrap()), "kept\n", "{words:?}");
@@ -139,15 +139,15 @@ fn a_command_has_variables_that_shells_would_drop() {
 
 #[test]
 fn a_command_that_takes_too_long_is_stopped_with_all_it_started() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let program =
         format!(": {{}}; exec 9>'{}'; echo up >&9; sleep 1000 | sleep 1000", fifo.display());
     let arguments = ["--json", "--timeout", "300ms", &program, ":::", "x"];
     let child =
         bench.map(&arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let ears = Ears::open(&fifo);
-    assert_eq!(ears.until_all_are_gone(), "up\n");
+    let pipe_reader = PipeReader::open(&fifo);
+    assert_eq!(pipe_reader.until_all_are_gone(), "up\n");
     let output = wait(child);
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(records(&output)[0]["outcome"], "timed_out");
@@ -156,14 +156,14 @@ fn a_command_that_takes_too_long_is_stopped_with_all_it_started() {
 #[test]
 fn a_command_that_ignores_the_polite_signal_is_killed() {
     let program = "trap '' TERM; : {}; while :; do sleep 1; done";
-    let output = Bench::new().run(&["--timeout", "100ms", program, ":::", "x"], b"");
+    let output = TestDir::new().run(&["--timeout", "100ms", program, ":::", "x"], b"");
     assert_eq!(output.status.code(), Some(1));
     assert!(stderr(&output).contains("timed out after"), "{}", stderr(&output));
 }
 
 #[test]
 fn what_a_shell_runs_may_clean_up_when_the_time_is_over() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     std::fs::write(
         bench.path().join("worker"),
         "trap 'sleep 0.1; echo bye; exit' TERM; sleep 9 & wait",
@@ -175,7 +175,7 @@ fn what_a_shell_runs_may_clean_up_when_the_time_is_over() {
 
 #[test]
 fn standard_error_that_cannot_be_written_stops_nothing() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for arguments in [&["false", ":::", "a", "b", "c"][..], &["-q", "false", ":::", "a", "b"]] {
         let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
         let child = bench.map(arguments).stdout(Stdio::piped()).stderr(full).spawn().unwrap();
@@ -185,7 +185,7 @@ fn standard_error_that_cannot_be_written_stops_nothing() {
 
 #[test]
 fn results_that_cannot_be_written_are_a_failure() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for arguments in [&["--json", "true"][..], &["echo", ":::", "a"]] {
         let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
         let child = bench.map(arguments).stdout(full).stderr(Stdio::piped()).spawn().unwrap();
@@ -197,7 +197,7 @@ fn results_that_cannot_be_written_are_a_failure() {
 
 #[test]
 fn a_non_blocking_pipe_receives_all_output() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let lines = |tag| String::from_iter((1..=300_000).map(|number| format!("{tag}{number}\n")));
     for (option, tag) in [("-k", ""), ("-u", ""), ("--tag", "300000\t")] {
         let (mut reader, writer) = std::io::pipe().unwrap();
@@ -215,7 +215,7 @@ fn a_non_blocking_pipe_receives_all_output() {
 
 #[test]
 fn a_run_without_a_folder_for_temporary_files_ends_with_an_error() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     // The first outlasts the second, whose output is more than may wait in memory.
     let program = "if [ {} = 1 ]; then until grep -qs is_fina[l] .tripod/runs/1/events.jsonl; do sleep 0.01; done; else head -c 900000 /dev/zero; fi";
     let mut command = bench.map(&["-k", "--mem", "12M", "-j", "2", "--task-mem", "3M", program]);
@@ -235,7 +235,7 @@ fn a_run_without_a_folder_for_temporary_files_ends_with_an_error() {
 #[test]
 #[ignore = "slow"]
 fn few_file_descriptors_slow_a_run_down_and_fail_nothing() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tripod = env!("CARGO_BIN_EXE_tripod");
     let script = format!(
         "ulimit -n 48; seq 300 | '{tripod}' map -k -q -j 100 --mem 100M 'sleep 0.05; echo {{}}'"
@@ -267,13 +267,13 @@ fn all_jobs_are_used_again_after_a_shortage_of_file_descriptors() {
             esac; : > here$1; until [ $(ls here* | wc -l) = 4 ]; do sleep 0.01; done' > job
         mkfifo input
         { echo 1; cat input; cat input; } | timeout 60 tripod map -q -j4 'RUNNER=$PPID sh job {}'; echo $?"#;
-    let output = crate::seal::shell(&Bench::new(), script);
+    let output = crate::seal::shell(&TestDir::new(), script);
     assert_eq!(stdout(&output), "0\n", "{}", stderr(&output));
 }
 
 #[test]
 fn fail_fast_starts_nothing_more() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let input: String = (0..1000).map(|i| format!("{i}\n")).collect();
     let arguments = ["--fail-fast", "--json", "-j", "2", "[ {} -lt 10 ]"];
     let output = bench.run(&arguments, input.as_bytes());
@@ -288,7 +288,7 @@ fn fail_fast_starts_nothing_more() {
 #[test]
 fn not_one_command_starts_after_the_failure_that_ends_the_run() {
     for option in ["--fail-fast", "--halt=soon,fail=1", "--halt=now,fail=1"] {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         let arguments = ["-j1", "-k", option, "echo {}; [ {} != b ]", ":::", "a", "b", "c", "d"];
         let output = bench.run(&arguments, b"");
         assert_eq!(stdout(&output), "a\nb\n", "{option}");
@@ -299,7 +299,7 @@ fn not_one_command_starts_after_the_failure_that_ends_the_run() {
 
 #[test]
 fn the_first_success_can_end_the_run_and_the_commands_beside_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let program = "[ {} = quick ] || exec sleep 1000; echo {}";
     let arguments = ["-j2", "--halt", "now,success=1", program, ":::", "slow", "quick", "never"];
     let output = bench.run(&arguments, b"");
@@ -311,14 +311,14 @@ fn the_first_success_can_end_the_run_and_the_commands_beside_it() {
 fn a_run_that_halts_after_enough_ends_still_reports_its_failures() {
     for (first, code) in [("true", 0), ("false", 1)] {
         let output =
-            Bench::new().run(&["-kj1", "--halt", "soon,done=1", ":::", first, "true"], b"");
+            TestDir::new().run(&["-kj1", "--halt", "soon,done=1", ":::", first, "true"], b"");
         assert_eq!(output.status.code(), Some(code), "{}", stderr(&output));
     }
 }
 
 #[test]
 fn each_command_and_the_run_have_a_record() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let program = "printf '%s' {}; printf '\\377' >&2; kill -9 $$";
     let output = bench.run(&["--json", program, ":::", "a b"], b"");
     let records = records(&output);
@@ -337,7 +337,7 @@ fn each_command_and_the_run_have_a_record() {
 #[test]
 fn the_cpu_time_and_memory_of_a_command_are_measured() {
     let program = crate::harness::hog().display().to_string();
-    let output = Bench::new().run(&["--json", &program, ":::", "64"], b"");
+    let output = TestDir::new().run(&["--json", &program, ":::", "64"], b"");
     let record = &records(&output)[0];
     assert_eq!(record["stdout"], "64\n");
     let peak = record["memory_peak_bytes"].as_u64().unwrap();
@@ -346,21 +346,21 @@ fn the_cpu_time_and_memory_of_a_command_are_measured() {
 
 #[test]
 fn a_background_process_ends_with_its_command() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let program = format!(
         "exec 9>'{}'; echo up >&9; sleep 1000 & setsid sleep 1000 & (setsid sleep 1000 &); echo on",
         fifo.display()
     );
     let child = bench.map(&["-q", &program, ":::", "x"]).stdout(Stdio::piped()).spawn().unwrap();
-    assert_eq!(Ears::open(&fifo).until_all_are_gone(), "up\n");
+    assert_eq!(PipeReader::open(&fifo).until_all_are_gone(), "up\n");
     let output = wait(child);
     assert_eq!((output.status.code(), stdout(&output)), (Some(0), "on x\n".to_owned()));
 }
 
 #[test]
 fn a_reader_that_has_seen_enough_ends_the_run_quietly() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mut child = bench
         .map(&["yes {} | head -c 200000", ":::", "a", "b", "c"])
         .stdout(Stdio::piped())
@@ -375,7 +375,7 @@ fn a_reader_that_has_seen_enough_ends_the_run_quietly() {
 
 #[test]
 fn metrics_are_served_during_the_run() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let program = format!("[ {{}} = 1 ] || cat '{}'", fifo.display());
     let mut child = bench
@@ -433,7 +433,7 @@ fn check_with_promtool(page: &str) {
 
 #[test]
 fn progress_lines_are_for_files_and_a_bar_for_terminals() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let output = bench.run(&["true", ":::", "a"], b"");
     assert_eq!(stderr(&output).lines().count(), 1, "only the summary of a short run");
     // script(1) gives the command a terminal.
@@ -462,7 +462,7 @@ fn a_slow_reader_gets_the_last_lines_of_a_command_that_has_ended() {
         $0 map -q --no-log --lb 'head -c {} /dev/zero | tr \\0 \\n; : > ended{}' ::: $n |
             { for _ in $(seq 60); do [ -e ended$n ] || sleep 0.05; done; sleep 1.3; [ $(wc -c) = $n ] || echo $n; } &
     done; wait";
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tripod = bench.tripod("map");
     let mut command = std::process::Command::new("sh");
     command.args(["-c", script]).arg(tripod.get_program()).current_dir(bench.path());
@@ -475,7 +475,7 @@ fn long_live_output_that_no_log_needs_is_not_kept_in_a_file() {
     if crate::harness::lacks_linux() {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let folder = tempfile::tempdir().unwrap();
     let program = "head -c {} /dev/zero; ls -l /proc/$PPID/fd | grep -c $TMPDIR >kept; true";
     let kept_files = |options: &[&str]| {

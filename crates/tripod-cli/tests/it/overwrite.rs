@@ -2,18 +2,18 @@
 
 use std::fs;
 
-use crate::harness::{Bench, stderr, stdout};
+use crate::harness::{TestDir, stderr, stdout};
 use crate::seal::shell;
 
-fn bench_after(script: &str) -> Bench {
-    let bench = Bench::new();
+fn bench_after(script: &str) -> TestDir {
+    let bench = TestDir::new();
     let output = shell(&bench, &format!("set -e; umask 077; {script}"));
     assert!(output.status.success(), "{}", stderr(&output));
     bench
 }
 
 /// Each of `lines` has a file, and the words after `tripod` that would change it.
-fn assert_refused(bench: &Bench, lines: &str) {
+fn assert_refused(bench: &TestDir, lines: &str) {
     for line in lines.lines() {
         let (file, words) = line.trim().split_once(": ").unwrap();
         let read = || fs::read(bench.path().join(file)).unwrap();
@@ -103,7 +103,7 @@ fn logs_tokens_and_the_data_of_a_server_are_kept() {
 
 #[test]
 fn a_result_that_two_commands_write_is_named() {
-    let output = shell(&Bench::new(), "tripod map -q --results out/{/} echo ::: a x/a y/a");
+    let output = shell(&TestDir::new(), "tripod map -q --results out/{/} echo ::: a x/a y/a");
     assert_eq!(
         stderr(&output),
         "tripod: several commands write out/a, and only the last result stays\n"
@@ -160,7 +160,7 @@ fn an_empty_input_never_destroys_a_backup() {
 
 /// Pipes so many zeros into `backup`, one call after the other. Returns the files with the lengths of their data, and the
 /// message of the last call.
-fn after_dumps(bench: &Bench, lengths: &str) -> (String, String) {
+fn after_dumps(bench: &TestDir, lengths: &str) -> (String, String) {
     let output = shell(
         bench,
         &format!(

@@ -5,7 +5,7 @@
 use std::os::unix::fs::symlink;
 use std::process::{Command, Output};
 
-use crate::harness::{Bench, heed_signals, run_on, stderr, stdout, within_deadline};
+use crate::harness::{TestDir, heed_signals, run_on, stderr, stdout, within_deadline};
 
 /// Files that the lines use.
 const SETUP: &str = r#"
@@ -82,7 +82,7 @@ const XARGS: [&str; 10] = [
     "seq 3 | X -L 1 -P 3 echo -",
 ];
 
-fn run(bench: &Bench, line: &str, program: &str) -> Output {
+fn run(bench: &TestDir, line: &str, program: &str) -> Output {
     let script =
         format!("shopt -s expand_aliases\n{SETUP}\nalias P='{program}' X='{program}'\n{line}");
     let mut command = Command::new("bash");
@@ -95,7 +95,7 @@ fn run(bench: &Bench, line: &str, program: &str) -> Output {
 
 /// What `line` prints with the real program and with `tripod map`, each in a folder of its own.
 fn outputs(line: &str, program: &str) -> [Output; 2] {
-    let benches = [Bench::new(), Bench::new()];
+    let benches = [TestDir::new(), TestDir::new()];
     let tripod = benches[1].home().join("tripod");
     symlink(env!("CARGO_BIN_EXE_tripod"), &tripod).unwrap();
     let tripod = format!("{} map -q", tripod.display());
@@ -130,7 +130,7 @@ fn a_line_for_xargs_prints_the_same_in_some_order() {
 
 #[test]
 fn options_of_others_get_the_way_to_do_it_here() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for (arguments, advice) in [
         (&["-S", "host", "echo", ":::", "a"][..], "ssh"),
         (&["--onall", "echo"], "ssh"),

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::harness::{Bench, stderr, stdout, wait};
+use crate::harness::{TestDir, stderr, stdout, wait};
 use crate::serve::Server;
 use crate::terminal::Terminal;
 
@@ -33,7 +33,7 @@ fn check_printable(text: &[u8]) {
 
 #[test]
 fn names_of_commands_are_escaped() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let failed = bench.run(&["-0", "false"], &name());
     check_printable(&failed.stderr);
     assert_eq!(stderr(&failed).matches("\\u{1b}[31m\\u{7}\\u{7f}").count(), 2, "{failed:?}");
@@ -53,7 +53,7 @@ fn names_of_commands_are_escaped() {
 
 #[test]
 fn a_joblog_row_has_nine_columns_and_a_valid_command() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let output = bench.run(&["-0", "printf '%s\t' {}"], &name());
     assert_eq!(output.stdout, [&name()[..], b"\t"].concat());
     let joblog = fs::read(bench.path().join(".tripod/runs/1/joblog.tsv")).unwrap();
@@ -70,7 +70,7 @@ fn a_joblog_row_has_nine_columns_and_a_valid_command() {
 
 #[test]
 fn dry_run_escapes_commands_only_on_a_terminal() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let name = name();
     let words = ["--dry-run", "cat {}", ":::"].map(OsStr::new);
     let mut command = bench.map(&words);
@@ -91,7 +91,7 @@ fn dry_run_escapes_commands_only_on_a_terminal() {
 
 #[test]
 fn names_from_a_server_are_escaped() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let name = std::str::from_utf8(NAME).unwrap();
     let server = Server::start(&bench, &[]);
     server.post("/v1/tasks", &json!({}));
@@ -114,7 +114,7 @@ fn names_from_a_server_are_escaped() {
 
 #[test]
 fn names_in_the_log_of_a_server_are_escaped() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let directory = bench.path().join(OsStr::from_bytes(NAME));
     fs::create_dir(&directory).unwrap();
     fs::set_permissions(&directory, Permissions::from_mode(0o755)).unwrap();

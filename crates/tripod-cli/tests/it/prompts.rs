@@ -5,14 +5,14 @@ use std::process::Command;
 
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
-use crate::harness::{Bench, run_on, send, stderr, wait, within_deadline};
+use crate::harness::{TestDir, run_on, send, stderr, wait, within_deadline};
 use crate::terminal::Terminal;
 
 const ASKS: &str = "printf 'name of {}? ' > /dev/tty; read name < /dev/tty; echo \"{} is $name\"";
 
 #[test]
 fn a_command_that_asks_is_ended_and_the_reason_given() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let terminal = Terminal::new();
     let child = terminal.run(&bench.map(&["--progress", "none", ASKS, ":::", "a", "b"]));
     let text = terminal.read_until("0 succeeded");
@@ -22,7 +22,7 @@ fn a_command_that_asks_is_ended_and_the_reason_given() {
 
 #[test]
 fn with_the_terminal_commands_ask_one_after_the_other() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let terminal = Terminal::new();
     let child = terminal.run(&bench.map(&["--tty", "-j", "2", ASKS, ":::", "a", "b"]));
     for name in ["Ann", "Bob"] {
@@ -37,7 +37,7 @@ fn with_the_terminal_commands_ask_one_after_the_other() {
 #[test]
 fn a_question_on_standard_output_or_error_is_seen_before_the_answer() {
     for (stream, flag) in [("1", "-q"), ("2", "-k")] {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         let terminal = Terminal::new();
         let asks = format!(
             "printf 'remove {{}}? ' >&{stream}; read reply < /dev/tty; echo \"{{}}: $reply\""
@@ -54,7 +54,7 @@ fn a_question_on_standard_output_or_error_is_seen_before_the_answer() {
 
 #[test]
 fn an_interrupt_at_a_question_ends_the_run() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let terminal = Terminal::new();
     let asks = format!("stty -echo < /dev/tty; {ASKS}; stty echo < /dev/tty");
     let child = terminal.run(&bench.map(&["--tty", &asks, ":::", "a", "b"]));
@@ -74,7 +74,7 @@ fn an_interrupt_at_a_question_ends_the_run() {
 
 #[test]
 fn ctrl_z_at_a_question_suspends_the_run_and_it_goes_on_there() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let terminal = Terminal::new();
     let child = terminal.run(&bench.map(&["--tty", ASKS, ":::", "a"]));
     terminal.read_until("? ");
@@ -89,7 +89,7 @@ fn ctrl_z_at_a_question_suspends_the_run_and_it_goes_on_there() {
 
 #[test]
 fn without_a_terminal_there_is_none_to_give() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let map = bench.map(&["--tty", "true", ":::", "a"]);
     let mut without = Command::new("setsid");
     without.arg("--wait").arg(map.get_program()).args(map.get_args()).current_dir(bench.path());
@@ -100,7 +100,7 @@ fn without_a_terminal_there_is_none_to_give() {
 
 #[test]
 fn what_ctrl_c_shows_is_in_the_last_line_of_the_bar_and_goes_with_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let terminal = Terminal::new();
     let run = terminal.run(&bench.map(&[": {}; exec sleep 1000", ":::", "a"]));
     terminal.read_until("B a");

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use tripod_testing::{is_installed, skip};
 
-use crate::harness::{Bench, lacks_linux, stderr, stdout};
+use crate::harness::{TestDir, lacks_linux, stderr, stdout};
 
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../python");
 
@@ -31,7 +31,7 @@ fn passes(tests: &str) {
     if !["python3", "pkill"].into_iter().all(is_installed) {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mut python = bench.program("python3");
     with_package(&mut python)
         .env("TRIPOD", env!("CARGO_BIN_EXE_tripod"))

@@ -5,17 +5,17 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use crate::harness::{Bench, assert_session, run_on, transcript_with};
+use crate::harness::{TestDir, assert_session, run_on, transcript_with};
 use crate::seal::shell;
 use crate::serve::Server;
 
 /// Runs the lines of a session, and hides the sizes, offsets and numbers of files.
-fn terminal(bench: &Bench) -> impl Fn(&str) -> String {
+fn terminal(bench: &TestDir) -> impl Fn(&str) -> String {
     |line| transcript_with(&shell(bench, line), &[(r"\d{2,}", "[N]")])
 }
 
 /// Adds a task for each payload, in order.
-fn fill(bench: &Bench, payloads: &[&str]) {
+fn fill(bench: &TestDir, payloads: &[&str]) {
     let server = Server::start(bench, &[]);
     for payload in payloads {
         assert_eq!(server.post("/v1/tasks", &json!({ "payload": payload })).status, 201);
@@ -24,7 +24,7 @@ fn fill(bench: &Bench, payloads: &[&str]) {
 }
 
 /// Changes a byte of `text` in the log.
-fn damage(bench: &Bench, text: &str) {
+fn damage(bench: &TestDir, text: &str) {
     let files = fs::read_dir(bench.path().join("tasks")).unwrap();
     let files = files.map(|file| file.unwrap().path());
     let holds = |path: &PathBuf| {
@@ -40,7 +40,7 @@ fn damage(bench: &Bench, text: &str) {
 
 #[test]
 fn a_damaged_log_is_reported_and_repaired() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fill(&bench, &["first", "second", "third"]);
     assert_session!(terminal(&bench), @r"
     $ tripod data check tasks
@@ -79,7 +79,7 @@ fn a_damaged_log_is_reported_and_repaired() {
 
 #[test]
 fn the_old_name_of_the_verb_works() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fill(&bench, &[]);
     let mut command = bench.tripod("queue");
     command.args(["check", "tasks"]);
@@ -88,7 +88,7 @@ fn the_old_name_of_the_verb_works() {
 
 #[test]
 fn the_log_of_a_running_server_cannot_be_checked() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     assert_session!(terminal(&bench), @r"
     $ tripod data check tasks > /dev/null
@@ -110,7 +110,7 @@ fn a_server_waits_for_the_lock_of_a_killed_one() {
     /// The number of times a server without patience would open the lock file.
     const OPENS_WITHOUT_WAITING: usize = 6;
 
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     assert_eq!(server.post("/v1/tasks", &json!({})).status, 201);
     server.kill();

@@ -12,7 +12,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Bench, run_on, stderr, stdout};
+use crate::harness::{TestDir, run_on, stderr, stdout};
 use crate::seal::{done, shell, tripod};
 use crate::serve::{JSON, Server};
 
@@ -24,7 +24,7 @@ fn data(name: &str) -> PathBuf {
 }
 
 /// Unpacks an archive of the data into the folder of `bench`.
-fn unpack(bench: &Bench, name: &str) {
+fn unpack(bench: &TestDir, name: &str) {
     let mut tar = Command::new("tar");
     tar.args(["--extract", "--preserve-permissions", "--no-same-owner", "--file"]).arg(data(name));
     let unpacked = tar.current_dir(bench.path()).output().unwrap();
@@ -50,7 +50,7 @@ fn assert_keeps(found: &Value, was: &Value, place: &str) {
 
 /// Opens the directory of a server that has ended in some way, and goes on with its tasks.
 fn check_served(archive: &str) {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     unpack(&bench, archive);
     let server = Server::start(&bench, &[]);
     for line in fs::read_to_string(data("answers.txt")).unwrap().lines() {
@@ -88,7 +88,7 @@ fn the_directory_of_a_stopped_server_opens() {
 }
 
 /// Runs `tripod` in a folder of the run logs, and returns what it printed.
-fn in_run(bench: &Bench, run: &str, words: &[&str], code: i32) -> String {
+fn in_run(bench: &TestDir, run: &str, words: &[&str], code: i32) -> String {
     let mut command = bench.tripod(words[0]);
     command.args(&words[1..]).current_dir(bench.path().join("runs").join(run));
     let output = run_on(command, b"");
@@ -105,7 +105,7 @@ fn check_runs(run: &str, template: &str, ran: &str) {
 }
 
 fn check_run(archive: &str, run: &str, template: &str, ran: &str) {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     unpack(&bench, archive);
     let folder = bench.path().join("runs").join(run);
     for (words, was) in
@@ -137,7 +137,7 @@ fn the_log_of_a_run_that_was_killed_is_read_and_goes_on() {
 #[test]
 fn the_log_of_a_run_on_other_machines_is_read() {
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/fleet-1");
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for (words, was) in [(&[][..], "why.json"), (&["2"], "why-2.json")] {
         let mut why = bench.tripod("why");
         why.args(words).arg("--json").arg("--run").arg(stored.join("log"));
@@ -151,7 +151,7 @@ fn the_log_of_a_run_on_other_machines_is_read() {
 #[test]
 fn recorded_tasks_are_skipped_until_something_before_them_changes() {
     for is_skipped_first in [true, false] {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         unpack(&bench, "tasks.tar.gz");
         let run = |options: &[&str]| {
             let mut command = bench.tripod("run");
@@ -169,7 +169,7 @@ fn recorded_tasks_are_skipped_until_something_before_them_changes() {
 
 #[test]
 fn what_was_learned_still_counts() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::create_dir(bench.home().join("tripod")).unwrap();
     fs::copy(data("learned"), bench.home().join("tripod/learned")).unwrap();
     let output = bench.run(&["--log", "log", "[ {} = last ] || sleep 0.2", ":::", "last"], b"");
@@ -183,7 +183,7 @@ fn what_was_learned_still_counts() {
 
 #[test]
 fn what_was_sealed_opens_with_the_keys_of_then() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     unpack(&bench, "sealed.tar.gz");
     let plan = fs::read(bench.path().join("plan")).unwrap();
     let from = ["--from", "public-keys", "sealed"];
@@ -201,7 +201,7 @@ fn what_was_sealed_opens_with_the_keys_of_then() {
 
 #[test]
 fn settings_mean_the_same() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::copy(data("tripod.toml"), bench.path().join("tripod.toml")).unwrap();
     let was: Value = serde_json::from_slice(&fs::read(data("settings.json")).unwrap()).unwrap();
     let found: Value = serde_json::from_slice(&done(&bench, &["config", "--json"], b"")).unwrap();
@@ -213,7 +213,7 @@ fn settings_mean_the_same() {
 /// The script `make-member` has made it. Its log has checksums, so this also notices other results of commands.
 #[test]
 fn the_directory_of_a_member_opens() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     unpack(&bench, "member.tar.xz");
     let server = Server::start(&bench, &["--cluster-listen", "127.0.0.1:0"]);
     let token = fs::read_to_string(bench.path().join("token")).unwrap();
@@ -241,7 +241,7 @@ fn a_log_filter_with_the_old_name_of_a_module_selects_its_lines() {
         ("warn,tripod::runner::monitor=debug", true),
         ("tripod=debug,tripod::runner=off", false),
     ] {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         let output = bench.map(&["true", ":::", "1"]).env("TRIPOD_LOG", filter).output().unwrap();
         let log = stderr(&output);
         assert_eq!(log.contains("watching memory"), has_lines, "{filter}: {log}");

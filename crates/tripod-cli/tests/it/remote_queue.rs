@@ -15,7 +15,7 @@ use tripod::queue::{Attempt, Failure, NewTask, QueueError, RemoteQueue, TaskId, 
 use tripod::{Drain, Priority, TaskScheduler, Tripod};
 use tripod_client::{Address, Client};
 
-use crate::harness::{Bench, run_on, stdout};
+use crate::harness::{TestDir, run_on, stdout};
 use crate::python::with_package;
 use crate::serve::Server;
 
@@ -25,7 +25,7 @@ pub(crate) fn client(urls: &str, token: Option<&str>) -> Client {
     Client::new(Address::parse_list(urls).unwrap(), token, false).unwrap()
 }
 
-pub(crate) fn token(bench: &Bench, role: &str) -> String {
+pub(crate) fn token(bench: &TestDir, role: &str) -> String {
     let mut command = bench.tripod("token");
     command.args(["add", "tasks", role, "--role", role]);
     stdout(&run_on(command, b"")).trim().to_owned()
@@ -94,7 +94,7 @@ where
 #[tokio::test]
 async fn nothing_happens_twice_if_answers_are_lost() {
     static CHARGES: AtomicU32 = AtomicU32::new(0);
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let seen = Mutex::new(BTreeSet::new());
     let (queue, _) = open(Line(owner(&server), move |path: &str, body: &[u8], _: &[u8]| {
@@ -123,7 +123,7 @@ async fn nothing_happens_twice_if_answers_are_lost() {
 
 #[tokio::test]
 async fn an_attempt_outlives_its_server_and_reports_to_the_next_address() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let (queue, handler) =
         open(client(&format!("unix:{0}/socket,unix:{0}/next", bench.path().display()), None));
@@ -141,7 +141,7 @@ async fn an_attempt_outlives_its_server_and_reports_to_the_next_address() {
 
 #[tokio::test]
 async fn a_draining_worker_renews_its_lease_finishes_its_task_and_takes_no_other() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let (renewed, mut renewals) = tokio::sync::mpsc::unbounded_channel();
     let (queue, handler) = open(Line(owner(&server), move |path: &str, _: &[u8], _: &[u8]| {
@@ -167,7 +167,7 @@ async fn a_draining_worker_renews_its_lease_finishes_its_task_and_takes_no_other
 
 #[tokio::test]
 async fn a_shutdown_returns_a_running_task_and_one_that_is_on_its_way() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let line = Arc::new(Barrier::new(2));
     let other_end = Arc::clone(&line);
@@ -204,7 +204,7 @@ async fn a_shutdown_returns_a_running_task_and_one_that_is_on_its_way() {
 
 #[tokio::test]
 async fn a_family_stays_within_the_budget_and_a_waiting_parent_holds_none_of_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let tripod =
         Tripod::builder().memory_budget_bytes(100 << 20).concurrency(NonZeroUsize::new(8).unwrap());
@@ -232,7 +232,7 @@ async fn a_family_stays_within_the_budget_and_a_waiting_parent_holds_none_of_it(
 
 #[tokio::test]
 async fn tasks_that_are_added_together_share_requests_but_not_a_refusal() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let sent = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&sent);
@@ -256,7 +256,7 @@ async fn tasks_that_are_added_together_share_requests_but_not_a_refusal() {
 
 #[tokio::test]
 async fn a_refusal_is_not_retried() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let token = token(&bench, "work");
     let server = Server::start(&bench, &[]);
     let with = |token| open(client(&format!("http://{}", server.address), token)).0;
@@ -275,7 +275,7 @@ async fn a_refusal_is_not_retried() {
 /// Leases are renewed from a runtime of their own, while handlers may block theirs.
 #[test]
 fn a_request_does_not_depend_on_the_runtime_of_an_earlier_one() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let client = owner(&server);
     let runtime = |()| tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -289,7 +289,7 @@ fn a_request_does_not_depend_on_the_runtime_of_an_earlier_one() {
 async fn sixteen_mebibytes_take_a_million_tasks_from_each_client() {
     const ROUNDS: usize = 1_000;
     const TASKS: usize = 1_000;
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &["--queue-mem", "16M"]);
     let finish_all = || {
         let leases = server.post("/v1/leases", &json!({ "tasks_max": TASKS })).body;

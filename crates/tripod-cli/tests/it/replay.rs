@@ -3,12 +3,12 @@
 use std::fs;
 use std::process::{Command, Output};
 
-use crate::harness::{Bench, stderr, stdout};
+use crate::harness::{TestDir, stderr, stdout};
 
 /// Replays a log in which every seventh task takes `long_s` and the others 7 s. With `kinds`, the
 /// long tasks have their own kind.
 fn replay(long_s: u32, kinds: bool, options: &[&str]) -> Output {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let line = |n: u32| {
         let is_long = n.is_multiple_of(7);
         let ran = if is_long { long_s } else { 7 };
@@ -45,7 +45,7 @@ fn a_log_without_possible_gain_is_reported() {
 
 #[test]
 fn a_run_of_map_can_be_replayed() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let output = bench.run(&["-j", "2", "sleep 0.0{}"], b"5\n1\n1\n1\n");
     assert!(output.status.success(), "{}", stderr(&output));
     let mut command = Command::new(env!("CARGO_BIN_EXE_tripod"));
@@ -58,7 +58,7 @@ fn a_run_of_map_can_be_replayed() {
 fn an_invalid_log_is_refused_with_the_line() {
     let output = replay(7, true, &["--load", "0"]);
     assert_eq!(output.status.code(), Some(2), "{}", stderr(&output));
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("x"), "hello\n").unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_tripod"));
     let output = command.args(["replay", "x"]).current_dir(bench.path()).output().unwrap();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use crate::harness::{
-    Bench, Ears, records, runner_of, send, stderr, stdout, wait, within_deadline,
+    PipeReader, TestDir, records, runner_of, send, stderr, stdout, wait, within_deadline,
 };
 
 mod damage;
@@ -19,7 +19,7 @@ mod random;
 
 /// Both outputs of a script for bash, in which `map` is a quiet `tripod map` that runs one command at a time.
 fn shell(script: &str) -> String {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let prelude = r#"exec 2>&1; tripod() { "$PROGRAM" "$@"; }; map() { tripod map -qkj1 --progress none "$@"; }"#;
     let mut bash = bench.program("bash");
     bash.args(["-c", &format!("{prelude}\n{script}")]).env("PROGRAM", env!("CARGO_BIN_EXE_tripod"));
@@ -29,7 +29,7 @@ fn shell(script: &str) -> String {
 /// Each command notes that it runs; `b` fails until there is a file `fixed`.
 const PROGRAM: &str = "echo {} >> ran; echo out {}; [ {} != b ] || [ -e fixed ]";
 
-fn ran(bench: &Bench) -> String {
+fn ran(bench: &TestDir) -> String {
     let ran = fs::read_to_string(bench.path().join("ran")).unwrap_or_default();
     ran.split_whitespace().collect()
 }
@@ -41,7 +41,7 @@ fn check(output: &Output, code: i32, expected: &str) {
 
 #[test]
 fn what_has_ended_is_shown_and_not_run_again() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let run = |options: &[&str]| {
         bench.run(&[&["-kj1"], options, &[PROGRAM, ":::", "a", "b", "c"]].concat(), b"")
     };
@@ -60,7 +60,7 @@ fn what_has_ended_is_shown_and_not_run_again() {
 
 #[test]
 fn new_arguments_and_another_order_do_no_harm() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     check(&bench.run(&["-kj1", PROGRAM, ":::", "a", "c", "a"], b""), 0, "out a\nout c\nout a\n");
     let again = ["-kj1", "--resume", PROGRAM, ":::", "new", "a", "a", "a", "c"];
     let all = "out new\nout a\nout a\nout a\nout c\n";
@@ -72,7 +72,7 @@ fn new_arguments_and_another_order_do_no_harm() {
 
 #[test]
 fn a_number_in_the_template_has_to_be_the_same() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let program = "echo {} >> ran; echo {#}{}";
     check(&bench.run(&["-kj1", program, ":::", "a", "b"], b""), 0, "1a\n2b\n");
     check(&bench.run(&["-kj1", "--resume", program, ":::", "a", "c", "b"], b""), 0, "1a\n2c\n3b\n");
@@ -81,7 +81,7 @@ fn a_number_in_the_template_has_to_be_the_same() {
 
 #[test]
 fn another_command_starts_its_own_run_and_is_refused_in_a_named_log() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for words in ["two {}", "one {}"] {
         assert!(bench.run(&["echo", words, ":::", "a"], b"").status.success());
     }
@@ -96,7 +96,7 @@ fn another_command_starts_its_own_run_and_is_refused_in_a_named_log() {
 
 #[test]
 fn a_run_is_found_behind_later_runs_of_other_commands() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     check(&bench.run(&[PROGRAM, ":::", "a"], b""), 0, "out a\n");
     check(&bench.run(&["echo", ":::", "other"], b""), 0, "other\n");
     check(&bench.run(&["-k", "--resume", PROGRAM, ":::", "a", "c"], b""), 0, "out a\nout c\n");
@@ -105,7 +105,7 @@ fn a_run_is_found_behind_later_runs_of_other_commands() {
 
 #[test]
 fn a_run_is_resumed_by_its_job_log_as_in_gnu_parallel() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let run = |log: &str, program: &str, code| {
         let words = ["-kj1", "--joblog", log, "--resume", program, ":::", "a", "b"];
         let output = bench.run(&words, b"");
@@ -125,7 +125,7 @@ fn a_run_is_resumed_by_its_job_log_as_in_gnu_parallel() {
 
 #[test]
 fn where_there_is_no_run_to_resume_a_new_one_begins() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for place in [&["--resume"][..], &["--resume-failed", "--log", "log"]] {
         let output = bench.run(&[place, &["echo", ":::", "a"]].concat(), b"");
         check(&output, 0, "a\n");
@@ -135,7 +135,7 @@ fn where_there_is_no_run_to_resume_a_new_one_begins() {
 
 #[test]
 fn after_fail_fast_the_rest_is_run() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let arguments = ["b", "1", "2", "3", "4", "5", "6", "7", "8", "9"];
     let run = |option| {
         let options = ["-kj1", "--fail-fast", option, PROGRAM, ":::"];
@@ -151,7 +151,7 @@ fn after_fail_fast_the_rest_is_run() {
 #[test]
 #[ignore = "slow"]
 fn records_of_ended_commands_are_those_of_their_run() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     // One output beyond what is held in memory, one that is no text.
     let program = "yes {} | head -c 3000000; [ {} != b ] || { printf '\\377' >&2; kill -9 $$; }";
     let run = |option| {
@@ -172,14 +172,14 @@ fn records_of_ended_commands_are_those_of_their_run() {
 
 #[test]
 fn a_command_that_was_killed_with_the_run_is_run_again() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let program = "echo {} >> ran; [ -e fixed ] || { echo up > fifo; exec sleep 1000; }; echo {}";
     let child = bench.map(&["-q", program, ":::", "a"]).spawn().unwrap();
-    let (ears, _) = Ears::open(&fifo).lines(1);
+    let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
     send("-TERM", child.id());
     assert_eq!(wait(child).status.code(), Some(143));
-    ears.until_all_are_gone();
+    pipe_reader.until_all_are_gone();
     fs::write(bench.path().join("fixed"), "").unwrap();
     check(&bench.run(&["--resume", program, ":::", "a"], b""), 0, "a\n");
     assert_eq!(ran(&bench), "aa");
@@ -191,7 +191,7 @@ fn a_command_that_a_signal_to_the_whole_job_reaches_first_is_run_again() {
     for (name, end) in
         [("TERM", "kill $$"), ("HUP", "exit 129"), ("INT", "exit 130"), ("TERM", "exit 1")]
     {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         // When the first process of `a` is gone, `b` signals both processes of the run. It spins, because
         // the signal must follow at once.
         let script = format!(
@@ -210,11 +210,11 @@ fn a_command_that_a_signal_to_the_whole_job_reaches_first_is_run_again() {
 
 #[test]
 fn what_is_left_when_both_processes_are_killed_at_once_is_stopped_first() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let program = "exec 9> fifo; [ -e fixed ] || { echo up >&9; exec sleep 1000; }; echo {}";
     let child = bench.map(&["-q", program, ":::", "a"]).spawn().unwrap();
-    let (ears, _) = Ears::open(&fifo).lines(1);
+    let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
     let both = [runner_of(child.id()).unwrap(), child.id()];
     // One that stands still cannot stop anything when the other is gone.
     both.iter().for_each(|pid| send("-STOP", *pid));
@@ -222,17 +222,17 @@ fn what_is_left_when_both_processes_are_killed_at_once_is_stopped_first() {
     wait(child);
     fs::write(bench.path().join("fixed"), "").unwrap();
     check(&bench.run(&["--resume", program, ":::", "a"], b""), 0, "a\n");
-    assert_eq!(ears.until_all_are_gone(), "");
+    assert_eq!(pipe_reader.until_all_are_gone(), "");
 }
 
 #[test]
 fn a_resume_waits_for_the_run_that_has_the_log() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let program = "echo {} >> ran; echo up > fifo; cat fifo > /dev/null; echo out {}";
     let first = bench.map(&["-q", program, ":::", "a"]).stdout(Stdio::piped()).spawn().unwrap();
-    let (ears, _) = Ears::open(&fifo).lines(1);
-    drop(ears);
+    let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
+    drop(pipe_reader);
     let other = bench.run(&["--resume", "echo other", ":::", "a"], b"");
     assert_eq!(other.status.code(), Some(0), "another command has nothing to wait for");
     let mut resumed = bench
@@ -265,7 +265,7 @@ const MIXED: &str = "echo run >> ran.{}; sleep 0.02
     echo err {} >&2; [ {} != 5 ]";
 
 /// How often each command was run.
-fn runs(bench: &Bench) -> BTreeMap<u64, usize> {
+fn runs(bench: &TestDir) -> BTreeMap<u64, usize> {
     let count = |number| {
         let ran = fs::read_to_string(bench.path().join(format!("ran.{number}")));
         (number, ran.unwrap_or_default().lines().count())
@@ -280,11 +280,11 @@ fn check_kills(kills: usize, seed: u64) {
     eprintln!("seed {seed}");
     let input: String = (1..=COMMANDS).map(|number| format!("{number}\n")).collect();
     let options = ["-k", "-j", "4", "--resume", "--progress", "none", "-a", "input", MIXED];
-    let undisturbed = Bench::new();
+    let undisturbed = TestDir::new();
     fs::write(undisturbed.path().join("input"), &input).unwrap();
     let expected = undisturbed.run(&options, b"");
 
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("input"), &input).unwrap();
     let mut random = Rng::with_seed(seed);
     let mut ended = BTreeMap::new();
@@ -324,14 +324,14 @@ fn kill_if_there(pid: u32) {
 }
 
 /// The half that was not killed ends by itself, and holds the lock until then.
-fn until_all_are_gone(bench: &Bench) {
+fn until_all_are_gone(bench: &TestDir) {
     if let Ok(lock) = File::open(bench.path().join(".tripod/runs/1/lock")) {
         within_deadline(move || lock.lock().unwrap());
     }
 }
 
 /// The numbers, and so the arguments, of the commands that the log says have ended for good.
-fn ended_in_log(bench: &Bench) -> Vec<u64> {
+fn ended_in_log(bench: &TestDir) -> Vec<u64> {
     let folder = bench.path().join(".tripod/runs/1");
     let Ok(text) = fs::read_to_string(folder.join("events.jsonl")) else { return Vec::new() };
     let events = text.lines().filter_map(|line| serde_json::from_str(line).ok());
@@ -353,7 +353,7 @@ fn killed_fifty_times_a_run_resumes_to_the_same_end() {
 }
 
 /// A library that makes `flock` fail as on Lustre without that option.
-fn without_flock(bench: &Bench) -> std::path::PathBuf {
+fn without_flock(bench: &TestDir) -> std::path::PathBuf {
     let source = bench.home().join("flock.c");
     let library = bench.home().join("flock.so");
     let text = "#include <errno.h>\nint flock(int file, int how) { errno = ENOSYS; return -1; }";
@@ -372,7 +372,7 @@ fn without_flock(bench: &Bench) -> std::path::PathBuf {
 
 #[test]
 fn without_flock_a_run_has_its_log_and_keeps_others_out_of_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let library = without_flock(&bench);
     let fifo = bench.fifo();
     let run = |verb: &str, words: &[&str]| {
@@ -399,7 +399,7 @@ fn without_flock_a_run_has_its_log_and_keeps_others_out_of_it() {
 
 #[test]
 fn a_run_on_another_machine_holds_the_log_while_it_touches_the_lock() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let run = || bench.run(&["--log", "log", PROGRAM, ":::", "a"], b"");
     fs::create_dir(bench.path().join("log")).unwrap();
     let lock = bench.path().join("log/lock");
@@ -439,7 +439,7 @@ fn resuming_and_explaining_take_less_than_100_bytes_for_a_finished_command() {
 _, status, used = os.wait4(os.spawnv(os.P_NOWAIT, sys.argv[1], sys.argv[1:]), 0)
 print(status or used.ru_maxrss)";
     let [few, many] = COUNTS.map(|count| {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         check(&bench.run(&["--log", "log", REPORT, ":::", "1"], b""), 0, "");
         repeat_first_command(&bench.path().join("log/events.jsonl"), count);
         let mut why = bench.program("python3");
@@ -463,7 +463,7 @@ print(status or used.ru_maxrss)";
 
 #[test]
 fn the_limits_are_those_of_the_allocation_of_slurm() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mut command = bench.map(&["--json", "true", ":::", "1"]);
     command.env("SLURM_CPUS_ON_NODE", "1").env("SLURM_MEM_PER_CPU", "500");
     let summary = records(&command.output().unwrap()).pop().unwrap();

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 use insta::assert_snapshot;
 
 use crate::harness::{
-    Bench, Ears, assert_session, records, run_on, send, stderr, stdout, transcript, wait,
+    PipeReader, TestDir, assert_session, records, run_on, send, stderr, stdout, transcript, wait,
     within_deadline,
 };
 
@@ -22,7 +22,7 @@ mod up_to_date;
 mod variables;
 
 /// Runs `tripod run -` with `options` on the tasks in `text`.
-fn run(bench: &Bench, text: &str, options: &[&str]) -> Output {
+fn run(bench: &TestDir, text: &str, options: &[&str]) -> Output {
     let mut command = bench.tripod("run");
     command.arg("-").args(options);
     let text = text.to_owned();
@@ -31,14 +31,14 @@ fn run(bench: &Bench, text: &str, options: &[&str]) -> Output {
 
 /// The output of a run that succeeds.
 #[track_caller]
-fn printed(bench: &Bench, text: &str, options: &[&str]) -> String {
+fn printed(bench: &TestDir, text: &str, options: &[&str]) -> String {
     let output = run(bench, text, options);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     stdout(&output)
 }
 
 /// Starts `tripod run` on a file with the tasks in `text`.
-fn start(bench: &Bench, text: &str, options: &[&str]) -> Child {
+fn start(bench: &TestDir, text: &str, options: &[&str]) -> Child {
     // A run that has just started may be reading it.
     if read(bench, "tasks.toml") != text {
         write(bench, "tasks.toml", text);
@@ -78,15 +78,15 @@ fn fates(output: &Output) -> Vec<String> {
 }
 
 /// What `tripod why` says.
-fn why(bench: &Bench, arguments: &[&str]) -> String {
+fn why(bench: &TestDir, arguments: &[&str]) -> String {
     stdout(&bench.tripod("why").args(arguments).output().unwrap())
 }
 
-fn read(bench: &Bench, path: &str) -> String {
+fn read(bench: &TestDir, path: &str) -> String {
     fs::read_to_string(bench.path().join(path)).unwrap_or_default()
 }
 
-fn write(bench: &Bench, path: &str, contents: impl AsRef<[u8]>) {
+fn write(bench: &TestDir, path: &str, contents: impl AsRef<[u8]>) {
     let path = bench.path().join(path);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, contents).unwrap();
@@ -113,7 +113,7 @@ command = ["sh", "-c", "echo 'a  b' > top"]
 
 #[test]
 fn a_diamond_runs_from_top_to_bottom() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     write(&bench, "tasks.toml", DIAMOND);
     assert_session!(bench.terminal(""), @r#"
     $ tripod run
@@ -143,7 +143,7 @@ fn a_diamond_runs_from_top_to_bottom() {
 
 #[test]
 fn what_needs_a_task_that_failed_is_not_run_and_the_rest_is() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("broken"), "").unwrap();
     let tasks = format!("{DIAMOND}\n[task.end]\ncommand = 'echo end'\nafter = 'join'\n");
     // What comes after those that are not run is printed in its turn.
@@ -153,7 +153,7 @@ fn what_needs_a_task_that_failed_is_not_run_and_the_rest_is() {
 
 #[test]
 fn a_task_that_succeeds_at_last_lets_the_next_one_run() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tasks = "
         [task.b]\ncommand = 'echo b'\nafter = 'a'\n
         [task.a]\ncommand = '[ -e again ] || { touch again; exit 1; }'\nretries = 1\n";
@@ -166,14 +166,14 @@ fn a_task_that_succeeds_at_last_lets_the_next_one_run() {
 
 #[test]
 fn only_what_is_wanted_and_what_that_needs_is_run() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let output = run(&bench, DIAMOND, &["-q", "--only", "left"]);
     assert_eq!((output.status.code(), stdout(&output)), (Some(0), "a  b left\n".to_owned()));
     assert!(!bench.path().join("right").exists());
 }
 
 fn check_refused(tasks: &str, options: &[&str], parts: &[&str]) {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let output = run(&bench, tasks, options);
     let said = stderr(&output);
     assert_eq!((output.status.code(), stdout(&output)), (Some(2), String::new()), "{said}");
@@ -185,7 +185,7 @@ fn check_refused(tasks: &str, options: &[&str], parts: &[&str]) {
 
 /// Each of `files` with what `tripod run` says about it.
 fn refusals(files: &[&str]) -> String {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let refusal =
         |file: &&str| format!("{file}\n--- {}", transcript(&run(&bench, file, &["--mem", "2G"])));
     let all = files.iter().map(refusal).collect::<Vec<_>>().join("\n");
@@ -238,7 +238,7 @@ fn a_task_file_may_be_pasted_from_a_page_or_written_by_another_program() {
         "[task.a]\ncommand = \u{201c}echo ran\u{201d}",
         "[task.a]\ncommand =\u{a0}'echo ran'",
     ] {
-        assert_eq!(printed(&Bench::new(), file, &["-q"]), "ran\n", "{file}");
+        assert_eq!(printed(&TestDir::new(), file, &["-q"]), "ran\n", "{file}");
     }
 }
 
@@ -246,13 +246,13 @@ fn a_task_file_may_be_pasted_from_a_page_or_written_by_another_program() {
 fn lines_of_json_are_tasks_too() {
     let tasks = r#"{"name": "b", "command": "cat a", "after": ["a"]}
         {"name": "a", "command": ["sh", "-c", "echo x > a"], "timeout": 60}"#;
-    let bench = Bench::new();
+    let bench = TestDir::new();
     assert_eq!(stdout(&run(&bench, tasks, &["-q"])), "x\n");
 }
 
 #[test]
 fn after_kill_9_only_the_rest_is_run() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let tasks = "
         [task.first]\ncommand = 'echo first >> ran; echo 1'
@@ -267,10 +267,10 @@ fn after_kill_9_only_the_rest_is_run() {
         command
     };
     let killed = command(&[]).spawn().unwrap();
-    let (ears, _) = Ears::open(&fifo).lines(1);
+    let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
     send("-KILL", killed.id());
     wait(killed);
-    ears.until_all_are_gone();
+    pipe_reader.until_all_are_gone();
     fs::write(bench.path().join("fixed"), "").unwrap();
     let resumed = wait(command(&["--resume"]).spawn().unwrap());
     assert_eq!((resumed.status.code(), stdout(&resumed)), (Some(0), "1\n2\n3\n".to_owned()));
@@ -293,7 +293,7 @@ env = { TOKEN = "hunter2" }
 
 #[test]
 fn only_the_command_sees_the_values_of_its_variables() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("secret"), "hunter2").unwrap();
     let failed = run(&bench, SECRETIVE, &[]);
     let shown = stdout(&failed);
@@ -323,7 +323,7 @@ fn only_the_command_sees_the_values_of_its_variables() {
 
 #[test]
 fn a_task_whose_variables_have_changed_is_run_again() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tasks =
         "[task.a]\ncommand = 'echo $A >> ran; echo $A'\nenv = { A = 'one', B = \"it's\" }\n";
     let ran = || fs::read_to_string(bench.path().join("ran")).unwrap();
@@ -359,7 +359,7 @@ fn a_task_whose_variables_have_changed_is_run_again() {
 #[test]
 #[ignore = "slow"]
 fn results_that_wait_for_a_task_do_not_keep_it_from_starting() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     // As many results in files as may wait for an earlier one, before `next` can start.
     let mut tasks = "
         [task.slow]\ncommand = 'until [ -e 127 ]; do sleep 0.01; done; sleep 0.2'
@@ -377,7 +377,7 @@ fn results_that_wait_for_a_task_do_not_keep_it_from_starting() {
 
 #[test]
 fn a_file_is_the_same_however_an_editor_has_saved_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let toml = "[task.one]\ncommand = \"\"\"\necho a\necho b\"\"\"\n[task.two]\ncommand = 'echo c'\nafter = 'one'\n";
     let marked = format!("\u{feff}{}", toml.replace('\n', "\r\n"));
     let one = r#"{"name": "one", "command": "echo a; echo b", "after": null}"#;
@@ -400,7 +400,7 @@ fn a_file_is_the_same_however_an_editor_has_saved_it() {
 #[test]
 #[ignore = "slow"]
 fn a_long_file_with_many_mistakes_is_answered_at_once() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let task = |number| format!("[task.t{number}]\ncommand = 'true'\nafter = 'none{number}'\n");
     let output = run(&bench, &(0..30_000).map(task).collect::<String>(), &[]);
     assert_eq!(output.status.code(), Some(2));

@@ -18,7 +18,7 @@ use tripod::TaskScheduler;
 use tripod::queue::{DurableQueue, NewTask, RemoteQueue, TaskId, TaskQueue, TaskState};
 use tripod_testing::is_installed;
 
-use crate::harness::Bench;
+use crate::harness::TestDir;
 use crate::python::with_package;
 use crate::remote_queue::{client, soon, token};
 use crate::serve::Server;
@@ -93,7 +93,7 @@ impl Scenario {
         id
     }
 
-    async fn check(&self, bench: &Bench, place: &Place, bell: &UnixDatagram) {
+    async fn check(&self, bench: &TestDir, place: &Place, bell: &UnixDatagram) {
         let name = &self.name;
         let began = Instant::now();
         let id = self.start(place, bell).await;
@@ -122,7 +122,7 @@ impl Scenario {
     }
 }
 
-async fn check_all(bench: &Bench, place: &Place) {
+async fn check_all(bench: &TestDir, place: &Place) {
     let scenarios: Vec<Scenario> =
         serde_json::from_str(include_str!("scenarios/all.json")).unwrap();
     let bell = UnixDatagram::bind(bench.path().join("bell")).unwrap();
@@ -136,12 +136,12 @@ async fn check_all(bench: &Bench, place: &Place) {
     }
 }
 
-fn scheduler(bench: &Bench) -> TaskScheduler {
+fn scheduler(bench: &TestDir) -> TaskScheduler {
     TaskScheduler::builder().state(bench.path().to_owned()).build().unwrap()
 }
 
 /// Starts a server. Also returns the URLs for a worker, of which the first is dead, and a token that can only work.
-fn serve(bench: &Bench) -> (Place, String, String) {
+fn serve(bench: &TestDir) -> (Place, String, String) {
     let token = token(bench, "work");
     let server = Server::start(bench, &["--queue-mem", &format!("{QUEUE_BYTES}B")]);
     let urls = format!("unix:{}/gone,http://{}", bench.path().display(), server.address);
@@ -151,7 +151,7 @@ fn serve(bench: &Bench) -> (Place, String, String) {
 
 #[tokio::test]
 async fn rust_in_process() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let durable = DurableQueue::builder(bench.path().join("tasks")).memory_bytes_max(QUEUE_BYTES);
     let queue = TaskQueue::new(durable.open().unwrap(), &scheduler(&bench)).unwrap();
     queue.register("default", interpreter::run).kind("run").concurrency(1).await.unwrap();
@@ -160,7 +160,7 @@ async fn rust_in_process() {
 
 #[tokio::test]
 async fn rust_against_a_server() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let (place, urls, token) = serve(&bench);
     let queue = RemoteQueue::new(client(&urls, Some(&token)), &scheduler(&bench)).unwrap();
     queue.register("default", interpreter::run).kind("run").concurrency(1).await.unwrap();
@@ -177,7 +177,7 @@ impl Drop for Worker {
     }
 }
 
-async fn check_python(bench: &Bench, python: &mut Command) {
+async fn check_python(bench: &TestDir, python: &mut Command) {
     if !is_installed("python3") {
         return;
     }
@@ -197,18 +197,18 @@ async fn check_python(bench: &Bench, python: &mut Command) {
 
 #[tokio::test]
 async fn python_sync() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     check_python(&bench, bench.program("python3").env_remove("ASYNC")).await;
 }
 
 #[tokio::test]
 async fn python_async() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     check_python(&bench, bench.program("python3").env("ASYNC", "1")).await;
 }
 
 #[tokio::test]
 async fn python_under_tripod_work() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     check_python(&bench, bench.tripod("work").args(["--jobs", "1", "--", "python3"])).await;
 }

@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use serde_json::Value;
 use tripod_testing::{DEADLINE, skip, wait_until};
 
-use crate::harness::{Bench, stderr, wait, within_deadline};
+use crate::harness::{TestDir, stderr, wait, within_deadline};
 
 const OPENMETRICS: &str = "application/openmetrics-text;version=1.0.0";
 const PROTOBUF: &str = "application/vnd.google.protobuf;\
@@ -21,12 +21,12 @@ struct HeldRun {
     child: Child,
     release: File,
     address: String,
-    _bench: Bench,
+    _bench: TestDir,
 }
 
 impl HeldRun {
     fn start() -> Self {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         let fifo = bench.fifo();
         let program = format!("case {{}} in hold) cat '{}';; fail) false;; esac", fifo.display());
         let mut child = bench
@@ -113,7 +113,7 @@ fn pages_of_other_sites_cannot_read_the_metrics() {
 
 #[test]
 fn a_public_address_needs_allow_insecure() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     std::fs::write(bench.path().join("tasks.toml"), "[task.a]\ncommand = 'true'\n").unwrap();
     let check = |verb: &str, arguments: &[&str], variable: &str, code, said: &str| {
         let mut command = bench.tripod(verb);
@@ -313,7 +313,7 @@ fn prometheus_with_native_histograms_scrapes_protobuf() {
 
 #[test]
 fn the_scheduler_counts_a_command_that_times_out() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let tasks = "[task.a]\ncommand = 'sleep 1000'\ntimeout = '10ms'\n\
         [task.b]\ncommand = 'echo up > fifo; exec sleep 1000'\n";
@@ -324,7 +324,7 @@ fn the_scheduler_counts_a_command_that_times_out() {
     let mut said = BufReader::new(child.stderr.take().unwrap());
     let mut line = String::new();
     said.read_line(&mut line).unwrap();
-    crate::harness::Ears::open(&fifo).lines(1);
+    crate::harness::PipeReader::open(&fifo).lines(1);
     let (_, page) = get(line.split('/').nth(2).unwrap(), "/metrics", "text/plain");
     crate::harness::send("-TERM", child.id());
     crate::harness::wait(child);

@@ -6,12 +6,12 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use crate::harness::{Bench, as_other_user, can_be_another_user, run_on, stderr, stdout};
+use crate::harness::{TestDir, as_other_user, can_be_another_user, run_on, stderr, stdout};
 use crate::key::key_count;
 
 /// Runs `tripod` with `input`; returns the exit code, standard output and standard error.
 pub(crate) fn tripod(
-    bench: &Bench,
+    bench: &TestDir,
     arguments: &[&str],
     input: &[u8],
 ) -> (Option<i32>, Vec<u8>, String) {
@@ -20,14 +20,14 @@ pub(crate) fn tripod(
     (output.status.code(), output.stdout, said)
 }
 
-pub(crate) fn command(bench: &Bench, arguments: &[&str]) -> Command {
+pub(crate) fn command(bench: &TestDir, arguments: &[&str]) -> Command {
     let mut command = bench.tripod(arguments[0]);
     command.args(&arguments[1..]).env_remove("TRIPOD_KEYS");
     command
 }
 
 /// Runs a line in a shell with `tripod` in its PATH.
-pub(crate) fn shell(bench: &Bench, line: &str) -> Output {
+pub(crate) fn shell(bench: &TestDir, line: &str) -> Output {
     let binaries = Path::new(env!("CARGO_BIN_EXE_tripod")).parent().unwrap();
     let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap());
     let mut shell = bench.program("sh");
@@ -36,15 +36,15 @@ pub(crate) fn shell(bench: &Bench, line: &str) -> Output {
 }
 
 /// Like [`tripod`], for a command that must succeed; returns its output.
-pub(crate) fn done(bench: &Bench, arguments: &[&str], input: &[u8]) -> Vec<u8> {
+pub(crate) fn done(bench: &TestDir, arguments: &[&str], input: &[u8]) -> Vec<u8> {
     let (code, out, said) = tripod(bench, arguments, input);
     assert_eq!((code, &*said), (Some(0), ""), "{arguments:?}");
     out
 }
 
 /// Creates the keys `ours` and `theirs`, and their public keys `ours.pub` and `theirs.pub`.
-pub(crate) fn two_people() -> Bench {
-    let bench = Bench::new();
+pub(crate) fn two_people() -> TestDir {
+    let bench = TestDir::new();
     for name in ["ours", "theirs"] {
         done(&bench, &["key", "generate", "--keys", name], b"");
         let public = done(&bench, &["key", "show", "--keys", name], b"");
@@ -53,7 +53,7 @@ pub(crate) fn two_people() -> Bench {
     bench
 }
 
-fn names(bench: &Bench) -> Vec<String> {
+fn names(bench: &TestDir) -> Vec<String> {
     let entries = fs::read_dir(bench.path()).unwrap();
     let mut names: Vec<String> =
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Bench, runner_of, send, stderr, uninterrupted, wait, within_deadline};
+use crate::harness::{TestDir, runner_of, send, stderr, uninterrupted, wait, within_deadline};
 
 /// Longer than the maximum wait of a request.
 const DEADLINE: Duration = Duration::from_secs(100);
@@ -52,7 +52,7 @@ pub(crate) struct Reply {
 }
 
 impl Server {
-    pub(crate) fn start(bench: &Bench, arguments: &[&str]) -> Self {
+    pub(crate) fn start(bench: &TestDir, arguments: &[&str]) -> Self {
         let mut command = bench.tripod("serve");
         command.args(["tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]).args(arguments);
         Self::of(&mut command, bench)
@@ -60,7 +60,7 @@ impl Server {
 
     /// Starts a server with `command`, which must use the socket `socket` in the directory of
     /// `bench`.
-    pub(crate) fn of(command: &mut Command, bench: &Bench) -> Self {
+    pub(crate) fn of(command: &mut Command, bench: &TestDir) -> Self {
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         let mut log = BufReader::new(child.stderr.take().unwrap());
         let mut line = String::new();
@@ -199,7 +199,7 @@ pub(crate) fn read(stream: impl Read) -> Reply {
 
 #[test]
 fn a_task_is_added_leased_and_completed() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let id = server
         .add(&json!({ "kind": "resize", "payload": { "image": 7 }, "labels": { "team": "a" } }));
@@ -230,7 +230,7 @@ fn a_task_is_added_leased_and_completed() {
 
 #[test]
 fn grafana_finds_the_metrics_of_the_server_without_a_prometheus() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let found = server.get("/api/v1/query?query=up%7Bjob=%22tripod%22%7D").body;
     assert_eq!(found["data"]["result"][0]["value"][1], "1", "{found}");
@@ -246,7 +246,7 @@ fn grafana_finds_the_metrics_of_the_server_without_a_prometheus() {
 
 #[test]
 fn a_failed_task_is_retried_until_it_is_dead() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let id = server.add(&json!({ "attempts": 2, "backoff": { "initial_ms": 0, "max_ms": 0 } }));
     for expected in ["queued", "dead"] {
@@ -273,7 +273,7 @@ fn a_failed_task_is_retried_until_it_is_dead() {
 
 #[test]
 fn every_task_is_on_exactly_one_page() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let tasks: Vec<_> = (0..25).map(|payload| json!({ "payload": payload })).collect();
     assert_eq!(server.post("/v1/tasks", &json!({ "tasks": tasks })).status, 201);
@@ -290,7 +290,7 @@ fn every_task_is_on_exactly_one_page() {
 
 #[test]
 fn waiting_requests_end_when_their_event_occurs() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     std::thread::scope(|scope| {
         let worker = scope.spawn(|| server.lease(&json!({ "wait_ms": 60_000 })));
@@ -312,7 +312,7 @@ fn waiting_requests_end_when_their_event_occurs() {
 
 #[test]
 fn the_same_idempotency_key_returns_the_same_task() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let headers = format!("{JSON}Idempotency-Key: order 7\r\n");
     let first = server.ask("POST", "/v1/tasks", &headers, r#"{"payload": 7}"#).body;
@@ -335,7 +335,7 @@ fn events_until(stream: &mut BufReader<TcpStream>, data: &str) -> String {
 
 #[test]
 fn events_report_the_tasks_of_a_queue() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     server.ask("PUT", "/v1/queues/mail", JSON, "{}");
     let mut stream = TcpStream::connect(&server.address).unwrap();
@@ -359,7 +359,7 @@ fn events_report_the_tasks_of_a_queue() {
 
 #[test]
 fn acknowledged_tasks_and_leases_survive_a_kill() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let ids: Vec<_> = (0..20).map(|payload| server.add(&json!({ "payload": payload }))).collect();
     let mut claim = server.lease(&json!({ "duration_ms": 600_000 }));
@@ -377,7 +377,7 @@ fn acknowledged_tasks_and_leases_survive_a_kill() {
 
 #[test]
 fn a_second_server_on_a_directory_is_refused() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let mut second = bench.tripod("serve");
     second.args(["tasks", "--listen", "127.0.0.1:0"]).stderr(Stdio::piped());
@@ -395,7 +395,7 @@ fn a_second_server_on_a_directory_is_refused() {
 
 #[test]
 fn a_server_stops_normally_after_its_log_is_closed() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let Server { mut child, log, .. } = Server::start(&bench, &[]);
     drop(log);
     send("-TERM", child.id());
@@ -404,7 +404,7 @@ fn a_server_stops_normally_after_its_log_is_closed() {
 
 #[test]
 fn a_stop_ends_waiting_requests_and_notifies_systemd() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let notices = bench.path().join("notify");
     let systemd = UnixDatagram::bind(&notices).unwrap();
     systemd.set_read_timeout(Some(DEADLINE)).unwrap();
@@ -443,7 +443,7 @@ fn a_stop_ends_waiting_requests_and_notifies_systemd() {
 
 #[test]
 fn a_stop_does_not_wait_long_for_an_incomplete_request() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let mut request = TcpStream::connect(&server.address).unwrap();
     write!(
@@ -469,7 +469,7 @@ fn a_stop_does_not_wait_long_for_an_incomplete_request() {
 
 #[test]
 fn queues_and_schedules_can_be_configured() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let made = server.ask("PUT", "/v1/queues/mail", JSON, r#"{"concurrency": 2}"#).body;
     assert_eq!((&made["name"], &made["settings"]["concurrency"]), (&json!("mail"), &json!(2)));

@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 
-use crate::harness::{Bench, within_deadline};
+use crate::harness::{TestDir, within_deadline};
 use crate::serve::{JSON, Server};
 
 const HOST: &str = "Host: localhost\r\n";
@@ -44,7 +44,7 @@ fn check(server: &Server, path: &str, headers: &str, expected: u16) {
 
 #[test]
 fn unusual_paths_and_headers_are_refused() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     for path in ["/v1/tasks/../../tokens.json", "//v1/tasks", "/v1/tasks/", "*"] {
         check(&server, path, HOST, 404);
@@ -60,7 +60,7 @@ fn unusual_paths_and_headers_are_refused() {
 
 #[test]
 fn pipelined_requests_are_answered_in_order() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let add = format!("POST /v1/tasks HTTP/1.1\r\n{HOST}{JSON}Content-Length: 2\r\n\r\n{{}}");
     let look = format!("GET /healthz HTTP/1.1\r\n{HOST}\r\n");
@@ -73,7 +73,7 @@ fn pipelined_requests_are_answered_in_order() {
 
 #[test]
 fn endless_and_incomplete_bodies_are_refused() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let head = format!("POST /v1/tasks HTTP/1.1\r\n{HOST}{JSON}");
     let chunk = format!("{:x}\r\n{}\r\n", 1 << 20, " ".repeat(1 << 20));

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tripod_testing::{skip, wait_until};
 
-use crate::harness::{Bench, assert_session, run_on, stderr, stdout, transcript};
+use crate::harness::{TestDir, assert_session, run_on, stderr, stdout, transcript};
 use crate::seal::shell;
 use crate::serve::{JSON, Reply, Server, text};
 
@@ -22,17 +22,17 @@ mod table;
 /// these tests would last longer.
 const SOON: Duration = Duration::from_secs(10);
 
-fn token(bench: &Bench, arguments: &[&str]) -> Output {
+fn token(bench: &TestDir, arguments: &[&str]) -> Output {
     let mut command = bench.tripod("token");
     command.args(arguments);
     run_on(command, b"")
 }
 
-fn terminal(bench: &Bench) -> impl Fn(&str) -> String {
+fn terminal(bench: &TestDir) -> impl Fn(&str) -> String {
     |line| transcript(&shell(bench, line))
 }
 
-fn new_token(bench: &Bench, name: &str, role: &str) -> String {
+fn new_token(bench: &TestDir, name: &str, role: &str) -> String {
     let made = token(bench, &["add", "tasks", name, "--role", role]);
     assert_eq!(made.status.code(), Some(0), "{}", stderr(&made));
     format!("Authorization: Bearer {}\r\n", stdout(&made).trim())
@@ -62,7 +62,7 @@ fn add(server: &Server, task: &Value) -> u64 {
 
 #[test]
 fn pages_of_other_sites_cannot_use_a_server_without_tokens() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     for headers in ["Host: evil.example\r\n", "Host: localhost\r\nOrigin: https://evil.example\r\n"]
     {
@@ -76,7 +76,7 @@ fn pages_of_other_sites_cannot_use_a_server_without_tokens() {
 
 #[test]
 fn a_token_grants_its_role_until_it_is_removed() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let [read, submit, work, admin] =
         ["read", "submit", "work", "admin"].map(|role| new_token(&bench, role, role));
@@ -121,7 +121,7 @@ fn a_token_grants_its_role_until_it_is_removed() {
 
 #[test]
 fn without_its_last_token_a_server_stays_closed_until_token_open() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     assert_eq!(server.get("/v1/queues").status, 200, "there was no token yet");
     let ci = new_token(&bench, "ci", "read");
@@ -156,7 +156,7 @@ fn without_its_last_token_a_server_stays_closed_until_token_open() {
 
 #[test]
 fn a_public_address_needs_tokens_and_tls_or_allow_insecure() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     assert_session!(terminal(&bench), @r"
     $ tripod serve tasks --listen 0.0.0.0:0 --socket socket
     exit code: 2
@@ -172,7 +172,7 @@ fn a_public_address_needs_tokens_and_tls_or_allow_insecure() {
 
 #[test]
 fn the_server_supports_tls() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mut openssl = Command::new("openssl");
     openssl.args([
         "req",

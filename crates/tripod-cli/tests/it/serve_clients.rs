@@ -9,13 +9,13 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::harness::{Bench, run_on, stderr, stdout};
+use crate::harness::{TestDir, run_on, stderr, stdout};
 use crate::serve::Server;
 
 /// Runs `script` in a directory with the document of a new server and the file `life` of
 /// `serve_clients`. `$TOOLS` is a directory that lasts, `$URL` the server, and `$TOKEN` may do all.
 fn live(life: &str, script: &str) {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mut add = bench.tripod("token");
     add.args(["add", "tasks", "client", "--role", "admin"]);
     let token = run_on(add, b"");
@@ -72,7 +72,7 @@ fn find_obstacles(value: &Value, place: &str, found: &mut Vec<String>) {
 
 #[test]
 fn the_document_has_no_form_that_a_generator_gets_wrong() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let document = Server::start(&bench, &[]).get("/v1/openapi.json").body;
     let mut found = Vec::new();
     find_obstacles(&document, "", &mut found);

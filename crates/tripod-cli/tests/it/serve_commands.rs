@@ -7,7 +7,9 @@ use std::net::TcpStream;
 use serde_json::json;
 use tripod_testing::wait_until;
 
-use crate::harness::{Bench, Ears, run_on, runner_of, send, stderr, stdout, within_deadline};
+use crate::harness::{
+    PipeReader, TestDir, run_on, runner_of, send, stderr, stdout, within_deadline,
+};
 use crate::serve::Server;
 
 /// Adds a command that writes its process ID to `fifo` and does not end. If an earlier attempt still holds its lock,
@@ -25,18 +27,18 @@ fn is_alive(pid: &str) -> bool {
 
 #[test]
 fn a_command_that_is_signalled_before_the_server_runs_again() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let server = Server::start(&bench, &[]);
     add_sleeper(&server);
-    let (ears, pids) = Ears::open(&fifo).lines(1);
+    let (pipe_reader, pids) = PipeReader::open(&fifo).lines(1);
     // `systemctl stop` signals all processes of a unit.
     send("-TERM", pids[0].parse().unwrap());
     assert_eq!(server.stop().0, Some(0));
-    ears.until_all_are_gone();
+    pipe_reader.until_all_are_gone();
 
     let server = Server::start(&bench, &[]);
-    let (_, again) = Ears::open(&fifo).lines(1);
+    let (_, again) = PipeReader::open(&fifo).lines(1);
     assert_ne!(again, pids);
     let task = server.get("/v1/tasks/1").body;
     assert_eq!((&task["state"], &task["attempts"]), (&json!("running"), &json!(1)), "{task}");
@@ -44,11 +46,11 @@ fn a_command_that_is_signalled_before_the_server_runs_again() {
 
 #[test]
 fn leftover_commands_are_stopped_before_they_run_again() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let server = Server::start(&bench, &[]);
     add_sleeper(&server);
-    let (_, pids) = Ears::open(&fifo).lines(1);
+    let (_, pids) = PipeReader::open(&fifo).lines(1);
     let runner = runner_of(server.id()).unwrap();
     // Suspend the supervisor first; otherwise, it would kill the commands.
     send("-STOP", server.id());
@@ -58,24 +60,24 @@ fn leftover_commands_are_stopped_before_they_run_again() {
 
     let next = Server::start(&bench, &[]);
     assert!(!is_alive(&pids[0]));
-    let (_, again) = Ears::open(&fifo).lines(1);
+    let (_, again) = PipeReader::open(&fifo).lines(1);
     assert_ne!(again, pids);
     drop((server, next));
 }
 
 #[test]
 fn a_new_server_waits_for_the_rest_of_a_killed_one() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let server = Server::start(&bench, &[]);
     add_sleeper(&server);
-    let (_, pids) = Ears::open(&fifo).lines(1);
+    let (_, pids) = PipeReader::open(&fifo).lines(1);
     // This kills only the supervisor, and the runner process gives the command some seconds.
     drop(server);
 
     let next = Server::start(&bench, &[]);
     assert!(!is_alive(&pids[0]));
-    let (_, again) = Ears::open(&fifo).lines(1);
+    let (_, again) = PipeReader::open(&fifo).lines(1);
     assert_ne!(again, pids);
     let task = next.get("/v1/tasks/1").body;
     assert_eq!((&task["state"], &task["attempts"]), (&json!("running"), &json!(1)), "{task}");
@@ -83,7 +85,7 @@ fn a_new_server_waits_for_the_rest_of_a_killed_one() {
 
 #[test]
 fn pwd_names_the_directory_of_a_command_unless_its_task_sets_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let project = bench.path().canonicalize().unwrap().join("project");
     fs::create_dir(&project).unwrap();
     let server = Server::start(&bench, &[]);
@@ -100,7 +102,7 @@ fn pwd_names_the_directory_of_a_command_unless_its_task_sets_it() {
 
 #[test]
 fn commands_do_not_inherit_the_variables_of_systemd() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mut serve = bench.tripod("serve");
     serve.args(["tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]);
     serve
@@ -116,7 +118,7 @@ fn commands_do_not_inherit_the_variables_of_systemd() {
 
 #[test]
 fn a_client_that_sends_its_whole_body_first_gets_the_refusal() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let address = server.address.clone();
     for (kind, status) in [("application/json", "413"), ("text/plain", "415")] {
@@ -141,7 +143,7 @@ fn a_client_that_sends_its_whole_body_first_gets_the_refusal() {
 
 #[test]
 fn only_an_empty_queue_can_be_removed() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let queues = |arguments: &[&str]| {
         let mut queues = bench.tripod("queues");
@@ -165,7 +167,7 @@ fn only_an_empty_queue_can_be_removed() {
 
 #[test]
 fn the_start_time_of_a_lease_survives_a_restart() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     server.post("/v1/tasks", &json!({}));
     server.post("/v1/leases", &json!({ "duration_ms": 600_000 }));

@@ -8,7 +8,9 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use tripod_testing::{skip, until, wait_until};
 
-use crate::harness::{Bench, can_mount, run_on, runner_of, stderr, stdout, wait, within_deadline};
+use crate::harness::{
+    TestDir, can_mount, run_on, runner_of, stderr, stdout, wait, within_deadline,
+};
 use crate::serve::{Reply, Server};
 
 /// While the file `broken` exists in the working directory, syncs fail. With `ahead` or `behind`,
@@ -40,7 +42,7 @@ const SMALL_DISK: &str =
     "mount -t tmpfs -o size=72m none tasks && head -c 36m /dev/zero > tasks/filler";
 
 /// Preloads the shim in `command`; returns false if there is no C compiler.
-pub(crate) fn add_shim(command: &mut Command, bench: &Bench) -> bool {
+pub(crate) fn add_shim(command: &mut Command, bench: &TestDir) -> bool {
     let source = bench.path().join("shim.c");
     fs::write(&source, SHIM).unwrap();
     let mut compile = Command::new("cc");
@@ -55,7 +57,7 @@ pub(crate) fn add_shim(command: &mut Command, bench: &Bench) -> bool {
 }
 
 /// Starts a server with the shim; `None` if there is no C compiler.
-fn start_with_shim(bench: &Bench) -> Option<Server> {
+fn start_with_shim(bench: &TestDir) -> Option<Server> {
     let mut command = bench.tripod("serve");
     command.args(["tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]);
     add_shim(&mut command, bench).then(|| Server::of(&mut command, bench))
@@ -63,7 +65,7 @@ fn start_with_shim(bench: &Bench) -> Option<Server> {
 
 /// `tripod serve` in its own mount namespace, after the shell command `mount`. That needs no
 /// privilege. `None` if the system does not permit it.
-fn in_own_mounts(bench: &Bench, mount: &str) -> Option<Command> {
+fn in_own_mounts(bench: &TestDir, mount: &str) -> Option<Command> {
     if !can_mount("mount -t tmpfs none /tmp") {
         return None;
     }
@@ -76,17 +78,17 @@ fn in_own_mounts(bench: &Bench, mount: &str) -> Option<Command> {
 }
 
 /// The file of another program on the disk of a server that runs [in its own mounts](in_own_mounts).
-fn filler(bench: &Bench, server: &Server) -> String {
+fn filler(bench: &TestDir, server: &Server) -> String {
     let root = format!("/proc/{}/root", runner_of(server.id()).unwrap());
     format!("{root}{}", bench.path().join("tasks/filler").display())
 }
 
-fn remove_filler(bench: &Bench, server: &Server) {
+fn remove_filler(bench: &TestDir, server: &Server) {
     fs::remove_file(filler(bench, server)).unwrap();
 }
 
 /// Lets another program take all free space, until the server has noticed.
-fn fill_disk(bench: &Bench, server: &Server) {
+fn fill_disk(bench: &TestDir, server: &Server) {
     let mut filler = File::options().append(true).open(filler(bench, server)).unwrap();
     until(|| {
         io::copy(&mut io::repeat(0), &mut filler).unwrap_err();
@@ -130,7 +132,7 @@ fn lease(server: &Server, request: &Value) -> Value {
 
 #[test]
 fn a_backlog_that_has_filled_the_disk_can_end_and_frees_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let Some(mut command) = in_own_mounts(&bench, SMALL_DISK) else { return };
     let server = Server::of(&mut command, &bench);
     // Several times, since what is left of one backlog must not pile up.
@@ -155,7 +157,7 @@ fn a_backlog_that_has_filled_the_disk_can_end_and_frees_it() {
 #[test]
 #[ignore = "slow"]
 fn a_backlog_drains_without_an_operator_although_its_results_are_larger_than_the_disk() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let Some(mut command) = in_own_mounts(&bench, "mount -t tmpfs -o size=32m none tasks") else {
         return;
     };
@@ -175,7 +177,7 @@ fn a_backlog_drains_without_an_operator_although_its_results_are_larger_than_the
 
 #[test]
 fn the_output_of_a_command_leaves_room_for_tasks() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let Some(mut command) = in_own_mounts(&bench, "mount -t tmpfs -o size=32m none tasks") else {
         return;
     };
@@ -188,7 +190,7 @@ fn the_output_of_a_command_leaves_room_for_tasks() {
 
 #[test]
 fn work_ends_on_a_disk_that_another_program_has_filled() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let Some(mut command) = in_own_mounts(&bench, SMALL_DISK) else { return };
     let server = Server::of(&mut command, &bench);
     for _ in 0..20 {
@@ -213,7 +215,7 @@ fn work_ends_on_a_disk_that_another_program_has_filled() {
 
 #[test]
 fn a_server_with_a_full_disk_continues_when_there_is_space() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let Some(mut command) = in_own_mounts(&bench, SMALL_DISK) else { return };
     let server = Server::of(&mut command, &bench);
     assert_eq!(add(&server, "first").status, 201);
@@ -240,7 +242,7 @@ fn a_server_with_a_full_disk_continues_when_there_is_space() {
 #[test]
 fn a_member_records_the_result_of_a_command_when_there_is_space() {
     const TRIES: &str = "a command has ended";
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let tripod = env!("CARGO_BIN_EXE_tripod");
@@ -264,7 +266,7 @@ fn a_member_records_the_result_of_a_command_when_there_is_space() {
 
 #[test]
 fn a_server_started_on_a_full_disk_runs_commands_when_there_is_space() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let mut earlier = bench.tripod("serve");
     earlier.args(["earlier", "--listen", "127.0.0.1:0", "--socket", "socket"]);
@@ -295,7 +297,7 @@ fn a_server_started_on_a_full_disk_runs_commands_when_there_is_space() {
 
 #[test]
 fn a_read_only_directory_is_refused() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mount = "mount -t tmpfs -o ro none tasks";
     let Some(mut command) = in_own_mounts(&bench, mount) else { return };
     let refused = wait(command.stderr(Stdio::piped()).spawn().unwrap());
@@ -305,7 +307,7 @@ fn a_read_only_directory_is_refused() {
 
 #[test]
 fn a_server_ends_after_a_disk_failure() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let Some(server) = start_with_shim(&bench) else { return };
     assert_eq!(add(&server, "first").status, 201);
     fs::write(bench.path().join("broken"), "").unwrap();
@@ -326,7 +328,7 @@ fn a_server_ends_after_a_disk_failure() {
 
 #[test]
 fn leases_and_schedules_survive_changes_of_the_clock() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let Some(server) = start_with_shim(&bench) else { return };
     let clock = |name: &str| bench.path().join(name);
     assert_eq!(add(&server, "held").status, 201);

@@ -12,7 +12,7 @@ use fastrand::Rng;
 use serde_json::{Value, json};
 
 use crate::book::{Book, Event, Seen};
-use crate::harness::{Bench, Ears};
+use crate::harness::{PipeReader, TestDir};
 use crate::serve::{JSON, Server};
 use crate::serve_faults::add_shim;
 
@@ -209,7 +209,7 @@ fn complete(
 }
 
 /// Sets the clock of the servers randomly: correct, or wrong by an hour.
-fn set_clock(bench: &Bench, dice: &mut Rng) {
+fn set_clock(bench: &TestDir, dice: &mut Rng) {
     for wrong in ["ahead", "behind"] {
         let _was_right = fs::remove_file(bench.path().join(wrong));
     }
@@ -220,7 +220,7 @@ fn set_clock(bench: &Bench, dice: &mut Rng) {
 
 /// Lets clients use a server until there are enough events, then kills or stops it. Changes its
 /// clock in between. Returns the events.
-fn use_up(server: Server, bench: &Bench, dice: &mut Rng, workers: &mut [Worker]) -> Vec<Event> {
+fn use_up(server: Server, bench: &TestDir, dice: &mut Rng, workers: &mut [Worker]) -> Vec<Event> {
     let (tell, told) = mpsc::channel();
     let left = dice.u64(..1_000) as usize;
     let is_warned = dice.u64(..8) == 0;
@@ -293,7 +293,7 @@ pub(crate) fn finish(server: &Server, book: &mut Book) -> Result<(), String> {
 
 /// Kills servers with a new directory `rounds` times; returns the number of acknowledged tasks.
 fn survive(dice: &mut Rng, rounds: u64) -> Result<usize, String> {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mut book = Book::default();
     let mut workers: Vec<_> = (0..WORKERS).map(|number| Worker::new(number, dice)).collect();
     let mut command = bench.tripod("serve");
@@ -341,7 +341,7 @@ fn what_a_killed_server_has_answered_holds() {
 /// Kills the runner process while commands and their child processes are running.
 #[test]
 fn commands_end_with_their_server_and_run_again() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let mut server = Server::start(&bench, &["--jobs", "2", "--mem", "1G"]);
     let script = "exec 3>fifo; echo begun >&3; sleep 1000 & setsid sleep 1000 & wait";
@@ -350,17 +350,17 @@ fn commands_end_with_their_server_and_run_again() {
         assert_eq!(server.post_at_socket("/v1/tasks", &task).status, 201);
     }
     for _ in 0..5 {
-        let (ears, lines) = Ears::open(&fifo).lines(2);
+        let (pipe_reader, lines) = PipeReader::open(&fifo).lines(2);
         assert_eq!(lines, ["begun", "begun"]);
         server.kill();
-        assert_eq!(ears.until_all_are_gone(), "");
+        assert_eq!(pipe_reader.until_all_are_gone(), "");
         server = Server::start(&bench, &["--jobs", "2", "--mem", "1G"]);
     }
-    let (ears, lines) = Ears::open(&fifo).lines(2);
+    let (pipe_reader, lines) = PipeReader::open(&fifo).lines(2);
     assert_eq!(lines, ["begun", "begun"]);
     let tasks = server.get("/v1/tasks").body;
     assert!(tasks["tasks"].as_array().unwrap().iter().all(|task| task["attempts"] == 1), "{tasks}");
     // Dropping the server kills the supervisor, so the runner process must stop the commands.
     drop(server);
-    assert_eq!(ears.until_all_are_gone(), "");
+    assert_eq!(pipe_reader.until_all_are_gone(), "");
 }

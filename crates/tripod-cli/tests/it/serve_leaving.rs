@@ -9,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use serde_json::{Value, json};
 use tripod_testing::wait_until;
 
-use crate::harness::Bench;
+use crate::harness::TestDir;
 use crate::serve::{JSON, Server};
 
 fn post(path: &str, body: &Value) -> String {
@@ -40,7 +40,7 @@ fn responses(mut stream: impl Read) -> Vec<String> {
 
 #[test]
 fn a_worker_that_has_left_gets_no_task_whatever_it_has_sent() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let next = post("/v1/leases/next", &json!({ "complete": [], "lease": { "wait_ms": 60_000 } }));
     let connections: [&dyn Fn() -> OwnedFd; 2] =
@@ -68,7 +68,7 @@ fn a_worker_that_has_left_gets_no_task_whatever_it_has_sent() {
 
 #[test]
 fn the_requests_behind_a_waiting_lease_are_answered_in_order() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let mut worker = TcpStream::connect(&server.address).unwrap();
     worker.write_all(format!("{}\r\n", lease()).as_bytes()).unwrap();
@@ -86,7 +86,7 @@ fn the_requests_behind_a_waiting_lease_are_answered_in_order() {
 
 #[test]
 fn a_client_that_closes_only_its_own_direction_gets_what_is_ready() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let mut client = TcpStream::connect(&server.address).unwrap();
     let add = post("/v1/tasks", &json!({ "payload": "ready" }));
@@ -101,7 +101,7 @@ fn a_client_that_closes_only_its_own_direction_gets_what_is_ready() {
 
 #[test]
 fn a_task_that_is_ready_is_granted_although_the_wait_ends_at_once() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     for wait_ms in [1, 60_000].repeat(10) {
         server.add(&json!({ "payload": "ready" }));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::harness::Bench;
+use crate::harness::TestDir;
 use crate::serve::{JSON, Reply, Server};
 
 const BODY_BYTES_MAX: u64 = 16 << 20;
@@ -170,7 +170,7 @@ fn filled(path: &str) -> String {
 #[test]
 #[ignore = "takes long; `cargo xtask verify large-inputs` runs it"]
 fn every_documented_limit_of_a_body_is_enforced() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let document = Document::of(&server);
     let mut count = 0;
@@ -201,7 +201,7 @@ fn every_documented_limit_of_a_body_is_enforced() {
 
 #[test]
 fn every_documented_limit_of_a_parameter_is_enforced() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let document = Document::of(&server);
     let mut count = 0;
@@ -241,7 +241,7 @@ fn every_documented_limit_of_a_parameter_is_enforced() {
 
 #[test]
 fn a_full_server_refuses_tasks_but_accepts_results() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &["--queue-mem", "8M"]);
     let long = "x".repeat(1 << 19);
     let full = loop {
@@ -279,7 +279,7 @@ fn a_full_server_refuses_tasks_but_accepts_results() {
 
 #[test]
 fn a_worker_gets_as_many_tasks_as_fit_in_a_response() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let payload = "x".repeat((1 << 20) - 2);
     for _ in 0..18 {

@@ -4,17 +4,17 @@ use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Bench, stderr, stdout};
+use crate::harness::{TestDir, stderr, stdout};
 use crate::serve::{Reply, Server};
 
-fn tripod(bench: &Bench, line: &str) -> Output {
+fn tripod(bench: &TestDir, line: &str) -> Output {
     let words = shlex::split(line).unwrap();
     let url = format!("unix:{}/socket", bench.path().display());
     bench.tripod(&words[0]).args(&words[1..]).env("TRIPOD_URL", url).output().unwrap()
 }
 
 #[track_caller]
-fn run(bench: &Bench, line: &str) -> String {
+fn run(bench: &TestDir, line: &str) -> String {
     let output = tripod(bench, line);
     assert!(output.status.success(), "{output:?}");
     stdout(&output)
@@ -43,7 +43,7 @@ fn kill_next(server: &Server, error: &str) {
 
 #[test]
 fn each_rule_stays_until_it_is_turned_off() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     assert!(
         stderr(&tripod(&bench, "queues --add new --on-dead alerts"))
@@ -73,7 +73,7 @@ fn each_rule_stays_until_it_is_turned_off() {
 
 #[test]
 fn turns_and_notices_outlast_a_kill_and_are_in_a_backup() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     run(&bench, "queues --add alerts --max-tasks 0");
     run(&bench, "queues --set default --fair --on-dead alerts");
@@ -94,7 +94,7 @@ fn turns_and_notices_outlast_a_kill_and_are_in_a_backup() {
     check();
 }
 
-fn serve_stored(bench: &Bench, name: &str) -> Server {
+fn serve_stored(bench: &TestDir, name: &str) -> Server {
     let archive = format!("{}/tests/stored/{name}.tar.xz", env!("CARGO_MANIFEST_DIR"));
     let mut tar = Command::new("tar");
     assert!(tar.args(["-xof", &archive]).current_dir(bench.path()).status().unwrap().success());
@@ -103,14 +103,14 @@ fn serve_stored(bench: &Bench, name: &str) -> Server {
 
 #[test]
 fn a_stored_refund_opens() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     assert_eq!(lease(&serve_stored(&bench, "declined/killed"), "default")["key"], "declined");
 }
 
 #[test]
 fn a_stored_policy_opens_from_its_log_and_from_its_snapshot() {
     for name in ["killed", "stopped"] {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         let server = serve_stored(&bench, &format!("policy/{name}"));
         assert_eq!(policy(&server)["on_late"], json!({ "command": { "script": "true" } }));
         assert_eq!(lease(&server, "default")["key"], "b");
@@ -127,7 +127,7 @@ fn a_stored_policy_opens_from_its_log_and_from_its_snapshot() {
 
 #[test]
 fn an_idle_server_tells_of_a_late_task() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     run(&bench, "queues --add mail --on-late default --late-after 200ms");
     let late = server.add(&json!({ "queue": "mail" }));
@@ -137,7 +137,7 @@ fn an_idle_server_tells_of_a_late_task() {
 
 #[test]
 fn only_an_admin_has_a_command_run_and_an_error_stays_text() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let path = "/v1/queues/default/policy";
     let command = json!({ "script": "printf %s \"$TRIPOD_NOTICE\" > $FILE", "environment": { "FILE": "told" } });

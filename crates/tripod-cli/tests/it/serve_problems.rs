@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use crate::harness::Bench;
+use crate::harness::TestDir;
 use crate::serve::{JSON, Reply, Server, read};
 
 /// Checks that `reply` is a problem of this kind, and returns its detail.
@@ -20,7 +20,7 @@ fn check(reply: &Reply, status: u16, kind: &str) -> String {
 
 #[test]
 fn an_invalid_body_is_refused_with_the_position_of_the_error() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     for (body, status, kind, detail) in [
         ("{\n \"payload\": [1,]}", 400, "malformed", "expected value at line 2 column 16"),
@@ -53,7 +53,7 @@ fn an_invalid_body_is_refused_with_the_position_of_the_error() {
 
 #[test]
 fn unknown_paths_and_names_are_problems() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     check(&server.get("/v2/tasks"), 404, "no-route");
     check(&server.get("/v1/tasks/7"), 404, "unknown-task");
@@ -68,7 +68,7 @@ fn unknown_paths_and_names_are_problems() {
 
 #[test]
 fn a_large_body_is_refused_before_it_is_sent() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let mut stream = TcpStream::connect(&server.address).unwrap();
     let head = format!("POST /v1/tasks HTTP/1.1\r\nHost: localhost\r\n{JSON}");
@@ -83,7 +83,7 @@ fn a_large_body_is_refused_before_it_is_sent() {
 
 #[test]
 fn full_and_closed_queues_refuse_tasks() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     server.ask("PUT", "/v1/queues/small", JSON, r#"{"tasks_max": 1}"#);
     let task = json!({ "queue": "small" });
@@ -97,7 +97,7 @@ fn full_and_closed_queues_refuse_tasks() {
 
 #[test]
 fn claims_of_a_lost_lease_are_refused() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     server.post("/v1/tasks", &json!({}));
     let leases = server.post("/v1/leases", &json!({})).body;
@@ -112,7 +112,7 @@ fn claims_of_a_lost_lease_are_refused() {
 
 #[test]
 fn an_unknown_lease_is_not_reported_as_ended() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     server.post("/v1/tasks", &json!({}));
     let claims = json!({ "claims": [{ "task": 1, "token": 2 }] });
@@ -129,7 +129,7 @@ fn filled(path: &str) -> String {
 
 #[test]
 fn the_openapi_document_lists_every_status() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let document = server.get("/v1/openapi.json").body;
     let mut count = 0;

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use fastrand::Rng;
 use tripod_testing::skip;
 
-use crate::harness::{Bench, run_on, stderr, stdout};
+use crate::harness::{TestDir, run_on, stderr, stdout};
 use crate::serve::Server;
 
 /// A request that matches the schema can still be refused, such as one with an invalid cron
@@ -48,7 +48,7 @@ fn every_response_matches_the_openapi_document() {
     if !probe.status().is_ok_and(|status| status.success()) {
         return skip("the Python package `schemathesis`");
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     fs::write(bench.path().join("schemathesis.toml"), SETTINGS).unwrap();
     fs::write(bench.path().join("patience.py"), PATIENCE).unwrap();

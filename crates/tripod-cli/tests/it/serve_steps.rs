@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::harness::Bench;
+use crate::harness::TestDir;
 use crate::serve::{Reply, Server};
 
 /// Leases the next task of a kind; `null` if there is none.
@@ -77,7 +77,7 @@ fn end_family(server: &Server) {
 #[test]
 fn a_family_goes_on_after_a_kill_and_after_a_stop() {
     for end in [Server::kill, |server: Server| drop(server.stop())] {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         let server = Server::start(&bench, &[]);
         begin_family(&server);
         end(server);
@@ -88,7 +88,7 @@ fn a_family_goes_on_after_a_kill_and_after_a_stop() {
 #[test]
 fn a_stored_family_opens_from_its_log_and_from_its_snapshot() {
     for name in ["killed", "stopped"] {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         let archive = format!("{}/tests/stored/family/{name}.tar.xz", env!("CARGO_MANIFEST_DIR"));
         let mut tar = Command::new("tar");
         assert!(tar.args(["-xof", &archive]).current_dir(bench.path()).status().unwrap().success());
@@ -98,7 +98,7 @@ fn a_stored_family_opens_from_its_log_and_from_its_snapshot() {
 
 #[test]
 fn long_outcomes_come_in_pages_and_never_in_part() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     server.add(&json!({}));
     let children = json!({ "children": { "pages": [{}, {}, {}, {}] } });
@@ -118,7 +118,7 @@ fn long_outcomes_come_in_pages_and_never_in_part() {
 
 #[test]
 fn a_refused_step_is_named_and_leaves_the_lease_and_other_claims_alone() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &["--queue-mem", "1MiB"]);
     let [one, other] = [(); 2].map(|()| {
         server.add(&json!({}));
@@ -151,7 +151,7 @@ fn a_refused_step_is_named_and_leaves_the_lease_and_other_claims_alone() {
 
 #[test]
 fn families_end_one_by_one_in_a_full_server() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &["--queue-mem", "1MiB"]);
     let long = "x".repeat(50 << 10);
     while server.post("/v1/tasks", &json!({ "payload": long })).status == 201 {}

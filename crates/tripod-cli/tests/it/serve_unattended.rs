@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use serde_json::{Value, json};
 use tripod_testing::{is_installed, until, wait_until};
 
-use crate::harness::{Bench, heed_signals, send, stderr, stdout};
+use crate::harness::{TestDir, heed_signals, send, stderr, stdout};
 use crate::seal::shell;
 use crate::serve::{Server, read};
 
@@ -15,14 +15,14 @@ const TLS: [&str; 4] = ["--tls-cert", "cert.pem", "--tls-key", "key.pem"];
 
 /// Both outputs of a line that must succeed.
 #[track_caller]
-fn sh(bench: &Bench, line: &str) -> String {
+fn sh(bench: &TestDir, line: &str) -> String {
     let output = shell(bench, &format!("set -e; export TRIPOD_URL=unix:socket; {line}"));
     assert!(output.status.success(), "{line}: {output:?}");
     stdout(&output) + &stderr(&output)
 }
 
 /// Starts a server through a shell, which first runs `setup`.
-fn start_after(bench: &Bench, setup: &str, arguments: &[&str]) -> Server {
+fn start_after(bench: &TestDir, setup: &str, arguments: &[&str]) -> Server {
     let mut command = bench.program("sh");
     command.args(["-c", &format!("{setup}; exec \"$@\""), "sh", env!("CARGO_BIN_EXE_tripod")]);
     command.args(["serve", "tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]);
@@ -47,7 +47,7 @@ fn metric(server: &Server, name: &str) -> f64 {
     value.expect(name).parse().unwrap()
 }
 
-fn renew(bench: &Bench, name: &str) {
+fn renew(bench: &TestDir, name: &str) {
     sh(
         bench,
         &format!(
@@ -88,7 +88,7 @@ fn cutting_answers(server: &Server) -> String {
 
 #[test]
 fn followed_output_and_a_backup_go_on_through_the_next_member() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     server.add(&json!({ "payload": "x".repeat(300_000) }));
     let members = format!("--server {},unix:socket", cutting_answers(&server));
@@ -104,7 +104,7 @@ fn followed_output_and_a_backup_go_on_through_the_next_member() {
 
 #[test]
 fn connections_beyond_the_limit_of_files_are_refused_and_the_owner_still_gets_in() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = start_after(&bench, "ulimit -n 200", &[]);
     let max = metric(&server, "tripod_server_connections_max") as usize;
     let held = Vec::from_iter((0..=max).map(|_| TcpStream::connect(&server.address).unwrap()));
@@ -117,14 +117,14 @@ fn connections_beyond_the_limit_of_files_are_refused_and_the_owner_still_gets_in
 
 #[test]
 fn the_soft_limit_of_files_is_raised() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = start_after(&bench, "ulimit -Sn 200; ulimit -Hn 1024", &[]);
     assert_eq!(metric(&server, "tripod_server_connections_max"), 864.0);
 }
 
 #[test]
 fn a_log_that_nobody_reads_stops_neither_requests_nor_the_end() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = start_after(&bench, "export TRIPOD_LOG=debug", &[]);
     // Each is a line of the log, and together they are more than a pipe holds.
     for _ in 0..1_000 {
@@ -143,7 +143,7 @@ fn sighup_serves_a_renewed_certificate_and_keeps_the_old_one_if_that_is_unusable
     if !is_installed("openssl") {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     renew(&bench, "first");
     let server = start_after(&bench, "true", &TLS);
     let list = format!("SSL_CERT_FILE=cert.pem TRIPOD_URL=https://{} tripod ls", server.address);
@@ -164,7 +164,7 @@ fn an_expired_certificate_is_named_by_the_log_an_incident_a_metric_and_the_clien
     if !is_installed("openssl") {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     renew(&bench, "old");
     sh(&bench, "mv cert.pem new.pem; openssl x509 -in new.pem -key key.pem -days 0 -out cert.pem");
     let (server, _) = start_after(&bench, "true", &TLS).until_logged(&["certificate has expired"]);
@@ -181,7 +181,7 @@ fn a_hang_up_of_its_terminal_stops_the_server() {
     if !is_installed("python3") {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let script = "import os, pty, sys
 pid, terminal = pty.fork()
 if pid == 0:
@@ -197,7 +197,7 @@ print(os.wait()[1])";
 
 #[test]
 fn dead_tasks_are_incidents_by_their_number_and_a_lower_limit_removes_them_at_once() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     sh(&bench, "tripod queues --add payments");
     kill_tasks(&server, "default", 2);
@@ -211,7 +211,7 @@ fn dead_tasks_are_incidents_by_their_number_and_a_lower_limit_removes_them_at_on
 
 #[test]
 fn the_command_of_a_notice_does_not_wait_behind_other_commands() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &["--jobs", "1"]);
     sh(&bench, "tripod queues --set default --on-dead-command \"touch $PWD/told\"");
     // They are more than the server leases ahead.
@@ -223,7 +223,7 @@ fn the_command_of_a_notice_does_not_wait_behind_other_commands() {
 
 #[test]
 fn pruning_frees_the_output_of_commands() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let _server = Server::start(&bench, &[]);
     let files = || bench.path().join("tasks/output").read_dir().unwrap().count();
     sh(&bench, "tripod add --wait -- echo kept");
@@ -234,7 +234,7 @@ fn pruning_frees_the_output_of_commands() {
 
 #[test]
 fn a_token_that_cannot_be_printed_is_not_kept() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let said =
         sh(&bench, "! tripod token add tasks ci --role admin >/dev/full; tripod token ls tasks");
@@ -244,7 +244,7 @@ fn a_token_that_cannot_be_printed_is_not_kept() {
 
 #[test]
 fn add_questions_a_start_long_past_and_asks_for_the_payload_of_a_kind() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let _server = Server::start(&bench, &[]);
     assert!(sh(&bench, "tripod add --at 2020-01-01 -- true").contains("is the date right?"));
     assert_eq!(sh(&bench, "tripod add --at 23:00 --json-payload 1"), "2\n");
@@ -254,7 +254,7 @@ fn add_questions_a_start_long_past_and_asks_for_the_payload_of_a_kind() {
 #[test]
 #[ignore = "slow"]
 fn a_backup_whose_reader_stalls_ends_once_it_costs_much_memory() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let large = json!({ "payload": "x".repeat(1_000_000) });
     let ids = Vec::from_iter((0..45).map(|_| server.add(&large)));
@@ -277,7 +277,7 @@ fn a_backup_whose_reader_stalls_ends_once_it_costs_much_memory() {
 
 #[test]
 fn why_names_a_kind_that_no_worker_knows() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let id = server.add(&json!({ "kind": "poster" }));
     let why = || sh(&bench, &format!("tripod why --task {id}"));

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tripod_testing::wait_until;
 
-use crate::harness::Bench;
+use crate::harness::TestDir;
 use crate::serve::Server;
 
 /// The body that completes the lease in `reply`, and asks for the next.
@@ -14,7 +14,7 @@ fn next(reply: &Value, lease: Value) -> Value {
 
 #[test]
 fn one_request_completes_a_task_and_leases_one_that_waited_for_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     for task in [json!({}), json!({ "after": [1] })] {
         assert_eq!(server.post("/v1/tasks", &task).status, 201);
@@ -34,7 +34,7 @@ fn one_request_completes_a_task_and_leases_one_that_waited_for_it() {
 
 #[test]
 fn neither_half_of_that_request_holds_up_the_other() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     server.post("/v1/tasks", &json!({}));
     let lost = json!({ "complete": [{ "task": 1, "token": 999 }] });

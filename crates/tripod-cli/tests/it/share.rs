@@ -10,7 +10,7 @@ use std::time::Instant;
 use serde_json::Value;
 use tripod_testing::{DEADLINE, until, wait_until};
 
-use crate::harness::{Bench, records, run_on, stderr, stdout, within_deadline};
+use crate::harness::{TestDir, records, run_on, stderr, stdout, within_deadline};
 
 mod builds;
 mod counting;
@@ -37,12 +37,12 @@ const SETTINGS: &str =
 const HOLD: &str = "echo up; read line; true";
 
 struct Machine {
-    bench: Bench,
+    bench: TestDir,
 }
 
 impl Machine {
     fn new() -> Self {
-        let machine = Self { bench: Bench::new() };
+        let machine = Self { bench: TestDir::new() };
         machine.set(SETTINGS.as_bytes());
         machine
     }

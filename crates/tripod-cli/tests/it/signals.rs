@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, wa
 use tripod_testing::{skip, wait_until};
 
 use crate::harness::{
-    Bench, Ears, heed_signals, records, runner_of, send, stderr, wait, within_deadline,
+    PipeReader, TestDir, heed_signals, records, runner_of, send, stderr, wait, within_deadline,
 };
 use crate::serve::Server;
 
@@ -22,8 +22,8 @@ const TREE: &str =
 
 struct Started {
     child: Child,
-    ears: Ears,
-    _bench: Bench,
+    pipe_reader: PipeReader,
+    _bench: TestDir,
 }
 
 /// Starts two commands with a tree each, and waits until both are up.
@@ -32,7 +32,7 @@ fn start() -> Started {
 }
 
 fn start_with(options: &[&str]) -> Started {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let program = format!(": {{}}; exec 9>'{}'; {TREE} & echo up >&9; wait", fifo.display());
     let fixed = ["-j", "2", "--progress", "none", &program, ":::", "1", "2", "3", "4"];
@@ -42,9 +42,9 @@ fn start_with(options: &[&str]) -> Started {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let (ears, lines) = Ears::open(&fifo).lines(2);
+    let (pipe_reader, lines) = PipeReader::open(&fifo).lines(2);
     assert_eq!(lines, ["up", "up"]);
-    Started { child, ears, _bench: bench }
+    Started { child, pipe_reader, _bench: bench }
 }
 
 /// Waits until the run says that it was interrupted, and is waiting for `running` commands.
@@ -61,12 +61,12 @@ fn until_interrupted(child: &mut Child, running: usize) -> BufReader<ChildStderr
 
 #[test]
 fn ctrl_c_twice_kills_everything() {
-    let Started { mut child, ears, _bench } = start();
+    let Started { mut child, pipe_reader, _bench } = start();
     send("-INT", child.id());
     // Two signals that are pending at once are one: the second only when the first was heard.
     let mut errors = until_interrupted(&mut child, 2);
     send("-INT", child.id());
-    assert_eq!(ears.until_all_are_gone(), "");
+    assert_eq!(pipe_reader.until_all_are_gone(), "");
     let output = wait(child);
     let mut said = String::new();
     errors.read_to_string(&mut said).unwrap();
@@ -75,7 +75,7 @@ fn ctrl_c_twice_kills_everything() {
 
 #[test]
 fn ctrl_c_once_lets_the_running_finish_and_starts_nothing_more() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let release = bench.path().join("release");
     assert!(std::process::Command::new("mkfifo").arg(&release).status().unwrap().success());
@@ -90,12 +90,12 @@ fn ctrl_c_once_lets_the_running_finish_and_starts_nothing_more() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let (ears, _) = Ears::open(&fifo).lines(1);
+    let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
     send("-INT", child.id());
     // Only then may its command end; its errors are read no more, but stay open.
     let _errors = until_interrupted(&mut child, 1);
     std::fs::write(&release, "go").unwrap();
-    assert_eq!(ears.until_all_are_gone(), "", "the second command was never started");
+    assert_eq!(pipe_reader.until_all_are_gone(), "", "the second command was never started");
     let output = wait(child);
     assert_eq!(output.status.code(), Some(130));
     assert_eq!(output.stdout, b"finished 1\n");
@@ -103,7 +103,7 @@ fn ctrl_c_once_lets_the_running_finish_and_starts_nothing_more() {
 
 #[test]
 fn ctrl_c_ends_a_loop_of_the_calling_shell() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     // The command ends when the test closes its standard input.
     let map = bench.map(&["-q", "echo up > fifo; cat <&7; : {}", ":::", "a"]);
@@ -114,7 +114,7 @@ fn ctrl_c_ends_a_loop_of_the_calling_shell() {
     heed_signals(&mut shell);
     let shell = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut shell = shell.spawn().unwrap();
-    Ears::open(&fifo).lines(1);
+    PipeReader::open(&fifo).lines(1);
     kill_process_group(Pid::from_child(&shell), Signal::INT).unwrap();
     let _errors = until_interrupted(&mut shell, 1);
     assert_eq!(wait(shell).stdout, b"");
@@ -123,26 +123,26 @@ fn ctrl_c_ends_a_loop_of_the_calling_shell() {
 #[test]
 fn a_termination_request_leaves_nothing() {
     for (signal, code) in [("-TERM", 143), ("-HUP", 129), ("-QUIT", 131)] {
-        let Started { child, ears, _bench } = start();
+        let Started { child, pipe_reader, _bench } = start();
         send(signal, child.id());
-        assert_eq!(ears.until_all_are_gone(), "");
+        assert_eq!(pipe_reader.until_all_are_gone(), "");
         assert_eq!(wait(child).status.code(), Some(code), "{signal}");
     }
 }
 
 #[test]
 fn kill_9_of_the_run_leaves_nothing() {
-    let Started { child, ears, _bench } = start();
+    let Started { child, pipe_reader, _bench } = start();
     send("-KILL", child.id());
-    assert_eq!(ears.until_all_are_gone(), "");
+    assert_eq!(pipe_reader.until_all_are_gone(), "");
     assert!(!wait(child).status.success());
 }
 
 #[test]
 fn kill_9_of_the_process_that_does_the_work_leaves_nothing() {
-    let Started { child, ears, _bench } = start();
+    let Started { child, pipe_reader, _bench } = start();
     send("-KILL", runner_of(child.id()).unwrap());
-    assert_eq!(ears.until_all_are_gone(), "");
+    assert_eq!(pipe_reader.until_all_are_gone(), "");
     let output = wait(child);
     assert_eq!(output.status.code(), Some(137));
     assert!(stderr(&output).contains("killed by signal 9"), "{}", stderr(&output));
@@ -150,9 +150,9 @@ fn kill_9_of_the_process_that_does_the_work_leaves_nothing() {
 
 #[test]
 fn records_are_complete_when_the_run_is_terminated() {
-    let Started { child, ears, _bench } = start_with(&["--json"]);
+    let Started { child, pipe_reader, _bench } = start_with(&["--json"]);
     send("-TERM", child.id());
-    ears.until_all_are_gone();
+    pipe_reader.until_all_are_gone();
     let output = wait(child);
     let records = records(&output);
     assert_eq!(records.len(), 3, "{records:?}");
@@ -168,17 +168,17 @@ fn until_state(pid: impl std::fmt::Display, wanted: char) {
 
 #[test]
 fn a_process_that_stops_after_the_user_said_to_go_on_goes_on() {
-    let Started { child, ears, _bench } = start();
+    let Started { child, pipe_reader, _bench } = start();
     // As its own answer to Ctrl-Z, late.
     send("-STOP", runner_of(child.id()).unwrap());
     send("-TERM", child.id());
-    assert_eq!(ears.until_all_are_gone(), "");
+    assert_eq!(pipe_reader.until_all_are_gone(), "");
     assert_eq!(wait(child).status.code(), Some(143));
 }
 
 #[test]
 fn ctrl_z_suspends_the_commands_and_fg_lets_them_go_on() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let program = format!(": {{}}; exec 9>'{}'; echo $$ >&9; exec sleep 1000", fifo.display());
     let child = bench
@@ -187,7 +187,7 @@ fn ctrl_z_suspends_the_commands_and_fg_lets_them_go_on() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let (ears, pids) = Ears::open(&fifo).lines(1);
+    let (pipe_reader, pids) = PipeReader::open(&fifo).lines(1);
     let pid = pids[0].clone();
     until_state(&pid, 'S');
     send("-TSTP", child.id());
@@ -197,13 +197,13 @@ fn ctrl_z_suspends_the_commands_and_fg_lets_them_go_on() {
     send("-CONT", child.id());
     until_state(&pid, 'S');
     send("-TERM", child.id());
-    ears.until_all_are_gone();
+    pipe_reader.until_all_are_gone();
     assert_eq!(wait(child).status.code(), Some(143));
 }
 
 #[test]
 fn a_server_can_be_suspended_and_still_stopped() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     send("-TSTP", server.id());
     until_state(server.id(), 'T');
@@ -213,7 +213,7 @@ fn a_server_can_be_suspended_and_still_stopped() {
 
 #[test]
 fn a_leftover_without_its_environment_ends_when_its_command_has() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let program = format!(
         ": {{}}; exec 9>'{}'; echo up >&9; setsid env -i sleep 1000 > /dev/null 2>&1 & sleep 0.3",
@@ -229,8 +229,8 @@ fn a_leftover_without_its_environment_ends_when_its_command_has() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let ears = Ears::open(&fifo);
-    assert_eq!(ears.until_all_are_gone(), "up\n");
+    let pipe_reader = PipeReader::open(&fifo);
+    assert_eq!(pipe_reader.until_all_are_gone(), "up\n");
     std::fs::write(&keep, "done").unwrap();
     assert!(wait(child).status.success());
 }
@@ -252,7 +252,7 @@ fn it_works_where_the_end_of_children_is_ignored() {
 }
 
 /// Runs `script` twice, and returns the exit code and what the run has said.
-fn with_leftovers(bench: &Bench, options: &[&str], script: &str) -> (Option<i32>, String) {
+fn with_leftovers(bench: &TestDir, options: &[&str], script: &str) -> (Option<i32>, String) {
     let output =
         bench.run(&[options, &["-q", "--shell", "bash", script, ":::", "a", "b"]].concat(), b"");
     (output.status.code(), stderr(&output))
@@ -271,7 +271,7 @@ fn a_reader_that_outlives_its_command_finishes_its_work() {
         "mkfifo {}.pipe; late < {}.pipe > {} & echo data > {}.pipe",
         "exec > >(late > {}) 2>&1; echo data",
     ] {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         let ended = with_leftovers(&bench, &[], &format!("{late}; {script}"));
         assert_eq!(ended, (Some(0), String::new()), "{script}");
         assert_eq!(std::fs::read(bench.path().join("b")).unwrap(), b"data\n", "{script}");
@@ -281,7 +281,7 @@ fn a_reader_that_outlives_its_command_finishes_its_work() {
 #[test]
 fn other_leftovers_are_stopped_and_that_is_said_once() {
     for script in ["sleep 1000 &", "setsid sleep 1000 >&- 2>&- &", "sleep 1000 | sleep 1000 &"] {
-        let (code, said) = with_leftovers(&Bench::new(), &["-j2"], &format!(": {{}}; {script}"));
+        let (code, said) = with_leftovers(&TestDir::new(), &["-j2"], &format!(": {{}}; {script}"));
         assert_eq!(
             (code, said.matches("left in the background").count()),
             (Some(0), 1),
@@ -293,14 +293,14 @@ fn other_leftovers_are_stopped_and_that_is_said_once() {
 #[test]
 fn the_output_of_a_command_comes_before_the_message_about_its_leftovers() {
     let output =
-        crate::seal::shell(&Bench::new(), "tripod map -q 'echo {}; sleep 1000 &' ::: a 2>&1");
+        crate::seal::shell(&TestDir::new(), "tripod map -q 'echo {}; sleep 1000 &' ::: a 2>&1");
     assert!(output.stdout.starts_with(b"a\ntripod: stopped `"), "{output:?}");
 }
 
 #[test]
 fn a_session_and_a_group_that_are_outside_the_namespace_do_no_harm() {
     let inside = "unshare --user --map-root-user --pid --fork --mount-proc";
-    let bench = Bench::new();
+    let bench = TestDir::new();
     if !crate::seal::shell(&bench, &format!("{inside} true")).status.success() {
         return skip("a namespace of processes");
     }
@@ -317,20 +317,20 @@ fn a_session_and_a_group_that_are_outside_the_namespace_do_no_harm() {
 #[test]
 fn the_wait_for_a_reader_ends_at_the_timeout() {
     let (code, said) =
-        with_leftovers(&Bench::new(), &["--timeout", "0.2s"], "echo {} > >(sleep 1000)");
+        with_leftovers(&TestDir::new(), &["--timeout", "0.2s"], "echo {} > >(sleep 1000)");
     assert!(code == Some(1) && said.contains("timed out"), "{said}");
 }
 
 #[test]
 fn a_command_that_ends_in_time_succeeds_although_the_runner_is_late() {
     const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(4);
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let script =
         format!("exec 3>{}; echo {{}} >&3; until [ -e go ]; do sleep 0.01; done", fifo.display());
     let mut command = bench.map(&["-j6", "--task-mem=8M", "--timeout=4s", &script, ":::"]);
     let child = command.args(["up"; 6]).process_group(0).stderr(Stdio::piped()).spawn().unwrap();
-    let (alive, _) = Ears::open(&fifo).lines(6);
+    let (alive, _) = PipeReader::open(&fifo).lines(6);
     kill_process_group(Pid::from_child(&child), Signal::STOP).unwrap();
     std::fs::write(bench.path().join("go"), "").unwrap();
     alive.until_all_are_gone();
@@ -346,7 +346,7 @@ fn a_command_that_ends_in_time_succeeds_although_the_runner_is_late() {
 fn ctrl_z_and_fg_leave_no_command_stopped_in_its_start() {
     const PRESSES: usize = 30;
     for verb in ["map", "parallel"] {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         let mut command = bench.tripod(verb);
         command.args(["-j8", "echo", ":::"]).args(["a"; 10 * PRESSES]);
         let mut child = command.process_group(0).stdout(Stdio::piped()).spawn().unwrap();

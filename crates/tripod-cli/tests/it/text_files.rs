@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use serde_json::json;
 use tripod_testing::skip;
 
-use crate::harness::{Bench, run_on, stderr, stdout};
+use crate::harness::{TestDir, run_on, stderr, stdout};
 use crate::seal::{done, shell, tripod, two_people};
 use crate::serve::{JSON, Server};
 
@@ -21,7 +21,7 @@ fn saved_elsewhere(text: &str) -> [Vec<u8>; 3] {
 
 /// Checks that `command` prints the same for all encodings of `text` in the file `name`.
 #[track_caller]
-fn check_same(bench: &Bench, name: &str, text: &str, command: impl Fn() -> Command) -> String {
+fn check_same(bench: &TestDir, name: &str, text: &str, command: impl Fn() -> Command) -> String {
     let run = |bytes: &[u8]| {
         let path = bench.path().join(name);
         fs::write(&path, bytes).unwrap();
@@ -37,7 +37,7 @@ fn check_same(bench: &Bench, name: &str, text: &str, command: impl Fn() -> Comma
     expected
 }
 
-fn command(bench: &Bench, words: &str) -> Command {
+fn command(bench: &TestDir, words: &str) -> Command {
     let mut words = words.split(' ');
     let mut command = bench.tripod(words.next().unwrap());
     command.args(words);
@@ -46,7 +46,7 @@ fn command(bench: &Bench, words: &str) -> Command {
 
 #[test]
 fn tasks_and_settings() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let toml = "[task.a]\ncommand = \"\"\"\necho caf\u{e9}\necho b\"\"\"\n";
     let json = "[{\"name\": \"a\", \"after\": null,\n \"command\": \"echo caf\u{e9}; echo b\"}]\n";
     let lines = json.trim().trim_matches(['[', ']']);
@@ -63,7 +63,7 @@ fn tasks_and_settings() {
 
 #[test]
 fn logs_to_replay() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let line = |n: u32| format!("{n} {n} 0 {} 1 -1 -1 1 -1 -1 1 1 1 1 -1 -1 -1 -1\n", 7 + n % 5);
     let text = format!("; caf\u{e9}\n{}", (0..50).map(line).collect::<String>());
     let replay = || command(&bench, "replay log --load 0.9");
@@ -73,7 +73,7 @@ fn logs_to_replay() {
 /// Runs `tripod map` with the list `bytes`, from a file and from standard input, and prints each
 /// argument in `<>`.
 #[track_caller]
-fn map(bench: &Bench, options: &str, bytes: &[u8]) -> Output {
+fn map(bench: &TestDir, options: &str, bytes: &[u8]) -> Output {
     fs::write(bench.path().join("list"), bytes).unwrap();
     let run = |from: &str| {
         let mut map = command(bench, &format!("map -kq --no-log {options}{from}"));
@@ -88,7 +88,7 @@ fn map(bench: &Bench, options: &str, bytes: &[u8]) -> Output {
 
 #[test]
 fn lists_of_arguments() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for list in saved_elsewhere("a\nb c\n\nd\n") {
         assert_eq!(stdout(&map(&bench, "-j1", &list)), "<a><b c><><d>");
     }
@@ -102,7 +102,7 @@ fn lists_of_arguments() {
 
 #[test]
 fn tokens_and_payloads() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let token = done(&bench, &["token", "add", "tasks", "ci", "--role", "submit"], b"");
     let token = String::from_utf8(token).unwrap();
     let server = Server::start(&bench, &[]);
@@ -130,7 +130,7 @@ fn tokens_and_payloads() {
 
 #[test]
 fn bodies_of_requests() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let added = server.ask("POST", "/v1/tasks", JSON, "\u{feff}{\"payload\":\r\n 7}");
     assert_eq!(added.status, 201, "{added:?}");
@@ -140,7 +140,7 @@ fn bodies_of_requests() {
 #[test]
 #[ignore = "slow"]
 fn certificates_and_their_keys() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let made = shell(
         &bench,
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost \
@@ -210,7 +210,7 @@ fn public_keys_and_json_in_the_wrong_place_are_named() {
 
 #[test]
 fn passwords() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let [utf8, utf16 @ ..] = saved_elsewhere("correct horse\n");
     let show = ["key", "show", "--password-file", "/dev/stdin"];
     done(&bench, &["key", "generate", "--password-file", "/dev/stdin"], b"correct horse\n");

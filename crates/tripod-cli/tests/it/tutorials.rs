@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tripod_testing::{is_installed, skip};
 
 use crate::browser::Browser;
-use crate::harness::{Bench, within_deadline};
+use crate::harness::{TestDir, within_deadline};
 use crate::serve::Server;
 
 const COMMANDS: &str = include_str!("../../../../docs/tutorial/commands.md");
@@ -57,7 +57,7 @@ fn masked(text: &str) -> String {
 }
 
 /// Runs the commands in one bash, and checks the output of each.
-fn follow(bench: &Bench, steps: &[Step]) {
+fn follow(bench: &TestDir, steps: &[Step]) {
     let output_path = |index: usize| bench.home().join(format!("step-{index}"));
     let mut script = String::new();
     for (index, step) in steps.iter().enumerate() {
@@ -82,7 +82,7 @@ fn follow(bench: &Bench, steps: &[Step]) {
 fn the_tutorial_of_the_commands_shows_the_real_output() {
     let steps = steps(COMMANDS);
     assert!(steps.iter().any(|step| step.output.contains("1 waited for memory")));
-    follow(&Bench::new(), &steps);
+    follow(&TestDir::new(), &steps);
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn the_service_of_the_tutorial_survives_overload() {
     if !is_installed("curl") {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mut steps = steps(LIBRARY);
     let start = steps.remove(0);
     assert!(start.command.ends_with("--example overload"), "{}", start.command);

@@ -1,11 +1,11 @@
 //! Command lines as people type them: each does what was meant, or gets a message that says what to type.
 
-use crate::harness::{Bench, stderr, stdout};
+use crate::harness::{TestDir, stderr, stdout};
 use crate::seal::shell;
 
 /// Each of `lines` has a script, `=>`, and a text that it says once on standard error. Without a text it says nothing.
 fn assert_said(lines: &str) {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for line in lines.lines() {
         let (script, text) = line.split_once(" =>").unwrap();
         let said = stderr(&shell(&bench, script));
@@ -17,7 +17,7 @@ fn assert_said(lines: &str) {
 }
 
 fn printed(script: &str) -> String {
-    stdout(&shell(&Bench::new(), script))
+    stdout(&shell(&TestDir::new(), script))
 }
 
 #[test]

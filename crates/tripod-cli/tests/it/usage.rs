@@ -8,12 +8,12 @@ use std::process::Stdio;
 
 use insta::assert_snapshot;
 
-use crate::harness::{Bench, assert_session, stderr, stdout, transcript, wait};
+use crate::harness::{TestDir, assert_session, stderr, stdout, transcript, wait};
 use crate::terminal::Terminal;
 
 #[test]
 fn the_help_lists_verbs_and_options() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let run = bench.terminal("");
     assert_snapshot!("help", run("tripod --help"));
     assert_snapshot!("short_help_of_map", run("tripod map -h"));
@@ -24,7 +24,7 @@ fn the_help_lists_verbs_and_options() {
 
 #[test]
 fn a_closed_pipe_ends_a_verb_silently_and_a_full_disk_does_not() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     assert!(bench.run(&["true", ":::", "a"], b"").status.success());
     for (verb, words) in [
         ("completions", &["bash"][..]),
@@ -49,7 +49,7 @@ fn a_closed_pipe_ends_a_verb_silently_and_a_full_disk_does_not() {
 
 #[test]
 fn a_mistake_is_refused_with_its_remedy() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::create_dir(bench.path().join("folder")).unwrap();
     assert_session!(bench.terminal("input\n"), @r#"
     $ tripod map '' ::: a
@@ -164,7 +164,7 @@ fn a_mistake_is_refused_with_its_remedy() {
 
 #[test]
 fn a_run_ends_with_a_summary_its_failures_and_advice() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("tripod.toml"), "progress = 'none'\njobs = 1").unwrap();
     fs::write(bench.path().join("a b.txt"), "").unwrap();
     assert_session!(bench.terminal(""), @r"
@@ -216,7 +216,7 @@ fn a_run_ends_with_a_summary_its_failures_and_advice() {
 #[test]
 fn a_missing_command_is_refused_with_an_example() {
     // Without a command, standard input has command lines; here there is none.
-    let output = Bench::new().map(&[] as &[&str]).output().unwrap();
+    let output = TestDir::new().map(&[] as &[&str]).output().unwrap();
     assert_snapshot!(transcript(&output), @r"
     exit code: 2
     --- stderr
@@ -226,7 +226,7 @@ fn a_missing_command_is_refused_with_an_example() {
 
 #[test]
 fn a_forgotten_separator_is_named() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("a.log"), "").unwrap();
     let output = bench.map(&["wc -l {}", "a.log", "a.log"]).output().unwrap();
     assert_snapshot!(transcript(&output), @r"
@@ -240,13 +240,13 @@ fn a_forgotten_separator_is_named() {
 fn an_address_in_use_is_refused() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    let said = transcript(&Bench::new().run(&["--metrics-addr", &address, "echo"], b""));
+    let said = transcript(&TestDir::new().run(&["--metrics-addr", &address, "echo"], b""));
     assert_snapshot!(said);
 }
 
 #[test]
 fn an_argument_that_no_program_can_take_fails_alone() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let long = "x".repeat(3 << 20);
     let input = format!("good\nbad\0nul\n{long}\n");
     let output = bench.run(&["-k", "printf '%.9s\\n' {}"], input.as_bytes());
@@ -260,7 +260,7 @@ fn an_argument_that_no_program_can_take_fails_alone() {
 
 #[test]
 fn a_command_that_does_not_exist_is_a_failure_with_its_code() {
-    let output = Bench::new().run(&["no-such-program", ":::", "a"], b"");
+    let output = TestDir::new().run(&["no-such-program", ":::", "a"], b"");
     assert_eq!(output.status.code(), Some(1));
     assert!(stderr(&output).contains("exit code 127"), "{}", stderr(&output));
     assert!(stderr(&output).contains("not found"), "{}", stderr(&output));
@@ -268,7 +268,7 @@ fn a_command_that_does_not_exist_is_a_failure_with_its_code() {
 
 #[test]
 fn arguments_without_a_separator_are_named_before_the_terminal_is_read() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("a.txt"), "").unwrap();
     let terminal = Terminal::new();
     let run = terminal.run(&bench.map(&["wc", "-l", "a.txt"]));

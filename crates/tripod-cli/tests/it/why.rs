@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use serde_json::{Value, json};
 use tripod_testing::wait_until;
 
-use crate::harness::{Bench, Ears, send, stderr, stdout, transcript, wait};
+use crate::harness::{PipeReader, TestDir, send, stderr, stdout, transcript, wait};
 
 fn why(folder: &Path, arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_tripod"));
@@ -121,12 +121,12 @@ fn an_unknown_command_is_an_error() {
 
 #[test]
 fn an_active_run_is_explained() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let program = "echo up > fifo; cat fifo > /dev/null; :";
     let run = bench.map(&["-qj1", program, ":::", "a", "b"]).spawn().unwrap();
-    let (ears, _) = Ears::open(&fifo).lines(1);
-    drop(ears);
+    let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
+    drop(pipe_reader);
     let state = |command| state(bench.path(), command);
     // The log is written a few milliseconds later.
     wait_until(|| state("a") == "running");
@@ -145,7 +145,7 @@ fn state(folder: &Path, command: &str) -> Value {
 
 #[test]
 fn more_jobs_are_not_advised_if_each_command_had_one() {
-    let bench = crate::harness::Bench::new();
+    let bench = crate::harness::TestDir::new();
     let run = bench.tripod("map").args(["-j", "2", "sleep", ":::", "0.3", "0.3"]).output().unwrap();
     assert!(run.status.success());
     let text = stdout(&bench.tripod("why").output().unwrap());
@@ -160,7 +160,7 @@ fn the_advice_on_jobs_gives_the_processors_that_were_used() {
 
 #[test]
 fn a_task_that_was_not_run_names_the_failure_at_the_start_of_its_chain() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tasks = "[task]
         build = { command = 'false' }
         page = { command = 'true', after = 'build' }

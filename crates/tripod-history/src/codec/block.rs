@@ -31,7 +31,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 use super::rows::{self, Presence};
-use super::varint::{self, Reader};
+use super::varint::{self, ByteReader};
 use super::{CodecError, decode_column};
 use crate::labels::Labels;
 use crate::store::{ColumnKind, Span};
@@ -86,13 +86,13 @@ pub(crate) struct Descriptor {
 
 /// The position of a column in the file, and its checksum.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Extent {
+pub(crate) struct ColumnExtent {
     pub(crate) start: u64,
     pub(crate) len: u32,
     crc: u32,
 }
 
-impl Extent {
+impl ColumnExtent {
     pub(crate) fn range(&self) -> Range<u64> {
         self.start..self.start + u64::from(self.len)
     }
@@ -114,12 +114,12 @@ impl Extent {
         Ok(Presence::read(&mut self.checked(bytes)?, rows)?)
     }
 
-    fn checked<'a>(&self, bytes: &'a [u8]) -> Result<Reader<'a>, BlockError> {
+    fn checked<'a>(&self, bytes: &'a [u8]) -> Result<ByteReader<'a>, BlockError> {
         if bytes.len() != self.len as usize {
             return Err(CodecError::Short.into());
         }
         verify(bytes, self.crc, "column")?;
-        Ok(Reader::new(bytes))
+        Ok(ByteReader::new(bytes))
     }
 }
 
@@ -190,7 +190,11 @@ impl BlockWriter {
     }
 
     /// Returns the bytes of the block, and the positions of its columns.
-    pub(crate) fn finish(self, descriptor: &Descriptor, times: &[i64]) -> (Vec<u8>, Box<[Extent]>) {
+    pub(crate) fn finish(
+        self,
+        descriptor: &Descriptor,
+        times: &[i64],
+    ) -> (Vec<u8>, Box<[ColumnExtent]>) {
         let mut index = Vec::with_capacity(self.symbol_bytes.len() + self.entries.len() + 8);
         varint::put(&mut index, self.symbols.len() as u64);
         index.extend_from_slice(&self.symbol_bytes);
@@ -215,7 +219,7 @@ impl BlockWriter {
         bytes.extend_from_slice(&header_crc.to_le_bytes());
         bytes.extend_from_slice(&FOOTER_MAGIC);
         let extents = self.lengths.iter().map(|&(len, crc)| {
-            let extent = Extent { start, len, crc };
+            let extent = ColumnExtent { start, len, crc };
             start += u64::from(len);
             extent
         });
@@ -262,7 +266,7 @@ impl Header {
         if bytes.len() < PREFIX_BYTES || bytes[..8] != MAGIC {
             return Err(BlockError::NoBlock);
         }
-        let mut reader = Reader::new(&bytes[8..]);
+        let mut reader = ByteReader::new(&bytes[8..]);
         let version = u16::from_le_bytes(reader.array()?);
         let header_bytes = usize::from(u16::from_le_bytes(reader.array()?));
         let crc = u32::from_le_bytes(reader.array()?);
@@ -278,10 +282,10 @@ impl Header {
         if version != VERSION || header_bytes != HEADER_BYTES {
             return Err(malformed("a header of an unknown shape"));
         }
-        Ok((Self::read_body(Reader::new(body))?, crc))
+        Ok((Self::read_body(ByteReader::new(body))?, crc))
     }
 
-    fn read_body(mut reader: Reader<'_>) -> Result<Self, BlockError> {
+    fn read_body(mut reader: ByteReader<'_>) -> Result<Self, BlockError> {
         let mut word = || -> Result<u64, CodecError> { Ok(u64::from_le_bytes(reader.array()?)) };
         let descriptor = Descriptor {
             step_ms: word()?,
@@ -314,7 +318,7 @@ pub(crate) struct Parsed {
     pub(crate) descriptor: Descriptor,
     pub(crate) times: Box<[i64]>,
     pub(crate) series: Vec<(Labels, ColumnKind)>,
-    pub(crate) extents: Box<[Extent]>,
+    pub(crate) extents: Box<[ColumnExtent]>,
 }
 
 impl Parsed {
@@ -325,7 +329,7 @@ impl Parsed {
             return Err(CodecError::Short.into());
         }
         let [index_len, times_len, data_len] = header.lengths.map(|length| length as usize);
-        let mut reader = Reader::new(&bytes[HEADER_BYTES..]);
+        let mut reader = ByteReader::new(&bytes[HEADER_BYTES..]);
         let index = reader.bytes(index_len)?;
         let time_bytes = reader.bytes(times_len)?;
         let data = reader.bytes(data_len)?;
@@ -336,7 +340,7 @@ impl Parsed {
         check_span(&header.descriptor, &times)?;
         let data_start = (HEADER_BYTES + index_len + times_len) as u64;
         let (series, extents) = read_index(index, header.columns as usize, data_start)?;
-        let mut data = Reader::new(data);
+        let mut data = ByteReader::new(data);
         for extent in &extents {
             verify(data.bytes(extent.len as usize)?, extent.crc, "column")?;
         }
@@ -345,7 +349,7 @@ impl Parsed {
     }
 }
 
-fn check_footer(mut reader: Reader<'_>, len: usize, header_crc: u32) -> Result<(), BlockError> {
+fn check_footer(mut reader: ByteReader<'_>, len: usize, header_crc: u32) -> Result<(), BlockError> {
     let whole = u64::from_le_bytes(reader.array()?) == len as u64
         && u32::from_le_bytes(reader.array()?) == header_crc
         && reader.array()? == FOOTER_MAGIC;
@@ -366,10 +370,10 @@ fn check_span(descriptor: &Descriptor, times: &[i64]) -> Result<(), BlockError> 
     }
 }
 
-type Index = (Vec<(Labels, ColumnKind)>, Vec<Extent>);
+type Index = (Vec<(Labels, ColumnKind)>, Vec<ColumnExtent>);
 
 fn read_index(index: &[u8], columns: usize, data_start: u64) -> Result<Index, BlockError> {
-    let mut reader = Reader::new(index);
+    let mut reader = ByteReader::new(index);
     let mut symbols = Vec::with_capacity(reader.clone().count(1)?);
     for _ in 0..reader.count(1)? {
         let len = reader.count(1)?;
@@ -389,14 +393,14 @@ fn read_index(index: &[u8], columns: usize, data_start: u64) -> Result<Index, Bl
         let len = reader.varint()?;
         let len =
             u32::try_from(len).map_err(|_| CodecError::Malformed("a column that is too long"))?;
-        extents.push(Extent { start, len, crc: u32::from_le_bytes(reader.array()?) });
+        extents.push(ColumnExtent { start, len, crc: u32::from_le_bytes(reader.array()?) });
         start = start.saturating_add(u64::from(len));
     }
     reader.end()?;
     Ok((series, extents))
 }
 
-fn read_labels(reader: &mut Reader<'_>, symbols: &[&str]) -> Result<Labels, CodecError> {
+fn read_labels(reader: &mut ByteReader<'_>, symbols: &[&str]) -> Result<Labels, CodecError> {
     let count = reader.count(2)?;
     let mut pairs = Vec::with_capacity(count);
     for _ in 0..count {

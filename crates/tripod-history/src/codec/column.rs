@@ -32,7 +32,7 @@ use pco::wrapped::{FileCompressor, FileDecompressor};
 use pco::{ChunkConfig, DeltaSpec};
 
 use super::CodecError;
-use super::varint::{self, Reader};
+use super::varint::{self, ByteReader};
 
 /// A column with fewer values than this is stored in a simpler encoding, rather than compressed by the `pco` crate.
 const PCO_VALUES_MIN: usize = 128;
@@ -79,7 +79,7 @@ pub fn encode_column(values: &[f64]) -> Vec<u8> {
 /// # Errors
 /// [`CodecError`] if the bytes are not a column of `len` values.
 pub fn decode_column(bytes: &[u8], len: usize) -> Result<Vec<f64>, CodecError> {
-    let mut reader = Reader::new(bytes);
+    let mut reader = ByteReader::new(bytes);
     if len == 0 {
         reader.end()?;
         return Ok(Vec::new());
@@ -219,7 +219,7 @@ fn put_exceptions(values: &[f64], out: &mut Vec<u8>) {
     }
 }
 
-fn exceptions(reader: &mut Reader<'_>, len: usize) -> Result<Vec<(usize, f64)>, CodecError> {
+fn exceptions(reader: &mut ByteReader<'_>, len: usize) -> Result<Vec<(usize, f64)>, CodecError> {
     let count = reader.count(9)?;
     let mut exceptions = Vec::with_capacity(count);
     let mut place = 0_usize;
@@ -242,7 +242,7 @@ fn put_deltas(whole: &[i64], out: &mut Vec<u8>) {
     }
 }
 
-fn deltas(reader: &mut Reader<'_>, len: usize) -> Result<Vec<f64>, CodecError> {
+fn deltas(reader: &mut ByteReader<'_>, len: usize) -> Result<Vec<f64>, CodecError> {
     let mut number = 0_i64;
     let mut values = Vec::with_capacity(len.min(reader.left()));
     for _ in 0..len {
@@ -267,7 +267,7 @@ fn put_xors(values: &[f64], out: &mut Vec<u8>) {
     }
 }
 
-fn xors(reader: &mut Reader<'_>, len: usize) -> Result<Vec<f64>, CodecError> {
+fn xors(reader: &mut ByteReader<'_>, len: usize) -> Result<Vec<f64>, CodecError> {
     let mut bits = 0;
     let mut values = Vec::with_capacity(len.min(reader.left()));
     for _ in 0..len {
@@ -333,7 +333,7 @@ fn deviation(values: impl Iterator<Item = f64> + Clone) -> f64 {
 }
 
 fn from_pco<T: pco::data_types::Number + Default>(
-    reader: &mut Reader<'_>,
+    reader: &mut ByteReader<'_>,
     len: usize,
 ) -> Result<Vec<T>, CodecError> {
     let unpack = |bytes| -> pco::errors::PcoResult<(Vec<T>, usize, usize)> {

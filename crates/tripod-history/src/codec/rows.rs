@@ -2,7 +2,7 @@
 //! value.
 
 use super::CodecError;
-use super::varint::{self, Reader};
+use super::varint::{self, ByteReader};
 
 /// Appends ascending times: the first one, then the change of each step from the previous one.
 pub(crate) fn put_times(times: &[i64], out: &mut Vec<u8>) {
@@ -17,7 +17,7 @@ pub(crate) fn put_times(times: &[i64], out: &mut Vec<u8>) {
 
 /// Reads `count` ascending times.
 pub(crate) fn times(bytes: &[u8], count: usize) -> Result<Box<[i64]>, CodecError> {
-    let mut reader = Reader::new(bytes);
+    let mut reader = ByteReader::new(bytes);
     if count > reader.left() {
         return Err(CodecError::Short);
     }
@@ -91,7 +91,7 @@ impl Presence {
     }
 
     /// Reads the runs of a block of `rows` rows.
-    pub(crate) fn read(reader: &mut Reader<'_>, rows: usize) -> Result<Self, CodecError> {
+    pub(crate) fn read(reader: &mut ByteReader<'_>, rows: usize) -> Result<Self, CodecError> {
         let count = reader.count(1)?;
         let whole = u32::try_from(rows).map_err(|_| CodecError::Malformed("too many rows"))?;
         if count == 0 {
@@ -121,7 +121,7 @@ mod tests {
             rows.iter().for_each(|row| presence.push(*row));
             let mut bytes = Vec::new();
             presence.put(&mut bytes);
-            let read = Presence::read(&mut Reader::new(&bytes), rows.len()).expect("good bytes");
+            let read = Presence::read(&mut ByteReader::new(&bytes), rows.len()).expect("good bytes");
             let expected: Vec<_> = (0..rows.len()).filter(|row| rows[*row]).collect();
             prop_assert_eq!(read.rows().collect::<Vec<_>>(), expected);
             prop_assert_eq!(read.count(), rows.iter().filter(|row| **row).count());

@@ -1,6 +1,6 @@
 //! Variable-length integers: 7 bits per byte, least significant first (LEB128).
 //!
-//! Reading never goes past the end. No length is trusted: compare it with [`Reader::left`] before
+//! Reading never goes past the end. No length is trusted: compare it with [`ByteReader::left`] before
 //! allocating memory.
 
 use super::CodecError;
@@ -21,11 +21,11 @@ pub(crate) fn put_signed(out: &mut Vec<u8>, number: i64) {
 
 /// Reads bytes from the front.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Reader<'a> {
+pub(crate) struct ByteReader<'a> {
     bytes: &'a [u8],
 }
 
-impl<'a> Reader<'a> {
+impl<'a> ByteReader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self { bytes }
     }
@@ -99,24 +99,24 @@ mod tests {
         for number in [0, 1, 127, 128, 1 << 35, u64::MAX] {
             out.clear();
             put(&mut out, number);
-            let mut reader = Reader::new(&out);
+            let mut reader = ByteReader::new(&out);
             assert_eq!(reader.varint(), Ok(number));
             assert_eq!(reader.end(), Ok(()));
         }
         for number in [0, -1, 1, -64, 63, i64::MIN, i64::MAX] {
             out.clear();
             put_signed(&mut out, number);
-            assert_eq!(Reader::new(&out).signed(), Ok(number));
+            assert_eq!(ByteReader::new(&out).signed(), Ok(number));
         }
-        assert_eq!(Reader::new(&[0x80]).varint(), Err(CodecError::Short));
+        assert_eq!(ByteReader::new(&[0x80]).varint(), Err(CodecError::Short));
         let overlong = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02];
-        assert!(Reader::new(&overlong).varint().is_err());
+        assert!(ByteReader::new(&overlong).varint().is_err());
     }
 
     #[test]
     fn a_count_beyond_the_bytes_that_are_there_is_refused() {
         let mut out = Vec::new();
         put(&mut out, u64::from(u32::MAX));
-        assert_eq!(Reader::new(&out).count(1), Err(CodecError::Short));
+        assert_eq!(ByteReader::new(&out).count(1), Err(CodecError::Short));
     }
 }

@@ -14,15 +14,15 @@ pub(super) struct Data(pub(super) String);
 
 /// An error response.
 #[derive(Debug)]
-pub(super) struct Failure {
+pub(super) struct ErrorResponse {
     kind: ErrorKind,
     message: String,
 }
 
 /// The result of a route.
-pub(super) type Answer = Result<Data, Failure>;
+pub(super) type RouteResult = Result<Data, ErrorResponse>;
 
-impl Failure {
+impl ErrorResponse {
     /// An error in the request.
     pub(super) fn bad_data(message: impl Into<String>) -> Self {
         Self { kind: ErrorKind::BadQuery, message: message.into() }
@@ -45,13 +45,13 @@ impl Failure {
     }
 }
 
-impl From<QueryError> for Failure {
+impl From<QueryError> for ErrorResponse {
     fn from(error: QueryError) -> Self {
         Self { kind: error.kind(), message: error.to_string() }
     }
 }
 
-impl From<ParameterError> for Failure {
+impl From<ParameterError> for ErrorResponse {
     fn from(error: ParameterError) -> Self {
         Self::bad_data(error.to_string())
     }
@@ -63,7 +63,7 @@ impl IntoResponse for Data {
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for ErrorResponse {
     fn into_response(self) -> Response {
         let (status, kind) = self.status();
         let body = json!({ "status": "error", "errorType": kind, "error": self.message });
@@ -94,8 +94,8 @@ impl Api {
     pub(super) async fn run(
         self,
         timeout: std::time::Duration,
-        work: impl FnOnce(Api) -> Answer + Send + 'static,
-    ) -> Answer {
+        work: impl FnOnce(Api) -> RouteResult + Send + 'static,
+    ) -> RouteResult {
         let stop = Stop::default();
         let _guard = CancelOnDrop(stop.clone());
         let turn = async {
@@ -111,7 +111,7 @@ impl Api {
             });
             done.await.unwrap_or_else(|panic| {
                 let message = format!("the query ended in a fault of the program: {panic}");
-                Err(Failure { kind: ErrorKind::Internal, message })
+                Err(ErrorResponse { kind: ErrorKind::Internal, message })
             })
         };
         tokio::time::timeout(timeout, turn).await.unwrap_or_else(|_| {

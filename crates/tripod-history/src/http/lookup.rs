@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::extract::{Path, Request, State};
 use serde_json::json;
 
-use super::answer::{Answer, Data, Failure};
+use super::answer::{Data, ErrorResponse, RouteResult};
 use super::parameters::{Parameters, time_ms};
 use super::{Api, Metadata, json};
 use crate::labels::Labels;
@@ -19,11 +19,11 @@ const PROMETHEUS_VERSION: &str = "2.42.0";
 const TIME_LIMIT_MS: i64 = 1 << 53;
 
 /// The start and end of the requested time range. By default, the range covers all times.
-pub(super) fn span(parameters: &Parameters) -> Result<(i64, i64), Failure> {
+pub(super) fn span(parameters: &Parameters) -> Result<(i64, i64), ErrorResponse> {
     let moment = |name: &str, default_ms| match parameters.get(name) {
         "" => Ok(default_ms),
         text => time_ms(text).map_err(|error| {
-            Failure::bad_data(format!("Invalid time value for '{name}': {error}")).about(name)
+            ErrorResponse::bad_data(format!("Invalid time value for '{name}': {error}")).about(name)
         }),
     };
     Ok((moment("start", -TIME_LIMIT_MS)?, moment("end", TIME_LIMIT_MS)?))
@@ -38,14 +38,14 @@ struct SeriesRequest {
 }
 
 impl SeriesRequest {
-    fn new(parameters: &Parameters) -> Result<Self, Failure> {
+    fn new(parameters: &Parameters) -> Result<Self, ErrorResponse> {
         let (start_ms, end_ms) = span(parameters)?;
         let selectors = parameters.all("match[]").map(series_selector);
         Ok(Self { selectors: selectors.collect::<Result<_, _>>()?, start_ms, end_ms })
     }
 
     /// The labels of the series, sorted and without duplicates.
-    fn labels(&self, api: &Api) -> Result<BTreeSet<Labels>, Failure> {
+    fn labels(&self, api: &Api) -> Result<BTreeSet<Labels>, ErrorResponse> {
         let all = [Vec::new()];
         let selectors = if self.selectors.is_empty() { &all[..] } else { &self.selectors };
         let mut found = BTreeSet::new();
@@ -57,10 +57,10 @@ impl SeriesRequest {
     }
 }
 
-pub(super) async fn series(State(api): State<Api>, request: Request) -> Answer {
+pub(super) async fn series(State(api): State<Api>, request: Request) -> RouteResult {
     let parameters = Parameters::of(request).await?;
     if parameters.all("match[]").next().is_none() {
-        return Err(Failure::bad_data("no match[] parameter provided"));
+        return Err(ErrorResponse::bad_data("no match[] parameter provided"));
     }
     let meant = SeriesRequest::new(&parameters)?;
     let timeout = api.timeout;
@@ -72,7 +72,7 @@ pub(super) async fn series(State(api): State<Api>, request: Request) -> Answer {
     api.run(timeout, work).await
 }
 
-pub(super) async fn labels(State(api): State<Api>, request: Request) -> Answer {
+pub(super) async fn labels(State(api): State<Api>, request: Request) -> RouteResult {
     let meant = SeriesRequest::new(&Parameters::of(request).await?)?;
     let timeout = api.timeout;
     let work = move |api: Api| {
@@ -87,9 +87,9 @@ pub(super) async fn label_values(
     State(api): State<Api>,
     Path(name): Path<String>,
     request: Request,
-) -> Answer {
+) -> RouteResult {
     if !is_label_name(&name) {
-        return Err(Failure::bad_data(format!("invalid label name: {name:?}")));
+        return Err(ErrorResponse::bad_data(format!("invalid label name: {name:?}")));
     }
     let meant = SeriesRequest::new(&Parameters::of(request).await?)?;
     let timeout = api.timeout;
@@ -106,14 +106,14 @@ fn texts(texts: &BTreeSet<&str>) -> Data {
     Data(out)
 }
 
-pub(super) async fn metadata(State(api): State<Api>, request: Request) -> Answer {
+pub(super) async fn metadata(State(api): State<Api>, request: Request) -> RouteResult {
     let parameters = Parameters::of(request).await?;
     let limit = match parameters.get("limit") {
         "" => usize::MAX,
         // Negative values mean no limit.
         text => match text.parse::<i64>() {
             Ok(limit) => usize::try_from(limit).unwrap_or(usize::MAX),
-            Err(_) => return Err(Failure::bad_data("limit must be a number")),
+            Err(_) => return Err(ErrorResponse::bad_data("limit must be a number")),
         },
     };
     let metric = parameters.get("metric");
@@ -132,16 +132,16 @@ pub(super) async fn metadata(State(api): State<Api>, request: Request) -> Answer
 }
 
 /// Answers with an empty list of rules. There are never any rules, but Grafana asks for them.
-pub(super) async fn rules() -> Answer {
+pub(super) async fn rules() -> RouteResult {
     Ok(Data(r#"{"groups":[]}"#.to_owned()))
 }
 
 /// Answers with an empty list of alerts. There are never any alerts.
-pub(super) async fn alerts() -> Answer {
+pub(super) async fn alerts() -> RouteResult {
     Ok(Data(r#"{"alerts":[]}"#.to_owned()))
 }
 
-pub(super) async fn build_info() -> Answer {
+pub(super) async fn build_info() -> RouteResult {
     let info = json!({
         "version": PROMETHEUS_VERSION,
         "revision": concat!("tripod ", env!("CARGO_PKG_VERSION")),

@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use axum::extract::{Request, State};
 
-use super::answer::{Answer, Data, Failure};
+use super::answer::{Data, ErrorResponse, RouteResult};
 use super::lookup::span;
 use super::parameters::{Parameters, duration_ms, time_ms};
 use super::{Api, SeriesExemplars, json};
 use crate::matcher::Matcher;
 use crate::promql::{ErrorKind, selectors};
 
-pub(super) async fn instant(State(api): State<Api>, request: Request) -> Answer {
+pub(super) async fn instant(State(api): State<Api>, request: Request) -> RouteResult {
     let parameters = Parameters::of(request).await?;
     let time_ms = match parameters.get("time") {
         "" => (api.now)(),
         text => time_ms(text).map_err(|error| {
-            Failure::bad_data(format!("Invalid time value for 'time': {error}")).about("time")
+            ErrorResponse::bad_data(format!("Invalid time value for 'time': {error}")).about("time")
         })?,
     };
     let timeout = timeout(&api, &parameters)?;
@@ -24,7 +24,7 @@ pub(super) async fn instant(State(api): State<Api>, request: Request) -> Answer 
     let work = move |api: Api| {
         let value = api.engine.instant(&*api.source, &text, time_ms).map_err(|error| {
             let about_query = error.kind() == ErrorKind::BadQuery;
-            let failure = Failure::from(error);
+            let failure = ErrorResponse::from(error);
             if about_query { failure.about("query") } else { failure }
         })?;
         Ok(Data(json::query_value(&value)))
@@ -32,21 +32,22 @@ pub(super) async fn instant(State(api): State<Api>, request: Request) -> Answer 
     api.run(timeout, work).await
 }
 
-pub(super) async fn range(State(api): State<Api>, request: Request) -> Answer {
+pub(super) async fn range(State(api): State<Api>, request: Request) -> RouteResult {
     let parameters = Parameters::of(request).await?;
-    let moment =
-        |name| time_ms(parameters.get(name)).map_err(|error| Failure::from(error).about(name));
+    let moment = |name| {
+        time_ms(parameters.get(name)).map_err(|error| ErrorResponse::from(error).about(name))
+    };
     let start_ms = moment("start")?;
     let end_ms = moment("end")?;
     if end_ms < start_ms {
         let message = "end timestamp must not be before start time";
-        return Err(Failure::bad_data(message).about("end"));
+        return Err(ErrorResponse::bad_data(message).about("end"));
     }
-    let step_ms =
-        duration_ms(parameters.get("step")).map_err(|error| Failure::from(error).about("step"))?;
+    let step_ms = duration_ms(parameters.get("step"))
+        .map_err(|error| ErrorResponse::from(error).about("step"))?;
     if step_ms <= 0 {
         let message = "zero or negative query resolution step widths are not accepted. Try a positive integer";
-        return Err(Failure::bad_data(message).about("step"));
+        return Err(ErrorResponse::bad_data(message).about("step"));
     }
     let timeout = timeout(&api, &parameters)?;
     let text = parameters.get("query").to_owned();
@@ -58,7 +59,7 @@ pub(super) async fn range(State(api): State<Api>, request: Request) -> Answer {
 }
 
 /// The exemplars of all series in a query.
-pub(super) async fn exemplars(State(api): State<Api>, request: Request) -> Answer {
+pub(super) async fn exemplars(State(api): State<Api>, request: Request) -> RouteResult {
     let parameters = Parameters::of(request).await?;
     let (start_ms, end_ms) = span(&parameters)?;
     let selectors = selectors(parameters.get("query"))?;
@@ -82,11 +83,11 @@ pub(super) async fn exemplars(State(api): State<Api>, request: Request) -> Answe
 }
 
 /// The time limit of the query: the limit that the request asks for, but at most the API's own limit.
-fn timeout(api: &Api, parameters: &Parameters) -> Result<Duration, Failure> {
+fn timeout(api: &Api, parameters: &Parameters) -> Result<Duration, ErrorResponse> {
     let text = parameters.get("timeout");
     if text.is_empty() {
         return Ok(api.timeout);
     }
-    let ms = duration_ms(text).map_err(|error| Failure::from(error).about("timeout"))?;
+    let ms = duration_ms(text).map_err(|error| ErrorResponse::from(error).about("timeout"))?;
     Ok(api.timeout.min(Duration::from_millis(ms.max(0).unsigned_abs())))
 }

@@ -14,7 +14,7 @@ use std::rc::Rc;
 
 use super::error::QueryError;
 use super::limits::Limits;
-use super::plan::{At, Plan, Scalar, Vector, When, WithScalar};
+use super::plan::{At, QueryPlan, Scalar, Vector, When, WithScalar};
 use super::series::{Builder, Matrix, Series, points_count, refuse_same_labels, without_name};
 use super::stop::Stop;
 use crate::labels::Labels;
@@ -80,16 +80,16 @@ impl<'a> Evaluation<'a> {
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub(super) fn run(&mut self, plan: &Plan) -> Result<Matrix, QueryError> {
+    pub(super) fn run(&mut self, plan: &QueryPlan) -> Result<Matrix, QueryError> {
         self.check_size(self.query)?;
         match plan {
-            Plan::Scalar(scalar) => {
+            QueryPlan::Scalar(scalar) => {
                 let values = self.scalar(scalar, self.query)?;
                 Ok(vec![self.constant(values, self.query)])
             }
-            Plan::Vector(vector) => self.vector(vector, self.query),
-            Plan::Range(range) => self.points_of(range, self.query),
-            Plan::Text(_) => Ok(Matrix::new()),
+            QueryPlan::Vector(vector) => self.vector(vector, self.query),
+            QueryPlan::Range(range) => self.points_of(range, self.query),
+            QueryPlan::Text(_) => Ok(Matrix::new()),
         }
     }
 

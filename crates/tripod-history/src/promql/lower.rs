@@ -1,4 +1,4 @@
-//! Converts the parser's syntax tree into a [`Plan`].
+//! Converts the parser's syntax tree into a [`QueryPlan`].
 //!
 //! A plan has at most [`DEPTH_MAX`] levels, and its times are below [`TIME_MAX_MS`], so that sums
 //! cannot overflow. The parser also accepts functions and modifiers of later versions than
@@ -23,7 +23,7 @@ use promql_parser::util::{ExprVisitor, walk_expr};
 use super::error::QueryError;
 use super::guard;
 use super::plan::{
-    Aggregate, At, Grouping, Operation, Plan, Range, Scalar, Selector, Vector, When,
+    Aggregate, At, Grouping, Operation, QueryPlan, Range, Scalar, Selector, Vector, When,
 };
 use crate::labels::NAME_LABEL;
 use crate::matcher::{MatchOp, Matcher};
@@ -39,16 +39,16 @@ pub(super) const TIME_MAX_MS: i64 = 1 << 53;
 ///
 /// # Errors
 /// [`QueryError::Parse`] or [`QueryError::TooComplex`].
-pub(super) fn plan(query: &str) -> Result<Plan, QueryError> {
+pub(super) fn plan(query: &str) -> Result<QueryPlan, QueryError> {
     guard::check(query)?;
     register_older_functions();
     let expr = promql_parser::parser::parse(query).map_err(QueryError::parse)?;
     let lower = Lower { depth: 0 };
     match expr.value_type() {
-        ValueType::Scalar => lower.scalar(&expr).map(Plan::Scalar),
-        ValueType::Vector => lower.vector(&expr).map(Plan::Vector),
-        ValueType::Matrix => lower.range(&expr).map(Plan::Range),
-        ValueType::String => text(&expr).map(Plan::Text),
+        ValueType::Scalar => lower.scalar(&expr).map(QueryPlan::Scalar),
+        ValueType::Vector => lower.vector(&expr).map(QueryPlan::Vector),
+        ValueType::Matrix => lower.range(&expr).map(QueryPlan::Range),
+        ValueType::String => text(&expr).map(QueryPlan::Text),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::matcher::Matcher;
 
 /// A whole query.
 #[derive(Debug)]
-pub(super) enum Plan {
+pub(super) enum QueryPlan {
     Scalar(Scalar),
     Vector(Vector),
     Range(Range),

@@ -12,7 +12,7 @@ use super::disk::Disk;
 use super::lock;
 use super::row::{Row, Rows};
 use super::span::{Span, without_holes};
-use crate::codec::block::{BlockWriter, Descriptor, Extent};
+use crate::codec::block::{BlockWriter, ColumnExtent, Descriptor};
 use crate::codec::{BlockError, ColumnEncoder, Presence};
 
 /// The number of slots gathered from the rows at once: a cache line of values.
@@ -28,7 +28,7 @@ pub(super) struct Block {
     /// rows.
     pub(super) covers: Box<[Span]>,
     pub(super) series: Arc<[Column]>,
-    extents: Box<[Extent]>,
+    extents: Box<[ColumnExtent]>,
     body: Mutex<Body>,
     /// The length of the block's file.
     pub(super) bytes: u64,
@@ -90,7 +90,7 @@ impl Block {
         descriptor: Descriptor,
         times: Box<[i64]>,
         series: Arc<[Column]>,
-        extents: Box<[Extent]>,
+        extents: Box<[ColumnExtent]>,
         bytes: Vec<u8>,
         ended_bytes: usize,
     ) -> Self {
@@ -103,7 +103,7 @@ impl Block {
         descriptor: Descriptor,
         times: Box<[i64]>,
         series: Arc<[Column]>,
-        extents: Box<[Extent]>,
+        extents: Box<[ColumnExtent]>,
         path: PathBuf,
         bytes: u64,
     ) -> Self {
@@ -114,7 +114,7 @@ impl Block {
         descriptor: Descriptor,
         times: Box<[i64]>,
         series: Arc<[Column]>,
-        extents: Box<[Extent]>,
+        extents: Box<[ColumnExtent]>,
         body: Body,
         bytes: u64,
     ) -> Self {
@@ -251,7 +251,7 @@ impl Block {
         &self,
         disk: &dyn Disk,
         columns: &[u32],
-        mut visit: impl FnMut(u32, &Extent, &[u8]) -> Result<(), BlockError>,
+        mut visit: impl FnMut(u32, &ColumnExtent, &[u8]) -> Result<(), BlockError>,
     ) -> Result<(), ReadError> {
         let extent = |column: u32| &self.extents[column as usize];
         let near = |a: &u32, b: &u32| extent(*b).start <= extent(*a).range().end + READ_GAP;

@@ -29,7 +29,7 @@ pub(super) trait Disk: std::fmt::Debug + Send + Sync {
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
     /// Locks a file against other processes, and creates it if necessary.
-    fn lock(&self, path: &Path) -> Result<Lock, TryLockError>;
+    fn lock(&self, path: &Path) -> Result<FileLock, TryLockError>;
 }
 
 impl dyn Disk {
@@ -67,13 +67,13 @@ impl Written for Synced {
 
 /// A lock on a file, released on drop.
 #[derive(Debug)]
-pub(super) struct Lock {
+pub(super) struct FileLock {
     /// Closing the file releases the lock.
     _file: Option<File>,
 }
 
 #[cfg(test)]
-impl Lock {
+impl FileLock {
     /// A lock on nothing.
     pub(super) fn none() -> Self {
         Self { _file: None }
@@ -124,10 +124,10 @@ impl Disk for RealDisk {
         tripod_os::disk::sync_directory(path)
     }
 
-    fn lock(&self, path: &Path) -> Result<Lock, TryLockError> {
+    fn lock(&self, path: &Path) -> Result<FileLock, TryLockError> {
         let open = File::options().create(true).truncate(false).write(true).open(path);
         let file = open.map_err(TryLockError::Error)?;
         file.try_lock()?;
-        Ok(Lock { _file: Some(file) })
+        Ok(FileLock { _file: Some(file) })
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::block::Block;
 use super::config::millis;
-use super::disk::Lock;
+use super::disk::FileLock;
 use super::downsample::Downsampler;
 use super::open::Finding;
 use super::row::{Row, Rows};
@@ -30,7 +30,7 @@ pub(super) struct Pipeline {
     /// The number of flushes since the store was opened.
     pub(super) flushes: u32,
     /// The lock of the directory; `None` if it is not writable.
-    pub(super) dir_lock: Option<Lock>,
+    pub(super) dir_lock: Option<FileLock>,
 }
 
 /// The results of a call of [`Store::maintain`].

@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::block::{Block, ReadError};
 use super::column::{Catalog, Column};
 use super::config::{ConfigError, StoreConfig};
-use super::disk::{Disk, Lock};
+use super::disk::{Disk, FileLock};
 use super::downsample::Downsampler;
 use super::tiers::{TierBlocks, Tiers};
 use crate::codec::BlockError;
@@ -83,13 +83,13 @@ pub enum OpenError {
 }
 
 /// The state of a store, as loaded from its directory.
-pub(super) struct Opened {
+pub(super) struct LoadedStore {
     pub(super) tiers: Tiers,
     pub(super) catalog: Catalog,
     pub(super) downsamplers: Vec<Downsampler>,
     pub(super) sequences: Vec<u64>,
     pub(super) unended: Option<Unended>,
-    pub(super) dir_lock: Option<Lock>,
+    pub(super) dir_lock: Option<FileLock>,
     pub(super) findings: Vec<Finding>,
     /// The number of files that were renamed or ignored.
     pub(super) damaged: u64,
@@ -108,7 +108,7 @@ pub(super) fn open(
     config: &StoreConfig,
     disk: &dyn Disk,
     now_ms: i64,
-) -> Result<Opened, OpenError> {
+) -> Result<LoadedStore, OpenError> {
     let mut findings = Vec::new();
     let dir_lock = lock_dir(dir, disk, &mut findings)?;
     let mut catalog = Catalog::default();
@@ -141,7 +141,16 @@ pub(super) fn open(
     let downsamplers = derive_again(&mut tiers, config, disk);
     // Without the lock, another process may still be recording these series, so they must not be ended.
     let unended = dir_lock.as_ref().and_then(|_| unended(&tiers, disk, now_ms));
-    Ok(Opened { tiers, catalog, downsamplers, sequences, unended, dir_lock, findings, damaged })
+    Ok(LoadedStore {
+        tiers,
+        catalog,
+        downsamplers,
+        sequences,
+        unended,
+        dir_lock,
+        findings,
+        damaged,
+    })
 }
 
 pub(super) fn empty_tiers(config: &StoreConfig) -> Tiers {
@@ -163,7 +172,7 @@ fn lock_dir(
     dir: &Path,
     disk: &dyn Disk,
     findings: &mut Vec<Finding>,
-) -> Result<Option<Lock>, OpenError> {
+) -> Result<Option<FileLock>, OpenError> {
     let locked = match disk.create_dir(dir) {
         Ok(()) => lock_with_retries(disk, &dir.join(LOCK_NAME)),
         Err(error) => Err(TryLockError::Error(error)),
@@ -182,7 +191,7 @@ fn lock_dir(
 
 /// Locks a file. A process that was killed holds its locks for as long as the kernel needs to free its memory, so
 /// this waits for up to a second.
-fn lock_with_retries(disk: &dyn Disk, path: &Path) -> Result<Lock, TryLockError> {
+fn lock_with_retries(disk: &dyn Disk, path: &Path) -> Result<FileLock, TryLockError> {
     for _ in 0..100 {
         match disk.lock(path) {
             Err(TryLockError::WouldBlock) => thread::sleep(Duration::from_millis(10)),

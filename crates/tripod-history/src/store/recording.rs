@@ -47,7 +47,7 @@ pub enum AppendError {
 
 /// The counters of a [`Recording`].
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Counts {
+pub(super) struct AppendCounters {
     pub(super) ticks: u64,
     pub(super) samples: u64,
     pub(super) ticks_dropped: u64,
@@ -70,7 +70,7 @@ pub(super) struct Recording {
     /// The time of the newest row, even if that is already in a block.
     newest_ms: Option<i64>,
     entries: Vec<(u32, f64)>,
-    pub(super) counts: Counts,
+    pub(super) counts: AppendCounters,
 }
 
 #[derive(Debug)]

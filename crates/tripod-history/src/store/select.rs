@@ -8,7 +8,7 @@ use super::block::{Block, ReadError};
 use super::column::Column;
 use super::disk::Disk;
 use super::span::Span;
-use super::tiers::{Piece, Points};
+use super::tiers::{Points, SourceRanges};
 use super::{Store, lock, read};
 use crate::labels::Labels;
 use crate::matcher::Matcher;
@@ -73,7 +73,7 @@ impl Store {
         start_ms: i64,
         end_ms: i64,
         step_ms: i64,
-        mut gather: impl FnMut(&[Piece]) -> Result<T, GatherError>,
+        mut gather: impl FnMut(&[SourceRanges]) -> Result<T, GatherError>,
     ) -> Result<T, SelectError> {
         loop {
             let pieces = {
@@ -149,7 +149,7 @@ impl<'a> ColumnSelection<'a> {
         Ok(())
     }
 
-    fn points_of(&mut self, disk: &dyn Disk, piece: &Piece) -> Result<(), GatherError> {
+    fn points_of(&mut self, disk: &dyn Disk, piece: &SourceRanges) -> Result<(), GatherError> {
         match &piece.points {
             Points::Block(block) => self.points_of_block(disk, block, piece),
             Points::Rows(table, rows) => {
@@ -173,7 +173,7 @@ impl<'a> ColumnSelection<'a> {
         &mut self,
         disk: &dyn Disk,
         block: &Block,
-        piece: &Piece,
+        piece: &SourceRanges,
     ) -> Result<(), GatherError> {
         let wanted = self.wanted(block);
         let taken: Vec<bool> = block.times.iter().map(|time| piece.takes(*time)).collect();
@@ -194,7 +194,7 @@ impl<'a> ColumnSelection<'a> {
 
     /// Finds the series that have a point in `piece`. Unlike [`ColumnSelection::points_of`], it decodes no values from
     /// a block, and stores one placeholder point for each series that it finds there.
-    fn presence_of(&mut self, disk: &dyn Disk, piece: &Piece) -> Result<(), GatherError> {
+    fn presence_of(&mut self, disk: &dyn Disk, piece: &SourceRanges) -> Result<(), GatherError> {
         let Points::Block(block) = &piece.points else { return self.points_of(disk, piece) };
         let wanted = self.wanted(block);
         let taken: Vec<bool> = block.times.iter().map(|time| piece.takes(*time)).collect();

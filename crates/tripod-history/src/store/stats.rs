@@ -41,7 +41,7 @@ pub struct StoreStats {
 
 /// The counters of maintenance. The counters of appending are in the `Recording`.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Counts {
+pub(super) struct MaintenanceCounters {
     pub(super) blocks_written: u64,
     pub(super) blocks_expired: u64,
     pub(super) blocks_dropped: u64,
@@ -52,7 +52,7 @@ pub(super) struct Counts {
     pub(super) waiting_bytes: usize,
 }
 
-impl Counts {
+impl MaintenanceCounters {
     pub(super) fn add(&mut self, done: &MaintenanceStats) {
         self.blocks_written += done.blocks_written as u64;
         self.blocks_expired += done.blocks_expired as u64;

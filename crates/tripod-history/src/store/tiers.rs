@@ -32,7 +32,7 @@ pub(super) struct Tiers {
 
 /// Points to read: from one source, in some time ranges.
 #[derive(Debug)]
-pub(super) struct Piece {
+pub(super) struct SourceRanges {
     pub(super) points: Points,
     pub(super) spans: Vec<Span>,
 }
@@ -43,7 +43,7 @@ pub(super) enum Points {
     Rows(RowLayout, Vec<Arc<Row>>),
 }
 
-impl Piece {
+impl SourceRanges {
     pub(super) fn takes(&self, time_ms: i64) -> bool {
         self.spans.iter().any(|span| span.contains(time_ms))
     }
@@ -60,7 +60,7 @@ impl Tiers {
     /// cover are read from finer tiers, which have more recent points, and then from coarser ones,
     /// which reach further back. Within a tier, newer blocks take precedence: a merged block over
     /// its parts, and recordings after a clock correction over earlier ones.
-    pub(super) fn plan(&self, newest: &Rows, whole: Span, step_ms: i64) -> Vec<Piece> {
+    pub(super) fn plan(&self, newest: &Rows, whole: Span, step_ms: i64) -> Vec<SourceRanges> {
         let first =
             self.all.iter().rposition(|tier_blocks| tier_blocks.step_ms <= step_ms).unwrap_or(0);
         let mut open = Open::new(whole);
@@ -74,7 +74,7 @@ impl Tiers {
             for block in self.all[tier].blocks.iter().rev().filter(|block| !block.is_damaged()) {
                 let spans: Vec<_> = block.covers.iter().flat_map(|span| open.take(*span)).collect();
                 if !spans.is_empty() {
-                    pieces.push(Piece { points: Points::Block(Arc::clone(block)), spans });
+                    pieces.push(SourceRanges { points: Points::Block(Arc::clone(block)), spans });
                 }
             }
             open.give_back(newer);
@@ -108,12 +108,12 @@ fn spans_of(rows: &[Arc<Row>]) -> Vec<Span> {
     without_holes(rows.iter().map(|row| row.time_ms), 0)
 }
 
-fn plan_rows(newest: &Rows, open: &mut Open, pieces: &mut Vec<Piece>) {
+fn plan_rows(newest: &Rows, open: &mut Open, pieces: &mut Vec<SourceRanges>) {
     for rows in newest.ascending().rev() {
         let spans: Vec<_> = spans_of(rows).into_iter().flat_map(|span| open.take(span)).collect();
         if !spans.is_empty() {
             let points = Points::Rows(Arc::clone(&newest.table), rows.to_vec());
-            pieces.push(Piece { points, spans });
+            pieces.push(SourceRanges { points, spans });
         }
     }
 }

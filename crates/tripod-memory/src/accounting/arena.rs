@@ -30,7 +30,7 @@ use bits::Bits;
 use low_watermarks::LowWatermarks;
 use order::Order;
 use ranks::Ranks;
-use region::{Counts, Region, is_due};
+use region::{Region, SpanCounts, is_due};
 
 /// A region of one arena. Numbers of removed regions are reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -77,7 +77,7 @@ pub(crate) struct ArenaSums {
 /// A run of spans that is being discarded. Pass it to [`SizeClassArena::left`] afterwards.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "spans that leave stay charged until `SizeClassArena::left` has them back"]
-pub(crate) struct Leaving {
+pub(crate) struct DiscardedSpans {
     pub(crate) region: RegionId,
     pub(crate) first_span: u32,
     pub(crate) spans: u32,
@@ -188,7 +188,7 @@ impl SizeClassArena {
     ///
     /// The run is at most `max_bytes` long, but at least one span. `u64::MAX` means spans of every
     /// age.
-    pub(crate) fn leave(&mut self, idle_before: u64, max_bytes: usize) -> Option<Leaving> {
+    pub(crate) fn leave(&mut self, idle_before: u64, max_bytes: usize) -> Option<DiscardedSpans> {
         let spans_max = (max_bytes / self.layout.span_bytes).clamp(1, self.layout.spans as usize);
         loop {
             let region = self.emptiest_due(idle_before)?;
@@ -200,7 +200,7 @@ impl SizeClassArena {
             if let Some(run) = run {
                 self.low_watermarks = low_watermarks;
                 self.low_watermarks.forget(run.len() as u32);
-                return Some(Leaving {
+                return Some(DiscardedSpans {
                     region,
                     first_span: run.start,
                     spans: run.len() as u32,
@@ -242,8 +242,8 @@ impl SizeClassArena {
     ///
     /// # Panics
     /// If the spans are not leaving.
-    pub(crate) fn left(&mut self, leaving: Leaving) -> Left {
-        let Leaving { region, first_span, spans, base, len_bytes, .. } = leaving;
+    pub(crate) fn left(&mut self, leaving: DiscardedSpans) -> Left {
+        let DiscardedSpans { region, first_span, spans, base, len_bytes, .. } = leaving;
         self.change(region, |entry, _| entry.left(first_span..first_span + spans));
         let counts = self.region(region).counts;
         let gone = counts.committed_spans == 0 && counts.leaving_spans == 0;
@@ -375,7 +375,7 @@ struct Totals {
 }
 
 impl Totals {
-    fn replace(&mut self, before: &Counts, after: &Counts) {
+    fn replace(&mut self, before: &SpanCounts, after: &SpanCounts) {
         let shift = |total: &mut u64, before: u32, after: u32| {
             *total = *total + u64::from(after) - u64::from(before);
         };

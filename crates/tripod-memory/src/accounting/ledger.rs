@@ -18,7 +18,7 @@
 
 use std::collections::BTreeSet;
 
-use self::sums::Sums;
+use self::sums::BudgetSums;
 
 mod sums;
 #[cfg(test)]
@@ -48,7 +48,7 @@ impl Charge {
 
 /// Why bytes were not charged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum ChargeRefusal {
     /// The request exceeds the limit of the node.
     Unsatisfiable,
     /// `node` has only `free` bytes, or other requests come first.
@@ -75,14 +75,14 @@ struct Node {
     parent: Option<NodeId>,
     /// The limit that was set for this node.
     own_limit: u64,
-    sums: Sums,
+    sums: BudgetSums,
     /// The bytes of the buffers that are charged to this node itself, without the nodes below it.
     own_used: u64,
 }
 
 impl Node {
     fn new(parent: Option<NodeId>, own_limit: u64, limit: u64) -> Self {
-        Self { parent, own_limit, sums: Sums::new(limit), own_used: 0 }
+        Self { parent, own_limit, sums: BudgetSums::new(limit), own_used: 0 }
     }
 }
 
@@ -149,14 +149,24 @@ impl Ledger {
     }
 
     /// Charges `bytes` if there is room.
-    pub(crate) fn take(&mut self, charge: Charge, node: NodeId, bytes: u64) -> Result<(), Refusal> {
+    pub(crate) fn take(
+        &mut self,
+        charge: Charge,
+        node: NodeId,
+        bytes: u64,
+    ) -> Result<(), ChargeRefusal> {
         self.check(charge, node, bytes)?;
         self.charge(charge, node, bytes);
         Ok(())
     }
 
     /// Checks whether there is room to charge `bytes` to `node`, as [`Ledger::take`] does, but charges nothing.
-    pub(crate) fn check(&self, charge: Charge, node: NodeId, bytes: u64) -> Result<(), Refusal> {
+    pub(crate) fn check(
+        &self,
+        charge: Charge,
+        node: NodeId,
+        bytes: u64,
+    ) -> Result<(), ChargeRefusal> {
         self.check_satisfiable(node, bytes)?;
         let full = self.path(node).find(|&step| charge.counts_at(step) && self.room(step) < bytes);
         full.map_or(Ok(()), |full| Err(self.short(full)))
@@ -191,7 +201,7 @@ impl Ledger {
         node: NodeId,
         bytes: u64,
         commit: u64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ChargeRefusal> {
         self.discharge(Charge::Reserved, node, bytes);
         if !self.nodes[ROOT].sums.can_replace(bytes, commit) {
             let refusal = self.short(ROOT);
@@ -208,7 +218,7 @@ impl Ledger {
     }
 
     /// Counts `bytes` that are about to be requested from the system, if the root has room for them.
-    pub(crate) fn commit(&mut self, bytes: u64) -> Result<(), Refusal> {
+    pub(crate) fn commit(&mut self, bytes: u64) -> Result<(), ChargeRefusal> {
         self.check_satisfiable(ROOT, bytes)?;
         if self.nodes[ROOT].sums.room() < bytes {
             return Err(self.short(ROOT));
@@ -321,11 +331,11 @@ impl Ledger {
         self.path(of).any(|it| it == step)
     }
 
-    fn check_satisfiable(&self, node: NodeId, bytes: u64) -> Result<(), Refusal> {
-        if bytes > self.nodes[node].sums.limit { Err(Refusal::Unsatisfiable) } else { Ok(()) }
+    fn check_satisfiable(&self, node: NodeId, bytes: u64) -> Result<(), ChargeRefusal> {
+        if bytes > self.nodes[node].sums.limit { Err(ChargeRefusal::Unsatisfiable) } else { Ok(()) }
     }
 
-    fn short(&self, node: NodeId) -> Refusal {
-        Refusal::Short { node, free: self.nodes[node].sums.room() }
+    fn short(&self, node: NodeId) -> ChargeRefusal {
+        ChargeRefusal::Short { node, free: self.nodes[node].sums.room() }
     }
 }

@@ -8,7 +8,7 @@
 //! A request that does not fit holds back others only within the budget that is too full for it. So a full child does not stop
 //! its siblings.
 //!
-//! This is a plain state machine without clock, lock or waker. It charges nothing: its caller carries out the [`Plan`].
+//! This is a plain state machine without clock, lock or waker. It charges nothing: its caller carries out the [`GrantPlan`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +37,7 @@ pub struct Ticket {
 
 /// The memory that a caller asks for: a reservation or a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Request {
+pub(crate) struct MemoryRequest {
     pub(crate) node: NodeId,
     pub(crate) bytes: u64,
     /// The bytes that the request needs at the root. For a buffer, that is a whole span.
@@ -60,7 +60,7 @@ pub(crate) struct Supply<'a> {
 
 /// Which of the waiting requests get memory next.
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub(crate) struct GrantPlan {
     /// A reservation that can be granted now. The caller charges it, and then plans again.
     pub(crate) grant: Option<Ticket>,
     /// The buffer requests that may take their memory when they are polled. The memory stays free until then.
@@ -73,7 +73,7 @@ pub(crate) struct Plan {
 
 /// The waiting requests, each with the caller's data `W`.
 #[derive(Debug)]
-pub(crate) struct Queue<W> {
+pub(crate) struct WaitQueue<W> {
     waiters: BTreeMap<Ticket, Waiter<W>>,
     /// The waiters by budget and by whether they ask for a buffer. Futures that were woken but are not being polled are
     /// left out.
@@ -90,7 +90,7 @@ pub(crate) struct Queue<W> {
 
 #[derive(Debug)]
 pub(crate) struct Waiter<W> {
-    pub(crate) request: Request,
+    pub(crate) request: MemoryRequest,
     pub(crate) data: W,
     /// When a review first saw this waiter. `first_since_ns` is the time since which it counts as the first request at
     /// a budget.
@@ -99,7 +99,7 @@ pub(crate) struct Waiter<W> {
     passing: Passing,
 }
 
-impl Request {
+impl MemoryRequest {
     pub(crate) fn reservation(node: NodeId, bytes: u64) -> Self {
         Self { node, bytes, root_bytes: bytes, class: None }
     }
@@ -134,7 +134,7 @@ impl Supply<'_> {
     }
 
     /// The budget that is too full for `request`, and how many bytes are missing there.
-    fn shortage(&self, request: Request) -> Option<(NodeId, u64)> {
+    fn shortage(&self, request: MemoryRequest) -> Option<(NodeId, u64)> {
         let has_slot = request.class.is_some_and(self.has_slot);
         let mut path = self.ledger.path(request.node).filter(|&node| node != ROOT || !has_slot);
         let (full, bytes) = path.find_map(|node| {
@@ -151,7 +151,7 @@ impl Supply<'_> {
     }
 
     /// The bytes of the budget `node` that are held by the line in which `request` waits.
-    fn held_by_line(&self, request: Request, node: NodeId) -> u64 {
+    fn held_by_line(&self, request: MemoryRequest, node: NodeId) -> u64 {
         match request.line() {
             None => self.ledger.reserved(node),
             Some(ROOT) => self.ledger.own_buffers(ROOT).saturating_sub(self.idle_bytes),
@@ -160,7 +160,7 @@ impl Supply<'_> {
     }
 }
 
-impl Plan {
+impl GrantPlan {
     pub(crate) fn is_empty(&self) -> bool {
         self.ahead.is_empty()
     }
@@ -170,7 +170,7 @@ impl Plan {
     }
 }
 
-impl<W> Default for Queue<W> {
+impl<W> Default for WaitQueue<W> {
     fn default() -> Self {
         let (waiters, lists, heads, urged, turns) = Default::default();
         Self { waiters, lists, heads, urged, arrivals: 0, polls: 0, turns }
@@ -178,12 +178,12 @@ impl<W> Default for Queue<W> {
 }
 
 /// The rule that decides which request is next.
-impl<W> Queue<W> {
+impl<W> WaitQueue<W> {
     /// Decides which requests get memory next. It looks at the requests in `urged`, which were moved to the front, and
     /// then at the first request of each list, in queue order.
-    pub(crate) fn plan(&mut self, supply: Supply<'_>) -> Plan {
+    pub(crate) fn plan(&mut self, supply: Supply<'_>) -> GrantPlan {
         self.urged.retain(|ticket| supply.shortage(self.waiters[ticket].request).is_none());
-        let mut plan = Plan::default();
+        let mut plan = GrantPlan::default();
         for &ticket in self.urged.iter().chain(self.heads.difference(&self.urged)) {
             let request = self.waiters[&ticket].request;
             let shortage = supply.shortage(request);
@@ -221,7 +221,7 @@ impl<W> Queue<W> {
     fn holds_back(
         &self,
         first: Ticket,
-        (ticket, later): (Ticket, Request),
+        (ticket, later): (Ticket, MemoryRequest),
         node: NodeId,
         supply: Supply<'_>,
     ) -> bool {
@@ -249,7 +249,7 @@ impl<W> Queue<W> {
     /// first one.
     pub(crate) fn obstacle(
         &mut self,
-        new: Request,
+        new: MemoryRequest,
         can_wait: bool,
         supply: Supply<'_>,
     ) -> Option<NodeId> {
@@ -274,8 +274,8 @@ impl<W> Queue<W> {
 }
 
 /// Adding, removing and looking up waiters.
-impl<W> Queue<W> {
-    pub(crate) fn push(&mut self, request: Request, priority: u8, data: W) -> Ticket {
+impl<W> WaitQueue<W> {
+    pub(crate) fn push(&mut self, request: MemoryRequest, priority: u8, data: W) -> Ticket {
         let ticket = Ticket { priority: Reverse(priority), arrival: self.arrivals };
         self.arrivals += 1;
         self.waiters.insert(
@@ -331,11 +331,11 @@ impl<W> Queue<W> {
         Some(&mut waiter.data)
     }
 
-    pub(crate) fn request(&self, ticket: Ticket) -> Option<Request> {
+    pub(crate) fn request(&self, ticket: Ticket) -> Option<MemoryRequest> {
         self.waiters.get(&ticket).map(|waiter| waiter.request)
     }
 
-    pub(crate) fn requests(&self) -> impl Iterator<Item = (Ticket, Request)> {
+    pub(crate) fn requests(&self) -> impl Iterator<Item = (Ticket, MemoryRequest)> {
         self.waiters.iter().map(|(ticket, waiter)| (*ticket, waiter.request))
     }
 

@@ -7,8 +7,8 @@ use std::task::{Context, Poll, ready};
 use crate::api::block_on::block_on;
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
-use crate::api::wait::{Stage, Wait};
-use crate::engine::waiters::Failure;
+use crate::api::wait::{BudgetWait, WaitStage};
+use crate::engine::waiters::WaitFailure;
 
 /// A future that waits for a [`Buffer`]; comes from [`Budget::acquire_when_free`] and
 /// [`MemoryManager::acquire_when_free`](crate::MemoryManager::acquire_when_free).
@@ -45,13 +45,13 @@ use crate::engine::waiters::Failure;
 /// ```
 #[must_use = "a buffer is requested when the future is polled"]
 pub struct AcquireWhenFree {
-    wait: Wait,
+    wait: BudgetWait,
     len: usize,
 }
 
 impl AcquireWhenFree {
     pub(crate) fn new(budget: Budget, len: usize) -> Self {
-        Self { wait: Wait::new(budget), len }
+        Self { wait: BudgetWait::new(budget), len }
     }
 
     /// Sets the priority. Requests with a higher one are served first. Default: 0, the lowest.
@@ -108,7 +108,7 @@ impl AcquireWhenFree {
 
     fn poll_buffer(&mut self, cx: &Context<'_>) -> Poll<Result<Buffer, AcquireError>> {
         let budget = &self.wait.budget;
-        if self.wait.stage == Stage::Idle
+        if self.wait.stage == WaitStage::Idle
             && (self.len == 0 || !budget.engine().may_have_queue(budget.node()))
             && let Some(acquired) = self.try_now()
         {
@@ -116,7 +116,7 @@ impl AcquireWhenFree {
         }
         ready!(self.poll_turn(cx)).inspect_err(|_| self.wait.budget.engine().meter.refused())?;
         let acquired = self.try_now();
-        if let Stage::Queued(_, ticket) = self.wait.stage {
+        if let WaitStage::Queued(_, ticket) = self.wait.stage {
             self.wait.budget.engine().end_taking(ticket, acquired.is_some());
         }
         let Some(acquired) = acquired else {
@@ -128,15 +128,15 @@ impl AcquireWhenFree {
     }
 }
 
-fn error_of(failure: Failure) -> AcquireError {
+fn error_of(failure: WaitFailure) -> AcquireError {
     match failure {
-        Failure::TooLarge { needed_bytes, budget_bytes, budget } => {
+        WaitFailure::TooLarge { needed_bytes, budget_bytes, budget } => {
             AcquireError::Unsatisfiable { needed_bytes, budget_bytes, budget }
         }
-        Failure::Deadlock { needed_bytes, holders } => {
+        WaitFailure::Deadlock { needed_bytes, holders } => {
             AcquireError::Deadlock { needed_bytes, holders }
         }
-        Failure::Stalled { needed_bytes, holders } => {
+        WaitFailure::Stalled { needed_bytes, holders } => {
             AcquireError::Stalled { needed_bytes, holders }
         }
     }
@@ -146,9 +146,9 @@ impl Future for AcquireWhenFree {
     type Output = Result<Buffer, AcquireError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        assert!(self.wait.stage != Stage::Done, "`AcquireWhenFree` polled after it was ready");
+        assert!(self.wait.stage != WaitStage::Done, "`AcquireWhenFree` polled after it was ready");
         let acquired = ready!(self.poll_buffer(cx));
-        self.wait.stage = Stage::Done;
+        self.wait.stage = WaitStage::Done;
         Poll::Ready(acquired)
     }
 }

@@ -12,7 +12,7 @@ use crate::api::reserve::{Reservation, Reserve, ReserveError};
 use crate::api::stats::BudgetStats;
 use crate::engine::leaks;
 use crate::engine::local;
-use crate::engine::record::{ROOT_NAME, Record};
+use crate::engine::record::{BudgetRecord, ROOT_NAME};
 use crate::engine::{Engine, ReclaimMode, large};
 
 /// A hard limit in bytes on the memory that is reserved and handed out through it and the budgets below.
@@ -39,7 +39,7 @@ use crate::engine::{Engine, ReclaimMode, large};
 #[derive(Clone)]
 pub struct Budget {
     handle: Arc<Handle>,
-    record: Arc<Record>,
+    record: Arc<BudgetRecord>,
     /// A copy of the record's tag, to save an indirection.
     tag: u64,
 }
@@ -72,7 +72,7 @@ impl Budget {
         Self::of(Arc::new(Handle { engine }), record)
     }
 
-    fn of(handle: Arc<Handle>, record: Arc<Record>) -> Self {
+    fn of(handle: Arc<Handle>, record: Arc<BudgetRecord>) -> Self {
         Self { handle, tag: record.tag, record }
     }
 
@@ -392,7 +392,7 @@ impl Budget {
     #[cold]
     #[inline(never)]
     fn reserve_older(&self, bytes: u64, can_wait: bool) -> Result<(), ReserveError> {
-        let Record { entry, node, .. } = *self.record;
+        let BudgetRecord { entry, node, .. } = *self.record;
         let attempt = local::with_cache(entry, |cache| {
             let attempt = cache.reserve(node, bytes);
             self.engine().yield_revoked(cache, attempt.must_yield);
@@ -655,11 +655,11 @@ impl Budget {
         &self.handle.engine
     }
 
-    pub(crate) fn own_record(&self) -> Arc<Record> {
+    pub(crate) fn own_record(&self) -> Arc<BudgetRecord> {
         Arc::clone(&self.record)
     }
 
-    pub(crate) fn record(&self) -> &Record {
+    pub(crate) fn record(&self) -> &BudgetRecord {
         &self.record
     }
 

@@ -12,7 +12,7 @@ use crate::accounting::ledger::{NodeId, ROOT};
 use crate::engine::local;
 use crate::engine::mapping;
 #[cfg(feature = "allocator-api2")]
-use crate::engine::record::Record;
+use crate::engine::record::BudgetRecord;
 
 mod bytes;
 mod io;
@@ -277,7 +277,7 @@ impl Buffer {
     /// # Safety
     /// The block came from [`into_block`](Self::into_block) of a buffer of this budget. All its bytes are
     /// initialised, and nothing else uses it.
-    pub(crate) unsafe fn from_block(slot: NonNull<u8>, record: &Record) -> Self {
+    pub(crate) unsafe fn from_block(slot: NonNull<u8>, record: &BudgetRecord) -> Self {
         let capacity = mapping::header(slot).capacity;
         // A capacity above the largest class belongs to no class.
         match record.engine.classes.class_of(capacity) {

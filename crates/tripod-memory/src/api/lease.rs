@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
 use crate::api::manager::MemoryManager;
-use crate::engine::housekeeping::leases::{LeaseId, Leases, Refusal};
+use crate::engine::housekeeping::leases::{LeaseId, LeaseRefusal, Leases};
 
 /// Why a lease could not be created or used.
 ///
@@ -48,12 +48,12 @@ pub enum LeaseError {
     OtherManager,
 }
 
-impl From<Refusal> for LeaseError {
-    fn from(refusal: Refusal) -> Self {
+impl From<LeaseRefusal> for LeaseError {
+    fn from(refusal: LeaseRefusal) -> Self {
         match refusal {
-            Refusal::Over => Self::Expired,
-            Refusal::InUse => Self::InUse,
-            Refusal::OtherTable => Self::OtherManager,
+            LeaseRefusal::Over => Self::Expired,
+            LeaseRefusal::InUse => Self::InUse,
+            LeaseRefusal::OtherTable => Self::OtherManager,
         }
     }
 }

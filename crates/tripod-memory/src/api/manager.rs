@@ -14,7 +14,7 @@ use crate::api::reserve::{Reservation, Reserve, ReserveError};
 use crate::api::stats::{ClassStats, MemoryStats};
 use crate::engine::collector;
 use crate::engine::leaks::{LeakReport, OnLeak};
-use crate::engine::meter::{Meter, MeterError};
+use crate::engine::meter::{EngineMetrics, MeterError};
 use crate::engine::{ClassSums, CollectStats, Engine, ReclaimMode, Ttl};
 use crate::pressure::{Pressure, PressureSubscription, SystemMemory};
 use crate::sys::page_bytes;
@@ -749,7 +749,7 @@ impl MemoryManagerBuilder {
         }
         let ttl = Ttl::new(Instant::now(), &self.ttls()?);
         let metrics = self.metrics.clone().unwrap_or_default();
-        let meter = Meter::new(&metrics, self.metrics.is_some())?;
+        let meter = EngineMetrics::new(&metrics, self.metrics.is_some())?;
         let layouts =
             self.classes.sizes().iter().map(|&size| ClassLayout::of(page_bytes(), size)).collect();
         let housekeeping = (self.system, self.on_leak);

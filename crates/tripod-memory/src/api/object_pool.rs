@@ -35,7 +35,7 @@ use crate::engine::housekeeping::pools::Collect;
 
 #[cfg(feature = "sealed")]
 pub(crate) use self::inner::this_thread;
-use self::inner::{Inner, Make, Reset};
+use self::inner::{Make, PoolState, Reset};
 
 /// The default time to live of idle objects.
 const TTL_DEFAULT: Duration = Duration::from_secs(30);
@@ -165,7 +165,7 @@ impl<T: Send + 'static> ObjectPool<T> {
     }
 }
 
-impl<T: Send + 'static> Collect for Weak<Inner<T>> {
+impl<T: Send + 'static> Collect for Weak<PoolState<T>> {
     fn collect(&self, now: Instant, max: usize) -> Option<usize> {
         Some(self.upgrade()?.collect(now, max))
     }
@@ -321,7 +321,7 @@ impl<T: Send + 'static> ObjectPoolBuilder<T> {
         if self.idle_max == 0 {
             return Err(ObjectPoolError::ZeroIdleMax);
         }
-        let inner = Arc::new(Inner::new(self.make, self.reset, self.ttl, self.idle_max));
+        let inner = Arc::new(PoolState::new(self.make, self.reset, self.ttl, self.idle_max));
         let pool_ref = || Arc::new(PoolRef { inner: inner.clone() });
         let pool_refs = std::iter::repeat_with(pool_ref).take(inner.homes()).collect();
         let pool = ObjectPool { handle: Arc::new(Handle { pool_refs, inner }) };
@@ -490,7 +490,7 @@ struct Handle<T: Send + 'static> {
     /// One counted reference to the pool for every shard. An object in use holds a clone of the one for the shard of
     /// the thread that took it, so that threads do not write to the same reference count.
     pool_refs: Box<[Arc<PoolRef<T>>]>,
-    inner: Arc<Inner<T>>,
+    inner: Arc<PoolState<T>>,
 }
 
 impl<T: Send + 'static> Drop for Handle<T> {
@@ -502,5 +502,5 @@ impl<T: Send + 'static> Drop for Handle<T> {
 /// A counted reference to the pool. It is itself in an `Arc`, whose count changes often and so has its own cache lines.
 #[repr(align(128))]
 struct PoolRef<T> {
-    inner: Arc<Inner<T>>,
+    inner: Arc<PoolState<T>>,
 }

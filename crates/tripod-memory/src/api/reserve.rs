@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use crate::accounting::handle::NO_CLASS;
-use crate::accounting::queue::Request;
+use crate::accounting::queue::MemoryRequest;
 use crate::api::block_on::block_on;
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
-use crate::api::wait::{Stage, Wait};
-use crate::engine::leaks::{self, CallSite, Note};
+use crate::api::wait::{BudgetWait, WaitStage};
+use crate::engine::leaks::{self, CallSite, LeakCheckId};
 use crate::engine::local;
 use crate::engine::pointers::RecordPtr;
-use crate::engine::record::Record;
+use crate::engine::record::BudgetRecord;
 use crate::engine::reserved_buffers::Payer;
-use crate::engine::waiters::Failure;
+use crate::engine::waiters::WaitFailure;
 use crate::sync::{AtomicU64, Ordering};
 
 /// A future that waits for a [`Reservation`]; comes from [`Budget::reserve`] and
@@ -68,7 +68,7 @@ use crate::sync::{AtomicU64, Ordering};
 /// ```
 #[must_use = "a reservation is requested when the future is polled"]
 pub struct Reserve {
-    wait: Wait,
+    wait: BudgetWait,
     bytes: u64,
     site: CallSite,
 }
@@ -76,7 +76,7 @@ pub struct Reserve {
 impl Reserve {
     #[cfg_attr(debug_assertions, track_caller)]
     pub(crate) fn new(budget: Budget, bytes: u64) -> Self {
-        Self { wait: Wait::new(budget), bytes, site: leaks::site() }
+        Self { wait: BudgetWait::new(budget), bytes, site: leaks::site() }
     }
 
     /// Sets the priority. Requests with a higher one are served first. Default: 0, the lowest.
@@ -136,23 +136,23 @@ impl Future for Reserve {
     type Output = Result<Reservation, ReserveError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        assert!(self.wait.stage != Stage::Done, "`Reserve` polled after it was ready");
-        let request = Request::reservation(self.wait.budget.node(), self.bytes);
+        assert!(self.wait.stage != WaitStage::Done, "`Reserve` polled after it was ready");
+        let request = MemoryRequest::reservation(self.wait.budget.node(), self.bytes);
         ready!(self.wait.poll(request, cx)).map_err(error_of)?;
-        self.wait.stage = Stage::Done;
+        self.wait.stage = WaitStage::Done;
         Poll::Ready(Ok(Reservation::granted(self.wait.budget.record(), self.bytes, self.site)))
     }
 }
 
-fn error_of(failure: Failure) -> ReserveError {
+fn error_of(failure: WaitFailure) -> ReserveError {
     match failure {
-        Failure::TooLarge { needed_bytes, budget_bytes, budget } => {
+        WaitFailure::TooLarge { needed_bytes, budget_bytes, budget } => {
             ReserveError::Unsatisfiable { needed_bytes, budget_bytes, budget }
         }
-        Failure::Deadlock { needed_bytes, holders } => {
+        WaitFailure::Deadlock { needed_bytes, holders } => {
             ReserveError::Deadlock { needed_bytes, holders }
         }
-        Failure::Stalled { needed_bytes, holders } => {
+        WaitFailure::Stalled { needed_bytes, holders } => {
             ReserveError::Stalled { needed_bytes, holders }
         }
     }
@@ -191,13 +191,13 @@ pub struct Reservation {
     record: RecordPtr,
     /// The reserved bytes. They are written only under the engine's lock.
     bytes: AtomicU64,
-    note: Note,
+    note: LeakCheckId,
 }
 
 impl Reservation {
     /// Wraps `bytes` that are already charged to the budget.
     #[inline]
-    pub(crate) fn granted(record: &Record, bytes: u64, site: CallSite) -> Self {
+    pub(crate) fn granted(record: &BudgetRecord, bytes: u64, site: CallSite) -> Self {
         let note = record.engine.leaks.note_reservation(bytes, site);
         Self { record: RecordPtr::new(record), bytes: AtomicU64::new(bytes), note }
     }
@@ -380,7 +380,7 @@ impl Reservation {
 impl Drop for Reservation {
     #[inline]
     fn drop(&mut self) {
-        let (Record { engine, entry, node, .. }, bytes) = (&*self.record, self.bytes());
+        let (BudgetRecord { engine, entry, node, .. }, bytes) = (&*self.record, self.bytes());
         engine.leaks.forget_reservation(&self.note);
         // Copy these fields first, because the budget may be removed as soon as its bytes are released.
         let entry = *entry;
@@ -396,7 +396,7 @@ impl Drop for Reservation {
 #[cold]
 #[inline(never)]
 fn release_to_engine(record: RecordPtr, bytes: u64) {
-    let Record { engine, entry, node, .. } = *record;
+    let BudgetRecord { engine, entry, node, .. } = *record;
     let attempt = local::with_cache(entry, |cache| cache.unreserve(node, bytes));
     if attempt.is_some_and(|attempt| attempt.must_yield) {
         local::yield_revoked(entry);

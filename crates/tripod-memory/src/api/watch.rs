@@ -7,7 +7,7 @@ pub use crate::accounting::queue::Ticket;
 use crate::api::budget::Budget;
 use crate::api::reserve::{Reservation, ReserveError};
 pub use crate::engine::reviews::{REVIEW_EVERY, Stopwatch, WaitingRequest, Watcher};
-use crate::engine::waiters::Failure;
+use crate::engine::waiters::WaitFailure;
 
 /// The queue, as seen from the budget in which a scheduler's tasks reserve.
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +52,8 @@ impl QueueOf<'_> {
 
     /// Ends a waiting request with a deadlock error. `holders` describes the tasks whose reservations it waits for.
     pub fn end_deadlock(self, ticket: Ticket, holders: &str) {
-        let failure = |needed_bytes| Failure::Deadlock { needed_bytes, holders: holders.into() };
+        let failure =
+            |needed_bytes| WaitFailure::Deadlock { needed_bytes, holders: holders.into() };
         self.0.engine().fail_request(ticket, failure);
     }
 

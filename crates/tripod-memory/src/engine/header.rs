@@ -13,7 +13,7 @@ use crate::engine::pointers::EnginePtr;
 /// Data that all buffers of a region share.
 #[derive(Debug)]
 #[repr(align(64))]
-pub(crate) struct Header {
+pub(crate) struct RegionHeader {
     engine: EnginePtr,
     /// The region's number in its arena.
     pub(crate) region: u32,
@@ -21,9 +21,11 @@ pub(crate) struct Header {
     pub(crate) capacity: usize,
 }
 
-const _: () = assert!(size_of::<Header>() == HEADER_BYTES && align_of::<Header>() == HEADER_BYTES);
+const _: () = assert!(
+    size_of::<RegionHeader>() == HEADER_BYTES && align_of::<RegionHeader>() == HEADER_BYTES
+);
 
-impl Header {
+impl RegionHeader {
     pub(crate) fn new(engine: &Engine, region: u32, capacity: usize) -> Self {
         Self { engine: EnginePtr::new(engine), region, capacity }
     }

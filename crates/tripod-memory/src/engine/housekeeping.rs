@@ -30,7 +30,7 @@ pub(crate) mod spillers;
 use heaps::Heaps;
 use leases::Leases;
 use pools::Pools;
-use spillers::{Spillers, Wanted};
+use spillers::{SpillRequest, Spillers};
 
 /// How often the charges of allocation accounts are updated, and the heap that schedulers count is checked.
 const ACCOUNTS_EVERY: Duration = Duration::from_secs(1);
@@ -180,7 +180,7 @@ impl Engine {
         (state.waiting.queue.len(), Vec::from_iter(shortages))
     }
 
-    fn wanted(&self) -> Vec<Wanted> {
+    fn wanted(&self) -> Vec<SpillRequest> {
         let (_, shortages) = self.waiters();
         let parents: Arc<[Option<usize>]> =
             self.lock().records.iter().map(|record| record.parent).collect();
@@ -192,7 +192,7 @@ impl Engine {
                 let mut path = std::iter::successors(Some(other), parent);
                 path.any(|step| step == node)
             };
-            Wanted { bytes, is_within: Box::new(is_within) }
+            SpillRequest { bytes, is_within: Box::new(is_within) }
         };
         shortages.into_iter().map(wanted).collect()
     }

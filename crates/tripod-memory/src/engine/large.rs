@@ -5,7 +5,7 @@ use std::ptr::NonNull;
 use super::{Denied, Engine, ReclaimMode, Shortage, State, mapping};
 use crate::accounting::handle::LEN_MAX;
 use crate::accounting::ledger::{Charge, NodeId, ROOT};
-use crate::engine::header::Header;
+use crate::engine::header::RegionHeader;
 use crate::engine::mapping::first_slot;
 use crate::sys::{Base, page_bytes};
 
@@ -55,7 +55,7 @@ impl Engine {
     /// Maps a buffer that is already charged; `None` if the system has no memory.
     pub(super) fn map_large(&self, capacity: usize, len: usize) -> Option<NonNull<u8>> {
         let base = self.map_or_trim(first_slot() + capacity)?;
-        let slot = mapping::begin(base, Header::new(self, 0, capacity));
+        let slot = mapping::begin(base, RegionHeader::new(self, 0, capacity));
         let bytes = capacity as u64;
         let mut state = self.lock();
         state.large.bytes += bytes;
@@ -69,7 +69,7 @@ impl Engine {
 
     /// Writes the header of a buffer whose mapping was replaced by a new one.
     pub(crate) fn move_large(&self, slot: NonNull<u8>, capacity: usize) {
-        mapping::begin(Base::new(Header::base(slot)), Header::new(self, 0, capacity));
+        mapping::begin(Base::new(RegionHeader::base(slot)), RegionHeader::new(self, 0, capacity));
     }
 
     fn commit_large(&self, bytes: u64, reclaim: ReclaimMode) -> Result<(), Denied> {

@@ -151,7 +151,7 @@ impl fmt::Debug for OnLeak {
 
 /// Identifies a recorded reservation; empty in a release build.
 #[derive(Debug)]
-pub(crate) struct Note {
+pub(crate) struct LeakCheckId {
     #[cfg(debug_assertions)]
     id: u64,
 }
@@ -179,15 +179,15 @@ impl Leaks {
         self.forget_slot(buffer.as_ptr().addr());
     }
 
-    pub(crate) fn note_reservation(&self, bytes: u64, site: CallSite) -> Note {
-        Note { id: self.table.add_reservation(bytes, site) }
+    pub(crate) fn note_reservation(&self, bytes: u64, site: CallSite) -> LeakCheckId {
+        LeakCheckId { id: self.table.add_reservation(bytes, site) }
     }
 
-    pub(crate) fn update_reservation(&self, note: &Note, bytes: u64) {
+    pub(crate) fn update_reservation(&self, note: &LeakCheckId, bytes: u64) {
         self.table.set_reservation(note.id, bytes);
     }
 
-    pub(crate) fn forget_reservation(&self, note: &Note) {
+    pub(crate) fn forget_reservation(&self, note: &LeakCheckId) {
         self.table.remove_reservation(note.id);
     }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use crate::cache::Cache;
 use crate::engine::Engine;
-use crate::sys::heap::Shared;
+use crate::sys::heap::FallibleArc;
 
 /// The highest engine number with an entry in the table. A buffer handle has 8 bits for it. Under Miri the limit is
 /// low, so that tests cover engines above it.
@@ -78,7 +78,7 @@ pub(crate) fn yield_revoked(entry: u8) {
 ///
 /// `None` if the engine is closed, there is no memory for a cache, or the thread is ending and its thread-local
 /// storage is gone.
-pub(crate) fn own(engine: &Engine) -> Option<Shared<Cache>> {
+pub(crate) fn own(engine: &Engine) -> Option<FallibleArc<Cache>> {
     // In a loom model, threads have caches only on request, because trying all interleavings with caches takes long.
     if cfg!(loom) { known(engine) } else { known_or_new(engine) }
 }
@@ -89,12 +89,12 @@ pub(crate) fn attach(engine: &Engine) -> Shared<Cache> {
     known_or_new(engine).expect("the engine is open")
 }
 
-fn known(engine: &Engine) -> Option<Shared<Cache>> {
+fn known(engine: &Engine) -> Option<FallibleArc<Cache>> {
     let cache = OWNED.try_with(|owned| owned.try_borrow().ok()?.find(engine));
     cache.ok().flatten()
 }
 
-fn known_or_new(engine: &Engine) -> Option<Shared<Cache>> {
+fn known_or_new(engine: &Engine) -> Option<FallibleArc<Cache>> {
     let mut ended = Vec::new();
     let cache = OWNED.try_with(|owned| {
         let mut owned = owned.try_borrow_mut().ok()?;
@@ -119,10 +119,10 @@ fn known_or_new(engine: &Engine) -> Option<Shared<Cache>> {
     cache.ok().flatten()
 }
 
-fn publish(engine: &Engine, cache: &Shared<Cache>) {
+fn publish(engine: &Engine, cache: &FallibleArc<Cache>) {
     if engine.number() <= NUMBER_MAX {
         let entry = usize::from(entry(engine.number()));
-        TABLE.with(|table| table[entry].set(Shared::as_ptr(cache)));
+        TABLE.with(|table| table[entry].set(FallibleArc::as_ptr(cache)));
     }
 }
 
@@ -133,14 +133,14 @@ fn withdraw(engine: &Engine) {
 }
 
 /// The caches that the table points to. Their memory is returned when the thread ends.
-struct Owned(Vec<(Arc<Engine>, Shared<Cache>)>);
+struct Owned(Vec<(Arc<Engine>, FallibleArc<Cache>)>);
 
 impl Owned {
-    fn held(&self, number: u32) -> Option<(Arc<Engine>, Shared<Cache>)> {
+    fn held(&self, number: u32) -> Option<(Arc<Engine>, FallibleArc<Cache>)> {
         self.0.iter().find(|(known, _)| known.number() == number).cloned()
     }
 
-    fn find(&self, engine: &Engine) -> Option<Shared<Cache>> {
+    fn find(&self, engine: &Engine) -> Option<FallibleArc<Cache>> {
         let found = self.0.iter().find(|(known, _)| ptr::eq(&**known, engine));
         found.map(|(_, cache)| cache.clone())
     }

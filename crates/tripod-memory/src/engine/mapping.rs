@@ -4,8 +4,8 @@
 use std::ptr::NonNull;
 
 use super::Engine;
-use crate::accounting::arena::Leaving;
-use crate::engine::header::Header;
+use crate::accounting::arena::DiscardedSpans;
+use crate::engine::header::RegionHeader;
 use crate::sys::{self, Base};
 
 impl Engine {
@@ -25,7 +25,7 @@ pub(super) fn first_slot() -> usize {
 }
 
 /// Writes the header of a new region; returns where its first slot begins.
-pub(super) fn begin(base: Base, header: Header) -> NonNull<u8> {
+pub(super) fn begin(base: Base, header: RegionHeader) -> NonNull<u8> {
     // SAFETY: the mapping is new and at least a page long, so nothing else uses its first page.
     unsafe { header.write(base.get()) };
     // SAFETY: a region is longer than its first page.
@@ -34,7 +34,7 @@ pub(super) fn begin(base: Base, header: Header) -> NonNull<u8> {
 
 /// Unmaps the region of `len` bytes whose only slot begins at `slot`.
 pub(super) fn end(slot: NonNull<u8>, len: usize) {
-    unmap(Base::new(Header::base(slot)), len);
+    unmap(Base::new(RegionHeader::base(slot)), len);
 }
 
 /// Unmaps a region of which no slot is in use.
@@ -45,16 +45,16 @@ pub(super) fn unmap(base: Base, len: usize) {
 }
 
 /// Discards the memory of spans; they read as zeroes afterwards.
-pub(super) fn discard(leaving: &Leaving) {
+pub(super) fn discard(leaving: &DiscardedSpans) {
     discard_part(leaving, 0, leaving.len_bytes);
 }
 
 /// Discards `len` bytes of a run of spans, starting at the offset `from`. They read as zeroes afterwards.
-pub(super) fn discard_part(leaving: &Leaving, from: usize, len: usize) {
+pub(super) fn discard_part(leaving: &DiscardedSpans, from: usize, len: usize) {
     debug_assert!(from + len <= leaving.len_bytes);
     // SAFETY: leaving spans are within their region (proof `large_slots_are_inside`, test `small_slots_are_inside`).
     let start = unsafe { leaving.base.get().add(leaving.offset + from) };
-    // SAFETY: no slot of leaving spans is in use, and the holder of the `Leaving` owns them.
+    // SAFETY: no slot of leaving spans is in use, and the holder of the `DiscardedSpans` owns them.
     unsafe { sys::discard(start, len) };
 }
 
@@ -73,10 +73,10 @@ pub(super) fn resident_bytes(base: Base, len: usize) -> Option<u64> {
 
 /// The header of the region that `slot` is in.
 #[inline(always)]
-pub(crate) fn header(slot: NonNull<u8>) -> &'static Header {
+pub(crate) fn header(slot: NonNull<u8>) -> &'static RegionHeader {
     // SAFETY: every slot that the engine sees is the start of a buffer that is in use or was just returned, so its
     // region is mapped. The header is not used after the slot is back in its arena.
-    unsafe { Header::of(slot) }
+    unsafe { RegionHeader::of(slot) }
 }
 
 /// The slot at `offset` bytes in a region.

@@ -15,12 +15,12 @@ use tripod_metrics::{
 use crate::accounting::handle::CLASSES_MAX;
 use crate::accounting::ledger::NodeId;
 use crate::engine::housekeeping::Housekeeping;
-use crate::engine::record::{Record, Waits};
-use crate::engine::{ClassSums, Engine, Sums};
+use crate::engine::record::{BudgetRecord, WaitTimes};
+use crate::engine::{ClassSums, Engine, EngineTotals};
 
 /// The counters, and the metric families for budgets and size classes.
 #[derive(Debug)]
-pub(crate) struct Meter {
+pub(crate) struct EngineMetrics {
     acquires: Family<Counter>,
     /// The number of refused buffers. It is not a labelled counter, because a refusal for lack of memory must not
     /// allocate.
@@ -93,7 +93,7 @@ pub enum MeterError {
     Label(#[from] LabelError),
 }
 
-impl Meter {
+impl EngineMetrics {
     /// Registers the families. `is_given` says whether the user has chosen the collector.
     pub(crate) fn new(metrics: &MetricsCollector, is_given: bool) -> Result<Self, MeterError> {
         let families = Families(metrics);
@@ -164,7 +164,7 @@ impl Meter {
 
     /// Exports the sums of `engine` while it exists.
     pub(crate) fn watch_sums(&self, engine: &Arc<Engine>) -> Result<(), LabelError> {
-        let count = |result: &str, read: fn(Sums) -> u64| {
+        let count = |result: &str, read: fn(EngineTotals) -> u64| {
             let engine = Arc::downgrade(engine);
             let read = monotonic(move || Some(read(engine.upgrade()?.sums())));
             self.acquires.observe(&[result], read)
@@ -175,7 +175,7 @@ impl Meter {
         let refusals = move || Some(weak.upgrade()?.meter.refusals());
         self.acquires.observe(&["refused"], refusals)?;
         self.watch_housekeeping(engine)?;
-        let observe = |family: &Family<Gauge>, labels: &[&str], read: fn(Sums) -> u64| {
+        let observe = |family: &Family<Gauge>, labels: &[&str], read: fn(EngineTotals) -> u64| {
             let engine = Arc::downgrade(engine);
             family.observe(labels, move || Some(read(engine.upgrade()?.sums()) as f64))
         };
@@ -242,7 +242,7 @@ impl Meter {
     }
 
     /// Counts a wait for room in a budget.
-    pub(crate) fn waited(&self, waits: &Waits, time: Duration) {
+    pub(crate) fn waited(&self, waits: &WaitTimes, time: Duration) {
         let time_ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         self.waited_ns.fetch_add(time_ns, Ordering::Relaxed);
         waits.count.fetch_add(1, Ordering::Relaxed);
@@ -258,7 +258,7 @@ impl Meter {
     }
 
     /// Removes the series that [`watch_budget`](Self::watch_budget) added.
-    pub(crate) fn forget_budget(&self, record: &Record) {
+    pub(crate) fn forget_budget(&self, record: &BudgetRecord) {
         let Budgets { limit_bytes, used_bytes, peak_bytes, .. } = &self.budgets;
         for family in [limit_bytes, used_bytes, peak_bytes] {
             family.remove_observed(&[&record.path]);
@@ -269,7 +269,7 @@ impl Meter {
     pub(crate) fn watch_budget(
         &self,
         engine: &Arc<Engine>,
-        record: &Arc<Record>,
+        record: &Arc<BudgetRecord>,
     ) -> Result<(), LabelError> {
         let engine = Arc::downgrade(engine);
         let budget = Arc::downgrade(record);

@@ -9,11 +9,11 @@ use std::ops::Deref;
 use std::ptr::NonNull;
 
 use crate::engine::Engine;
-use crate::engine::record::Record;
+use crate::engine::record::BudgetRecord;
 
 /// A record of an engine, held by a value that is charged to it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RecordPtr(NonNull<Record>);
+pub(crate) struct RecordPtr(NonNull<BudgetRecord>);
 
 // SAFETY: a record is `Sync`, and this only gives shared references to it.
 unsafe impl Send for RecordPtr {}
@@ -23,16 +23,16 @@ unsafe impl Sync for RecordPtr {}
 impl RecordPtr {
     /// Creates a pointer to `record`. The caller must drop it while the engine still counts bytes that are charged to
     /// `record`, or an empty reservation.
-    pub(crate) fn new(record: &Record) -> Self {
+    pub(crate) fn new(record: &BudgetRecord) -> Self {
         Self(NonNull::from(record))
     }
 }
 
 impl Deref for RecordPtr {
-    type Target = Record;
+    type Target = BudgetRecord;
 
     #[inline(always)]
-    fn deref(&self) -> &Record {
+    fn deref(&self) -> &BudgetRecord {
         // SAFETY: an engine frees no record while it counts anything that is charged to it, or an empty reservation. So
         // it counts the holder of this, and both still exist.
         unsafe { self.0.as_ref() }

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 
 use super::waiters::Notice;
 use super::{Engine, ReclaimMode, State, mapping};
-use crate::accounting::arena::Leaving;
+use crate::accounting::arena::DiscardedSpans;
 use crate::accounting::handle::CLASSES_MAX;
-use crate::accounting::ledger::{Charge, ROOT, Refusal};
+use crate::accounting::ledger::{Charge, ChargeRefusal, ROOT};
 use crate::cache::CreditKind;
 use crate::cache::guard::{CREDITS, MAGAZINES, heavy_fence};
 use crate::sync::MutexGuard;
@@ -26,11 +26,11 @@ pub(super) const ANY_AGE: u64 = u64::MAX;
 #[derive(Debug)]
 pub(super) struct Eviction {
     class: usize,
-    leaving: Leaving,
+    leaving: DiscardedSpans,
 }
 
 impl Eviction {
-    pub(super) fn leaving(&self) -> &Leaving {
+    pub(super) fn leaving(&self) -> &DiscardedSpans {
         &self.leaving
     }
 }
@@ -47,10 +47,10 @@ impl Engine {
         mut state: MutexGuard<'a, State>,
         needed: u64,
         reclaim: ReclaimMode,
-        mut attempt: impl FnMut(&mut State) -> Result<T, Refusal>,
-    ) -> (MutexGuard<'a, State>, Result<T, Refusal>) {
+        mut attempt: impl FnMut(&mut State) -> Result<T, ChargeRefusal>,
+    ) -> (MutexGuard<'a, State>, Result<T, ChargeRefusal>) {
         let first = attempt(&mut state);
-        let Err(Refusal::Short { node, free }) = first else { return (state, first) };
+        let Err(ChargeRefusal::Short { node, free }) = first else { return (state, first) };
         if reclaim == ReclaimMode::Nothing {
             return (state, first);
         }
@@ -58,7 +58,7 @@ impl Engine {
             state = self.evict(state, needed.saturating_sub(free));
         }
         match attempt(&mut state) {
-            Err(Refusal::Short { .. }) => self.retry_after_revocation(state, needed, attempt),
+            Err(ChargeRefusal::Short { .. }) => self.retry_after_revocation(state, needed, attempt),
             outcome => (state, outcome),
         }
     }
@@ -81,13 +81,13 @@ impl Engine {
         &'a self,
         state: MutexGuard<'a, State>,
         needed: u64,
-        mut attempt: impl FnMut(&mut State) -> Result<T, Refusal>,
-    ) -> (MutexGuard<'a, State>, Result<T, Refusal>) {
+        mut attempt: impl FnMut(&mut State) -> Result<T, ChargeRefusal>,
+    ) -> (MutexGuard<'a, State>, Result<T, ChargeRefusal>) {
         let mut state = self.hold_caches(state);
         self.empty_depots(&mut state);
         let outcome = loop {
             match attempt(&mut state) {
-                Err(Refusal::Short { node: ROOT, free }) => {
+                Err(ChargeRefusal::Short { node: ROOT, free }) => {
                     let lacking = needed.saturating_sub(free);
                     if let Some(eviction) = state.choose_eviction(lacking, ANY_AGE) {
                         // The lock is held, so no other thread can interfere.
@@ -96,7 +96,7 @@ impl Engine {
                     } else if state.leaving_bytes > 0 {
                         state = self.wait(state);
                     } else {
-                        break Err(Refusal::Short { node: ROOT, free });
+                        break Err(ChargeRefusal::Short { node: ROOT, free });
                     }
                 }
                 outcome => break outcome,

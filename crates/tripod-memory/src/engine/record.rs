@@ -6,7 +6,7 @@ use std::time::Duration;
 use tripod_metrics::Histogram;
 
 use crate::accounting::handle;
-use crate::accounting::ledger::{NodeId, ROOT, Refusal};
+use crate::accounting::ledger::{ChargeRefusal, NodeId, ROOT};
 use crate::api::buffer::AcquireError;
 use crate::api::buffer::Buffer;
 use crate::engine::limits::LimitStatus;
@@ -19,7 +19,7 @@ pub(crate) const ROOT_NAME: &str = "root";
 
 /// The properties of a budget, and its waits.
 #[derive(Debug)]
-pub(crate) struct Record {
+pub(crate) struct BudgetRecord {
     /// The budget's engine. `entry` is that engine's index in the per-thread tables.
     pub(crate) engine: EnginePtr,
     pub(crate) entry: u8,
@@ -32,12 +32,12 @@ pub(crate) struct Record {
     pub(crate) limit_status: Arc<LimitStatus>,
     /// How many reservations without bytes refer to this budget. Changed only under the engine's lock.
     pub(crate) empties: AtomicU64,
-    pub(crate) waits: Arc<Waits>,
+    pub(crate) waits: Arc<WaitTimes>,
 }
 
 /// How long the requests to a budget have waited for memory.
 #[derive(Debug)]
-pub(crate) struct Waits {
+pub(crate) struct WaitTimes {
     pub(crate) budget: Arc<str>,
     /// The number of waits. It and `total_ns` are only statistics, so accesses are Relaxed.
     pub(crate) count: AtomicU64,
@@ -46,7 +46,7 @@ pub(crate) struct Waits {
     pub(crate) histogram: OnceLock<Histogram>,
 }
 
-impl Waits {
+impl WaitTimes {
     fn of(budget: &Arc<str>) -> Arc<Self> {
         Arc::new(Self {
             budget: budget.clone(),
@@ -57,7 +57,7 @@ impl Waits {
     }
 }
 
-impl Record {
+impl BudgetRecord {
     pub(crate) fn root(engine: *const Engine, entry: u8, limit_bytes: u64, wipes: bool) -> Self {
         let name: Arc<str> = ROOT_NAME.into();
         Self {
@@ -66,7 +66,7 @@ impl Record {
             tag: Buffer::tag(entry, ROOT, wipes),
             node: ROOT,
             parent: None,
-            waits: Waits::of(&name),
+            waits: WaitTimes::of(&name),
             path: name.clone(),
             name,
             limit_status: LimitStatus::new(limit_bytes, None),
@@ -91,7 +91,7 @@ impl Record {
             node,
             parent: Some(parent.node),
             name,
-            waits: Waits::of(&path),
+            waits: WaitTimes::of(&path),
             path,
             limit_status: LimitStatus::new(limit_bytes, Some(parent.limit_status.clone())),
             empties: AtomicU64::new(0),
@@ -120,8 +120,8 @@ impl Record {
     pub(crate) fn acquire_error(&self, Denied { shortage, needed_bytes }: Denied) -> AcquireError {
         match shortage {
             Shortage::System => AcquireError::OutOfMemory { needed_bytes },
-            Shortage::Refused(Refusal::Unsatisfiable) => self.unsatisfiable(needed_bytes),
-            Shortage::Refused(Refusal::Short { node, free }) => {
+            Shortage::Refused(ChargeRefusal::Unsatisfiable) => self.unsatisfiable(needed_bytes),
+            Shortage::Refused(ChargeRefusal::Short { node, free }) => {
                 let short = self.engine.record(node);
                 if needed_bytes > short.limit_bytes() {
                     return short.unsatisfiable(needed_bytes);

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use super::{Engine, State};
-use crate::cache::{Cache, Counts, FastSlot, SeenNewest};
+use crate::cache::{Cache, ClassCounters, FastSlot, SeenNewest};
 use crate::engine::local;
 use crate::sync::MutexGuard;
-use crate::sys::heap::{self, Shared};
+use crate::sys::heap::{self, FallibleArc};
 
 /// A cache and the collector's latest sample of it.
 #[derive(Debug)]
 pub(super) struct Registered {
-    pub(super) cache: Shared<Cache>,
+    pub(super) cache: FallibleArc<Cache>,
     /// For each size class, the newest buffer that the collector saw at its last sample.
     pub(super) newest: Box<[SeenNewest]>,
 }
@@ -19,7 +19,7 @@ pub(super) struct Registered {
 impl Engine {
     /// Creates a cache for the calling thread. `None` if the engine is closed or there is no memory; the thread then
     /// works without one and tries again next time.
-    pub(crate) fn register(&self) -> Option<(Arc<Self>, Shared<Cache>)> {
+    pub(crate) fn register(&self) -> Option<(Arc<Self>, FallibleArc<Cache>)> {
         let engine = self.own.upgrade()?;
         let cache = Cache::new(&self.layouts, self.classes.sure().clone())?;
         let newest = heap::slice(self.layouts.len(), SeenNewest::default)?;
@@ -35,9 +35,9 @@ impl Engine {
 
     /// Unregisters the cache of a thread that ends. Its buffers, credits and counters go to the engine, and waiting
     /// requests that now fit are granted.
-    pub(crate) fn retire(&self, cache: &Shared<Cache>) {
+    pub(crate) fn retire(&self, cache: &FallibleArc<Cache>) {
         let mut state = self.lock();
-        state.caches.retain(|registered| !Shared::is_same(&registered.cache, cache));
+        state.caches.retain(|registered| !FallibleArc::is_same(&registered.cache, cache));
         state.give_up(cache, u32::MAX);
         for class in 0..self.layouts.len() {
             let counts = cache.counts(class);
@@ -49,7 +49,7 @@ impl Engine {
     }
 
     /// The calling thread's cache, with the fast path open unless something is revoked.
-    pub(super) fn own_cache(&self) -> Option<Shared<Cache>> {
+    pub(super) fn own_cache(&self) -> Option<FallibleArc<Cache>> {
         let cache = local::own(self)?;
         if cache.guard.is_closed() {
             let _state = self.lock();
@@ -100,7 +100,7 @@ impl Engine {
 
 impl State {
     /// The sum of all threads' counters for `class`.
-    pub(super) fn counts(&self, class: usize) -> Counts {
+    pub(super) fn counts(&self, class: usize) -> ClassCounters {
         let mut sum = self.retired[class];
         for registered in &self.caches {
             sum.add(registered.cache.counts(class));

@@ -1,8 +1,8 @@
 //! Reservations: granting them at once, growing, shrinking, moving and releasing them.
 
 use super::{Engine, ReclaimMode, State};
-use crate::accounting::ledger::{Charge, NodeId, Refusal};
-use crate::accounting::queue::Request;
+use crate::accounting::ledger::{Charge, ChargeRefusal, NodeId};
+use crate::accounting::queue::MemoryRequest;
 use crate::api::reserve::ReserveError;
 use crate::sync::{AtomicU64, MutexGuard, Ordering};
 
@@ -14,8 +14,9 @@ impl Engine {
         bytes: u64,
         can_wait: bool,
     ) -> Result<(), ReserveError> {
-        let request =
-            |state: &mut State| state.try_request(Request::reservation(node, bytes), can_wait);
+        let request = |state: &mut State| {
+            state.try_request(MemoryRequest::reservation(node, bytes), can_wait)
+        };
         let insisted =
             self.retry_after_reclaim(self.lock(), bytes, ReclaimMode::Everything, request);
         self.conclude(insisted, node, bytes)
@@ -35,7 +36,7 @@ impl Engine {
             let sum = before.saturating_add(more);
             if more > 0 && sum > state.ledger.limit(node) {
                 needed = sum;
-                return Err(Refusal::Unsatisfiable);
+                return Err(ChargeRefusal::Unsatisfiable);
             }
             state.ledger.take(Charge::Reserved, node, more)?;
             state.set_held(node, held, before, sum);
@@ -59,7 +60,7 @@ impl Engine {
 
     fn conclude(
         &self,
-        (state, outcome): (MutexGuard<'_, State>, Result<(), Refusal>),
+        (state, outcome): (MutexGuard<'_, State>, Result<(), ChargeRefusal>),
         node: NodeId,
         needed: u64,
     ) -> Result<(), ReserveError> {
@@ -139,14 +140,19 @@ impl State {
         self.records[node].empties.fetch_sub(1, Ordering::Relaxed);
     }
 
-    fn reserve_error(&self, refusal: Refusal, node: NodeId, needed_bytes: u64) -> ReserveError {
+    fn reserve_error(
+        &self,
+        refusal: ChargeRefusal,
+        node: NodeId,
+        needed_bytes: u64,
+    ) -> ReserveError {
         match refusal {
-            Refusal::Unsatisfiable => ReserveError::Unsatisfiable {
+            ChargeRefusal::Unsatisfiable => ReserveError::Unsatisfiable {
                 needed_bytes,
                 budget_bytes: self.ledger.limit(node),
                 budget: self.records[node].path.clone(),
             },
-            Refusal::Short { node, free } => ReserveError::WouldWait {
+            ChargeRefusal::Short { node, free } => ReserveError::WouldWait {
                 needed_bytes,
                 free_bytes: free,
                 waiting: self.waiting.queue.len(),

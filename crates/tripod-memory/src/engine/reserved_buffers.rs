@@ -2,9 +2,9 @@
 
 use std::ptr::NonNull;
 
-use super::{Denied, Engine, ReclaimMode, Shortage, Size, State};
+use super::{BufferSize, Denied, Engine, ReclaimMode, Shortage, State};
 use crate::accounting::handle::NO_CLASS;
-use crate::accounting::ledger::{Charge, NodeId, Refusal};
+use crate::accounting::ledger::{Charge, ChargeRefusal, NodeId};
 use crate::sync::{AtomicU64, Ordering};
 
 /// The reservation that pays for a buffer: its budget and its bytes.
@@ -21,7 +21,7 @@ impl Engine {
     pub(crate) fn acquire_reserved(
         &self,
         payer: Payer<'_>,
-        size: Size,
+        size: BufferSize,
         len: usize,
     ) -> Result<NonNull<u8>, Denied> {
         if size.class == NO_CLASS {
@@ -88,7 +88,7 @@ impl Engine {
 
 impl State {
     /// Converts `bytes` of a reservation into the charge for a buffer, and commits `commit` bytes at the root.
-    fn pay(&mut self, payer: Payer<'_>, bytes: u64, commit: u64) -> Result<(), Refusal> {
+    fn pay(&mut self, payer: Payer<'_>, bytes: u64, commit: u64) -> Result<(), ChargeRefusal> {
         let Payer { node, held } = payer;
         let before = held.load(Ordering::Relaxed);
         let missing = bytes.saturating_sub(before);

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use super::waiters::Failure;
+use super::waiters::WaitFailure;
 use super::{Engine, State, collector};
 use crate::accounting::ledger::NodeId;
 use crate::accounting::queue::Ticket;
@@ -135,7 +135,7 @@ impl Engine {
         }
         while let Some(stalled) = self.stalled() {
             let holders = self.holders(stalled.node).into();
-            self.fail_request(stalled.first, |needed_bytes| Failure::Stalled {
+            self.fail_request(stalled.first, |needed_bytes| WaitFailure::Stalled {
                 needed_bytes,
                 holders,
             });
@@ -154,7 +154,7 @@ impl Engine {
             .filter(|it| !state.waiting.plan.called.contains(&it.first))
     }
 
-    pub(crate) fn fail_request(&self, ticket: Ticket, failure: impl FnOnce(u64) -> Failure) {
+    pub(crate) fn fail_request(&self, ticket: Ticket, failure: impl FnOnce(u64) -> WaitFailure) {
         let mut state = self.lock();
         if let Some(request) = state.waiting.queue.request(ticket) {
             state.fail(ticket, failure(request.bytes));

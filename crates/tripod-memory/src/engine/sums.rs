@@ -5,11 +5,11 @@
 
 use super::{Engine, State, mapping};
 use crate::accounting::ledger::{NodeId, ROOT};
-use crate::cache::Counts;
+use crate::cache::ClassCounters;
 
 /// A snapshot of the engine's totals. `reserved`, `used`, `idle`, `peak` and `requested` are in bytes.
 #[derive(Clone, Debug)]
-pub(crate) struct Sums {
+pub(crate) struct EngineTotals {
     pub(crate) reserved: u64,
     pub(crate) used: u64,
     pub(crate) idle: u64,
@@ -26,19 +26,19 @@ pub(crate) struct ClassSums {
     pub(crate) size: usize,
     pub(crate) used: u64,
     pub(crate) committed: u64,
-    pub(crate) counts: Counts,
+    pub(crate) counts: ClassCounters,
     pub(crate) misses: u64,
     /// The capacity of all buffers handed out so far.
     pub(crate) handed_out: u64,
 }
 
 impl Engine {
-    pub(crate) fn sums(&self) -> Sums {
+    pub(crate) fn sums(&self) -> EngineTotals {
         let heap = self.housekeeping.heaps.bytes(ROOT);
         let state = self.lock();
         let classes = (0..self.layouts.len()).map(|class| self.class_sums_of(&state, class));
         let large = self.large_sums_of(&state);
-        let mut sums = Sums {
+        let mut sums = EngineTotals {
             reserved: state.reserved(),
             used: 0,
             idle: 0,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tripod_testing::wait_until;
 
 use super::*;
-use crate::accounting::queue::Request;
+use crate::accounting::queue::MemoryRequest;
 use crate::engine::waiters::Future;
 use crate::{MemoryManager, Reservation};
 
@@ -52,7 +52,7 @@ fn try_with_a_thread_at_work() -> bool {
     go.send(()).unwrap();
     wait_until(|| state.caches[0].cache.guard.is_busy());
     let mut wait = |bytes, waker| {
-        let request = Request::reservation(ROOT, bytes);
+        let request = MemoryRequest::reservation(ROOT, bytes);
         (request, state.waiting.queue.push(request, 0, Future { waker: Some(waker), since: None }))
     };
     let tickets =

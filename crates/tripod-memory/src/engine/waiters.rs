@@ -8,20 +8,20 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Instant;
 
-use super::record::Waits;
-use super::{Engine, Size, State};
+use super::record::WaitTimes;
+use super::{BufferSize, Engine, State};
 use crate::accounting::handle::NO_CLASS;
-use crate::accounting::ledger::{Charge, NodeId, ROOT, Refusal};
-use crate::accounting::queue::passing::Step;
-use crate::accounting::queue::{Plan, Queue, Request, Supply, Ticket};
+use crate::accounting::ledger::{Charge, ChargeRefusal, NodeId, ROOT};
+use crate::accounting::queue::passing::PassingStep;
+use crate::accounting::queue::{GrantPlan, MemoryRequest, Supply, Ticket, WaitQueue};
 use crate::sync::{AtomicBool, Ordering};
 
 /// The requests that wait.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
-    pub(super) queue: Queue<Future>,
+    pub(super) queue: WaitQueue<Future>,
     /// The queue's plan as of the last change.
-    pub(super) plan: Plan,
+    pub(super) plan: GrantPlan,
     /// Whether a request lacks room at the root, so that memory cached by threads could help. It stays set while any
     /// request queues at the root, because each new revocation would interrupt all threads.
     pub(super) is_root_short: bool,
@@ -29,7 +29,7 @@ pub(super) struct Waiting {
     /// several steps, and between them a plan would count the bytes twice.
     taking: u32,
     /// The errors of requests that have failed, until their futures are polled.
-    failures: BTreeMap<Ticket, Failure>,
+    failures: BTreeMap<Ticket, WaitFailure>,
     /// The wake-ups and statistics to deliver once the lock is released.
     pub(super) notices: Vec<Notice>,
     /// The values that were last stored in the [`WaitFlags`]: whether requests wait at the root, and whether any wait
@@ -50,12 +50,12 @@ pub(super) struct Future {
 pub(super) enum Notice {
     Wake(Waker),
     /// A request was served. It had been waiting since the given time.
-    Served(Arc<Waits>, Instant),
+    Served(Arc<WaitTimes>, Instant),
 }
 
 /// Why a request gets no memory.
 #[derive(Debug)]
-pub(crate) enum Failure {
+pub(crate) enum WaitFailure {
     TooLarge { needed_bytes: u64, budget_bytes: u64, budget: Arc<str> },
     Deadlock { needed_bytes: u64, holders: Arc<str> },
     Stalled { needed_bytes: u64, holders: Arc<str> },
@@ -63,12 +63,12 @@ pub(crate) enum Failure {
 
 /// The state of a request after a poll.
 #[derive(Debug)]
-pub(crate) enum Progress {
+pub(crate) enum WaitProgress {
     Waiting,
     /// The request is next. A reservation is already charged. A buffer may be acquired now, and a call of
     /// [`Engine::end_taking`] has to follow.
     Next,
-    Failed(Failure),
+    Failed(WaitFailure),
 }
 
 /// Two flags: whether requests wait at the root, and whether any wait at all. Accesses are Relaxed: a request that
@@ -81,11 +81,11 @@ pub(super) struct WaitFlags {
 
 impl Engine {
     /// The request for a buffer of `size`.
-    pub(crate) fn buffer_request(&self, node: NodeId, size: Size) -> Request {
-        let Size { class, capacity_bytes: bytes } = size;
+    pub(crate) fn buffer_request(&self, node: NodeId, size: BufferSize) -> MemoryRequest {
+        let BufferSize { class, capacity_bytes: bytes } = size;
         let root_bytes =
             if class == NO_CLASS { bytes } else { self.layouts[class].span_bytes as u64 };
-        Request { node, bytes, root_bytes, class: Some(class) }
+        MemoryRequest { node, bytes, root_bytes, class: Some(class) }
     }
 
     /// Whether a request at `node` may have to queue behind others. It takes no lock.
@@ -105,9 +105,9 @@ impl Engine {
     /// Queues a request. Returns no ticket if it is a reservation that was charged at once.
     pub(crate) fn join_queue(
         &self,
-        request: Request,
+        request: MemoryRequest,
         priority: u8,
-    ) -> Result<Option<Ticket>, Failure> {
+    ) -> Result<Option<Ticket>, WaitFailure> {
         let mut state = self.lock();
         state.check_size(request)?;
         let is_charged = !request.is_buffer()
@@ -121,12 +121,16 @@ impl Engine {
     }
 
     /// Returns the state of the request `ticket`. If it is still waiting, `waker` replaces its previous waker.
-    pub(crate) fn poll_ticket(&self, ticket: Ticket, waker: Waker) -> Progress {
+    pub(crate) fn poll_ticket(&self, ticket: Ticket, waker: Waker) -> WaitProgress {
         let mut state = self.lock();
         let was_set_aside = state.waiting.queue.is_set_aside(ticket);
         let is_called = state.waiting.plan.called.contains(&ticket);
         let Some(future) = state.waiting.queue.note_polled(ticket) else {
-            return state.waiting.failures.remove(&ticket).map_or(Progress::Next, Progress::Failed);
+            return state
+                .waiting
+                .failures
+                .remove(&ticket)
+                .map_or(WaitProgress::Next, WaitProgress::Failed);
         };
         if was_set_aside {
             // The request has its place in the queue back, and may be next.
@@ -135,7 +139,7 @@ impl Engine {
         }
         if is_called {
             state.waiting.taking += 1;
-            return Progress::Next;
+            return WaitProgress::Next;
         }
         let previous = future.waker.replace(waker);
         if future.since.is_none() {
@@ -146,7 +150,7 @@ impl Engine {
         }
         // Dropping a waker runs user code, so it happens after the lock is released.
         drop(previous);
-        Progress::Waiting
+        WaitProgress::Waiting
     }
 
     /// Lets a buffer request that keeps waiting try to [pass](crate::accounting::queue::passing) within its line. Its
@@ -162,9 +166,11 @@ impl Engine {
             state.holds -= 1;
         }
         match state.with_queue(|queue, supply| queue.probe(ticket, supply)) {
-            Step::Wait if !reclaims => return,
-            Step::Wake(tickets) => tickets.into_iter().for_each(|ticket| state.wake_buffer(ticket)),
-            Step::Wait | Step::Pass => {}
+            PassingStep::Wait if !reclaims => return,
+            PassingStep::Wake(tickets) => {
+                tickets.into_iter().for_each(|ticket| state.wake_buffer(ticket))
+            }
+            PassingStep::Wait | PassingStep::Pass => {}
         }
         self.finish(state);
     }
@@ -184,7 +190,7 @@ impl Engine {
 
     /// Removes a request from the queue. If the request was already granted, this releases the bytes that it has not
     /// taken.
-    pub(crate) fn cancel(&self, request: Request, ticket: Ticket) {
+    pub(crate) fn cancel(&self, request: MemoryRequest, ticket: Ticket) {
         let mut state = self.lock();
         let waiter = state.waiting.queue.remove(ticket);
         if waiter.is_none() && state.waiting.failures.remove(&ticket).is_none() {
@@ -198,7 +204,7 @@ impl Engine {
 impl State {
     pub(super) fn with_queue<R>(
         &mut self,
-        decide: impl FnOnce(&mut Queue<Future>, Supply<'_>) -> R,
+        decide: impl FnOnce(&mut WaitQueue<Future>, Supply<'_>) -> R,
     ) -> R {
         let has_slot = |class: usize| {
             class != NO_CLASS
@@ -228,7 +234,7 @@ impl State {
             return 0;
         }
         loop {
-            let plan = self.with_queue(Queue::plan);
+            let plan = self.with_queue(WaitQueue::plan);
             self.waiting.is_root_short &= !plan.ahead_at(ROOT).is_empty();
             self.waiting.is_root_short |= plan.shortages.contains_key(&ROOT);
             plan.called.iter().for_each(|&ticket| self.wake_buffer(ticket));
@@ -256,15 +262,19 @@ impl State {
         self.waiting.notices.extend(waiter.data.waker.map(Notice::Wake));
     }
 
-    pub(super) fn fail(&mut self, ticket: Ticket, failure: Failure) {
+    pub(super) fn fail(&mut self, ticket: Ticket, failure: WaitFailure) {
         if let Some(waiter) = self.waiting.queue.remove(ticket) {
             self.waiting.failures.insert(ticket, failure);
             self.waiting.notices.extend(waiter.data.waker.map(Notice::Wake));
         }
     }
 
-    /// Charges a reservation unless it lacks room or others come first; see [`Queue::obstacle`].
-    pub(super) fn try_request(&mut self, request: Request, can_wait: bool) -> Result<(), Refusal> {
+    /// Charges a reservation unless it lacks room or others come first; see [`WaitQueue::obstacle`].
+    pub(super) fn try_request(
+        &mut self,
+        request: MemoryRequest,
+        can_wait: bool,
+    ) -> Result<(), ChargeRefusal> {
         if request.bytes == 0 {
             self.begin_empty(request.node);
             return Ok(());
@@ -274,16 +284,16 @@ impl State {
             if let Some(node) =
                 self.with_queue(|queue, supply| queue.obstacle(request, can_wait, supply))
             {
-                return Err(Refusal::Short { node, free: self.ledger.room(node) });
+                return Err(ChargeRefusal::Short { node, free: self.ledger.room(node) });
             }
         }
         self.ledger.take(Charge::Reserved, request.node, request.bytes)
     }
 
-    pub(super) fn check_size(&self, request: Request) -> Result<(), Failure> {
+    pub(super) fn check_size(&self, request: MemoryRequest) -> Result<(), WaitFailure> {
         let Some(node) = request.too_large_for(&self.ledger) else { return Ok(()) };
         let budget = self.records[node].path.clone();
-        Err(Failure::TooLarge {
+        Err(WaitFailure::TooLarge {
             needed_bytes: request.at(node),
             budget_bytes: self.ledger.limit(node),
             budget,

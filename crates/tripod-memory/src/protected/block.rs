@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use super::event::BlockId;
-use super::pool::Inner;
+use super::pool::ProtectedPoolState;
 use super::store::{Bytes, Slot};
 use super::{BLOCK_BYTES, Block};
 use crate::api::buffer::{AcquireError, Buffer};
@@ -31,12 +31,12 @@ use crate::api::buffer::{AcquireError, Buffer};
 #[derive(Debug)]
 #[must_use = "a block is released when it is dropped"]
 pub struct ProtectedBlock {
-    pool: Arc<Inner>,
+    pool: Arc<ProtectedPoolState>,
     slot: Slot,
 }
 
 impl ProtectedBlock {
-    pub(super) fn new(pool: Arc<Inner>, slot: Slot) -> Self {
+    pub(super) fn new(pool: Arc<ProtectedPoolState>, slot: Slot) -> Self {
         Self { pool, slot }
     }
 

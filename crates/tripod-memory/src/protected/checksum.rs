@@ -18,12 +18,12 @@ pub(super) const SECTORS: usize = 8;
 /// The checksums of one block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
-pub(super) struct Sums {
+pub(super) struct BlockChecksums {
     block: u64,
     sectors: [u32; SECTORS],
 }
 
-impl Sums {
+impl BlockChecksums {
     pub(super) fn new(block: &Block, binding: Binding) -> Self {
         let (sectors, _) = block.as_chunks::<SECTOR_BYTES>();
         Self {
@@ -67,7 +67,7 @@ impl Binding {
 /// The three stored copies of a block's checksums.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ChecksumCopies {
-    pub(super) copies: [Sums; 3],
+    pub(super) copies: [BlockChecksums; 3],
     pub(super) binding: Binding,
 }
 
@@ -85,9 +85,9 @@ impl ChecksumCopies {
     }
 
     /// The bitwise majority of the copies.
-    fn vote(&self) -> Sums {
+    fn vote(&self) -> BlockChecksums {
         let [a, b, c] = &self.copies;
-        Sums {
+        BlockChecksums {
             block: a.block & b.block | b.block & c.block | a.block & c.block,
             sectors: std::array::from_fn(|index| {
                 let [a, b, c] = [a, b, c].map(|sums| sums.sectors[index]);
@@ -137,7 +137,7 @@ mod tests {
 
     fn checksums(block: &Block) -> ChecksumCopies {
         let binding = Binding::new(3, 4, 5);
-        ChecksumCopies { copies: [Sums::new(block, binding); 3], binding }
+        ChecksumCopies { copies: [BlockChecksums::new(block, binding); 3], binding }
     }
 
     #[test]
@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn equal_bytes_of_another_place_or_generation_are_refused() {
         let zeroes = [0; BLOCK_BYTES];
-        let sums = Sums::new(&zeroes, Binding::new(1, 2, 3));
+        let sums = BlockChecksums::new(&zeroes, Binding::new(1, 2, 3));
         assert!(sums.accepts(&zeroes, Binding::new(1, 2, 3)));
         for other in [Binding::new(9, 2, 3), Binding::new(1, 9, 3), Binding::new(1, 2, 9)] {
             assert!(!sums.accepts(&zeroes, other));
@@ -192,7 +192,7 @@ mod tests {
     fn two_lost_copies_or_three_damaged_ones_still_verify() {
         let whole = block(&mut Rng::with_seed(4));
         let mut lost = checksums(&whole);
-        lost.copies[0] = Sums::default();
+        lost.copies[0] = BlockChecksums::default();
         lost.copies[2].block = u64::MAX;
         assert!(lost.accept(&whole) && !lost.agree());
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use tripod_metrics::{Counter, MetricsCollector};
 
-use super::pool::Inner;
+use super::pool::ProtectedPoolState;
 use super::store::BlockPosition;
 use crate::engine::meter::MeterError;
 
@@ -185,7 +185,7 @@ pub struct ProtectedStats {
 
 /// The counters, which belong to the metrics collector.
 #[derive(Debug)]
-pub(super) struct Tally {
+pub(super) struct RepairCounters {
     pub(super) detected: Counter,
     pub(super) repaired: Counter,
     pub(super) uncorrectable: Counter,
@@ -193,7 +193,7 @@ pub(super) struct Tally {
     pub(super) scrubbed_bytes: Counter,
 }
 
-impl Tally {
+impl RepairCounters {
     pub(super) fn new(metrics: &MetricsCollector, pool: &str) -> Result<Self, MeterError> {
         let blocks = metrics
             .counter("tripod_memory_protected_blocks_total", "Damaged protected blocks, by result.")
@@ -219,8 +219,11 @@ impl Tally {
 }
 
 /// Exports the number of open write windows as a gauge.
-pub(super) fn watch(metrics: &MetricsCollector, pool: &Arc<Inner>) -> Result<(), MeterError> {
-    let weak: Weak<Inner> = Arc::downgrade(pool);
+pub(super) fn watch(
+    metrics: &MetricsCollector,
+    pool: &Arc<ProtectedPoolState>,
+) -> Result<(), MeterError> {
+    let weak: Weak<ProtectedPoolState> = Arc::downgrade(pool);
     let windows = metrics
         .gauge("tripod_memory_protected_open_windows", "Open write windows of protected pools.")
         .labels(["pool"])

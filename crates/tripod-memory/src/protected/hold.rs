@@ -28,9 +28,9 @@ const CHANGING: u32 = 1 << 31;
 const READERS_MAX: u32 = 1 << 30;
 
 #[derive(Debug)]
-pub(super) struct Hold(AtomicU32);
+pub(super) struct BlockLock(AtomicU32);
 
-impl Hold {
+impl BlockLock {
     pub(super) fn new() -> Self {
         Self(AtomicU32::new(0))
     }
@@ -84,7 +84,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "too many readers")]
     fn leaked_readers_never_look_like_a_change() {
-        let hold = Hold(AtomicU32::new(READERS_MAX - 1));
+        let hold = BlockLock(AtomicU32::new(READERS_MAX - 1));
         assert!(hold.share());
         hold.share();
     }

@@ -6,13 +6,14 @@
 
 use std::ptr::NonNull;
 
-use super::checksum::Sums;
+use super::checksum::BlockChecksums;
 use super::lanes::{CHECKSUM_COPIES, Lanes, SUMS_BYTES};
 use super::{BLOCK_BYTES, Block, Shape};
 use crate::sys::lost_pages::{Watch, Watched};
 use crate::sys::{self, Base, page_bytes};
 
-const _: () = assert!(size_of::<Sums>() == SUMS_BYTES && align_of::<Sums>() <= 8);
+const _: () =
+    assert!(size_of::<BlockChecksums>() == SUMS_BYTES && align_of::<BlockChecksums>() <= 8);
 
 #[derive(Debug)]
 pub(super) struct Pages {
@@ -57,7 +58,12 @@ impl Pages {
     }
 
     #[inline]
-    pub(super) fn sums(&self, copy_index: usize, stripe: usize, lane: usize) -> NonNull<Sums> {
+    pub(super) fn sums(
+        &self,
+        copy_index: usize,
+        stripe: usize,
+        lane: usize,
+    ) -> NonNull<BlockChecksums> {
         let offset = self.lanes.sums(copy_index, self.lanes.member(stripe, lane));
         // SAFETY: the block's number is in range (proof `members_are_numbered_in_order`), so the offset is within the
         // mapping (proof `checksums_are_apart_and_inside`).

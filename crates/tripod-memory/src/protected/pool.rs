@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use tripod_metrics::MetricsCollector;
 
 use super::block::{ProtectedBlock, ReadError};
-use super::event::{self, BlockId, Event, ProtectedStats, Source, Tally};
+use super::event::{self, BlockId, Event, ProtectedStats, RepairCounters, Source};
 use super::lanes::STRIPES_MAX;
-use super::repair::Outcome;
+use super::repair::RepairOutcome;
 use super::repair_history::RepairHistory;
 use super::scrubber::{self, ScrubSchedule};
 use super::store::{BlockPosition, Refill, Slot, Store};
@@ -42,7 +42,7 @@ use crate::sys::{lost_pages, page_bytes};
 /// ```
 #[derive(Clone, Debug)]
 pub struct ProtectedPool {
-    inner: Arc<Inner>,
+    inner: Arc<ProtectedPoolState>,
 }
 
 impl ProtectedPool {
@@ -93,7 +93,7 @@ impl ProtectedPool {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn acquire(&self) -> Result<ProtectedBlock, PoolFull> {
-        let Inner { name, shape, blocks, .. } = &*self.inner;
+        let ProtectedPoolState { name, shape, blocks, .. } = &*self.inner;
         let Some(Reverse(index)) = self.inner.free().pop() else {
             return Err(PoolFull { pool: name.clone(), blocks: *blocks });
         };
@@ -156,7 +156,7 @@ impl ProtectedPool {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn stats(&self) -> ProtectedStats {
-        let Tally { detected, repaired, uncorrectable, retired_pages, scrubbed_bytes } =
+        let RepairCounters { detected, repaired, uncorrectable, retired_pages, scrubbed_bytes } =
             &self.inner.tally;
         ProtectedStats {
             detected: detected.get(),
@@ -182,7 +182,7 @@ impl ProtectedPool {
     /// ```
     #[doc(hidden)]
     pub fn addresses(&self) -> Vec<Vec<(usize, [usize; 3])>> {
-        let Inner { store, shape, .. } = &*self.inner;
+        let ProtectedPoolState { store, shape, .. } = &*self.inner;
         let of_stripe = |stripe| {
             (0..shape.members())
                 .map(|lane| store.addresses(BlockPosition { stripe, lane }))
@@ -466,8 +466,8 @@ impl ProtectedPoolBuilder {
         let now = Instant::now();
         let stripe_bytes = shape.members() * BLOCK_BYTES;
         let blocks = stripes * shape.data;
-        let inner = Arc::new(Inner {
-            tally: Tally::new(&metrics, &self.name)?,
+        let inner = Arc::new(ProtectedPoolState {
+            tally: RepairCounters::new(&metrics, &self.name)?,
             name: self.name,
             shape,
             blocks,
@@ -514,7 +514,7 @@ fn map_or_trim(
     })
 }
 
-pub(super) struct Inner {
+pub(super) struct ProtectedPoolState {
     pub(super) name: Arc<str>,
     shape: Shape,
     blocks: usize,
@@ -524,14 +524,14 @@ pub(super) struct Inner {
     repair_history: Mutex<RepairHistory>,
     schedule: Mutex<ScrubSchedule>,
     windows: AtomicUsize,
-    tally: Tally,
+    tally: RepairCounters,
     sources: Sources,
     /// The budget for the buffers of write windows, and for faulty pages that are taken out of use.
     pub(super) budget: Budget,
     _reservation: Reservation,
 }
 
-impl fmt::Debug for Inner {
+impl fmt::Debug for ProtectedPoolState {
     /// Prints only immutable properties: each block refers to the pool, so its blocks are omitted.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, shape, blocks, .. } = self;
@@ -543,7 +543,7 @@ impl fmt::Debug for Inner {
     }
 }
 
-impl Inner {
+impl ProtectedPoolState {
     fn free(&self) -> MutexGuard<'_, BinaryHeap<Reverse<usize>>> {
         self.free.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -624,9 +624,9 @@ impl Inner {
 
     /// Counts and reports the damage that was found in a stripe. If the member `except` could not be repaired, it is
     /// not reported yet, because the caller has other sources.
-    pub(super) fn note(&self, stripe: usize, outcome: Outcome, except: Option<usize>) {
+    pub(super) fn note(&self, stripe: usize, outcome: RepairOutcome, except: Option<usize>) {
         self.store.take_replaced().for_each(|place| self.retired(place));
-        if outcome == Outcome::default() {
+        if outcome == RepairOutcome::default() {
             return;
         }
         self.tally.detected.add(outcome.damaged.count());
@@ -672,7 +672,7 @@ impl Inner {
     }
 }
 
-impl Drop for Inner {
+impl Drop for ProtectedPoolState {
     fn drop(&mut self) {
         scrubber::wake();
     }

@@ -60,7 +60,7 @@ impl FromIterator<usize> for Members {
 
 /// The result of a repair.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Outcome {
+pub(super) struct RepairOutcome {
     /// Members whose bytes were damaged.
     pub(super) damaged: Members,
     /// The damaged members that were repaired in the pool's memory, and not only in a copy.
@@ -69,7 +69,7 @@ pub(super) struct Outcome {
     pub(super) left: Members,
 }
 
-impl Outcome {
+impl RepairOutcome {
     /// Removes a member from all three sets.
     pub(super) fn forget(&mut self, member: usize) {
         for members in [&mut self.damaged, &mut self.repaired, &mut self.left] {
@@ -80,7 +80,7 @@ impl Outcome {
 
 impl Stripe {
     /// Repairs as much as possible. Afterwards parity always matches the data.
-    pub(super) fn repair(&mut self) -> Outcome {
+    pub(super) fn repair(&mut self) -> RepairOutcome {
         let is_damaged = |&member: &usize| !self.checksums[member].accept(&self.blocks[member]);
         let mut damaged: Members = (0..self.blocks.len()).filter(is_damaged).collect();
         let lost = self.lost;
@@ -98,7 +98,7 @@ impl Stripe {
             // its checksums.
             damaged.0 |= changed.0;
         }
-        Outcome { damaged, repaired: damaged.without(self.lost), left: self.lost }
+        RepairOutcome { damaged, repaired: damaged.without(self.lost), left: self.lost }
     }
 
     /// Replaces `members` with zeroes; returns their old contents.

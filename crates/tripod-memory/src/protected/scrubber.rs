@@ -10,7 +10,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::pool::Inner;
+use super::pool::ProtectedPoolState;
 
 /// The default rate: a pass over 1 GiB takes 30 seconds. A pass over a smaller pool also takes 30 seconds, because of
 /// `PASS_MIN`.
@@ -72,7 +72,7 @@ struct Scrubber {
 }
 
 struct State {
-    pools: Vec<Weak<Inner>>,
+    pools: Vec<Weak<ProtectedPoolState>>,
     /// The process in which the thread runs. A forked child inherits the state, but not the thread.
     running_in: Option<u32>,
     is_woken: bool,
@@ -82,7 +82,7 @@ struct State {
 ///
 /// # Errors
 /// If the system cannot create a thread.
-pub(super) fn enlist(pool: &Arc<Inner>) -> io::Result<()> {
+pub(super) fn enlist(pool: &Arc<ProtectedPoolState>) -> io::Result<()> {
     let mut state = SCRUBBER.lock();
     let this_process = Some(std::process::id());
     if state.running_in != this_process {
@@ -121,7 +121,7 @@ impl Scrubber {
     }
 
     /// The live pools; `None` ends the thread, because there are none.
-    fn pools(&self) -> Option<Vec<Weak<Inner>>> {
+    fn pools(&self) -> Option<Vec<Weak<ProtectedPoolState>>> {
         let mut state = self.lock();
         state.pools.retain(|pool| pool.strong_count() > 0);
         if state.pools.is_empty() {

@@ -11,11 +11,11 @@ use std::mem::replace;
 use std::ops::Deref;
 use std::sync::PoisonError;
 
-use super::checksum::{Binding, ChecksumCopies, Sums};
-use super::hold::Hold;
+use super::checksum::{Binding, BlockChecksums, ChecksumCopies};
+use super::hold::BlockLock;
 use super::lanes::CHECKSUM_COPIES;
 use super::pages::Pages;
-use super::repair::{Members, Outcome, Stripe};
+use super::repair::{Members, RepairOutcome, Stripe};
 use super::{BLOCK_BYTES, Block, Shape, parity};
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, Shadow};
 use crate::sys::lost_pages::Watch;
@@ -40,7 +40,7 @@ pub(super) struct Store {
 
 #[derive(Debug)]
 struct BlockState {
-    hold: Hold,
+    hold: BlockLock,
     generation: Generation,
     /// Stands for the block's bytes and checksums in a loom model.
     shadow: Shadow,
@@ -78,7 +78,7 @@ impl Slot {
 #[derive(Debug)]
 pub(super) enum Refill {
     /// The bytes were stored. The outcome lists damage that was found meanwhile.
-    Done(Outcome),
+    Done(RepairOutcome),
     /// The bytes are not the committed ones.
     Refused,
     /// An earlier, still correct version is being read in place.
@@ -103,7 +103,7 @@ impl Store {
             locks: (0..stripes).map(|_| Mutex::new(Members::default())).collect(),
             members: (0..members)
                 .map(|_| BlockState {
-                    hold: Hold::new(),
+                    hold: BlockLock::new(),
                     generation: Generation::new(),
                     shadow: Shadow::new(),
                 })
@@ -159,16 +159,16 @@ impl Store {
 
     /// Adds a reader.
     #[inline]
-    fn share(&self, place: BlockPosition) -> Shared<'_> {
+    fn share(&self, place: BlockPosition) -> BlockReadGuard<'_> {
         while !self.member(place).hold.share() {
             // The block is being changed. Wait for the stripe's lock, which is held until the change is complete.
             drop(self.lock(place.stripe));
         }
-        Shared { store: self, place }
+        BlockReadGuard { store: self, place }
     }
 
     /// Stores `block` in a slot and updates parity; returns damage that was found meanwhile.
-    pub(super) fn commit(&self, slot: &mut Slot, block: &Block) -> Outcome {
+    pub(super) fn commit(&self, slot: &mut Slot, block: &Block) -> RepairOutcome {
         let (mut lost, _watch) = self.lock(slot.place().stripe);
         self.release(slot);
         self.commit_locked(slot.place(), block, &mut lost)
@@ -181,7 +181,12 @@ impl Store {
     }
 
     /// Writes a block and updates parity. The caller has locked the stripe and excluded readers.
-    fn commit_locked(&self, place: BlockPosition, block: &Block, lost: &mut Members) -> Outcome {
+    fn commit_locked(
+        &self,
+        place: BlockPosition,
+        block: &Block,
+        lost: &mut Members,
+    ) -> RepairOutcome {
         let (mut change, mut parity, outcome) =
             self.old_parts(place, *lost).unwrap_or_else(|| self.repaired_parts(place, lost));
         // Parity changes by the difference between the old and the new block.
@@ -202,13 +207,13 @@ impl Store {
         &self,
         place: BlockPosition,
         lost: Members,
-    ) -> Option<(Block, Vec<Block>, Outcome)> {
+    ) -> Option<(Block, Vec<Block>, RepairOutcome)> {
         let Shape { data, parity } = self.shape;
         let right = |lane| self.copy_if_right(BlockPosition { lane, ..place });
         let is_nothing = lost.has(place.lane) || parity == 0;
         let old = if is_nothing { [0; BLOCK_BYTES] } else { right(place.lane)? };
         let parity = (data..data + parity).map(right).collect::<Option<_>>()?;
-        Some((old, parity, Outcome::default()))
+        Some((old, parity, RepairOutcome::default()))
     }
 
     /// Repairs the stripe, and then returns the old block and the old parity blocks, as [`old_parts`](Self::old_parts)
@@ -218,7 +223,7 @@ impl Store {
         &self,
         place: BlockPosition,
         lost: &mut Members,
-    ) -> (Block, Vec<Block>, Outcome) {
+    ) -> (Block, Vec<Block>, RepairOutcome) {
         let (mut stripe, mut outcome) = self.repair_locked(place.stripe, lost);
         // The old bytes are about to be replaced, so their damage does not matter.
         outcome.forget(place.lane);
@@ -253,14 +258,14 @@ impl Store {
     }
 
     /// Checks and repairs a whole stripe; returns a copy of the result, and the damage that was found.
-    pub(super) fn repair(&self, stripe: usize) -> (Stripe, Outcome) {
+    pub(super) fn repair(&self, stripe: usize) -> (Stripe, RepairOutcome) {
         let (mut lost, _watch) = self.lock(stripe);
         self.repair_locked(stripe, &mut lost)
     }
 
     /// Repairs a stripe that the caller has locked. A damaged block that is being read in place is left unchanged, and
     /// is repaired later.
-    fn repair_locked(&self, stripe: usize, lost: &mut Members) -> (Stripe, Outcome) {
+    fn repair_locked(&self, stripe: usize, lost: &mut Members) -> (Stripe, RepairOutcome) {
         let places = (0..self.shape.members()).map(|lane| BlockPosition { stripe, lane });
         let mut copy = Stripe {
             shape: self.shape,
@@ -336,7 +341,7 @@ impl Store {
     fn put(&self, place: BlockPosition, block: &Block) {
         self.member(place).shadow.write();
         self.member(place).generation.advance();
-        let sums = Sums::new(block, self.binding(place));
+        let sums = BlockChecksums::new(block, self.binding(place));
         // SAFETY: the caller excludes all other threads.
         unsafe { self.pages.block(place.stripe, place.lane).write(*block) };
         for copy_index in 0..CHECKSUM_COPIES {
@@ -394,7 +399,7 @@ impl Store {
 /// The bytes of a block, which were correct when they were checked.
 #[derive(Debug)]
 pub(super) enum Bytes<'a> {
-    InPlace(Shared<'a>),
+    InPlace(BlockReadGuard<'a>),
     Copy(Box<Block>),
 }
 
@@ -412,12 +417,12 @@ impl Deref for Bytes<'_> {
 
 /// A block that is read in place. It cannot change while this exists.
 #[derive(Debug)]
-pub(super) struct Shared<'a> {
+pub(super) struct BlockReadGuard<'a> {
     store: &'a Store,
     place: BlockPosition,
 }
 
-impl Deref for Shared<'_> {
+impl Deref for BlockReadGuard<'_> {
     type Target = Block;
 
     #[inline]
@@ -428,7 +433,7 @@ impl Deref for Shared<'_> {
     }
 }
 
-impl Drop for Shared<'_> {
+impl Drop for BlockReadGuard<'_> {
     #[inline]
     fn drop(&mut self) {
         self.store.member(self.place).hold.unshare();
@@ -438,7 +443,7 @@ impl Drop for Shared<'_> {
 /// How often a block was written, by a commit or a repair, to detect stale contents. It has 21 bits, stored three times
 /// in one word, so that a majority corrects a flipped bit.
 ///
-/// Changed only while readers are excluded, so [`Hold`](super::hold) orders the accesses.
+/// Changed only while readers are excluded, so [`BlockLock`](super::hold) orders the accesses.
 #[derive(Debug)]
 struct Generation(AtomicU64);
 

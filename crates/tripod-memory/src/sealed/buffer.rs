@@ -9,7 +9,7 @@ use zeroize::Zeroize;
 
 use super::cipher;
 use super::pool::{PoolRef, Sealing};
-use super::table::{KeyWiped, Lease};
+use super::table::{KeyHandle, KeyWiped};
 use super::windows::{RoomError, Window};
 use crate::api::buffer::Buffer;
 
@@ -39,7 +39,7 @@ pub struct SealedBuffer {
 /// The key, with the parameters of the latest sealing.
 #[derive(Debug)]
 pub(super) struct Sealed {
-    pub(super) lease: Lease,
+    pub(super) lease: KeyHandle,
     pub(super) sealing: Sealing,
     /// When the contents expire, on the vault's clock; their key may last longer.
     pub(super) due: u64,

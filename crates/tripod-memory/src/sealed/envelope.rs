@@ -82,7 +82,7 @@ use std::io::{self, Read, Write};
 use zeroize::Zeroize;
 
 use self::chunks::{CHUNK_BYTES, Chunks, FRAME_BYTES, Frame};
-use self::header::{Contents, Header};
+use self::header::{EnvelopeHeader, HeaderTemplate};
 use self::transcript::Transcript;
 use super::buffer::{AccessError, SealedBuffer};
 use super::keys::{
@@ -120,7 +120,7 @@ pub use self::stream::{EnvelopeReader, EnvelopeWriter};
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Sealer {
-    contents: Contents,
+    contents: HeaderTemplate,
     signer: Option<Signer>,
 }
 
@@ -144,7 +144,7 @@ impl Sealer {
         if recipients.is_empty() || recipients.len() > Self::RECIPIENTS_MAX {
             return Err(SealError::Recipients { count: recipients.len() });
         }
-        Ok(Self { contents: Contents::new(&recipients)?, signer: None })
+        Ok(Self { contents: HeaderTemplate::new(&recipients)?, signer: None })
     }
 
     /// Signs each envelope from now on, which takes about 150 µs plus half a nanosecond per byte.
@@ -362,7 +362,7 @@ impl Opener {
 
     fn body<'a>(&self, envelope: &'a [u8]) -> Result<Body<'a>, OpenError> {
         let mut rest = envelope;
-        let Header { chunks, signer, .. } = self.header(&mut rest)?;
+        let EnvelopeHeader { chunks, signer, .. } = self.header(&mut rest)?;
         let frames = Frame::split(&mut rest)?;
         Ok(Body { chunks, signer, frames, signed: &envelope[..envelope.len() - rest.len()], rest })
     }
@@ -396,8 +396,8 @@ impl Opener {
         EnvelopeReader::new(reader, header, memory)
     }
 
-    fn header(&self, reader: &mut impl Read) -> Result<Header, OpenError> {
-        let header = Header::read(reader, &self.identities)?;
+    fn header(&self, reader: &mut impl Read) -> Result<EnvelopeHeader, OpenError> {
+        let header = EnvelopeHeader::read(reader, &self.identities)?;
         let signer = header.signer.as_deref().map(Verifier::of);
         if !self.expected.is_empty() && !signer.is_some_and(|it| self.expected.contains(&it)) {
             return Err(OpenError::Signer { signer });

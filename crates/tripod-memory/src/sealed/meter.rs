@@ -4,12 +4,12 @@ use std::sync::{Arc, Weak};
 
 use tripod_metrics::{Counter, LabelError, MetricsCollector};
 
-use super::vault::Inner;
+use super::vault::VaultState;
 use crate::engine::meter::MeterError;
 
 /// The counters of a vault.
 #[derive(Debug)]
-pub(super) struct Meter {
+pub(super) struct VaultMetrics {
     seals: Counter,
     opens: Counter,
     sealed_bytes: Counter,
@@ -28,7 +28,7 @@ pub(super) struct Events {
     pub(super) expired: u64,
 }
 
-impl Meter {
+impl VaultMetrics {
     pub(super) fn new(metrics: &MetricsCollector, vault: &str) -> Result<Self, MeterError> {
         let count = |name: &str, help: &str| -> Result<Counter, MeterError> {
             Ok(metrics.counter(name, help).labels(["vault"]).register()?.with(&[vault])?)
@@ -54,7 +54,10 @@ impl Meter {
     }
 
     /// Exports the state of a vault.
-    pub(super) fn watch(metrics: &MetricsCollector, inner: &Arc<Inner>) -> Result<(), MeterError> {
+    pub(super) fn watch(
+        metrics: &MetricsCollector,
+        inner: &Arc<VaultState>,
+    ) -> Result<(), MeterError> {
         let name = inner.name.clone();
         let inner = Arc::downgrade(inner);
         let keys = metrics.gauge(
@@ -62,8 +65,8 @@ impl Meter {
             "Sealed buffers with their own and with shared keys, and free slots for keys.",
         );
         let keys = keys.labels(["vault", "state"]).register()?;
-        let show = |state: &str, read: fn(&Inner) -> u64| -> Result<(), LabelError> {
-            let inner: Weak<Inner> = inner.clone();
+        let show = |state: &str, read: fn(&VaultState) -> u64| -> Result<(), LabelError> {
+            let inner: Weak<VaultState> = inner.clone();
             keys.observe(&[&name, state], move || Some(read(&*inner.upgrade()?) as f64))
         };
         show("own", |inner| inner.table.used().0)?;
@@ -75,7 +78,7 @@ impl Meter {
         );
         let open = open.labels(["vault", "state"]).register()?;
         let show = |state: &str, read: fn((u64, u64)) -> u64| -> Result<(), LabelError> {
-            let inner: Weak<Inner> = inner.clone();
+            let inner: Weak<VaultState> = inner.clone();
             open.observe(&[&name, state], move || {
                 Some(read(inner.upgrade()?.windows.bytes()) as f64)
             })

@@ -9,8 +9,8 @@ use zeroize::Zeroize;
 
 use super::buffer::{Sealed, SealedBuffer};
 use super::cipher;
-use super::table::{KeyWiped, Lease, NEVER};
-use super::vault::Inner;
+use super::table::{KeyHandle, KeyWiped, NEVER};
+use super::vault::VaultState;
 use super::windows::RoomError;
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
@@ -54,14 +54,14 @@ impl fmt::Debug for SealedPool {
 #[repr(align(128))]
 #[derive(Clone, Debug)]
 pub(super) struct PoolRef {
-    pub(super) vault: Arc<Inner>,
+    pub(super) vault: Arc<VaultState>,
     budget: Budget,
     pub(super) id: u64,
     ttl: Option<Duration>,
 }
 
 impl SealedPool {
-    pub(super) fn new(vault: &Arc<Inner>, budget: &Budget, id: u64) -> Self {
+    pub(super) fn new(vault: &Arc<VaultState>, budget: &Budget, id: u64) -> Self {
         Self::of(&PoolRef { vault: vault.clone(), budget: budget.clone(), id, ttl: None })
     }
 
@@ -210,7 +210,7 @@ impl PoolRef {
     fn begin(
         &self,
         len: usize,
-        seal: impl FnOnce(&mut Lease, u64) -> Result<Sealing, KeyWiped>,
+        seal: impl FnOnce(&mut KeyHandle, u64) -> Result<Sealing, KeyWiped>,
     ) -> Result<Sealed, SealedPoolError> {
         self.vault.check_here().map_err(|_| SealedPoolError::Forked)?;
         if len > cipher::LEN_MAX {

@@ -1,6 +1,6 @@
 //! Memory for secrets: protected pages, and single secrets in slots of them.
 //!
-//! [`Pages`] have the best protection that the system provides, and report it. A [`Secret`] is stored in a slot of
+//! [`SecretPages`] have the best protection that the system provides, and report it. A [`Secret`] is stored in a slot of
 //! pages that the whole process shares; it is for the few keys of a user who signs or opens envelopes. Vaults have
 //! their own pages.
 //!
@@ -22,7 +22,7 @@ use std::ptr::NonNull;
 
 use zeroize::Zeroize;
 
-use self::pages::Pages;
+use self::pages::SecretPages;
 pub use self::pages::{Denied, PageProtection, SecretError};
 pub(crate) use self::residue::without_residue;
 
@@ -39,7 +39,7 @@ mod slots;
 /// [`shelter`](Self::shelter).
 pub(crate) struct Secret<const N: usize> {
     slot: NonNull<[u8; N]>,
-    pages: &'static Pages,
+    pages: &'static SecretPages,
 }
 
 // SAFETY: only this value uses the slot until it is dropped, on any thread.

@@ -29,7 +29,7 @@ use zeroize::Zeroize;
 
 use super::cipher::{Key, Nonce};
 use crate::api::object_pool::this_thread;
-use crate::sealed::secret::pages::Pages;
+use crate::sealed::secret::pages::SecretPages;
 use crate::sealed::secret::{PageProtection, SecretError};
 use crate::sys::page_bytes;
 
@@ -55,7 +55,7 @@ pub(super) const NEVER: u64 = u64::MAX;
 #[derive(Debug)]
 pub(super) struct KeyTable {
     /// The keys, followed by a reservoir of random bytes for each shard.
-    pages: Pages,
+    pages: SecretPages,
     /// The slots of single buffers, then the shared ones.
     slots: Box<[Slot]>,
     shards: Box<[Shard]>,
@@ -101,7 +101,7 @@ struct Shared {
 
 /// The right of one buffer to use a key.
 #[derive(Debug)]
-pub(super) struct Lease {
+pub(super) struct KeyHandle {
     slot: u32,
     is_own: bool,
     /// Whether the key can be wiped before the lease ends.
@@ -112,7 +112,7 @@ pub(super) struct Lease {
     id: u64,
 }
 
-impl Lease {
+impl KeyHandle {
     /// Two numbers that no other lease of the table will ever have.
     pub(super) fn name(&self) -> [u64; 2] {
         [self.slot.into(), self.id]
@@ -134,7 +134,7 @@ fn shard_count() -> usize {
 
 impl KeyTable {
     pub(super) fn new(keys: u32, required: PageProtection) -> Result<Self, SecretError> {
-        let pages = Pages::map(Self::bytes(keys), required)?;
+        let pages = SecretPages::map(Self::bytes(keys), required)?;
         let (keys, shards) = (keys as usize, shard_count());
         let new_shard = |shard: usize| {
             // The lowest slots are taken first, so that few pages are touched while few keys are in use.
@@ -157,7 +157,7 @@ impl KeyTable {
         (slots * KEY_BYTES).next_multiple_of(page_bytes())
     }
 
-    pub(super) fn pages(&self) -> &Pages {
+    pub(super) fn pages(&self) -> &SecretPages {
         &self.pages
     }
 
@@ -165,11 +165,11 @@ impl KeyTable {
     ///
     /// # Errors
     /// If there are no random bytes, or all shared keys are old and in use.
-    pub(super) fn take(&self, due: u64) -> io::Result<Lease> {
+    pub(super) fn take(&self, due: u64) -> io::Result<KeyHandle> {
         self.take_own(due)?.map_or_else(|| self.share(due), Ok)
     }
 
-    fn take_own(&self, due: u64) -> io::Result<Option<Lease>> {
+    fn take_own(&self, due: u64) -> io::Result<Option<KeyHandle>> {
         let home = self.home();
         let count = self.shards.len();
         for index in (home..count).chain(0..home) {
@@ -191,7 +191,7 @@ impl KeyTable {
     ///
     /// # Errors
     /// If there are no random bytes, or no slot is free for a lease that shares a key. The old key is then kept.
-    pub(super) fn renew(&self, lease: &mut Lease, due: u64) -> io::Result<u64> {
+    pub(super) fn renew(&self, lease: &mut KeyHandle, due: u64) -> io::Result<u64> {
         if !lease.is_own {
             let own = self.take_own(due)?.ok_or_else(used_up)?;
             return Ok(self.release(mem::replace(lease, own)));
@@ -206,20 +206,20 @@ impl KeyTable {
     }
 
     /// Like [`renew`](Self::renew), but a lease that shares a key gets the current shared one if no slot is free.
-    pub(super) fn refresh(&self, lease: &mut Lease, due: u64) -> io::Result<u64> {
+    pub(super) fn refresh(&self, lease: &mut KeyHandle, due: u64) -> io::Result<u64> {
         match self.renew(lease, due) {
             Err(_) if !lease.is_own => Ok(self.release(mem::replace(lease, self.share(due)?))),
             renewed => renewed,
         }
     }
 
-    fn lease(&self, slot: usize, epoch: u64, (is_own, is_watched): (bool, bool)) -> Lease {
+    fn lease(&self, slot: usize, epoch: u64, (is_own, is_watched): (bool, bool)) -> KeyHandle {
         // The lease's ID uses up one nonce of the slot, so that no two leases have the same ID.
         let id = self.slots[slot].next(is_own);
-        Lease { slot: slot as u32, is_own, is_watched, epoch, id }
+        KeyHandle { slot: slot as u32, is_own, is_watched, epoch, id }
     }
 
-    fn share(&self, due: u64) -> io::Result<Lease> {
+    fn share(&self, due: u64) -> io::Result<KeyHandle> {
         let mut shared = lock(&self.shared);
         let own = self.slots.len() - SHARED;
         let epoch = self.epoch.load(Ordering::Relaxed);
@@ -293,7 +293,7 @@ impl KeyTable {
     /// Calls `seal` with the key and a new nonce. The key then expires at `due`, if that is later.
     pub(super) fn seal<R>(
         &self,
-        lease: &mut Lease,
+        lease: &mut KeyHandle,
         due: u64,
         seal: impl FnOnce(&Key, Nonce) -> R,
     ) -> Result<R, KeyWiped> {
@@ -309,7 +309,7 @@ impl KeyTable {
     /// Calls `open` with the key.
     pub(super) fn open<R>(
         &self,
-        lease: &Lease,
+        lease: &KeyHandle,
         open: impl FnOnce(&Key) -> R,
     ) -> Result<R, KeyWiped> {
         let slot = lease.slot as usize;
@@ -322,13 +322,13 @@ impl KeyTable {
     }
 
     /// Whether a buffer may keep its key; if not, it gets a new one when it is sealed next.
-    pub(super) fn is_current(&self, lease: &Lease) -> bool {
+    pub(super) fn is_current(&self, lease: &KeyHandle) -> bool {
         let seals = self.slots[lease.slot as usize].seals.load(Ordering::Relaxed) - lease.id;
         lease.epoch == self.epoch.load(Ordering::Relaxed) && seals < SEALS_MAX
     }
 
     /// Whether the key still exists.
-    pub(super) fn is_alive(&self, lease: &Lease) -> bool {
+    pub(super) fn is_alive(&self, lease: &KeyHandle) -> bool {
         self.open(lease, |_| ()).is_ok()
     }
 
@@ -338,7 +338,7 @@ impl KeyTable {
     }
 
     /// Wipes the key unless other buffers share it; returns how many do.
-    pub(super) fn release(&self, lease: Lease) -> u64 {
+    pub(super) fn release(&self, lease: KeyHandle) -> u64 {
         let slot = lease.slot as usize;
         if lease.is_own {
             if lease.is_watched {

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use tripod_metrics::MetricsCollector;
 
 use super::cipher::{self, Suite};
-use super::meter::Meter;
+use super::meter::VaultMetrics;
 use super::pool::{PoolRef, SealedPool, Sealing, nanos};
-use super::table::{KeyTable, KeyWiped, Lease, NEVER};
+use super::table::{KeyHandle, KeyTable, KeyWiped, NEVER};
 use super::windows::Windows;
 use crate::api::budget::Budget;
 use crate::api::reserve::{Reservation, ReserveError};
@@ -43,7 +43,7 @@ const OPEN_BYTES_DEFAULT: u64 = 4 << 20;
 /// ```
 #[derive(Clone)]
 pub struct Vault {
-    inner: Arc<Inner>,
+    inner: Arc<VaultState>,
 }
 
 impl fmt::Debug for Vault {
@@ -59,7 +59,7 @@ impl fmt::Debug for Vault {
 
 /// The state that all handles of a vault share.
 #[derive(Debug)]
-pub(super) struct Inner {
+pub(super) struct VaultState {
     pub(super) name: String,
     pub(super) suite: Suite,
     pub(super) table: KeyTable,
@@ -68,7 +68,7 @@ pub(super) struct Inner {
     _keys: Reservation,
     spilling: OnceLock<SpillRegistration>,
     pub(super) windows: Windows,
-    pub(super) meter: Meter,
+    pub(super) meter: VaultMetrics,
     pub(super) key_slots: u32,
     /// The start of the vault's clock.
     start: Instant,
@@ -197,7 +197,7 @@ impl Vault {
     }
 }
 
-impl Inner {
+impl VaultState {
     /// Fails if this process does not have the keys.
     #[inline]
     pub(super) fn check_here(&self) -> Result<(), ForkedProcess> {
@@ -213,7 +213,7 @@ impl Inner {
     pub(super) fn seal(
         &self,
         pool_ref: &PoolRef,
-        lease: &mut Lease,
+        lease: &mut KeyHandle,
         due: u64,
         contents: &[u8],
         to: &mut [u8],
@@ -253,7 +253,7 @@ impl Inner {
 }
 
 /// The manager collects a vault like an object pool, with keys as the objects.
-impl Collect for Weak<Inner> {
+impl Collect for Weak<VaultState> {
     fn collect(&self, now: Instant, max: usize) -> Option<usize> {
         let inner = self.upgrade()?;
         if inner.check_here().is_err() {
@@ -278,7 +278,7 @@ impl Collect for Weak<Inner> {
 }
 
 /// Idle pages for opened contents make way for a request that waits.
-impl Spill for Inner {
+impl Spill for VaultState {
     fn spillable_bytes(&self) -> u64 {
         let (_, idle_bytes) = self.windows.bytes();
         idle_bytes
@@ -520,10 +520,10 @@ impl VaultBuilder {
     /// ```
     pub fn build(self) -> Result<Vault, VaultError> {
         let metrics = self.metrics.unwrap_or_default();
-        let meter = Meter::new(&metrics, &self.name)?;
+        let meter = VaultMetrics::new(&metrics, &self.name)?;
         let keys = self.budget.try_reserve(KeyTable::bytes(self.key_slots) as u64)?;
         let table = KeyTable::new(self.key_slots, self.required)?;
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(VaultState {
             name: self.name,
             suite: self.suite,
             table,
@@ -538,7 +538,7 @@ impl VaultBuilder {
             at_rest: AtomicBool::new(false),
             wake: OnceLock::new(),
         });
-        Meter::watch(&metrics, &inner)?;
+        VaultMetrics::watch(&metrics, &inner)?;
         inner.spilling.get_or_init(|| self.budget.register_spiller(&inner));
         self.budget.engine().housekeeping.pools.add(Box::new(Arc::downgrade(&inner)));
         Ok(Vault { inner })

@@ -20,7 +20,7 @@ use zeroize::Zeroize;
 use crate::api::budget::Budget;
 use crate::api::object_pool::this_thread;
 use crate::api::reserve::{Reservation, ReserveError};
-use crate::sealed::secret::pages::Pages;
+use crate::sealed::secret::pages::SecretPages;
 use crate::sealed::secret::{Denied, PageProtection, SecretError};
 use crate::sys::page_bytes;
 
@@ -87,7 +87,7 @@ struct Stack(Mutex<Vec<Box<Window>>>);
 
 /// Secret pages for the contents of one buffer. Dropping one wipes and unmaps it.
 pub(super) struct Window {
-    pages: Pages,
+    pages: SecretPages,
     /// The number of used bytes.
     len: usize,
     _counted: Counted,
@@ -145,7 +145,7 @@ impl Windows {
         let bytes = len.max(1).next_multiple_of(page_bytes());
         let counted = self.make_room(bytes as u64)?;
         let reserved = self.reserve(bytes as u64)?;
-        let pages = Pages::map(bytes, self.required)?;
+        let pages = SecretPages::map(bytes, self.required)?;
         let mut weakest = lock(&self.weakest);
         if weakest.as_ref().is_none_or(|(shelter, _)| pages.shelter() < *shelter) {
             *weakest = Some((pages.shelter(), pages.denied().to_vec()));

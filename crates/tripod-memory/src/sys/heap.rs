@@ -33,7 +33,7 @@ pub(crate) fn slice<T>(count: usize, value: impl FnMut() -> T) -> Option<Box<[T]
 /// A reference-counted pointer like [`Arc`](std::sync::Arc), but with an allocation that can fail, and without weak
 /// references.
 #[derive(Debug)]
-pub(crate) struct Shared<T> {
+pub(crate) struct FallibleArc<T> {
     counted: NonNull<Counted<T>>,
 }
 
@@ -44,11 +44,11 @@ struct Counted<T> {
 }
 
 // SAFETY: each holder can access the value from its thread, and may be the one to drop it.
-unsafe impl<T: Send + Sync> Send for Shared<T> {}
+unsafe impl<T: Send + Sync> Send for FallibleArc<T> {}
 // SAFETY: as above, since a shared reference can be cloned.
-unsafe impl<T: Send + Sync> Sync for Shared<T> {}
+unsafe impl<T: Send + Sync> Sync for FallibleArc<T> {}
 
-impl<T> Shared<T> {
+impl<T> FallibleArc<T> {
     /// Creates the first reference to `value`; `None` if there is no memory.
     pub(crate) fn new(value: T) -> Option<Self> {
         let counted = boxed(Counted { references: AtomicUsize::new(1), value })?;
@@ -70,7 +70,7 @@ impl<T> Shared<T> {
     }
 }
 
-impl<T> Clone for Shared<T> {
+impl<T> Clone for FallibleArc<T> {
     fn clone(&self) -> Self {
         // Relaxed: the caller holds a reference, so the count cannot reach 0.
         self.counted().references.fetch_add(1, Ordering::Relaxed);
@@ -78,7 +78,7 @@ impl<T> Clone for Shared<T> {
     }
 }
 
-impl<T> Deref for Shared<T> {
+impl<T> Deref for FallibleArc<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -86,7 +86,7 @@ impl<T> Deref for Shared<T> {
     }
 }
 
-impl<T> Drop for Shared<T> {
+impl<T> Drop for FallibleArc<T> {
     fn drop(&mut self) {
         // All uses of the value must happen before it is freed. So each drop is a Release, and the last one is also an
         // Acquire.
@@ -107,10 +107,10 @@ mod tests {
     #[test]
     fn a_value_lives_as_long_as_its_last_reference_on_whatever_thread() {
         let value = Arc::new(7);
-        let first = Shared::new(Arc::clone(&value)).unwrap();
+        let first = FallibleArc::new(Arc::clone(&value)).unwrap();
         let others: Vec<_> = (0..8).map(|_| first.clone()).collect();
-        assert!(others.iter().all(|other| Shared::is_same(&first, other)));
-        assert!(!Shared::is_same(&first, &Shared::new(Arc::clone(&value)).unwrap()));
+        assert!(others.iter().all(|other| FallibleArc::is_same(&first, other)));
+        assert!(!FallibleArc::is_same(&first, &FallibleArc::new(Arc::clone(&value)).unwrap()));
         drop(first);
         let threads = others.into_iter().map(|other| thread::spawn(move || **other));
         assert!(threads.collect::<Vec<_>>().into_iter().all(|thread| thread.join().unwrap() == 7));

@@ -7,13 +7,13 @@ use super::{Cells, Slot};
 ///
 /// Reading one slot reads its whole group. The values of a group are therefore from the same
 /// moment, which may be some time ago.
-pub(crate) struct Sums<'a> {
+pub(crate) struct SlotReader<'a> {
     cells: &'a Cells,
     group: Option<usize>,
     totals: Box<[u64; CHUNK_CELLS]>,
 }
 
-impl<'a> Sums<'a> {
+impl<'a> SlotReader<'a> {
     pub(crate) fn new(cells: &'a Cells) -> Self {
         Self { cells, group: None, totals: Box::new([0; CHUNK_CELLS]) }
     }

@@ -24,7 +24,7 @@ pub struct PartMetrics {
 
 /// The families of other collectors that a collector shows while their parts exist.
 #[derive(Default)]
-pub(super) struct Guests(Vec<Weak<[Arc<SeriesSet>]>>);
+pub(super) struct IncludedFamilies(Vec<Weak<[Arc<SeriesSet>]>>);
 
 impl PartMetrics {
     /// Describes a part that has registered its families in `collector`, with names that begin with `prefix`. `is_given`
@@ -52,7 +52,7 @@ impl PartMetrics {
     pub fn share(parts: &[&Self]) {
         let Some(collector) = parts.iter().find_map(|part| part.given()) else { return };
         let guests = parts.iter().filter(|part| part.given.strong_count() == 0);
-        let Guests(known) = &mut write(&collector.inner.registry).guests;
+        let IncludedFamilies(known) = &mut write(&collector.inner.registry).guests;
         known.retain(|families| families.strong_count() > 0);
         for families in guests.map(|part| Arc::downgrade(&part.families)) {
             if !known.iter().any(|other| other.ptr_eq(&families)) {

@@ -6,10 +6,10 @@ use metrics::{CounterFn, GaugeFn, HistogramFn};
 
 use super::Kind;
 use crate::counter::Counter;
-use crate::definition::Shape;
+use crate::definition::SeriesType;
 use crate::gauge::Gauge;
 use crate::histogram::Histogram;
-use crate::series::{Held, OwnedCell};
+use crate::series::{OwnedCell, SeriesRef};
 use crate::summary::Summary;
 use crate::sync::{Mutex, lock};
 
@@ -24,9 +24,9 @@ pub(super) enum Handle {
 }
 
 impl Handle {
-    pub(super) fn new(held: Held, cell: OwnedCell, raising: &Arc<Mutex<()>>) -> Self {
+    pub(super) fn new(held: SeriesRef, cell: OwnedCell, raising: &Arc<Mutex<()>>) -> Self {
         match (cell, &held.set.definition.shape) {
-            (OwnedCell::Slot(slot), Shape::Classic(bounds)) => {
+            (OwnedCell::Slot(slot), SeriesType::Classic(bounds)) => {
                 Self::Histogram(Arc::new(Histogram::classic(Arc::clone(bounds), slot, held)))
             }
             (OwnedCell::Slot(slot), _) => {

@@ -10,11 +10,11 @@ use metrics::{Key, KeyName, Unit};
 use super::{DEFAULT_HELP, Kind, Options, name};
 use crate::collector::MetricsCollector;
 use crate::counter::Counter;
-use crate::definition::Shape;
+use crate::definition::SeriesType;
 use crate::gauge::Gauge;
 use crate::histogram::Histogram;
 use crate::metric::Metric;
-use crate::series::{Held, OwnedCell, SeriesSet};
+use crate::series::{OwnedCell, SeriesRef, SeriesSet};
 use crate::summary::Summary;
 
 /// The most label names per family, to bound memory. More indicate a mistake, so a series with a further name is
@@ -23,7 +23,7 @@ const LABEL_NAMES_MAX: usize = 256;
 
 /// Why a facade call was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum FacadeRefusal {
     /// Another facade name maps to the same family name.
     Name,
     /// The name is already used with another type.
@@ -38,7 +38,7 @@ pub(super) enum Refusal {
     Description,
 }
 
-impl Refusal {
+impl FacadeRefusal {
     pub(super) const ALL: [Self; 5] =
         [Self::Name, Self::Kind, Self::Taken, Self::Labels, Self::Description];
 
@@ -89,15 +89,15 @@ impl Registry {
         name: KeyName,
         unit: Option<Unit>,
         text: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), FacadeRefusal> {
         let known =
             self.names.entry(name).or_insert(Name { kind, description: None, family: None });
         if known.kind != kind {
-            return Err(Refusal::Kind);
+            return Err(FacadeRefusal::Kind);
         }
         let description = Some(Description { unit, text: text.to_owned() });
         if known.family.is_some() && known.description != description {
-            return Err(Refusal::Description);
+            return Err(FacadeRefusal::Description);
         }
         known.description = description;
         Ok(())
@@ -110,7 +110,7 @@ impl Registry {
         options: &Options,
         kind: Kind,
         key: &Key,
-    ) -> Result<(Held, OwnedCell), Refusal> {
+    ) -> Result<(SeriesRef, OwnedCell), FacadeRefusal> {
         let family = self.family(collector, options, kind, key.name_shared().to_retained())?;
         let mut pairs = Vec::new();
         for label in key.labels() {
@@ -120,11 +120,11 @@ impl Registry {
         // Sorted, so that the order in the macro does not matter.
         pairs.sort_unstable();
         if pairs.windows(2).any(|two| two[0].0 == two[1].0) {
-            return Err(Refusal::Labels);
+            return Err(FacadeRefusal::Labels);
         }
         let pairs: Vec<(&str, &str)> =
             pairs.iter().map(|(name, value)| (&**name, *value)).collect();
-        family.set.hold_pairs(&pairs).map_err(|_| Refusal::Taken)
+        family.set.hold_pairs(&pairs).map_err(|_| FacadeRefusal::Taken)
     }
 
     fn family(
@@ -133,16 +133,16 @@ impl Registry {
         options: &Options,
         kind: Kind,
         name: KeyName,
-    ) -> Result<&mut Family, Refusal> {
+    ) -> Result<&mut Family, FacadeRefusal> {
         let empty = Name { kind, description: None, family: None };
         let known = self.names.entry(name.clone()).or_insert(empty);
         if known.kind != kind {
-            return Err(Refusal::Kind);
+            return Err(FacadeRefusal::Kind);
         }
         if known.family.is_none() {
             let own = name::family_name(kind, name.as_str());
             if self.origins.get(&own).is_some_and(|origin| *origin != name) {
-                return Err(Refusal::Name);
+                return Err(FacadeRefusal::Name);
             }
             let (help, unit) = help_and_unit(known.description.as_ref(), &own);
             let shape = options.shape(kind, name.as_str());
@@ -150,18 +150,18 @@ impl Registry {
             self.origins.insert(own, name);
             known.family = Some(Family { set, labels: HashMap::new() });
         }
-        known.family.as_mut().ok_or(Refusal::Taken)
+        known.family.as_mut().ok_or(FacadeRefusal::Taken)
     }
 }
 
 impl Family {
     /// Reserves the exported label `name` for the facade's label `facade_name`. Fails if another facade label has that
     /// name, or if the family has too many label names.
-    fn own_label(&mut self, name: String, facade_name: &str) -> Result<String, Refusal> {
+    fn own_label(&mut self, name: String, facade_name: &str) -> Result<String, FacadeRefusal> {
         match self.labels.get(&name) {
             Some(owner) if owner == facade_name => Ok(name),
-            Some(_) => Err(Refusal::Labels),
-            None if self.labels.len() >= LABEL_NAMES_MAX => Err(Refusal::Labels),
+            Some(_) => Err(FacadeRefusal::Labels),
+            None if self.labels.len() >= LABEL_NAMES_MAX => Err(FacadeRefusal::Labels),
             None => {
                 self.labels.insert(name.clone(), facade_name.to_owned());
                 Ok(name)
@@ -193,19 +193,19 @@ fn register(
     name: String,
     help: String,
     unit: Option<String>,
-    shape: Shape,
-) -> Result<Arc<SeriesSet>, Refusal> {
+    shape: SeriesType,
+) -> Result<Arc<SeriesSet>, FacadeRefusal> {
     fn by<M: Metric>(
         collector: &MetricsCollector,
         definition: crate::definition::Definition,
-    ) -> Result<Arc<SeriesSet>, Refusal> {
-        collector.register::<M>(definition).map_err(|_| Refusal::Taken)
+    ) -> Result<Arc<SeriesSet>, FacadeRefusal> {
+        collector.register::<M>(definition).map_err(|_| FacadeRefusal::Taken)
     }
     let register = match shape {
-        Shape::Counter | Shape::FloatCounter => by::<Counter>,
-        Shape::Gauge => by::<Gauge>,
-        Shape::Classic(_) | Shape::Exponential(_) => by::<Histogram>,
-        Shape::Summary(_) => by::<Summary>,
+        SeriesType::Counter | SeriesType::FloatCounter => by::<Counter>,
+        SeriesType::Gauge => by::<Gauge>,
+        SeriesType::Classic(_) | SeriesType::Exponential(_) => by::<Histogram>,
+        SeriesType::Summary(_) => by::<Summary>,
     };
     register(collector, options.definition(name, help, unit, shape))
 }

@@ -6,9 +6,9 @@ use super::{EXPONENTIAL_BUCKETS_MAX, write_attributes};
 use crate::snapshot::{
     Exemplar, ExponentialSnapshot, HistogramSnapshot, SeriesSnapshot, SummarySnapshot, Value,
 };
-use crate::wire::{Message, unix_nanos};
+use crate::wire::{MessageWriter, unix_nanos};
 
-pub(super) fn write(point: &mut Message<'_>, series: &SeriesSnapshot, time_nanos: u64) {
+pub(super) fn write(point: &mut MessageWriter<'_>, series: &SeriesSnapshot, time_nanos: u64) {
     let attributes_field = match series.value {
         Value::Histogram(_) => 9,
         Value::Exponential(_) => 1,
@@ -36,7 +36,7 @@ pub(super) fn write(point: &mut Message<'_>, series: &SeriesSnapshot, time_nanos
 
 /// Writes a counter's value as an exact integer. OTLP's integers are signed, so a value of 2^63 or more is written as a
 /// double.
-fn write_count(point: &mut Message<'_>, count: u64) {
+fn write_count(point: &mut MessageWriter<'_>, count: u64) {
     if count <= i64::MAX as u64 {
         point.fixed64(6, count);
     } else {
@@ -44,7 +44,7 @@ fn write_count(point: &mut Message<'_>, count: u64) {
     }
 }
 
-fn write_histogram(point: &mut Message<'_>, histogram: &HistogramSnapshot) {
+fn write_histogram(point: &mut MessageWriter<'_>, histogram: &HistogramSnapshot) {
     let mut below = 0;
     let own_counts = histogram
         .buckets
@@ -65,13 +65,13 @@ fn write_histogram(point: &mut Message<'_>, histogram: &HistogramSnapshot) {
 
 /// Writes the sum of a histogram, unless it includes negative values. The specification asks for that, since receivers
 /// treat the sum as a counter.
-fn write_sum(point: &mut Message<'_>, sum: f64, has_negative: bool) {
+fn write_sum(point: &mut MessageWriter<'_>, sum: f64, has_negative: bool) {
     if !has_negative && sum >= 0.0 {
         point.double(5, sum);
     }
 }
 
-fn write_exponential(point: &mut Message<'_>, histogram: &ExponentialSnapshot) {
+fn write_exponential(point: &mut MessageWriter<'_>, histogram: &ExponentialSnapshot) {
     point.fixed64(4, histogram.count);
     write_sum(point, histogram.sum, !histogram.negative.is_empty());
     point.sint(6, histogram.schema.into());
@@ -95,7 +95,7 @@ fn write_exponential(point: &mut Message<'_>, histogram: &ExponentialSnapshot) {
     point.double(14, histogram.zero_threshold);
 }
 
-fn write_summary(point: &mut Message<'_>, summary: &SummarySnapshot) {
+fn write_summary(point: &mut MessageWriter<'_>, summary: &SummarySnapshot) {
     point.fixed64(4, summary.count);
     point.double(5, summary.sum);
     for (quantile, value) in &summary.quantiles {
@@ -107,7 +107,7 @@ fn write_summary(point: &mut Message<'_>, summary: &SummarySnapshot) {
 }
 
 /// The labels `trace_id` and `span_id` become the OTLP trace fields if they are valid IDs.
-fn write_exemplar(message: &mut Message<'_>, exemplar: &Exemplar) {
+fn write_exemplar(message: &mut MessageWriter<'_>, exemplar: &Exemplar) {
     message.fixed64(2, unix_nanos(exemplar.time) as u64);
     message.double(3, exemplar.value);
     for label in &exemplar.labels {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tripod_os::{disk, host};
 
 use super::cells_file::{self, CellsFile};
-use super::header::{Boot, Header, NoHeader, Page};
+use super::header::{Boot, HeaderPage, NoHeader, ResumeHeader};
 use super::inventory::{Inventory, Unusable};
 use super::persistent::PersistentCells;
 use super::series_file::{self, SeriesFile};
@@ -74,7 +74,7 @@ pub(super) fn open(
     let path = cells_path(directory, generation);
     let cells = CellsFile::create(&path).map_err(failed("create", &path))?;
     let cells_inode = cells.inode().map_err(failed("read", &path))?;
-    let header = Header { boot, generation, own_inode: 0, cells_inode };
+    let header = ResumeHeader { boot, generation, own_inode: 0, cells_inode };
     let series = SeriesFile::create(directory, header, &inventory.write())
         .map_err(failed("write", &directory.join(series_file::NAME)))?;
     for (_, path) in old.iter().filter(|(_, path)| path.exists()) {
@@ -127,14 +127,14 @@ pub(super) fn find(directory: &Path, boot: Boot, constant: &str) -> Result<Found
     let Some((bytes, inode)) = series_file::read(&path).map_err(failed("read", &path))? else {
         return Ok(Found::nothing(Start::First));
     };
-    let page = match Page::read(&bytes) {
+    let page = match HeaderPage::read(&bytes) {
         Ok(page) => page,
         Err(NoHeader::Version(version)) => {
             return Ok(Found::nothing(Start::OtherVersion { version }));
         }
         Err(NoHeader::Damaged) => return Ok(damaged(directory, "its header is damaged")),
     };
-    let Page { header, end, is_void } = page;
+    let HeaderPage { header, end, is_void } = page;
     if header.boot != boot {
         return Ok(Found::nothing(Start::Rebooted));
     }
@@ -153,7 +153,7 @@ pub(super) fn find(directory: &Path, boot: Boot, constant: &str) -> Result<Found
 /// Reads the records of the series file, and fills in their values from the cells file.
 fn settle(
     directory: &Path,
-    header: Header,
+    header: ResumeHeader,
     records: &[u8],
     constant: &str,
 ) -> Result<Found, ResumeError> {

@@ -6,7 +6,7 @@
 use super::layout;
 use super::persistent::PersistentCells;
 use crate::cells::Slot;
-use crate::definition::Shape;
+use crate::definition::SeriesType;
 use crate::sync::{Arc, MutexGuard};
 
 /// Records the series of a family, by their positions.
@@ -26,7 +26,7 @@ pub(crate) struct KeptSeries {
 }
 
 impl KeptFamily {
-    pub(crate) fn new(persistent: &Arc<PersistentCells>, name: &str, shape: &Shape) -> Self {
+    pub(crate) fn new(persistent: &Arc<PersistentCells>, name: &str, shape: &SeriesType) -> Self {
         let layout = layout::of(shape);
         Self { persistent: Arc::clone(persistent), name: name.to_owned(), layout, ids: Vec::new() }
     }

@@ -48,7 +48,7 @@ impl Boot {
 
 /// The first part of the page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Header {
+pub(super) struct ResumeHeader {
     pub(super) boot: Boot,
     pub(super) generation: u64,
     /// The inode of the series file itself, to detect copies.
@@ -67,16 +67,16 @@ pub(super) enum NoHeader {
 
 /// A header and the two words after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Page {
-    pub(super) header: Header,
+pub(super) struct HeaderPage {
+    pub(super) header: ResumeHeader,
     /// The end of the records, in bytes from the start of the file.
     pub(super) end: u64,
     pub(super) is_void: bool,
 }
 
-impl Page {
+impl HeaderPage {
     pub(super) fn write(&self) -> [u8; PAGE_BYTES] {
-        let Header { boot, generation, own_inode, cells_inode } = self.header;
+        let ResumeHeader { boot, generation, own_inode, cells_inode } = self.header;
         let mut page = [0; PAGE_BYTES];
         page[..8].copy_from_slice(&MAGIC);
         page[8..12].copy_from_slice(&VERSION.to_le_bytes());
@@ -105,7 +105,7 @@ impl Page {
         if version != VERSION || half(12) != PAGE_BYTES as u32 {
             return Err(NoHeader::Version(version));
         }
-        let header = Header {
+        let header = ResumeHeader {
             boot: Boot(std::array::from_fn(|byte| page[16 + byte])),
             generation: u64::from_le_bytes(word(32)),
             own_inode: u64::from_le_bytes(word(40)),
@@ -137,16 +137,21 @@ pub(super) fn void(is_void: bool) -> u64 {
 mod tests {
     use super::*;
 
-    const PAGE: Page = Page {
-        header: Header { boot: Boot([7; 16]), generation: 3, own_inode: 1 << 40, cells_inode: 9 },
+    const PAGE: HeaderPage = HeaderPage {
+        header: ResumeHeader {
+            boot: Boot([7; 16]),
+            generation: 3,
+            own_inode: 1 << 40,
+            cells_inode: 9,
+        },
         end: 5000,
         is_void: false,
     };
 
     #[test]
     fn a_page_comes_back_as_it_was() {
-        for page in [PAGE, Page { is_void: true, end: (1 << 40) - 1, ..PAGE }] {
-            assert_eq!(Page::read(&page.write()), Ok(page));
+        for page in [PAGE, HeaderPage { is_void: true, end: (1 << 40) - 1, ..PAGE }] {
+            assert_eq!(HeaderPage::read(&page.write()), Ok(page));
         }
     }
 
@@ -157,8 +162,8 @@ mod tests {
             for flip in 1..=u8::MAX {
                 let mut flipped = page;
                 flipped[place] ^= flip;
-                match Page::read(&flipped) {
-                    Ok(Page { is_void: true, .. }) => assert_eq!(place / 8, VOID),
+                match HeaderPage::read(&flipped) {
+                    Ok(HeaderPage { is_void: true, .. }) => assert_eq!(place / 8, VOID),
                     Ok(read) => {
                         assert_eq!(read, PAGE, "{flip} at {place}");
                         assert!(place >= 80, "changes are only ignored after the words: {place}");
@@ -179,7 +184,7 @@ mod tests {
         page[8] = 2;
         let checksum = crc32c::crc32c(&page[..CHECKSUMMED_BYTES]);
         page[CHECKSUMMED_BYTES..64].copy_from_slice(&checksum.to_le_bytes());
-        assert_eq!(Page::read(&page), Err(NoHeader::Version(2)));
+        assert_eq!(HeaderPage::read(&page), Err(NoHeader::Version(2)));
     }
 
     #[test]

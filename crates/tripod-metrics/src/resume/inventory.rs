@@ -6,7 +6,7 @@ use std::fmt;
 use std::io;
 
 use super::layout::{self, Numbers};
-use super::record::{Record, Torn, ValuesAt};
+use super::record::{ResumeRecord, Torn, ValuesAt};
 use crate::cells::{BLOCK_HEAD, Block, CHUNK_CELLS, FloatTotal, RecoveredBlock, Slot};
 
 /// The number of successive processes that may leave a series unregistered before it is deleted.
@@ -16,14 +16,14 @@ const ABSENT_MAX: u8 = 2;
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Inventory {
     pub(super) constant: String,
-    pub(super) families: BTreeMap<u32, Family>,
+    pub(super) families: BTreeMap<u32, StoredFamily>,
     pub(super) series: BTreeMap<u64, Series>,
     /// The pages of each group, in the order in which they were added.
     pages: BTreeMap<u32, Vec<u32>>,
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) struct Family {
+pub(super) struct StoredFamily {
     pub(super) name: String,
     pub(super) layout: Vec<u8>,
 }
@@ -82,59 +82,59 @@ impl Inventory {
     /// Reads records up to the end of `bytes`.
     pub(super) fn read(mut bytes: &[u8]) -> Result<Self, Unusable> {
         let mut inventory = Self::default();
-        while let Some(record) = Record::read(&mut bytes)? {
+        while let Some(record) = ResumeRecord::read(&mut bytes)? {
             inventory.apply(record);
         }
         Ok(inventory)
     }
 
-    fn apply(&mut self, record: Record) {
+    fn apply(&mut self, record: ResumeRecord) {
         match record {
-            Record::Constant(text) => self.constant = text,
-            Record::Family { id, name, layout } => {
-                let is_replaced = |family: &Family| family.name == name;
+            ResumeRecord::Constant(text) => self.constant = text,
+            ResumeRecord::Family { id, name, layout } => {
+                let is_replaced = |family: &StoredFamily| family.name == name;
                 if let Some((old, _)) = self.families.iter().find(|(_, own)| is_replaced(own)) {
                     let old = *old;
                     self.families.remove(&old);
                     self.series.retain(|_, series| series.family != old);
                 }
-                self.families.insert(id, Family { name, layout });
+                self.families.insert(id, StoredFamily { name, layout });
             }
-            Record::Series { id, family, absent, created_ms, text } => {
+            ResumeRecord::Series { id, family, absent, created_ms, text } => {
                 if self.families.contains_key(&family) {
                     let blocks = BTreeMap::new();
                     self.series.insert(id, Series { family, absent, created_ms, text, blocks });
                 }
             }
             // A block of a series that was removed is ignored.
-            Record::Block { series, key, place } => {
+            ResumeRecord::Block { series, key, place } => {
                 if let Some(series) = self.series.get_mut(&series) {
                     series.blocks.insert(key, place);
                 }
             }
-            Record::Page { page, group } => self.pages.entry(group).or_default().push(page),
-            Record::Gone { series } => drop(self.series.remove(&series)),
+            ResumeRecord::Page { page, group } => self.pages.entry(group).or_default().push(page),
+            ResumeRecord::Gone { series } => drop(self.series.remove(&series)),
         }
     }
 
     /// Returns the shortest records that result in the same state.
     pub(super) fn write(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        Record::Constant(self.constant.clone()).write(&mut out);
-        for (id, Family { name, layout }) in &self.families {
+        ResumeRecord::Constant(self.constant.clone()).write(&mut out);
+        for (id, StoredFamily { name, layout }) in &self.families {
             let name = name.clone();
             let layout = layout.clone();
-            Record::Family { id: *id, name, layout }.write(&mut out);
+            ResumeRecord::Family { id: *id, name, layout }.write(&mut out);
         }
         for (group, pages) in &self.pages {
             pages
                 .iter()
-                .for_each(|page| Record::Page { page: *page, group: *group }.write(&mut out));
+                .for_each(|page| ResumeRecord::Page { page: *page, group: *group }.write(&mut out));
         }
         for (id, series) in &self.series {
             let Series { family, absent, created_ms, text, blocks } = series;
             let text = text.clone();
-            Record::Series {
+            ResumeRecord::Series {
                 id: *id,
                 family: *family,
                 absent: *absent,
@@ -143,7 +143,8 @@ impl Inventory {
             }
             .write(&mut out);
             for (key, place) in blocks {
-                Record::Block { series: *id, key: *key, place: place.clone() }.write(&mut out);
+                ResumeRecord::Block { series: *id, key: *key, place: place.clone() }
+                    .write(&mut out);
             }
         }
         out
@@ -272,19 +273,19 @@ mod tests {
     const COUNTER: &[u8] = &[1];
     const FLOAT_COUNTER: &[u8] = &[2];
 
-    fn family(id: u32, name: &str, layout: &[u8]) -> Record {
-        Record::Family { id, name: name.to_owned(), layout: layout.to_vec() }
+    fn family(id: u32, name: &str, layout: &[u8]) -> ResumeRecord {
+        ResumeRecord::Family { id, name: name.to_owned(), layout: layout.to_vec() }
     }
 
-    fn series(id: u64, family: u32, text: &str) -> Record {
-        Record::Series { id, family, absent: 0, created_ms: id, text: text.to_owned() }
+    fn series(id: u64, family: u32, text: &str) -> ResumeRecord {
+        ResumeRecord::Series { id, family, absent: 0, created_ms: id, text: text.to_owned() }
     }
 
-    fn block(series: u64, slot: u32) -> Record {
-        Record::Block { series, key: 0, place: ValuesAt::Slot(slot) }
+    fn block(series: u64, slot: u32) -> ResumeRecord {
+        ResumeRecord::Block { series, key: 0, place: ValuesAt::Slot(slot) }
     }
 
-    fn inventory(records: impl IntoIterator<Item = Record>) -> Inventory {
+    fn inventory(records: impl IntoIterator<Item = ResumeRecord>) -> Inventory {
         let mut inventory = Inventory::default();
         records.into_iter().for_each(|record| inventory.apply(record));
         inventory
@@ -308,17 +309,17 @@ mod tests {
     #[test]
     fn written_anew_it_says_the_same() {
         let records = [
-            Record::Constant("a=\"b\"".to_owned()),
+            ResumeRecord::Constant("a=\"b\"".to_owned()),
             family(3, "x_total", COUNTER),
             family(4, "y_total", FLOAT_COUNTER),
-            Record::Page { page: 9, group: 5 },
-            Record::Page { page: 2, group: 5 },
+            ResumeRecord::Page { page: 9, group: 5 },
+            ResumeRecord::Page { page: 2, group: 5 },
             series(1, 3, ""),
             series(2, 4, "q=\"1\""),
             block(1, 5 * CHUNK_CELLS as u32),
-            Record::Block { series: 2, key: 0, place: ValuesAt::Here(vec![7]) },
+            ResumeRecord::Block { series: 2, key: 0, place: ValuesAt::Here(vec![7]) },
             series(3, 3, "gone"),
-            Record::Gone { series: 3 },
+            ResumeRecord::Gone { series: 3 },
             block(3, 0),
         ];
         let inventory = inventory(records);
@@ -331,9 +332,9 @@ mod tests {
         let start = 5 * CHUNK_CELLS as u32;
         let records = [
             family(0, "x_total", COUNTER),
-            Record::Page { page: 1, group: 5 },
-            Record::Page { page: 2, group: 6 },
-            Record::Page { page: 3, group: 5 },
+            ResumeRecord::Page { page: 1, group: 5 },
+            ResumeRecord::Page { page: 2, group: 6 },
+            ResumeRecord::Page { page: 3, group: 5 },
             series(1, 0, "a"),
             block(1, start),
             series(2, 0, "b"),
@@ -352,7 +353,7 @@ mod tests {
     #[test]
     fn fractions_are_added_as_a_reader_adds_them() {
         let fractions = [1e16_f64, 1.0, -1e16];
-        let records = [0, 1, 2].map(|page| Record::Page { page, group: 0 });
+        let records = [0, 1, 2].map(|page| ResumeRecord::Page { page, group: 0 });
         let rest = [family(0, "x_total", FLOAT_COUNTER), series(1, 0, ""), block(1, 3)];
         let mut inventory = inventory(records.into_iter().chain(rest));
         inventory.settle(|page| Ok([fractions[page as usize].to_bits(); CHUNK_CELLS])).unwrap();
@@ -400,7 +401,7 @@ mod tests {
         let records = || {
             [
                 family(0, "x_total", COUNTER),
-                Record::Family { id: 1, name: "h".to_owned(), layout: vec![4; 17] },
+                ResumeRecord::Family { id: 1, name: "h".to_owned(), layout: vec![4; 17] },
                 series(1, 0, ""),
                 series(2, 1, ""),
                 block(2, 10),

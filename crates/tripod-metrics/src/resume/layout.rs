@@ -4,7 +4,7 @@
 //! with other buckets starts from zero.
 
 use crate::cells::BLOCK_HEAD;
-use crate::definition::Shape;
+use crate::definition::SeriesType;
 use crate::exponential::Scale;
 
 const COUNTER: u8 = 1;
@@ -44,17 +44,17 @@ impl Numbers {
 }
 
 /// The layout of a shape.
-pub(super) fn of(shape: &Shape) -> Vec<u8> {
+pub(super) fn of(shape: &SeriesType) -> Vec<u8> {
     match shape {
-        Shape::Counter => vec![COUNTER],
-        Shape::FloatCounter => vec![FLOAT_COUNTER],
-        Shape::Gauge => vec![GAUGE],
-        Shape::Classic(bounds) => {
+        SeriesType::Counter => vec![COUNTER],
+        SeriesType::FloatCounter => vec![FLOAT_COUNTER],
+        SeriesType::Gauge => vec![GAUGE],
+        SeriesType::Classic(bounds) => {
             let bounds = bounds.finite().iter().flat_map(|bound| bound.to_le_bytes());
             [CLASSIC].into_iter().chain(bounds).collect()
         }
-        Shape::Exponential(schema) => scaled(EXPONENTIAL, Scale::of_schema(*schema)),
-        Shape::Summary(_) => scaled(SUMMARY, Scale::of_summaries()),
+        SeriesType::Exponential(schema) => scaled(EXPONENTIAL, Scale::of_schema(*schema)),
+        SeriesType::Summary(_) => scaled(SUMMARY, Scale::of_summaries()),
     }
 }
 

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::cells_file::CellsFile;
 use super::inventory::Inventory;
-use super::record::{Record, ValuesAt};
+use super::record::{ResumeRecord, ValuesAt};
 use super::series_file::SeriesFile;
 use crate::cells::{Backing, ChunkRef, Slot};
 use crate::sync::{Mutex, MutexGuard, lock};
@@ -169,7 +169,7 @@ impl PersistentCells {
         if let Some(old) = old {
             journal.recovered.remove(&old.id);
         }
-        self.append(journal, &[Record::Family { id, name, layout }]);
+        self.append(journal, &[ResumeRecord::Family { id, name, layout }]);
         id
     }
 
@@ -190,7 +190,7 @@ impl PersistentCells {
             journal.next_series += 1;
             let family = taken.family;
             let text = text.to_owned();
-            records.push(Record::Series { id, family, absent: 0, created_ms, text });
+            records.push(ResumeRecord::Series { id, family, absent: 0, created_ms, text });
             id
         };
         records.extend(places.into_iter().map(|(key, slot)| block(id, key, slot)));
@@ -205,10 +205,10 @@ impl PersistentCells {
 
     /// Records that a series was removed.
     pub(super) fn gone(&self, series: u64) {
-        self.append(&mut lock(&self.journal), &[Record::Gone { series }]);
+        self.append(&mut lock(&self.journal), &[ResumeRecord::Gone { series }]);
     }
 
-    fn append(&self, journal: &mut Journal, records: &[Record]) {
+    fn append(&self, journal: &mut Journal, records: &[ResumeRecord]) {
         if records.is_empty() {
             return;
         }
@@ -256,13 +256,13 @@ impl Backing for PersistentCells {
             self.give_up(&mut journal);
             return None;
         };
-        self.append(&mut journal, &[Record::Page { page, group }]);
+        self.append(&mut journal, &[ResumeRecord::Page { page, group }]);
         Some(chunk)
     }
 }
 
-fn block(series: u64, key: u32, slot: Slot) -> Record {
-    Record::Block { series, key, place: ValuesAt::Slot(slot.to_raw()) }
+fn block(series: u64, key: u32, slot: Slot) -> ResumeRecord {
+    ResumeRecord::Block { series, key, place: ValuesAt::Slot(slot.to_raw()) }
 }
 
 fn rewrite_at(length: u64) -> u64 {

@@ -2,7 +2,7 @@
 //!
 //! A record is a length (`u32`), a checksum (CRC-32C, Castagnoli 1993) of the length and the body,
 //! and the body. All numbers are little-endian. The body begins with a tag, and its last field
-//! takes the rest; [`Record::write_body`] lists the fields. Records about a missing series or
+//! takes the rest; [`ResumeRecord::write_body`] lists the fields. Records about a missing series or
 //! family are ignored.
 
 /// The bytes before the body: its length and the checksum.
@@ -10,7 +10,7 @@ const FRAME: usize = 8;
 
 /// A change of the recorded state.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Record {
+pub(super) enum ResumeRecord {
     /// The constant labels of the collector, in exposition format. Always the first record.
     Constant(String),
     /// A family. It replaces any earlier family of the same name, and all series of that family.
@@ -46,7 +46,7 @@ pub(super) enum ValuesAt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Torn;
 
-impl Record {
+impl ResumeRecord {
     /// Appends the record.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let start = out.len();
@@ -204,26 +204,26 @@ impl<'a> Fields<'a> {
 mod tests {
     use super::*;
 
-    fn one_of_each() -> Vec<Record> {
+    fn one_of_each() -> Vec<ResumeRecord> {
         vec![
-            Record::Constant("zone=\"é\"".to_owned()),
-            Record::Family { id: 7, name: "a_total".to_owned(), layout: vec![1, 2, 3] },
-            Record::Series {
+            ResumeRecord::Constant("zone=\"é\"".to_owned()),
+            ResumeRecord::Family { id: 7, name: "a_total".to_owned(), layout: vec![1, 2, 3] },
+            ResumeRecord::Series {
                 id: 1 << 40,
                 family: 7,
                 absent: 1,
                 created_ms: 99,
                 text: "x=\"\\n\"".to_owned(),
             },
-            Record::Block { series: 1 << 40, key: 5, place: ValuesAt::Slot(513) },
-            Record::Block { series: 2, key: 0, place: ValuesAt::Here(vec![0, u64::MAX, 3]) },
-            Record::Page { page: 3, group: 4 },
-            Record::Gone { series: 1 << 40 },
+            ResumeRecord::Block { series: 1 << 40, key: 5, place: ValuesAt::Slot(513) },
+            ResumeRecord::Block { series: 2, key: 0, place: ValuesAt::Here(vec![0, u64::MAX, 3]) },
+            ResumeRecord::Page { page: 3, group: 4 },
+            ResumeRecord::Gone { series: 1 << 40 },
         ]
     }
 
-    fn read_all(mut bytes: &[u8]) -> Result<Vec<Record>, Torn> {
-        std::iter::from_fn(|| Record::read(&mut bytes).transpose()).collect()
+    fn read_all(mut bytes: &[u8]) -> Result<Vec<ResumeRecord>, Torn> {
+        std::iter::from_fn(|| ResumeRecord::read(&mut bytes).transpose()).collect()
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::path::Path;
 use tripod_os::disk;
 use tripod_os::replace::{Durability, Written, replace_on};
 
-use super::header::{COMMITTED, Header, Page, VOID, committed, void};
+use super::header::{COMMITTED, HeaderPage, ResumeHeader, VOID, committed, void};
 use super::replacing::MappedFiles;
 use crate::cells::{Extent, PAGE_BYTES};
 use crate::sync::Ordering;
@@ -24,7 +24,7 @@ pub(super) const NEW_NAME: &str = "tripod-metrics.series.new";
 #[derive(Debug)]
 pub(super) struct SeriesFile {
     file: File,
-    header: Header,
+    header: ResumeHeader,
     head: Extent,
     end: u64,
 }
@@ -39,17 +39,21 @@ impl SeriesFile {
     /// Writes a complete file that atomically replaces the existing one.
     ///
     /// This function sets the field `own_inode` of `header` to the inode of the new file.
-    pub(super) fn create(directory: &Path, header: Header, records: &[u8]) -> io::Result<Self> {
+    pub(super) fn create(
+        directory: &Path,
+        header: ResumeHeader,
+        records: &[u8],
+    ) -> io::Result<Self> {
         let new = directory.join(NEW_NAME);
         let write = || Self::write(&new, header, records);
         replace_on(&MappedFiles, &new, &directory.join(NAME), Durability::Unsynced, write)
     }
 
-    fn write(path: &Path, header: Header, records: &[u8]) -> io::Result<Self> {
+    fn write(path: &Path, header: ResumeHeader, records: &[u8]) -> io::Result<Self> {
         let file = create_file(path)?;
-        let header = Header { own_inode: disk::inode(&file)?, ..header };
+        let header = ResumeHeader { own_inode: disk::inode(&file)?, ..header };
         let end = (PAGE_BYTES + records.len()) as u64;
-        disk::write_all_at(&file, &Page { header, end, is_void: false }.write(), 0)?;
+        disk::write_all_at(&file, &HeaderPage { header, end, is_void: false }.write(), 0)?;
         disk::write_all_at(&file, records, PAGE_BYTES as u64)?;
         let head = Extent::map(&file, 0, 1)?;
         Ok(Self { file, header, head, end })

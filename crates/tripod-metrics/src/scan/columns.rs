@@ -9,11 +9,11 @@ use tripod_frames::Number;
 
 use super::{FamilyScan, Scan};
 use crate::definition::Definition;
-use crate::samples::{Part, Sample};
+use crate::samples::{Sample, SamplePart};
 use crate::series::SeriesId;
 
 /// A reader that has a column for each number of a series.
-pub(crate) trait Reader {
+pub(crate) trait ColumnReader {
     type Column: Copy;
 
     /// Begins a column; `None` if there is no room for it yet.
@@ -41,7 +41,7 @@ pub(crate) struct Columns<C> {
 #[derive(Debug)]
 struct Known<C> {
     id: SeriesId,
-    columns: Box<[(Part, C)]>,
+    columns: Box<[(SamplePart, C)]>,
 }
 
 impl<C: Copy> Columns<C> {
@@ -50,7 +50,7 @@ impl<C: Copy> Columns<C> {
     }
 
     /// Writes all numbers of a scan, and opens and retires columns as series come and go.
-    pub(crate) fn follow(&mut self, scan: &Scan, reader: &mut impl Reader<Column = C>) {
+    pub(crate) fn follow(&mut self, scan: &Scan, reader: &mut impl ColumnReader<Column = C>) {
         scan.families.iter().for_each(|family| self.follow_family(family, reader));
     }
 
@@ -61,7 +61,7 @@ impl<C: Copy> Columns<C> {
         series.flat_map(|known| known.columns).map(|(_, column)| column)
     }
 
-    fn follow_family(&mut self, family: &FamilyScan, reader: &mut impl Reader<Column = C>) {
+    fn follow_family(&mut self, family: &FamilyScan, reader: &mut impl ColumnReader<Column = C>) {
         let known = self.families.entry(family.set.id()).or_default();
         // Retire ended series first, since a new series may have the same labels now.
         retire_ended(known, family, reader);
@@ -88,7 +88,11 @@ impl<C: Copy> Columns<C> {
 }
 
 /// Retires the columns of each `known` series that is missing from the scan of its family, and forgets that series.
-fn retire_ended<R: Reader>(known: &mut Vec<Known<R::Column>>, family: &FamilyScan, reader: &mut R) {
+fn retire_ended<R: ColumnReader>(
+    known: &mut Vec<Known<R::Column>>,
+    family: &FamilyScan,
+    reader: &mut R,
+) {
     let mut series = family.iter().map(|(id, _)| id).peekable();
     known.retain(|own| {
         while series.next_if(|id| id.position < own.id.position).is_some() {}
@@ -108,7 +112,7 @@ impl<C: Copy> Known<C> {
         family: &Definition,
         labels: &[(String, String)],
         samples: &[Sample],
-        reader: &mut impl Reader<Column = C>,
+        reader: &mut impl ColumnReader<Column = C>,
     ) {
         let mut before = std::mem::take(&mut self.columns).into_vec();
         let column_of =

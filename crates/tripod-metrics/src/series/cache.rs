@@ -16,7 +16,7 @@ use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use self::key::{Key, Remembered};
+use self::key::{LabelKey, Remembered};
 use super::values::OwnedCell;
 
 /// The number of sets in a cache. The hash of the label values selects the set.
@@ -37,7 +37,7 @@ fn flags() -> MutexGuard<'static, Vec<Weak<Busy>>> {
 
 /// A family and its generation.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Family<'a> {
+pub(super) struct FamilyGeneration<'a> {
     pub(super) id: u64,
     pub(super) generation: &'a AtomicU64,
     /// Whether idle series are removed.
@@ -70,13 +70,13 @@ struct CachedSeries {
 /// If the cell is not cached, returns `write` as the error, without having called it.
 #[inline]
 pub(super) fn with_remembered<F: FnOnce(&OwnedCell)>(
-    family: Family<'_>,
+    family: FamilyGeneration<'_>,
     values: &[&str],
     write: F,
 ) -> Result<(), F> {
     let mut write = Some(write);
     thread::with_cache(|cache| {
-        let key = Key::new(cache.seed ^ family.id, values);
+        let key = LabelKey::new(cache.seed ^ family.id, values);
         let Some(entry) = cache.find(family.id, &key, values) else { return };
         if family.removes {
             cache.busy.0.store(true, Ordering::Relaxed);
@@ -103,7 +103,7 @@ pub(super) fn with_remembered<F: FnOnce(&OwnedCell)>(
 pub(super) fn remember(family: u64, generation: u64, values: &[&str], cell: OwnedCell) {
     // The replaced entry is dropped after the borrow of the cache ends.
     let _forgotten = thread::with_own_cache(|cache| {
-        let key = Key::new(cache.seed ^ family, values);
+        let key = LabelKey::new(cache.seed ^ family, values);
         let set = &mut cache.sets[key.hash() as usize % SETS];
         let is_same = |place: &Bucket| place.leads_to(family, &key, values).is_some();
         let place = set.iter().position(|place| place.entry.is_none() || is_same(place));
@@ -151,7 +151,7 @@ impl Cache {
     }
 
     #[inline]
-    fn find(&self, family: u64, key: &Key, values: &[&str]) -> Option<&CachedSeries> {
+    fn find(&self, family: u64, key: &LabelKey, values: &[&str]) -> Option<&CachedSeries> {
         let set = &self.sets[key.hash() as usize % SETS];
         set.iter().find_map(|place| place.leads_to(family, key, values))
     }
@@ -159,7 +159,7 @@ impl Cache {
 
 impl Bucket {
     #[inline]
-    fn leads_to(&self, family: u64, key: &Key, values: &[&str]) -> Option<&CachedSeries> {
+    fn leads_to(&self, family: u64, key: &LabelKey, values: &[&str]) -> Option<&CachedSeries> {
         let entry = self.entry.as_ref().filter(|_| self.hash == key.hash())?;
         (entry.family == family && key.is(&entry.values, values)).then_some(entry)
     }

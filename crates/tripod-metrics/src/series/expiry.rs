@@ -11,7 +11,7 @@ use super::table::{Idle, SeriesTable};
 use super::values::Cell;
 use super::{SeriesSet, cache};
 use crate::cells::Cells;
-use crate::definition::Shape;
+use crate::definition::SeriesType;
 use crate::sync::{AtomicU64, lock, write};
 
 /// The number of series checked before the lock is briefly released, to limit how long a look-up
@@ -117,16 +117,16 @@ impl SeriesSet {
 
 /// A number that changes when something is recorded: the value, or the number of values.
 /// `buckets` is scratch space, so that a scrape does not allocate for each series.
-fn fingerprint(cells: &Cells, shape: &Shape, cell: Cell<'_>, buckets: &mut Vec<u64>) -> u64 {
+fn fingerprint(cells: &Cells, shape: &SeriesType, cell: Cell<'_>, buckets: &mut Vec<u64>) -> u64 {
     let bits: fn(&AtomicU64) -> u64 = |bits| bits.load(Ordering::Relaxed);
     match (cell, shape) {
-        (Cell::Slot(slot), Shape::Classic(bounds)) => {
+        (Cell::Slot(slot), SeriesType::Classic(bounds)) => {
             buckets.clear();
             buckets.resize(bounds.buckets(), 0);
             cells.read_block(slot, buckets);
             buckets.iter().copied().fold(0, u64::wrapping_add)
         }
-        (Cell::Slot(slot), Shape::FloatCounter) => cells.sum_float(slot).to_bits(),
+        (Cell::Slot(slot), SeriesType::FloatCounter) => cells.sum_float(slot).to_bits(),
         (Cell::Slot(slot), _) => cells.sum(slot),
         (Cell::Gauge(gauge), _) => bits(gauge),
         (Cell::Exponential(series), _) => series.read().count(),

@@ -40,7 +40,7 @@ struct Record {
 pub(super) struct SeriesTable {
     hasher: foldhash::fast::RandomState,
     index: HashTable<u32>,
-    records: Pages<Record>,
+    records: PagedVec<Record>,
     texts: Texts,
     cells: Column,
     observers: BTreeMap<u32, Observer>,
@@ -68,7 +68,7 @@ impl SeriesTable {
         Self {
             hasher: foldhash::fast::RandomState::default(),
             index: HashTable::new(),
-            records: Pages::default(),
+            records: PagedVec::default(),
             texts: Texts::default(),
             cells,
             observers: BTreeMap::new(),
@@ -216,20 +216,20 @@ impl SeriesTable {
 
 /// A vector that grows in pages, so that it wastes less than one page.
 #[derive(Debug)]
-pub(super) struct Pages<T> {
+pub(super) struct PagedVec<T> {
     pages: Vec<Vec<T>>,
     len: usize,
 }
 
 const PAGE: usize = 256;
 
-impl<T> Default for Pages<T> {
+impl<T> Default for PagedVec<T> {
     fn default() -> Self {
         Self { pages: Vec::new(), len: 0 }
     }
 }
 
-impl<T> Pages<T> {
+impl<T> PagedVec<T> {
     pub(super) fn push(&mut self, value: T) -> u32 {
         let position = u32::try_from(self.len).expect("there are fewer than 2^32 series");
         if self.len.is_multiple_of(PAGE) {

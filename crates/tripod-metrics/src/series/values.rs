@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::table::Pages;
+use super::table::PagedVec;
 use crate::cells::{BLOCK_HEAD, Block, Cells, Slot};
-use crate::definition::{Definition, Shape};
+use crate::definition::{Definition, SeriesType};
 use crate::exponential::{Distribution, Exponential, Scale, Windows};
 use crate::resume::{KEY_ONLY, KeptFamily};
-use crate::shared::Shared;
+use crate::shared::CollectorState;
 use crate::sync::{Arc, AtomicU64, Mutex, lock};
 
 /// The cells of one series.
@@ -96,8 +96,8 @@ impl WindowedSummary {
 /// The cells of all series of a family, by position.
 #[derive(Debug)]
 pub(super) struct Column {
-    shared: Arc<Shared>,
-    shape: Shape,
+    shared: Arc<CollectorState>,
+    shape: SeriesType,
     stored: Stored,
     /// Records this family's series for the next process. `None` if the collector does not store its values in files.
     kept: Option<KeptFamily>,
@@ -106,22 +106,22 @@ pub(super) struct Column {
 #[derive(Debug)]
 enum Stored {
     /// The first slot of each series, as a raw number.
-    Slots(Pages<u32>),
-    Gauges(Pages<Arc<AtomicU64>>),
-    Exponentials(Pages<Arc<Exponential>>),
-    Summaries(Pages<Arc<WindowedSummary>>),
+    Slots(PagedVec<u32>),
+    Gauges(PagedVec<Arc<AtomicU64>>),
+    Exponentials(PagedVec<Arc<Exponential>>),
+    Summaries(PagedVec<Arc<WindowedSummary>>),
 }
 
 impl Column {
-    pub(super) fn new(shared: Arc<Shared>, definition: &Definition) -> Self {
+    pub(super) fn new(shared: Arc<CollectorState>, definition: &Definition) -> Self {
         let Definition { shape, name, .. } = definition;
         let stored = match shape {
-            Shape::Counter | Shape::FloatCounter | Shape::Classic(_) => {
-                Stored::Slots(Pages::default())
+            SeriesType::Counter | SeriesType::FloatCounter | SeriesType::Classic(_) => {
+                Stored::Slots(PagedVec::default())
             }
-            Shape::Gauge => Stored::Gauges(Pages::default()),
-            Shape::Exponential(_) => Stored::Exponentials(Pages::default()),
-            Shape::Summary(_) => Stored::Summaries(Pages::default()),
+            SeriesType::Gauge => Stored::Gauges(PagedVec::default()),
+            SeriesType::Exponential(_) => Stored::Exponentials(PagedVec::default()),
+            SeriesType::Summary(_) => Stored::Summaries(PagedVec::default()),
         };
         let kept =
             shared.persistent.as_ref().map(|persistent| KeptFamily::new(persistent, name, shape));
@@ -228,30 +228,30 @@ impl Column {
 }
 
 /// The number of slots per series.
-fn width(shape: &Shape) -> usize {
+fn width(shape: &SeriesType) -> usize {
     match shape {
-        Shape::Classic(bounds) => BLOCK_HEAD + bounds.buckets(),
+        SeriesType::Classic(bounds) => BLOCK_HEAD + bounds.buckets(),
         _ => 1,
     }
 }
 
-fn new_slot(shared: &Shared, shape: &Shape) -> Slot {
+fn new_slot(shared: &CollectorState, shape: &SeriesType) -> Slot {
     let slot = shared.cells.allocate(width(shape));
     match shape {
-        Shape::Classic(_) => shared.cells.mark_floats(slot, Block::SUMS),
-        Shape::FloatCounter => shared.cells.mark_floats(slot, std::iter::once(0)),
+        SeriesType::Classic(_) => shared.cells.mark_floats(slot, Block::SUMS),
+        SeriesType::FloatCounter => shared.cells.mark_floats(slot, std::iter::once(0)),
         _ => {}
     }
     slot
 }
 
-fn new_exponential(shared: &Shared, shape: &Shape) -> Arc<Exponential> {
-    let schema = if let Shape::Exponential(schema) = shape { *schema } else { 0 };
+fn new_exponential(shared: &CollectorState, shape: &SeriesType) -> Arc<Exponential> {
+    let schema = if let SeriesType::Exponential(schema) = shape { *schema } else { 0 };
     Arc::new(Exponential::new(Scale::of_schema(schema), Arc::clone(&shared.cells)))
 }
 
-fn new_summary(shared: &Shared, shape: &Shape, now_ms: u64) -> Arc<WindowedSummary> {
-    let windows = if let Shape::Summary(summary) = shape { &summary.windows[..] } else { &[] };
+fn new_summary(shared: &CollectorState, shape: &SeriesType, now_ms: u64) -> Arc<WindowedSummary> {
+    let windows = if let SeriesType::Summary(summary) = shape { &summary.windows[..] } else { &[] };
     let cells = Arc::clone(&shared.cells);
     Arc::new(WindowedSummary::new(cells, windows, now_ms))
 }
@@ -273,11 +273,11 @@ mod tests {
 
     #[test]
     fn a_summary_of_latencies_takes_at_most_eight_kilobytes() {
-        let shape = Shape::Summary(Arc::new(SummaryShape {
+        let shape = SeriesType::Summary(Arc::new(SummaryShape {
             quantiles: DEFAULT_QUANTILES.to_vec(),
             windows: DEFAULT_WINDOWS.to_vec(),
         }));
-        let shared = Shared::new(Box::new(std::time::SystemTime::now), None);
+        let shared = CollectorState::new(Box::new(std::time::SystemTime::now), None);
         let start_ms = shared.now_ms();
         let summary = new_summary(&shared, &shape, start_ms);
         let mut seed = 0x5eed;

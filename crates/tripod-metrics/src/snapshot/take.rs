@@ -3,11 +3,11 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::{Exemplar, FamilySnapshot, HistogramSnapshot, SeriesSnapshot, Value};
-use crate::cells::Sums;
-use crate::definition::Shape;
+use crate::cells::SlotReader;
+use crate::definition::SeriesType;
 use crate::histogram::{exponential_snapshot, read_classic};
 use crate::labels::parse_pairs;
-use crate::reading::Reading;
+use crate::reading::ObserverReading;
 use crate::series::{Cell, SeriesSet, SeriesView, ValueView};
 use crate::summary::summary_snapshot;
 use crate::sync::Ordering;
@@ -19,7 +19,7 @@ pub(crate) fn family(
 ) -> Option<FamilySnapshot> {
     let observed = set.ask_observers();
     let now_ms = set.shared.now_ms();
-    let mut sums = Sums::new(&set.shared.cells);
+    let mut sums = SlotReader::new(&set.shared.cells);
     let mut series = Vec::new();
     let mut from = Some(0);
     while let Some(start) = from {
@@ -52,21 +52,21 @@ fn exemplar_of_counter(set: &SeriesSet, view: &SeriesView<'_>, value: &Value) ->
 /// Reads one series.
 pub(crate) fn value(
     set: &SeriesSet,
-    sums: &mut Sums<'_>,
+    sums: &mut SlotReader<'_>,
     view: &SeriesView<'_>,
     now_ms: u64,
 ) -> Value {
     let shape = &set.definition.shape;
     match (&view.value, shape) {
-        (ValueView::Observed(Reading::Count(count)), _) => Value::Counter(*count),
-        (ValueView::Observed(Reading::Value(value)), Shape::FloatCounter) => {
+        (ValueView::Observed(ObserverReading::Count(count)), _) => Value::Counter(*count),
+        (ValueView::Observed(ObserverReading::Value(value)), SeriesType::FloatCounter) => {
             Value::FloatCounter(*value)
         }
-        (ValueView::Observed(Reading::Value(value)), _) => Value::Gauge(*value),
+        (ValueView::Observed(ObserverReading::Value(value)), _) => Value::Gauge(*value),
         (ValueView::Cell(Cell::Gauge(bits)), _) => {
             Value::Gauge(f64::from_bits(bits.load(Ordering::Relaxed)))
         }
-        (ValueView::Cell(Cell::Slot(slot)), Shape::Classic(bounds)) => {
+        (ValueView::Cell(Cell::Slot(slot)), SeriesType::Classic(bounds)) => {
             let exemplars = set.exemplars.of(view.id.position).into_iter();
             let by_bucket =
                 exemplars.filter_map(|(at, one)| Some((usize::try_from(at).ok()?, one)));
@@ -75,7 +75,7 @@ pub(crate) fn value(
                 ..read_classic(&set.shared, bounds, *slot)
             })
         }
-        (ValueView::Cell(Cell::Slot(slot)), Shape::FloatCounter) => {
+        (ValueView::Cell(Cell::Slot(slot)), SeriesType::FloatCounter) => {
             Value::FloatCounter(f64::from_bits(sums.bits(*slot)))
         }
         (ValueView::Cell(Cell::Slot(slot)), _) => Value::Counter(sums.bits(*slot)),

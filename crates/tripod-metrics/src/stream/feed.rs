@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use tripod_frames::{Encoder, FamilyInfo, Frame, Number};
 
-use crate::samples::{self, Part, Sample};
+use crate::samples::{self, Sample, SamplePart};
 use crate::snapshot::{FamilySnapshot, SeriesSnapshot, Snapshot};
 use crate::wire::unix_ms;
 
@@ -144,7 +144,7 @@ impl Feed {
 fn write_key<'a>(
     key: &mut Vec<u8>,
     name: &str,
-    part: Part,
+    part: SamplePart,
     labels: impl Iterator<Item = (&'a str, &'a str)>,
 ) {
     key.extend_from_slice(&part.label().map_or(0, |(_, value)| value.to_bits()).to_le_bytes());

@@ -45,7 +45,7 @@ record!(Promises { member, born, vote, last, has_forgotten, level });
 
 /// Why a member cannot vote as others do.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Doubt {
+pub(super) enum VoteRestriction {
     /// The member has lost confirmed entries up to this one. It votes only for a candidate whose log reaches this
     /// entry.
     Lacks(LogId),
@@ -134,12 +134,12 @@ impl Confirmed {
         locked(&self.state).promises
     }
 
-    pub(super) fn doubt(&self) -> Option<Doubt> {
+    pub(super) fn doubt(&self) -> Option<VoteRestriction> {
         let State { promises, durable } = *locked(&self.state);
         if promises.has_forgotten {
-            Some(Doubt::Forgotten)
+            Some(VoteRestriction::Forgotten)
         } else {
-            promises.last.filter(|last| Some(*last) > durable).map(Doubt::Lacks)
+            promises.last.filter(|last| Some(*last) > durable).map(VoteRestriction::Lacks)
         }
     }
 

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::machine::LEVEL;
 use super::message::{Message, is_unknown};
 use super::node::{Node, STALE};
-use super::progress::Progress;
+use super::progress::ReplicationProgress;
 use super::{Member, doubt, locked, rooms, roster};
 use crate::codec::record;
 use crate::error::QueueError;
@@ -76,25 +76,25 @@ impl Status {
 
 /// The basic status of a member, which all versions can report.
 #[derive(Debug, Default)]
-pub(super) struct Report {
+pub(super) struct MemberReport {
     commands: u64,
     clock: Timestamp,
     is_full: bool,
     version: Arc<str>,
 }
 
-record!(Report { commands, clock, is_full, version });
+record!(MemberReport { commands, clock, is_full, version });
 
 /// A member's report of its own health. The leader's report also lists the members that are stalled.
 #[derive(Debug, Default)]
 pub(super) struct Health {
-    report: Report,
+    report: MemberReport,
     /// The level of the rules that the member supports, and the level that it has seen all members support.
     levels: (u8, u8),
     trouble: Option<Arc<str>>,
     /// Whether the member has been out of date for too long.
     is_stale: bool,
-    /// See [`Progress::stalled`].
+    /// See [`ReplicationProgress::stalled`].
     stalled: Vec<(u64, u64)>,
 }
 
@@ -111,7 +111,7 @@ struct Contact {
 #[derive(Debug, Default)]
 pub(super) struct Contacts {
     all: Mutex<BTreeMap<u64, Contact>>,
-    progress: Mutex<Progress>,
+    progress: Mutex<ReplicationProgress>,
 }
 
 pub(super) async fn run(node: Arc<Node>) {
@@ -155,7 +155,7 @@ pub(super) async fn measure_silent_members(node: Arc<Node>) {
     let measure_one = async |member: &Member| {
         let ask = async || {
             Message::Report {}
-                .send_within::<Report>(SILENT_MEMBER_TIMEOUT, &node.pace, member)
+                .send_within::<MemberReport>(SILENT_MEMBER_TIMEOUT, &node.pace, member)
                 .await
         };
         // The first call is not timed, because it also waits for a connection and for the end of an outage.
@@ -174,8 +174,8 @@ pub(super) async fn measure_silent_members(node: Arc<Node>) {
     }
 }
 
-pub(super) fn report(node: &Node) -> Report {
-    Report {
+pub(super) fn report(node: &Node) -> MemberReport {
+    MemberReport {
         commands: node.replica.engine.state().applied,
         clock: node.replica.host.watch.read().wall,
         is_full: node.store.is_full(),

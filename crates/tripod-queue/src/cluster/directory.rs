@@ -16,7 +16,7 @@ use super::Member;
 use super::host::Host;
 use super::image::Image;
 use super::machine::ClusterState;
-use super::marks::{Marks, MarksFile};
+use super::marks::{MarksFile, PersistentState};
 use super::ownership::{self, FOLDER, Standing, is_member};
 use super::raft::{LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 use super::remnants::{Findings, Remnants};
@@ -270,7 +270,7 @@ fn forget_promises(host: &Host) -> io::Result<()> {
 
 pub(super) fn prepare(host: &Host) -> io::Result<()> {
     host.disk.create_dir(&host.folder)?;
-    MarksFile::create(host, Marks::default())
+    MarksFile::create(host, PersistentState::default())
 }
 
 /// The index of the first entry of a new cluster. A recovered cluster continues after its old entries instead.
@@ -300,7 +300,7 @@ pub(super) fn found(host: &Host, image: &mut Image, member: &Member) -> io::Resu
     };
     host.disk.create_dir(&host.folder)?;
     image.write(host)?;
-    MarksFile::create(host, Marks { vote: Some(Vote::new(term, id)), purged: first })
+    MarksFile::create(host, PersistentState { vote: Some(Vote::new(term, id)), purged: first })
 }
 
 /// Writes the mark that keeps single queues out of a directory, in one atomic step. Then removes the files that a

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use super::confirmed::Doubt;
+use super::confirmed::VoteRestriction;
 use super::election::vote_without_lease;
 use super::locked;
 use super::message::Message;
@@ -52,8 +52,8 @@ pub(super) async fn account(node: &Node) -> io::Result<LogReport> {
 /// Why this member does not count for the majority, as a phrase.
 pub(super) fn trouble(node: &Node) -> Option<&'static str> {
     Some(match node.store.doubt()? {
-        Doubt::Lacks(_) => "it has lost changes, and waits for a leader that has them",
-        Doubt::Forgotten => {
+        VoteRestriction::Lacks(_) => "it has lost changes, and waits for a leader that has them",
+        VoteRestriction::Forgotten => {
             "its directory is damaged or a copy, so it waits until all members answer"
         }
     })
@@ -63,8 +63,8 @@ pub(super) fn trouble(node: &Node) -> Option<&'static str> {
 pub(super) fn may_support(node: &Node, last: Option<LogId>) -> bool {
     match node.store.doubt() {
         None => true,
-        Some(Doubt::Lacks(owed)) => last >= Some(owed),
-        Some(Doubt::Forgotten) => false,
+        Some(VoteRestriction::Lacks(owed)) => last >= Some(owed),
+        Some(VoteRestriction::Forgotten) => false,
     }
 }
 
@@ -120,7 +120,7 @@ async fn inquire(node: &Node) -> io::Result<()> {
         return Ok(());
     }
     let mut last = owed(&own, &others);
-    if node.store.doubt() != Some(Doubt::Forgotten) {
+    if node.store.doubt() != Some(VoteRestriction::Forgotten) {
         last = last.min(own.owes);
     } else {
         // This member may have voted in any of these terms. A vote for nobody in the highest term keeps it from voting
@@ -156,7 +156,7 @@ pub(super) fn check_leader(
     mut theirs: impl Iterator<Item = LogId>,
 ) -> io::Result<()> {
     let engine = &node.replica.engine;
-    if node.store.doubt() == Some(Doubt::Forgotten) || engine.has_failed() {
+    if node.store.doubt() == Some(VoteRestriction::Forgotten) || engine.has_failed() {
         return Err(io::Error::other("it takes no entries now"));
     }
     let applied = locked(&node.replica.machine).meta.last_log_id;

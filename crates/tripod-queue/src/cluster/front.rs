@@ -13,22 +13,22 @@ use tokio::time::{Instant, timeout};
 use tripod_metrics::Histogram;
 
 use super::leader::Verdict;
-use super::machine::{Operation, Proposal, Ticket};
+use super::machine::{Operation, Proposal, ProposalId};
 use super::message::Message;
 use super::node::{Node, PATIENCE};
 use super::{contacts, locked};
 use crate::codec::Encode;
-use crate::command::Wanted;
+use crate::command::LeaseFilter;
 use crate::error::QueueError;
 use crate::group_commit::GroupCommit;
-use crate::shared::{Answer, Ask, Reply, Request};
+use crate::shared::{Ask, CommandResult, ReplySender, WriterRequest};
 
 /// Once a proposal has this size, further requests wait for the next proposal.
 const PROPOSAL_BYTES: usize = 1 << 20;
 
 struct Caller {
     operation: Operation,
-    reply: Reply,
+    reply: ReplySender,
     /// Whether the caller is a worker that waits if there is no task.
     waits: bool,
     since: Instant,
@@ -36,10 +36,10 @@ struct Caller {
 
 struct Front {
     node: Arc<Node>,
-    operations: mpsc::UnboundedReceiver<(Operation, Reply)>,
+    operations: mpsc::UnboundedReceiver<(Operation, ReplySender)>,
     next: VecDeque<Caller>,
     /// The waiting workers, grouped by the queues and kinds that they ask for, each group in order of arrival.
-    waiting: BTreeMap<Wanted, VecDeque<Caller>>,
+    waiting: BTreeMap<LeaseFilter, VecDeque<Caller>>,
     group_commit: GroupCommit,
     last_number: u64,
 }
@@ -47,7 +47,7 @@ struct Front {
 /// Works until the queue is closed and all requests are answered.
 pub(super) async fn run(
     node: Arc<Node>,
-    operations: mpsc::UnboundedReceiver<(Operation, Reply)>,
+    operations: mpsc::UnboundedReceiver<(Operation, ReplySender)>,
     seconds: Option<Histogram>,
 ) {
     let engine = Arc::clone(&node.replica.engine);
@@ -112,13 +112,13 @@ impl Front {
         }
     }
 
-    fn take(&mut self, request: Request) {
+    fn take(&mut self, request: WriterRequest) {
         let (Ask { action, reply, .. }, waits) = match request {
-            Request::Act(ask) => (ask, false),
-            Request::Lease { ask, waits } => (ask, waits),
+            WriterRequest::Act(ask) => (ask, false),
+            WriterRequest::Lease { ask, waits } => (ask, waits),
             // Nothing to do: a member checks its disk several times a second anyway.
-            Request::LookAtDisk(_) => return,
-            Request::Sync(_) | Request::Release(_) => {
+            WriterRequest::LookAtDisk(_) => return,
+            WriterRequest::Sync(_) | WriterRequest::Release(_) => {
                 unreachable!("only the snapshots of a single queue ask for that")
             }
         };
@@ -196,7 +196,7 @@ impl Front {
         took
     }
 
-    fn answer(&mut self, caller: Caller, answer: Answer) {
+    fn answer(&mut self, caller: Caller, answer: CommandResult) {
         if caller.waits
             && answer.effects.is_empty()
             && let Operation::Act { action } = &caller.operation
@@ -209,12 +209,12 @@ impl Front {
         }
     }
 
-    async fn propose(&mut self, operations: Arc<[u8]>) -> Result<Vec<Answer>, QueueError> {
+    async fn propose(&mut self, operations: Arc<[u8]>) -> Result<Vec<CommandResult>, QueueError> {
         self.last_number += 1;
         let node = &*self.node;
         let member = node.own.id();
         let replica = &node.replica;
-        let ticket = Ticket { session: replica.host.session, number: self.last_number };
+        let ticket = ProposalId { session: replica.host.session, number: self.last_number };
         let last = || locked(&replica.machine).ticket_of(member);
         let mut applied = replica.applied.subscribe();
         let mut may_be_logged = false;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::FOLDER;
-use crate::clock::{SystemWatch, Watch};
+use crate::clock::{ClockSource, SystemWatch};
 use crate::disk::{Disk, RealDisk};
 
 /// How long to wait before a write to a full disk is tried again.
@@ -18,7 +18,7 @@ pub(super) const FULL_PAUSE: Duration = Duration::from_millis(500);
 pub(super) struct Host {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) folder: PathBuf,
-    pub(super) watch: Arc<dyn Watch + Sync>,
+    pub(super) watch: Arc<dyn ClockSource + Sync>,
     /// A random number that distinguishes this process from earlier ones of the same member.
     pub(super) session: u64,
     /// Set in the simulation, which has no threads: returns how long the next piece of blocking work takes.

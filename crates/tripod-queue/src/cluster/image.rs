@@ -31,7 +31,7 @@ pub(super) enum SnapshotSource {
 
 /// A snapshot that is on disk.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Written {
+pub(super) struct StoredSnapshot {
     pub(super) bytes: u64,
     /// The index of the oldest snapshot that is kept.
     pub(super) oldest: u64,
@@ -58,7 +58,7 @@ impl Image {
         Ok(())
     }
 
-    pub(super) fn write(&mut self, host: &Host) -> io::Result<Written> {
+    pub(super) fn write(&mut self, host: &Host) -> io::Result<StoredSnapshot> {
         let frozen = Frozen::new(&self.machine, self.commands, &mut self.table);
         frozen.write(host, false, || self.table.next_block(BLOCK_BYTES))
     }
@@ -83,7 +83,7 @@ impl Frozen {
         host: &Host,
         is_disk_tight: bool,
         tasks: impl FnMut() -> Option<Vec<u8>>,
-    ) -> io::Result<Written> {
+    ) -> io::Result<StoredSnapshot> {
         let mut file = SnapshotWriter::create_on(Arc::clone(&host.disk), &host.folder, self.index)
             .map_err(plain)?;
         let mut bytes = 0;
@@ -91,7 +91,7 @@ impl Frozen {
             bytes += block.len() as u64;
             file.push(&block).map_err(plain)?;
         }
-        Ok(Written { bytes, oldest: file.finish_on_disk(is_disk_tight).map_err(plain)? })
+        Ok(StoredSnapshot { bytes, oldest: file.finish_on_disk(is_disk_tight).map_err(plain)? })
     }
 }
 

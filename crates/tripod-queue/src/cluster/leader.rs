@@ -19,7 +19,7 @@ use crate::clock::JUMP_MIN;
 use crate::codec::variants;
 use crate::command::{Action, Command};
 use crate::task::whole_ms;
-use crate::timekeeper::{Advance, Timekeeper};
+use crate::timekeeper::{ClockAdvance, Timekeeper};
 
 /// How often the time is logged while tasks are leased. The next leader extends leases by all the time since the last
 /// logged time. Also the longest time between two checks for actions that are due.
@@ -134,7 +134,8 @@ impl Leadership {
         let checksum = locked(&replica.machine).checksum;
         let reading = replica.host.watch.read();
         let table = &replica.engine.state().table;
-        let Advance { now, adjusted_at, mut adjustments } = self.timekeeper.advance(reading, table);
+        let ClockAdvance { now, adjusted_at, mut adjustments } =
+            self.timekeeper.advance(reading, table);
         // After a change of leader, the gap in time may be an outage or a difference between clocks. Extend leases by
         // the whole gap, so that they end late, never early.
         if std::mem::take(&mut self.is_new) && now > table.now() {

@@ -13,8 +13,8 @@ use crate::applier::Applier;
 use crate::codec::{Decode, record, variants};
 use crate::command::{Action, Command};
 use crate::effect::{Effect, Refusal};
-use crate::shared::Answer;
-use crate::syncer::Group;
+use crate::shared::CommandResult;
+use crate::syncer::PendingResponses;
 use crate::time::Timestamp;
 
 /// The highest level of the rules (see `Action::level`) that this version knows. A request that an earlier version does
@@ -50,8 +50,8 @@ record!(Round { level, checksum, now, duties, proposals });
 pub(super) struct Proposal {
     pub(super) member: u64,
     /// The member's last proposal that has taken effect.
-    pub(super) after: Ticket,
-    pub(super) ticket: Ticket,
+    pub(super) after: ProposalId,
+    pub(super) ticket: ProposalId,
     /// Encoded [`Operation`]s, one after the other.
     pub(super) operations: Arc<[u8]>,
 }
@@ -60,12 +60,12 @@ record!(Proposal { member, after, ticket, operations });
 
 /// Identifies a proposal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Ticket {
+pub(super) struct ProposalId {
     pub(super) session: u64,
     pub(super) number: u64,
 }
 
-record!(Ticket { session, number });
+record!(ProposalId { session, number });
 
 #[derive(Debug)]
 pub(super) enum Operation {
@@ -112,7 +112,7 @@ pub(super) struct ClusterState {
     pub(super) roster: Vec<Member>,
     pub(super) removed: BTreeSet<u64>,
     /// The last proposal of each member.
-    pub(super) tickets: Vec<(u64, Ticket)>,
+    pub(super) tickets: Vec<(u64, ProposalId)>,
     /// The secrets of open invitations, each with its expiry time.
     pub(super) invitations: Vec<(Arc<[u8]>, Timestamp)>,
     pub(super) settings: Arc<[u8]>,
@@ -122,11 +122,11 @@ record!(ClusterState { meta, checksum, roster, removed, tickets, invitations, se
 
 /// The results of applying an entry, for the callers and subscribers in this process.
 #[derive(Debug, Default)]
-pub(super) struct Outcome {
-    pub(super) news: Group,
+pub(super) struct ApplyOutcome {
+    pub(super) news: PendingResponses,
     /// The time of the leader, if the entry has it.
     pub(super) now: Option<Timestamp>,
-    pub(super) answers: Option<(Ticket, Vec<Answer>)>,
+    pub(super) answers: Option<(ProposalId, Vec<CommandResult>)>,
 }
 
 impl ClusterState {
@@ -139,8 +139,8 @@ impl ClusterState {
         entry: Entry,
         applier: &mut Applier,
         session: u64,
-    ) -> io::Result<Outcome> {
-        let mut outcome = Outcome::default();
+    ) -> io::Result<ApplyOutcome> {
+        let mut outcome = ApplyOutcome::default();
         match entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Membership(members) => {
@@ -185,7 +185,7 @@ impl ClusterState {
         Ok(round)
     }
 
-    pub(super) fn ticket_of(&self, member: u64) -> Ticket {
+    pub(super) fn ticket_of(&self, member: u64) -> ProposalId {
         self.tickets
             .iter()
             .find(|(own, _)| *own == member)
@@ -211,8 +211,8 @@ impl ClusterState {
         &mut self,
         now: Timestamp,
         mut operations: &[u8],
-        mut act: impl FnMut(Vec<Action>) -> Vec<Answer>,
-    ) -> io::Result<Vec<Answer>> {
+        mut act: impl FnMut(Vec<Action>) -> Vec<CommandResult>,
+    ) -> io::Result<Vec<CommandResult>> {
         let mut answers = Vec::new();
         let mut actions = Vec::new();
         while !operations.is_empty() {
@@ -240,7 +240,7 @@ impl ClusterState {
                 }
             };
             answers.extend(act(std::mem::take(&mut actions)));
-            answers.push(Answer {
+            answers.push(CommandResult {
                 effects: vec![done.map_or_else(Effect::Refused, |()| Effect::Set)],
                 grant: None,
             });
@@ -305,7 +305,7 @@ impl ClusterState {
     }
 
     /// Adds effects to the checksum, without their texts, which a new version may word differently.
-    fn count(&mut self, answers: &[Answer]) {
+    fn count(&mut self, answers: &[CommandResult]) {
         for effect in answers.iter().flat_map(|answer| &answer.effects) {
             let what = match effect {
                 Effect::Done(_, state) | Effect::Moved(_, state) => *state as u64,

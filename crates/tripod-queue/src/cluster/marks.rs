@@ -44,20 +44,20 @@ impl Slot {
 
 /// The state that a member must keep across restarts, besides its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Marks {
+pub(super) struct PersistentState {
     pub(super) vote: Option<Vote>,
     /// The entries up to this one are no longer part of the log.
     pub(super) purged: Option<LogId>,
 }
 
-record!(Marks { vote, purged });
+record!(PersistentState { vote, purged });
 
 #[derive(Clone, Debug)]
 pub(super) struct MarksFile(Arc<dyn DiskFile>);
 
 impl MarksFile {
     /// Creates the file, or replaces it as a whole.
-    pub(super) fn create(host: &Host, marks: Marks) -> io::Result<()> {
+    pub(super) fn create(host: &Host, marks: PersistentState) -> io::Result<()> {
         let unfinished = host.folder.join("marks.tmp");
         let file = host.disk.create(&unfinished)?;
         let write = || {
@@ -69,7 +69,7 @@ impl MarksFile {
             .map(drop)
     }
 
-    pub(super) fn open(host: &Host) -> io::Result<(Self, Marks)> {
+    pub(super) fn open(host: &Host) -> io::Result<(Self, PersistentState)> {
         let path = host.folder.join(NAME);
         let lost = |error: io::Error| {
             io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display()))
@@ -87,11 +87,11 @@ impl MarksFile {
     /// `None` if it is damaged or gone.
     pub(super) fn peek(host: &Host) -> Option<(Option<LogId>, bool)> {
         let file = Self(host.disk.open_to_read(&host.folder.join(NAME)).ok()?.into());
-        let marks: Marks = COPIES.into_iter().find_map(|slot| slot.read(&*file.0))?;
+        let marks: PersistentState = COPIES.into_iter().find_map(|slot| slot.read(&*file.0))?;
         Some((marks.purged.max(file.committed()), file.has_confirmed()))
     }
 
-    pub(super) fn save(&self, marks: Marks) -> io::Result<()> {
+    pub(super) fn save(&self, marks: PersistentState) -> io::Result<()> {
         COPIES
             .into_iter()
             .try_for_each(|slot| slot.write(&*self.0, &marks).and_then(|()| self.sync()))

@@ -9,7 +9,7 @@ use openraft::raft::{AppendError, TransferLeaderRequest};
 use super::image::{Image, SnapshotSource};
 use super::machine::Proposal;
 use super::node::{Node, STALE};
-use super::pace::Pace;
+use super::pace::ElectionTiming;
 use super::raft::{AppendRequest, LogId, Snapshot, Vote, VoteRequest, bytes_of, parse, weight};
 use super::{Member, contacts, doubt, election, leader, locked, reads};
 use crate::codec::{Decode, Encode, variants};
@@ -120,14 +120,18 @@ impl Message {
         }
     }
 
-    pub(super) async fn send<T: Decode>(&self, pace: &Pace, to: &Member) -> io::Result<T> {
+    pub(super) async fn send<T: Decode>(
+        &self,
+        pace: &ElectionTiming,
+        to: &Member,
+    ) -> io::Result<T> {
         self.send_within(self.patience(), pace, to).await
     }
 
     pub(super) async fn send_within<T: Decode>(
         &self,
         time: Duration,
-        pace: &Pace,
+        pace: &ElectionTiming,
         to: &Member,
     ) -> io::Result<T> {
         let mut bytes = vec![VERSION];

@@ -14,14 +14,14 @@ use super::Member;
 use super::doubt::CONTRADICTED;
 use super::image::{self, SnapshotSource};
 use super::message::{Appended, Message};
-use super::pace::Pace;
+use super::pace::ElectionTiming;
 use super::raft::{AppendRequest, Snapshot, Types, Vote, VoteRequest, VoteResponse};
 use super::replica::Replica;
 use crate::codec::Decode;
 
 #[derive(Clone, Debug)]
 pub(super) struct Network {
-    pub(super) pace: Arc<Pace>,
+    pub(super) pace: Arc<ElectionTiming>,
     pub(super) replica: Arc<Replica>,
 }
 

@@ -16,7 +16,7 @@ use super::host::Host;
 use super::machine::Operation;
 use super::message::{self, Incoming, Message};
 use super::network::Network;
-use super::pace::Pace;
+use super::pace::ElectionTiming;
 use super::raft::{self, LogId, Membership, Raft, StoredMembership, Types, parse};
 use super::reads::{self, Reads};
 use super::replica::Replica;
@@ -26,7 +26,7 @@ use super::{Member, Transport, doubt, front, leader, locked, roster, salvage};
 use crate::codec::Decode;
 use crate::command::Action;
 use crate::effect::Effect;
-use crate::shared::{PANICKED, Reply};
+use crate::shared::{PANICKED, ReplySender};
 use crate::telemetry::Telemetry;
 use crate::{DurableQueueBuilder, OpenError, QueueError};
 
@@ -54,7 +54,7 @@ pub(super) struct Node {
     /// The list of members to use while this member's log has no reliable one. It comes from the admission, from the
     /// last run, or from another member.
     remembered: Mutex<Arc<StoredMembership>>,
-    pub(super) pace: Arc<Pace>,
+    pub(super) pace: Arc<ElectionTiming>,
     pub(super) elections: Elections,
     pub(super) raft: Raft,
     pub(super) store: Arc<Store>,
@@ -64,7 +64,7 @@ pub(super) struct Node {
     pub(super) rooms: Rooms,
     pub(super) incoming: Mutex<Incoming>,
     pub(super) proposals: mpsc::UnboundedSender<leader::Waiting>,
-    operations: mpsc::UnboundedSender<(Operation, Reply)>,
+    operations: mpsc::UnboundedSender<(Operation, ReplySender)>,
 }
 
 impl Node {
@@ -76,11 +76,11 @@ impl Node {
         peers: Vec<Member>,
         transport: Arc<dyn Transport>,
     ) -> Result<(Arc<Self>, impl Future<Output = ()> + use<>), OpenError> {
-        let salvage::Opened { store, image, members } =
+        let salvage::OpenedMember { store, image, members } =
             salvage::open(&host, &settings.log, own.id()).map_err(OpenError::Member)?;
         let election_timeout = settings.election_timeout;
         let delays = Arc::clone(&store.delays);
-        let pace = Arc::new(Pace { transport, election_timeout, delays });
+        let pace = Arc::new(ElectionTiming { transport, election_timeout, delays });
         let replica = Arc::new(Replica::new(host, image, settings.memory_bytes_max));
         replica.engine.member.get_or_init(|| Arc::clone(&own.name));
         let network = Network { pace: Arc::clone(&pace), replica: Arc::clone(&replica) };

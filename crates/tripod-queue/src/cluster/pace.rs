@@ -63,14 +63,14 @@ impl Delays {
 }
 
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct ElectionTiming {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) election_timeout: Duration,
     /// The recent delays of this member's syncs and of its calls to other members.
     pub(super) delays: Arc<Delays>,
 }
 
-impl Pace {
+impl ElectionTiming {
     /// The silence after which a leader counts as gone. It includes recent delays, since the leader may be waiting for
     /// this member's last answer.
     pub(super) fn silence(&self) -> Duration {

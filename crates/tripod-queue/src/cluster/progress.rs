@@ -12,9 +12,9 @@ use super::pace::CROWDED_MAX;
 
 /// For each member that lacks entries: how many entries it has, and since when that number is unchanged.
 #[derive(Debug, Default)]
-pub(super) struct Progress(BTreeMap<u64, (u64, Instant)>);
+pub(super) struct ReplicationProgress(BTreeMap<u64, (u64, Instant)>);
 
-impl Progress {
+impl ReplicationProgress {
     /// The members that have made no progress for too long, each with the seconds since its last progress. Empty unless
     /// this member leads.
     pub(super) fn stalled(&mut self, node: &Node) -> Vec<(u64, u64)> {

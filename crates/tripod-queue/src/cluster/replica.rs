@@ -14,12 +14,12 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, Semaphore, watch};
 use tokio::time::Instant;
 
 use super::host::{FULL_PAUSE, Host};
-use super::image::{self, Frozen, Image, SnapshotSource, Written};
+use super::image::{self, Frozen, Image, SnapshotSource, StoredSnapshot};
 use super::locked;
-use super::machine::{ClusterState, Ticket};
+use super::machine::{ClusterState, ProposalId};
 use super::raft::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, weight};
 use crate::applier::Applier;
-use crate::shared::{Answer, Engine};
+use crate::shared::{CommandResult, Engine};
 use crate::snapshot_thread::BLOCK_BYTES;
 use crate::time::Timestamp;
 
@@ -41,12 +41,12 @@ pub(super) struct Replica {
     pub(super) applied: watch::Sender<u64>,
     pub(super) gaps: watch::Sender<()>,
     /// The results of this process's last proposal.
-    pub(super) answers: Mutex<Option<(Ticket, Vec<Answer>)>>,
+    pub(super) answers: Mutex<Option<(ProposalId, Vec<CommandResult>)>>,
     /// The time of the last round, and when it was applied.
     time: Mutex<(Timestamp, Instant)>,
     /// Held while a snapshot is written.
     writing: Arc<AsyncMutex<()>>,
-    snapshot: Mutex<(SnapshotMeta, Written)>,
+    snapshot: Mutex<(SnapshotMeta, StoredSnapshot)>,
     /// The size of the entries since the last snapshot began.
     logged_bytes: AtomicU64,
 }
@@ -67,7 +67,7 @@ impl Replica {
             answers: Mutex::default(),
             time,
             writing: Arc::default(),
-            snapshot: Mutex::new((machine.meta.clone(), Written { bytes, oldest: 0 })),
+            snapshot: Mutex::new((machine.meta.clone(), StoredSnapshot { bytes, oldest: 0 })),
             machine: Mutex::new(machine),
             logged_bytes: AtomicU64::new(0),
         }

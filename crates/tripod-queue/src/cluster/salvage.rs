@@ -12,21 +12,21 @@ use openraft::LogIdOptionExt;
 use super::confirmed::{Confirmed, ConfirmedFile, Promises};
 use super::host::Host;
 use super::image::{self, Image};
-use super::marks::{Marks, MarksFile};
+use super::marks::{MarksFile, PersistentState};
 use super::raft::{LogId, NOBODY, StoredMembership, Vote};
 use super::store::{self, Store, plain};
 use crate::log::{self, Log, LogError, LogOptions, SegmentLog};
 use crate::snapshot;
 
 #[derive(Debug)]
-pub(super) struct Opened {
+pub(super) struct OpenedMember {
     pub(super) store: Arc<Store>,
     pub(super) image: Image,
     /// The list of members from this member's last run.
     pub(super) members: Option<StoredMembership>,
 }
 
-pub(super) fn open(host: &Host, options: &LogOptions, member: u64) -> io::Result<Opened> {
+pub(super) fn open(host: &Host, options: &LogOptions, member: u64) -> io::Result<OpenedMember> {
     let marked = read_marks(host)?;
     let found = ConfirmedFile::read(host, member)?;
     if found.is_copy {
@@ -52,14 +52,14 @@ pub(super) fn open(host: &Host, options: &LogOptions, member: u64) -> io::Result
     let purged = marked.as_ref().map(|(_, marks)| marks.purged);
     let purged = purged.filter(|own| *own <= base && log.first() <= own.next_index() + 1);
     let votes = [confirmed.promises().vote, last.map(|id| Vote::new(id.leader_id.term, NOBODY))];
-    let marks = Marks { vote: latest(votes), purged: purged.unwrap_or(base) };
+    let marks = PersistentState { vote: latest(votes), purged: purged.unwrap_or(base) };
     let file = write_marks(host, marked, marks)?;
     confirmed.reach(last)?;
     let store = Store::new(host, options, log, (file, marks), confirmed);
-    Ok(Opened { store, image, members: found.members })
+    Ok(OpenedMember { store, image, members: found.members })
 }
 
-fn read_marks(host: &Host) -> io::Result<Option<(MarksFile, Marks)>> {
+fn read_marks(host: &Host) -> io::Result<Option<(MarksFile, PersistentState)>> {
     use io::ErrorKind::{InvalidData, NotFound};
     match MarksFile::open(host) {
         Err(error) if matches!(error.kind(), InvalidData | NotFound) => {
@@ -70,7 +70,11 @@ fn read_marks(host: &Host) -> io::Result<Option<(MarksFile, Marks)>> {
     }
 }
 
-fn write_marks(host: &Host, old: Option<(MarksFile, Marks)>, new: Marks) -> io::Result<MarksFile> {
+fn write_marks(
+    host: &Host,
+    old: Option<(MarksFile, PersistentState)>,
+    new: PersistentState,
+) -> io::Result<MarksFile> {
     let (file, old) = match old {
         Some(old) => old,
         None => MarksFile::create(host, new).and_then(|()| MarksFile::open(host))?,
@@ -83,7 +87,11 @@ fn write_marks(host: &Host, old: Option<(MarksFile, Marks)>, new: Marks) -> io::
 }
 
 /// Combines the files `marks` and `confirmed`, taking the later vote and the later entry.
-fn promises(marked: Option<&(MarksFile, Marks)>, found: &ConfirmedFile, member: u64) -> Promises {
+fn promises(
+    marked: Option<&(MarksFile, PersistentState)>,
+    found: &ConfirmedFile,
+    member: u64,
+) -> Promises {
     let is_first_start = !found.exists && marked.is_some_and(|(file, _)| !file.has_confirmed());
     let noted = found.promises.unwrap_or(Promises {
         member,

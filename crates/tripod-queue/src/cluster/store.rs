@@ -17,10 +17,10 @@ use openraft::{LogIdOptionExt, LogState, RaftLogReader};
 use tokio::sync::{Mutex as AsyncMutex, mpsc};
 use tokio::time::Instant;
 
-use super::confirmed::{Confirmed, Doubt, Promises};
+use super::confirmed::{Confirmed, Promises, VoteRestriction};
 use super::host::{FULL_PAUSE, Host};
 use super::locked;
-use super::marks::{Marks, MarksFile};
+use super::marks::{MarksFile, PersistentState};
 use super::pace::Delays;
 use super::raft::{Entry, LogId, StoredMembership, Types, Vote, parse, weight};
 use crate::codec::Encode;
@@ -35,7 +35,7 @@ pub(super) struct Store {
     host: Host,
     log: Arc<AsyncMutex<SegmentLog>>,
     file: MarksFile,
-    marks: Mutex<Marks>,
+    marks: Mutex<PersistentState>,
     pub(super) confirmed: Arc<Confirmed>,
     /// The contents of the files `marks` and `confirmed` at their last sync.
     synced: Mutex<Option<(Option<LogId>, Promises)>>,
@@ -94,7 +94,7 @@ impl Store {
         host: &Host,
         options: &LogOptions,
         log: SegmentLog,
-        (file, marks): (MarksFile, Marks),
+        (file, marks): (MarksFile, PersistentState),
         confirmed: Confirmed,
     ) -> Arc<Self> {
         let confirmed = Arc::new(confirmed);
@@ -122,7 +122,7 @@ impl Store {
         locked(&self.marks).vote
     }
 
-    pub(super) fn doubt(&self) -> Option<Doubt> {
+    pub(super) fn doubt(&self) -> Option<VoteRestriction> {
         self.confirmed.doubt()
     }
 
@@ -209,7 +209,7 @@ impl Store {
         self.syncs.send(flush).map_err(|_| io::Error::other("the log has failed"))
     }
 
-    async fn mark(&self, change: impl FnOnce(&mut Marks)) -> io::Result<()> {
+    async fn mark(&self, change: impl FnOnce(&mut PersistentState)) -> io::Result<()> {
         // `openraft` takes a saved vote to mean that all entries before it are durable.
         self.settle().await?;
         let file = self.file.clone();

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 #[cfg(test)]
 use fastrand::Rng;
 
-use super::{Disk, DiskFile, Lock, LockError};
+use super::{Disk, DiskFile, FileLock, LockError};
 
 const SECTOR_BYTES: usize = 512;
 
@@ -297,8 +297,8 @@ impl Disk for SimulatedDisk {
         Ok(())
     }
 
-    fn lock(&self, _path: &Path) -> Result<Lock, LockError> {
-        self.changing().map(|_| Lock::none()).map_err(LockError::Io)
+    fn lock(&self, _path: &Path) -> Result<FileLock, LockError> {
+        self.changing().map(|_| FileLock::none()).map_err(LockError::Io)
     }
 }
 

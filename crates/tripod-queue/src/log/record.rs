@@ -25,7 +25,7 @@ const MARK: u32 = u32::MAX;
 
 /// Identifies the records of one segment, so that old records in a reused file are not mistaken for new ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Key {
+pub(super) struct SegmentKey {
     /// Increases with each opening and each truncation, so that old records never match.
     pub(super) epoch: u64,
     /// A random number that is part of each header's checksum, so that bytes inside an entry cannot pass for a record.
@@ -34,7 +34,7 @@ pub(super) struct Key {
 
 /// The header of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Header {
+pub(super) struct RecordHeader {
     body_crc: u32,
     length: u32,
     /// The number of entries directly before this one that were not yet durable.
@@ -42,7 +42,7 @@ pub(super) struct Header {
     pub(super) index: u64,
 }
 
-impl Header {
+impl RecordHeader {
     /// Creates an end mark. It says that the log ends before `index`, and that all but the last `pending` entries are
     /// durable.
     pub(super) fn mark(index: u64, pending: u32) -> Self {
@@ -68,14 +68,14 @@ impl Header {
         cfg!(fuzzing) || self.body_crc == crc32c::crc32c(body)
     }
 
-    pub(super) fn write(&self, key: Key, bytes: &mut [u8; HEADER_BYTES]) {
+    pub(super) fn write(&self, key: SegmentKey, bytes: &mut [u8; HEADER_BYTES]) {
         bytes[4..8].copy_from_slice(&self.body_crc.to_le_bytes());
         bytes[8..12].copy_from_slice(&self.length.to_le_bytes());
         seal(bytes, key, self.index, self.pending);
     }
 
     /// Reads a header that belongs to `key`; `None` if the bytes are not such a header.
-    pub(super) fn read(bytes: &[u8; HEADER_BYTES], key: Key) -> Option<Self> {
+    pub(super) fn read(bytes: &[u8; HEADER_BYTES], key: SegmentKey) -> Option<Self> {
         if u64_at(bytes, EPOCH_OFFSET) != key.epoch {
             return None;
         }
@@ -108,7 +108,7 @@ pub(super) fn described_bytes(record: &[u8]) -> usize {
 }
 
 /// Writes the rest of the header: the position of the record.
-pub(super) fn seal(header: &mut [u8; HEADER_BYTES], key: Key, index: u64, pending: u32) {
+pub(super) fn seal(header: &mut [u8; HEADER_BYTES], key: SegmentKey, index: u64, pending: u32) {
     header[12..16].copy_from_slice(&pending.to_le_bytes());
     header[16..24].copy_from_slice(&index.to_le_bytes());
     header[EPOCH_OFFSET..].copy_from_slice(&key.epoch.to_le_bytes());
@@ -116,7 +116,7 @@ pub(super) fn seal(header: &mut [u8; HEADER_BYTES], key: Key, index: u64, pendin
     header[..4].copy_from_slice(&checksum.to_le_bytes());
 }
 
-fn checksum(header: &[u8; HEADER_BYTES], key: Key) -> u32 {
+fn checksum(header: &[u8; HEADER_BYTES], key: SegmentKey) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&header[4..]), &key.salt.to_le_bytes())
 }
 

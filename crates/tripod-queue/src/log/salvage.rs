@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::record::{Key, u64_at};
+use super::record::{SegmentKey, u64_at};
 use super::scan::scan;
 use super::segment::{self, RECORDS_START, Records};
 use super::{Damage, LogError, Visit};
@@ -35,7 +35,7 @@ pub(crate) fn salvage_file(disk: &dyn Disk, path: &Path, visit: Visit<'_>) -> Re
     let file = disk.open_to_read(path)?;
     let mut header = [0; 40];
     file.read_at(&mut header, 0)?;
-    let key = Key { epoch: u64_at(&header, 24), salt: u64_at(&header, 32) };
+    let key = SegmentKey { epoch: u64_at(&header, 24), salt: u64_at(&header, 32) };
     let mut records = Records::new(file, key, RECORDS_START, 0)?;
     while key.epoch > 0 && records.find()?.is_some() {
         let before = records.offset;

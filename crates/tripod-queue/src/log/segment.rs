@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 
 use memchr::memmem;
 
-use super::record::{self, HEADER_BYTES, Key, u32_at, u64_at};
+use super::record::{self, HEADER_BYTES, SegmentKey, u32_at, u64_at};
 use super::{INDEX_MAX, LogError};
 use crate::disk::{Disk, DiskFile};
 
@@ -48,7 +48,7 @@ pub(super) struct SegmentHeader {
     pub(super) first: u64,
     /// Whether the log begins here, regardless of earlier segments.
     pub(super) is_start: bool,
-    pub(super) key: Key,
+    pub(super) key: SegmentKey,
 }
 
 /// Why a header could not be read.
@@ -63,7 +63,7 @@ impl SegmentHeader {
     /// Describes a segment that begins with entry `first`.
     pub(super) fn new(first: u64, epoch: u64) -> Self {
         let salt = RandomState::new().hash_one(epoch);
-        Self { first, is_start: false, key: Key { epoch, salt } }
+        Self { first, is_start: false, key: SegmentKey { epoch, salt } }
     }
 
     pub(super) fn encode(&self) -> [u8; SEGMENT_HEADER_BYTES] {
@@ -95,7 +95,7 @@ impl SegmentHeader {
         if version > VERSION {
             return Err(NoHeader::Newer(version));
         }
-        let key = Key { epoch: u64_at(header, 24), salt: u64_at(header, 32) };
+        let key = SegmentKey { epoch: u64_at(header, 24), salt: u64_at(header, 32) };
         if key.epoch > INDEX_MAX {
             return Err(NoHeader::Damaged);
         }
@@ -115,7 +115,7 @@ impl SegmentHeader {
 #[cfg(feature = "cluster")]
 pub(crate) fn member_mark(directory: &Path) -> (PathBuf, [u8; SEGMENT_HEADER_BYTES]) {
     let mut bytes =
-        SegmentHeader { first: 1, is_start: true, key: Key { epoch: 0, salt: 0 } }.encode();
+        SegmentHeader { first: 1, is_start: true, key: SegmentKey { epoch: 0, salt: 0 } }.encode();
     bytes[8..10].copy_from_slice(&2_u16.to_le_bytes());
     let checksum = checksum(&bytes);
     bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
@@ -146,7 +146,7 @@ pub(super) fn first_of(name: &str) -> Option<u64> {
 pub(super) struct Records {
     file: Box<dyn DiskFile>,
     pub(super) file_bytes: u64,
-    key: Key,
+    key: SegmentKey,
     /// The offset and the required index of the next record.
     pub(super) offset: u64,
     pub(super) index: u64,
@@ -167,7 +167,7 @@ impl Records {
     /// Reads the records of `file` from `offset` on, where entry `index` should begin.
     pub(super) fn new(
         file: Box<dyn DiskFile>,
-        key: Key,
+        key: SegmentKey,
         offset: u64,
         index: u64,
     ) -> io::Result<Self> {
@@ -198,17 +198,17 @@ impl Records {
     }
 
     /// Reads a matching record header at the current position.
-    pub(super) fn header(&mut self) -> io::Result<Option<record::Header>> {
+    pub(super) fn header(&mut self) -> io::Result<Option<record::RecordHeader>> {
         if !self.fill(HEADER_BYTES)? {
             return Ok(None);
         }
         let bytes = self.buffer[self.start..].first_chunk();
-        Ok(bytes.and_then(|bytes| record::Header::read(bytes, self.key)))
+        Ok(bytes.and_then(|bytes| record::RecordHeader::read(bytes, self.key)))
     }
 
     /// Advances to the next position with a valid header of this segment, and continues with its
     /// index. Returns `None` if there is none.
-    pub(super) fn find(&mut self) -> io::Result<Option<record::Header>> {
+    pub(super) fn find(&mut self) -> io::Result<Option<record::RecordHeader>> {
         let epoch = memmem::Finder::new(&self.key.epoch.to_le_bytes()).into_owned();
         while self.fill(HEADER_BYTES)? {
             // Search for the bytes of the epoch first, which rules out nearly all positions.

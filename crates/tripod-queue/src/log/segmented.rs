@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::preallocated::PreallocatedFiles;
-use super::record::{HEADER_BYTES, Header};
+use super::record::{HEADER_BYTES, RecordHeader};
 use super::scan::{Scan, Segment, scan};
 use super::segment::{self, RECORDS_START, Records, SegmentHeader};
-use super::syncing::{Progress, Syncing};
+use super::syncing::{SyncProgress, Syncing};
 use super::{Batch, Damage, Log, LogError, Visit, pending};
-use crate::disk::{Disk, DiskFile, Lock, LockError, RealDisk};
-use crate::room::{DiskNeed, Files, Room, Space};
+use crate::disk::{Disk, DiskFile, FileLock, LockError, RealDisk};
+use crate::room::{DiskFacts, DiskNeed, Files, Room};
 use crate::snapshot;
 
 /// The file that is locked while a log is open.
@@ -70,9 +70,9 @@ pub struct SegmentLog {
     /// The epoch of the active segment, or of the next one after an opening or a truncation.
     epoch: u64,
     next: u64,
-    progress: Arc<Progress>,
+    progress: Arc<SyncProgress>,
     /// The lock on the directory. It is the last field, so that it is released after all writes.
-    _lock: Lock,
+    _lock: FileLock,
 }
 
 impl SegmentLog {
@@ -111,7 +111,7 @@ impl SegmentLog {
         directory: &Path,
         options: LogOptions,
         in_background: bool,
-        lock: Lock,
+        lock: FileLock,
         found: Scan,
     ) -> Result<Self, LogError> {
         // Round down to a power of two, so that the segment size stays the same if the reported size of the disk varies
@@ -130,7 +130,7 @@ impl SegmentLog {
             preallocated,
             epoch: found.epoch + 1,
             next: found.next,
-            progress: Arc::new(Progress::new(directory, found.next)),
+            progress: Arc::new(SyncProgress::new(directory, found.next)),
             _lock: lock,
         })
     }
@@ -198,7 +198,7 @@ impl SegmentLog {
 
     /// Measures what the disk has room for. If space is tight, removes all spare segments but one.
     pub(crate) fn room(&mut self, need: DiskNeed) -> Room {
-        let space = Space {
+        let space = DiskFacts {
             has_spare: self.preallocated.has_spare(),
             disk: self.disk.capacity(&self.directory),
             segment_bytes: self.preallocated.segment_bytes(),
@@ -358,7 +358,7 @@ impl SegmentLog {
         let file = self.active.as_ref()?;
         let last = self.segments.last()?;
         let mut mark = [0; HEADER_BYTES];
-        Header::mark(self.next, pending(self.next, self.progress.durable()))
+        RecordHeader::mark(self.next, pending(self.next, self.progress.durable()))
             .write(last.header.key, &mut mark);
         file.write_at(&mark, last.end).ok()
     }
@@ -374,7 +374,7 @@ impl Drop for SegmentLog {
 }
 
 /// Locks a directory for this process, and creates it if necessary.
-pub(crate) fn lock(disk: &dyn Disk, directory: &Path) -> Result<Lock, LogError> {
+pub(crate) fn lock(disk: &dyn Disk, directory: &Path) -> Result<FileLock, LogError> {
     let denied = |error: io::Error| {
         let text = format!("cannot write to the log's directory {}: {error}", directory.display());
         LogError::Io(io::Error::new(error.kind(), text))

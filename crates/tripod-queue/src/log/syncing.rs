@@ -10,7 +10,7 @@ use crate::disk::DiskFile;
 
 /// The state shared by a log and the threads that sync it.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(super) struct SyncProgress {
     directory: PathBuf,
     /// All entries before this index are durable. It orders no other memory, so all accesses are Relaxed.
     durable: AtomicU64,
@@ -21,7 +21,7 @@ pub(super) struct Progress {
     sync: Mutex<()>,
 }
 
-impl Progress {
+impl SyncProgress {
     pub(super) fn new(directory: &Path, durable: u64) -> Self {
         let directory = directory.to_path_buf();
         let failure = OnceLock::new();
@@ -65,12 +65,12 @@ pub struct Syncing(Option<Part>);
 #[derive(Debug)]
 struct Part {
     file: Arc<dyn DiskFile>,
-    progress: Arc<Progress>,
+    progress: Arc<SyncProgress>,
     next: u64,
 }
 
 impl Syncing {
-    pub(super) fn new(file: Arc<dyn DiskFile>, progress: Arc<Progress>, next: u64) -> Self {
+    pub(super) fn new(file: Arc<dyn DiskFile>, progress: Arc<SyncProgress>, next: u64) -> Self {
         Self(Some(Part { file, progress, next }))
     }
 

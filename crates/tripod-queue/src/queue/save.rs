@@ -6,7 +6,7 @@ use super::{BATCH_BYTES_MAX, DurableQueue, NAME_BYTES_MAX, limit};
 use crate::command::{Action, Claim};
 use crate::effect::Refusal;
 use crate::error::QueueError;
-use crate::step::{AfterSave, Group};
+use crate::step::{AfterSave, StepChildren};
 use crate::table::{TASK_BYTES, TEXT_BYTES};
 use crate::task::{TaskId, TaskState};
 
@@ -85,7 +85,7 @@ impl DurableQueue {
     fn check_children(
         &self,
         id: TaskId,
-        groups: &[Group],
+        groups: &[StepChildren],
         mut bytes: usize,
     ) -> Result<(), QueueError> {
         let inherited_bytes = self.task(id).map_or(0, |parent| {

@@ -13,7 +13,7 @@ use std::task::{Context, Waker};
 
 use super::*;
 use crate::Priority;
-use crate::clock::Reading;
+use crate::clock::BothClocks;
 use crate::disk::simulated::{Faults, SimulatedDisk};
 use crate::log::{Batch, Log, LogError};
 use crate::room::{DiskNeed, Room};
@@ -150,11 +150,11 @@ async fn the_time_in_which_the_log_takes_nothing_does_not_count_against_leases()
     /// Both clocks are ahead by so many seconds.
     struct Hurried(Arc<AtomicU64>, SystemWatch);
 
-    impl Watch for Hurried {
-        fn read(&self) -> Reading {
+    impl ClockSource for Hurried {
+        fn read(&self) -> BothClocks {
             let real = self.1.read();
             let ahead = Duration::from_secs(self.0.load(SeqCst));
-            Reading { wall: real.wall + ahead, steady: real.steady + ahead }
+            BothClocks { wall: real.wall + ahead, steady: real.steady + ahead }
         }
     }
 

@@ -7,9 +7,9 @@ use super::Table;
 use super::record::{ColdFields, Task};
 use crate::command::Schedule;
 use crate::effect::{Effect, Refusal};
-use crate::marks::Marks;
 use crate::numbered_key::NumberedKey;
 use crate::task::{After, NewTask, TaskId, TaskState, Unique};
+use crate::task_flags::TaskFlags;
 use crate::time::Timestamp;
 
 impl Table {
@@ -129,7 +129,7 @@ impl Table {
         let is_blocked = cold.as_ref().is_some_and(|cold| !cold.waits_for.is_empty());
         let mut marks = new.extension.marks;
         let is_delayed = new.delay_ms > 0 && due == self.now.plus_ms(new.delay_ms);
-        marks.set(Marks::DELAYED, is_delayed && self.remarks.is_some());
+        marks.set(TaskFlags::DELAYED, is_delayed && self.remarks.is_some());
         let mut task = Task {
             queue,
             marks,

@@ -10,7 +10,7 @@ use super::Table;
 use super::record::Task;
 use crate::codec::record;
 use crate::effect::{Effect, Refusal};
-use crate::step::{Group, Step, StepContent};
+use crate::step::{Step, StepChildren, StepContent};
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
@@ -20,7 +20,7 @@ const DEPTH_MAX: u32 = 100;
 
 /// The fields of a task that has steps or a parent, or has slept.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Family {
+pub(super) struct FlowFields {
     pub(super) parent: Option<TaskId>,
     /// The number of the task's ancestors.
     depth: u32,
@@ -34,14 +34,14 @@ pub(super) struct Family {
     pub(super) slept_at: Timestamp,
 }
 
-record!(Family { parent, depth, steps, settled, unfinished, slept_at });
+record!(FlowFields { parent, depth, steps, settled, unfinished, slept_at });
 
 impl Task {
-    pub(super) fn family(&self) -> Option<&Family> {
+    pub(super) fn family(&self) -> Option<&FlowFields> {
         self.cold.as_ref()?.family.as_deref()
     }
 
-    pub(super) fn family_mut(&mut self) -> &mut Family {
+    pub(super) fn family_mut(&mut self) -> &mut FlowFields {
         self.cold.get_or_insert_default().family.get_or_insert_default()
     }
 
@@ -85,7 +85,7 @@ impl Table {
     /// Checks everything that could prevent children from being added.
     ///
     /// The parent's own queue accepts children even if it is closed or full. Otherwise the parent could never end.
-    pub(super) fn may_adopt(&self, parent: &Task, groups: &[Group]) -> Result<(), Refusal> {
+    pub(super) fn may_adopt(&self, parent: &Task, groups: &[StepChildren]) -> Result<(), Refusal> {
         let mut elsewhere = Vec::new();
         for (step, tasks) in groups.iter().filter(|(_, tasks)| !tasks.is_empty()) {
             let step = Arc::clone(step);
@@ -106,14 +106,15 @@ impl Table {
     ///
     /// In the parent's queue, the children are placed in line just before the parent's own position. So a family that
     /// has begun ends before later families begin, and only a few families take memory at a time.
-    pub(super) fn adopt(&mut self, id: TaskId, (name, tasks): Group) -> Vec<Effect> {
+    pub(super) fn adopt(&mut self, id: TaskId, (name, tasks): StepChildren) -> Vec<Effect> {
         let first = TaskId::new(self.last_id + 1);
         let count = tasks.len() as u32;
         self.push_step(id, name, StepContent::Children { first, count });
         let parent = self.task(id).expect("a leased task exists");
         let family = self.tasks.get_mut(id).expect("a leased task exists").family_mut();
         family.unfinished += count;
-        let family = Family { parent: Some(id), depth: family.depth + 1, ..Family::default() };
+        let family =
+            FlowFields { parent: Some(id), depth: family.depth + 1, ..FlowFields::default() };
         let added = tasks.into_iter().map(|mut new| {
             self.fill_options(&mut new);
             new.key = new.key.or_else(|| parent.key.clone());

@@ -24,7 +24,7 @@ impl Table {
         consequences: &mut Vec<Effect>,
     ) {
         self.end_alone(id, state, end, consequences);
-        self.cancel_doomed(consequences);
+        self.cancel_dependents(consequences);
     }
 
     fn end_alone(
@@ -65,7 +65,7 @@ impl Table {
             if state == TaskState::Succeeded {
                 self.unblock(waiting, id, consequences);
             } else {
-                self.doomed.push_back((waiting, id));
+                self.to_cancel.push_back((waiting, id));
             }
         }
         if let Some(parent) = parent {
@@ -105,8 +105,8 @@ impl Table {
 
     /// Cancels blocked tasks whose dependency will never succeed, and the tasks that depend on
     /// them. Iterative, since a chain of dependencies could overflow the stack.
-    pub(super) fn cancel_doomed(&mut self, consequences: &mut Vec<Effect>) {
-        while let Some((id, needed)) = self.doomed.pop_front() {
+    pub(super) fn cancel_dependents(&mut self, consequences: &mut Vec<Effect>) {
+        while let Some((id, needed)) = self.to_cancel.pop_front() {
             if self.tasks.get(id).is_some_and(|task| task.state == TaskState::Blocked) {
                 let error = format!("its dependency, task {needed}, was cancelled");
                 let end = self.end_without_attempt(error.into());
@@ -184,7 +184,7 @@ impl Table {
             cold.is_stub = true;
             (cold.failures, cold.family, cold.past) = (Vec::new(), None, None);
             let waiting = std::mem::take(&mut cold.needed_by);
-            self.doomed.extend(waiting.into_iter().map(|waiting| (waiting, id)));
+            self.to_cancel.extend(waiting.into_iter().map(|waiting| (waiting, id)));
         }
         self.stubs.insert((until, id));
         self.end_needs(id, &needed, effects);
@@ -194,7 +194,7 @@ impl Table {
     /// no longer start.
     pub(super) fn forget(&mut self, id: TaskId, effects: &mut Vec<Effect>) {
         self.forget_alone(id, effects);
-        self.cancel_doomed(effects);
+        self.cancel_dependents(effects);
     }
 
     fn forget_alone(&mut self, id: TaskId, effects: &mut Vec<Effect>) {
@@ -210,7 +210,7 @@ impl Table {
         let needed = task.needed();
         let Some(cold) = task.cold else { return };
         // Tasks that still wait for this one would do so for ever, since it cannot be retried.
-        self.doomed.extend(cold.needed_by.into_iter().map(|waiting| (waiting, id)));
+        self.to_cancel.extend(cold.needed_by.into_iter().map(|waiting| (waiting, id)));
         self.end_needs(id, &needed, effects);
     }
 
@@ -255,7 +255,7 @@ impl Table {
                     kept.remove((at, id));
                     room -= 1;
                     self.end_retention(id, effects);
-                    self.cancel_doomed(effects);
+                    self.cancel_dependents(effects);
                 }
             }
         }

@@ -14,8 +14,8 @@ use super::record::Task;
 use crate::codec::{Decode, DecodeError, Encode, record};
 use crate::effect::Refusal;
 use crate::function::Declaration;
-use crate::marks::Marks;
 use crate::task::{Attempts, NewTask, TaskId, TaskState};
+use crate::task_flags::TaskFlags;
 use crate::time::Timestamp;
 
 /// How long a challenge must stay unanswered.
@@ -46,7 +46,7 @@ record!(Declared { options, schedules, version, changed_at, versions, challenged
 
 impl Declared {
     /// Takes note of a declaration, and returns whether its version is the one that applies from now on.
-    fn hear(&mut self, new: &Declaration, now: Timestamp) -> bool {
+    fn record_declaration(&mut self, new: &Declaration, now: Timestamp) -> bool {
         let rank = |versions: &[u32], version| versions.iter().position(|it| *it == version);
         if rank(&self.versions, new.version).is_none() {
             // A version that nobody has declared before is the newest, unless its files are older.
@@ -71,7 +71,7 @@ impl Declared {
 
 /// The options of a task that a function can give to it even after it was added.
 struct Options<'a> {
-    marks: Marks,
+    marks: TaskFlags,
     priority: &'a mut Priority,
     attempts: &'a mut Attempts,
     timeout_ms: &'a mut u64,
@@ -83,16 +83,16 @@ impl Options<'_> {
     /// Takes each option of the `function` that the task's caller has not given.
     fn fill(self, function: &NewTask) {
         let lacks = |mark, is_default: bool| is_default && !self.marks.has(mark);
-        if lacks(Marks::OWN_PRIORITY, *self.priority == Priority::default()) {
+        if lacks(TaskFlags::OWN_PRIORITY, *self.priority == Priority::default()) {
             *self.priority = function.priority;
         }
-        if lacks(Marks::OWN_BACKOFF, self.attempts.has_default_backoff()) {
+        if lacks(TaskFlags::OWN_BACKOFF, self.attempts.has_default_backoff()) {
             *self.attempts = Attempts { max: self.attempts.max, ..function.attempts };
         }
-        if lacks(Marks::OWN_ATTEMPTS, self.attempts.max == Attempts::default().max) {
+        if lacks(TaskFlags::OWN_ATTEMPTS, self.attempts.max == Attempts::default().max) {
             self.attempts.max = function.attempts.max;
         }
-        if lacks(Marks::OWN_TIMEOUT, *self.timeout_ms == 0) {
+        if lacks(TaskFlags::OWN_TIMEOUT, *self.timeout_ms == 0) {
             *self.timeout_ms = function.timeout_ms;
         }
         if self.key.is_none() {
@@ -132,7 +132,7 @@ impl Table {
             .fill(options);
         extension.expiry = extension.expiry.or(options.extension.expiry);
         let has_own_time =
-            task.run_at > Timestamp::default() || extension.marks.has(Marks::OWN_DELAY);
+            task.run_at > Timestamp::default() || extension.marks.has(TaskFlags::OWN_DELAY);
         if task.delay_ms == 0 && !has_own_time {
             task.delay_ms = options.delay_ms;
         }
@@ -163,7 +163,7 @@ impl Table {
         let mut next = old.clone();
         let lacks_schedule =
             || new.schedules.iter().any(|(name, _)| !self.schedules.contains_key(name));
-        (next.hear(new, now) && lacks_schedule())
+        (next.record_declaration(new, now) && lacks_schedule())
             || (next.version, next.challenged_at, &next.versions)
                 != (old.version, old.challenged_at, &old.versions)
     }
@@ -185,7 +185,7 @@ impl Table {
                     versions: vec![new.version],
                     challenged_at: None,
                 });
-            if !declared.hear(&new, self.now) {
+            if !declared.record_declaration(&new, self.now) {
                 continue;
             }
             if declared.options != new.options && !new.options.is_plain() {

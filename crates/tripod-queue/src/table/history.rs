@@ -1,6 +1,6 @@
 //! Every start of a task, and why it has ended. These are rules of level 6 (see `Action::level`).
 //!
-//! Most tasks start once and succeed, so that start is kept in 16 bytes, as a [`Run`]. The latest failures are the task's
+//! Most tasks start once and succeed, so that start is kept in 16 bytes, as a [`SuccessfulStart`]. The latest failures are the task's
 //! [failed attempts](super::failures). All other starts are in its [`Past`].
 
 use std::borrow::Borrow;
@@ -11,9 +11,9 @@ use super::failures::{ERROR_BYTES_MAX, FailedAttempt, shortened};
 use super::record::Task;
 use super::why::{Count, Seconds};
 use crate::codec::{Decode, DecodeError, Encode, record, variants};
-use crate::marks::Marks;
 use crate::remark::Remark;
 use crate::task::{TaskId, TaskState, whole_ms};
+use crate::task_flags::TaskFlags;
 use crate::time::Timestamp;
 
 /// How many starts a task keeps beside its failed attempts: the first, and the latest ones.
@@ -84,14 +84,14 @@ variants!(StartOutcome {
 
 /// The start with which a task has succeeded. It has ended when the task did.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Run {
+pub(crate) struct SuccessfulStart {
     worker: WorkerName,
     /// At most 49 days.
     duration_ms: u32,
     peak_kib: u32,
 }
 
-record!(Run { worker, duration_ms, peak_kib });
+record!(SuccessfulStart { worker, duration_ms, peak_kib });
 
 /// A name that tasks share. Its pointer has half the size of an `Arc<str>`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -167,7 +167,7 @@ impl Task {
     }
 
     fn running_start(&self) -> Option<Start> {
-        let lease = self.lease.as_ref().filter(|_| !self.marks.has(Marks::TENTATIVE))?;
+        let lease = self.lease.as_ref().filter(|_| !self.marks.has(TaskFlags::TENTATIVE))?;
         Some(Start {
             attempt: self.attempts,
             worker: Arc::clone(&lease.worker),
@@ -181,7 +181,7 @@ impl Task {
 
     fn successful_start(&self) -> Option<Start> {
         let end = self.end.as_ref()?;
-        let Run { worker, duration_ms, peak_kib } = end.run.as_ref()?;
+        let SuccessfulStart { worker, duration_ms, peak_kib } = end.run.as_ref()?;
         Some(Start {
             attempt: self.attempts,
             worker: Arc::clone(&worker.0),
@@ -213,12 +213,12 @@ impl Table {
     }
 
     /// Describes the lease of a task that is about to succeed.
-    pub(super) fn run_of(&mut self, id: TaskId) -> Option<Run> {
+    pub(super) fn run_of(&mut self, id: TaskId) -> Option<SuccessfulStart> {
         let peak_kib = self.remark(id)?.peak_kib;
         let lease = self.tasks.get(id)?.lease.as_ref()?;
         let duration_ms = whole_ms(self.now.since(lease.started_at)).try_into().unwrap_or(u32::MAX);
         let worker = Arc::clone(&lease.worker);
-        Some(Run { worker: self.worker_name(worker), duration_ms, peak_kib })
+        Some(SuccessfulStart { worker: self.worker_name(worker), duration_ms, peak_kib })
     }
 
     /// Lets a task from a snapshot share the name of its worker.

@@ -11,20 +11,20 @@ use std::time::Duration;
 use tripod_scheduler::Retry;
 
 use super::kind_index::KindIndex;
-use super::queue::Kinds;
+use super::queue::AcceptedKinds;
 use super::{LeaseOutcome, TICK_TASKS_MAX, Table};
-use crate::command::{AfterFailure, Claim, Wanted};
+use crate::command::{AfterFailure, Claim, LeaseFilter};
 use crate::effect::{Effect, Refusal};
 use crate::holder;
-use crate::marks::Marks;
 use crate::task::{Attempts, EndInfo, LeaseInfo, TaskId, TaskState, whole_ms};
+use crate::task_flags::TaskFlags;
 use crate::time::Timestamp;
 
 impl Table {
     pub(super) fn lease(
         &mut self,
         token: u64,
-        wanted: &Wanted,
+        wanted: &LeaseFilter,
         holder: &Arc<str>,
         tasks_max: u32,
         duration_ms: u64,
@@ -58,7 +58,7 @@ impl Table {
 
     /// The next task to start in any of `queues`. The queue whose first task is furthest ahead wins. If that queue is
     /// fair, it then picks a task by the turns of its keys.
-    fn first_due(&self, queues: &[u32], kinds: Kinds<'_>) -> Option<TaskId> {
+    fn first_due(&self, queues: &[u32], kinds: AcceptedKinds<'_>) -> Option<TaskId> {
         let firsts = queues.iter().filter_map(|place| {
             Some((self.queues[*place as usize].first_due(self.now, kinds)?, *place))
         });
@@ -102,7 +102,7 @@ impl Table {
         let has_level_7 = self.has_level_7;
         self.index_expiry(id, false);
         let (task, queue) = self.task_mut(id).expect("a queued task exists");
-        task.marks.set(Marks::TENTATIVE, is_tentative && task.rule.max == 1);
+        task.marks.set(TaskFlags::TENTATIVE, is_tentative && task.rule.max == 1);
         let requeued_at = queue.watch.requeued_at(id);
         queue.remove(now, id, task);
         queue.watch.set_requeued_at(id, requeued_at);
@@ -146,9 +146,10 @@ impl Table {
             return Err(lost(held));
         }
         let state = task.state;
-        let begins = may_begin && task.marks.has(Marks::TENTATIVE) && state == TaskState::Running;
+        let begins =
+            may_begin && task.marks.has(TaskFlags::TENTATIVE) && state == TaskState::Running;
         if begins {
-            task.marks.set(Marks::TENTATIVE, false);
+            task.marks.set(TaskFlags::TENTATIVE, false);
         }
         let lease = task.lease.as_mut().expect("it is held");
         let before = lease.until;
@@ -273,7 +274,7 @@ impl Table {
             _ => backoff_ms(task.rule, task.attempts, id),
         };
         task.due = now.plus_ms(delay_ms);
-        task.marks.set(Marks::DELAYED, knows_delays);
+        task.marks.set(TaskFlags::DELAYED, knows_delays);
         task.end = Some(Box::new(end));
         self.put_in_line(id)
     }
@@ -358,7 +359,7 @@ impl Table {
         let (task, queue) = self.task_mut(id).expect("a leased task exists");
         let lease = task.lease.take().expect("a leased task has a lease");
         let state = task.state;
-        task.marks.set(Marks::TENTATIVE, false);
+        task.marks.set(TaskFlags::TENTATIVE, false);
         // Update the count of running tasks before the queue checks its limits.
         Self::set_state(queue, task, TaskState::Queued);
         queue.stopped(now, task.key());
@@ -407,7 +408,7 @@ impl Table {
     /// Ends the lease of a worker that no longer answers. A task that has not begun keeps its attempt.
     fn take_back(&mut self, id: TaskId, error: Arc<str>, effects: &mut Vec<Effect>) {
         let task = self.tasks.get(id).expect("a leased task exists");
-        let state = match task.lease.as_ref().filter(|_| task.marks.has(Marks::TENTATIVE)) {
+        let state = match task.lease.as_ref().filter(|_| task.marks.has(TaskFlags::TENTATIVE)) {
             Some(lease) => self
                 .decline_one(Claim { task: id, token: lease.token }, effects)
                 .expect("it is held"),

@@ -6,8 +6,8 @@ use super::finish::retention_list;
 use super::{DEFAULT_QUEUE, QUEUES_MAX, Table};
 use crate::command::QueueSettings;
 use crate::effect::{Effect, Refusal};
-use crate::marks::Marks;
 use crate::task::{TaskId, TaskState};
+use crate::task_flags::TaskFlags;
 use crate::time::Timestamp;
 
 impl Table {
@@ -93,7 +93,7 @@ impl Table {
         // would otherwise skip the rest of it.
         if task.due <= now || !task.has_slept_last() {
             task.due = now;
-            task.marks.set(Marks::DELAYED, false);
+            task.marks.set(TaskFlags::DELAYED, false);
             if task.family().is_some() {
                 task.family_mut().slept_at = Timestamp::default();
             }
@@ -130,7 +130,7 @@ impl Table {
             }
             state => return Err(Refusal::WrongState { task: id, state }),
         }
-        task.marks.set(Marks::DELAYED, false);
+        task.marks.set(TaskFlags::DELAYED, false);
         Ok(task.state)
     }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::Table;
 use super::turns::Turns;
-use super::usage::Usage;
-use super::watch::Watch;
+use super::usage::KeyUsage;
+use super::watch::NoticeState;
 use crate::codec::{Decode, DecodeError, Encode};
 use crate::effect::Refusal;
 use crate::policy::{Policy, Topic};
@@ -21,7 +21,7 @@ impl Table {
         let queue = &mut self.queues[place as usize];
         let begins_turns = policy.fair && !queue.policy.fair;
         let begins_waits = policy.on_late.is_some() && queue.policy.on_late.is_none();
-        let new_turns = || Box::new(Turns::new(Usage::new(now)));
+        let new_turns = || Box::new(Turns::new(KeyUsage::new(now)));
         queue.turns = policy.fair.then(|| queue.turns.take().unwrap_or_else(new_turns));
         let watch = &mut queue.watch;
         watch.deaths = policy.on_dead.as_ref().map(|_| watch.deaths.take().unwrap_or_default());
@@ -64,7 +64,7 @@ impl Table {
         self.watched = (0..self.queues.len()).filter(is_watched).collect();
     }
 
-    /// Writes the name, the [`Policy`], the [`Watch`] and, if it is fair, the [`Usage`] of each queue that has a
+    /// Writes the name, the [`Policy`], the [`NoticeState`] and, if it is fair, the [`KeyUsage`] of each queue that has a
     /// policy. If no queue has a policy, nothing is written, so versions without policies can read the snapshot.
     pub(super) fn encode_policies(&self, out: &mut Vec<u8>) {
         for queue in self.queues.iter().filter(|queue| queue.policy != Policy::default()) {
@@ -80,8 +80,8 @@ impl Table {
     pub(super) fn restore_policies(&mut self, mut input: &[u8]) -> Result<(), DecodeError> {
         const INVALID: DecodeError = DecodeError::Invalid("policy");
         while !input.is_empty() {
-            let (name, (policy, watch)): (_, (Policy, Watch)) = Decode::decode(&mut input)?;
-            let usage = policy.fair.then(|| Usage::decode(&mut input)).transpose()?;
+            let (name, (policy, watch)): (_, (Policy, NoticeState)) = Decode::decode(&mut input)?;
+            let usage = policy.fair.then(|| KeyUsage::decode(&mut input)).transpose()?;
             let fits = watch.deaths.is_some() == policy.on_dead.is_some()
                 && watch.waits.is_some() == policy.on_late.is_some()
                 && self.check_recipients(&policy).is_ok();

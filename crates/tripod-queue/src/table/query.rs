@@ -10,7 +10,7 @@ use super::Table;
 use super::queue::Queue;
 use super::record::Task;
 use super::search::Search;
-use crate::command::{Action, Claim, QueueSettings, Schedule, Wanted};
+use crate::command::{Action, Claim, LeaseFilter, QueueSettings, Schedule};
 use crate::effect::Refusal;
 use crate::policy::Policy;
 use crate::step::Step;
@@ -258,12 +258,12 @@ impl Table {
     /// # Errors
     /// [`Refusal::UnknownQueue`] if a queue does not exist.
     pub fn ready_at(&self, queues: &[Arc<str>]) -> Result<Option<Timestamp>, Refusal> {
-        self.ready_for(&Wanted { queues: queues.to_vec(), kinds: None })
+        self.ready_for(&LeaseFilter { queues: queues.to_vec(), kinds: None })
     }
 
     /// The earliest time at which a worker could get one of the `wanted` tasks. If the worker names kinds, the time may
     /// be too early until its first lease request has built the index of kinds.
-    pub(crate) fn ready_for(&self, wanted: &Wanted) -> Result<Option<Timestamp>, Refusal> {
+    pub(crate) fn ready_for(&self, wanted: &LeaseFilter) -> Result<Option<Timestamp>, Refusal> {
         let mut earliest = None;
         for name in &wanted.queues {
             let ready_at =
@@ -275,7 +275,7 @@ impl Table {
 
     /// The number of wanted tasks that could be leased now, up to `most`. Limits per key can make the real number
     /// differ.
-    pub(crate) fn count_ready(&self, wanted: &Wanted, now: Timestamp, most: usize) -> usize {
+    pub(crate) fn count_ready(&self, wanted: &LeaseFilter, now: Timestamp, most: usize) -> usize {
         let kinds = wanted.kinds.as_deref();
         let places = wanted.queues.iter().filter_map(|name| self.names.get(name));
         let counts = places.map(|place| self.queues[*place as usize].count_ready(now, kinds, most));

@@ -18,7 +18,7 @@ use super::ready_queue::{KeyLine, ReadyKey, ReadyQueue};
 use super::record::Task;
 use super::retention_list::RetentionList;
 use super::turns::{Turns, heads};
-use super::watch::Watch;
+use super::watch::NoticeState;
 use super::why::{AHEAD_MAX, Reason};
 use crate::command::{QueueSettings, Rate};
 use crate::policy::Policy;
@@ -26,7 +26,7 @@ use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
 /// The kinds of tasks that a worker accepts; `None` for all.
-pub(super) type Kinds<'a> = Option<&'a [Arc<str>]>;
+pub(super) type AcceptedKinds<'a> = Option<&'a [Arc<str>]>;
 
 #[derive(Debug)]
 pub(super) struct Queue {
@@ -36,11 +36,11 @@ pub(super) struct Queue {
     pub(super) functions: Functions,
     /// The order in which keys take turns. Present only while the policy is fair.
     pub(super) turns: Option<Box<Turns>>,
-    pub(super) watch: Watch,
+    pub(super) watch: NoticeState,
     pub(super) paused: bool,
     pub(super) closed: bool,
     pub(super) rate_limiter: RateLimiter,
-    pub(super) keys: BTreeMap<Arc<str>, Key>,
+    pub(super) keys: BTreeMap<Arc<str>, KeyTasks>,
     ready: ReadyQueue,
     /// The queued tasks by kind. Present once a worker has asked for specific kinds.
     pub(super) by_kind: Option<KindIndex>,
@@ -58,7 +58,7 @@ pub(super) struct Queue {
 
 /// The tasks of a queue with the same key.
 #[derive(Debug, Default)]
-pub(super) struct Key {
+pub(super) struct KeyTasks {
     pub(super) running: u32,
     pub(super) rate_limiter: RateLimiter,
     line: KeyLine,
@@ -82,7 +82,7 @@ impl Queue {
             policy: Policy::default(),
             functions: Functions::new(),
             turns: None,
-            watch: Watch::default(),
+            watch: NoticeState::default(),
             paused: false,
             closed: false,
             rate_limiter: RateLimiter::default(),
@@ -233,7 +233,7 @@ impl Queue {
 
     /// The ready queues for these kinds. Until a lease has built the index by kind, this is the one ready queue with
     /// all tasks.
-    fn lines(&self, kinds: Kinds<'_>) -> impl Iterator<Item = &ReadyQueue> {
+    fn lines(&self, kinds: AcceptedKinds<'_>) -> impl Iterator<Item = &ReadyQueue> {
         let known = self.by_kind.as_ref().zip(kinds);
         let own = known
             .into_iter()
@@ -246,7 +246,7 @@ impl Queue {
     pub(super) fn first_due(
         &self,
         now: Timestamp,
-        kinds: Kinds<'_>,
+        kinds: AcceptedKinds<'_>,
     ) -> Option<(Priority, Reverse<ReadyKey>)> {
         self.open_at().filter(|at| *at <= now)?;
         let first = |line: &ReadyQueue| {
@@ -256,7 +256,12 @@ impl Queue {
     }
 
     /// The number of tasks that can start now, up to `most`. Limits per key can make the real number differ.
-    pub(super) fn count_ready(&self, now: Timestamp, kinds: Kinds<'_>, most: usize) -> usize {
+    pub(super) fn count_ready(
+        &self,
+        now: Timestamp,
+        kinds: AcceptedKinds<'_>,
+        most: usize,
+    ) -> usize {
         if self.open_at().is_none_or(|at| at > now) {
             return 0;
         }
@@ -313,7 +318,7 @@ impl Queue {
     }
 
     /// The earliest time at which a task can start; `None` if waiting alone would not let any task start.
-    pub(super) fn ready_at(&self, kinds: Kinds<'_>) -> Option<Timestamp> {
+    pub(super) fn ready_at(&self, kinds: AcceptedKinds<'_>) -> Option<Timestamp> {
         let open_at = self.open_at()?;
         let woken = self.wakes[Wake::Open as usize].first().map(|(at, _)| *at);
         let due = self.lines(kinds).filter_map(ReadyQueue::next_due).chain(woken).min()?;

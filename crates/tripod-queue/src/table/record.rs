@@ -6,11 +6,11 @@ use std::sync::Arc;
 use tripod_scheduler::Priority;
 
 use super::failures::FailedAttempt;
-use super::family::Family;
-use super::history::{Past, Run};
+use super::family::FlowFields;
+use super::history::{Past, SuccessfulStart};
 use crate::codec::{Decode, DecodeError, Encode, record};
-use crate::marks::{Marks, decode_extended, encode_extended};
 use crate::task::{Attempts, EndInfo, LeaseInfo, TaskId, TaskState, Unique};
+use crate::task_flags::{TaskFlags, decode_extended, encode_extended};
 use crate::time::Timestamp;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -19,7 +19,7 @@ pub(super) struct Task {
     pub(super) queue: u32,
     pub(super) state: TaskState,
     pub(super) priority: Priority,
-    pub(super) marks: Marks,
+    pub(super) marks: TaskFlags,
     pub(super) attempts: u32,
     pub(super) rule: Attempts,
     pub(super) timeout_ms: u64,
@@ -37,8 +37,8 @@ pub(super) struct Task {
 /// The fields of a task that level 6 has added, wherever they are in memory.
 #[derive(Debug, Default, PartialEq)]
 struct Extension {
-    marks: Marks,
-    run: Option<Run>,
+    marks: TaskFlags,
+    run: Option<SuccessfulStart>,
     past: Option<Box<Past>>,
     /// The peak of each failure; empty if none is known.
     peaks_kib: Vec<u32>,
@@ -114,7 +114,7 @@ pub(super) struct ColdFields {
     /// The task's retention is over, and it is kept only for its unique key, without payload or result.
     pub(super) is_stub: bool,
     pub(super) failures: Vec<FailedAttempt>,
-    pub(super) family: Option<Box<Family>>,
+    pub(super) family: Option<Box<FlowFields>>,
     /// It is encoded with the task's other fields of level 6.
     pub(super) past: Option<Box<Past>>,
 }

@@ -6,7 +6,7 @@ use crate::task::TaskId;
 use crate::time::Timestamp;
 
 /// The time at which a task ended, and its ID.
-pub(super) type Ended = (Timestamp, TaskId);
+pub(super) type EndedTask = (Timestamp, TaskId);
 
 /// What a command does about tasks that [others need](super::needs).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,22 +19,22 @@ pub(super) enum Needs {
 
 #[derive(Debug, Default)]
 pub(super) struct RetentionList {
-    spare: BTreeSet<Ended>,
-    needed: BTreeSet<Ended>,
+    spare: BTreeSet<EndedTask>,
+    needed: BTreeSet<EndedTask>,
 }
 
 impl RetentionList {
-    pub(super) fn insert(&mut self, ended: Ended, is_needed: bool) {
+    pub(super) fn insert(&mut self, ended: EndedTask, is_needed: bool) {
         if is_needed { &mut self.needed } else { &mut self.spare }.insert(ended);
     }
 
     /// Removes a task, and returns whether it was on the list.
-    pub(super) fn remove(&mut self, ended: Ended) -> bool {
+    pub(super) fn remove(&mut self, ended: EndedTask) -> bool {
         self.spare.remove(&ended) || self.needed.remove(&ended)
     }
 
     /// The ended tasks that no other task needs.
-    pub(super) fn spare(&self) -> &BTreeSet<Ended> {
+    pub(super) fn spare(&self) -> &BTreeSet<EndedTask> {
         &self.spare
     }
 
@@ -48,7 +48,7 @@ impl RetentionList {
     }
 
     /// The oldest task that the retention applies to.
-    pub(super) fn first(&self, needs: Needs) -> Option<Ended> {
+    pub(super) fn first(&self, needs: Needs) -> Option<EndedTask> {
         let needed = self.needed.first().filter(|_| needs == Needs::Ignored);
         self.spare.first().into_iter().chain(needed).min().copied()
     }

@@ -6,8 +6,8 @@
 use super::finish::retention_list;
 use super::record::Task;
 use super::{Effect, Table};
-use crate::marks::Marks;
 use crate::task::TaskId;
+use crate::task_flags::TaskFlags;
 use crate::time::Timestamp;
 
 /// The timestamps of a task that may need adjusting when the clock is set back.
@@ -98,7 +98,7 @@ impl Table {
 
     /// Whether any task is known to wait for a delay.
     pub(crate) fn knows_delays(&self) -> bool {
-        self.tasks.from(0).any(|(_, task)| task.marks.has(Marks::DELAYED))
+        self.tasks.from(0).any(|(_, task)| task.marks.has(TaskFlags::DELAYED))
     }
 
     /// Moves the time back by `by_ms`. Level 6 knows the clock's `last_jump` forward, as its time and its length.
@@ -112,7 +112,7 @@ impl Table {
         let changed = self.tasks.down_from(self.last_id).filter_map(|(id, task)| {
             let before = stamps(task);
             let mut after = stamps(task).set_back(self.now, by_ms);
-            if let Some(jump) = last_jump.filter(|_| task.marks.has(Marks::DELAYED)) {
+            if let Some(jump) = last_jump.filter(|_| task.marks.has(TaskFlags::DELAYED)) {
                 after.due = before.end_of_delay(self.now, by_ms, jump);
             }
             (before != after).then_some((id, after))

@@ -10,9 +10,9 @@ use super::Table;
 use super::record::Task;
 use crate::command::Claim;
 use crate::effect::{Effect, Refusal};
-use crate::marks::Marks;
-use crate::step::{AfterSave, Group, Results, Step, StepContent};
+use crate::step::{AfterSave, Results, Step, StepChildren, StepContent};
 use crate::task::{TaskId, TaskState};
+use crate::task_flags::TaskFlags;
 
 /// The maximum number of steps of a task. A further step is refused.
 const STEPS_MAX: usize = 10_000;
@@ -68,7 +68,7 @@ impl Table {
         task.family_mut().steps.push(Step { name, saved_at: self.now, content });
     }
 
-    fn suspend(&mut self, held: Claim, delay_ms: u64, children: Vec<Group>) -> Vec<Effect> {
+    fn suspend(&mut self, held: Claim, delay_ms: u64, children: Vec<StepChildren>) -> Vec<Effect> {
         // The release is refused, and ends an attempt that has timed out.
         let Some(task) = self.held_in_time(held) else { return self.release(&[held]) };
         // A cancelled task gets its sleep and children too, since a retry would otherwise skip them.
@@ -77,7 +77,7 @@ impl Table {
             Vec::from_iter(children.into_iter().flat_map(|group| self.adopt(held.task, group)));
         if let Some(task) = self.tasks.get_mut(held.task).filter(|_| delay_ms > 0) {
             task.due = self.now.plus_ms(delay_ms);
-            task.marks.set(Marks::DELAYED, self.remarks.is_some());
+            task.marks.set(TaskFlags::DELAYED, self.remarks.is_some());
             task.family_mut().slept_at = self.now;
         }
         let unwanted = if is_cancelled { self.children_to_cancel(held.task) } else { Vec::new() };
@@ -90,7 +90,7 @@ impl Table {
 
 /// Leaves out the results that were saved before, as happens when a worker repeats a request. Refuses any other use of
 /// a name that is taken.
-fn unsaved(task: &Task, mut results: Results, groups: &[Group]) -> Result<Results, Refusal> {
+fn unsaved(task: &Task, mut results: Results, groups: &[StepChildren]) -> Result<Results, Refusal> {
     let taken = |name: &Arc<str>| Refusal::StepTaken { step: Arc::clone(name) };
     let given = results.iter().map(|(name, bytes)| (name, Some(Arc::clone(bytes))));
     let mut new = BTreeMap::new();
@@ -111,7 +111,7 @@ fn unsaved(task: &Task, mut results: Results, groups: &[Group]) -> Result<Result
 }
 
 /// Refuses the first step that takes the task beyond a limit.
-fn within_limits(task: &Task, results: &Results, groups: &[Group]) -> Result<(), Refusal> {
+fn within_limits(task: &Task, results: &Results, groups: &[StepChildren]) -> Result<(), Refusal> {
     let saved = task.steps().iter().map(|step| (&step.name, step.bytes(), step.children().len()));
     let results = results.iter().map(|(name, bytes)| (name, name.len() + bytes.len(), 0));
     let groups = groups.iter().map(|(name, tasks)| (name, name.len(), tasks.len()));

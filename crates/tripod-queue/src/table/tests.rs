@@ -657,7 +657,7 @@ fn no_more_workers_are_asked_than_a_rate_lets_start() {
         fixture.add(task());
     }
     let ready = |fixture: &Fixture| {
-        let wanted = Wanted { queues: vec![DEFAULT_QUEUE.into()], kinds: None };
+        let wanted = LeaseFilter { queues: vec![DEFAULT_QUEUE.into()], kinds: None };
         fixture.table.count_ready(&wanted, Timestamp::from_ms(fixture.now_ms), 10)
     };
     assert_eq!(ready(&fixture), 3);

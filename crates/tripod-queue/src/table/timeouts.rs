@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::Table;
 use super::record::Task;
-use crate::marks::Marks;
 use crate::task::TaskId;
+use crate::task_flags::TaskFlags;
 use crate::time::Timestamp;
 
 /// How long after its timeout an attempt fails although its worker has not reported. `tripod work` kills a process 3 s
@@ -19,7 +19,7 @@ const STOP_MS: u64 = 5_000;
 impl Task {
     /// When the present attempt times out. The time of a tentative lease runs only once the task begins.
     pub(super) fn times_out_at(&self) -> Option<Timestamp> {
-        let has_limit = self.timeout_ms > 0 && !self.marks.has(Marks::TENTATIVE);
+        let has_limit = self.timeout_ms > 0 && !self.marks.has(TaskFlags::TENTATIVE);
         self.lease.as_ref().filter(|_| has_limit).map(|it| it.started_at.plus_ms(self.timeout_ms))
     }
 

@@ -1,7 +1,7 @@
 //! The order of the keys of a fair queue.
 //!
 //! The [queue](super::queue) decides whether a task can start, and of which priority. This index then chooses among the
-//! first tasks of the keys, by their [`Usage`]. Only the usage is part of the state; the rest is derived.
+//! first tasks of the keys, by their [`KeyUsage`]. Only the usage is part of the state; the rest is derived.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use tripod_scheduler::Priority;
 
 use super::ready_queue::{ReadyKey, ReadyQueue, change_line};
 use super::record::Task;
-use super::usage::{FairKey, Rank, Usage};
+use super::usage::{FairKey, KeyUsage, Rank};
 use super::why::{AHEAD_MAX, Reason};
 use crate::task::TaskId;
 use crate::time::Timestamp;
@@ -24,7 +24,7 @@ type Head = (Line, Priority, ReadyKey);
 
 #[derive(Debug, Default)]
 pub(super) struct Turns {
-    pub(super) usage: Usage,
+    pub(super) usage: KeyUsage,
     /// The queued tasks without a key. They take turns as one key, but the queue keeps no separate line for them.
     keyless: ReadyQueue,
     keyless_by_kind: BTreeMap<Arc<str>, ReadyQueue>,
@@ -60,7 +60,7 @@ pub(super) fn heads<'a>(
 }
 
 impl Turns {
-    pub(super) fn new(usage: Usage) -> Self {
+    pub(super) fn new(usage: KeyUsage) -> Self {
         Self { usage, ..Self::default() }
     }
 

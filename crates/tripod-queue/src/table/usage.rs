@@ -67,7 +67,7 @@ impl KeyAccount {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Usage {
+pub(super) struct KeyUsage {
     /// The account of all keys together. Its clock is the clock of all accounts, and leaves out the jumps of the
     /// table's time.
     total: KeyAccount,
@@ -79,7 +79,7 @@ pub(super) struct Usage {
     resting: BTreeSet<(u64, FairKey)>,
 }
 
-impl Usage {
+impl KeyUsage {
     pub(super) fn new(now: Timestamp) -> Self {
         Self { settled_at: now, ..Self::default() }
     }
@@ -194,14 +194,14 @@ impl Decode for KeyAccount {
     }
 }
 
-impl Encode for Usage {
+impl Encode for KeyUsage {
     fn encode(&self, out: &mut Vec<u8>) {
         (self.total, (self.settled_at, self.floor_ms)).encode(out);
         self.accounts.encode(out);
     }
 }
 
-impl Decode for Usage {
+impl Decode for KeyUsage {
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         let (total, (settled_at, floor_ms)) = Decode::decode(input)?;
         let accounts = BTreeMap::<FairKey, KeyAccount>::decode(input)?;

@@ -30,16 +30,16 @@ impl Task {
 /// The state for the notices of one queue. `deaths` and `waits` are each present while the policy has a recipient for
 /// that topic.
 #[derive(Debug, Default)]
-pub(super) struct Watch {
+pub(super) struct NoticeState {
     pub(super) deaths: Option<Deaths>,
-    pub(super) waits: Option<Waits>,
+    pub(super) waits: Option<ReadyTimes>,
     last_dead: Option<(Timestamp, TaskId)>,
     last_late: Option<(Timestamp, TaskId)>,
 }
 
-record!(Watch { deaths, waits, last_dead, last_late });
+record!(NoticeState { deaths, waits, last_dead, last_late });
 
-impl Watch {
+impl NoticeState {
     /// When the last notice was added, and its ID.
     pub(super) fn last(&self, topic: Topic) -> Option<(Timestamp, TaskId)> {
         if topic == Topic::Dead { self.last_dead } else { self.last_late }
@@ -66,7 +66,7 @@ impl Watch {
         for (at, _) in self.last_dead.iter_mut().chain(&mut self.last_late) {
             *at = at.minus_ms(by_ms);
         }
-        let Some(Waits { requeued, line }) = &mut self.waits else { return };
+        let Some(ReadyTimes { requeued, line }) = &mut self.waits else { return };
         for (id, at) in requeued.iter_mut().filter(|(_, at)| **at > now) {
             let is_queued = line.remove(&(*at, *id));
             *at = at.minus_ms(by_ms);
@@ -101,7 +101,7 @@ impl Deaths {
 
 /// Since when the queued tasks have been ready.
 #[derive(Debug, Default)]
-pub(super) struct Waits {
+pub(super) struct ReadyTimes {
     /// For tasks that were queued again but keep an earlier place in line, the time at which they were queued. An
     /// example is a parent whose children have ended. The time is kept during a lease, since the lease may be declined.
     requeued: BTreeMap<TaskId, Timestamp>,
@@ -110,7 +110,7 @@ pub(super) struct Waits {
     pub(super) line: BTreeSet<(Timestamp, TaskId)>,
 }
 
-impl Waits {
+impl ReadyTimes {
     /// Notes that a task has been blocked or running until now. [`insert`](Self::insert) must follow.
     pub(super) fn requeue(&mut self, now: Timestamp, id: TaskId, task: &Task) {
         if task.first_ready_at() < now && !task.is_notice() {
@@ -130,13 +130,13 @@ impl Waits {
     }
 }
 
-impl Encode for Waits {
+impl Encode for ReadyTimes {
     fn encode(&self, out: &mut Vec<u8>) {
         self.requeued.encode(out);
     }
 }
 
-impl Decode for Waits {
+impl Decode for ReadyTimes {
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         Ok(Self { requeued: Decode::decode(input)?, line: BTreeSet::new() })
     }

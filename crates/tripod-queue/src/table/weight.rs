@@ -122,7 +122,7 @@ impl Table {
             let ended_at = task.end.as_ref().map(|end| end.at);
             if ended_at.is_some_and(|at| queue.history.remove((at, *id))) {
                 self.end_retention(*id, &mut effects);
-                self.cancel_doomed(&mut effects);
+                self.cancel_dependents(&mut effects);
             }
         }
         effects

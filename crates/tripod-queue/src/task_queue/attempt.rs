@@ -10,7 +10,7 @@ use tripod_scheduler::TaskContext;
 
 use super::failure::Failure;
 use super::lease_worker::Handler;
-use super::leased::{Ending, Leased};
+use super::leased::{AttemptEnding, Leased};
 use super::run::HandlerRun;
 use super::source::TaskSource;
 use crate::command::Claim;
@@ -53,12 +53,12 @@ use crate::typed::to_json;
 #[derive(Clone, Debug)]
 pub struct Attempt {
     context: TaskContext,
-    pub(super) held: Arc<Held>,
+    pub(super) held: Arc<AttemptShared>,
 }
 
 /// The state that the clones of an attempt share.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct AttemptShared {
     source: TaskSource,
     lease_thread: Handle,
     pub(super) lease: Leased,
@@ -68,7 +68,7 @@ pub(super) struct Held {
     pub(super) run: HandlerRun,
 }
 
-impl Held {
+impl AttemptShared {
     /// Runs a change of the queue on the lease thread. Memory is charged to the task that allocates it until it is
     /// freed. If the handler's task made the change, the data that the queue keeps would fill the budget long after the
     /// task has ended.
@@ -95,18 +95,18 @@ impl Attempt {
         lease_thread: Handle,
         mut lease: Leased,
         handler: &Handler,
-    ) -> Ending {
+    ) -> AttemptEnding {
         if lease.omits_outcomes {
             // Boxed, since few tasks need this large future.
             match Box::pin(source.outcomes(&lease.task)).await {
                 Ok(outcomes) => lease.outcomes = outcomes,
-                Err(error) => return Ending::Failed(error.into()),
+                Err(error) => return AttemptEnding::Failed(error.into()),
             }
         }
         lease.task.after = lease.outcomes.inputs.iter().map(|input| input.task).collect();
         let duration = handler.lease;
         let has_kind = handler.kind.is_some();
-        let held = Arc::new(Held {
+        let held = Arc::new(AttemptShared {
             source,
             lease_thread,
             lease,

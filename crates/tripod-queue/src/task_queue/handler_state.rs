@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::task::AbortHandle;
 use tripod_scheduler::Priority;
 
-use super::lease_worker::{Event, Events, Handler, tell};
+use super::lease_worker::{Handler, LeaseEvent, LeaseEventSender, tell};
 use super::vacancies::Vacancies;
 
 /// A handler leases as many extra tasks as it is expected to start within this time, so that it need not wait for the
@@ -29,7 +29,7 @@ const REGISTERED_WITHIN: Duration = Duration::from_secs(1);
 pub(super) const FOR_ROOM: u64 = 0;
 
 /// A request for the tasks of one queue. It names all kinds that can start soon, so that the queue decides their order.
-pub(super) struct Wanted {
+pub(super) struct TaskDemand {
     pub(super) queue: Arc<str>,
     pub(super) kinds: Option<Vec<Arc<str>>>,
     pub(super) lease: Duration,
@@ -41,7 +41,7 @@ pub(super) struct Wanted {
     pub(super) waits: bool,
 }
 
-impl Wanted {
+impl TaskDemand {
     pub(super) fn of(handlers: &[&mut HandlerState], is_complete: bool) -> Option<Self> {
         let asking = handlers.iter().find(|state| state.wants_tasks())?;
         let active = handlers.iter().filter(|state| state.has_leased_within(ACTIVE_FOR));
@@ -77,11 +77,15 @@ pub(super) struct HandlerState {
     unstarted: Arc<AtomicU32>,
     /// The moving average of the duration of attempts; `None` before the first one has ended.
     run_time: Option<Duration>,
-    events: Events,
+    events: LeaseEventSender,
 }
 
 impl HandlerState {
-    pub(super) fn new(handler: Arc<Handler>, vacancies: Vacancies, events: Events) -> Self {
+    pub(super) fn new(
+        handler: Arc<Handler>,
+        vacancies: Vacancies,
+        events: LeaseEventSender,
+    ) -> Self {
         let unstarted = Arc::default();
         let request = None;
         Self {
@@ -181,7 +185,7 @@ pub(super) struct StartDecision {
     /// attempt before this is read.
     is_final: AtomicBool,
     unstarted: Arc<AtomicU32>,
-    events: Events,
+    events: LeaseEventSender,
 }
 
 impl StartDecision {
@@ -212,7 +216,7 @@ impl StartDecision {
     fn decide(&self, at: Option<Instant>) -> bool {
         let is_first = self.at.set(at).is_ok();
         if is_first && self.unstarted.fetch_sub(1, Ordering::Relaxed) == 1 {
-            tell(&self.events, Event::Room);
+            tell(&self.events, LeaseEvent::Room);
         }
         is_first
     }

@@ -1,7 +1,7 @@
 //! The thread that leases tasks for the handlers, renews the leases, and records results.
 //!
 //! It has its own runtime, in which no handler runs, so leases are renewed even if handlers block their threads. It
-//! receives everything as an [`Event`], in batches, so a thousand results can be one log entry. Its loop never waits
+//! receives everything as an [`LeaseEvent`], in batches, so a thousand results can be one log entry. Its loop never waits
 //! for the disk or a server.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,8 +16,8 @@ use tripod_scheduler::{Drain, SubmitError, Task, TaskError, TaskId, TaskSchedule
 
 use super::attempt::Attempt;
 use super::failure::Failure;
-use super::handler_state::{FOR_ROOM, HandlerState, STARTS_WITHIN, StartDecision, Wanted};
-use super::leased::{Ended, Ending, Leased};
+use super::handler_state::{FOR_ROOM, HandlerState, STARTS_WITHIN, StartDecision, TaskDemand};
+use super::leased::{AttemptEnding, Leased, ReportedAttempt};
 use super::report::{self, Reports};
 use super::scheduled::{Occupant, PlaceContext, SchedulerPlace};
 use super::source::TaskSource;
@@ -27,7 +27,7 @@ use crate::error::QueueError;
 use crate::queue::DurableQueue;
 use crate::shared::Change;
 use crate::task::TaskState;
-use late::Origin;
+use late::LeaseOrigin;
 
 mod late;
 
@@ -48,7 +48,7 @@ const SERVER_CLOSE_MAX: Duration = Duration::from_secs(5);
 /// The maximum sleep while no task is leased.
 const PATIENCE_MAX: Duration = Duration::from_secs(3_600);
 
-pub(super) type Work = Pin<Box<dyn Future<Output = Result<Vec<u8>, Failure>> + Send>>;
+pub(super) type HandlerFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, Failure>> + Send>>;
 
 /// A handler with its options.
 pub(super) struct Handler {
@@ -56,7 +56,7 @@ pub(super) struct Handler {
     pub(super) name: Arc<str>,
     pub(super) queue: Arc<str>,
     pub(super) kind: Option<Arc<str>>,
-    pub(super) run: Box<dyn Fn(Attempt) -> Work + Send + Sync>,
+    pub(super) run: Box<dyn Fn(Attempt) -> HandlerFuture + Send + Sync>,
     pub(super) concurrency: u32,
     pub(super) memory_bytes: u64,
     pub(super) cancel_grace: Duration,
@@ -71,7 +71,7 @@ impl Handler {
 }
 
 /// An event for the lease thread.
-pub(super) enum Event {
+pub(super) enum LeaseEvent {
     Register(Arc<Handler>),
     /// The answer to the lease request with this number. With `FOR_ROOM`, it says that the scheduler has room again.
     Leased(u64, Vec<Leased>),
@@ -82,7 +82,7 @@ pub(super) enum Event {
     Leaving(TaskId, oneshot::Sender<()>),
     Ended(TaskId, Result<Measured, TaskError>),
     /// The answer to a check for the [`Vacancies`] of this handler.
-    Checked(Arc<str>, Vec<Leased>, Origin, CheckResult),
+    Checked(Arc<str>, Vec<Leased>, LeaseOrigin, CheckResult),
     /// Tasks that have not started are back in their queue.
     Declined,
     /// These leases were lost, or their tasks cancelled.
@@ -99,16 +99,16 @@ pub(super) enum Event {
     Abandon,
 }
 
-pub(super) type Events = mpsc::UnboundedSender<Event>;
+pub(super) type LeaseEventSender = mpsc::UnboundedSender<LeaseEvent>;
 
 /// How an attempt has ended, and the peak of its heap in bytes if that is counted.
-pub(super) type Measured = (Ending, Option<u64>);
+pub(super) type Measured = (AttemptEnding, Option<u64>);
 
 /// A leased task that was submitted to the scheduler.
 struct Held {
     claim: Claim,
     place: SchedulerPlace,
-    origin: Origin,
+    origin: LeaseOrigin,
     /// The time at which the task returns to its queue if it has not started by then.
     late_at: Instant,
     start: Arc<StartDecision>,
@@ -119,18 +119,18 @@ struct Held {
 /// Results to write.
 #[derive(Default)]
 struct PendingResults {
-    done: Vec<(Ended, Vec<u8>)>,
+    done: Vec<(ReportedAttempt, Vec<u8>)>,
     done_bytes: usize,
     given_back: Vec<Claim>,
     /// The tasks to return to their queue without having started.
     declined: Vec<Claim>,
-    failed: Vec<(Ended, Failure)>,
+    failed: Vec<(ReportedAttempt, Failure)>,
 }
 
 impl PendingResults {
     /// Returns an unfinished task to its queue, unless it has begun its only attempt. The queue will not start a
     /// task again that was cancelled or lost.
-    fn interrupt(&mut self, ended: Ended, held: &Held) {
+    fn interrupt(&mut self, ended: ReportedAttempt, held: &Held) {
         if held.start.is_final() && !held.is_told {
             let failure = Failure::new("it was stopped with its worker, and has only one attempt");
             self.failed.push((ended, failure));
@@ -145,7 +145,7 @@ impl PendingResults {
 pub(super) struct LeaseWorker {
     source: TaskSource,
     scheduler: TaskScheduler,
-    events: Events,
+    events: LeaseEventSender,
     place_context: Arc<PlaceContext>,
     stations: BTreeMap<Arc<str>, HandlerState>,
     /// The leased tasks, by their IDs in the scheduler.
@@ -172,7 +172,11 @@ pub(super) struct LeaseWorker {
 }
 
 impl LeaseWorker {
-    pub(super) fn new(source: TaskSource, scheduler: TaskScheduler, events: Events) -> Self {
+    pub(super) fn new(
+        source: TaskSource,
+        scheduler: TaskScheduler,
+        events: LeaseEventSender,
+    ) -> Self {
         Self {
             place_context: PlaceContext::new(source.clone(), events.clone()),
             source,
@@ -199,7 +203,7 @@ impl LeaseWorker {
     /// Runs until it is told to close; returns the channels to notify when its runtime has ended.
     pub(super) async fn run(
         mut self,
-        mut inbox: mpsc::UnboundedReceiver<Event>,
+        mut inbox: mpsc::UnboundedReceiver<LeaseEvent>,
     ) -> Vec<oneshot::Sender<()>> {
         if let Some(queue) = self.source.local() {
             tokio::spawn(listen(queue.changes(), self.events.clone()));
@@ -239,9 +243,9 @@ impl LeaseWorker {
         self.closed
     }
 
-    fn handle(&mut self, event: Event) {
+    fn handle(&mut self, event: LeaseEvent) {
         match event {
-            Event::Register(handler) => match self.stations.get_mut(&handler.name) {
+            LeaseEvent::Register(handler) => match self.stations.get_mut(&handler.name) {
                 Some(handler_state) => handler_state.handler = handler,
                 None => {
                     let name = Arc::clone(&handler.name);
@@ -250,27 +254,27 @@ impl LeaseWorker {
                         .insert(name, HandlerState::new(handler, vacancies, self.events.clone()));
                 }
             },
-            Event::Leased(number, leases) => self.on_leased(number, leases),
-            Event::Room => {}
-            Event::Leaving(id, hold) => self.keep_place_after(id, hold),
-            Event::Ended(id, end) => self.end(id, end),
-            Event::Checked(name, leases, origin, found) => {
+            LeaseEvent::Leased(number, leases) => self.on_leased(number, leases),
+            LeaseEvent::Room => {}
+            LeaseEvent::Leaving(id, hold) => self.keep_place_after(id, hold),
+            LeaseEvent::Ended(id, end) => self.end(id, end),
+            LeaseEvent::Checked(name, leases, origin, found) => {
                 self.on_checked(&name, leases, origin, found)
             }
-            Event::Declined => self.declining -= 1,
-            Event::Stop(lost) => lost.into_iter().for_each(|(id, claim)| self.tell(id, claim)),
-            Event::Cancelled => self.is_cancelled_sought = true,
-            Event::Written => self.writing -= 1,
-            Event::Drain(drain, reply) => {
+            LeaseEvent::Declined => self.declining -= 1,
+            LeaseEvent::Stop(lost) => lost.into_iter().for_each(|(id, claim)| self.tell(id, claim)),
+            LeaseEvent::Cancelled => self.is_cancelled_sought = true,
+            LeaseEvent::Written => self.writing -= 1,
+            LeaseEvent::Drain(drain, reply) => {
                 self.drain(drain);
                 // The receiver may be gone.
                 let _ = reply.send(());
             }
-            Event::Close(reply) => {
+            LeaseEvent::Close(reply) => {
                 self.closed.push(reply);
                 self.close(false);
             }
-            Event::Abandon => {
+            LeaseEvent::Abandon => {
                 self.drain(Drain::Now);
                 self.close(true);
             }
@@ -301,7 +305,7 @@ impl LeaseWorker {
         if crowded.iter().any(|state| state.has_leased_within(STARTS_WITHIN)) {
             return self.ask_at = Some(Instant::now() + STARTS_WITHIN);
         }
-        let Some(wanted) = Wanted::of(&free, free.len() == kinds) else { return };
+        let Some(wanted) = TaskDemand::of(&free, free.len() == kinds) else { return };
         self.requests += 1;
         let source = self.source.clone();
         let events = self.events.clone();
@@ -318,10 +322,10 @@ impl LeaseWorker {
                 reported.await;
             }
             if let Some(leases) = source.lease(wanted).await {
-                tell(&events, Event::Leased(number, leases));
+                tell(&events, LeaseEvent::Leased(number, leases));
             }
             if !is_abortable {
-                tell(&events, Event::Written);
+                tell(&events, LeaseEvent::Written);
             }
         });
         // The new request replaces the earlier request for this queue.
@@ -340,15 +344,15 @@ impl LeaseWorker {
         for state in self.stations.values_mut().filter(|state| state.waits == Some(number)) {
             (state.waits, state.request) = (None, None);
         }
-        self.start_all(leases, Origin::Request(number));
+        self.start_all(leases, LeaseOrigin::Request(number));
     }
 
-    fn start_all(&mut self, leases: Vec<Leased>, origin: Origin) {
+    fn start_all(&mut self, leases: Vec<Leased>, origin: LeaseOrigin) {
         // Decline tasks from a request that was sent before earlier tasks were returned, so that they do not overtake
         // those tasks.
         let accepts = |state: &HandlerState| match origin {
-            Origin::Request(number) => number > state.declined_after && !state.is_overfull(),
-            Origin::Look | Origin::Turn => true,
+            LeaseOrigin::Request(number) => number > state.declined_after && !state.is_overfull(),
+            LeaseOrigin::Look | LeaseOrigin::Turn => true,
         };
         // A task may have been cancelled while it was being leased.
         self.is_cancelled_sought |= !leases.is_empty();
@@ -364,7 +368,7 @@ impl LeaseWorker {
     }
 
     /// Submits a leased task to the scheduler, with its own options.
-    fn start(&mut self, name: &Arc<str>, lease: Leased, origin: Origin) {
+    fn start(&mut self, name: &Arc<str>, lease: Leased, origin: LeaseOrigin) {
         let Some(handler_state) = self.stations.get_mut(name) else { return };
         let claim = lease.claim;
         let priority = lease.task.priority;
@@ -415,7 +419,10 @@ impl LeaseWorker {
                 self.ends.declined.push(claim);
                 self.drain(Drain::FinishRunning);
             }
-            error => self.ends.failed.push((Ended { claim, heap_peak_bytes: None }, error.into())),
+            error => self
+                .ends
+                .failed
+                .push((ReportedAttempt { claim, heap_peak_bytes: None }, error.into())),
         }
     }
 
@@ -428,7 +435,7 @@ impl LeaseWorker {
             let events = self.events.clone();
             let waits = tokio::spawn(async move {
                 if scheduler.submit_when_free(Task::new(async {})).await.is_ok() {
-                    tell(&events, Event::Leased(FOR_ROOM, Vec::new()));
+                    tell(&events, LeaseEvent::Leased(FOR_ROOM, Vec::new()));
                 }
             });
             handler_state.request = Some(waits.abort_handle());
@@ -447,22 +454,24 @@ impl LeaseWorker {
         if let Some(handler_state) = self.stations.get_mut(&held.place.handler.name) {
             handler_state.remove(&held.start);
         }
-        let ended =
-            Ended { claim, heap_peak_bytes: end.as_ref().ok().and_then(|(_, bytes)| *bytes) };
+        let ended = ReportedAttempt {
+            claim,
+            heap_peak_bytes: end.as_ref().ok().and_then(|(_, bytes)| *bytes),
+        };
         match end.map(|(ending, _)| ending) {
             _ if is_given_back => self.ends.declined.push(claim),
-            Ok(Ending::Done(result)) => {
+            Ok(AttemptEnding::Done(result)) => {
                 self.ends.done_bytes += result.len();
                 self.ends.done.push((ended, result));
                 if self.ends.done_bytes >= RESULTS_BYTES_MAX {
                     self.write_ends();
                 }
             }
-            Ok(Ending::Waits(wait)) => {
+            Ok(AttemptEnding::Waits(wait)) => {
                 self.report(report::suspend(self.source.clone(), ended, wait))
             }
-            Ok(Ending::GivenBack) => self.ends.interrupt(ended, &held),
-            Ok(Ending::Failed(failure)) => self.ends.failed.push((ended, failure)),
+            Ok(AttemptEnding::GivenBack) => self.ends.interrupt(ended, &held),
+            Ok(AttemptEnding::Failed(failure)) => self.ends.failed.push((ended, failure)),
             Err(TaskError::Cancelled) if held.is_told || self.drain.is_some() => {
                 self.ends.interrupt(ended, &held);
             }
@@ -486,7 +495,7 @@ impl LeaseWorker {
             self.declining += 1;
             self.write(async move {
                 let released = source.release(&declined, true).await;
-                tell(&events, Event::Declined);
+                tell(&events, LeaseEvent::Declined);
                 released
             });
         }
@@ -516,7 +525,7 @@ impl LeaseWorker {
                     tracing::warn!(%error, "cannot record finished tasks; they will run again")
                 }
             }
-            tell(&events, Event::Written);
+            tell(&events, LeaseEvent::Written);
         });
     }
 
@@ -544,7 +553,7 @@ impl LeaseWorker {
                         let answers = ids.into_iter().zip(claims).zip(answers);
                         let lost = answers.filter(|(_, goes_on)| !goes_on);
                         let lost = lost.map(|(held, _)| held).collect();
-                        tell(&events, Event::Stop(lost));
+                        tell(&events, LeaseEvent::Stop(lost));
                     }
                     Err(error) => tracing::warn!(%error, "cannot renew leases"),
                 }
@@ -608,24 +617,27 @@ impl LeaseWorker {
         for (_, held) in given_up {
             // This keeps the task from running, even if the scheduler's shutdown report hands it out.
             held.start.give_back();
-            self.ends.interrupt(Ended { claim: held.claim, heap_peak_bytes: None }, &held);
+            self.ends
+                .interrupt(ReportedAttempt { claim: held.claim, heap_peak_bytes: None }, &held);
         }
     }
 }
 
 /// Notifies the lease thread of cancelled tasks.
-async fn listen(mut changes: broadcast::Receiver<Change>, events: Events) {
+async fn listen(mut changes: broadcast::Receiver<Change>, events: LeaseEventSender) {
     loop {
         match changes.recv().await {
-            Ok(change) if change.state == TaskState::Stopping => tell(&events, Event::Cancelled),
+            Ok(change) if change.state == TaskState::Stopping => {
+                tell(&events, LeaseEvent::Cancelled)
+            }
             Ok(_) => {}
-            Err(RecvError::Lagged(_)) => tell(&events, Event::Cancelled),
+            Err(RecvError::Lagged(_)) => tell(&events, LeaseEvent::Cancelled),
             Err(RecvError::Closed) => return,
         }
     }
 }
 
 /// Sends an event to the lease thread, which may have ended.
-pub(super) fn tell(events: &Events, event: Event) {
+pub(super) fn tell(events: &LeaseEventSender, event: LeaseEvent) {
     let _ = events.send(event);
 }

@@ -10,7 +10,7 @@ use crate::command::Claim;
 use crate::queue::DurableQueue;
 use crate::remark::Remark;
 use crate::shared::Lease;
-use crate::step::{Group, StepContent};
+use crate::step::{StepChildren, StepContent};
 use crate::task::{TaskId, TaskInfo, TaskState};
 use crate::typed::why_unkept;
 
@@ -41,13 +41,13 @@ impl From<Lease> for Leased {
 /// How the dependencies and the children of a task have ended.
 #[derive(Debug, Default)]
 pub(super) struct Outcomes {
-    pub(super) inputs: Vec<Outcome>,
-    pub(super) children: BTreeMap<Arc<str>, Vec<Outcome>>,
+    pub(super) inputs: Vec<ChildOutcome>,
+    pub(super) children: BTreeMap<Arc<str>, Vec<ChildOutcome>>,
 }
 
 impl Outcomes {
     pub(super) fn read(queue: &DurableQueue, task: &TaskInfo) -> Self {
-        let read = |id| Outcome::read(queue, id);
+        let read = |id| ChildOutcome::read(queue, id);
         let steps = queue.look(|table| table.steps(task.id).unwrap_or_default().to_vec());
         let groups = steps.iter().filter(|step| step.result().is_none());
         let children =
@@ -60,13 +60,13 @@ impl Outcomes {
 }
 
 #[derive(Debug)]
-pub(super) struct Outcome {
+pub(super) struct ChildOutcome {
     pub(super) task: TaskId,
     /// The task's result, or the reason why it has none.
     pub(super) result: Result<Arc<[u8]>, Arc<str>>,
 }
 
-impl Outcome {
+impl ChildOutcome {
     fn read(queue: &DurableQueue, task: TaskId) -> Self {
         let result = match queue.look(|table| table.outcome(task)) {
             None => Err("it is no longer kept".into()),
@@ -94,12 +94,12 @@ impl Outcome {
 
 /// An attempt that has ended.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ended {
+pub(super) struct ReportedAttempt {
     pub(super) claim: Claim,
     pub(super) heap_peak_bytes: Option<u64>,
 }
 
-impl Ended {
+impl ReportedAttempt {
     pub(super) fn remark(self) -> (TaskId, Remark) {
         (self.claim.task, Remark::default().memory_peak_bytes(self.heap_peak_bytes))
     }
@@ -107,21 +107,21 @@ impl Ended {
 
 /// How an attempt has ended.
 #[derive(Debug)]
-pub(super) enum Ending {
+pub(super) enum AttemptEnding {
     Done(Vec<u8>),
     Failed(Failure),
-    Waits(Wait),
+    Waits(ResumeCondition),
     /// The task returns to its queue as if it had not been started.
     GivenBack,
 }
 
 /// Everything that a task waits for before its next attempt.
 #[derive(Debug, Default)]
-pub(super) struct Wait {
+pub(super) struct ResumeCondition {
     pub(super) sleeps: Vec<Arc<str>>,
     /// The duration of the longest sleep, in milliseconds.
     pub(super) delay_ms: u64,
-    pub(super) children: Vec<Group>,
+    pub(super) children: Vec<StepChildren>,
     /// Steps that describe the children, with their JSON.
     pub(super) notes: Vec<(Arc<str>, Vec<u8>)>,
 }

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::failure::Failure;
-use super::leased::{Ended, Wait};
+use super::leased::{ReportedAttempt, ResumeCondition};
 use super::source::TaskSource;
 use crate::error::QueueError;
 use crate::typed::unkept_result;
@@ -50,7 +50,7 @@ impl Reports {
 
 pub(super) async fn complete(
     source: TaskSource,
-    results: Vec<(Ended, Vec<u8>)>,
+    results: Vec<(ReportedAttempt, Vec<u8>)>,
 ) -> Result<(), QueueError> {
     match source.complete(&results).await {
         Err(error) if is_about_content(&error) => {}
@@ -65,7 +65,7 @@ pub(super) async fn complete(
 
 async fn complete_alone(
     source: TaskSource,
-    (ended, result): (Ended, Vec<u8>),
+    (ended, result): (ReportedAttempt, Vec<u8>),
 ) -> Result<(), QueueError> {
     let mut written = source.complete(&[(ended, result)]).await;
     if let Err(error @ (QueueError::TooLarge { .. } | QueueError::Server { status: 413 | 422, .. })) =
@@ -94,8 +94,8 @@ fn is_about_content(error: &QueueError) -> bool {
 
 pub(super) async fn suspend(
     source: TaskSource,
-    ended: Ended,
-    wait: Wait,
+    ended: ReportedAttempt,
+    wait: ResumeCondition,
 ) -> Result<(), QueueError> {
     let names = wait.children.iter().map(|(name, _)| name).chain(&wait.sleeps);
     let steps = Vec::from_iter(names.map(|name| format!("step {name:?}"))).join(" and ");

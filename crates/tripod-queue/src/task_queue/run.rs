@@ -16,7 +16,7 @@ use tokio::sync::SetOnce;
 use tokio::task::JoinSet;
 
 use super::failure::Failure;
-use super::leased::Ending;
+use super::leased::AttemptEnding;
 
 /// Once a handler has asked to sleep or to wait for children, its running steps get this long to finish. Then the
 /// attempt ends without them. The limit exists because a step may depend on the code that waits.
@@ -32,7 +32,7 @@ pub(super) struct HandlerRun {
 #[derive(Debug, Default)]
 struct State {
     names: BTreeSet<Box<str>>,
-    ending: Option<Ending>,
+    ending: Option<AttemptEnding>,
     /// Whether the run is ending. Unlike `ending`, this stays set after `drive` has taken the ending.
     is_ending: bool,
     /// The number of running steps that can still finish.
@@ -51,7 +51,7 @@ impl HandlerRun {
         &self,
         timers: &Handle,
         handler: impl Future<Output = Result<Vec<u8>, Failure>>,
-    ) -> Ending {
+    ) -> AttemptEnding {
         let _over = Over(self);
         let mut handler = pin!(handler);
         let mut patience = None;
@@ -62,7 +62,7 @@ impl HandlerRun {
             std::mem::swap(&mut state.waker, &mut waker);
             if returned.is_pending()
                 && state.steps > 0
-                && matches!(state.ending, Some(Ending::Waits(_)))
+                && matches!(state.ending, Some(AttemptEnding::Waits(_)))
             {
                 drop(state);
                 let timer = patience.get_or_insert_with(|| {
@@ -75,7 +75,8 @@ impl HandlerRun {
             }
             match state.ending.take() {
                 Some(ending) => Poll::Ready(ending),
-                None => returned.map(|result| result.map_or_else(Ending::Failed, Ending::Done)),
+                None => returned
+                    .map(|result| result.map_or_else(AttemptEnding::Failed, AttemptEnding::Done)),
             }
         })
         .await
@@ -85,9 +86,9 @@ impl HandlerRun {
     pub(super) async fn step<T>(
         &self,
         code: impl Future<Output = Result<T, Failure>>,
-    ) -> Result<(T, Running<'_>), Failure> {
+    ) -> Result<(T, StepGuard<'_>), Failure> {
         self.state().steps += 1;
-        let mut running = Some(Running(self));
+        let mut running = Some(StepGuard(self));
         let mut code = pin!(code);
         let result = poll_fn(|cx| {
             let halts = self.state().halts;
@@ -110,7 +111,7 @@ impl HandlerRun {
             return Ok(());
         }
         let message = format!("step {name:?} is used twice; give each step a name of its own");
-        self.end(Ending::Failed(Failure::new(message).never_retry())).await
+        self.end(AttemptEnding::Failed(Failure::new(message).never_retry())).await
     }
 
     /// Returns at once, unless the run is ending. Then it blocks, so that no new work begins.
@@ -120,17 +121,17 @@ impl HandlerRun {
 
     /// Ends the run with `ending`. Several waits are merged. Any other ending replaces the waits, and the first such
     /// ending wins.
-    pub(super) async fn end<T>(&self, ending: Ending) -> Result<T, Failure> {
+    pub(super) async fn end<T>(&self, ending: AttemptEnding) -> Result<T, Failure> {
         let waker = {
             let mut state = self.state();
             match (&mut state.ending, ending) {
-                (Some(Ending::Waits(all)), Ending::Waits(more)) => {
+                (Some(AttemptEnding::Waits(all)), AttemptEnding::Waits(more)) => {
                     all.sleeps.extend(more.sleeps);
                     all.children.extend(more.children);
                     all.notes.extend(more.notes);
                     all.delay_ms = all.delay_ms.max(more.delay_ms);
                 }
-                (before @ (None | Some(Ending::Waits(_))), ending) => *before = Some(ending),
+                (before @ (None | Some(AttemptEnding::Waits(_))), ending) => *before = Some(ending),
                 (Some(_), _) => {}
             }
             state.is_ending = true;
@@ -154,9 +155,9 @@ impl HandlerRun {
 }
 
 /// A guard for a running step, which counts in [`State::steps`] until it is dropped.
-pub(super) struct Running<'a>(&'a HandlerRun);
+pub(super) struct StepGuard<'a>(&'a HandlerRun);
 
-impl Drop for Running<'_> {
+impl Drop for StepGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state();
         state.steps = state.steps.saturating_sub(1);

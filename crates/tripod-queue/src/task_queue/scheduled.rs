@@ -13,24 +13,24 @@ use tripod_scheduler::{Priority, SubmitError, Task, TaskContext, TaskId, TaskSch
 
 use super::attempt::Attempt;
 use super::handler_state::StartDecision;
-use super::lease_worker::{Event, Events, Handler, tell};
-use super::leased::{Ending, Leased};
+use super::lease_worker::{Handler, LeaseEvent, LeaseEventSender, tell};
+use super::leased::{AttemptEnding, Leased};
 use super::source::TaskSource;
 
-/// Only a task that has run for at least this long announces its end by [`Event::Leaving`], so that a place in the
+/// Only a task that has run for at least this long announces its end by [`LeaseEvent::Leaving`], so that a place in the
 /// scheduler is kept for the next task. After shorter tasks, the next ones have been leased in advance.
 const ANNOUNCES_AFTER: Duration = Duration::from_millis(1);
 
 /// The state that all places of one lease thread share.
 pub(super) struct PlaceContext {
     source: TaskSource,
-    events: Events,
+    events: LeaseEventSender,
     /// The index of the lowest priority that a place has had.
     lowest: AtomicUsize,
 }
 
 impl PlaceContext {
-    pub(super) fn new(source: TaskSource, events: Events) -> Arc<Self> {
+    pub(super) fn new(source: TaskSource, events: LeaseEventSender) -> Arc<Self> {
         Arc::new(Self { source, events, lowest: AtomicUsize::new(usize::MAX) })
     }
 
@@ -40,7 +40,7 @@ impl PlaceContext {
             && slot.lock().ready_since.is_some_and(|since| since.elapsed() >= ANNOUNCES_AFTER)
         {
             let (hold, dropped) = oneshot::channel();
-            tell(&self.events, Event::Leaving(context.id(), hold));
+            tell(&self.events, LeaseEvent::Leaving(context.id(), hold));
             let _ = dropped.await;
         }
     }
@@ -79,13 +79,13 @@ impl Slot {
 
     /// Marks the place as started, and waits for its occupant. Returns `None` if the place is cancelled while it is
     /// vacant.
-    async fn take(&self, context: &TaskContext, events: &Events) -> Option<Occupant> {
+    async fn take(&self, context: &TaskContext, events: &LeaseEventSender) -> Option<Occupant> {
         self.lock().ready_since = Some(Instant::now());
         loop {
             if let Some(occupant) = self.lock().occupant.take() {
                 return Some(occupant);
             }
-            tell(events, Event::Room);
+            tell(events, LeaseEvent::Room);
             tokio::select! {
                 () = self.filled.notified() => {}
                 () = context.cancelled() => return None,
@@ -105,7 +105,7 @@ pub(super) struct SchedulerPlace {
 }
 
 impl SchedulerPlace {
-    /// Submits a place to the scheduler, with or without an occupant. The lease thread gets [`Event::Ended`] when the
+    /// Submits a place to the scheduler, with or without an occupant. The lease thread gets [`LeaseEvent::Ended`] when the
     /// place ends.
     pub(super) fn submit(
         scheduler: &TaskScheduler,
@@ -125,14 +125,14 @@ impl SchedulerPlace {
             let Some(Occupant { lease, deadline, start }) =
                 own_slot.take(&context, &own_site.events).await.filter(|it| it.start.begin())
             else {
-                return (Ending::GivenBack, None);
+                return (AttemptEnding::GivenBack, None);
             };
             if lease.task.attempts_max == 1 {
                 let (source, claim, duration) =
                     (own_site.source.clone(), lease.claim, own_handler.lease);
                 let begun = lease_thread.spawn(async move { source.begin(claim, duration).await });
                 if !matches!(begun.await, Ok(Ok(true))) {
-                    return (Ending::GivenBack, None);
+                    return (AttemptEnding::GivenBack, None);
                 }
                 start.make_final();
             }
@@ -163,7 +163,7 @@ impl SchedulerPlace {
         let handle = scheduler.submit(task)?;
         let id = handle.id();
         let events = place_context.events.clone();
-        tokio::spawn(async move { tell(&events, Event::Ended(id, handle.await)) });
+        tokio::spawn(async move { tell(&events, LeaseEvent::Ended(id, handle.await)) });
         Ok(Self { id, task: durable, handler, priority, submitted: Instant::now(), slot })
     }
 
@@ -172,7 +172,7 @@ impl SchedulerPlace {
         self.slot.lock().ready_since
     }
 
-    /// Whether the attempt in this place had returned by `time`. [`Event::Ended`] comes a little later.
+    /// Whether the attempt in this place had returned by `time`. [`LeaseEvent::Ended`] comes a little later.
     pub(super) fn has_returned_by(&self, time: Instant) -> bool {
         self.slot.returned.get().is_some_and(|returned| *returned <= time)
     }

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tripod_scheduler::{Drain, ShutdownReport};
 
 use super::LeaseThreadOwner;
-use super::lease_worker::Event;
+use super::lease_worker::LeaseEvent;
 
 /// A shutdown that begins when it is first awaited, and continues even if the future is dropped;
 /// created by [`TaskQueue::shutdown`](crate::TaskQueue::shutdown).
@@ -83,9 +83,9 @@ async fn run(
     scheduler: tripod_scheduler::Shutdown,
 ) -> ShutdownReport {
     // Drain the lease thread first, so that the scheduler's report does not list durable tasks as unfinished.
-    owner.ask(|reply| Event::Drain(drain, reply)).await;
+    owner.ask(|reply| LeaseEvent::Drain(drain, reply)).await;
     let report = scheduler.await;
-    owner.ask(Event::Close).await;
+    owner.ask(LeaseEvent::Close).await;
     if let Some(queue) = owner.source.local() {
         queue.close().await;
     }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::failure::Failure;
-use super::handler_state::{STARTS_WITHIN, Wanted};
-use super::leased::{Ended, Leased, Outcomes, Wait};
+use super::handler_state::{STARTS_WITHIN, TaskDemand};
+use super::leased::{Leased, Outcomes, ReportedAttempt, ResumeCondition};
 #[cfg(feature = "remote")]
 use super::remote::Server;
 use crate::codec::{Decode, Encode};
@@ -68,7 +68,7 @@ impl TaskSource {
 
     /// Leases tasks. A request that waits does so only briefly at a server. Returns `None` if a local queue is closed
     /// or fails the request.
-    pub(super) async fn lease(&self, wanted: Wanted) -> Option<Vec<Leased>> {
+    pub(super) async fn lease(&self, wanted: TaskDemand) -> Option<Vec<Leased>> {
         if wanted.may_overtake && self.keeps_order(&wanted.queue).await {
             tokio::time::sleep(STARTS_WITHIN).await;
             return Some(Vec::new());
@@ -85,7 +85,7 @@ impl TaskSource {
     pub(super) async fn lease_preferring(
         &self,
         kinds: Option<Vec<Arc<str>>>,
-        mut wanted: Wanted,
+        mut wanted: TaskDemand,
     ) -> Option<Vec<Leased>> {
         if kinds != wanted.kinds && !self.keeps_order(&wanted.queue).await {
             wanted.kinds = kinds;
@@ -179,7 +179,10 @@ impl TaskSource {
     }
 
     /// Ends tasks as succeeded. If the request is refused, none of the results is saved.
-    pub(super) async fn complete(&self, results: &[(Ended, Vec<u8>)]) -> Result<(), QueueError> {
+    pub(super) async fn complete(
+        &self,
+        results: &[(ReportedAttempt, Vec<u8>)],
+    ) -> Result<(), QueueError> {
         match self {
             Self::Local(queue) => {
                 let queue = queue.remarking(results.iter().map(|(ended, _)| ended.remark()));
@@ -191,7 +194,11 @@ impl TaskSource {
         }
     }
 
-    pub(super) async fn fail(&self, ended: Ended, failure: &Failure) -> Result<(), QueueError> {
+    pub(super) async fn fail(
+        &self,
+        ended: ReportedAttempt,
+        failure: &Failure,
+    ) -> Result<(), QueueError> {
         match self {
             Self::Local(queue) => {
                 let queue = queue.remarking([ended.remark()]);
@@ -204,10 +211,14 @@ impl TaskSource {
         }
     }
 
-    pub(super) async fn suspend(&self, ended: Ended, wait: Wait) -> Result<(), QueueError> {
+    pub(super) async fn suspend(
+        &self,
+        ended: ReportedAttempt,
+        wait: ResumeCondition,
+    ) -> Result<(), QueueError> {
         match self {
             Self::Local(queue) => {
-                let Wait { sleeps, delay_ms, children, notes } = wait;
+                let ResumeCondition { sleeps, delay_ms, children, notes } = wait;
                 let then = reallocated(AfterSave::Release { delay_ms, children });
                 let sleeps = sleeps.iter().map(|name| (&**name, &b"null"[..]));
                 let steps = Vec::from_iter(
@@ -267,7 +278,7 @@ pub(super) async fn despite_outage<T, F: Future<Output = Result<T, QueueError>>>
     }
 }
 
-async fn lease(queue: &DurableQueue, wanted: Wanted) -> Option<Vec<Leased>> {
+async fn lease(queue: &DurableQueue, wanted: TaskDemand) -> Option<Vec<Leased>> {
     let mut request = LeaseRequest::new([wanted.queue], queue.own_worker(), wanted.lease)
         .tasks_max(wanted.tasks_max)
         .tentative();

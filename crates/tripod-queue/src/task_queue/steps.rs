@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use super::attempt::Attempt;
 use super::failure::Failure;
 use super::items;
-use super::leased::{Ending, Wait};
+use super::leased::{AttemptEnding, ResumeCondition};
 use crate::effect::Refusal;
 use crate::error::QueueError;
 use crate::task::{NewTask, TaskState, whole_ms};
@@ -72,7 +72,7 @@ impl Attempt {
         &self,
         name: &str,
         result: T,
-    ) -> Result<T, Ending> {
+    ) -> Result<T, AttemptEnding> {
         let json = to_json("its result", &result).map_err(|error| unsaved(name, &error))?;
         drop(result);
         // Read the result back before saving it, so that nothing is saved that later attempts could not read.
@@ -85,7 +85,7 @@ impl Attempt {
             .write(async move |source| source.save(claim, &step, &json, lease).await)
             .await
         {
-            Ok(TaskState::Stopping) => Err(Ending::GivenBack),
+            Ok(TaskState::Stopping) => Err(AttemptEnding::GivenBack),
             Ok(_) => Ok(result),
             Err(error) => Err(unsaved(name, &error)),
         }
@@ -165,9 +165,12 @@ impl Attempt {
         if self.held.lease.steps.contains_key(name) {
             return Ok(());
         }
-        let wait =
-            Wait { sleeps: vec![name.into()], delay_ms: whole_ms(duration), ..Wait::default() };
-        self.held.run.end(Ending::Waits(wait)).await
+        let wait = ResumeCondition {
+            sleeps: vec![name.into()],
+            delay_ms: whole_ms(duration),
+            ..ResumeCondition::default()
+        };
+        self.held.run.end(AttemptEnding::Waits(wait)).await
     }
 }
 
@@ -206,13 +209,17 @@ impl<R: DeserializeOwned> Children<R> {
                 tasks.len(),
                 outcomes.len()
             );
-            return held.run.end(Ending::Failed(Failure::new(message).never_retry())).await;
+            return held.run.end(AttemptEnding::Failed(Failure::new(message).never_retry())).await;
         }
         let ending = match tasks.and_then(|tasks| Ok(checked(&name, tasks)?)) {
             Ok(tasks) if tasks.is_empty() => return Ok(Vec::new()),
             Ok(tasks) => {
                 let notes = vec![(items::note_name(&name), items::note(&tasks))];
-                Ending::Waits(Wait { children: vec![(name, tasks)], notes, ..Wait::default() })
+                AttemptEnding::Waits(ResumeCondition {
+                    children: vec![(name, tasks)],
+                    notes,
+                    ..ResumeCondition::default()
+                })
             }
             Err(error) => unsaved(&name, &error),
         };
@@ -247,13 +254,13 @@ fn checked(name: &Arc<str>, children: Vec<NewTask>) -> Result<Vec<NewTask>, Refu
     Ok(children)
 }
 
-fn read_back<T: DeserializeOwned>(name: &str, json: &[u8]) -> Result<T, Ending> {
+fn read_back<T: DeserializeOwned>(name: &str, json: &[u8]) -> Result<T, AttemptEnding> {
     serde_json::from_slice(json).map_err(|error| {
         let message = format!("cannot read the result of step {name:?} back from JSON: {error}");
-        Ending::Failed(Failure::new(message).never_retry())
+        AttemptEnding::Failed(Failure::new(message).never_retry())
     })
 }
 
-fn unsaved(name: &str, error: &QueueError) -> Ending {
-    Ending::Failed(Failure::unsaved(&format!("step {name:?}"), error))
+fn unsaved(name: &str, error: &QueueError) -> AttemptEnding {
+    AttemptEnding::Failed(Failure::unsaved(&format!("step {name:?}"), error))
 }

@@ -141,8 +141,8 @@ impl Vacancies {
         }
     }
 
-    fn cancel(&mut self, is_vain: impl Fn(&SchedulerPlace) -> bool) {
-        for place in self.places.extract_if(.., |place| is_vain(place)) {
+    fn cancel(&mut self, is_unneeded: impl Fn(&SchedulerPlace) -> bool) {
+        for place in self.places.extract_if(.., |place| is_unneeded(place)) {
             self.scheduler.cancel(place.id);
         }
     }

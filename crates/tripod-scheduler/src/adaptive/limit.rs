@@ -13,7 +13,7 @@ mod window;
 
 use std::time::Duration;
 
-use window::Window;
+use window::LatencyWindow;
 
 /// The default initial limit, the same as in Netflix's library.
 const START: u32 = 20;
@@ -87,7 +87,7 @@ pub struct ConcurrencyLimit {
     tasks: f64,
     /// How long tasks take when none has to wait.
     floor_s: Option<f64>,
-    window: Window,
+    window: LatencyWindow,
     trial: Option<Trial>,
     /// Full windows since the floor was last measured.
     windows: u32,
@@ -110,7 +110,7 @@ impl ConcurrencyLimit {
             most: most.max(least),
             tasks: 0.0,
             floor_s: None,
-            window: Window::default(),
+            window: LatencyWindow::default(),
             trial: None,
             windows: 0,
             failures: 0.0,
@@ -150,7 +150,7 @@ impl ConcurrencyLimit {
             } else {
                 return limit;
             }
-            self.window = Window::default();
+            self.window = LatencyWindow::default();
             if self.trial.is_none() {
                 self.tasks = self.tasks.clamp(self.least.into(), self.most.into());
             }

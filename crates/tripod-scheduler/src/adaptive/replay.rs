@@ -20,7 +20,7 @@ pub use swf::SwfError;
 
 use super::{Learner, TaskProfile};
 use crate::queue::discipline::Discipline;
-use crate::queue::lifecycle::Event;
+use crate::queue::lifecycle::LifecycleEvent;
 use crate::queue::nanos;
 use crate::queue::{ColdFields, Executor, NEVER, Queue, Rules, TaskId};
 
@@ -259,7 +259,7 @@ impl Run {
             && at <= now
         {
             self.ends.pop();
-            self.queue.finish(at, id, Event::Returned, &mut Vec::new());
+            self.queue.finish(at, id, LifecycleEvent::Returned, &mut Vec::new());
             let task = &tasks[index as usize];
             self.responses[index as usize] = Duration::from_nanos(at) - task.arrived;
             self.learner.note_duration(&task.profile, task.ran);

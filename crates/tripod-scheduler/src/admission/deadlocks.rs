@@ -15,7 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tripod_memory::heap::uncounted;
 use tripod_memory::watch::{QueueOf, REVIEW_EVERY, Stopwatch, Ticket, WaitingRequest};
 
-use super::{Admission, Applicant, Engine};
+use super::{Admission, AdmissionHost, Applicant};
 use crate::queue::{NEVER, TaskId, nanos};
 
 /// A message names at most this many tasks that hold memory, and only counts the rest.
@@ -30,7 +30,7 @@ enum PollingTask {
 
 /// The requests that have begun to wait. A review forgets the requests that no longer wait.
 #[derive(Debug, Default)]
-pub(super) struct Waits(Mutex<Known>);
+pub(super) struct WaitingRequests(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
@@ -44,7 +44,11 @@ struct Known {
     is_passing: bool,
 }
 
-fn end_deadlock(engine: &impl Engine, queue: QueueOf<'_>, waits: &[(WaitingRequest, PollingTask)]) {
+fn end_deadlock(
+    engine: &impl AdmissionHost,
+    queue: QueueOf<'_>,
+    waits: &[(WaitingRequest, PollingTask)],
+) {
     let mut stuck = BTreeSet::new();
     let mut requests = Vec::new();
     for (request, owner) in waits {
@@ -69,13 +73,13 @@ fn end_deadlock(engine: &impl Engine, queue: QueueOf<'_>, waits: &[(WaitingReque
 }
 
 /// Names the running tasks that have reservations.
-pub(crate) fn describe_holders(engine: &impl Engine) -> Option<String> {
+pub(crate) fn describe_holders(engine: &impl AdmissionHost) -> Option<String> {
     let held = with_reservations(engine.running());
     (!held.is_empty()).then(|| describe(held))
 }
 
 /// The reservations that stay held while a task waits: the task's own, and the reservations of all tasks that await it.
-fn reservations_behind(engine: &impl Engine, id: TaskId) -> Vec<(TaskId, u64)> {
+fn reservations_behind(engine: &impl AdmissionHost, id: TaskId) -> Vec<(TaskId, u64)> {
     let family = engine.read_queue(|queue| queue.with_awaiters(id));
     with_reservations(family.into_iter().filter_map(|id| engine.task(id)))
 }
@@ -96,7 +100,7 @@ fn describe(mut held: Vec<(TaskId, u64)>) -> String {
     parts.join(", ")
 }
 
-impl Waits {
+impl WaitingRequests {
     fn lock(&self) -> MutexGuard<'_, Known> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -106,7 +110,7 @@ impl Admission {
     /// Records which task has begun to wait in the budget's queue with `ticket`. Requests an immediate check for
     /// deadlocks if that task or a task that awaits it holds a reservation, if the last check let a request overtake,
     /// or if no check is due soon.
-    pub(crate) fn note_wait(&self, engine: &impl Engine, ticket: Ticket) {
+    pub(crate) fn note_wait(&self, engine: &impl AdmissionHost, ticket: Ticket) {
         if engine.is_over() {
             return;
         }
@@ -133,7 +137,7 @@ impl Admission {
 
     /// Advances the timer of the memory manager's queue, and resolves deadlocks among its requests. Returns when to
     /// call this again.
-    pub(super) fn review_waits(&self, engine: &impl Engine) -> u64 {
+    pub(super) fn review_waits(&self, engine: &impl AdmissionHost) -> u64 {
         let now = engine.now_ns();
         let mut known = self.waits.lock();
         let (Some(budget), Some(_)) = (&self.budget, known.review_ns.take_if(|due| *due <= now))

@@ -8,10 +8,10 @@ use tripod_model::Priority;
 
 use super::{Holdings, TaskHeap};
 use crate::heap::{Attempt, Class, Light};
-use crate::queue::{Effect, Queue, TaskId};
+use crate::queue::{Queue, TaskEffect, TaskId};
 
 /// The scheduler, as admission sees it.
-pub(crate) trait Engine {
+pub(crate) trait AdmissionHost {
     /// The value that the queue stores for each task.
     type Payload: Copy;
     type Task: Applicant;
@@ -28,7 +28,7 @@ pub(crate) trait Engine {
     /// Changes the queue, and carries out the effects. `change` also gets the time.
     fn change_queue<R>(
         &self,
-        change: impl FnOnce(&mut Queue<Self::Payload>, u64, &mut Vec<Effect<Self::Payload>>) -> R,
+        change: impl FnOnce(&mut Queue<Self::Payload>, u64, &mut Vec<TaskEffect<Self::Payload>>) -> R,
     ) -> R;
 
     /// Finds a task, unless it has ended.

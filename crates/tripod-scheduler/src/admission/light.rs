@@ -5,7 +5,7 @@ use std::task::Poll;
 use tripod_memory::heap::uncounted;
 use tripod_model::Priority;
 
-use super::{Admission, Applicant, Engine, measure, open_attempt};
+use super::{Admission, AdmissionHost, Applicant, measure, open_attempt};
 use crate::heap::{Class, Heap, Sort};
 
 /// The class of a task that has a route or a kind, and the size by which that class learns. The class is `None` if the task cannot
@@ -45,7 +45,7 @@ pub(super) fn start(heap: &Heap, task: &impl Applicant, priority: Priority, now_
 
 /// Polls a future as a part of a light attempt. Returns `None` without a poll if the attempt is a full one from now on.
 #[inline]
-pub(super) fn poll<E: Engine, R>(
+pub(super) fn poll<E: AdmissionHost, R>(
     engine: &E,
     heap: &Heap,
     task: &E::Task,
@@ -68,7 +68,7 @@ pub(super) fn poll<E: Engine, R>(
 
 /// Turns a light attempt into a full one. Any thread may do so, even during a poll of the task or at its end.
 #[cold]
-fn promote<E: Engine>(engine: &E, heap: &Heap, task: &E::Task) {
+fn promote<E: AdmissionHost>(engine: &E, heap: &Heap, task: &E::Task) {
     uncounted(|| {
         let of_task = task.task_heap_or_new();
         let now_ns = engine.now_ns();
@@ -84,7 +84,7 @@ fn promote<E: Engine>(engine: &E, heap: &Heap, task: &E::Task) {
 
 impl Admission {
     /// If a task waits for room, promotes the light attempts that have credit, so that the gate knows who holds that memory.
-    pub(super) fn recall_credit(&self, engine: &impl Engine) {
+    pub(super) fn recall_credit(&self, engine: &impl AdmissionHost) {
         let Some(heap) = self.counted_heap() else { return };
         let holders = heap.credit_holders();
         if !holders.is_empty() && heap.has_waiters() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tripod_memory::heap::HeapUsage;
 
-use super::{Admission, Applicant, Engine};
+use super::{Admission, AdmissionHost, Applicant};
 use crate::heap::{Class, Heap};
 use crate::reports::stats::{HeapStats, KindHeapStats, TaskHeapStats};
 
@@ -17,7 +17,7 @@ impl Admission {
     /// kind.
     pub(crate) fn heap_stats<'a>(
         &self,
-        engine: &impl Engine,
+        engine: &impl AdmissionHost,
         kinds: impl Iterator<Item = (&'a Arc<str>, &'a Class)>,
     ) -> Option<HeapStats> {
         let heap = self.counted_heap()?;
@@ -46,7 +46,7 @@ impl Admission {
         self.heap.as_ref().map_or(0, Heap::paused)
     }
 
-    pub(crate) fn largest_tasks(&self, engine: &impl Engine) -> Vec<TaskHeapStats> {
+    pub(crate) fn largest_tasks(&self, engine: &impl AdmissionHost) -> Vec<TaskHeapStats> {
         let attempts = self.counted_heap().map(Heap::holders).unwrap_or_default();
         let mut largest = Vec::from_iter(attempts.iter().map(|attempt| {
             let task = &attempt.task;

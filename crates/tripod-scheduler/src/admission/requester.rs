@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tripod_memory::{Budget, Reservation, Reserve, ReserveError};
 use tripod_model::Priority;
 
-use super::{Admission, Applicant, Engine};
+use super::{Admission, AdmissionHost, Applicant};
 use crate::queue::{Cause, TaskId};
 
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ struct Requests {
 
 impl Admission {
     /// Requests memory for the first waiting task of each priority, until the scheduler has ended.
-    pub(crate) async fn request_memory(&self, engine: &impl Engine) {
+    pub(crate) async fn request_memory(&self, engine: &impl AdmissionHost) {
         let Some(budget) = &self.budget else { return };
         let heap_changed = async || {
             self.heap.as_ref()?.changed.notified().await;
@@ -73,7 +73,7 @@ impl Admission {
 }
 
 /// Gives a task the memory that it has waited for.
-fn grant(engine: &impl Engine, id: TaskId, reservation: Reservation) {
+fn grant(engine: &impl AdmissionHost, id: TaskId, reservation: Reservation) {
     let Some(task) = engine.task(id) else { return };
     if let Some(holdings) = task.holdings() {
         holdings.set_reservation(reservation);
@@ -84,7 +84,7 @@ fn grant(engine: &impl Engine, id: TaskId, reservation: Reservation) {
 }
 
 /// Ends a task that cannot get its memory.
-fn refuse(engine: &impl Engine, budget: &Budget, id: TaskId, error: &ReserveError) {
+fn refuse(engine: &impl AdmissionHost, budget: &Budget, id: TaskId, error: &ReserveError) {
     let cause = match *error {
         ReserveError::Unsatisfiable { needed_bytes, .. } => {
             let budget_bytes = budget.limit_bytes();
@@ -119,7 +119,7 @@ impl MemoryRequester {
     }
 
     /// Keeps the requests of tasks that still wait, and creates missing ones.
-    fn refresh(&self, engine: &impl Engine, budget: &Budget) {
+    fn refresh(&self, engine: &impl AdmissionHost, budget: &Budget) {
         let wanted = engine.read_queue(|queue| queue.wanted_memory());
         let normal = Priority::Normal.index();
         let may_yield = wanted[normal].is_some()
@@ -150,7 +150,7 @@ impl MemoryRequester {
     }
 
     /// Passes granted memory to the waiting tasks. Returns `Ready` if any request was granted or refused.
-    fn poll(&self, engine: &impl Engine, budget: &Budget, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll(&self, engine: &impl AdmissionHost, budget: &Budget, cx: &mut Context<'_>) -> Poll<()> {
         let mut answer = Poll::Pending;
         for level in (0..Priority::COUNT).rev() {
             self.with_request(level, |mut request| match Pin::new(&mut request.reserve).poll(cx) {

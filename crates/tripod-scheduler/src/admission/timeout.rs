@@ -5,7 +5,7 @@ use std::task::Context;
 
 use tripod_memory::heap::uncounted;
 
-use super::{Applicant, Engine};
+use super::{AdmissionHost, Applicant};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum Timeout {
@@ -26,7 +26,7 @@ fn replace(task: &impl Applicant, new: Timeout) -> Option<Timeout> {
     of(task).map(|mut timeout| std::mem::replace(&mut *timeout, new))
 }
 
-pub(super) fn suspend<E: Engine>(engine: &E, task: &E::Task, cx: &Context<'_>) {
+pub(super) fn suspend<E: AdmissionHost>(engine: &E, task: &E::Task, cx: &Context<'_>) {
     match of(task).map(|timeout| *timeout) {
         Some(Timeout::Unstarted) => {
             replace(task, Timeout::Running);
@@ -41,7 +41,7 @@ pub(super) fn suspend<E: Engine>(engine: &E, task: &E::Task, cx: &Context<'_>) {
     }
 }
 
-pub(super) fn resume<E: Engine>(engine: &E, task: &E::Task) {
+pub(super) fn resume<E: AdmissionHost>(engine: &E, task: &E::Task) {
     if let Some(Timeout::Suspended(Some(left_ns))) = replace(task, Timeout::Running) {
         uncounted(|| {
             engine.change_queue(|queue, now, _| {

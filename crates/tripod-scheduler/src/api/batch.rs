@@ -15,7 +15,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
 use tokio::sync::oneshot;
 
-use self::pace::Pace;
+use self::pace::BatchPacer;
 use crate::api::handle::TaskHandle;
 use crate::api::scheduler::TaskScheduler;
 use crate::api::task::Task;
@@ -100,7 +100,7 @@ pub trait BatchExt: Stream<Item: IntoTask> + Sized {
             starting: Vec::new(),
             tasks: FuturesUnordered::new(),
             early: BTreeMap::new(),
-            pace: Pace::new(scheduler.shared()),
+            pace: BatchPacer::new(scheduler.shared()),
         }
     }
 }
@@ -130,7 +130,7 @@ pub struct BufferWithin<S: Stream<Item: IntoTask>> {
     tasks: FuturesUnordered<BoxFuture<'static, (usize, ResultOf<S>)>>,
     /// The results that wait for earlier ones, by their index.
     early: BTreeMap<usize, ResultOf<S>>,
-    pace: Pace,
+    pace: BatchPacer,
 }
 
 // No field is pinned in place: the source and the tasks are boxed.

@@ -18,7 +18,7 @@ use crate::engine::alarm;
 use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::callback::Callback;
 use crate::engine::driver::{Driver, stand_in};
-use crate::engine::shared::{Parts, Shared};
+use crate::engine::shared::{Parts, SchedulerCore};
 use crate::engine::telemetry::Telemetry;
 use crate::engine::user_values::UserValues;
 use crate::engine::watchdog::Watchdog;
@@ -26,7 +26,7 @@ use crate::engine::{panics, patrol};
 use crate::heap::{Heap, HeapOptions};
 use crate::queue::discipline::Discipline;
 use crate::queue::nanos;
-use crate::queue::policy::{Policy, Turns};
+use crate::queue::policy::{Policy, PollingTimes};
 use crate::queue::{Queue, Rules};
 use crate::reports::error::TelemetryError;
 use crate::reports::status::TaskEnd;
@@ -597,7 +597,7 @@ impl TaskSchedulerBuilder {
         let report_after = self.report_blocking_after.unwrap_or(REPORT_BLOCKING_AFTER);
         // Without this, the clock could not follow the runtime's clock; see `Clock::new`.
         let _runtime = runtime.enter();
-        let shared = Arc::new(Shared::new(Parts {
+        let shared = Arc::new(SchedulerCore::new(Parts {
             queue_limit: rules.waiting_max,
             queue: Queue::new(rules),
             drivers: workers,
@@ -618,9 +618,9 @@ impl TaskSchedulerBuilder {
         }
         shared.observe(&metrics)?;
         panics::record_locations();
-        shared.blocking_pool.jobs.set(&shared, Shared::run_blocking_tasks);
+        shared.blocking_pool.jobs.set(&shared, SchedulerCore::run_blocking_tasks);
         #[cfg(feature = "rayon")]
-        shared.compute_pool.jobs.set(&shared, Shared::run_compute_tasks);
+        shared.compute_pool.jobs.set(&shared, SchedulerCore::run_compute_tasks);
         let has_threads = runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
         if has_threads {
             shared.drivers.stand_ins.jobs.set(&shared, stand_in);
@@ -635,13 +635,13 @@ impl TaskSchedulerBuilder {
         // With a single worker, a driver that spins in search of work would block the tasks that could create work.
         let may_search = has_threads && workers > 1;
         for number in 0..workers {
-            let turns = Turns::new(self.policy, max_wait);
+            let turns = PollingTimes::new(self.policy, max_wait);
             runtime.spawn(Driver::new(Arc::clone(&shared), number, turns, may_search).drive());
         }
         runtime.spawn(Arc::clone(&shared).watch_runtime());
         runtime.spawn(alarm::ring(Arc::clone(&shared)));
         if let Some(budget) = &shared.admission.budget {
-            QueueOf(budget).watch(Arc::<Shared>::downgrade(&shared));
+            QueueOf(budget).watch(Arc::<SchedulerCore>::downgrade(&shared));
             runtime.spawn(Arc::clone(&shared).request_memory());
         }
         let part = PartMetrics::new(&metrics, "tripod_scheduler_", self.metrics.is_some());

@@ -16,9 +16,9 @@ use crate::api::retry::Retry;
 use crate::api::task::Task;
 use crate::engine::cell::TaskRef;
 use crate::engine::current;
-use crate::engine::shared::Shared;
-use crate::queue::lifecycle::{Outcome, StopReason};
-use crate::queue::{Family, TaskId};
+use crate::engine::shared::SchedulerCore;
+use crate::queue::lifecycle::{LifecycleEnd, StopReason};
+use crate::queue::{CancelScope, TaskId};
 use crate::reports::error::SubmitError;
 use crate::reports::status::Progress;
 
@@ -204,7 +204,7 @@ impl TaskContext {
     #[must_use]
     pub fn stop_reason(&self) -> Option<StopReason> {
         self.task.stop().map(|outcome| match outcome {
-            Outcome::TimedOut => StopReason::TimedOut,
+            LifecycleEnd::TimedOut => StopReason::TimedOut,
             _ => StopReason::Cancelled,
         })
     }
@@ -339,7 +339,7 @@ impl TaskContext {
     #[track_caller]
     pub fn submit<T: Send + 'static>(&self, task: Task<T>) -> Result<TaskHandle<T>, SubmitError> {
         task.submitted_at(Location::caller())
-            .in_family(Family::Of(self.id()))
+            .in_family(CancelScope::Of(self.id()))
             .submit_to(self.task.shared())
     }
 
@@ -382,7 +382,7 @@ impl TaskContext {
         .await;
     }
 
-    pub(crate) fn shared(&self) -> &Arc<Shared> {
+    pub(crate) fn shared(&self) -> &Arc<SchedulerCore> {
         self.task.shared()
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::{Notify, broadcast};
 
 use crate::engine::events::Listener;
-use crate::engine::shared::Shared;
+use crate::engine::shared::SchedulerCore;
 use crate::queue::TaskId;
 use crate::reports::status::{TaskEvent, TaskStatus};
 
@@ -58,7 +58,7 @@ pub struct TaskEvents {
 }
 
 impl TaskEvents {
-    pub(crate) fn new(shared: &Shared) -> Self {
+    pub(crate) fn new(shared: &SchedulerCore) -> Self {
         let _listening = shared.events.listen();
         Self { events: shared.events.subscribe(), _listening }
     }
@@ -102,14 +102,14 @@ impl fmt::Debug for TaskEvents {
 /// ```
 pub struct TaskWatch {
     id: TaskId,
-    shared: Arc<Shared>,
+    shared: Arc<SchedulerCore>,
     changed: Arc<Notify>,
     last: Option<TaskStatus>,
     _listening: Listener,
 }
 
 impl TaskWatch {
-    pub(crate) fn new(shared: &Arc<Shared>, id: TaskId) -> Self {
+    pub(crate) fn new(shared: &Arc<SchedulerCore>, id: TaskId) -> Self {
         let _listening = shared.events.listen();
         let changed = shared.events.watch(id);
         Self { id, shared: Arc::clone(shared), changed, last: None, _listening }

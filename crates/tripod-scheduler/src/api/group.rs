@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 
 use crate::engine::current;
-use crate::engine::shared::Shared;
-use crate::queue::Family;
+use crate::engine::shared::SchedulerCore;
+use crate::queue::CancelScope;
 
 /// A group of tasks that are cancelled or awaited together; created by
 /// [`TaskScheduler::group`](crate::TaskScheduler::group).
@@ -30,16 +30,16 @@ use crate::queue::Family;
 #[derive(Clone)]
 pub struct TaskGroup {
     number: u64,
-    shared: Weak<Shared>,
+    shared: Weak<SchedulerCore>,
 }
 
 impl TaskGroup {
-    pub(crate) fn new(number: u64, shared: &Arc<Shared>) -> Self {
+    pub(crate) fn new(number: u64, shared: &Arc<SchedulerCore>) -> Self {
         Self { number, shared: Arc::downgrade(shared) }
     }
 
-    pub(crate) fn family(&self) -> Family {
-        Family::Group(self.number)
+    pub(crate) fn family(&self) -> CancelScope {
+        CancelScope::Group(self.number)
     }
 
     /// Cancels all members that have not ended, and their children. Returns how many tasks this call has cancelled,
@@ -95,8 +95,8 @@ impl TaskGroup {
 
 /// A guard that ends the loan of permits to the members of a family when it is dropped.
 struct Lending<'a> {
-    shared: &'a Shared,
-    family: Family,
+    shared: &'a SchedulerCore,
+    family: CancelScope,
 }
 
 impl Drop for Lending<'_> {

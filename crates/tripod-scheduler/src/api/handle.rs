@@ -9,7 +9,7 @@ use crate::api::cancel_on_drop::CancelOnDrop;
 use crate::api::events::TaskWatch;
 use crate::engine::cell::{HandleRef, TaskRef};
 use crate::engine::current;
-use crate::engine::shared::Shared;
+use crate::engine::shared::SchedulerCore;
 use crate::queue::TaskId;
 use crate::reports::error::TaskError;
 use crate::reports::status::TaskStatus;
@@ -243,7 +243,7 @@ impl Default for Awaiter {
 impl Awaiter {
     /// Makes `awaiter` lend its permits to the task `awaited`.
     #[inline]
-    pub(crate) fn lend(&mut self, awaiter: &TaskRef, shared: &Arc<Shared>, awaited: TaskId) {
+    pub(crate) fn lend(&mut self, awaiter: &TaskRef, shared: &Arc<SchedulerCore>, awaited: TaskId) {
         if self.0 != awaiter.id() && Arc::ptr_eq(awaiter.shared(), shared) {
             self.0 = awaiter.id();
             shared.add_await(self.0, awaited);
@@ -258,7 +258,7 @@ impl Awaiter {
 
     /// Tells the scheduler that the task `awaited` is no longer awaited, if a wait was registered.
     #[inline]
-    pub(crate) fn leave(&mut self, shared: &Arc<Shared>, awaited: TaskId) {
+    pub(crate) fn leave(&mut self, shared: &Arc<SchedulerCore>, awaited: TaskId) {
         if self.0 != TaskId::NONE {
             self.forget();
             shared.remove_await(awaited);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::adaptive::ConcurrencyLimit;
 use crate::engine::callback::Callback;
-use crate::engine::kind::Limits;
+use crate::engine::kind::KindSettings;
 use crate::queue::{Rate, nanos};
 use crate::reports::status::TaskEnd;
 
@@ -169,12 +169,12 @@ impl KindLimits {
         self
     }
 
-    pub(crate) fn into_limits(self) -> Limits {
+    pub(crate) fn into_limits(self) -> KindSettings {
         let Self { concurrency, adaptive, rate, burst, retry_share_percent, callbacks } = self;
         let rate = rate.map(|(tasks, period)| {
             let interval_ns = (nanos(period) / u64::from(tasks)).max(1);
             Rate { interval_ns, burst }
         });
-        Limits { concurrency, adaptive, rate, retry_share_percent, callbacks }
+        KindSettings { concurrency, adaptive, rate, retry_share_percent, callbacks }
     }
 }

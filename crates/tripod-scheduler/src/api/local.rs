@@ -25,7 +25,7 @@ use crate::reports::error::TaskError;
 #[must_use = "dropping the handle detaches the task"]
 pub struct LocalTaskHandle<T> {
     id: TaskId,
-    scheduler: std::sync::Weak<crate::engine::shared::Shared>,
+    scheduler: std::sync::Weak<crate::engine::shared::SchedulerCore>,
     result: JoinHandle<Result<T, TaskError>>,
     awaiter: Awaiter,
 }

@@ -154,7 +154,7 @@ pub enum RecurrenceError {
 
 /// What a recurring task has to do now.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Plan {
+pub(crate) struct RecurrenceStep {
     /// The planned times whose runs start now, in order.
     pub(crate) runs: Vec<SystemTime>,
     /// The value for `previous` in the next call.
@@ -294,10 +294,10 @@ impl Recurrence {
     /// the submission.
     ///
     /// Costs one search for each run that starts, regardless of the number of missed times.
-    pub(crate) fn plan(&self, previous: SystemTime, now: SystemTime) -> Plan {
+    pub(crate) fn plan(&self, previous: SystemTime, now: SystemTime) -> RecurrenceStep {
         let previous = self.follow_clock(previous, now);
         let Some(newest) = self.newest_due(previous, now) else {
-            return Plan { runs: Vec::new(), previous, next: self.next_after(previous) };
+            return RecurrenceStep { runs: Vec::new(), previous, next: self.next_after(previous) };
         };
         let on_time = now.duration_since(newest).is_ok_and(|age| age <= ON_TIME_MAX);
         let runs_max = match self.missed {
@@ -308,7 +308,7 @@ impl Recurrence {
         let newest_first = iter::successors(Some(newest), |time| self.due_before(*time, previous));
         let mut runs: Vec<_> = newest_first.take(runs_max).collect();
         runs.reverse();
-        Plan { runs, previous: newest, next: self.next_after(newest) }
+        RecurrenceStep { runs, previous: newest, next: self.next_after(newest) }
     }
 
     /// Resets a `previous` that is in the future because the clock was set back, since the task would otherwise pause

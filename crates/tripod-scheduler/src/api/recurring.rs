@@ -11,7 +11,7 @@ use crate::api::recurrence::Recurrence;
 use crate::api::scheduler::TaskScheduler;
 use crate::api::task::Task;
 use crate::engine::panics::catch;
-use crate::engine::shared::Shared;
+use crate::engine::shared::SchedulerCore;
 use crate::reports::error::SubmitError;
 
 /// The longest sleep before the system clock is read again, because it may have been set.
@@ -99,8 +99,12 @@ impl TaskScheduler {
     }
 }
 
-async fn run<T, M>(shared: Weak<Shared>, recurrence: Recurrence, mut make: M, begin: SystemTime)
-where
+async fn run<T, M>(
+    shared: Weak<SchedulerCore>,
+    recurrence: Recurrence,
+    mut make: M,
+    begin: SystemTime,
+) where
     T: Send + 'static,
     M: FnMut() -> Task<T> + Send + 'static,
 {

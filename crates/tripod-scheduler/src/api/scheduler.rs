@@ -15,7 +15,7 @@ use crate::api::handle::TaskHandle;
 use crate::api::kind_limits::KindLimits;
 use crate::api::shutdown::Shutdown;
 use crate::api::task::Task;
-use crate::engine::shared::{IfFull, Shared};
+use crate::engine::shared::{IfFull, SchedulerCore};
 use crate::queue::drain::Drain;
 use crate::queue::{Search, TaskId};
 use crate::reports::error::SubmitError;
@@ -27,7 +27,7 @@ use crate::reports::why::Why;
 /// state.
 #[derive(Debug)]
 struct CloseOnDrop {
-    shared: Arc<Shared>,
+    shared: Arc<SchedulerCore>,
     metrics: PartMetrics,
 }
 
@@ -96,7 +96,7 @@ impl TaskScheduler {
         TaskSchedulerBuilder::default()
     }
 
-    pub(crate) fn of(shared: Arc<Shared>, metrics: PartMetrics) -> Self {
+    pub(crate) fn of(shared: Arc<SchedulerCore>, metrics: PartMetrics) -> Self {
         let scheduler = Self { owner: Arc::new(CloseOnDrop { shared, metrics }) };
         scheduler.share_metrics(None);
         scheduler
@@ -110,7 +110,7 @@ impl TaskScheduler {
         PartMetrics::share(&parts.into_iter().flatten().collect::<Vec<_>>());
     }
 
-    pub(crate) fn shared(&self) -> &Arc<Shared> {
+    pub(crate) fn shared(&self) -> &Arc<SchedulerCore> {
         &self.owner.shared
     }
 

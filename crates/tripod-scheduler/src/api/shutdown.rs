@@ -11,11 +11,11 @@ use tripod_model::Priority;
 
 use crate::engine::callback::wait::PATIENCE;
 use crate::engine::cell::Token;
-use crate::engine::shared::Shared;
-use crate::engine::termination::{Refusals, Tally};
+use crate::engine::shared::SchedulerCore;
+use crate::engine::termination::{OutcomeCounts, Refusals};
 use crate::queue::TaskId;
 use crate::queue::drain::Drain;
-use crate::queue::lifecycle::Outcome;
+use crate::queue::lifecycle::LifecycleEnd;
 use crate::reports::error::TaskError;
 
 /// Counts how the tasks of a scheduler ended, over its whole life.
@@ -92,14 +92,14 @@ const WAIT_AFTER_DEADLINE: Duration = Duration::from_millis(100);
 /// A shutdown that begins when it is awaited; created by [`TaskScheduler::shutdown`](crate::TaskScheduler::shutdown).
 #[must_use = "a shutdown begins when it is awaited"]
 pub struct Shutdown {
-    shared: Arc<Shared>,
+    shared: Arc<SchedulerCore>,
     plan: Plan,
     /// The future that carries out the shutdown. The first poll creates it.
     running: Option<Pin<Box<dyn Future<Output = ShutdownReport> + Send>>>,
 }
 
 impl Shutdown {
-    pub(crate) fn new(shared: Arc<Shared>, drain: Drain) -> Self {
+    pub(crate) fn new(shared: Arc<SchedulerCore>, drain: Drain) -> Self {
         let is_of_callback = shared.callback_threads.is_in_callback();
         Self {
             shared,
@@ -180,7 +180,7 @@ impl Shutdown {
         self
     }
 
-    async fn run(shared: Arc<Shared>, plan: Plan) -> ShutdownReport {
+    async fn run(shared: Arc<SchedulerCore>, plan: Plan) -> ShutdownReport {
         shared.state().queue.allow_subtasks(plan.allows_subtasks);
         shared.close(plan.drain, true);
         let mut ended = pin!(plan.wait_for_end(&shared));
@@ -212,7 +212,7 @@ struct Plan {
 
 impl Plan {
     /// Waits until all tasks have ended, and their callbacks have returned.
-    async fn wait_for_end(self, shared: &Shared) {
+    async fn wait_for_end(self, shared: &SchedulerCore) {
         shared.termination.tally().await;
         if !self.is_of_callback {
             let patience = if self.deadline.is_some() { Duration::MAX } else { PATIENCE };
@@ -221,10 +221,10 @@ impl Plan {
     }
 
     /// Makes the report, and warns of work that may be lost.
-    fn report(self, shared: &Shared) -> ShutdownReport {
+    fn report(self, shared: &SchedulerCore) -> ShutdownReport {
         let unstarted = shared.termination.take_unstarted();
         let unstarted = unstarted.into_iter().map(UnstartedTask::new).collect();
-        let (Tally { finished, cancelled, aborted, returned }, stuck) = shared.tally();
+        let (OutcomeCounts { finished, cancelled, aborted, returned }, stuck) = shared.tally();
         let Refusals { count: refused, first, of_tasks } = shared.state().refusals;
         if let Some(first) = first {
             tracing::warn!(refused, of_tasks, %first, "the shutdown has refused submissions");
@@ -363,7 +363,7 @@ impl Future for UnstartedTask {
 impl Drop for UnstartedTask {
     fn drop(&mut self) {
         if let Some(token) = self.token.take() {
-            drop(token.discard(TaskError::Cancelled, Outcome::Cancelled).finalize());
+            drop(token.discard(TaskError::Cancelled, LifecycleEnd::Cancelled).finalize());
         }
     }
 }

@@ -21,9 +21,9 @@ use crate::engine::callback::Callback;
 use crate::engine::caller::Caller;
 use crate::engine::cell::NewTask;
 use crate::engine::current;
-use crate::engine::shared::{IfFull, Shared};
+use crate::engine::shared::{IfFull, SchedulerCore};
 use crate::engine::times::Times;
-use crate::queue::{ColdFields, Executor, Family, Rate, Refusal, TaskId, nanos};
+use crate::queue::{CancelScope, ColdFields, Executor, Rate, SubmitRefusal, TaskId, nanos};
 use crate::reports::error::SubmitError;
 use crate::reports::status::TaskEnd;
 
@@ -568,7 +568,7 @@ impl<T> Task<T> {
         self.in_family(group.family())
     }
 
-    pub(crate) fn in_family(mut self, family: Family) -> Self {
+    pub(crate) fn in_family(mut self, family: CancelScope) -> Self {
         self.cold_fields().families.push(family);
         self
     }
@@ -699,7 +699,10 @@ impl<T> Task<T> {
 
     /// Submits the task, or drops it and returns the reason.
     #[inline]
-    pub(crate) fn submit_to(self, shared: &Arc<Shared>) -> Result<TaskHandle<T>, SubmitError> {
+    pub(crate) fn submit_to(
+        self,
+        shared: &Arc<SchedulerCore>,
+    ) -> Result<TaskHandle<T>, SubmitError> {
         self.try_submit_to(shared, IfFull::Overflow).map_err(|(error, _)| error)
     }
 
@@ -707,7 +710,7 @@ impl<T> Task<T> {
     #[inline]
     pub(crate) fn try_submit_to(
         self,
-        shared: &Arc<Shared>,
+        shared: &Arc<SchedulerCore>,
         if_full: IfFull,
     ) -> Result<TaskHandle<T>, (SubmitError, Self)> {
         if shared.admission.counted_heap().is_none() {
@@ -720,7 +723,7 @@ impl<T> Task<T> {
     #[inline]
     fn enqueue(
         mut self,
-        shared: &Arc<Shared>,
+        shared: &Arc<SchedulerCore>,
         if_full: IfFull,
     ) -> Result<TaskHandle<T>, (SubmitError, Self)> {
         if let Err(error) = self.prepare(shared) {
@@ -731,9 +734,9 @@ impl<T> Task<T> {
             Ok(handle) => Ok(TaskHandle::new(handle)),
             Err((refusal, new_task)) => {
                 let error = match refusal {
-                    Refusal::Closed => SubmitError::ShuttingDown,
-                    Refusal::Full => SubmitError::QueueFull { limit: shared.queue_limit },
-                    Refusal::Unknown(task) => SubmitError::UnknownDependency { task },
+                    SubmitRefusal::Closed => SubmitError::ShuttingDown,
+                    SubmitRefusal::Full => SubmitError::QueueFull { limit: shared.queue_limit },
+                    SubmitRefusal::Unknown(task) => SubmitError::UnknownDependency { task },
                 };
                 Err((error, Self { new_task, executor }))
             }
@@ -742,7 +745,7 @@ impl<T> Task<T> {
 
     /// Validates the options, and resolves the names in them.
     #[inline]
-    fn prepare(&mut self, shared: &Arc<Shared>) -> Result<(), SubmitError> {
+    fn prepare(&mut self, shared: &Arc<SchedulerCore>) -> Result<(), SubmitError> {
         if tracing::span_enabled!(tracing::Level::INFO, "task") {
             let submitter = current::task();
             self.new_task.extra_mut().trace(submitter.as_ref().and_then(|task| task.extra()));
@@ -750,7 +753,7 @@ impl<T> Task<T> {
         if self.new_task.extra().is_some() { self.prepare_extra(shared) } else { Ok(()) }
     }
 
-    fn prepare_extra(&mut self, shared: &Arc<Shared>) -> Result<(), SubmitError> {
+    fn prepare_extra(&mut self, shared: &Arc<SchedulerCore>) -> Result<(), SubmitError> {
         let needed_bytes = self.needed_bytes();
         shared.admission.check(needed_bytes)?;
         let extra = self.new_task.extra_mut();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::engine::panics::catch;
-use crate::engine::shared::Shared;
+use crate::engine::shared::SchedulerCore;
 use crate::queue::NEVER;
 
 /// The longest single sleep; for a later timer, the alarm wakes up and sleeps again. This stays well below tokio's
@@ -18,7 +18,7 @@ use crate::queue::NEVER;
 const SLEEP_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Fires the timers of the queue when they are due.
-pub(crate) async fn ring(shared: Arc<Shared>) {
+pub(crate) async fn ring(shared: Arc<SchedulerCore>) {
     while !shared.termination.is_over() {
         let due_ns = shared.state_without_recall().alarm_ns;
         if due_ns == NEVER {
@@ -42,7 +42,7 @@ pub(crate) async fn ring(shared: Arc<Shared>) {
 }
 
 /// Fires the timers of the queue from a separate thread, for a runtime without timers.
-fn start_alarm_thread(shared: Arc<Shared>) {
+fn start_alarm_thread(shared: Arc<SchedulerCore>) {
     tracing::warn!("the runtime has no timers; using a thread for the timeouts of tasks");
     let thread = std::thread::Builder::new().name("tripod-alarm".to_owned());
     if let Err(error) = thread.spawn(move || run_alarm_thread(&shared)) {
@@ -50,7 +50,7 @@ fn start_alarm_thread(shared: Arc<Shared>) {
     }
 }
 
-fn run_alarm_thread(shared: &Shared) {
+fn run_alarm_thread(shared: &SchedulerCore) {
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
     let mut cx = Context::from_waker(&waker);
     while !shared.termination.is_over() {

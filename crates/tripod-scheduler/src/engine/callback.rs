@@ -82,7 +82,7 @@ pub(crate) struct CallbackThreads {
 }
 
 /// The callbacks that have not returned.
-pub(crate) struct Backlog {
+pub(crate) struct PendingCallbacks {
     /// A task whose callbacks are not queued yet counts as one.
     pub(crate) callbacks: u64,
     /// The tasks whose callbacks are running.
@@ -192,10 +192,10 @@ impl CallbackThreads {
         self.lock().running.iter().any(|(other, _)| *other == thread)
     }
 
-    pub(crate) fn backlog(&self) -> Backlog {
+    pub(crate) fn backlog(&self) -> PendingCallbacks {
         let calls = self.lock();
         let expected = self.expected.load(SeqCst);
-        Backlog {
+        PendingCallbacks {
             callbacks: (expected + calls.waiting.len() + calls.running.len()) as u64,
             running: calls.running.iter().map(|(_, task)| *task).collect(),
             returned: calls.returned,

@@ -51,14 +51,14 @@ use std::time::Duration;
 use tripod_model::Priority;
 
 use crate::admission::Applicant;
-use crate::engine::credit::Place;
+use crate::engine::credit::CreditSlot;
 use crate::engine::current;
 use crate::engine::extra::{DescribeError, Extra};
 use crate::engine::kind::Kind;
 use crate::engine::panics::{Panic, catch};
-use crate::engine::shared::Shared;
+use crate::engine::shared::SchedulerCore;
 use crate::heap::Light;
-use crate::queue::lifecycle::{Event, Outcome};
+use crate::queue::lifecycle::{LifecycleEnd, LifecycleEvent};
 use crate::queue::prefetch::prefetch;
 use crate::queue::{NEVER, TaskId};
 use crate::reports::error::TaskError;
@@ -100,18 +100,18 @@ const REFERENCE: u64 = 1 << 16;
 
 /// The part of a cell that is independent of the type of its future.
 #[repr(C)]
-pub(crate) struct Header {
+pub(crate) struct CellHeader {
     state: AtomicU64,
     vtable: &'static VTable,
     id: UnsafeCell<TaskId>,
-    shared: UnsafeCell<Option<Arc<Shared>>>,
+    shared: UnsafeCell<Option<Arc<SchedulerCore>>>,
     extra: UnsafeCell<LateExtra>,
     /// Where the task was submitted.
     location: UnsafeCell<&'static Location<'static>>,
     /// The time limit of one attempt.
     timeout: UnsafeCell<Timeout>,
     /// Where the task was recorded, if it has started on credit. The queue may have adopted it since.
-    place: UnsafeCell<Place>,
+    place: UnsafeCell<CreditSlot>,
     light: Light,
     /// Whether the timeout has started. Only the thread that has set `RUNNING` may access this field.
     is_timed: UnsafeCell<bool>,
@@ -122,17 +122,17 @@ pub(crate) struct Header {
 /// Functions that depend on the type of the future. Each has the safety contract of the function of `Cell` that has the same
 /// name.
 struct VTable {
-    poll: unsafe fn(NonNull<Header>, &mut Context<'_>) -> Result<Poll<()>, Panic>,
-    fail: unsafe fn(NonNull<Header>, Box<TaskError>),
+    poll: unsafe fn(NonNull<CellHeader>, &mut Context<'_>) -> Result<Poll<()>, Panic>,
+    fail: unsafe fn(NonNull<CellHeader>, Box<TaskError>),
     /// Returns the message of the panic that is stored as the result.
-    message: unsafe fn(NonNull<Header>) -> Option<Arc<str>>,
-    describe_error: unsafe fn(NonNull<Header>, DescribeError) -> Option<String>,
-    clear: unsafe fn(NonNull<Header>),
+    message: unsafe fn(NonNull<CellHeader>) -> Option<Arc<str>>,
+    describe_error: unsafe fn(NonNull<CellHeader>, DescribeError) -> Option<String>,
+    clear: unsafe fn(NonNull<CellHeader>),
     /// Moves the result to a `Poll<Result<T, TaskError>>`.
-    take: unsafe fn(NonNull<Header>, *mut ()),
+    take: unsafe fn(NonNull<CellHeader>, *mut ()),
     /// The offset of the handle's waker from the header.
     waiter: usize,
-    free: unsafe fn(NonNull<Header>),
+    free: unsafe fn(NonNull<CellHeader>),
 }
 
 enum Stage<F: Future> {
@@ -144,7 +144,7 @@ enum Stage<F: Future> {
 
 #[repr(C)]
 struct Cell<F: Future> {
-    header: Header,
+    header: CellHeader,
     stage: UnsafeCell<Stage<F>>,
     /// The waker of the handle. This field comes last, because a task that is not awaited never touches it.
     waiter: Waiter,
@@ -181,7 +181,7 @@ where
     ///
     /// # Safety
     /// `header` must belong to a live `Cell<F>`, and the caller must own its stage.
-    unsafe fn stage<'a>(header: NonNull<Header>) -> &'a mut Stage<F> {
+    unsafe fn stage<'a>(header: NonNull<CellHeader>) -> &'a mut Stage<F> {
         // SAFETY: the header is the first field of a `Cell<F>`, which `repr(C)` guarantees.
         let cell = unsafe { header.cast::<Self>().as_ref() };
         // SAFETY: the caller owns the stage.
@@ -192,7 +192,7 @@ where
     ///
     /// # Safety
     /// `header` must belong to a live `Cell<F>`, and the caller must own its stage.
-    unsafe fn poll(header: NonNull<Header>, cx: &mut Context<'_>) -> Result<Poll<()>, Panic> {
+    unsafe fn poll(header: NonNull<CellHeader>, cx: &mut Context<'_>) -> Result<Poll<()>, Panic> {
         // SAFETY: this function has the contract of `stage`.
         let stage = unsafe { Self::stage(header) };
         let Stage::Work(future) = stage else { unreachable!("an ended task is not polled") };
@@ -233,7 +233,7 @@ where
     ///
     /// # Safety
     /// `header` must belong to a live `Cell<F>`, and the caller must own its stage.
-    unsafe fn fail(header: NonNull<Header>, error: Box<TaskError>) {
+    unsafe fn fail(header: NonNull<CellHeader>, error: Box<TaskError>) {
         // SAFETY: this function has the contract of `stage`.
         Self::replace(unsafe { Self::stage(header) }, Stage::Failed(error));
     }
@@ -242,7 +242,7 @@ where
     ///
     /// # Safety
     /// `header` must belong to a live `Cell<F>`, and the caller must own its stage.
-    unsafe fn message(header: NonNull<Header>) -> Option<Arc<str>> {
+    unsafe fn message(header: NonNull<CellHeader>) -> Option<Arc<str>> {
         // SAFETY: this function has the contract of `stage`.
         match unsafe { Self::stage(header) } {
             Stage::Failed(error) => match &**error {
@@ -257,7 +257,10 @@ where
     ///
     /// # Safety
     /// `header` must belong to a live `Cell<F>`, and the caller must own its stage.
-    unsafe fn describe_error(header: NonNull<Header>, describe: DescribeError) -> Option<String> {
+    unsafe fn describe_error(
+        header: NonNull<CellHeader>,
+        describe: DescribeError,
+    ) -> Option<String> {
         // SAFETY: this function has the contract of `stage`.
         match unsafe { Self::stage(header) } {
             Stage::Output(value) => describe(value),
@@ -269,7 +272,7 @@ where
     ///
     /// # Safety
     /// `header` must belong to a live `Cell<F>`, and the caller must own its stage.
-    unsafe fn clear(header: NonNull<Header>) {
+    unsafe fn clear(header: NonNull<CellHeader>) {
         // SAFETY: this function has the contract of `stage`.
         Self::replace(unsafe { Self::stage(header) }, Stage::Gone);
     }
@@ -279,7 +282,7 @@ where
     /// # Safety
     /// `header` must belong to a live `Cell<F>`, and the caller must own its stage. `to` must point to a valid
     /// `Poll<Result<F::Output, TaskError>>`.
-    unsafe fn take(header: NonNull<Header>, to: *mut ()) {
+    unsafe fn take(header: NonNull<CellHeader>, to: *mut ()) {
         // SAFETY: the caller owns the stage of this live cell.
         let stage = unsafe { Self::stage(header) };
         let result = match std::mem::replace(stage, Stage::Gone) {
@@ -295,7 +298,7 @@ where
     ///
     /// # Safety
     /// `header` must belong to a `Cell<F>` to which no reference is left.
-    unsafe fn free(header: NonNull<Header>) {
+    unsafe fn free(header: NonNull<CellHeader>) {
         // SAFETY: the caller guarantees that no reference is left.
         let outcome = catch(|| unsafe { storage::discard(header.cast::<Self>()) });
         if let Err(panic) = outcome {
@@ -306,7 +309,7 @@ where
 
 /// Points to a task that the queue knows. Unlike a [`TaskRef`], it does not keep the task alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TaskPtr(NonNull<Header>);
+pub(crate) struct TaskPtr(NonNull<CellHeader>);
 
 // SAFETY: a cell can be shared between threads: its state is atomic, and each other part has one owner. `NewTask`
 // accepts only futures that are `Send`.
@@ -328,7 +331,7 @@ impl TaskPtr {
     /// # Safety
     /// The caller must start the task, and must not have taken its token yet.
     #[inline]
-    pub(crate) unsafe fn set_place(self, place: Place) {
+    pub(crate) unsafe fn set_place(self, place: CreditSlot) {
         // SAFETY: the cell is alive, and only a started task's place is read.
         unsafe { *self.0.as_ref().place.get() = place };
     }
@@ -341,7 +344,7 @@ impl TaskPtr {
     }
 
     /// Whether `header`, the raw pointer of a token or of an ended task, points to this task.
-    pub(crate) fn is(self, header: *mut Header) -> bool {
+    pub(crate) fn is(self, header: *mut CellHeader) -> bool {
         std::ptr::eq(self.0.as_ptr(), header)
     }
 
@@ -366,7 +369,7 @@ impl TaskPtr {
 
 /// A counted reference to a task, which keeps the task's cell allocated.
 #[derive(Debug)]
-pub(crate) struct TaskRef(NonNull<Header>);
+pub(crate) struct TaskRef(NonNull<CellHeader>);
 
 // SAFETY: as for `TaskPtr`.
 unsafe impl Send for TaskRef {}
@@ -389,7 +392,7 @@ impl Drop for TaskRef {
 
 impl TaskRef {
     #[inline]
-    fn header(&self) -> &Header {
+    fn header(&self) -> &CellHeader {
         // SAFETY: a reference keeps the cell alive.
         unsafe { self.0.as_ref() }
     }
@@ -425,7 +428,7 @@ impl TaskRef {
     }
 
     #[inline]
-    pub(crate) fn shared(&self) -> &Arc<Shared> {
+    pub(crate) fn shared(&self) -> &Arc<SchedulerCore> {
         // SAFETY: written before the cell was shared.
         let shared = unsafe { &*self.header().shared.read() };
         shared.as_ref().expect("a submitted task has a scheduler")
@@ -444,7 +447,7 @@ impl TaskRef {
     }
 
     #[inline]
-    pub(crate) fn place(&self) -> Place {
+    pub(crate) fn place(&self) -> CreditSlot {
         // SAFETY: written before the task was started, and only a started task is asked.
         unsafe { *self.header().place.read() }
     }
@@ -487,19 +490,19 @@ impl TaskRef {
     }
 
     /// Returns the outcome of an ended task. This is used once the queue has forgotten the task.
-    pub(crate) fn outcome(&self) -> Outcome {
+    pub(crate) fn outcome(&self) -> LifecycleEnd {
         let state = self.header().state.load(Ordering::Acquire);
         match stop_of(state) {
-            _ if state & FAILED != 0 => Outcome::Failed,
-            _ if state & EXPIRED != 0 => Outcome::Expired,
+            _ if state & FAILED != 0 => LifecycleEnd::Failed,
+            _ if state & EXPIRED != 0 => LifecycleEnd::Expired,
             Some(outcome) => outcome,
-            None => Outcome::Succeeded,
+            None => LifecycleEnd::Succeeded,
         }
     }
 
     /// Returns why the task was told to stop, if it was.
     #[inline]
-    pub(crate) fn stop(&self) -> Option<Outcome> {
+    pub(crate) fn stop(&self) -> Option<LifecycleEnd> {
         stop_of(self.header().state.load(Ordering::Acquire))
     }
 
@@ -531,8 +534,8 @@ impl TaskRef {
 
     /// Tells the task to stop. Returns false if it has already ended, and a token if the task needs a poll. The caller must
     /// schedule that token.
-    pub(crate) fn request_stop(&self, outcome: Outcome) -> (bool, Option<Token>) {
-        let flag = if outcome == Outcome::TimedOut { TIMED_OUT } else { CANCELLED };
+    pub(crate) fn request_stop(&self, outcome: LifecycleEnd) -> (bool, Option<Token>) {
+        let flag = if outcome == LifecycleEnd::TimedOut { TIMED_OUT } else { CANCELLED };
         self.signal(flag)
     }
 
@@ -584,12 +587,12 @@ impl TaskRef {
     }
 }
 
-fn stop_of(state: u64) -> Option<Outcome> {
+fn stop_of(state: u64) -> Option<LifecycleEnd> {
     match state & STOP {
         0 => None,
         // Both flags may be set. The queue then keeps the reason that reached it first.
-        stop if stop & CANCELLED != 0 => Some(Outcome::Cancelled),
-        _ => Some(Outcome::TimedOut),
+        stop if stop & CANCELLED != 0 => Some(LifecycleEnd::Cancelled),
+        _ => Some(LifecycleEnd::TimedOut),
     }
 }
 
@@ -608,7 +611,7 @@ pub(crate) enum PollOutcome {
     Postponed(Token, u64),
     /// The task has ended and must be finalized. If it has a handle, the extra reference lets the caller check whether the
     /// task is awaited, even after another thread has finalized the task.
-    Ended(Ended, Option<TaskRef>),
+    Ended(EndedTask, Option<TaskRef>),
 }
 
 impl Token {
@@ -617,7 +620,7 @@ impl Token {
     }
 
     /// Turns the token into a pointer for [`from_raw`](Self::from_raw).
-    pub(crate) fn into_raw(self) -> *mut Header {
+    pub(crate) fn into_raw(self) -> *mut CellHeader {
         let header = self.0.0.as_ptr();
         std::mem::forget(self);
         header
@@ -625,7 +628,7 @@ impl Token {
 
     /// # Safety
     /// Only once for each [`into_raw`](Self::into_raw).
-    pub(crate) unsafe fn from_raw(header: *mut Header) -> Option<Self> {
+    pub(crate) unsafe fn from_raw(header: *mut CellHeader) -> Option<Self> {
         NonNull::new(header).map(|header| Self(TaskRef(header)))
     }
 
@@ -760,11 +763,11 @@ impl Token {
     }
 
     /// Marks a task as ended after [`run_elsewhere`](Self::run_elsewhere) has returned `Ready`.
-    pub(crate) fn conclude(self) -> Ended {
+    pub(crate) fn conclude(self) -> EndedTask {
         let is_failed = self.0.extra().is_some_and(|extra| self.has_failed(extra));
         let flags = if is_failed { ENDED | FAILED } else { ENDED };
         self.0.header().state.fetch_or(flags, Ordering::AcqRel);
-        Ended(self.0)
+        EndedTask(self.0)
     }
 
     /// Leaves the token with the queue, which returns it when the task starts.
@@ -820,33 +823,33 @@ impl Token {
             self.fail(of_heap.unwrap_or_else(|| TaskError::of_outcome(outcome, timeout_ns)));
         }
         let watch = (now & HANDLE != 0).then(|| TaskRef(self.0.0));
-        PollOutcome::Ended(Ended(self.0), watch)
+        PollOutcome::Ended(EndedTask(self.0), watch)
     }
 
     /// Ends a waiting task without polling it.
-    pub(crate) fn discard(self, error: TaskError, outcome: Outcome) -> Ended {
+    pub(crate) fn discard(self, error: TaskError, outcome: LifecycleEnd) -> EndedTask {
         self.fail(error);
         let flag = match outcome {
-            Outcome::TimedOut => TIMED_OUT,
-            Outcome::Expired => EXPIRED,
+            LifecycleEnd::TimedOut => TIMED_OUT,
+            LifecycleEnd::Expired => EXPIRED,
             _ => CANCELLED,
         };
         self.0.header().state.fetch_or(ENDED | flag, Ordering::AcqRel);
-        Ended(self.0)
+        EndedTask(self.0)
     }
 }
 
 /// A task that has ended, but whose end the queue has not recorded yet. It holds two references: the token's, and the
 /// one of the task's entry in the queue.
 #[derive(Debug)]
-pub(crate) struct Ended(TaskRef);
+pub(crate) struct EndedTask(TaskRef);
 
-impl Ended {
+impl EndedTask {
     pub(crate) fn task(&self) -> &TaskRef {
         &self.0
     }
 
-    pub(crate) fn into_raw(self) -> *mut Header {
+    pub(crate) fn into_raw(self) -> *mut CellHeader {
         let header = self.0.0.as_ptr();
         std::mem::forget(self);
         header
@@ -854,7 +857,7 @@ impl Ended {
 
     /// # Safety
     /// Only once for each [`into_raw`](Self::into_raw).
-    pub(crate) unsafe fn from_raw(header: *mut Header) -> Option<Self> {
+    pub(crate) unsafe fn from_raw(header: *mut CellHeader) -> Option<Self> {
         NonNull::new(header).map(|header| Self(TaskRef(header)))
     }
 
@@ -866,12 +869,12 @@ impl Ended {
     }
 
     /// Returns how the task has ended.
-    pub(crate) fn event(&self) -> Event {
+    pub(crate) fn event(&self) -> LifecycleEvent {
         let state = self.0.header().state.load(Ordering::Relaxed);
         match state {
-            _ if state & FAILED != 0 => Event::Failed,
-            _ if state & STOP != 0 => Event::Stopped,
-            _ => Event::Returned,
+            _ if state & FAILED != 0 => LifecycleEvent::Failed,
+            _ if state & STOP != 0 => LifecycleEvent::Stopped,
+            _ => LifecycleEvent::Returned,
         }
     }
 

@@ -12,14 +12,14 @@ mod tests;
 use std::cell::Cell;
 use std::ptr::null_mut;
 
-use crate::engine::cell::{Ended, Header};
+use crate::engine::cell::{CellHeader, EndedTask};
 use crate::engine::run_queue::BATCH_MAX;
 use crate::sync::{AtomicPtr, AtomicU64, Ordering};
 
 /// A ring of completed tasks, each with the time of its end.
 #[derive(Debug)]
 pub(crate) struct CompletionRing {
-    slots: [(AtomicPtr<Header>, AtomicU64); BATCH_MAX],
+    slots: [(AtomicPtr<CellHeader>, AtomicU64); BATCH_MAX],
     /// How many tasks were ever put in. Written by the driver.
     put: AtomicU64,
     /// How many tasks were ever taken out. Written under the lock of the scheduler state.
@@ -51,7 +51,7 @@ impl CompletionRing {
     ///
     /// A thread that waits for a task or a permit sets a flag first and then reads the rings. So the driver has to
     /// check for such flags after this call.
-    pub(crate) fn put(&self, ended: Ended, now_ns: u64) {
+    pub(crate) fn put(&self, ended: EndedTask, now_ns: u64) {
         let put = self.put.load(Ordering::Relaxed);
         let (slot, time) = &self.slots[put as usize % BATCH_MAX];
         time.store(now_ns, Ordering::Relaxed);
@@ -60,7 +60,7 @@ impl CompletionRing {
     }
 
     /// Takes out all tasks. The caller must hold the lock of the scheduler state.
-    pub(crate) fn take_all(&self, mut each: impl FnMut(Ended, u64)) {
+    pub(crate) fn take_all(&self, mut each: impl FnMut(EndedTask, u64)) {
         let put = self.put.load(Ordering::SeqCst);
         let taken = Cell::new(self.taken.load(Ordering::Relaxed));
         while taken.get() < put {
@@ -71,7 +71,7 @@ impl CompletionRing {
             // From here on the driver may reuse the slot.
             self.taken.store(taken.get(), Ordering::Release);
             // SAFETY: one `put` stored this pointer, and the lock lets only one thread take it.
-            if let Some(ended) = unsafe { Ended::from_raw(header) } {
+            if let Some(ended) = unsafe { EndedTask::from_raw(header) } {
                 each(ended, time);
             }
         }

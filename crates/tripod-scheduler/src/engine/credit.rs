@@ -19,9 +19,9 @@ pub(crate) const BATCH: usize = if cfg!(loom) { 2 } else { 128 };
 
 /// Where a task on credit is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place(u32);
+pub(crate) struct CreditSlot(u32);
 
-impl Place {
+impl CreditSlot {
     /// The place of a task that the queue has started.
     pub(crate) const NONE: Self = Self(u32::MAX);
 
@@ -86,14 +86,14 @@ pub(crate) struct Credit {
 impl Credit {
     /// Records a task that starts, and takes its permit.
     #[inline]
-    pub(crate) fn start(&mut self, task: StartedOnCredit<TaskPtr>) -> Place {
+    pub(crate) fn start(&mut self, task: StartedOnCredit<TaskPtr>) -> CreditSlot {
         self.permits -= u32::from(task.permit == CreditPermit::Held);
         let index = self.vacant.pop().unwrap_or_else(|| {
             self.running.push(None);
             self.running.len() - 1
         });
         self.running[index] = Some(task);
-        Place((index * SHARDS + self.number) as u32)
+        CreditSlot((index * SHARDS + self.number) as u32)
     }
 
     /// Whether there are so many running tasks that another batch might not get places.
@@ -106,7 +106,7 @@ impl Credit {
     #[inline]
     pub(crate) fn find(
         &mut self,
-        place: Place,
+        place: CreditSlot,
         id: TaskId,
     ) -> Option<&mut StartedOnCredit<TaskPtr>> {
         self.running.get_mut(place.index())?.as_mut().filter(|task| task.id == id)
@@ -114,7 +114,11 @@ impl Credit {
 
     /// Takes out the record of a task, unless the queue has adopted the task. Its permit is unused again.
     #[inline]
-    pub(crate) fn take(&mut self, place: Place, id: TaskId) -> Option<StartedOnCredit<TaskPtr>> {
+    pub(crate) fn take(
+        &mut self,
+        place: CreditSlot,
+        id: TaskId,
+    ) -> Option<StartedOnCredit<TaskPtr>> {
         let task = self.running.get_mut(place.index())?.take_if(|task| task.id == id)?;
         self.vacant.push(place.index());
         self.permits += u32::from(task.permit == CreditPermit::Held);

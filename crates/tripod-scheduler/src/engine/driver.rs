@@ -5,7 +5,7 @@
 //! runtime to do its other work.
 //!
 //! A driver never touches the queue or its lock. It starts new tasks on [credit](super::credit), or trades completed tasks for
-//! them in [`Shared::exchange`]. It gets the token for the first poll of each from [`Shared::begin`].
+//! them in [`SchedulerCore::exchange`]. It gets the token for the first poll of each from [`SchedulerCore::begin`].
 
 #[cfg(all(test, loom))]
 mod model;
@@ -16,13 +16,13 @@ use std::sync::Arc;
 use tokio::task::coop::has_budget_remaining;
 use tripod_model::Priority;
 
-use crate::engine::cell::{Ended, PollOutcome, TaskPtr, TaskRef, Token, storage};
+use crate::engine::cell::{EndedTask, PollOutcome, TaskPtr, TaskRef, Token, storage};
 use crate::engine::driver_pool::Remote;
 use crate::engine::run_queue::{BATCH_MAX, OVERDUE, RunQueueCursor};
-use crate::engine::shared::{DeferredActions, Shared};
+use crate::engine::shared::{DeferredActions, SchedulerCore};
 use crate::engine::watchdog::CurrentPoll;
-use crate::queue::Start;
-use crate::queue::policy::Turns;
+use crate::queue::TaskStart;
+use crate::queue::policy::PollingTimes;
 use crate::sync::{Ordering, fence};
 pub(crate) use stand_in::stand_in;
 
@@ -48,11 +48,11 @@ const CHECK_LOWER_EVERY: u32 = 61;
 
 #[derive(Debug)]
 pub(crate) struct Driver {
-    shared: Arc<Shared>,
+    shared: Arc<SchedulerCore>,
     number: usize,
     cursor: RunQueueCursor,
     current: Arc<CurrentPoll>,
-    turns: Turns,
+    turns: PollingTimes,
     now: u64,
     /// The average duration of a poll.
     poll_ns: u64,
@@ -70,7 +70,7 @@ pub(crate) struct Driver {
     /// Whether a completed task has to be reported soon. Other completed tasks can wait, since a thread that asks about a
     /// task finalizes it anyway.
     must_report: bool,
-    starts: Vec<Start<TaskPtr>>,
+    starts: Vec<TaskStart<TaskPtr>>,
     deferred: DeferredActions,
 }
 
@@ -108,7 +108,12 @@ enum Pause {
 }
 
 impl Driver {
-    pub(crate) fn new(shared: Arc<Shared>, number: usize, turns: Turns, may_search: bool) -> Self {
+    pub(crate) fn new(
+        shared: Arc<SchedulerCore>,
+        number: usize,
+        turns: PollingTimes,
+        may_search: bool,
+    ) -> Self {
         let now = shared.clock.now_ns();
         Self {
             current: shared.watchdog.add(),
@@ -269,7 +274,7 @@ impl Driver {
             shared.exchange(self.now, &remote.completed, priority, room_at, starts, deferred);
         }
         self.last_started = starts.len();
-        let mut begin_is_light = |start: &Start<TaskPtr>| {
+        let mut begin_is_light = |start: &TaskStart<TaskPtr>| {
             let Some(token) = shared.begin(start, begin) else { return false };
             let is_light = token.task().light().is_on();
             let row = if start.is_overdue { OVERDUE } else { start.priority.index() };
@@ -384,7 +389,7 @@ impl Driver {
 
     /// Puts an ended task into this driver's completion ring, so that the queue records its end later. If its result or
     /// permits are awaited, the end is recorded at once.
-    fn end(&mut self, ended: Ended, watch: Option<TaskRef>) {
+    fn end(&mut self, ended: EndedTask, watch: Option<TaskRef>) {
         let Err(ended) = self.shared.end_on_credit(ended, self.now) else { return };
         self.must_report |= ended.task().extra().is_some() || self.shared.reports_all();
         if self.remote().completed.is_full() {
@@ -445,7 +450,7 @@ impl Driver {
 /// its memory is released.
 #[inline]
 pub(crate) fn poll(
-    shared: &Shared,
+    shared: &SchedulerCore,
     current: &CurrentPoll,
     token: Token,
     begin_ns: u64,

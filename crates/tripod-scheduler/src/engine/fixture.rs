@@ -11,7 +11,7 @@ use crate::admission::Admission;
 use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::cell::{HandleRef, NewTask, Token};
 use crate::engine::shared::IfFull;
-use crate::engine::shared::{Parts, Shared};
+use crate::engine::shared::{Parts, SchedulerCore};
 use crate::engine::telemetry::Telemetry;
 use crate::engine::user_values::UserValues;
 use crate::engine::watchdog::Watchdog;
@@ -28,7 +28,7 @@ pub(crate) fn runtime() -> Handle {
 }
 
 /// Creates the shared state of a scheduler with this many permits.
-pub(crate) fn shared(drivers: usize, permits: u32) -> Arc<Shared> {
+pub(crate) fn shared(drivers: usize, permits: u32) -> Arc<SchedulerCore> {
     let rules = Rules {
         permits: [permits, 0, 0],
         emergency_slots: 0,
@@ -40,7 +40,7 @@ pub(crate) fn shared(drivers: usize, permits: u32) -> Arc<Shared> {
         history_max: 10,
         history_ns: NEVER,
     };
-    Arc::new(Shared::new(Parts {
+    Arc::new(SchedulerCore::new(Parts {
         queue: Queue::new(rules),
         drivers,
         processors: drivers,
@@ -65,7 +65,7 @@ pub(crate) fn driver(shared: &Arc<Shared>, number: usize) -> crate::engine::driv
     crate::engine::driver::Driver::new(Arc::clone(shared), number, turns, false)
 }
 
-pub(crate) fn submit<F>(shared: &Arc<Shared>, future: F) -> HandleRef<F::Output>
+pub(crate) fn submit<F>(shared: &Arc<SchedulerCore>, future: F) -> HandleRef<F::Output>
 where
     F: Future + Send + 'static,
 {
@@ -74,7 +74,7 @@ where
 }
 
 /// Starts the first queued task.
-pub(crate) fn start(shared: &Shared) -> Option<Token> {
+pub(crate) fn start(shared: &SchedulerCore) -> Option<Token> {
     shared.start_one(Priority::Normal)
 }
 

@@ -10,7 +10,7 @@ use crate::engine::callback::Callback;
 use crate::engine::retry_budget::RetryBudget;
 use crate::engine::telemetry::{KindNumbers, seconds};
 use crate::heap::Class;
-use crate::queue::lifecycle::Outcome;
+use crate::queue::lifecycle::LifecycleEnd;
 use crate::queue::{EndedAttempt, Rate};
 use crate::sync::{AtomicBool, Mutex, Ordering, lock};
 
@@ -19,7 +19,7 @@ const RETRIES_PER_S: u32 = 10;
 
 /// The limits of a kind, and the callbacks for its tasks.
 #[derive(Debug)]
-pub(crate) struct Limits {
+pub(crate) struct KindSettings {
     /// How many tasks may run at once, unless that is learned.
     pub(crate) concurrency: u32,
     pub(crate) adaptive: Option<ConcurrencyLimit>,
@@ -69,7 +69,7 @@ impl Kind {
     }
 
     /// Stores the limits, except the concurrency and the rate, which the queue enforces.
-    pub(crate) fn set_limits(&self, limits: Limits) {
+    pub(crate) fn set_limits(&self, limits: KindSettings) {
         self.is_limited.store(true, Ordering::Relaxed);
         let share_percent = limits.retry_share_percent;
         *lock(&self.retries) = share_percent.map(|share| RetryBudget::new(share, RETRIES_PER_S));
@@ -129,12 +129,12 @@ impl Kind {
     }
 
     /// Learns from an attempt how many tasks should run at once; true if that number has changed.
-    pub(crate) fn learn(&self, attempt: EndedAttempt, outcome: Outcome) -> bool {
+    pub(crate) fn learn(&self, attempt: EndedAttempt, outcome: LifecycleEnd) -> bool {
         let is_success = match outcome {
-            Outcome::Succeeded => true,
-            Outcome::Failed | Outcome::TimedOut => false,
+            LifecycleEnd::Succeeded => true,
+            LifecycleEnd::Failed | LifecycleEnd::TimedOut => false,
             // How long the attempt would have taken is unknown, so there is nothing to learn.
-            Outcome::Cancelled | Outcome::Expired => return false,
+            LifecycleEnd::Cancelled | LifecycleEnd::Expired => return false,
         };
         let mut limit = lock(&self.limit);
         let Some(limit) = limit.as_mut() else { return false };

@@ -10,7 +10,7 @@ use std::panic::Location;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use crate::engine::shared::{NamedTasks, Shared};
+use crate::engine::shared::{NamedTasks, SchedulerCore};
 use crate::engine::watchdog::TICK;
 use crate::heap::Heap;
 use crate::reports::stats::LongPoll;
@@ -22,7 +22,7 @@ const IDLE_TICKS: u32 = 20;
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// Starts the thread; false if the system refuses.
-pub(crate) fn start(shared: &Arc<Shared>) -> bool {
+pub(crate) fn start(shared: &Arc<SchedulerCore>) -> bool {
     let watched = Arc::downgrade(shared);
     let thread = std::thread::Builder::new().name("tripod-watchdog".to_owned());
     match thread.spawn(move || watch(&watched)) {
@@ -46,7 +46,7 @@ struct PatrolState {
     named: NamedTasks,
 }
 
-fn watch(shared: &Weak<Shared>) {
+fn watch(shared: &Weak<SchedulerCore>) {
     let mut rounds = PatrolState::default();
     while let Some(shared) = shared.upgrade().filter(|shared| !shared.termination.is_over()) {
         let sleeps = {
@@ -70,7 +70,7 @@ fn watch(shared: &Weak<Shared>) {
 
 impl PatrolState {
     /// Does the checks of one tick. Returns whether the thread may sleep until it is woken.
-    fn tick(&mut self, shared: &Arc<Shared>) -> bool {
+    fn tick(&mut self, shared: &Arc<SchedulerCore>) -> bool {
         let (is_any_long, new) = shared.watchdog.look();
         shared.drivers.stand_ins.tick(is_any_long);
         if is_any_long {
@@ -116,7 +116,7 @@ impl PatrolState {
         !is_busy() && !self.named.has_pending()
     }
 
-    fn report(&mut self, shared: &Shared, poll: LongPoll) {
+    fn report(&mut self, shared: &SchedulerCore, poll: LongPoll) {
         let LongPoll { id, kind, location, duration } = &poll;
         if self.logged.get(location).is_none_or(|logged| logged.elapsed() >= LOG_EVERY) {
             self.logged.insert(location, Instant::now());

@@ -16,7 +16,7 @@ use std::ptr::null_mut;
 
 use tripod_model::Priority;
 
-use crate::engine::cell::{Header, TaskPtr, Token};
+use crate::engine::cell::{CellHeader, TaskPtr, Token};
 use crate::sync::{AtomicPtr, AtomicU8, Ordering};
 
 /// The maximum number of tasks that a driver takes at once.
@@ -28,7 +28,7 @@ const ROWS: usize = Priority::COUNT + 1;
 
 /// A row of slots. The owner fills it from the first slot to the last, and starts again once it is empty.
 #[derive(Debug)]
-struct Row([AtomicPtr<Header>; BATCH_MAX]);
+struct Row([AtomicPtr<CellHeader>; BATCH_MAX]);
 
 /// Tokens that a driver has taken, by priority.
 #[derive(Debug)]
@@ -115,7 +115,7 @@ impl RunQueue {
     /// Takes the token of one task, if it is here.
     pub(crate) fn take_task(&self, task: TaskPtr) -> Option<Token> {
         let mut slots = self.used_rows().flat_map(|(_, row)| &row.0);
-        let is_there = |slot: &&AtomicPtr<Header>| task.is(slot.load(Ordering::Relaxed));
+        let is_there = |slot: &&AtomicPtr<CellHeader>| task.is(slot.load(Ordering::Relaxed));
         let slot = slots.find(is_there)?;
         let wanted = slot.load(Ordering::Relaxed);
         let taken = task.is(wanted)
@@ -133,7 +133,7 @@ impl RunQueue {
     }
 }
 
-fn take(slot: &AtomicPtr<Header>) -> Option<Token> {
+fn take(slot: &AtomicPtr<CellHeader>) -> Option<Token> {
     // Pairs with the `Release` of `put`.
     let header = slot.swap(null_mut(), Ordering::AcqRel);
     // SAFETY: one `put` stored this pointer, and only this swap takes it.

@@ -39,7 +39,7 @@ use crate::admission::{Admission, Applicant};
 use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::callback::{Callback, CallbackThreads};
 use crate::engine::capacity_waiters::CapacityWaiters;
-use crate::engine::cell::{Ended, Finalized, TaskPtr, TaskRef, Token};
+use crate::engine::cell::{EndedTask, Finalized, TaskPtr, TaskRef, Token};
 use crate::engine::clock::Clock;
 use crate::engine::clock_hold::ClockHold;
 use crate::engine::completion_ring::CompletionRing;
@@ -51,12 +51,14 @@ use crate::engine::kind::Kind;
 use crate::engine::permit_watch::PermitWatch;
 use crate::engine::processors::Processors;
 use crate::engine::telemetry::Telemetry;
-use crate::engine::termination::{Refusals, Tally, Termination};
+use crate::engine::termination::{OutcomeCounts, Refusals, Termination};
 use crate::engine::user_values::UserValues;
 use crate::engine::watchdog::Watchdog;
 use crate::engine::woken_tasks::WokenTasks;
-use crate::queue::lifecycle::{Event, Outcome};
-use crate::queue::{Cause, Effect, EndedAttempt, Executor, Finished, NEVER, Queue, Start, TaskId};
+use crate::queue::lifecycle::{LifecycleEnd, LifecycleEvent};
+use crate::queue::{
+    Cause, EndedAttempt, Executor, FinishResult, NEVER, Queue, TaskEffect, TaskId, TaskStart,
+};
 use crate::reports::error::TaskError;
 use crate::reports::status::{TaskEnd, TaskStatus};
 use crate::sync::{
@@ -69,9 +71,9 @@ use kinds::Kinds;
 #[derive(Debug)]
 pub(crate) struct SchedulerState {
     pub(crate) queue: Queue<TaskPtr>,
-    pub(crate) tally: Tally,
+    pub(crate) tally: OutcomeCounts,
     pub(crate) refusals: Refusals,
-    pub(crate) effects: Vec<Effect<TaskPtr>>,
+    pub(crate) effects: Vec<TaskEffect<TaskPtr>>,
     /// Tasks that are about to enter the queue.
     submissions: Vec<Submission<TaskPtr>>,
     /// IDs that are about to enter the inbox.
@@ -115,13 +117,13 @@ const LOCK_TRIES: u32 = 40;
 /// The state that all parts of a scheduler share. It is aligned so that the reference count, which changes with each task,
 /// has its own cache line.
 #[repr(align(128))]
-pub(crate) struct Shared {
+pub(crate) struct SchedulerCore {
     state: CachePadded<Mutex<SchedulerState>>,
     /// A bit for each priority at which a queued async task could start now.
     pending: AtomicU8,
     /// No queued async task is overdue before this time.
     overdue_ns: AtomicU64,
-    /// Whether the queue is almost full; see [`Shared::has_room`].
+    /// Whether the queue is almost full; see [`SchedulerCore::has_room`].
     is_nearly_full: AtomicBool,
     /// Whether tasks wait for a permit, or for the limit of a kind or key. If so, the end of each task is recorded at
     /// once, since it may let one of them start.
@@ -168,13 +170,13 @@ pub(crate) struct Shared {
 #[derive(Debug, Default)]
 pub(crate) struct DeferredActions {
     finalized: Vec<EndToReport>,
-    discards: Vec<(Token, Outcome, Option<Cause>)>,
+    discards: Vec<(Token, LifecycleEnd, Option<Cause>)>,
     returned: Vec<Token>,
     woken: Vec<Token>,
     stopped: Vec<TaskRef>,
     raised: Vec<(TaskRef, Priority)>,
     /// Tasks that start with permits that other tasks have lent them.
-    started: Vec<(Start<TaskPtr>, Executor)>,
+    started: Vec<(TaskStart<TaskPtr>, Executor)>,
     /// Tasks that had already ended when the request to stop reached them.
     missed: Vec<TaskId>,
     wakes: bool,
@@ -193,10 +195,10 @@ struct EndToReport {
     finalized: Finalized,
     attempt: EndedAttempt,
     priority: Priority,
-    outcome: Outcome,
+    outcome: LifecycleEnd,
 }
 
-/// The arguments of [`Shared::new`].
+/// The arguments of [`SchedulerCore::new`].
 pub(crate) struct Parts {
     pub(crate) queue: Queue<TaskPtr>,
     pub(crate) drivers: usize,
@@ -216,18 +218,18 @@ pub(crate) struct Parts {
 
 /// Learns from a task that ended by itself. The run time of a stopped task says nothing about its real duration.
 #[cold]
-fn learn(learner: &Learner, task: &TaskRef, ran_ns: u64, outcome: Outcome) {
+fn learn(learner: &Learner, task: &TaskRef, ran_ns: u64, outcome: LifecycleEnd) {
     let profile = task.extra().and_then(|extra| extra.profile.as_ref());
-    if let (Some(profile), Outcome::Succeeded | Outcome::Failed) = (profile, outcome) {
+    if let (Some(profile), LifecycleEnd::Succeeded | LifecycleEnd::Failed) = (profile, outcome) {
         learner.note_duration(profile, Duration::from_nanos(ran_ns));
     }
 }
 
-impl Shared {
+impl SchedulerCore {
     pub(crate) fn new(parts: Parts) -> Self {
         let state = SchedulerState {
             queue: parts.queue,
-            tally: Tally::default(),
+            tally: OutcomeCounts::default(),
             refusals: Refusals::default(),
             effects: Vec::new(),
             submissions: Vec::new(),
@@ -446,11 +448,11 @@ impl Shared {
         &self,
         state: &mut SchedulerState,
         now: u64,
-        effect: Effect<TaskPtr>,
+        effect: TaskEffect<TaskPtr>,
         deferred: &mut DeferredActions,
     ) {
         match effect {
-            Effect::Discard { id, payload, outcome, cause } => {
+            TaskEffect::Discard { id, payload, outcome, cause } => {
                 // SAFETY: the queue discards each task once.
                 let token = unsafe { payload.token() };
                 if state.gives_back && token.is_new() {
@@ -465,7 +467,7 @@ impl Shared {
                     deferred.discards.push((token, outcome, cause));
                 }
             }
-            Effect::Stop { payload, outcome } => {
+            TaskEffect::Stop { payload, outcome } => {
                 // SAFETY: the task runs, so it is not finalized.
                 let task = unsafe { payload.share() };
                 if let Some(extra) =
@@ -486,17 +488,17 @@ impl Shared {
                 deferred.woken.extend(token);
                 deferred.stopped.push(task);
             }
-            Effect::Abort { payload } => {
+            TaskEffect::Abort { payload } => {
                 // SAFETY: as above.
                 let task = unsafe { payload.share() };
                 deferred.woken.extend(task.abort());
             }
-            Effect::Raise { payload, priority } => {
+            TaskEffect::Raise { payload, priority } => {
                 // SAFETY: the task has not ended, so it is not finalized.
                 let task = unsafe { payload.share() };
                 deferred.raised.push((task, priority));
             }
-            Effect::Start { start, executor } => deferred.started.push((start, executor)),
+            TaskEffect::Start { start, executor } => deferred.started.push((start, executor)),
         }
     }
 
@@ -514,18 +516,18 @@ impl Shared {
     fn finalize(
         &self,
         state: &mut SchedulerState,
-        ended: Ended,
+        ended: EndedTask,
         at: u64,
         deferred: &mut DeferredActions,
     ) {
         let task = ended.task();
         let event = ended.event();
         let id = task.id();
-        if event == Event::Failed {
+        if event == LifecycleEvent::Failed {
             state.queue.note_error(id, ended.error());
         }
         let SchedulerState { queue, effects, tally, .. } = state;
-        let Finished { priority, outcome, attempt } = queue.finish(at, id, event, effects);
+        let FinishResult { priority, outcome, attempt } = queue.finish(at, id, event, effects);
         tally.add_started(outcome);
         self.telemetry.ended(priority, outcome);
         self.expect_report(task);
@@ -553,7 +555,7 @@ impl Shared {
 
     /// Records the end of a task in the queue, frees its permits and wakes its handle. This is for threads other than
     /// drivers, which have no completion ring.
-    pub(crate) fn finalize_one(&self, ended: Ended, now: u64) {
+    pub(crate) fn finalize_one(&self, ended: EndedTask, now: u64) {
         let Err(ended) = self.end_on_credit(ended, now) else { return };
         let mut state = self.state_without_recall();
         let mut deferred = DeferredActions::default();
@@ -591,7 +593,7 @@ impl Shared {
     /// Lets a kind with an adaptive concurrency limit learn from an ended attempt, and passes a changed limit to the
     /// queue. Takes the lock only in that case.
     #[cold]
-    fn adapt(&self, kind: &Kind, attempt: EndedAttempt, outcome: Outcome) {
+    fn adapt(&self, kind: &Kind, attempt: EndedAttempt, outcome: LifecycleEnd) {
         if kind.learn(attempt, outcome) {
             self.change(|state, now| {
                 // Another thread may have changed the limit since, and the latest value counts.
@@ -676,7 +678,7 @@ impl Shared {
         deferred.is_drained |= state.is_drained();
     }
 
-    fn discard(&self, token: Token, outcome: Outcome, cause: Option<Cause>) {
+    fn discard(&self, token: Token, outcome: LifecycleEnd, cause: Option<Cause>) {
         // Enter the runtime, because any thread can cancel a task and the task's destructors may need the runtime.
         // tokio also drops an aborted task within its runtime.
         let is_outside = Handle::try_current().is_err_and(|error| error.is_missing_context());
@@ -721,14 +723,19 @@ impl Shared {
 
     /// Reports the end of a task to callbacks and listeners.
     #[inline]
-    fn report_end(&self, task: &TaskRef, outcome: Outcome, error: impl FnOnce() -> Arc<str>) {
+    fn report_end(&self, task: &TaskRef, outcome: LifecycleEnd, error: impl FnOnce() -> Arc<str>) {
         if self.may_have_callbacks(task) {
             self.run_callbacks(task, outcome, error);
         }
         self.notify_listeners(task.id());
     }
 
-    fn run_callbacks(&self, task: &TaskRef, outcome: Outcome, error: impl FnOnce() -> Arc<str>) {
+    fn run_callbacks(
+        &self,
+        task: &TaskRef,
+        outcome: LifecycleEnd,
+        error: impl FnOnce() -> Arc<str>,
+    ) {
         let extra = task.extra();
         let own = extra.map_or(&[][..], |extra| &extra.callbacks);
         let kind = extra.and_then(|extra| extra.kind.as_ref());
@@ -738,7 +745,7 @@ impl Shared {
             return self.callback_threads.call_none();
         }
         let attempt = extra.map_or(1, |extra| extra.attempt().max(1));
-        let error = if outcome == Outcome::Failed { error() } else { Arc::default() };
+        let error = if outcome == LifecycleEnd::Failed { error() } else { Arc::default() };
         let end = TaskEnd {
             id: task.id(),
             kind: kind.map(|kind| Arc::clone(kind.shared_name())),
@@ -781,7 +788,7 @@ impl Shared {
         let mut state = self.state_with_submissions();
         self.recall(&mut state);
         let SchedulerState { queue, effects, .. } = &mut *state;
-        let is_stopped = queue.stop(now, id, Event::CancelRequested, effects);
+        let is_stopped = queue.stop(now, id, LifecycleEvent::CancelRequested, effects);
         // Conclude even if nothing was stopped, because new tasks may have entered the queue from the inbox.
         let missed = self.conclude(state, now);
         is_stopped && !missed.contains(&id)
@@ -841,7 +848,7 @@ impl DeferredActions {
     }
 }
 
-impl fmt::Debug for Shared {
+impl fmt::Debug for SchedulerCore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Shared")
             .field("pending", &self.pending)

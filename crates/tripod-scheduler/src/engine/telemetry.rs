@@ -9,7 +9,7 @@ use tripod_metrics::{
 };
 use tripod_model::Priority;
 
-use crate::queue::lifecycle::Outcome;
+use crate::queue::lifecycle::LifecycleEnd;
 use crate::reports::error::TelemetryError;
 use crate::reports::stats::SchedulerStats;
 
@@ -32,7 +32,7 @@ pub(crate) struct KindNumbers {
 #[derive(Debug)]
 pub(crate) struct Telemetry {
     submitted: [Counter; Priority::COUNT],
-    finished: [[Counter; Outcome::ALL.len()]; Priority::COUNT],
+    finished: [[Counter; LifecycleEnd::ALL.len()]; Priority::COUNT],
     wait_seconds: [Histogram; Priority::COUNT],
     run_seconds: [Histogram; Priority::COUNT],
     dispatches: Counter,
@@ -75,8 +75,8 @@ impl Telemetry {
         Ok(Self {
             submitted: each(|priority| submitted.with(&[priority.as_str()]))?,
             finished: each(|priority| {
-                let with = |outcome: Outcome| finished.with(&[priority.as_str(), outcome.as_str()]);
-                let [succeeded, failed, cancelled, timed_out, expired] = Outcome::ALL.map(with);
+                let with = |outcome: LifecycleEnd| finished.with(&[priority.as_str(), outcome.as_str()]);
+                let [succeeded, failed, cancelled, timed_out, expired] = LifecycleEnd::ALL.map(with);
                 Ok([succeeded?, failed?, cancelled?, timed_out?, expired?])
             })?,
             wait_seconds: by_priority(
@@ -202,7 +202,7 @@ impl Telemetry {
     }
 
     #[inline]
-    pub(crate) fn ended(&self, priority: Priority, outcome: Outcome) {
+    pub(crate) fn ended(&self, priority: Priority, outcome: LifecycleEnd) {
         self.finished[priority.index()][outcome as usize].inc();
     }
 
@@ -228,7 +228,7 @@ impl Telemetry {
         queued_by_priority: [usize; Priority::COUNT],
         running: usize,
     ) -> SchedulerStats {
-        let finished = |outcome: Outcome| -> u64 {
+        let finished = |outcome: LifecycleEnd| -> u64 {
             self.finished.iter().map(|counters| counters[outcome as usize].get()).sum()
         };
         SchedulerStats {
@@ -239,11 +239,11 @@ impl Telemetry {
             dispatch_overhead: Duration::from_secs_f64(
                 self.dispatch_seconds.get() / self.dispatches.get().max(1) as f64,
             ),
-            succeeded: finished(Outcome::Succeeded),
-            failed: finished(Outcome::Failed),
-            cancelled: finished(Outcome::Cancelled),
-            timed_out: finished(Outcome::TimedOut),
-            expired: finished(Outcome::Expired),
+            succeeded: finished(LifecycleEnd::Succeeded),
+            failed: finished(LifecycleEnd::Failed),
+            cancelled: finished(LifecycleEnd::Cancelled),
+            timed_out: finished(LifecycleEnd::TimedOut),
+            expired: finished(LifecycleEnd::Expired),
             retries: self.retries.get(),
             memory_waits: self.memory_waits.get(),
             long_polls: self.long_polls.get(),

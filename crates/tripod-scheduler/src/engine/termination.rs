@@ -5,22 +5,22 @@ use std::panic::Location;
 use tokio::sync::SetOnce;
 
 use crate::engine::cell::Token;
-use crate::queue::lifecycle::Outcome;
+use crate::queue::lifecycle::LifecycleEnd;
 use crate::sync::{AtomicBool, Mutex, Ordering, lock};
 
 /// How many tasks have ended in each way. A [`ShutdownReport`](crate::ShutdownReport) shows these counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
+pub(crate) struct OutcomeCounts {
     pub(crate) finished: u64,
     pub(crate) cancelled: u64,
     pub(crate) aborted: u64,
     pub(crate) returned: u64,
 }
 
-impl Tally {
-    pub(crate) fn add_started(&mut self, outcome: Outcome) {
+impl OutcomeCounts {
+    pub(crate) fn add_started(&mut self, outcome: LifecycleEnd) {
         match outcome {
-            Outcome::Cancelled => self.aborted += 1,
+            LifecycleEnd::Cancelled => self.aborted += 1,
             _ => self.finished += 1,
         }
     }
@@ -48,14 +48,14 @@ impl Refusals {
 #[derive(Debug, Default)]
 pub(crate) struct Termination {
     is_over: AtomicBool,
-    tally: SetOnce<Tally>,
+    tally: SetOnce<OutcomeCounts>,
     unstarted: Mutex<Vec<Token>>,
 }
 
 impl Termination {
     /// Marks the scheduler as ended, and passes the final counts to the callers that wait for the shutdown. Called when
     /// the last task has ended.
-    pub(crate) fn finish(&self, tally: Tally) {
+    pub(crate) fn finish(&self, tally: OutcomeCounts) {
         // Setting fails for a second shutdown of a drained scheduler. That is harmless, since the counts are the
         // same.
         let _ = self.tally.set(tally);
@@ -66,7 +66,7 @@ impl Termination {
         self.is_over.load(Ordering::SeqCst)
     }
 
-    pub(crate) async fn tally(&self) -> Tally {
+    pub(crate) async fn tally(&self) -> OutcomeCounts {
         *self.tally.wait().await
     }
 

@@ -14,11 +14,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tripod_memory::heap::{HeapAccount, HeapUsage, STEP_BYTES};
 
 use super::class::{BODY_BYTES_MIN, Class, Forecasts};
-use super::forecast::{Need, Progress, with_tolerance};
+use super::forecast::{HeapNeed, TaskProgress, with_tolerance};
 use super::growth::Growth;
 use super::lock;
 use super::probe::Probe;
-use super::rule::{Activity, Claim, Claimant, Hold, LITTLE_PARTS, SMALL_PARTS, Seniority, Trial};
+use super::rule::{
+    GateFacts, GatedTask, HeldMemory, LITTLE_PARTS, SMALL_PARTS, Seniority, Trial, WorkEvidence,
+};
 use super::share::Share;
 use crate::queue::TaskId;
 
@@ -60,12 +62,12 @@ impl BatchPlace {
 
 /// The memory of the process when an attempt was opened.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub(super) struct MemoryAtOpening {
     pub(super) budget_bytes: u64,
     /// The room for native memory.
     pub(super) native_bytes: u64,
     pub(super) is_counted: bool,
-    /// Whether the process was at the ceiling of the container or the machine.
+    /// Whether the process was at the safe limit of the container or the machine.
     pub(super) is_full: bool,
 }
 
@@ -92,13 +94,13 @@ pub(crate) struct Attempt {
     pub(super) account: HeapAccount,
     pub(super) probe: Arc<Probe>,
     pub(super) class: Arc<Class>,
-    limits: Limits,
+    limits: MemoryAtOpening,
     state: Mutex<AttemptState>,
 }
 
 /// The state of an attempt with respect to the gate, which decides whether it may run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Status {
+pub(super) enum GateStatus {
     #[default]
     Unstarted,
     Running,
@@ -112,17 +114,17 @@ pub(super) enum Status {
 /// The mutable state of an attempt. Lock order: first the gate, then this state, then the attempt's class.
 #[derive(Debug, Default)]
 pub(super) struct AttemptState {
-    pub(super) status: Status,
+    pub(super) status: GateStatus,
     /// The attempt's reservation in the budget, which the task can change.
     pub(super) given_bytes: u64,
     /// The memory that the gate has granted. `kept_bytes` is the part for the attempt's own heap that stays reserved
     /// between polls.
-    reserved: Need,
+    reserved: HeapNeed,
     kept_bytes: u64,
     /// The memory that the body of the task's response is expected to hold.
     body_bytes: u64,
     trial: Option<Trial>,
-    progress: Progress,
+    progress: TaskProgress,
     /// Whether the attempt was let through before the need of its class was known.
     is_unforeseen: bool,
     /// Whether the last poll was a [handoff](super::handoff).
@@ -132,7 +134,7 @@ pub(super) struct AttemptState {
     /// When the current poll began.
     pub(super) polled_ns: u64,
     /// What the class has last told the attempt, so that a poll need not lock the forecasts.
-    reading: Cell<Option<need::Reading>>,
+    reading: Cell<Option<need::ClassForecast>>,
     /// How long the attempt had run at the end of its last poll.
     polled_age_ns: u64,
     /// Whether any poll was pending for a reason other than waiting for the request's body.
@@ -169,7 +171,7 @@ pub(super) struct AttemptState {
     /// Whether the peak has passed the reservation since the attempt last asked the gate.
     has_outgrown_native: bool,
     /// The holdings that were last reported to the gate; `None` if the gate does not track the attempt.
-    pub(super) reported: Option<Hold>,
+    pub(super) reported: Option<HeldMemory>,
     pub(super) exchange: Exchange,
 }
 
@@ -192,11 +194,12 @@ fn in_steps(bytes: u64) -> u64 {
 
 impl AttemptState {
     pub(super) fn is_paused(&self) -> bool {
-        self.status == Status::Paused || (self.status == Status::Unstarted && self.keeps_permits)
+        self.status == GateStatus::Paused
+            || (self.status == GateStatus::Unstarted && self.keeps_permits)
     }
 
     /// Whether a forecast exceeds the heap or the native memory that the attempt has or has reserved.
-    fn lacks_memory_for(&self, need: Need) -> bool {
+    fn lacks_memory_for(&self, need: HeapNeed) -> bool {
         need.own_bytes > with_tolerance(self.reserved.own_bytes.max(self.used_bytes))
             || need.native_bytes > with_tolerance(self.reserved.native_bytes.max(self.native_bytes))
     }
@@ -212,7 +215,7 @@ impl Attempt {
         task: TaskFacts,
         seniority: Seniority,
         class: Arc<Class>,
-        limits: Limits,
+        limits: MemoryAtOpening,
         account: Option<HeapAccount>,
     ) -> Arc<Self> {
         let account = account.unwrap_or_else(|| HeapAccount::open(&class.total));
@@ -230,7 +233,7 @@ impl Attempt {
     }
 
     pub(crate) fn has_started(&self) -> bool {
-        self.state().status != Status::Unstarted
+        self.state().status != GateStatus::Unstarted
     }
 
     /// Whether the attempt is the item of a batch whose result is the next one to be handed out.
@@ -277,19 +280,19 @@ impl Attempt {
     }
 
     /// Whether the attempt has to ask the gate before its next poll.
-    pub(super) fn must_ask(&self, state: &AttemptState, need: Need) -> bool {
+    pub(super) fn must_ask(&self, state: &AttemptState, need: HeapNeed) -> bool {
         if state.exchange.whole_bytes.is_some() || self.task.sort == Sort::Blocking {
             return false;
         }
         // The tasks that were resumed together with this one may have raised the forecast before its turn has come.
-        if state.status == Status::Resumed {
+        if state.status == GateStatus::Resumed {
             return state.lacks_memory_for(need);
         }
         self.may_grow(state, need) || (state.trial.is_none() && self.is_untried(state, need))
     }
 
     /// Whether the next poll of a started attempt is expected to take memory that the gate has not granted.
-    fn may_grow(&self, state: &AttemptState, need: Need) -> bool {
+    fn may_grow(&self, state: &AttemptState, need: HeapNeed) -> bool {
         state.has_outgrown
             || state.has_outgrown_native
             || state.lacks_memory_for(need)
@@ -300,14 +303,20 @@ impl Attempt {
     }
 
     /// Reserves the memory that the gate has granted, and marks the attempt as started or resumed.
-    pub(super) fn take(&self, state: &mut AttemptState, claim: Claim, is_loan: bool, now_ns: u64) {
-        let is_start = state.status == Status::Unstarted;
+    pub(super) fn take(
+        &self,
+        state: &mut AttemptState,
+        claim: GateFacts,
+        is_exempt: bool,
+        now_ns: u64,
+    ) {
+        let is_start = state.status == GateStatus::Unstarted;
         state.began_ns =
             state.began_ns.map(|began_ns| began_ns + now_ns.saturating_sub(state.paused_ns));
         if is_start || now_ns > state.paused_ns {
             state.moved_ns = now_ns;
         }
-        state.status = if is_start { Status::Running } else { Status::Resumed };
+        state.status = if is_start { GateStatus::Running } else { GateStatus::Resumed };
         state.reserved.outside_bytes = state.reserved.outside_bytes.max(claim.need.outside_bytes);
         (state.reserved.native_bytes, state.has_outgrown_native) = (claim.need.native_bytes, false);
         self.reserve(state, claim.need.own_bytes.max(state.kept_bytes));
@@ -317,7 +326,7 @@ impl Attempt {
             state.kept_bytes = state.reserved.own_bytes;
         }
         state.body_bytes = claim.body_bytes;
-        state.checked_bytes = is_loan.then_some(claim.need.usual_bytes.min(claim.need.own_bytes));
+        state.checked_bytes = is_exempt.then_some(claim.need.usual_bytes.min(claim.need.own_bytes));
         // Reserve the next step for one poll, or many tasks would be resumed for the same room.
         let next_bytes = self.usage().bytes + claim.step_bytes;
         if claim.step_bytes > 0 && next_bytes > state.reserved.own_bytes {
@@ -340,7 +349,8 @@ impl Attempt {
         has_awaited: bool,
         now_ns: u64,
     ) {
-        (state.status, state.began_ns, state.moved_ns) = (Status::Running, Some(now_ns), now_ns);
+        (state.status, state.began_ns, state.moved_ns) =
+            (GateStatus::Running, Some(now_ns), now_ns);
         (state.was_light, state.has_awaited, state.polled_ns) = (true, has_awaited, now_ns);
         state.kept_bytes = if self.is_async_without_kind() { 0 } else { credit_bytes };
         state.used_bytes = self.usage().bytes;
@@ -435,7 +445,7 @@ impl Attempt {
 
     /// Ends the handler's stage, and keeps only the memory that sending the body is expected to need.
     #[cfg(feature = "tower")]
-    pub(super) fn begin_sending(&self, state: &mut AttemptState, ending: super::Ending) {
+    pub(super) fn begin_sending(&self, state: &mut AttemptState, ending: super::HandlerEnding) {
         self.teach(state, Some(ending));
         self.account.begin_stage();
         (state.exchange.is_sending, state.taught_bytes, state.is_outlier) = (true, 0, false);
@@ -445,8 +455,8 @@ impl Attempt {
     }
 
     /// The memory that the attempt holds; `None` if that is too little for the gate to track.
-    pub(super) fn hold(&self, state: &AttemptState) -> Option<Hold> {
-        let hold = Hold {
+    pub(super) fn hold(&self, state: &AttemptState) -> Option<HeldMemory> {
+        let hold = HeldMemory {
             own_bytes: in_steps(state.used_bytes)
                 .max(state.reserved.own_bytes)
                 .max(state.given_bytes),
@@ -454,11 +464,11 @@ impl Attempt {
             native_bytes: state.native_bytes.max(state.reserved.native_bytes),
             coming_native_bytes: state.reserved.native_bytes.saturating_sub(state.native_bytes),
             trial: state.trial,
-            ..Hold::default()
+            ..HeldMemory::default()
         };
         let is_with_client = state.exchange.waits_for_sender || state.exchange.waits_for_reader;
         // A blocking task is always tracked, because only another thread can watch it grow.
-        (hold != Hold::default() || self.task.sort == Sort::Blocking).then_some(Hold {
+        (hold != HeldMemory::default() || self.task.sort == Sort::Blocking).then_some(HeldMemory {
             is_with_client,
             body_bytes: state.body_bytes.min(hold.bytes()),
             ..hold
@@ -466,15 +476,15 @@ impl Attempt {
     }
 }
 
-impl Claimant for Arc<Attempt> {
+impl GatedTask for Arc<Attempt> {
     fn class(&self) -> usize {
         Arc::as_ptr(&self.class).addr()
     }
 
-    fn claim(&self) -> Claim {
+    fn claim(&self) -> GateFacts {
         let state = self.state();
         let mut need = self.need(&state);
-        let only_tries = state.status == Status::Paused && !self.may_grow(&state, need);
+        let only_tries = state.status == GateStatus::Paused && !self.may_grow(&state, need);
         if state.has_outgrown_native {
             need.native_bytes = need.native_bytes.max(with_tolerance(state.native_bytes));
         }
@@ -484,7 +494,7 @@ impl Claimant for Arc<Attempt> {
             state.exchange.is_sending || (self.task.has_effects && state.began_ns.is_some());
         let unforeseen_bytes = if state.has_outgrown { self.unforeseen_bytes(&state) } else { 0 };
         let first_poll_bytes = self.class.forecasts().first_poll_bytes;
-        Claim {
+        GateFacts {
             need,
             size_bytes: self.size_bytes(&state),
             body_bytes: self.body_bytes(&state),
@@ -506,10 +516,10 @@ impl Claimant for Arc<Attempt> {
         }
     }
 
-    fn activity(&self) -> Activity {
+    fn activity(&self) -> WorkEvidence {
         let state = self.state();
         let run_ns = self.class.forecasts().run_time.expected_ns();
-        Activity {
+        WorkEvidence {
             moved_ns: state.moved_ns,
             gap_ns: state.growth.gap_ns,
             ends_ns: state.began_ns.map_or(0, |began_ns| began_ns + run_ns),

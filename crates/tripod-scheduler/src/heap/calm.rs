@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use super::Heap;
-use super::forecast::Need;
+use super::forecast::HeapNeed;
 
 /// Reviews are at least this far apart.
 const REVIEW_NS: u64 = 1_000_000;
@@ -40,7 +40,7 @@ impl Calm {
     }
 
     /// Notes that the gate has granted memory. The level shows only what is reserved for a task's own heap.
-    pub(super) fn note_grant(&self, need: Need) {
+    pub(super) fn note_grant(&self, need: HeapNeed) {
         let bytes = need.outside_bytes.saturating_add(need.native_bytes);
         self.set_mark(self.mark_bytes.load(Relaxed).saturating_sub_unsigned(bytes));
     }

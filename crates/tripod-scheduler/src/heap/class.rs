@@ -23,9 +23,9 @@ const LIGHT_SIZE_BITS: usize = 23;
 /// What a class expects of its next task, for [light](super::light) attempts. It exists only if that task is likely to need nothing
 /// but heap of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Outlook(u16);
+pub(crate) struct LightForecast(u16);
 
-impl Outlook {
+impl LightForecast {
     /// Set in every outlook, so that 0 means none.
     const EXISTS: u16 = 1;
     const MAY_AWAIT: u16 = 1 << 1;
@@ -109,13 +109,13 @@ pub(crate) struct Forecasts {
 
 impl Forecasts {
     /// The outlook for all inputs of the magnitude of `size_bytes`.
-    fn outlook(&self, size_bytes: u64) -> Option<Outlook> {
+    fn outlook(&self, size_bytes: u64) -> Option<LightForecast> {
         let may_await = self.work.has_awaited(size_bytes)?;
         let largest_bytes = u64::MAX.checked_shr(size_bytes.leading_zeros()).unwrap_or(0);
         let [work, sending] = [&self.work, &self.sending].map(|it| it.need(largest_bytes));
         let is_alone = work.outside_bytes.max(sending.outside_bytes) < STEP_BYTES && !work.spawns;
         let bytes = work.own_bytes.max(sending.own_bytes);
-        Outlook::new(bytes, may_await, self.were_brief.contains(&true))
+        LightForecast::new(bytes, may_await, self.were_brief.contains(&true))
             .filter(|_| work.is_known && is_alone && self.handoff_doubts == 0)
     }
 }
@@ -172,9 +172,9 @@ impl Class {
     }
 
     #[inline]
-    pub(crate) fn outlook(&self, size_bytes: u64) -> Option<Outlook> {
+    pub(crate) fn outlook(&self, size_bytes: u64) -> Option<LightForecast> {
         let bits = self.published.outlooks.get(magnitude(size_bytes))?.load(Relaxed);
-        (bits != 0).then_some(Outlook(bits))
+        (bits != 0).then_some(LightForecast(bits))
     }
 
     /// Returns true for one caller in each `interval_ns`.

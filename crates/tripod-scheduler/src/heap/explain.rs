@@ -26,7 +26,7 @@ fn name(attempt: &Attempt) -> String {
 
 #[derive(Debug, Default)]
 pub(super) struct Warnings {
-    loans: Mutex<Repeats>,
+    exemptions: Mutex<Repeats>,
     excess: Mutex<Repeats>,
     #[cfg(feature = "tower")]
     pub(super) refusals: Mutex<Repeats>,
@@ -49,12 +49,12 @@ impl Repeats {
 }
 
 impl Heap {
-    pub(super) fn log_loan(&self, borrower: &Attempt, now_ns: u64) {
-        if !self.options.is_strict && lock(&self.warnings.loans).is_due(now_ns) {
+    pub(super) fn log_exemption(&self, exempt_task: &Attempt, now_ns: u64) {
+        if !self.options.is_strict && lock(&self.warnings.exemptions).is_due(now_ns) {
             tracing::warn!(
                 "{} may grow beyond the budget, because waiting is not expected to make room; {}; raise the budget, or \
                  forbid this with `strict_heap`",
-                name(borrower),
+                name(exempt_task),
                 self.describe_load()
             );
         }
@@ -75,7 +75,7 @@ impl Heap {
         }
     }
 
-    pub(super) fn log_ceiling(&self, now_ns: u64) {
+    pub(super) fn log_safe_limit(&self, now_ns: u64) {
         let cause = match self.options.is_strict {
             true => "strict mode grants nothing beyond the budget",
             false => "the container or the machine cannot hold more",

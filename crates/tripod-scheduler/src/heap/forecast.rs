@@ -16,7 +16,7 @@ const USUAL_RANK: usize = 3;
 
 /// The memory that a task is expected to need.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Need {
+pub(crate) struct HeapNeed {
     /// The peak of the task's own heap.
     pub(crate) own_bytes: u64,
     /// The usual peak of the task's own heap, which ignores outliers.
@@ -40,19 +40,19 @@ pub(crate) struct Need {
 
 /// The memory that one task has actually needed.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Sample {
+pub(crate) struct PeakSample {
     pub(crate) own_bytes: u64,
     /// The heap of the task's work on other threads. It is `None` if the task has awaited nothing, as after a cache hit,
     /// because a hit says nothing about the work that a miss needs.
     pub(crate) outside_bytes: Option<u64>,
     /// The part of `outside_bytes` that cannot be the work of another task.
     pub(crate) sure_outside_bytes: u64,
-    pub(crate) ending: Ending,
+    pub(crate) ending: HandlerEnding,
 }
 
 /// How the handler of a request has returned.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Ending {
+pub(crate) struct HandlerEnding {
     pub(crate) has_spawned: bool,
     /// Whether the handler took almost no time.
     pub(crate) is_instant: bool,
@@ -60,13 +60,13 @@ pub(crate) struct Ending {
 
 /// How far a task has come. Similar tasks differ in their number of polls, but rarely in their number of handoffs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Progress {
+pub(super) struct TaskProgress {
     handoffs: u64,
     /// The polls since the last handoff.
     polls: u64,
 }
 
-impl Progress {
+impl TaskProgress {
     pub(super) fn has_handoffs(self) -> bool {
         self.handoffs > 0
     }
@@ -98,7 +98,7 @@ struct MagnitudeForecast {
     /// Whether a task is awaiting something, and no task that awaited something has ended yet.
     is_in_doubt: bool,
     /// While the need is unknown: the first step that no task has completed, and the most that completed handoffs have taken.
-    tried: Progress,
+    tried: TaskProgress,
     tried_outside: f64,
 }
 
@@ -138,7 +138,7 @@ impl NativeForecast {
 pub(super) struct RunTime {
     /// The longest recent run.
     longest_ns: Option<f64>,
-    /// The shortest run of a task for which others have waited in vain. Such a task may itself have waited for their loan, so
+    /// The shortest run of a task for which others have waited in vain. Such a task may itself have waited for their exemption, so
     /// its run counts only while no other is known.
     doubtful_ns: Option<u64>,
 }
@@ -185,7 +185,7 @@ impl Recent {
     }
 }
 
-impl Need {
+impl HeapNeed {
     pub(crate) fn bytes(self) -> u64 {
         self.own_bytes.saturating_add(self.outside_bytes)
     }
@@ -193,15 +193,15 @@ impl Need {
 
 impl Forecast {
     /// The need of a task whose input has `size_bytes`. Pass 0 for a task without an input size.
-    pub(crate) fn need(&self, size_bytes: u64) -> Need {
+    pub(crate) fn need(&self, size_bytes: u64) -> HeapNeed {
         let scaled = |factor: f64| (factor * size_bytes.max(1) as f64) as u64;
         let exact = self.0.get(&size_bytes.checked_ilog2());
         let bound_bytes = exact.map_or(0, |entry| scaled(entry.peak));
         let Some(similar) = self.similar(size_bytes.checked_ilog2()) else {
             let outside_bytes = exact.map_or(0, |entry| scaled(entry.tried_outside));
-            return Need { own_bytes: bound_bytes, outside_bytes, ..Need::default() };
+            return HeapNeed { own_bytes: bound_bytes, outside_bytes, ..HeapNeed::default() };
         };
-        Need {
+        HeapNeed {
             own_bytes: scaled(similar.peak).max(bound_bytes),
             usual_bytes: scaled(similar.own.usual),
             leap_bytes: scaled(similar.leaps[1].max(exact.map_or(0.0, |entry| entry.leaps[1]))),
@@ -242,18 +242,20 @@ impl Forecast {
     }
 
     /// The first step that no task has completed.
-    pub(super) fn tried(&self, size_bytes: u64) -> Progress {
-        self.0.get(&size_bytes.checked_ilog2()).map_or_else(Progress::default, |entry| entry.tried)
+    pub(super) fn tried(&self, size_bytes: u64) -> TaskProgress {
+        self.0
+            .get(&size_bytes.checked_ilog2())
+            .map_or_else(TaskProgress::default, |entry| entry.tried)
     }
 
     /// Notes that a task was polled at the step `at`. A handoff is complete only when its task is woken, and other tasks may
     /// reach that handoff in any of their polls.
-    pub(super) fn note_tried(&mut self, size_bytes: u64, at: Progress, is_handoff: bool) {
+    pub(super) fn note_tried(&mut self, size_bytes: u64, at: TaskProgress, is_handoff: bool) {
         let tried = &mut self.0.entry(size_bytes.checked_ilog2()).or_default().tried;
         if !is_handoff {
             *tried = at.next(false).max(*tried);
         } else if tried.handoffs <= at.handoffs {
-            *tried = Progress { polls: 0, ..at };
+            *tried = TaskProgress { polls: 0, ..at };
         }
     }
 
@@ -280,7 +282,7 @@ impl Forecast {
     }
 
     /// Learns from a task that has done its work.
-    pub(crate) fn learn(&mut self, size_bytes: u64, sample: Sample) {
+    pub(crate) fn learn(&mut self, size_bytes: u64, sample: PeakSample) {
         let entry = self.0.entry(size_bytes.checked_ilog2()).or_default();
         let per_byte = |bytes: u64| bytes as f64 / size_bytes.max(1) as f64;
         let own = per_byte(sample.own_bytes);
@@ -301,15 +303,15 @@ impl Forecast {
 mod tests {
     use super::*;
 
-    fn own(own_bytes: u64) -> Sample {
-        Sample { own_bytes, ..Sample::default() }
+    fn own(own_bytes: u64) -> PeakSample {
+        PeakSample { own_bytes, ..PeakSample::default() }
     }
 
     #[test]
     fn a_peak_counts_at_once_and_fades_but_not_by_stopped_tasks() {
         let mut forecast = Forecast::default();
         forecast.raise(0, 5);
-        assert_eq!(forecast.need(0), Need { own_bytes: 5, ..Need::default() });
+        assert_eq!(forecast.need(0), HeapNeed { own_bytes: 5, ..HeapNeed::default() });
         forecast.learn(0, own(100));
         forecast.raise(0, 1700);
         forecast.raise(0, 0);
@@ -323,7 +325,7 @@ mod tests {
     #[test]
     fn a_size_is_compared_with_similar_ones_and_a_far_larger_one_is_unknown() {
         let known = |forecast: &Forecast, size| {
-            Some(forecast.need(size)).filter(|it| it.is_known).map(Need::bytes)
+            Some(forecast.need(size)).filter(|it| it.is_known).map(HeapNeed::bytes)
         };
         let mut forecast = Forecast::default();
         forecast.learn(10, own(5000));
@@ -339,11 +341,12 @@ mod tests {
     fn work_outside_counts_once_it_is_usual_or_sure() {
         let mut forecast = Forecast::default();
         let needs = [0, 900, 0, 800, 700].map(|outside_bytes| {
-            forecast.learn(0, Sample { outside_bytes: Some(outside_bytes), ..own(1) });
+            forecast.learn(0, PeakSample { outside_bytes: Some(outside_bytes), ..own(1) });
             forecast.need(0).bytes()
         });
         assert_eq!(needs, [1, 1, 1, 1, 701]);
-        forecast.learn(0, Sample { outside_bytes: Some(5000), sure_outside_bytes: 5000, ..own(1) });
+        forecast
+            .learn(0, PeakSample { outside_bytes: Some(5000), sure_outside_bytes: 5000, ..own(1) });
         assert_eq!((forecast.need(0).bytes(), forecast.need(0).rare_outside_bytes), (5001, 4200));
     }
 }

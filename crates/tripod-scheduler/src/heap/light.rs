@@ -1,7 +1,7 @@
 //! *Light* attempts, which do not ask the gate.
 //!
 //! While the heap is [calm](super::calm), the gate would let every small task through. So an attempt starts light if similar
-//! attempts have needed little, as the [`Outlook`] of its class says. Such an attempt has an account and nothing else, and its
+//! attempts have needed little, as the [`LightForecast`] of its class says. Such an attempt has an account and nothing else, and its
 //! polls write nothing that other threads share. If it is expected to need a [step](STEP_BYTES) or more, it takes these bytes
 //! from its thread's part of a *credit*, which the gate counts as reserved.
 //!
@@ -19,7 +19,7 @@ use tripod_memory::heap::{HeapAccount, HeapUsage, STEP_BYTES, note_async_thread,
 use tripod_model::Priority;
 use tripod_os::own_threads;
 
-use super::class::Outlook;
+use super::class::LightForecast;
 use super::rule::LITTLE_PARTS;
 use super::{Attempt, Class, Heap, lock};
 use crate::queue::TaskId;
@@ -232,12 +232,13 @@ impl Heap {
     pub(crate) fn poll_light<R>(
         &self,
         light: &Light,
-        outlook: Option<Option<Outlook>>,
+        outlook: Option<Option<LightForecast>>,
         poll: impl FnOnce() -> Poll<R>,
     ) -> Option<(Poll<R>, Option<Surprise>)> {
         let (state, account) = light.state().zip(light.account.get())?;
-        let is_covered =
-            |outlook: Outlook| u64::from(outlook.steps()) * STEP_BYTES <= state.credit_bytes();
+        let is_covered = |outlook: LightForecast| {
+            u64::from(outlook.steps()) * STEP_BYTES <= state.credit_bytes()
+        };
         if !self.is_calm() || outlook.is_some_and(|outlook| !outlook.is_some_and(is_covered)) {
             return None;
         }

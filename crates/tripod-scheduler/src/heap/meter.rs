@@ -14,9 +14,9 @@ use std::sync::{Arc, Mutex};
 use tripod_memory::heap::uncounted;
 use tripod_os::{fast_clock, own_threads};
 
-use super::attempt::Status;
+use super::attempt::GateStatus;
 use super::rule::{LITTLE_PARTS, SETTLE_NS, Seniority};
-use super::share::Size;
+use super::share::ProcessSize;
 use super::{Attempt, Heap, lock};
 
 /// The kernel is asked at most this often, on the real clock. A thread touches at most a few MiB in this time.
@@ -39,7 +39,7 @@ pub(super) struct Meter {
 struct Workers {
     /// The attempts that await a handoff.
     handoffs: BTreeMap<Seniority, Worker>,
-    last: Option<Size>,
+    last: Option<ProcessSize>,
     capacity_due_ns: u64,
 }
 
@@ -112,7 +112,12 @@ impl Meter {
     /// A poll certainly runs, whereas handed off work may be asleep. So the polls share the whole change, and the handoffs share
     /// what would remain for them beside the polls. A trial is the likeliest cause, so trials share the whole change too. That
     /// counts some growth twice, which only makes forecasts higher.
-    fn divide(&self, workers: &mut Workers, change: Size, processors: usize) -> Vec<Arc<Attempt>> {
+    fn divide(
+        &self,
+        workers: &mut Workers,
+        change: ProcessSize,
+        processors: usize,
+    ) -> Vec<Arc<Attempt>> {
         let mark = |worker: &mut Worker| {
             worker.has_changed = true;
             Arc::clone(&worker.attempt)
@@ -131,7 +136,7 @@ impl Meter {
         ] {
             let part = |bytes| (bytes as f64 * fraction) as i64;
             for attempt in attempts {
-                attempt.state().share.add(Size {
+                attempt.state().share.add(ProcessSize {
                     resident_bytes: part(change.resident_bytes),
                     uncounted_bytes: part(change.uncounted_bytes),
                 });
@@ -163,7 +168,7 @@ impl Heap {
         };
         self.read_then(now_ns, has_changed, |workers| {
             // The task of a request can end on another thread during its poll.
-            if awaits && attempt.state().status != Status::Ended {
+            if awaits && attempt.state().status != GateStatus::Ended {
                 let worker = Worker { attempt: Arc::clone(attempt), has_changed: false };
                 workers.handoffs.insert(attempt.seniority, worker);
             } else {
@@ -202,7 +207,7 @@ impl Heap {
         self.meter.resident_bytes.load(Relaxed) > self.meter.capacity_bytes() / 4 * 3
     }
 
-    /// Whether the last reading was above the ceiling.
+    /// Whether the last reading was above the safe limit.
     pub(crate) fn is_full(&self) -> bool {
         let capacity_bytes = self.meter.capacity_bytes();
         self.meter.resident_bytes.load(Relaxed) > capacity_bytes - capacity_bytes / LITTLE_PARTS
@@ -246,12 +251,14 @@ impl Heap {
         }
         self.meter.is_half_full.store(resident_bytes > self.native_room_bytes() / 2, Relaxed);
         let resident_bytes = resident_bytes.cast_signed();
-        let size =
-            Size { resident_bytes, uncounted_bytes: resident_bytes - counted_bytes.cast_signed() };
+        let size = ProcessSize {
+            resident_bytes,
+            uncounted_bytes: resident_bytes - counted_bytes.cast_signed(),
+        };
         let last = *workers.last.get_or_insert(size);
         // Memory can come and go between two readings. The kernel remembers the highest such peak.
         let fall_bytes = lock(room).take_fall_bytes().cast_signed();
-        let peak = Size {
+        let peak = ProcessSize {
             resident_bytes: resident_bytes + fall_bytes,
             uncounted_bytes: size.uncounted_bytes + fall_bytes,
         };

@@ -12,11 +12,11 @@ use super::rule::SETTLE_NS;
 const LASTING_NS: u64 = 2 * SETTLE_NS;
 
 #[derive(Debug, Default)]
-pub(crate) struct Overload(Option<Leavers>);
+pub(crate) struct Overload(Option<Disconnects>);
 
 /// A row of clients that have left.
 #[derive(Clone, Copy, Debug)]
-struct Leavers {
+struct Disconnects {
     count: usize,
     /// The longest time that one of them has stayed.
     patience_ns: u64,
@@ -26,7 +26,7 @@ struct Leavers {
     seen_ns: u64,
 }
 
-impl Leavers {
+impl Disconnects {
     fn is_evidence(&self) -> bool {
         self.count >= RECENT && self.last_arrival_ns >= self.first_arrival_ns + LASTING_NS
     }
@@ -46,9 +46,9 @@ impl Leavers {
 
 impl Overload {
     /// Notes that a client has waited for memory, and has left without an answer.
-    pub(crate) fn note_leaver(&mut self, arrival_ns: u64, now_ns: u64) {
+    pub(crate) fn note_disconnect(&mut self, arrival_ns: u64, now_ns: u64) {
         self.0.take_if(|row| row.is_over(now_ns));
-        let row = self.0.get_or_insert(Leavers {
+        let row = self.0.get_or_insert(Disconnects {
             count: 0,
             patience_ns: 0,
             first_arrival_ns: arrival_ns,
@@ -62,7 +62,7 @@ impl Overload {
     }
 
     /// Notes that a client has waited for memory, and is still there after `age_ns`.
-    pub(crate) fn note_stayer(&mut self, age_ns: u64) {
+    pub(crate) fn note_waiting_client(&mut self, age_ns: u64) {
         self.0.take_if(|row| age_ns > row.patience_ns);
     }
 

@@ -7,7 +7,7 @@ use tripod_memory::heap::STEP_BYTES;
 use super::class::BODY_BYTES_MIN;
 use super::explain::mib;
 use super::overload::Overload;
-use super::{Attempt, Class, Ending, Heap, lock};
+use super::{Attempt, Class, HandlerEnding, Heap, lock};
 
 /// A handler that returns at its first poll and within this time counts as instant. Routes with instant handlers that
 /// need almost no memory are treated like health checks: their requests may use an emergency slot.
@@ -67,10 +67,10 @@ impl Attempt {
 impl Heap {
     /// Called when the handler has returned a response. Ends the handler's stage of the attempt, and releases all
     /// reserved memory except the amount that sending the body is expected to need.
-    pub(crate) fn note_response(&self, attempt: &Arc<Attempt>, ending: Ending, now_ns: u64) {
+    pub(crate) fn note_response(&self, attempt: &Arc<Attempt>, ending: HandlerEnding, now_ns: u64) {
         let mut state = attempt.state();
         let ending =
-            Ending { is_instant: ending.is_instant && state.busy_ns < INSTANT_NS, ..ending };
+            HandlerEnding { is_instant: ending.is_instant && state.busy_ns < INSTANT_NS, ..ending };
         attempt.begin_sending(&mut state, ending);
         self.report(attempt, state, Some(now_ns));
     }
@@ -89,11 +89,12 @@ impl Heap {
 
     /// Whether the process is near the limit of its container or machine, and no task holds the memory that a waiting request
     /// lacks.
-    pub(crate) fn is_hopeless(&self, attempt: &Attempt, now_ns: u64) -> bool {
+    pub(crate) fn can_never_fit(&self, attempt: &Attempt, now_ns: u64) -> bool {
         self.is_near_limit() && {
             let gate = self.gate();
-            self.decide(now_ns, |at| Some(gate.is_hopeless(attempt.seniority, self.is_full(), at)))
-                == Some(true)
+            self.decide(now_ns, |at| {
+                Some(gate.can_never_fit(attempt.seniority, self.is_full(), at))
+            }) == Some(true)
         }
     }
 

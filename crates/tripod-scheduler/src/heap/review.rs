@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::attempt::Status;
+use super::attempt::GateStatus;
 use super::forecast::with_tolerance;
 use super::{Attempt, Awaits, Heap, SETTLE_NS, STALL_NS, Sort};
 
@@ -30,7 +30,7 @@ impl Heap {
         let first_wait = self.first_wait(now_ns);
         self.make_room(first_wait.map(|(lacking_bytes, _)| lacking_bytes));
         let Some((_, since_ns)) = first_wait else {
-            self.is_at_ceiling.store(false, Relaxed);
+            self.is_at_safe_limit.store(false, Relaxed);
             return review;
         };
         let is_standstill = now_ns >= since_ns + STALL_NS;
@@ -40,24 +40,24 @@ impl Heap {
         }
         let awaits = awaits();
         let mut gate = self.gate();
-        let mut borrower = None;
+        let mut exempt_task = None;
         while let Some(grant) = self.decide(now_ns, |at| gate.next(at, &awaits)) {
             let list = if grant.task.is_paused() { &mut review.woken } else { &mut review.started };
             self.carry_out(&mut gate, &grant, now_ns);
             if grant.is_beyond {
-                borrower = Some(Arc::clone(&grant.task));
+                exempt_task = Some(Arc::clone(&grant.task));
             }
             list.push(grant.task);
         }
-        let is_at_ceiling = is_standstill
-            && self.decide(now_ns, |at| Some(gate.is_at_ceiling(&awaits, at))) == Some(true);
-        let is_news = self.is_at_ceiling.swap(is_at_ceiling, Relaxed) != is_at_ceiling;
+        let is_at_safe_limit = is_standstill
+            && self.decide(now_ns, |at| Some(gate.is_at_safe_limit(&awaits, at))) == Some(true);
+        let is_news = self.is_at_safe_limit.swap(is_at_safe_limit, Relaxed) != is_at_safe_limit;
         if is_news {
-            // The timeouts of paused tasks run only at the ceiling.
+            // The timeouts of paused tasks run only at the safe limit.
             review.woken.extend(gate.waiters().filter(|it| it.is_paused()).cloned());
         }
-        if is_at_ceiling {
-            review.hopeless = self.decide(now_ns, |at| gate.take_hopeless(&awaits, at));
+        if is_at_safe_limit {
+            review.hopeless = self.decide(now_ns, |at| gate.take_task_to_fail(&awaits, at));
         }
         let unchanged_ns = now_ns.saturating_sub(gate.changed_ns());
         let still_ns = if review.started.is_empty() {
@@ -66,9 +66,9 @@ impl Heap {
             0
         };
         drop(gate);
-        borrower.inspect(|attempt| self.log_loan(attempt, now_ns));
-        if is_news && is_at_ceiling {
-            self.log_ceiling(now_ns);
+        exempt_task.inspect(|attempt| self.log_exemption(attempt, now_ns));
+        if is_news && is_at_safe_limit {
+            self.log_safe_limit(now_ns);
         }
         review.next_ns = Some(now_ns + (still_ns / 8).max(REVIEW_NS));
         review
@@ -92,7 +92,7 @@ impl Heap {
         let idle = Vec::from_iter(self.gate().idle_holders(now_ns).cloned());
         for attempt in idle.iter().filter(|it| it.task.sort == Sort::Async) {
             let mut state = attempt.state();
-            if state.status != Status::Running {
+            if state.status != GateStatus::Running {
                 continue;
             }
             let held_bytes = |state: &_| attempt.hold(state).map_or(0, |hold| hold.own_bytes);

@@ -5,7 +5,7 @@
 //! if enough room remains for the senior task.
 //!
 //! Waiting frees no memory by itself, and the holders may be waiting for a task in a line, on a channel or a lock. So in the
-//! end one task may grow beyond the budget, on a [loan], and a request is refused.
+//! end one task may grow beyond the budget, on a [exemption], and a request is refused.
 //!
 //! This is a plain state machine without clock, lock or waker.
 
@@ -16,19 +16,19 @@ use tripod_memory::heap::Margin;
 use tripod_model::Priority;
 
 use consumer::Consumer;
-pub(crate) use facts::{Activity, Claim, Claimant, Hold, Situation, Trial};
+pub(crate) use exemption::{Awaits, SETTLE_NS, STALL_NS};
+pub(crate) use facts::{GateFacts, GatedTask, HeapSituation, HeldMemory, Trial, WorkEvidence};
 use lead::Lead;
-pub(crate) use loan::{Awaits, SETTLE_NS, STALL_NS};
 
-mod ceiling;
 mod consumer;
+mod exemption;
 mod facts;
 mod lead;
-mod loan;
 mod members;
 #[cfg(test)]
 mod model;
 mod native;
+mod safe_limit;
 
 /// Up to `1 / SMALL_PARTS` of the budget counts as *small*. For example, a task with a small need may skip the queue,
 /// and a small change of the heap counts as no change.
@@ -50,10 +50,10 @@ type LineId = (usize, Option<u32>, bool);
 /// The permission for a task to start or continue. The caller reserves the task's need, and then [reports](Gate::update) how
 /// much the task holds.
 #[derive(Debug)]
-pub(crate) struct Grant<T> {
+pub(crate) struct RunPermission<T> {
     pub(crate) task: T,
-    pub(crate) claim: Claim,
-    pub(crate) is_loan: bool,
+    pub(crate) claim: GateFacts,
+    pub(crate) is_exempt: bool,
     /// Whether the grant takes the heap beyond the budget.
     pub(crate) is_beyond: bool,
 }
@@ -61,11 +61,11 @@ pub(crate) struct Grant<T> {
 #[derive(Debug)]
 struct Holder<T> {
     task: T,
-    hold: Hold,
-    has_borrowed: bool,
+    hold: HeldMemory,
+    was_exempt: bool,
     borrowed_ns: u64,
-    /// How often a waiter has waited in vain for this task, and has then borrowed.
-    vain_waits: u32,
+    /// How often a waiter has waited in vain for this task, and has then exceeded the budget.
+    expired_waits: u32,
     /// Whether the task has once stayed silent for longer than expected.
     has_stood_still: bool,
 }
@@ -121,14 +121,14 @@ pub(crate) struct Gate<T> {
     lines: BTreeMap<LineId, Line>,
     /// The waiters that have already started, and so are paused.
     paused: BTreeSet<Seniority>,
-    borrower: Option<Seniority>,
-    /// The class whose wait at the ceiling was in vain, until one of its tasks fits below the ceiling again.
-    class_past_ceiling: Option<usize>,
+    exempt_task: Option<Seniority>,
+    /// The class whose wait at the safe limit was in vain, until one of its tasks fits below the safe limit again.
+    class_past_safe_limit: Option<usize>,
     consumer: Consumer,
     classes: BTreeMap<usize, ClassSums>,
     /// The bytes that waiting tasks have already reserved in the budget.
     given_bytes: u64,
-    /// The sums of the fields of all [`Hold`]s.
+    /// The sums of the fields of all [`HeldMemory`]s.
     own_bytes: u64,
     outside_bytes: u64,
     native_bytes: u64,
@@ -137,7 +137,7 @@ pub(crate) struct Gate<T> {
     foreign_bytes: u64,
     last_arrival: u64,
     /// The latest request that started as the first of an unknown class, although the budget was full.
-    last_scout: Option<Seniority>,
+    last_trial_beyond_budget: Option<Seniority>,
     /// When a task last began or ended a wait.
     changed_ns: u64,
 }
@@ -146,7 +146,7 @@ pub(crate) struct Gate<T> {
 #[derive(Clone, Copy)]
 struct Candidate {
     key: Seniority,
-    claim: Claim,
+    claim: GateFacts,
     lacking_bytes: u64,
     lacking_native_bytes: u64,
     lacks_native_room: bool,
@@ -161,8 +161,8 @@ impl<T> Default for Gate<T> {
             waiters,
             lines,
             paused,
-            borrower: None,
-            class_past_ceiling: None,
+            exempt_task: None,
+            class_past_safe_limit: None,
             consumer,
             classes,
             given_bytes: 0,
@@ -172,14 +172,14 @@ impl<T> Default for Gate<T> {
             coming_native_bytes: 0,
             foreign_bytes: 0,
             last_arrival: 0,
-            last_scout: None,
+            last_trial_beyond_budget: None,
             changed_ns: 0,
         }
     }
 }
 
 /// The methods that decide which task may start or continue.
-impl<T: Claimant> Gate<T> {
+impl<T: GatedTask> Gate<T> {
     /// Grants a task its memory, or queues the task. `given_bytes` is the reservation of a task that has not started, and
     /// `None` for a task that has.
     pub(crate) fn ask(
@@ -187,8 +187,8 @@ impl<T: Claimant> Gate<T> {
         key: Seniority,
         task: &T,
         given_bytes: Option<u64>,
-        at: &Situation<'_>,
-    ) -> Option<Grant<T>> {
+        at: &HeapSituation<'_>,
+    ) -> Option<RunPermission<T>> {
         self.note_load(at);
         self.enqueue(key, task, given_bytes, at);
         let candidate = self.candidate(key, at);
@@ -203,8 +203,8 @@ impl<T: Claimant> Gate<T> {
                 return Some(self.grant(candidate, false, at));
             }
             let awaits = Awaits::default();
-            if self.borrower == Some(key) && self.obstacle(&candidate, &awaits, at).is_none() {
-                self.lend(&candidate, &awaits, at);
+            if self.exempt_task == Some(key) && self.obstacle(&candidate, &awaits, at).is_none() {
+                self.exempt(&candidate, &awaits, at);
                 return Some(self.grant(candidate, true, at));
             }
         }
@@ -214,13 +214,18 @@ impl<T: Claimant> Gate<T> {
     }
 
     /// Returns a grant for a waiter that may start or continue now.
-    pub(crate) fn next(&mut self, at: &Situation<'_>, awaits: &Awaits) -> Option<Grant<T>> {
+    pub(crate) fn next(
+        &mut self,
+        at: &HeapSituation<'_>,
+        awaits: &Awaits,
+    ) -> Option<RunPermission<T>> {
         self.note_load(at);
         let heads = self.heads(at);
         self.accept_lasting_heap(&heads, at);
-        // A loan is repaid once the heap is within the budget again.
-        if heads.first().is_some_and(|first| self.borrower.is_some() && self.fits(first, 0, at)) {
-            self.borrower = None;
+        // An exemption is repaid once the heap is within the budget again.
+        if heads.first().is_some_and(|first| self.exempt_task.is_some() && self.fits(first, 0, at))
+        {
+            self.exempt_task = None;
         }
         let in_turn =
             heads.iter().find(|it| self.skips_the_line(it, at) || self.has_turn(it, &heads, at));
@@ -230,13 +235,13 @@ impl<T: Claimant> Gate<T> {
         if let Some(candidate) = awaited.or(in_turn.copied()) {
             return Some(self.grant(candidate, false, at));
         }
-        let candidate = self.next_borrower(&heads, awaits, at)?;
-        self.lend(&candidate, awaits, at);
+        let candidate = self.next_exempt_task(&heads, awaits, at)?;
+        self.exempt(&candidate, awaits, at);
         Some(self.grant(candidate, true, at))
     }
 
     /// The first task of each line, by seniority. Tasks that the limits of their own class hold back are left out.
-    fn heads(&self, at: &Situation<'_>) -> Vec<Candidate> {
+    fn heads(&self, at: &HeapSituation<'_>) -> Vec<Candidate> {
         let heads =
             self.lines.values().filter_map(|line| Some(self.candidate(*line.keys.first()?, at)));
         let mut heads = Vec::from_iter(heads.filter(|it| self.is_eligible(it, at)));
@@ -244,7 +249,7 @@ impl<T: Claimant> Gate<T> {
         heads
     }
 
-    fn candidate(&self, key: Seniority, at: &Situation<'_>) -> Candidate {
+    fn candidate(&self, key: Seniority, at: &HeapSituation<'_>) -> Candidate {
         let waiter = &self.waiters[&key];
         let mut claim = waiter.task.claim();
         let class = self.classes[&waiter.line.0];
@@ -270,7 +275,7 @@ impl<T: Claimant> Gate<T> {
     /// Whether the limits of its class allow a task to proceed. An unknown class starts only a few trials at a time. The
     /// slow clients of one class get at most half of the budget. No request may spawn more work while threads wait in the
     /// allocator.
-    fn is_eligible(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+    fn is_eligible(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let trial_ns = at.now_ns.saturating_sub(it.class.first_trial.began_ns);
         let doublings = (trial_ns / TRIAL_NS).min(32);
         let is_new_trial = it.claim.is_trial && !self.is_trial(it.key);
@@ -302,20 +307,20 @@ impl<T: Claimant> Gate<T> {
 
     /// Whether a task may proceed without queueing. Tasks with small needs may, and so may the first request or emergency of
     /// an unknown class.
-    fn skips_the_line(&self, it: &Candidate, at: &Situation<'_>) -> bool {
-        let Claim { need, class_bytes, may_refuse, .. } = it.claim;
+    fn skips_the_line(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
+        let GateFacts { need, class_bytes, may_refuse, .. } = it.claim;
         if it.lacking_bytes == 0 && (it.claim.only_tries || self.fits(it, 0, at)) {
             return true;
         }
         if it.lacks_native_room {
             return false;
         }
-        // The borrower does not hold back the small tasks of its class.
-        let borrower =
-            self.borrower.filter(|key| *key != it.key).and_then(|key| self.holders.get(&key));
+        // The exempt task does not hold back the small tasks of its class.
+        let exempt_task =
+            self.exempt_task.filter(|key| *key != it.key).and_then(|key| self.holders.get(&key));
         let is_same_class =
             |holder: &&Holder<T>| holder.task.class() == self.waiters[&it.key].line.0;
-        let lent_bytes = borrower.filter(is_same_class).map_or(0, |holder| holder.hold.bytes());
+        let lent_bytes = exempt_task.filter(is_same_class).map_or(0, |holder| holder.hold.bytes());
         let class_bytes = class_bytes.max(it.class.held_bytes) - lent_bytes;
         let is_small = it.lacking_bytes <= at.small_bytes()
             && class_bytes + it.lacking_bytes <= at.little_bytes()
@@ -331,10 +336,11 @@ impl<T: Claimant> Gate<T> {
         }
         // A request of an unknown class may be the first health check, so let it run. Beyond the headroom, only one such
         // request runs at a time.
-        let is_scouting = self.last_scout.is_some_and(|key| self.is_trial(key));
+        let has_trial_beyond_budget =
+            self.last_trial_beyond_budget.is_some_and(|key| self.is_trial(key));
         it.class.trials + it.class.held_bytes == 0
             && (it.key.0 == Reverse(Priority::Emergency)
-                || (may_refuse && (!is_scouting || has_headroom())))
+                || (may_refuse && (!has_trial_beyond_budget || has_headroom())))
     }
 
     fn is_trial(&self, key: Seniority) -> bool {
@@ -343,7 +349,7 @@ impl<T: Claimant> Gate<T> {
 
     /// Whether the candidate fits into the budget without delaying the most senior waiter, the first of `heads`. That
     /// waiter must still fit once the tasks senior to it have ended.
-    fn has_turn(&self, it: &Candidate, heads: &[Candidate], at: &Situation<'_>) -> bool {
+    fn has_turn(&self, it: &Candidate, heads: &[Candidate], at: &HeapSituation<'_>) -> bool {
         let mut earlier = heads.iter().take_while(|head| head.key < it.key);
         let kept_bytes = earlier.find(|first| self.could_run_alone(first, at)).map_or(0, |first| {
             let ending_bytes = self
@@ -358,12 +364,12 @@ impl<T: Claimant> Gate<T> {
 
     /// Whether the candidate could proceed alone, after all working tasks have ended. If a request could not, it is refused
     /// rather than put the process at risk.
-    fn could_run_alone(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+    fn could_run_alone(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         self.could_run_after(self.at_work().map(|(_, holder)| holder.hold.bytes()).sum(), it, at)
     }
 
     /// Whether the candidate could proceed once tasks have freed `working_bytes`.
-    fn could_run_after(&self, working_bytes: u64, it: &Candidate, at: &Situation<'_>) -> bool {
+    fn could_run_after(&self, working_bytes: u64, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let beside_bytes = self.used_bytes(it, at).saturating_sub(working_bytes);
         // A paused request is exempt from the headroom, because it frees its memory only by continuing.
         let has_headroom = self.paused.contains(&it.key)
@@ -376,9 +382,14 @@ impl<T: Claimant> Gate<T> {
 
     /// Whether a request that has not started waits in vain near the limit of the container or the machine, because it would not
     /// fit even after all tasks have ended. While it waits, its connection takes memory too. The process `is_full` if it
-    /// is at the ceiling.
+    /// is at the safe limit.
     #[cfg(feature = "tower")]
-    pub(crate) fn is_hopeless(&self, key: Seniority, is_full: bool, at: &Situation<'_>) -> bool {
+    pub(crate) fn can_never_fit(
+        &self,
+        key: Seniority,
+        is_full: bool,
+        at: &HeapSituation<'_>,
+    ) -> bool {
         // The work that a trial has handed off frees its memory too, but nothing says how much that is.
         let has_trials = self.classes.values().any(|class| class.trials > 0);
         self.waiters.contains_key(&key)
@@ -391,20 +402,20 @@ impl<T: Claimant> Gate<T> {
             )
     }
 
-    /// Whether a request is of a route that leaves tasks behind, as websockets do, and the heap outside of tasks has grown. A loan
+    /// Whether a request is of a route that leaves tasks behind, as websockets do, and the heap outside of tasks has grown. An exemption
     /// to such a request would never come back.
-    fn leaves_memory(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+    fn leaves_memory(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         it.claim.need.spawns
             && self.foreign_bytes.saturating_sub(at.initial_bytes) > at.little_bytes()
     }
 
-    fn headroom_bytes(&self, it: &Candidate, at: &Situation<'_>) -> u64 {
+    fn headroom_bytes(&self, it: &Candidate, at: &HeapSituation<'_>) -> u64 {
         at.headroom_bytes(!self.leaves_memory(it, at))
     }
 
     /// The margin to keep below the limit of the control group, for the one request that goes beyond the budget. It is
     /// narrower if the request's need is known, and comes back.
-    fn margin_beyond(&self, it: &Candidate, at: &Situation<'_>) -> Margin {
+    fn margin_beyond(&self, it: &Candidate, at: &HeapSituation<'_>) -> Margin {
         let is_safe = it.claim.need.is_known && !self.leaves_memory(it, at);
         if is_safe { Margin::Narrow } else { Margin::Usual }
     }
@@ -418,43 +429,43 @@ impl<T: Claimant> Gate<T> {
         working.map(|(key, it)| (*key, it))
     }
 
-    fn fits(&self, it: &Candidate, bytes: u64, at: &Situation<'_>) -> bool {
+    fn fits(&self, it: &Candidate, bytes: u64, at: &HeapSituation<'_>) -> bool {
         let bytes = if at.is_strict { bytes.max(it.claim.step_bytes) } else { bytes };
         self.used_bytes(it, at).saturating_add(bytes) <= at.load.limit_bytes
             && !it.lacks_native_room
             && self.fits_group(bytes, Margin::Usual, at)
-            && (self.discount_bytes(it, at) == 0 || at.fits_ceiling(bytes))
+            && (self.discount_bytes(it, at) == 0 || at.fits_safe_limit(bytes))
     }
 
-    fn fits_group(&self, bytes: u64, margin: Margin, at: &Situation<'_>) -> bool {
+    fn fits_group(&self, bytes: u64, margin: Margin, at: &HeapSituation<'_>) -> bool {
         (at.fits_group)(bytes + self.promised_bytes(at), margin)
     }
 
     /// The memory that started tasks have reserved and not yet allocated, including reservations for work outside of tasks.
-    fn promised_bytes(&self, at: &Situation<'_>) -> u64 {
+    fn promised_bytes(&self, at: &HeapSituation<'_>) -> u64 {
         at.promised_bytes.saturating_sub(self.given_bytes)
             + (self.foreign_bytes + self.outside_bytes).saturating_sub(at.load.outside_bytes)
     }
 
     /// The memory that counts against the budget for this candidate.
-    fn used_bytes(&self, it: &Candidate, at: &Situation<'_>) -> u64 {
+    fn used_bytes(&self, it: &Candidate, at: &HeapSituation<'_>) -> u64 {
         self.heap_bytes(at) - self.discount_bytes(it, at)
     }
 
-    fn heap_bytes(&self, at: &Situation<'_>) -> u64 {
+    fn heap_bytes(&self, at: &HeapSituation<'_>) -> u64 {
         let foreign_bytes = self.foreign_bytes.saturating_sub(at.load.spare_bytes);
         at.load.used_bytes.saturating_sub(self.given_bytes) + self.outside_bytes + foreign_bytes
     }
 
     /// The part of the lasting heap outside of tasks that does not count for a task, so that tasks keep a share of the budget.
-    fn discount_bytes(&self, it: &Candidate, at: &Situation<'_>) -> u64 {
+    fn discount_bytes(&self, it: &Candidate, at: &HeapSituation<'_>) -> u64 {
         if it.claim.is_request || at.is_strict {
             return 0;
         }
         self.consumer.lasting_bytes().min(self.foreign_bytes).saturating_sub(at.lasting_bytes_max())
     }
 
-    fn note_load(&mut self, at: &Situation<'_>) {
+    fn note_load(&mut self, at: &HeapSituation<'_>) {
         // Work outside of tasks is reserved before it allocates. Its heap must not count again when it appears.
         let bytes = at.load.outside_bytes;
         self.foreign_bytes =

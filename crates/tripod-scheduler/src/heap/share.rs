@@ -7,13 +7,13 @@ use tripod_memory::heap::STEP_BYTES;
 
 /// A size of the process, or a change of that size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Size {
+pub(super) struct ProcessSize {
     pub(super) resident_bytes: i64,
     /// The resident bytes minus the counted bytes.
     pub(super) uncounted_bytes: i64,
 }
 
-impl Size {
+impl ProcessSize {
     /// The change from an earlier size, unless it is too small to matter.
     pub(super) fn change_from(self, before: Self) -> Option<Self> {
         let resident_bytes = self.resident_bytes - before.resident_bytes;
@@ -25,7 +25,7 @@ impl Size {
 
 #[derive(Debug, Default)]
 pub(super) struct Share {
-    sum: Size,
+    sum: ProcessSize,
     resident_peak_bytes: u64,
     native_peak_bytes: u64,
     /// How far the share of the counted heap is above its lowest point, and the most that it has been.
@@ -34,11 +34,11 @@ pub(super) struct Share {
 }
 
 impl Share {
-    pub(super) fn add(&mut self, change: Size) {
+    pub(super) fn add(&mut self, change: ProcessSize) {
         let counted_change = change.resident_bytes - change.uncounted_bytes;
         self.counted_bytes = self.counted_bytes.saturating_add_signed(counted_change);
         self.counted_peak_bytes = self.counted_peak_bytes.max(self.counted_bytes);
-        let Size { resident_bytes, uncounted_bytes } = &mut self.sum;
+        let ProcessSize { resident_bytes, uncounted_bytes } = &mut self.sum;
         *resident_bytes += change.resident_bytes;
         *uncounted_bytes += change.uncounted_bytes;
         // Native memory that other tasks free must not hide the growth of this task.
@@ -78,7 +78,10 @@ mod tests {
     fn native(changes: &[(i64, i64)], heap_peak_bytes: u64) -> (u64, u64) {
         let mut share = Share::default();
         for &(resident_bytes, counted_bytes) in changes {
-            share.add(Size { resident_bytes, uncounted_bytes: resident_bytes - counted_bytes });
+            share.add(ProcessSize {
+                resident_bytes,
+                uncounted_bytes: resident_bytes - counted_bytes,
+            });
         }
         share.native_bytes(heap_peak_bytes)
     }

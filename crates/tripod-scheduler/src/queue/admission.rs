@@ -5,13 +5,13 @@ use std::sync::Arc;
 use tripod_model::Priority;
 
 use super::adaptive::Adaptive;
-use super::cold_fields::Hold;
+use super::cold_fields::ThrottleCause;
 use super::level::QueuePosition;
 use super::limiter::{BlockedBy, Candidate, Limit, LimiterIds, Rate};
-use super::slots::{List, TaskId};
+use super::slots::{SlotList, TaskId};
 use super::wheel::Timer;
-use super::{Cause, Effect, Queue, Start};
-use crate::queue::lifecycle::{Event, State};
+use super::{Cause, Queue, TaskEffect, TaskStart};
+use crate::queue::lifecycle::{LifecycleEvent, LifecycleState};
 
 /// The bit that marks a timer's key as the number of a limiter. Keys without this bit are the slots of tasks.
 pub(super) const LIMITER_TIMER: u32 = 1 << 31;
@@ -26,7 +26,7 @@ const ADMIT_MAX: u32 = 64;
 /// The queue in which a task waits, for the kinds of wait that indicate overload.
 #[cfg(feature = "tower")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Line {
+pub(crate) enum WaitingLine {
     Permits,
     Memory,
     Heap,
@@ -45,7 +45,7 @@ impl<P: Copy> Queue<P> {
             self.executors[candidate.executor as usize].ready.push(&mut self.slots, slot);
             self.list_request(slot);
         } else if let Some(blocked_by) = self.limiters.find_block(now, limiter_ids, candidate) {
-            self.throttle(now, slot, Hold::Limiter(blocked_by));
+            self.throttle(now, slot, ThrottleCause::Limiter(blocked_by));
         } else {
             self.enqueue_as(slot, candidate.priority);
         }
@@ -79,29 +79,29 @@ impl<P: Copy> Queue<P> {
     }
 
     /// Returns what prevents a task from starting, now that it is its turn.
-    pub(super) fn find_hold(&self, now: u64, slot: u32) -> Option<Hold> {
+    pub(super) fn find_hold(&self, now: u64, slot: u32) -> Option<ThrottleCause> {
         let cold = self.slots[slot].cold.as_deref()?;
         let LimiterIds { kind, key } = self.slots[slot].limiter_ids();
         let is_closed = |limiter| self.limiters.limit(limiter).check(now).is_err();
         if key.is_some_and(is_closed) {
-            return Some(Hold::Limiter(BlockedBy::Key));
+            return Some(ThrottleCause::Limiter(BlockedBy::Key));
         }
         if kind.is_some_and(is_closed) {
-            return Some(Hold::Limiter(BlockedBy::Kind));
+            return Some(ThrottleCause::Limiter(BlockedBy::Kind));
         }
-        (cold.lacks_memory() && !self.may_ask_for_memory(slot)).then_some(Hold::Memory)
+        (cold.lacks_memory() && !self.may_ask_for_memory(slot)).then_some(ThrottleCause::Memory)
     }
 
     /// Throttles a task that cannot start now: it waits outside of the ready queue for the reason in `hold`. Other
     /// tasks may be queued in its place.
-    pub(super) fn throttle(&mut self, now: u64, slot: u32, hold: Hold) {
-        self.step(now, slot, Event::Refused);
+    pub(super) fn throttle(&mut self, now: u64, slot: u32, hold: ThrottleCause) {
+        self.step(now, slot, LifecycleEvent::Refused);
         self.hold_at(now, slot, hold);
         // Limiters that had counted on this task now have room for another task.
         self.admit_waiters(now, self.slots[slot].limiter_ids());
     }
 
-    pub(super) fn hold_at(&mut self, now: u64, slot: u32, hold: Hold) {
+    pub(super) fn hold_at(&mut self, now: u64, slot: u32, hold: ThrottleCause) {
         #[cfg(test)]
         {
             self.holds += 1;
@@ -112,7 +112,7 @@ impl<P: Copy> Queue<P> {
         }
         self.note_waiting(slot);
         match hold {
-            Hold::Limiter(blocked_by) => {
+            ThrottleCause::Limiter(blocked_by) => {
                 self.limiters.hold(&mut self.slots, slot, blocked_by);
                 let LimiterIds { kind, key } = self.slots[slot].limiter_ids();
                 let limiter = if blocked_by == BlockedBy::Kind { kind } else { key };
@@ -120,8 +120,8 @@ impl<P: Copy> Queue<P> {
                     self.watch_rate(now, limiter);
                 }
             }
-            Hold::Heap => self.list_oldest(slot),
-            Hold::Memory => {
+            ThrottleCause::Heap => self.list_oldest(slot),
+            ThrottleCause::Memory => {
                 self.list_oldest(slot);
                 self.memory_waiters[self.slots[slot].priority.index()]
                     .push_back(&mut self.slots, slot);
@@ -135,11 +135,11 @@ impl<P: Copy> Queue<P> {
     pub(super) fn unhold(&mut self, slot: u32) {
         let hold = self.slots[slot].cold.as_deref_mut().and_then(|cold| cold.hold.take());
         match hold {
-            None | Some(Hold::Heap) => {}
-            Some(Hold::Limiter(blocked_by)) => {
+            None | Some(ThrottleCause::Heap) => {}
+            Some(ThrottleCause::Limiter(blocked_by)) => {
                 self.limiters.unhold(&mut self.slots, slot, blocked_by)
             }
-            Some(Hold::Memory) => {
+            Some(ThrottleCause::Memory) => {
                 if self.first_memory_waiter() == Some(slot) {
                     self.overtakes = 0;
                 }
@@ -183,7 +183,7 @@ impl<P: Copy> Queue<P> {
             if key.is_some_and(|key| self.limiters.limit(key).check_queued(now, candidate).is_err())
             {
                 // Other tasks with the same key have taken the key's room meanwhile.
-                self.hold_at(now, slot, Hold::Limiter(BlockedBy::Key));
+                self.hold_at(now, slot, ThrottleCause::Limiter(BlockedBy::Key));
                 continue;
             }
             // The next task with the same key is admitted when this task has started.
@@ -204,7 +204,7 @@ impl<P: Copy> Queue<P> {
             if let Some(blocked_by) =
                 self.limiters.find_block(now, LimiterIds { kind, key: None }, candidate)
             {
-                self.hold_at(now, slot, Hold::Limiter(blocked_by));
+                self.hold_at(now, slot, ThrottleCause::Limiter(blocked_by));
             } else {
                 self.admit(now, slot, is_overdue);
                 left -= 1;
@@ -215,7 +215,7 @@ impl<P: Copy> Queue<P> {
 
     /// Queues a throttled task.
     fn admit(&mut self, now: u64, slot: u32, is_overdue: bool) {
-        self.step(now, slot, Event::Admitted);
+        self.step(now, slot, LifecycleEvent::Admitted);
         if let Some(cold) = self.slots[slot].cold.as_deref_mut() {
             cold.hold = None;
         }
@@ -330,7 +330,7 @@ impl<P: Copy> Queue<P> {
 
     /// Returns the task that gets memory next.
     pub(super) fn first_memory_waiter(&self) -> Option<u32> {
-        self.memory_waiters.iter().rev().find_map(List::first)
+        self.memory_waiters.iter().rev().find_map(SlotList::first)
     }
 
     /// Undoes the start of a task because its memory is not free. The task now waits for memory.
@@ -340,9 +340,9 @@ impl<P: Copy> Queue<P> {
         &mut self,
         now: u64,
         id: TaskId,
-        effects: &mut Vec<Effect<P>>,
+        effects: &mut Vec<TaskEffect<P>>,
     ) -> bool {
-        self.take_start_back(now, id, Hold::Memory, effects)
+        self.take_start_back(now, id, ThrottleCause::Memory, effects)
     }
 
     /// Undoes the start of a task that has its reservation but no room for its heap. The task now waits for that room.
@@ -351,9 +351,9 @@ impl<P: Copy> Queue<P> {
         &mut self,
         now: u64,
         id: TaskId,
-        effects: &mut Vec<Effect<P>>,
+        effects: &mut Vec<TaskEffect<P>>,
     ) -> bool {
-        self.take_start_back(now, id, Hold::Heap, effects)
+        self.take_start_back(now, id, ThrottleCause::Heap, effects)
     }
 
     /// Undoes a start, so that the task is the next one of its priority again. Returns false if the task was told to stop in the
@@ -361,14 +361,14 @@ impl<P: Copy> Queue<P> {
     pub(crate) fn put_back(
         &mut self,
         now: u64,
-        start: &Start<P>,
-        effects: &mut Vec<Effect<P>>,
+        start: &TaskStart<P>,
+        effects: &mut Vec<TaskEffect<P>>,
     ) -> bool {
         let is_back = self.return_for_heap(now, start.id, effects);
-        if let Some(slot) = self.find_held(start.id, Hold::Heap) {
+        if let Some(slot) = self.find_held(start.id, ThrottleCause::Heap) {
             self.got_heap(now, start.id);
             self.slots[slot].cold.get_or_insert_default().has_memory = start.memory_bytes == 0;
-            if self.slots[slot].state == State::Queued {
+            if self.slots[slot].state == LifecycleState::Queued {
                 let ready = &mut self.executors[self.slots[slot].executor as usize].ready;
                 ready.move_to_front(&mut self.slots, slot);
             }
@@ -380,11 +380,11 @@ impl<P: Copy> Queue<P> {
         &mut self,
         now: u64,
         id: TaskId,
-        hold: Hold,
-        effects: &mut Vec<Effect<P>>,
+        hold: ThrottleCause,
+        effects: &mut Vec<TaskEffect<P>>,
     ) -> bool {
         let Some(slot) = self.slots.find(id) else { return false };
-        if self.slots[slot].state != State::Running {
+        if self.slots[slot].state != LifecycleState::Running {
             return false;
         }
         self.settle_loans(slot);
@@ -404,7 +404,7 @@ impl<P: Copy> Queue<P> {
         {
             self.overtakes = self.overtakes.saturating_sub(1);
         }
-        self.slots[slot].cold.get_or_insert_default().has_memory = hold == Hold::Heap;
+        self.slots[slot].cold.get_or_insert_default().has_memory = hold == ThrottleCause::Heap;
         self.throttle(now, slot, hold);
         self.set_timer(slot, self.waiting_ns(slot));
         self.end_if_closing(now, slot, effects);
@@ -425,15 +425,17 @@ impl<P: Copy> Queue<P> {
         now: u64,
         id: TaskId,
         cause: Cause,
-        effects: &mut Vec<Effect<P>>,
+        effects: &mut Vec<TaskEffect<P>>,
     ) {
-        if let Some(slot) = self.find_held(id, Hold::Memory).or(self.find_held(id, Hold::Heap)) {
-            self.end_waiting(now, slot, Event::Expired, Some(cause), effects);
+        if let Some(slot) =
+            self.find_held(id, ThrottleCause::Memory).or(self.find_held(id, ThrottleCause::Heap))
+        {
+            self.end_waiting(now, slot, LifecycleEvent::Expired, Some(cause), effects);
             self.stop_children(now, id, effects);
         }
     }
 
-    pub(super) fn find_held(&self, id: TaskId, hold: Hold) -> Option<u32> {
+    pub(super) fn find_held(&self, id: TaskId, hold: ThrottleCause) -> Option<u32> {
         self.slots.find(id).filter(|slot| {
             self.slots[*slot].cold.as_deref().and_then(|cold| cold.hold) == Some(hold)
         })
@@ -442,16 +444,18 @@ impl<P: Copy> Queue<P> {
     /// The line in which a task waits, and a number that changes whenever that line moves. Returns `None` for any other
     /// wait, such as a wait for the limit of the task's kind.
     #[cfg(feature = "tower")]
-    pub(crate) fn line_of(&self, id: TaskId) -> Option<(Line, u64)> {
+    pub(crate) fn line_of(&self, id: TaskId) -> Option<(WaitingLine, u64)> {
         let entry = &self.slots[self.slots.find(id)?];
         match entry.state {
             // Emergencies have permits of their own, so their starts do not count as progress for other tasks.
-            State::Queued if entry.priority < Priority::Emergency => Some((
-                Line::Permits,
+            LifecycleState::Queued if entry.priority < Priority::Emergency => Some((
+                WaitingLine::Permits,
                 self.started[0].wrapping_sub(self.started[Priority::Emergency.index()]).into(),
             )),
-            State::Queued => Some((Line::Permits, self.started[0].into())),
-            _ => self.find_held(id, Hold::Memory).map(|_| (Line::Memory, self.memory_grants)),
+            LifecycleState::Queued => Some((WaitingLine::Permits, self.started[0].into())),
+            _ => self
+                .find_held(id, ThrottleCause::Memory)
+                .map(|_| (WaitingLine::Memory, self.memory_grants)),
         }
     }
 
@@ -472,22 +476,22 @@ impl<P: Copy> Queue<P> {
     /// Queues a task that got its memory, before all others of its priority; false if it no longer waits for memory.
     pub(crate) fn got_memory(&mut self, now: u64, id: TaskId) -> bool {
         self.memory_grants += 1;
-        self.end_hold(now, id, Hold::Memory)
+        self.end_hold(now, id, ThrottleCause::Memory)
     }
 
     /// Queues a task that has got room for its heap, before all others of its priority.
     pub(crate) fn got_heap(&mut self, now: u64, id: TaskId) {
-        self.end_hold(now, id, Hold::Heap);
+        self.end_hold(now, id, ThrottleCause::Heap);
     }
 
-    fn end_hold(&mut self, now: u64, id: TaskId, hold: Hold) -> bool {
+    fn end_hold(&mut self, now: u64, id: TaskId, hold: ThrottleCause) -> bool {
         let Some(slot) = self.find_held(id, hold) else { return false };
         self.unhold(slot);
         if let Some(cold) = self.slots[slot].cold.as_deref_mut() {
             cold.has_memory = true;
             cold.position = QueuePosition::First;
         }
-        self.step(now, slot, Event::Admitted);
+        self.step(now, slot, LifecycleEvent::Admitted);
         self.enqueue(now, slot);
         true
     }

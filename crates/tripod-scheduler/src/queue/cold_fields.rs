@@ -11,7 +11,7 @@ use super::slots::TaskId;
 
 /// Tasks that are cancelled together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Family {
+pub(crate) enum CancelScope {
     /// The children of a task.
     Of(TaskId),
     /// A [`TaskGroup`](crate::TaskGroup).
@@ -20,7 +20,7 @@ pub(crate) enum Family {
 
 /// Why a task is throttled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Hold {
+pub(super) enum ThrottleCause {
     /// The task's kind or key is at its limit.
     Limiter(BlockedBy),
     Memory,
@@ -52,7 +52,7 @@ pub(crate) struct ColdFields {
     pub(crate) after: Vec<TaskId>,
     /// Whether the task runs even if a task that it depends on fails.
     pub(crate) runs_anyway: bool,
-    pub(crate) families: Vec<Family>,
+    pub(crate) families: Vec<CancelScope>,
     /// The name of the task's kind, for searches.
     pub(crate) kind_name: Option<Arc<str>>,
     pub(crate) labels: Vec<Arc<str>>,
@@ -75,7 +75,7 @@ pub(crate) struct ColdFields {
     pub(super) was_held: bool,
     /// The priority with which the task counts at its limiters while it is queued.
     pub(super) rank: Priority,
-    pub(super) hold: Option<Hold>,
+    pub(super) hold: Option<ThrottleCause>,
     pub(super) key_limiter: Option<u32>,
     /// Whether the task got its memory before a task that was already waiting for memory.
     pub(super) has_overtaken: bool,

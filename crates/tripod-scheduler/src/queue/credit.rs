@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tripod_model::Priority;
 
-use super::lifecycle::{Outcome, State};
+use super::lifecycle::{LifecycleEnd, LifecycleState};
 use super::{ColdFields, Executor, NEVER, Queue, TaskId};
 
 /// A running task that the queue does not know.
@@ -112,7 +112,7 @@ impl<P: Copy> Queue<P> {
     pub(crate) fn adopt(&mut self, task: StartedOnCredit<P>) {
         let slot = self.enter_started(task.id, task.priority, task.queued_ns);
         let entry = &mut self.slots[slot];
-        (entry.state, entry.changed_at) = (State::Running, task.started_ns);
+        (entry.state, entry.changed_at) = (LifecycleState::Running, task.started_ns);
         (entry.payload, entry.cold) = (Some(task.payload), task.cold);
         self.limiters.for_each(entry.limiter_ids(), |limit| limit.enter(task.started_ns));
         self.executors[Executor::Driver as usize].enter(task.priority);
@@ -137,7 +137,8 @@ impl<P: Copy> Queue<P> {
             spare.unwrap_or_else(|| Box::new(new()))
         });
         let entry = &mut self.slots[slot];
-        (entry.state, entry.changed_at) = (State::Ended(Outcome::Succeeded), task.ended_ns);
+        (entry.state, entry.changed_at) =
+            (LifecycleState::Ended(LifecycleEnd::Succeeded), task.ended_ns);
         entry.cold = cold;
         let (count, time_ns) = (self.rules.history_max as usize, self.rules.history_ns);
         self.slots.remember(task.ended_ns, slot, count, time_ns);

@@ -4,8 +4,8 @@
 //! concurrency, the caller may start further requests. The limits of kinds and keys still apply.
 
 use super::slots::{Executor, TaskId};
-use super::{Effect, Queue, Start};
-use crate::queue::lifecycle::State;
+use super::{Queue, TaskEffect, TaskStart};
+use crate::queue::lifecycle::LifecycleState;
 
 impl<P: Copy> Queue<P> {
     /// Notes that a task has entered the ready queue.
@@ -23,7 +23,10 @@ impl<P: Copy> Queue<P> {
     fn first_request(&mut self, level: usize) -> Option<u32> {
         loop {
             let id: TaskId = *self.requests[level].front()?;
-            let slot = self.slots.find(id).filter(|slot| self.slots[*slot].state == State::Queued);
+            let slot = self
+                .slots
+                .find(id)
+                .filter(|slot| self.slots[*slot].state == LifecycleState::Queued);
             if slot.is_some() {
                 return slot;
             }
@@ -57,8 +60,8 @@ impl<P: Copy> Queue<P> {
     pub(crate) fn start_extra(
         &mut self,
         now: u64,
-        effects: &mut Vec<Effect<P>>,
-    ) -> Option<Start<P>> {
+        effects: &mut Vec<TaskEffect<P>>,
+    ) -> Option<TaskStart<P>> {
         loop {
             let slot = self.next_extra()?;
             self.executors[Executor::Driver as usize].ready.take_out(&mut self.slots, slot);

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use super::NEVER;
 use super::arrivals::Arrivals;
 use super::by_length::ByLength;
-use super::slots::{List, NONE, Slots};
+use super::slots::{NONE, SlotList, Slots};
 use super::sorted::Sorted;
 
 /// When the last tenant leaves, the empty queues are kept for reuse if there are at most this many. Otherwise all are
@@ -274,7 +274,7 @@ impl Tenants {
 /// The tasks of one priority, in order.
 #[derive(Debug, Default)]
 pub(super) struct Level {
-    first: List,
+    first: SlotList,
     /// Tasks without a tenant. They take turns with the tenants as if they belonged to one more tenant.
     common: TenantQueue,
     /// The queues of the tenants. They are created for the first task that has a tenant.

@@ -1,6 +1,6 @@
 //! The life of a task: its states, and the events that change them.
 //!
-//! [`State::after`] alone defines which state follows which. A test compares it with the table in the documentation of
+//! [`LifecycleState::after`] alone defines which state follows which. A test compares it with the table in the documentation of
 //! [`TaskStatus`](crate::TaskStatus).
 
 /// Why a running task was told to stop.
@@ -30,7 +30,7 @@ pub enum StopReason {
 /// How a task ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Outcome {
+pub(crate) enum LifecycleEnd {
     Succeeded,
     Failed,
     Cancelled,
@@ -38,7 +38,7 @@ pub(crate) enum Outcome {
     Expired,
 }
 
-impl Outcome {
+impl LifecycleEnd {
     pub(crate) const ALL: [Self; 5] =
         [Self::Succeeded, Self::Failed, Self::Cancelled, Self::TimedOut, Self::Expired];
 
@@ -54,7 +54,7 @@ impl Outcome {
     }
 }
 
-impl From<StopReason> for Outcome {
+impl From<StopReason> for LifecycleEnd {
     fn from(reason: StopReason) -> Self {
         match reason {
             StopReason::Cancelled => Self::Cancelled,
@@ -65,7 +65,7 @@ impl From<StopReason> for Outcome {
 
 /// The state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum LifecycleState {
     /// The task waits for the tasks that it depends on.
     Blocked,
     /// The task waits for the time of its first run or of its next attempt.
@@ -76,12 +76,12 @@ pub(crate) enum State {
     Throttled,
     Running,
     Stopping(StopReason),
-    Ended(Outcome),
+    Ended(LifecycleEnd),
 }
 
 /// An event in the life of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Event {
+pub(crate) enum LifecycleEvent {
     /// The task's dependencies have ended as required.
     Unblocked,
     /// The task must not run yet.
@@ -110,16 +110,16 @@ pub(crate) enum Event {
     Stopped,
 }
 
-impl State {
+impl LifecycleState {
     /// Returns the state that follows when `event` happens; `None` if the event changes nothing.
     ///
     /// The task itself decides, in one atomic step, whether it was told to stop before it returned. The result
-    /// arrives here as [`Event::Returned`] or [`Event::Stopped`]. So a task that returns just before the stop request
+    /// arrives here as [`LifecycleEvent::Returned`] or [`LifecycleEvent::Stopped`]. So a task that returns just before the stop request
     /// reaches it has succeeded, although it was in the state `Stopping` here.
     #[inline]
-    pub(crate) fn after(self, event: Event) -> Option<Self> {
-        use Event as E;
-        use State as S;
+    pub(crate) fn after(self, event: LifecycleEvent) -> Option<Self> {
+        use LifecycleEvent as E;
+        use LifecycleState as S;
         Some(match (self, event) {
             (S::Blocked, E::Unblocked) => S::Queued,
             (S::Queued, E::Postponed) => S::Delayed,
@@ -129,16 +129,16 @@ impl State {
             (S::Queued, E::Started) => S::Running,
             (S::Running, E::RetryPlanned) => S::Delayed,
             (S::Blocked | S::Delayed | S::Queued | S::Throttled, event) => match event {
-                E::CancelRequested => S::Ended(Outcome::Cancelled),
-                E::TimeoutPassed => S::Ended(Outcome::TimedOut),
-                E::Expired => S::Ended(Outcome::Expired),
+                E::CancelRequested => S::Ended(LifecycleEnd::Cancelled),
+                E::TimeoutPassed => S::Ended(LifecycleEnd::TimedOut),
+                E::Expired => S::Ended(LifecycleEnd::Expired),
                 _ => return None,
             },
             (S::Running, E::CancelRequested) => S::Stopping(StopReason::Cancelled),
             (S::Running, E::TimeoutPassed) => S::Stopping(StopReason::TimedOut),
-            (S::Running | S::Stopping(_), E::Returned) => S::Ended(Outcome::Succeeded),
-            (S::Running | S::Stopping(_), E::Failed) => S::Ended(Outcome::Failed),
-            (S::Running, E::Stopped) => S::Ended(Outcome::Cancelled),
+            (S::Running | S::Stopping(_), E::Returned) => S::Ended(LifecycleEnd::Succeeded),
+            (S::Running | S::Stopping(_), E::Failed) => S::Ended(LifecycleEnd::Failed),
+            (S::Running, E::Stopped) => S::Ended(LifecycleEnd::Cancelled),
             (S::Stopping(reason), E::Stopped) => S::Ended(reason.into()),
             _ => return None,
         })

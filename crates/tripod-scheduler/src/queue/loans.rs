@@ -12,11 +12,11 @@
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound::{Excluded, Unbounded};
 
-use super::cold_fields::{Family, Hold};
+use super::cold_fields::{CancelScope, ThrottleCause};
 use super::limiter::{Limit, LimiterIds};
 use super::slots::{Executor, TaskId};
-use super::{Cause, Effect, Queue};
-use crate::queue::lifecycle::{Event, State};
+use super::{Cause, Queue, TaskEffect};
+use crate::queue::lifecycle::{LifecycleEvent, LifecycleState};
 
 /// The search for a task that can start with lent permits follows a chain of awaited tasks to this depth, and then
 /// gives up. That is harmless: every task on the way has started, so it looks for a permit itself when it awaits
@@ -43,7 +43,7 @@ pub(super) struct Loans {
     /// For each task that awaits others, the tasks that it awaits.
     awaited: HashMap<TaskId, BTreeSet<TaskId>>,
     /// The task that awaits all members of a family.
-    families: HashMap<Family, TaskId>,
+    families: HashMap<CancelScope, TaskId>,
     /// The borrower of each lent permit, by lender. It is `TaskId::NONE` if a request has given its permit up.
     borrowers: HashMap<(TaskId, Permit), TaskId>,
     /// The permits that each task has borrowed, each with its lender.
@@ -124,7 +124,7 @@ impl<P: Copy> Queue<P> {
     }
 
     /// Notes that a task awaits all members of a family, including members that are added later.
-    pub(crate) fn add_await_of_all(&mut self, awaiter: TaskId, family: Family) {
+    pub(crate) fn add_await_of_all(&mut self, awaiter: TaskId, family: CancelScope) {
         self.loans.families.insert(family, awaiter);
         for member in self.families.get(&family).cloned().unwrap_or_default() {
             self.add_await(awaiter, member);
@@ -132,7 +132,7 @@ impl<P: Copy> Queue<P> {
     }
 
     /// Notes that the members of a family are not awaited any more.
-    pub(crate) fn remove_await_of_all(&mut self, family: Family) {
+    pub(crate) fn remove_await_of_all(&mut self, family: CancelScope) {
         self.loans.families.remove(&family);
         for member in self.families.get(&family).into_iter().flatten() {
             self.loans.remove_await(*member);
@@ -141,7 +141,7 @@ impl<P: Copy> Queue<P> {
 
     /// Called when a task joins a family (a group, or the children of a task). If a task awaits the whole family, it
     /// now awaits the new member too.
-    pub(super) fn note_member(&mut self, family: Family, member: TaskId) {
+    pub(super) fn note_member(&mut self, family: CancelScope, member: TaskId) {
         if let Some(awaiter) = self.loans.families.get(&family) {
             self.add_await(*awaiter, member);
         }
@@ -160,30 +160,36 @@ impl<P: Copy> Queue<P> {
 
     /// Starts awaited tasks with the permits of the tasks that await them. Called after every other change.
     #[inline]
-    pub(crate) fn lend(&mut self, now: u64, effects: &mut Vec<Effect<P>>) {
+    pub(crate) fn lend(&mut self, now: u64, effects: &mut Vec<TaskEffect<P>>) {
         while let Some(id) = self.loans.due.pop() {
             self.lend_to(now, id, DEPTH_MAX, effects);
         }
     }
 
     /// Starts the task `id` with a loan, or else a task that it awaits. Returns false if no such task can start.
-    fn lend_to(&mut self, now: u64, id: TaskId, depth: u32, effects: &mut Vec<Effect<P>>) -> bool {
+    fn lend_to(
+        &mut self,
+        now: u64,
+        id: TaskId,
+        depth: u32,
+        effects: &mut Vec<TaskEffect<P>>,
+    ) -> bool {
         let Some(slot) = self.slots.find(id).filter(|_| depth > 0) else { return false };
         let hold = self.slots[slot].cold.as_deref().and_then(|cold| cold.hold);
         match (self.slots[slot].state, hold) {
-            (State::Queued, _) => self.start_with_loan(now, slot, effects),
-            (State::Throttled, Some(Hold::Limiter(_))) => {
+            (LifecycleState::Queued, _) => self.start_with_loan(now, slot, effects),
+            (LifecycleState::Throttled, Some(ThrottleCause::Limiter(_))) => {
                 self.would_start_with_loan(now, slot) && {
                     self.requeue(now, slot);
                     self.start_with_loan(now, slot, effects)
                 }
             }
-            (State::Throttled, Some(Hold::Memory | Hold::Heap)) => {
+            (LifecycleState::Throttled, Some(ThrottleCause::Memory | ThrottleCause::Heap)) => {
                 // The caller has to check whether the tasks that await this task leave it enough memory.
                 self.have_memory_waiters_changed = true;
                 false
             }
-            (State::Blocked, _) => {
+            (LifecycleState::Blocked, _) => {
                 let cold = self.slots[slot].cold.as_deref();
                 for earlier in cold.map_or_else(Vec::new, |cold| cold.after.clone()) {
                     if !self.loans.is_awaited(earlier) {
@@ -192,7 +198,7 @@ impl<P: Copy> Queue<P> {
                 }
                 false
             }
-            (State::Running | State::Stopping(_), _) => {
+            (LifecycleState::Running | LifecycleState::Stopping(_), _) => {
                 let mut last = TaskId::NONE;
                 while let Some(next) = self.next_awaited(id, last) {
                     if self.lend_to(now, next, depth - 1, effects) {
@@ -220,7 +226,7 @@ impl<P: Copy> Queue<P> {
         let has_it = |lender: &TaskId| {
             let Some(other) = self.slots.find(*lender) else { return false };
             let other = &self.slots[other];
-            let runs = matches!(other.state, State::Running | State::Stopping(_));
+            let runs = matches!(other.state, LifecycleState::Running | LifecycleState::Stopping(_));
             runs && !self.loans.borrowers.contains_key(&(*lender, permit))
                 && match permit {
                     Permit::Executor => other.executor == entry.executor,
@@ -250,12 +256,12 @@ impl<P: Copy> Queue<P> {
     /// Puts a throttled task back into the queue.
     fn requeue(&mut self, now: u64, slot: u32) {
         self.unhold(slot);
-        self.step(now, slot, Event::Admitted);
+        self.step(now, slot, LifecycleEvent::Admitted);
         self.enqueue_as(slot, self.slots[slot].priority);
     }
 
     /// Starts a queued task with the permits of tasks that await it; false if it has to wait.
-    fn start_with_loan(&mut self, now: u64, slot: u32, effects: &mut Vec<Effect<P>>) -> bool {
+    fn start_with_loan(&mut self, now: u64, slot: u32, effects: &mut Vec<TaskEffect<P>>) -> bool {
         if self.find_lender(slot, Permit::Executor).is_none() {
             return false;
         }
@@ -270,7 +276,7 @@ impl<P: Copy> Queue<P> {
         self.executors[self.slots[slot].executor as usize].ready.take_out(&mut self.slots, slot);
         if self.slots[slot].cold.is_none() || self.may_start(now, slot, effects) {
             let start = self.start(now, slot, false);
-            effects.push(Effect::Start { start, executor: self.slots[slot].executor });
+            effects.push(TaskEffect::Start { start, executor: self.slots[slot].executor });
             return true;
         }
         self.give_back(id);
@@ -355,7 +361,7 @@ impl<P: Copy> Queue<P> {
         let lacks_memory = |id: &TaskId| {
             let slot = self.slots.find(*id)?;
             let cold = self.slots[slot].cold.as_deref()?;
-            (cold.hold == Some(Hold::Memory)).then_some((
+            (cold.hold == Some(ThrottleCause::Memory)).then_some((
                 self.slots[slot].queued(),
                 *id,
                 cold.memory_bytes,
@@ -381,7 +387,7 @@ impl<P: Copy> Queue<P> {
         now: u64,
         free_bytes: u64,
         waiting: &[(TaskId, u64)],
-        effects: &mut Vec<Effect<P>>,
+        effects: &mut Vec<TaskEffect<P>>,
     ) {
         let Some(next) = self.first_memory_waiter() else { return };
         let needed_bytes = self.slots[next].cold.as_deref().map_or(0, |cold| cold.memory_bytes);
@@ -391,7 +397,7 @@ impl<P: Copy> Queue<P> {
         let Some((fits, _)) = waiting.iter().find(|(_, bytes)| *bytes <= free_bytes) else {
             if let Some(slot) = self.slots.find(*last) {
                 let cause = Some(Cause::Memory(*last_bytes));
-                self.end_waiting(now, slot, Event::Expired, cause, effects);
+                self.end_waiting(now, slot, LifecycleEvent::Expired, cause, effects);
                 self.stop_children(now, *last, effects);
             }
             return;
@@ -417,7 +423,7 @@ impl<P: Copy> Queue<P> {
         let awaited = self.loans.awaited.values().flat_map(|ids| {
             ids.iter()
                 .filter(runs)
-                .chain(ids.iter().find(|id| self.find_held(**id, Hold::Heap).is_some()))
+                .chain(ids.iter().find(|id| self.find_held(**id, ThrottleCause::Heap).is_some()))
         });
         (self.loans.awaited.keys().copied().collect(), awaited.copied().collect())
     }
@@ -427,8 +433,9 @@ impl<P: Copy> Queue<P> {
     pub(crate) fn free_permit(&mut self, id: TaskId) {
         self.extras.remove(&id);
         let entry = self.slots.find(id).map(|slot| &self.slots[slot]);
-        let runs =
-            entry.is_some_and(|it| it.state == State::Running && it.executor == Executor::Driver);
+        let runs = entry.is_some_and(|it| {
+            it.state == LifecycleState::Running && it.executor == Executor::Driver
+        });
         if runs && !self.loans.borrowers.contains_key(&(id, Permit::Executor)) {
             self.loans.borrowers.insert((id, Permit::Executor), TaskId::NONE);
             self.give(id, Permit::Executor);

@@ -36,7 +36,7 @@ pub enum Policy {
 
 /// The polling time of each priority at one driver.
 #[derive(Debug)]
-pub(crate) struct Turns {
+pub(crate) struct PollingTimes {
     policy: Policy,
     /// For each priority, the time for which it was polled, divided by its weight.
     spent: [u64; Priority::COUNT],
@@ -50,7 +50,7 @@ pub(crate) struct Turns {
 /// The factor by which `spent` is scaled, so that dividing by a weight keeps fractions of a nanosecond.
 const SCALE: u64 = 1 << 10;
 
-impl Turns {
+impl PollingTimes {
     pub(crate) fn new(policy: Policy, max_wait: [Duration; Priority::COUNT]) -> Self {
         Self {
             policy,
@@ -124,14 +124,14 @@ mod tests {
 
     #[test]
     fn strict_order_takes_the_highest() {
-        let mut turns = Turns::new(Policy::Strict, WAITS);
+        let mut turns = PollingTimes::new(Policy::Strict, WAITS);
         assert_eq!([0b1, 0b101, 0b11111, 0b100001].map(|rows| turns.pick(rows)), [0, 2, 4, 5]);
     }
 
     #[test]
     fn weights_divide_the_time_whatever_the_length_of_polls() {
         let weights = [1, 4, 16, 32, 64];
-        let mut turns = Turns::new(Policy::Weighted(weights), WAITS);
+        let mut turns = PollingTimes::new(Policy::Weighted(weights), WAITS);
         let mut time = [0_u64; Priority::COUNT];
         for _ in 0..200_000 {
             let level = turns.pick(0b11111);
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn who_had_nothing_to_do_saves_nothing_up() {
-        let mut turns = Turns::new(Policy::Weighted([1; Priority::COUNT]), WAITS);
+        let mut turns = PollingTimes::new(Policy::Weighted([1; Priority::COUNT]), WAITS);
         for _ in 0..1000 {
             let level = turns.pick(0b10);
             turns.charge(level, 10);
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn a_passed_priority_is_overdue_after_its_time_and_then_waits_again() {
-        let mut turns = Turns::new(Policy::Strict, WAITS);
+        let mut turns = PollingTimes::new(Policy::Strict, WAITS);
         assert_eq!(turns.overdue(0b10, 0, 1000), None, "the only one is the highest");
         assert_eq!(turns.overdue(0b11, 0, 1050), None);
         assert_eq!(turns.overdue(0b01, 0b10, 1101), Some(0));

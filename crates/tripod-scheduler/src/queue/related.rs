@@ -4,20 +4,20 @@
 
 use std::collections::BTreeSet;
 
-use super::cold_fields::{ColdFields, Family};
+use super::cold_fields::{CancelScope, ColdFields};
 use super::slots::TaskId;
-use super::{Cause, Effect, Queue, Refusal};
-use crate::queue::lifecycle::{Event, Outcome, State};
+use super::{Cause, Queue, SubmitRefusal, TaskEffect};
+use crate::queue::lifecycle::{LifecycleEnd, LifecycleEvent, LifecycleState};
 
 impl<P: Copy> Queue<P> {
     /// Refuses a task that depends on an unknown one.
-    pub(super) fn check_known(&self, cold: &ColdFields) -> Result<(), Refusal> {
+    pub(super) fn check_known(&self, cold: &ColdFields) -> Result<(), SubmitRefusal> {
         let unknown = cold.after.iter().find(|id| self.slots.find(**id).is_none());
-        unknown.map_or(Ok(()), |id| Err(Refusal::Unknown(*id)))
+        unknown.map_or(Ok(()), |id| Err(SubmitRefusal::Unknown(*id)))
     }
 
     /// Links a new task to its key, its families and the tasks that it depends on, then queues or blocks it.
-    pub(super) fn link_related(&mut self, now: u64, slot: u32, effects: &mut Vec<Effect<P>>) {
+    pub(super) fn link_related(&mut self, now: u64, slot: u32, effects: &mut Vec<TaskEffect<P>>) {
         let id = self.slots.id(slot);
         let Some(mut cold) = self.slots[slot].cold.take() else { return };
         let key = cold.key.as_ref();
@@ -33,9 +33,9 @@ impl<P: Copy> Queue<P> {
         for earlier in &cold.after {
             let Some(other) = self.slots.find(*earlier) else { continue };
             match self.slots[other].state {
-                State::Ended(Outcome::Succeeded) => {}
-                State::Ended(_) if cold.runs_anyway => {}
-                State::Ended(_) => failed = Some(*earlier),
+                LifecycleState::Ended(LifecycleEnd::Succeeded) => {}
+                LifecycleState::Ended(_) if cold.runs_anyway => {}
+                LifecycleState::Ended(_) => failed = Some(*earlier),
                 _ => {
                     self.add_dependent(other, id);
                     cold.missing += 1;
@@ -45,7 +45,7 @@ impl<P: Copy> Queue<P> {
         let is_blocked = cold.missing > 0;
         self.slots[slot].cold = Some(cold);
         if is_blocked {
-            self.slots[slot].state = State::Blocked;
+            self.slots[slot].state = LifecycleState::Blocked;
             self.set_timer(slot, self.waiting_ns(slot));
         } else {
             self.queue_or_postpone(now, slot);
@@ -56,7 +56,7 @@ impl<P: Copy> Queue<P> {
             self.end_waiting(
                 now,
                 slot,
-                Event::CancelRequested,
+                LifecycleEvent::CancelRequested,
                 Some(Cause::Dependency(cause)),
                 effects,
             );
@@ -77,14 +77,14 @@ impl<P: Copy> Queue<P> {
     }
 
     fn is_blocked(&self, slot: u32) -> bool {
-        self.slots[slot].state == State::Blocked
+        self.slots[slot].state == LifecycleState::Blocked
     }
 
     /// Queues a task without open dependencies, or postpones it until it may run.
     pub(super) fn queue_or_postpone(&mut self, now: u64, slot: u32) {
         let run_at = self.slots[slot].cold.as_deref().map_or(0, |cold| cold.run_at_ns);
         if run_at > now {
-            self.step(now, slot, Event::Postponed);
+            self.step(now, slot, LifecycleEvent::Postponed);
         } else {
             self.enqueue(now, slot);
         }
@@ -97,8 +97,8 @@ impl<P: Copy> Queue<P> {
         &mut self,
         now: u64,
         slot: u32,
-        outcome: Outcome,
-        effects: &mut Vec<Effect<P>>,
+        outcome: LifecycleEnd,
+        effects: &mut Vec<TaskEffect<P>>,
     ) {
         let mut ended = vec![(slot, outcome)];
         while let Some((slot, outcome)) = ended.pop() {
@@ -109,8 +109,8 @@ impl<P: Copy> Queue<P> {
                     continue;
                 }
                 let Some(cold) = self.slots[other].cold.as_deref_mut() else { continue };
-                if outcome != Outcome::Succeeded && !cold.runs_anyway {
-                    let event = Event::CancelRequested;
+                if outcome != LifecycleEnd::Succeeded && !cold.runs_anyway {
+                    let event = LifecycleEvent::CancelRequested;
                     let cause = Some(Cause::Dependency(id));
                     let outcome = self.drop_withdrawn(now, other, event, cause, effects);
                     ended.push((other, outcome));
@@ -118,7 +118,7 @@ impl<P: Copy> Queue<P> {
                 }
                 cold.missing -= 1;
                 if cold.missing == 0 {
-                    self.step(now, other, Event::Unblocked);
+                    self.step(now, other, LifecycleEvent::Unblocked);
                     self.arrive(now, other);
                     self.queue_or_postpone(now, other);
                 }
@@ -140,7 +140,7 @@ impl<P: Copy> Queue<P> {
             members.remove(&id);
             if members.is_empty() {
                 self.families.remove(&family);
-                self.has_group_ended |= matches!(family, Family::Group(_));
+                self.has_group_ended |= matches!(family, CancelScope::Group(_));
             }
         }
         let dependents = std::mem::take(&mut cold.dependents);
@@ -153,7 +153,7 @@ impl<P: Copy> Queue<P> {
     }
 
     /// Whether a family has members that have not ended.
-    pub(crate) fn has_members(&self, family: Family) -> bool {
+    pub(crate) fn has_members(&self, family: CancelScope) -> bool {
         self.families.contains_key(&family)
     }
 
@@ -163,13 +163,13 @@ impl<P: Copy> Queue<P> {
     }
 
     /// Returns the members of a family, with all their descendants.
-    pub(super) fn descendants(&self, family: Family) -> BTreeSet<TaskId> {
+    pub(super) fn descendants(&self, family: CancelScope) -> BTreeSet<TaskId> {
         let mut all = BTreeSet::new();
         let mut families = vec![family];
         while let Some(family) = families.pop() {
             for member in self.families.get(&family).into_iter().flatten() {
                 if all.insert(*member) {
-                    families.push(Family::Of(*member));
+                    families.push(CancelScope::Of(*member));
                 }
             }
         }

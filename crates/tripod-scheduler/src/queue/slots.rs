@@ -14,7 +14,7 @@ use tripod_model::Priority;
 use super::limiter::{Candidate, LimiterIds};
 use super::wheel::Timer;
 use super::{ColdFields, NEVER};
-use crate::queue::lifecycle::{Event, State};
+use crate::queue::lifecycle::{LifecycleEvent, LifecycleState};
 use crate::queue::prefetch::prefetch;
 
 /// Identifies a task within its scheduler; never reused.
@@ -118,7 +118,7 @@ pub(super) struct QueueEntry<P> {
     pub(super) timer: Timer,
     user: u32,
     pub(super) attempt: u16,
-    pub(super) state: State,
+    pub(super) state: LifecycleState,
     pub(super) priority: Priority,
     pub(super) executor: Executor,
 }
@@ -137,7 +137,7 @@ impl<P> QueueEntry<P> {
             timer: Timer::NONE,
             user,
             attempt: 0,
-            state: State::Queued,
+            state: LifecycleState::Queued,
             priority: Priority::Normal,
             executor: Executor::Driver,
         }
@@ -148,7 +148,7 @@ impl<P> QueueEntry<P> {
     /// # Panics
     /// If `event` cannot happen in this state, because the queue would be inconsistent from then on.
     #[inline]
-    pub(super) fn step(&mut self, now: u64, event: Event) {
+    pub(super) fn step(&mut self, now: u64, event: LifecycleEvent) {
         let Some(next) = self.state.after(event) else {
             panic!("{event:?} cannot happen to a task that is {:?}", self.state);
         };
@@ -164,7 +164,7 @@ impl<P> QueueEntry<P> {
         self.timer = Timer::NONE;
         self.user = self.user.wrapping_add(1).max(1);
         self.attempt = 0;
-        self.state = State::Queued;
+        self.state = LifecycleState::Queued;
         self.executor = Executor::Driver;
     }
 
@@ -383,7 +383,8 @@ impl<P> Slots<P> {
     /// Whether the task of an entry has not ended, or is remembered.
     #[inline]
     pub(super) fn is_known(&self, entry: &QueueEntry<P>) -> bool {
-        let is_past = || matches!(entry.state, State::Ended(_)) && entry.past() >= self.forgotten;
+        let is_past =
+            || matches!(entry.state, LifecycleState::Ended(_)) && entry.past() >= self.forgotten;
         entry.payload.is_some() || is_past()
     }
 
@@ -430,19 +431,19 @@ const IN_USE: &str = "a slot in use has its entry";
 
 /// A list of slots, linked through their entries. A slot is in at most one list.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct List {
+pub(super) struct SlotList {
     pub(super) first: u32,
     last: u32,
     pub(super) len: u32,
 }
 
-impl Default for List {
+impl Default for SlotList {
     fn default() -> Self {
         Self { first: NONE, last: NONE, len: 0 }
     }
 }
 
-impl List {
+impl SlotList {
     pub(super) fn first(&self) -> Option<u32> {
         (self.first != NONE).then_some(self.first)
     }
@@ -489,7 +490,7 @@ impl List {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::lifecycle::Outcome;
+    use crate::queue::lifecycle::LifecycleEnd;
 
     fn used(slots: &mut Slots<u32>) -> u32 {
         let slot = slots.take();
@@ -499,7 +500,7 @@ mod tests {
 
     fn end(slots: &mut Slots<u32>, slot: u32, remembered: usize) {
         slots[slot].payload = None;
-        slots[slot].state = State::Ended(Outcome::Succeeded);
+        slots[slot].state = LifecycleState::Ended(LifecycleEnd::Succeeded);
         slots.remember(0, slot, remembered, u64::MAX);
     }
 
@@ -543,7 +544,7 @@ mod tests {
     fn a_list_gives_back_what_was_put_in_but_for_what_left_in_between() {
         let mut slots = Slots::new([0; Priority::COUNT]);
         let members: Vec<u32> = (0..5).map(|_| used(&mut slots)).collect();
-        let mut list = List::default();
+        let mut list = SlotList::default();
         members.iter().for_each(|slot| list.push_back(&mut slots, *slot));
         for gone in [0, 2, 4] {
             list.remove(&mut slots, members[gone]);

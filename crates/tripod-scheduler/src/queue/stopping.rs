@@ -3,13 +3,13 @@
 use tripod_model::Priority;
 
 use super::admission::LIMITER_TIMER;
-use super::cold_fields::{Family, Hold};
+use super::cold_fields::{CancelScope, ThrottleCause};
 use super::loans::Permit;
 use super::slots::TaskId;
 use super::wheel::Timer;
-use super::{Cause, Effect, NEVER, Queue};
+use super::{Cause, NEVER, Queue, TaskEffect};
 use crate::queue::drain::Drain;
-use crate::queue::lifecycle::{Event, Outcome, State};
+use crate::queue::lifecycle::{LifecycleEnd, LifecycleEvent, LifecycleState};
 
 /// How many timers one [`Queue::tick`] may fire or move, which takes about 50 us. The remaining timers are left for the
 /// next call.
@@ -18,13 +18,13 @@ const TICK_WORK_MAX: u32 = 512;
 impl<P: Copy> Queue<P> {
     /// Tells a task and its children to stop; true if the task had not been told before.
     ///
-    /// `event` is [`Event::CancelRequested`], [`Event::TimeoutPassed`], or [`Event::Expired`] for a waiting task.
+    /// `event` is [`LifecycleEvent::CancelRequested`], [`LifecycleEvent::TimeoutPassed`], or [`LifecycleEvent::Expired`] for a waiting task.
     pub(crate) fn stop(
         &mut self,
         now: u64,
         id: TaskId,
-        event: Event,
-        effects: &mut Vec<Effect<P>>,
+        event: LifecycleEvent,
+        effects: &mut Vec<TaskEffect<P>>,
     ) -> bool {
         let Some(slot) = self.slots.find(id) else { return false };
         let is_told = self.stop_one(now, slot, event, effects);
@@ -34,9 +34,9 @@ impl<P: Copy> Queue<P> {
         is_told
     }
 
-    pub(super) fn stop_children(&mut self, now: u64, id: TaskId, effects: &mut Vec<Effect<P>>) {
+    pub(super) fn stop_children(&mut self, now: u64, id: TaskId, effects: &mut Vec<TaskEffect<P>>) {
         if !self.families.is_empty() {
-            self.stop_family(now, Family::Of(id), effects);
+            self.stop_family(now, CancelScope::Of(id), effects);
         }
     }
 
@@ -44,13 +44,15 @@ impl<P: Copy> Queue<P> {
     pub(crate) fn stop_family(
         &mut self,
         now: u64,
-        family: Family,
-        effects: &mut Vec<Effect<P>>,
+        family: CancelScope,
+        effects: &mut Vec<TaskEffect<P>>,
     ) -> usize {
         let members = self.descendants(family).into_iter();
         let mut is_told = |id| {
             let slot = self.slots.find(id);
-            slot.is_some_and(|slot| self.stop_one(now, slot, Event::CancelRequested, effects))
+            slot.is_some_and(|slot| {
+                self.stop_one(now, slot, LifecycleEvent::CancelRequested, effects)
+            })
         };
         members.filter(|id| is_told(*id)).count()
     }
@@ -59,11 +61,11 @@ impl<P: Copy> Queue<P> {
         &mut self,
         now: u64,
         slot: u32,
-        event: Event,
-        effects: &mut Vec<Effect<P>>,
+        event: LifecycleEvent,
+        effects: &mut Vec<TaskEffect<P>>,
     ) -> bool {
         match self.slots[slot].state {
-            State::Running => {
+            LifecycleState::Running => {
                 let started_at = self.slots[slot].changed_at;
                 self.step(now, slot, event);
                 // Restore the start time, because the run time is measured from `changed_at`.
@@ -72,9 +74,9 @@ impl<P: Copy> Queue<P> {
                 entry.cold.get_or_insert_default().stop_requested_ns = now;
                 self.stopping += 1;
                 self.set_timer(slot, NEVER);
-                let State::Stopping(reason) = self.slots[slot].state else { return false };
+                let LifecycleState::Stopping(reason) = self.slots[slot].state else { return false };
                 let payload = self.slots[slot].payload.expect("a task that runs has not ended");
-                effects.push(Effect::Stop { payload, outcome: reason.into() });
+                effects.push(TaskEffect::Stop { payload, outcome: reason.into() });
                 true
             }
             state if state.is_waiting() => {
@@ -90,13 +92,13 @@ impl<P: Copy> Queue<P> {
         &mut self,
         now: u64,
         slot: u32,
-        event: Event,
+        event: LifecycleEvent,
         cause: Option<Cause>,
-        effects: &mut Vec<Effect<P>>,
+        effects: &mut Vec<TaskEffect<P>>,
     ) {
         match self.slots[slot].state {
-            State::Queued => self.dequeue(slot),
-            State::Throttled => self.unhold(slot),
+            LifecycleState::Queued => self.dequeue(slot),
+            LifecycleState::Throttled => self.unhold(slot),
             _ => {}
         }
         self.end_withdrawn(now, slot, event, cause, effects);
@@ -107,9 +109,9 @@ impl<P: Copy> Queue<P> {
         &mut self,
         now: u64,
         slot: u32,
-        event: Event,
+        event: LifecycleEvent,
         cause: Option<Cause>,
-        effects: &mut Vec<Effect<P>>,
+        effects: &mut Vec<TaskEffect<P>>,
     ) {
         let outcome = self.drop_withdrawn(now, slot, event, cause, effects);
         // A limiter may have admitted the task, and now has room for another task.
@@ -123,10 +125,10 @@ impl<P: Copy> Queue<P> {
         &mut self,
         now: u64,
         slot: u32,
-        event: Event,
+        event: LifecycleEvent,
         cause: Option<Cause>,
-        effects: &mut Vec<Effect<P>>,
-    ) -> Outcome {
+        effects: &mut Vec<TaskEffect<P>>,
+    ) -> LifecycleEnd {
         self.set_timer(slot, NEVER);
         self.unlist_oldest(slot);
         self.step(now, slot, event);
@@ -134,7 +136,9 @@ impl<P: Copy> Queue<P> {
         let entry = &mut self.slots[slot];
         self.waiting[entry.priority.index()] -= 1;
         let payload = entry.payload.take().expect("a task that waits has not ended");
-        let State::Ended(outcome) = entry.state else { unreachable!("{event:?} is final here") };
+        let LifecycleState::Ended(outcome) = entry.state else {
+            unreachable!("{event:?} is final here")
+        };
         if let Some(cause) = cause {
             let error = match cause {
                 Cause::Stalled(bytes) => format!("its wait for {bytes} bytes has stalled"),
@@ -152,12 +156,12 @@ impl<P: Copy> Queue<P> {
             };
             entry.cold.get_or_insert_default().error = Some(error.into());
         }
-        effects.push(Effect::Discard { id, payload, outcome, cause });
+        effects.push(TaskEffect::Discard { id, payload, outcome, cause });
         outcome
     }
 
     /// Refuses new tasks, and stops existing ones as `drain` says. A second call has no effect unless it is stricter.
-    pub(crate) fn close(&mut self, now: u64, drain: Drain, effects: &mut Vec<Effect<P>>) {
+    pub(crate) fn close(&mut self, now: u64, drain: Drain, effects: &mut Vec<TaskEffect<P>>) {
         if self.drain.is_some_and(|earlier| earlier >= drain) {
             return;
         }
@@ -169,7 +173,7 @@ impl<P: Copy> Queue<P> {
             let Some(entry) = self.slots.get(slot) else { continue };
             let is_live = entry.payload.is_some();
             if is_live && (drain == Drain::Now || entry.state.is_waiting()) {
-                self.stop_one(now, slot, Event::CancelRequested, effects);
+                self.stop_one(now, slot, LifecycleEvent::CancelRequested, effects);
             }
         }
     }
@@ -177,9 +181,9 @@ impl<P: Copy> Queue<P> {
     /// Ends a task whose first start was taken back after a shutdown has ended all other waiting tasks.
     ///
     /// A retry keeps waiting, because its task is allowed to finish.
-    pub(super) fn end_if_closing(&mut self, now: u64, slot: u32, effects: &mut Vec<Effect<P>>) {
+    pub(super) fn end_if_closing(&mut self, now: u64, slot: u32, effects: &mut Vec<TaskEffect<P>>) {
         if self.drain >= Some(Drain::FinishRunning) && self.slots[slot].attempt == 0 {
-            self.stop_one(now, slot, Event::CancelRequested, effects);
+            self.stop_one(now, slot, LifecycleEvent::CancelRequested, effects);
         }
     }
 
@@ -203,7 +207,7 @@ impl<P: Copy> Queue<P> {
     /// Whether a task has started and not ended, and is not between two attempts.
     pub(crate) fn is_running(&self, id: TaskId) -> bool {
         let state = self.slots.find(id).map(|slot| self.slots[slot].state);
-        matches!(state, Some(State::Running | State::Stopping(_)))
+        matches!(state, Some(LifecycleState::Running | LifecycleState::Stopping(_)))
     }
 
     /// Whether all tasks have ended and none can be submitted.
@@ -215,7 +219,7 @@ impl<P: Copy> Queue<P> {
     ///
     /// In that case [`next_tick_ns`](Self::next_tick_ns) is not after `now`, and the caller
     /// releases the lock for others before it calls again.
-    pub(crate) fn tick(&mut self, now: u64, effects: &mut Vec<Effect<P>>) {
+    pub(crate) fn tick(&mut self, now: u64, effects: &mut Vec<TaskEffect<P>>) {
         let mut work = TICK_WORK_MAX;
         while let Some(key) = self.wheel.pop_due(now, &mut work) {
             if key & LIMITER_TIMER != 0 {
@@ -227,19 +231,19 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    fn on_timer(&mut self, now: u64, slot: u32, effects: &mut Vec<Effect<P>>) {
+    fn on_timer(&mut self, now: u64, slot: u32, effects: &mut Vec<TaskEffect<P>>) {
         let entry = &self.slots[slot];
         let run_at = entry.cold.as_deref().map_or(0, |cold| cold.run_at_ns);
         match entry.state {
-            State::Stopping(_) => {
+            LifecycleState::Stopping(_) => {
                 let payload = entry.payload.expect("a task that runs has not ended");
-                effects.push(Effect::Abort { payload });
+                effects.push(TaskEffect::Abort { payload });
             }
-            State::Running => {
-                self.stop(now, self.slots.id(slot), Event::TimeoutPassed, effects);
+            LifecycleState::Running => {
+                self.stop(now, self.slots.id(slot), LifecycleEvent::TimeoutPassed, effects);
             }
-            State::Delayed if run_at <= now && self.end_ns(slot) > now => {
-                self.step(now, slot, Event::Due);
+            LifecycleState::Delayed if run_at <= now && self.end_ns(slot) > now => {
+                self.step(now, slot, LifecycleEvent::Due);
                 self.arrive(now, slot);
                 self.enqueue(now, slot);
                 self.set_timer(slot, self.waiting_ns(slot));
@@ -252,10 +256,10 @@ impl<P: Copy> Queue<P> {
 
     /// Returns the event for a waiting task that has run out of time: `Expired` if it had to start by now, and
     /// otherwise `TimeoutPassed`.
-    pub(super) fn late_event(&self, now: u64, slot: u32) -> Event {
+    pub(super) fn late_event(&self, now: u64, slot: u32) -> LifecycleEvent {
         match self.slots[slot].cold.as_deref() {
-            Some(cold) if cold.expires_ns <= now => Event::Expired,
-            _ => Event::TimeoutPassed,
+            Some(cold) if cold.expires_ns <= now => LifecycleEvent::Expired,
+            _ => LifecycleEvent::TimeoutPassed,
         }
     }
 
@@ -268,10 +272,13 @@ impl<P: Copy> Queue<P> {
     /// stop request.
     pub(crate) fn limit_run(&mut self, id: TaskId, due_ns: u64) {
         if let Some(slot) = self.slots.find(id)
-            && matches!(self.slots[slot].state, State::Running | State::Stopping(_))
+            && matches!(
+                self.slots[slot].state,
+                LifecycleState::Running | LifecycleState::Stopping(_)
+            )
         {
             let end = match self.slots[slot].state {
-                State::Running => self.end_ns(slot),
+                LifecycleState::Running => self.end_ns(slot),
                 _ => NEVER,
             };
             self.set_timer(slot, due_ns.min(end));
@@ -280,14 +287,18 @@ impl<P: Copy> Queue<P> {
 
     /// Replaces the timeout of a running task. A task that was told to stop keeps its grace.
     pub(crate) fn set_timeout(&mut self, id: TaskId, due_ns: u64) {
-        if self.slots.find(id).is_some_and(|slot| self.slots[slot].state == State::Running) {
+        if self.slots.find(id).is_some_and(|slot| self.slots[slot].state == LifecycleState::Running)
+        {
             self.limit_run(id, due_ns);
         }
     }
 
     /// Stops the timeout of a running task, and returns the time that it has left. Its total timeout goes on.
     pub(crate) fn suspend_timeout(&mut self, now: u64, id: TaskId) -> Option<u64> {
-        let slot = self.slots.find(id).filter(|slot| self.slots[*slot].state == State::Running)?;
+        let slot = self
+            .slots
+            .find(id)
+            .filter(|slot| self.slots[*slot].state == LifecycleState::Running)?;
         let due_ns =
             self.wheel.due_ns(self.slots[slot].timer).filter(|ns| *ns < self.end_ns(slot))?;
         self.limit_run(id, NEVER);
@@ -296,9 +307,10 @@ impl<P: Copy> Queue<P> {
 
     /// Queues a delayed task before it is due. Like a throttled task, it keeps its time of arrival.
     pub(crate) fn end_delay(&mut self, now: u64, id: TaskId) {
-        if let Some(slot) = self.slots.find(id).filter(|it| self.slots[*it].state == State::Delayed)
+        if let Some(slot) =
+            self.slots.find(id).filter(|it| self.slots[*it].state == LifecycleState::Delayed)
         {
-            self.step(now, slot, Event::Due);
+            self.step(now, slot, LifecycleEvent::Due);
             self.enqueue(now, slot);
             self.set_timer(slot, self.waiting_ns(slot));
         }
@@ -318,7 +330,7 @@ impl<P: Copy> Queue<P> {
     pub(super) fn waiting_ns(&self, slot: u32) -> u64 {
         let entry = &self.slots[slot];
         let Some(cold) = entry.cold.as_deref() else { return NEVER };
-        let run_at = if entry.state == State::Delayed { cold.run_at_ns } else { NEVER };
+        let run_at = if entry.state == LifecycleState::Delayed { cold.run_at_ns } else { NEVER };
         cold.expires_ns.min(cold.end_ns).min(run_at)
     }
 
@@ -340,7 +352,7 @@ impl<P: Copy> Queue<P> {
         now: u64,
         id: TaskId,
         priority: Priority,
-        effects: &mut Vec<Effect<P>>,
+        effects: &mut Vec<TaskEffect<P>>,
     ) {
         let mut ids = vec![id];
         while let Some(id) = ids.pop() {
@@ -350,11 +362,11 @@ impl<P: Copy> Queue<P> {
             if entry.priority >= priority {
                 continue;
             }
-            if entry.state == State::Blocked {
+            if entry.state == LifecycleState::Blocked {
                 ids.extend(entry.cold.iter().flat_map(|cold| &cold.after));
             }
             self.move_up(now, slot, priority);
-            effects.push(Effect::Raise { payload, priority });
+            effects.push(TaskEffect::Raise { payload, priority });
         }
     }
 
@@ -374,8 +386,8 @@ impl<P: Copy> Queue<P> {
         }
         let hold = self.slots[slot].cold.as_deref().and_then(|cold| cold.hold);
         match state {
-            State::Queued => self.dequeue(slot),
-            State::Throttled => self.unhold(slot),
+            LifecycleState::Queued => self.dequeue(slot),
+            LifecycleState::Throttled => self.unhold(slot),
             _ => {}
         }
         self.unlist_oldest(slot);
@@ -386,12 +398,14 @@ impl<P: Copy> Queue<P> {
         self.waiting[earlier.index()] -= 1;
         self.waiting[priority.index()] += 1;
         match (state, hold) {
-            (State::Throttled, Some(Hold::Memory)) => self.hold_at(now, slot, Hold::Memory),
-            (State::Throttled, _) => {
-                self.step(now, slot, Event::Admitted);
+            (LifecycleState::Throttled, Some(ThrottleCause::Memory)) => {
+                self.hold_at(now, slot, ThrottleCause::Memory)
+            }
+            (LifecycleState::Throttled, _) => {
+                self.step(now, slot, LifecycleEvent::Admitted);
                 self.enqueue(now, slot);
             }
-            (State::Queued, _) => self.enqueue(now, slot),
+            (LifecycleState::Queued, _) => self.enqueue(now, slot),
             _ => {}
         }
     }

@@ -175,16 +175,20 @@ impl Bench {
             StartBlocking(room) => {
                 answers = start(queue, now, Executor::Blocking, room, &mut effects)
             }
-            Finish(name) => drop(queue.finish(now, id(name), Event::Returned, &mut effects)),
-            Fail(name) => drop(queue.finish(now, id(name), Event::Failed, &mut effects)),
-            Stopped(name) => drop(queue.finish(now, id(name), Event::Stopped, &mut effects)),
+            Finish(name) => {
+                drop(queue.finish(now, id(name), LifecycleEvent::Returned, &mut effects))
+            }
+            Fail(name) => drop(queue.finish(now, id(name), LifecycleEvent::Failed, &mut effects)),
+            Stopped(name) => {
+                drop(queue.finish(now, id(name), LifecycleEvent::Stopped, &mut effects))
+            }
             Retry(name, due_ns) => answers.extend(no(queue.retry(now, id(name), due_ns).is_some())),
             Cancel(name) => {
-                let event = Event::CancelRequested;
+                let event = LifecycleEvent::CancelRequested;
                 answers.extend(no(queue.stop(now, id(name), event, &mut effects)));
             }
             CancelGroup(group) => {
-                let told = queue.stop_family(now, Family::Group(group), &mut effects);
+                let told = queue.stop_family(now, CancelScope::Group(group), &mut effects);
                 answers.push(format!("{told} told"));
             }
             Short(name) => answers.extend(no(queue.return_for_memory(now, id(name), &mut effects))),
@@ -206,28 +210,32 @@ impl Bench {
         answers.join(", ")
     }
 
-    fn describe(&self, effect: Effect<Name>) -> String {
+    fn describe(&self, effect: TaskEffect<Name>) -> String {
         let name = |id| self.ids.iter().find(|named| *named.1 == id).map_or("?", |named| named.0);
         match effect {
-            Effect::Discard { cause: Some(Cause::Stalled(_)), payload, .. } => {
+            TaskEffect::Discard { cause: Some(Cause::Stalled(_)), payload, .. } => {
                 format!("stalled {payload}")
             }
-            Effect::Discard { payload, outcome, cause: None, .. } => {
+            TaskEffect::Discard { payload, outcome, cause: None, .. } => {
                 format!("{payload} {}", outcome.as_str())
             }
-            Effect::Discard { payload, outcome, cause: Some(Cause::Dependency(cause)), .. } => {
+            TaskEffect::Discard {
+                payload, outcome, cause: Some(Cause::Dependency(cause)), ..
+            } => {
                 format!("{payload} {} with {}", outcome.as_str(), name(cause))
             }
-            Effect::Discard { payload, outcome, cause: Some(Cause::Memory(bytes)), .. } => {
+            TaskEffect::Discard { payload, outcome, cause: Some(Cause::Memory(bytes)), .. } => {
                 format!("{payload} {} for {bytes} bytes", outcome.as_str())
             }
-            Effect::Stop { payload, outcome } => format!("stop {payload}: {}", outcome.as_str()),
-            Effect::Abort { payload } => format!("abort {payload}"),
-            Effect::Raise { payload, priority } => format!("{payload} is {priority}"),
-            Effect::Discard { payload, outcome, cause: Some(Cause::Budget { .. }), .. } => {
+            TaskEffect::Stop { payload, outcome } => {
+                format!("stop {payload}: {}", outcome.as_str())
+            }
+            TaskEffect::Abort { payload } => format!("abort {payload}"),
+            TaskEffect::Raise { payload, priority } => format!("{payload} is {priority}"),
+            TaskEffect::Discard { payload, outcome, cause: Some(Cause::Budget { .. }), .. } => {
                 format!("{payload} {} for the budget", outcome.as_str())
             }
-            Effect::Start { start, .. } => format!("start {}", start.payload),
+            TaskEffect::Start { start, .. } => format!("start {}", start.payload),
         }
     }
 }
@@ -242,7 +250,7 @@ fn start<P: Copy + std::fmt::Display>(
     now: u64,
     executor: Executor,
     room: usize,
-    effects: &mut Vec<Effect<P>>,
+    effects: &mut Vec<TaskEffect<P>>,
 ) -> Vec<String> {
     let mut starts = Vec::new();
     while starts.len() < room

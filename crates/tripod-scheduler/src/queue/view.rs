@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use tripod_model::Priority;
 
-use super::cold_fields::Hold;
+use super::cold_fields::ThrottleCause;
 use super::limiter::{BlockedBy, Limit, LimiterIds};
 use super::slots::{Executor, TaskId};
 use super::{ExecutorQueue, Queue};
-use crate::queue::lifecycle::State;
+use crate::queue::lifecycle::LifecycleState;
 
 /// What a task waits for.
 ///
@@ -58,7 +58,7 @@ pub(crate) struct TaskSnapshot<P> {
     pub(crate) id: TaskId,
     /// The caller's data for the task; `None` once the task has ended.
     pub(crate) payload: Option<P>,
-    pub(crate) state: State,
+    pub(crate) state: LifecycleState,
     pub(crate) waits_for: Option<WaitReason>,
     pub(crate) priority: Priority,
     pub(crate) attempt: u16,
@@ -121,7 +121,7 @@ impl<P: Copy> Queue<P> {
             attempt: entry.attempt,
             queued_ns: entry.queued_at,
             changed_ns: match (entry.state, cold) {
-                (State::Stopping(_), Some(cold)) => cold.stop_requested_ns,
+                (LifecycleState::Stopping(_), Some(cold)) => cold.stop_requested_ns,
                 _ => entry.changed_at,
             },
             kind: cold.and_then(|cold| cold.kind_name.clone()),
@@ -133,11 +133,11 @@ impl<P: Copy> Queue<P> {
     fn waits_for(&self, slot: u32) -> Option<WaitReason> {
         let entry = &self.slots[slot];
         match entry.state {
-            State::Blocked => Some(WaitReason::Dependency),
-            State::Delayed => Some(WaitReason::Delay),
-            State::Throttled => match entry.cold.as_deref()?.hold? {
-                Hold::Memory | Hold::Heap => Some(WaitReason::Memory),
-                Hold::Limiter(blocked_by) => {
+            LifecycleState::Blocked => Some(WaitReason::Dependency),
+            LifecycleState::Delayed => Some(WaitReason::Delay),
+            LifecycleState::Throttled => match entry.cold.as_deref()?.hold? {
+                ThrottleCause::Memory | ThrottleCause::Heap => Some(WaitReason::Memory),
+                ThrottleCause::Limiter(blocked_by) => {
                     Some(self.blocking_limit(entry.limiter_ids(), blocked_by))
                 }
             },
@@ -188,7 +188,7 @@ impl<P: Copy> Queue<P> {
             let level = executor_queue.ready.level(entry.priority);
             position.passed = level.map_or(0, |level| level.passed(&self.slots, slot));
         }
-        if entry.state == State::Queued {
+        if entry.state == LifecycleState::Queued {
             let levels = Priority::ALL[level + 1..].iter();
             let above = levels.filter_map(|priority| executor_queue.ready.level(*priority));
             position.above = above.map(|level| level.len() as u64).sum();

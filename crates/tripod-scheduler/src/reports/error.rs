@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tripod_metrics::{LabelError, RegisterError};
 
-use crate::queue::lifecycle::Outcome;
+use crate::queue::lifecycle::LifecycleEnd;
 use crate::queue::{NEVER, TaskId};
 
 /// Why [`TaskScheduler::submit`](crate::TaskScheduler::submit) refused a task. The task is dropped.
@@ -176,14 +176,16 @@ fn place(location: &Option<String>) -> String {
 }
 
 impl TaskError {
-    pub(crate) fn of_outcome(outcome: Outcome, timeout_ns: u64) -> Self {
+    pub(crate) fn of_outcome(outcome: LifecycleEnd, timeout_ns: u64) -> Self {
         match outcome {
-            Outcome::TimedOut => {
+            LifecycleEnd::TimedOut => {
                 let timeout = (timeout_ns != NEVER).then(|| Duration::from_nanos(timeout_ns));
                 Self::TimedOut { timeout }
             }
-            Outcome::Expired => Self::Expired,
-            Outcome::Cancelled | Outcome::Failed | Outcome::Succeeded => Self::Cancelled,
+            LifecycleEnd::Expired => Self::Expired,
+            LifecycleEnd::Cancelled | LifecycleEnd::Failed | LifecycleEnd::Succeeded => {
+                Self::Cancelled
+            }
         }
     }
 }

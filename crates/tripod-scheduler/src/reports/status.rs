@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use tripod_model::Priority;
 
-use crate::queue::lifecycle::{Outcome, State};
+use crate::queue::lifecycle::{LifecycleEnd, LifecycleState};
 use crate::queue::{TaskId, TaskSnapshot, WaitReason};
 use crate::reports::stats::LongPoll;
 
@@ -123,21 +123,23 @@ impl TaskStatus {
     ) -> Self {
         let attempt = u32::from(seen.attempt);
         match (seen.state, seen.waits_for) {
-            (State::Running, _) => Self::Running { since, attempt, progress },
-            (State::Stopping(_), _) => Self::Cancelling { since },
-            (State::Ended(outcome), _) => Self::ended(outcome, seen.error.clone(), attempt),
+            (LifecycleState::Running, _) => Self::Running { since, attempt, progress },
+            (LifecycleState::Stopping(_), _) => Self::Cancelling { since },
+            (LifecycleState::Ended(outcome), _) => {
+                Self::ended(outcome, seen.error.clone(), attempt)
+            }
             (_, Some(reason)) => Self::WaitingFor(reason),
             (_, None) => Self::Queued { position },
         }
     }
 
-    pub(crate) fn ended(outcome: Outcome, error: Option<Arc<str>>, attempt: u32) -> Self {
+    pub(crate) fn ended(outcome: LifecycleEnd, error: Option<Arc<str>>, attempt: u32) -> Self {
         match outcome {
-            Outcome::Succeeded => Self::Succeeded,
-            Outcome::Failed => Self::Failed { error: error.unwrap_or_default(), attempt },
-            Outcome::Cancelled => Self::Cancelled,
-            Outcome::TimedOut => Self::TimedOut,
-            Outcome::Expired => Self::Expired,
+            LifecycleEnd::Succeeded => Self::Succeeded,
+            LifecycleEnd::Failed => Self::Failed { error: error.unwrap_or_default(), attempt },
+            LifecycleEnd::Cancelled => Self::Cancelled,
+            LifecycleEnd::TimedOut => Self::TimedOut,
+            LifecycleEnd::Expired => Self::Expired,
         }
     }
 }

@@ -141,7 +141,7 @@ fn sockets(container: &Container) -> Router {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_route_that_leaves_memory_behind_gets_no_loan_and_prompt_refusals() {
+async fn a_route_that_leaves_memory_behind_gets_no_exemption_and_prompt_refusals() {
     let container = Container::with_limit(100);
     container.set_resident_mib(0);
     let scheduler = with_defaults(&container.memory(80));
@@ -160,7 +160,7 @@ async fn a_route_that_leaves_memory_behind_gets_no_loan_and_prompt_refusals() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_the_ceiling_long_polls_are_refused_and_health_checks_answered() {
+async fn at_the_safe_limit_long_polls_are_refused_and_health_checks_answered() {
     let container = Container::with_limit(100);
     container.set_resident_mib(0);
     let scheduler = with_defaults(&container.memory(80));

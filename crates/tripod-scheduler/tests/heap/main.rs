@@ -10,12 +10,12 @@ mod support;
 mod container;
 
 mod batches;
+mod exemptions;
 #[cfg(feature = "tower")]
 mod extra_requests;
 mod host;
 #[cfg(feature = "tower")]
 mod light;
-mod loans;
 mod native;
 mod random;
 #[cfg(feature = "tower")]

@@ -84,7 +84,7 @@ async fn a_handler_that_barely_fits_the_container_finishes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_at_the_ceiling_fails_no_task_that_holds_nothing() {
+async fn a_handler_at_the_safe_limit_fails_no_task_that_holds_nothing() {
     let (_container, builder) = Container::of(320, 256);
     let scheduler = builder.build().unwrap();
     let service = service(&scheduler);

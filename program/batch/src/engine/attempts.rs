@@ -9,24 +9,24 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use tripod_fleet::frame::{Bytes, Call, Command};
+use tripod_fleet::frame::{Bytes, CommandFrame, ProgramCall};
 use tripod_os::process::terminal::Terminal;
 use tripod_runner::command::{Program, Spec};
-use tripod_runner::{NoResult, Start};
+use tripod_runner::{NoResult, StartFacts};
 use tripod_scheduler::SubmitError;
 use tripod_text::printable::argument_label;
 
 use super::executor::Executor;
 use crate::log::journal::Journal;
-use crate::output::{Capture, Finished, OptionTemplates, RemoteSetup, results_dir};
-use crate::tasks::{Job, TaskGraph, Work};
-use crate::template::Text;
+use crate::output::{Capture, FinishedJob, OptionTemplates, RemoteSetup, results_dir};
+use crate::tasks::{BatchWork, Job, TaskGraph};
+use crate::template::NameTemplate;
 
 /// The time between SIGTERM and SIGKILL for a service.
 const SERVICE_STOP_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) struct Attempts<'a> {
-    work: &'a Work,
+    work: &'a BatchWork,
     templates: &'a OptionTemplates,
     journal: Journal,
     /// The terminal, if commands get it.
@@ -46,12 +46,12 @@ pub(super) struct AttemptInputs {
 /// A job whose command has ended, or was never started.
 pub(super) struct EndedAttempt {
     pub(super) job: Job,
-    pub(super) result: Result<Finished, NoResult>,
+    pub(super) result: Result<FinishedJob, NoResult>,
 }
 
 impl<'a> Attempts<'a> {
     pub(super) fn new(
-        work: &'a Work,
+        work: &'a BatchWork,
         templates: &'a OptionTemplates,
         journal: Journal,
         terminal: Option<Arc<Terminal>>,
@@ -98,8 +98,12 @@ impl<'a> Attempts<'a> {
                 .filter(|_| job.need.memory_stops == 0)
                 .map(|it| it.claim_bytes);
             let on_start = move |worker: &str, reserved_bytes, waited_for_others| {
-                let start =
-                    Start { reserved_bytes, claim_bytes, waited_for_others, ..Start::default() };
+                let start = StartFacts {
+                    reserved_bytes,
+                    claim_bytes,
+                    waited_for_others,
+                    ..StartFacts::default()
+                };
                 journal.started(attempt, start, expected, Some(worker));
             };
             let end = match self.for_worker(&job, spec) {
@@ -169,8 +173,8 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    fn for_worker(&self, job: &Job, spec: Spec) -> io::Result<tripod_fleet::client::Job> {
-        let paths = |texts: &[Text]| {
+    fn for_worker(&self, job: &Job, spec: Spec) -> io::Result<tripod_fleet::client::RemoteJob> {
+        let paths = |texts: &[NameTemplate]| {
             texts
                 .iter()
                 .flat_map(|it| it.fill_each(&job.values, job.number))
@@ -187,15 +191,15 @@ impl<'a> Attempts<'a> {
                 input: job.stdin.clone().map(|block| Arc::new(move || block.reader()) as _),
             },
         };
-        let for_sh = if let Work::Map { template, .. } = self.work {
+        let for_sh = if let BatchWork::Map { template, .. } = self.work {
             template.start_for_sh(&spec.program)
         } else {
             None
         };
-        let command = Command {
+        let command = CommandFrame {
             number: spec.number,
             attempt: spec.attempt,
-            call: Call::new(spec.program, for_sh),
+            call: ProgramCall::new(spec.program, for_sh),
             niceness: self.niceness,
             directory: remote_setup.directory.map(Bytes::from),
             creates_directory: job.composed.is_some(),
@@ -210,7 +214,7 @@ impl<'a> Attempts<'a> {
             demand: job.need.demand(),
             returns: remote_setup.returned.into_iter().map(Bytes::from).collect(),
         };
-        Ok(tripod_fleet::client::Job {
+        Ok(tripod_fleet::client::RemoteJob {
             number: spec.number,
             label: spec.label,
             command,
@@ -224,13 +228,13 @@ impl<'a> Attempts<'a> {
     fn follow(
         &self,
         mut job: Job,
-        end: impl Future<Output = Result<Finished, NoResult>> + Send + 'static,
+        end: impl Future<Output = Result<FinishedJob, NoResult>> + Send + 'static,
         graph: &TaskGraph<'_>,
     ) -> BoxFuture<'static, EndedAttempt> {
         let results = self.templates.results.clone();
         let recorder = job.record.is_some().then(|| graph.checks.recorder.clone());
         let journal = self.journal.clone();
-        let store = move |result: Result<Finished, NoResult>| async move {
+        let store = move |result: Result<FinishedJob, NoResult>| async move {
             let mut finished = match result {
                 Ok(finished) => finished,
                 Err(no_result) => return EndedAttempt { job, result: Err(no_result) },

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use tripod_runner::{LONG_COMMAND_MIN, Limits};
+use tripod_runner::{LONG_COMMAND_MIN, RunnerLimits};
 use tripod_text::units::whole_ms;
 
 use crate::input::READ_AHEAD_BYTES_MAX;
@@ -49,7 +49,7 @@ pub(crate) struct Backlog {
 }
 
 impl Order {
-    pub(crate) fn of(limits: Limits, wants_oldest_first: bool) -> Self {
+    pub(crate) fn of(limits: RunnerLimits, wants_oldest_first: bool) -> Self {
         if limits.is_one_by_one() {
             Self::OneByOne
         } else if wants_oldest_first {
@@ -184,12 +184,12 @@ mod tests {
     use super::*;
     use crate::input::Argument;
     use crate::log::journal::JobHistory;
-    use crate::tasks::Work;
+    use crate::tasks::BatchWork;
     use crate::template::{Shell, Template, Values};
 
     fn backlog(order: Order, seconds: &[u64]) -> Backlog {
         let template = Template::of_lines(Shell::default());
-        let work = Work::Map { template, kind: None, options: Box::default() };
+        let work = BatchWork::Map { template, kind: None, options: Box::default() };
         let mut backlog = Backlog::new(order);
         for (number, seconds) in (1..).zip(seconds) {
             let argument = Argument::from(Values::from(OsString::from("x")));

@@ -8,19 +8,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tripod_api::{RunningCommand, Workload};
-use tripod_fleet::client::{EarlierWorkers, Event, Fleet, SharedDirectory, Surroundings, Totals};
-use tripod_runner::command::Outcome;
+use tripod_fleet::client::{
+    EarlierWorkers, Fleet, FleetEvent, FleetTotals, RunServices, SharedDirectory,
+};
+use tripod_runner::command::CommandOutcome;
 use tripod_runner::eta::Eta;
-use tripod_runner::{Need, Notice, RetryDecision, RetryReason, Runner};
+use tripod_runner::{CommandNeed, Notice, RetryDecision, RetryReason, Runner};
 use tripod_scheduler::Drain;
 use tripod_scheduler::adaptive::Forecast;
 use tripod_text::units::whole_ms;
 
 use super::plan::FleetPlan;
 use super::worker_file::WorkerFile;
-use crate::log::event::Sample;
+use crate::log::event::SampleEvent;
 use crate::log::journal::Sampler;
-use crate::output::{Capture, Finished, ProgressSnapshot, RunningLine, Summary};
+use crate::output::{Capture, FinishedJob, ProgressSnapshot, RunningLine, Summary};
 
 /// The most running commands, and the most machines, that the progress display and the dashboard list for a run on other
 /// machines.
@@ -30,7 +32,7 @@ pub(super) struct Executor {
     pub(super) runner: Runner,
     pub(super) fleet: Option<Fleet<Capture>>,
     /// The totals of the fleet, if the run has one.
-    totals: Option<Arc<Mutex<Totals>>>,
+    totals: Option<Arc<Mutex<FleetTotals>>>,
     directory: Option<SharedDirectory>,
     /// Among how many machines the commands are divided, once all workers have come.
     pub(super) machines: usize,
@@ -56,7 +58,7 @@ impl Executor {
         is_reader_ready: impl Fn() -> bool + 'static,
     ) -> io::Result<()> {
         let context = self.runner.environment();
-        let surroundings = Surroundings {
+        let surroundings = RunServices {
             reaper: context.reaper.clone(),
             gate: Arc::clone(&context.gate),
             is_reader_ready: Box::new(is_reader_ready),
@@ -74,17 +76,17 @@ impl Executor {
         let context = Arc::clone(self.runner.environment());
         let totals = self.totals.clone();
         Box::new(move || {
-            let here = || Totals {
+            let here = || FleetTotals {
                 running: context.monitor.running().len(),
                 used_bytes: context.monitor.totals().used_bytes,
                 reserved_bytes: context.monitor.reserved_bytes(),
                 budget_bytes: context.monitor.totals().budget_bytes,
-                ..Totals::default()
+                ..FleetTotals::default()
             };
             let totals = totals
                 .as_ref()
                 .map_or_else(here, |it| *it.lock().unwrap_or_else(PoisonError::into_inner));
-            Sample {
+            SampleEvent {
                 running: totals.running,
                 waiting: 0,
                 memory_used_bytes: totals.used_bytes,
@@ -102,12 +104,12 @@ impl Executor {
     }
 
     /// Takes the new events of the fleet. `backlog` is the number of commands that are still to be submitted.
-    pub(super) fn take_events(&self, backlog: usize) -> Vec<Event> {
+    pub(super) fn take_events(&self, backlog: usize) -> Vec<FleetEvent> {
         self.fleet.as_ref().map(|fleet| fleet.take_events(backlog)).unwrap_or_default()
     }
 
     /// `may_reorder` says whether the commands may start in any order.
-    pub(super) fn has_room_for(&self, need: &Need, may_reorder: bool) -> bool {
+    pub(super) fn has_room_for(&self, need: &CommandNeed, may_reorder: bool) -> bool {
         match &self.fleet {
             Some(fleet) => fleet.has_room_for(need),
             None => {
@@ -121,16 +123,16 @@ impl Executor {
     pub(super) fn ended(
         &mut self,
         number: u64,
-        need: &mut Need,
-        finished: &Finished,
+        need: &mut CommandNeed,
+        finished: &FinishedJob,
     ) -> RetryDecision {
         let Some(fleet) = &self.fleet else { return self.runner.ended(number, need, finished) };
         let forecasts_changed = self.runner.learn(need, finished);
         let again = match finished.outcome {
-            Outcome::OutOfMemory => {
-                need.recover(finished, fleet.ceiling_bytes()).then_some(RetryReason::OutOfMemory)
-            }
-            Outcome::Starved(_) => Some(RetryReason::Starved),
+            CommandOutcome::OutOfMemory => need
+                .recover(finished, fleet.largest_budget_bytes())
+                .then_some(RetryReason::OutOfMemory),
+            CommandOutcome::Starved(_) => Some(RetryReason::Starved),
             _ => None,
         };
         RetryDecision { forecasts_changed, again }
@@ -199,7 +201,7 @@ impl Executor {
             };
         };
         let ((totals, _), (count, running)) = (fleet.totals(), fleet.running(SHOWN_MAX));
-        let line = |it: tripod_fleet::client::Running| RunningLine {
+        let line = |it: tripod_fleet::client::RemoteCommandView| RunningLine {
             number: Some(it.number),
             label: it.label,
             elapsed: it.elapsed,

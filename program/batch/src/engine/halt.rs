@@ -10,7 +10,7 @@ use crate::output::Summary;
 pub struct Halt {
     pub stop: Stop,
     pub what: HaltOn,
-    pub limit: Limit,
+    pub limit: HaltThreshold,
 }
 
 /// The results that count towards the limit.
@@ -22,7 +22,7 @@ pub enum HaltOn {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Limit {
+pub enum HaltThreshold {
     Commands(u64),
     /// A share of the commands that are known so far. It applies only after [`PERCENT_COMMANDS_MIN`] commands have ended.
     Percent(f64),
@@ -34,7 +34,7 @@ const PERCENT_COMMANDS_MIN: u64 = 3;
 impl Halt {
     /// Stops the run after the first failure, and lets running commands finish.
     pub const FIRST_FAILURE: Self =
-        Self { stop: Stop::Starts, what: HaltOn::Failures, limit: Limit::Commands(1) };
+        Self { stop: Stop::Starts, what: HaltOn::Failures, limit: HaltThreshold::Commands(1) };
 
     /// Whether the run ends now. `total` is the number of commands, as far as they are known.
     pub(crate) fn is_reached(&self, summary: &Summary, total: u64) -> bool {
@@ -44,18 +44,18 @@ impl Halt {
             HaltOn::Ends => summary.commands,
         };
         match self.limit {
-            Limit::Commands(limit) => count >= limit,
-            Limit::Percent(percent) => {
+            HaltThreshold::Commands(limit) => count >= limit,
+            HaltThreshold::Percent(percent) => {
                 summary.commands >= PERCENT_COMMANDS_MIN
                     && count as f64 * 100.0 >= percent * total as f64
             }
-            Limit::Never => false,
+            HaltThreshold::Never => false,
         }
     }
 
     /// Whether the next failure ends the run.
     pub(crate) fn is_one_failure_away(&self, summary: &Summary) -> bool {
-        self.what == HaltOn::Failures && self.limit == Limit::Commands(summary.failed + 1)
+        self.what == HaltOn::Failures && self.limit == HaltThreshold::Commands(summary.failed + 1)
     }
 }
 
@@ -72,7 +72,9 @@ impl FromStr for Halt {
     /// Reads `soon,fail=3`, `now,success=1`, `soon,done=30%`, `never`, and the older `0`, `1`, `2`.
     fn from_str(text: &str) -> Result<Self, InvalidHalt> {
         let text = match text {
-            "never" | "0" => return Ok(Self { limit: Limit::Never, ..Self::FIRST_FAILURE }),
+            "never" | "0" => {
+                return Ok(Self { limit: HaltThreshold::Never, ..Self::FIRST_FAILURE });
+            }
             "1" => "soon,fail=1",
             "2" => "now,fail=1",
             "-1" => "soon,success=1",
@@ -97,8 +99,8 @@ impl FromStr for Halt {
                 .parse()
                 .ok()
                 .filter(|percent| (0.0..=100.0).contains(percent))
-                .map(Limit::Percent),
-            None => limit.parse().ok().filter(|count| *count > 0).map(Limit::Commands),
+                .map(HaltThreshold::Percent),
+            None => limit.parse().ok().filter(|count| *count > 0).map(HaltThreshold::Commands),
         };
         Ok(Self { stop, what, limit: limit.ok_or(InvalidHalt)? })
     }

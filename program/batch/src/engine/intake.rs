@@ -13,10 +13,10 @@ use crate::log::event::Queued;
 use crate::log::journal::{JobHistory, Journal, PreviousRun, variables};
 use crate::named_files::{from_here, paths_in};
 use crate::output::{CommandReport, ConsoleWriter, OptionTemplates};
-use crate::tasks::Work;
+use crate::tasks::BatchWork;
 
 pub(super) struct Intake<'a> {
-    work: &'a Work,
+    work: &'a BatchWork,
     templates: &'a OptionTemplates,
     /// `None` after the end of the input.
     batches: Option<ArgumentChannel>,
@@ -33,7 +33,7 @@ pub(super) struct Intake<'a> {
 
 impl<'a> Intake<'a> {
     pub(super) fn new(
-        work: &'a Work,
+        work: &'a BatchWork,
         templates: &'a OptionTemplates,
         batches: ArgumentChannel,
         journal: Journal,

@@ -6,12 +6,12 @@
 use std::collections::HashMap;
 use std::time::SystemTime;
 
-use tripod_runner::command::Outcome;
+use tripod_runner::command::CommandOutcome;
 use tripod_runner::partial_files::PartialFiles;
 use tripod_text::printable::label;
 use tripod_text::units::plural;
 
-use crate::output::{CommandReport, Finished};
+use crate::output::{CommandReport, FinishedJob};
 
 /// How many reruns are named.
 const LISTED_MAX: usize = 20;
@@ -29,7 +29,7 @@ pub(super) struct Interventions {
 }
 
 impl Interventions {
-    pub(super) fn add_attempt(&mut self, number: u64, finished: &Finished) {
+    pub(super) fn add_attempt(&mut self, number: u64, finished: &FinishedJob) {
         let names = finished.partial_files.as_ref().and_then(PartialFiles::names);
         self.files.extend(names.map(|names| (number, names)));
         let paused = finished.paused.map(|_| finished.started);
@@ -38,9 +38,11 @@ impl Interventions {
 
     pub(super) fn add_result(&mut self, report: &CommandReport) {
         let files = self.files.remove(&report.number);
-        let Finished { outcome, obstacle, started, wall_time, .. } = &report.finished;
+        let FinishedJob { outcome, obstacle, started, wall_time, .. } = &report.finished;
         if !report.is_success() {
-            if matches!(outcome, Outcome::Exited(_) | Outcome::TimedOut) && obstacle.is_none() {
+            if matches!(outcome, CommandOutcome::Exited(_) | CommandOutcome::TimedOut)
+                && obstacle.is_none()
+            {
                 self.last_failure = self.last_failure.max(Some(*started + *wall_time));
             }
         } else if report.memory_stops > 0 {

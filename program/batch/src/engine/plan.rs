@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tripod_machine::ledger;
-use tripod_runner::Limits;
+use tripod_runner::RunnerLimits;
 
 use super::halt::Halt;
 use crate::Stop;
-use crate::input::Source;
+use crate::input::ArgumentSource;
 use crate::log::journal::RunLogDir;
 use crate::output::joblog::Joblog;
 use crate::output::{Hosts, OptionTemplates, ProgressMode};
@@ -18,8 +18,8 @@ use crate::tasks::file::Sources;
 
 /// How to run a batch.
 pub struct BatchPlan {
-    pub source: Source,
-    pub limits: Limits,
+    pub source: ArgumentSource,
+    pub limits: RunnerLimits,
     pub ledger: ledger::Settings,
     pub options: BatchOptions,
     pub log: Option<RunLogDir>,

@@ -5,23 +5,23 @@ use std::sync::Arc;
 
 use tripod_memory::MemoryManager;
 use tripod_runner::CommandError;
-use tripod_runner::Limits;
-use tripod_runner::command::{Outcome, Output, Stream};
+use tripod_runner::RunnerLimits;
+use tripod_runner::command::{CommandOutcome, Output, Stream};
 
 use super::StartError;
 use super::plan::{OutputTiming, Reporting};
 use crate::output::joblog::JoblogWriter;
 use crate::output::{
-    Capture, CommandReport, ConsoleWriter, Finished, JobResult, LiveOutput, Omission,
+    Capture, CommandReport, ConsoleWriter, FinishedJob, JobResult, LiveOutput, Omission,
     OmissionCause, PrintStyle, Printer, ReorderBuffer, Summary, results_dir,
 };
-use crate::tasks::{Job, Work};
+use crate::tasks::{BatchWork, Job};
 
 /// The maximum number of failures that the summary repeats.
 const FAILURES_LISTED_MAX: usize = 20;
 
 pub(super) struct Reporter<'a> {
-    work: &'a Work,
+    work: &'a BatchWork,
     pub(super) options: &'a Reporting,
     pub(super) pending: ReorderBuffer,
     pub(super) printer: Printer,
@@ -29,15 +29,15 @@ pub(super) struct Reporter<'a> {
     /// A line for each of the first failures.
     failures: Vec<String>,
     memory: MemoryManager,
-    limits: Limits,
+    limits: RunnerLimits,
 }
 
 impl<'a> Reporter<'a> {
     /// Starts the threads that write the results and the job log.
     pub(super) fn start(
-        work: &'a Work,
+        work: &'a BatchWork,
         options: &'a Reporting,
-        limits: Limits,
+        limits: RunnerLimits,
         memory: MemoryManager,
         stderr: &ConsoleWriter,
     ) -> Result<Self, StartError> {
@@ -103,9 +103,9 @@ impl<'a> Reporter<'a> {
     }
 
     /// A failure without output, for a job whose command could not be started or was lost.
-    pub(super) fn failure(&self, reason: String) -> Finished {
-        let outcome = Outcome::Error(CommandError::Given(reason));
-        Finished::without_a_run(Capture::new(self.memory.clone()), outcome)
+    pub(super) fn failure(&self, reason: String) -> FinishedJob {
+        let outcome = CommandOutcome::Error(CommandError::Given(reason));
+        FinishedJob::without_a_run(Capture::new(self.memory.clone()), outcome)
     }
 
     /// The heading to print above the output of a task; `None` in a quiet run, or if each line has a tag.
@@ -116,7 +116,7 @@ impl<'a> Reporter<'a> {
 
     /// Makes the report for a result that was saved in the log. Its files of `--results` are written again if they are
     /// gone or were replaced.
-    pub(super) fn saved_report(&self, job: &mut Job, mut finished: Finished) -> CommandReport {
+    pub(super) fn saved_report(&self, job: &mut Job, mut finished: FinishedJob) -> CommandReport {
         if let Some(results) =
             self.options.templates.results.as_ref().filter(|it| !it.has_job_slot())
         {
@@ -126,8 +126,9 @@ impl<'a> Reporter<'a> {
         CommandReport { is_saved: true, ..self.report(job, finished) }
     }
 
-    pub(super) fn report(&self, job: &Job, finished: Finished) -> CommandReport {
-        let has_failed = !finished.outcome.is_success() && finished.outcome != Outcome::Killed;
+    pub(super) fn report(&self, job: &Job, finished: FinishedJob) -> CommandReport {
+        let has_failed =
+            !finished.outcome.is_success() && finished.outcome != CommandOutcome::Killed;
         let tag = self.options.templates.tag(&job.values, job.number);
         CommandReport {
             tag: tag.map(|tag| tag.in_slot(finished.output.slot)),

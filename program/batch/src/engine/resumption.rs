@@ -6,10 +6,10 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use crate::log::identity::Difference;
-use crate::log::journal::{Counts, JobHistory, Journal, PreviousRun};
+use crate::log::journal::{JobHistory, Journal, PreviousRun, RunProgress};
 use crate::named_files::FileStamps;
 use crate::output::ConsoleWriter;
-use crate::tasks::{NamedTask, TaskRole, Work};
+use crate::tasks::{BatchWork, NamedTask, TaskRole};
 
 /// How many changed files or variables a warning lists by name.
 const NAMED_MAX: usize = 5;
@@ -17,11 +17,11 @@ const NAMED_MAX: usize = 5;
 const NOT_YET_ENDED: u64 = u64::MAX;
 
 pub(super) struct Resumption<'a> {
-    work: &'a Work,
+    work: &'a BatchWork,
     pub(super) previous_run: PreviousRun,
     journal: Journal,
     stderr: ConsoleWriter,
-    counts: Counts,
+    counts: RunProgress,
     /// For each task so far, the position in the log at which the task ended. The saved results of the task's dependents
     /// are valid only if they come after that position.
     task_ends: Vec<u64>,
@@ -39,7 +39,7 @@ pub(super) struct Resumption<'a> {
 
 impl<'a> Resumption<'a> {
     pub(super) fn new(
-        work: &'a Work,
+        work: &'a BatchWork,
         previous_run: PreviousRun,
         journal: Journal,
         stderr: ConsoleWriter,
@@ -49,7 +49,7 @@ impl<'a> Resumption<'a> {
             previous_run,
             journal,
             stderr,
-            counts: Counts::default(),
+            counts: RunProgress::default(),
             task_ends: Vec::new(),
             other_starts: Vec::new(),
             superseding_runs: BTreeSet::new(),
@@ -155,7 +155,7 @@ impl<'a> Resumption<'a> {
         if !has_ended {
             self.previous_run.count_rest(&mut counts);
         }
-        let Counts { done, failed, left } = counts;
+        let RunProgress { done, failed, left } = counts;
         let at_least = if has_ended { "" } else { "at least " };
         let unless =
             if self.has_unchecked { ", unless the files of a done task have changed" } else { "" };

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use tripod_os::process::{SIGNAL_PATIENCE, is_stop_request, patience_for_success, supervisor};
 use tripod_os::signal::SIGTERM;
-use tripod_runner::command::Outcome;
+use tripod_runner::command::CommandOutcome;
 
 use super::attempts::EndedAttempt;
-use crate::output::Finished;
+use crate::output::FinishedJob;
 
 #[derive(Default)]
 pub(super) struct SignalledResults {
@@ -45,7 +45,7 @@ impl SignalledResults {
         ended: EndedAttempt,
         had_terminal: bool,
     ) -> Option<EndedAttempt> {
-        let Ok(Finished { outcome, wall_time, remote, .. }) = &ended.result else {
+        let Ok(FinishedJob { outcome, wall_time, remote, .. }) = &ended.result else {
             return Some(ended);
         };
         let patience = if outcome.is_success() {
@@ -75,7 +75,7 @@ impl SignalledResults {
             && let Ok(finished) = &mut ended.result
             && (!finished.outcome.is_success() || supervisor::has_reached_both(SIGTERM))
         {
-            finished.outcome = Outcome::Killed;
+            finished.outcome = CommandOutcome::Killed;
         }
         Some(ended)
     }

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use tripod_runner::Limits;
+use tripod_runner::RunnerLimits;
 use tripod_runner::eta::{Eta, RemainingWork};
 use tripod_scheduler::adaptive::Forecast;
 use tripod_text::units::whole_ms;
 
 use super::executor::Executor;
-use crate::output::{Finished, ProgressSnapshot, Summary};
+use crate::output::{FinishedJob, ProgressSnapshot, Summary};
 use crate::tasks::Job;
 
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(super) struct Statistics {
     pub(super) counts: Summary,
     /// The forecast of a command that has already ended. It is used for commands that have no forecast of their own.
     pub(super) typical: Option<Forecast>,
-    limits: Limits,
+    limits: RunnerLimits,
     started: Instant,
     /// The total run time of the ended attempts.
     busy: Duration,
@@ -25,7 +25,7 @@ pub(super) struct Statistics {
 }
 
 impl Statistics {
-    pub(super) fn new(limits: Limits) -> Self {
+    pub(super) fn new(limits: RunnerLimits) -> Self {
         Self {
             counts: Summary::default(),
             typical: None,
@@ -36,7 +36,7 @@ impl Statistics {
         }
     }
 
-    pub(super) fn add_attempt(&mut self, finished: &Finished) {
+    pub(super) fn add_attempt(&mut self, finished: &FinishedJob) {
         self.busy += finished.ran();
         self.counts.memory_pauses += u64::from(finished.paused.is_some());
         self.largest_peak_bytes =

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_runner::Runner;
 
 use crate::log::journal::Journal;

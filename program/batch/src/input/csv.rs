@@ -13,7 +13,7 @@ pub struct Csv {
 
 /// A position within a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Field {
+pub(super) enum FieldPosition {
     Start,
     /// In text without quotes, where a quotation mark is an ordinary character, as in `3.5" disk`.
     Plain,
@@ -28,13 +28,15 @@ impl Csv {
     }
 
     /// The position after `byte`.
-    pub(super) fn step(self, field: Field, byte: u8) -> Field {
+    pub(super) fn step(self, field: FieldPosition, byte: u8) -> FieldPosition {
         match (field, byte) {
-            (Field::Quoted, b'"') => Field::Closed,
-            (Field::Quoted, _) | (Field::Start | Field::Closed, b'"') => Field::Quoted,
-            _ if byte == self.separator => Field::Start,
-            (Field::Start, b' ') if self.skips_blanks => Field::Start,
-            _ => Field::Plain,
+            (FieldPosition::Quoted, b'"') => FieldPosition::Closed,
+            (FieldPosition::Quoted, _) | (FieldPosition::Start | FieldPosition::Closed, b'"') => {
+                FieldPosition::Quoted
+            }
+            _ if byte == self.separator => FieldPosition::Start,
+            (FieldPosition::Start, b' ') if self.skips_blanks => FieldPosition::Start,
+            _ => FieldPosition::Plain,
         }
     }
 
@@ -42,14 +44,15 @@ impl Csv {
     pub(super) fn fields(self, record: &[u8]) -> Vec<OsString> {
         let mut fields = Vec::new();
         let mut text = Vec::new();
-        let mut field = Field::Start;
+        let mut field = FieldPosition::Start;
         for &byte in record {
             let next = self.step(field, byte);
             match (field, next) {
-                (_, Field::Start) if byte == self.separator => {
+                (_, FieldPosition::Start) if byte == self.separator => {
                     fields.push(OsString::from_vec(std::mem::take(&mut text)));
                 }
-                (_, Field::Plain) | (Field::Quoted | Field::Closed, Field::Quoted) => {
+                (_, FieldPosition::Plain)
+                | (FieldPosition::Quoted | FieldPosition::Closed, FieldPosition::Quoted) => {
                     text.push(byte);
                 }
                 _ => {}

@@ -12,8 +12,10 @@ use tripod_text::printable::one_line;
 
 use super::columns::Columns;
 use super::lines::{self, LineCleaner};
-use super::splitter::{End, Format, RECORD_BYTES_MAX, ReadError, Record, SplitError, Splitter};
-use super::text::{LineEnd, Text};
+use super::splitter::{
+    RECORD_BYTES_MAX, ReadError, Record, RecordEnd, SplitError, SplitFormat, Splitter,
+};
+use super::text::{InputText, LineEnd};
 use super::{ArgumentList, Input, remarks, table, words};
 
 /// Where a list of arguments comes from.
@@ -57,7 +59,7 @@ pub(super) enum List {
 
 /// A list that is read while commands run.
 pub(super) struct StreamedList {
-    text: Text,
+    text: InputText,
     splitter: Splitter,
     /// The file, for error messages.
     path: Option<PathBuf>,
@@ -131,12 +133,12 @@ impl StreamedList {
         let is_csv = matches!(input.columns, Some(Columns::Csv(_)));
         let unknown = LineEnd::Unknown { is_csv, is_quoted: false };
         let (format, line_end) = match input.items {
-            Items::Lines => (Format::ending_in(b'\n'), unknown),
-            Items::EndingIn(delimiter) => (Format::ending_in(delimiter), LineEnd::AsWritten),
+            Items::Lines => (SplitFormat::ending_in(b'\n'), unknown),
+            Items::EndingIn(delimiter) => (SplitFormat::ending_in(delimiter), LineEnd::AsWritten),
             Items::Words | Items::LinesOfWords => (words::FORMAT, unknown),
         };
         Self {
-            text: Text::new(Box::new(reader), input.items != Items::EndingIn(0), line_end),
+            text: InputText::new(Box::new(reader), input.items != Items::EndingIn(0), line_end),
             splitter: Splitter::new(format, RECORD_BYTES_MAX),
             path: None,
             is_terminal: false,
@@ -157,7 +159,7 @@ impl StreamedList {
     /// Reads the further lines, including the peeked ones, as rows with these `columns`.
     pub(super) fn set_table(&mut self, columns: Option<&Columns>, skips_blank_rows: bool) {
         let csv = if let Some(Columns::Csv(csv)) = columns { Some(*csv) } else { None };
-        self.splitter.set_format(Format::Delimited { delimiter: vec![b'\n'], csv });
+        self.splitter.set_format(SplitFormat::Delimited { delimiter: vec![b'\n'], csv });
         self.splitter.rewind(self.peeked.len());
         let lines = self.peeked.drain(..).flat_map(|line| line.into_iter().chain([b'\n']));
         self.text.unread(lines.collect());
@@ -218,16 +220,16 @@ impl StreamedList {
         &mut self,
         Record { text, end }: Record,
     ) -> Result<Option<OsString>, SplitError> {
-        let is_verbatim = self.items == Items::EndingIn(0) || end == End::Blank;
+        let is_verbatim = self.items == Items::EndingIn(0) || end == RecordEnd::Blank;
         let item = if is_verbatim { OsString::from_vec(text) } else { self.cleaner.clean(text) };
         Ok(match self.items {
             Items::Lines => self.argument_of_line(item),
             Items::EndingIn(0 | b'\n') | Items::Words => Some(item),
-            Items::EndingIn(_) if end == End::Input => lines::without_line_ends(item),
+            Items::EndingIn(_) if end == RecordEnd::Input => lines::without_line_ends(item),
             Items::EndingIn(_) => Some(item),
             Items::LinesOfWords => {
                 self.splitter.join(&mut self.words, &words::quoted(&item))?;
-                if end == End::Delimiter { self.take_words() } else { None }
+                if end == RecordEnd::Delimiter { self.take_words() } else { None }
             }
         })
     }

@@ -12,7 +12,7 @@ use std::{fmt, mem};
 use tripod_text::printable::one_line;
 use tripod_text::units::Size;
 
-use super::csv::{Csv, Field};
+use super::csv::{Csv, FieldPosition};
 
 #[cfg(any(test, fuzzing))]
 pub mod reference;
@@ -25,7 +25,7 @@ pub const RECORD_BYTES_MAX: usize = 16 << 20;
 
 /// How records are written.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Format {
+pub enum SplitFormat {
     /// Each record ends with `delimiter`, which is not empty. With `csv`, a quoted field may contain the delimiter.
     Delimited { delimiter: Vec<u8>, csv: Option<Csv> },
     /// Words as GNU xargs reads them. Quotes protect blanks, and a backslash protects any character; both are removed.
@@ -36,12 +36,12 @@ pub enum Format {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Record {
     pub text: Vec<u8>,
-    pub end: End,
+    pub end: RecordEnd,
 }
 
 /// What has ended a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum RecordEnd {
     /// The delimiter; for a word, the end of its line.
     Delimiter,
     /// A blank after a word.
@@ -54,7 +54,7 @@ pub enum End {
 
 /// A place in the input, counted from 1. It is an item if the delimiter is not a line end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum InputPosition {
     Line(u64),
     Item(u64),
 }
@@ -65,24 +65,24 @@ pub enum SplitError {
     #[error(
         "{place} is longer than {limit}; -0 or -d sets the end of an argument, and --pipe passes long data"
     )]
-    LongRecord { place: Place, limit: Size },
+    LongRecord { place: InputPosition, limit: Size },
     #[error("a word in {place} is longer than {limit}; --pipe passes long data")]
-    LongWord { place: Place, limit: Size },
+    LongWord { place: InputPosition, limit: Size },
     #[error("{place} is longer than {limit} for -L, with any lines that it continues")]
-    LongContinuation { place: Place, limit: Size },
+    LongContinuation { place: InputPosition, limit: Size },
     #[error(
         "a quoted field in {place} does not end within {limit}; quote a quotation mark by another one"
     )]
-    LongField { place: Place, limit: Size },
+    LongField { place: InputPosition, limit: Size },
     #[error("a quoted field in {place} does not end; quote a quotation mark by another one")]
-    UnclosedField { place: Place },
+    UnclosedField { place: InputPosition },
     /// Most likely the second quotation mark begins a field of its own, and the rows in between would be lost.
     #[error(
         "a quoted field in {place} ends in the middle of a field in {end}; quote a quotation mark by another one"
     )]
-    StrayQuote { place: Place, end: Place },
+    StrayQuote { place: InputPosition, end: InputPosition },
     #[error("{} is not closed in {place}; without --words, lines are arguments", char::from(*quote))]
-    UnclosedQuote { place: Place, quote: u8 },
+    UnclosedQuote { place: InputPosition, quote: u8 },
 }
 
 /// Why no record could be read.
@@ -96,7 +96,7 @@ pub enum ReadError {
 
 #[derive(Debug)]
 pub struct Splitter {
-    format: Format,
+    format: SplitFormat,
     bytes_max: usize,
     /// The number of the current line, or item.
     line: u64,
@@ -124,29 +124,29 @@ enum State {
     Over,
 }
 
-impl Format {
+impl SplitFormat {
     pub fn ending_in(delimiter: u8) -> Self {
         Self::Delimited { delimiter: vec![delimiter], csv: None }
     }
 
-    fn place(&self, number: u64) -> Place {
+    fn place(&self, number: u64) -> InputPosition {
         match self {
             Self::Delimited { delimiter, .. } if !matches!(&delimiter[..], b"\n" | b"\r\n") => {
-                Place::Item(number)
+                InputPosition::Item(number)
             }
-            _ => Place::Line(number),
+            _ => InputPosition::Line(number),
         }
     }
 }
 
 impl Splitter {
     /// Creates a splitter for records of up to `bytes_max` bytes, not counting their delimiter.
-    pub fn new(format: Format, bytes_max: usize) -> Self {
+    pub fn new(format: SplitFormat, bytes_max: usize) -> Self {
         Self { format, bytes_max, line: 1, first_line: 1, text: Vec::new(), state: State::Start }
     }
 
     /// Continues with another format. Only for use between records.
-    pub fn set_format(&mut self, format: Format) {
+    pub fn set_format(&mut self, format: SplitFormat) {
         self.format = format;
     }
 
@@ -182,8 +182,8 @@ impl Splitter {
         let mut len = 0;
         while len < bytes.len() {
             let (taken, end) = match self.format {
-                Format::Delimited { .. } => self.push_line(&bytes[len..])?,
-                Format::Words { splits_at_blanks } => {
+                SplitFormat::Delimited { .. } => self.push_line(&bytes[len..])?,
+                SplitFormat::Words { splits_at_blanks } => {
                     (1, self.push_word_byte(bytes[len], splits_at_blanks)?)
                 }
             };
@@ -210,24 +210,26 @@ impl Splitter {
     fn finish(&mut self) -> Result<Option<Record>, SplitError> {
         let has_record = match (&self.format, self.state) {
             (_, State::Start) if self.text.is_empty() => false,
-            (&Format::Delimited { csv, .. }, _) => match self.end_line(self.text.len(), csv)? {
-                None => true,
-                Some(line) => {
-                    return Err(SplitError::UnclosedField { place: self.format.place(line) });
+            (&SplitFormat::Delimited { csv, .. }, _) => {
+                match self.end_line(self.text.len(), csv)? {
+                    None => true,
+                    Some(line) => {
+                        return Err(SplitError::UnclosedField { place: self.format.place(line) });
+                    }
                 }
-            },
+            }
             // GNU xargs overlooks a quote that nothing follows.
             (_, State::InQuotes(_)) if self.text.is_empty() => false,
             (_, State::InQuotes(quote)) => return Err(self.unclosed(quote)),
             _ => true,
         };
         self.state = State::Over;
-        Ok(has_record.then(|| Record { text: mem::take(&mut self.text), end: End::Input }))
+        Ok(has_record.then(|| Record { text: mem::take(&mut self.text), end: RecordEnd::Input }))
     }
 
     /// Takes `bytes` up to the next one that may complete the delimiter.
-    fn push_line(&mut self, bytes: &[u8]) -> Result<(usize, Option<End>), SplitError> {
-        let Format::Delimited { ref delimiter, csv } = self.format else { unreachable!() };
+    fn push_line(&mut self, bytes: &[u8]) -> Result<(usize, Option<RecordEnd>), SplitError> {
+        let SplitFormat::Delimited { ref delimiter, csv } = self.format else { unreachable!() };
         let last = memchr::memchr(delimiter[delimiter.len() - 1], bytes);
         let taken = last.map_or(bytes.len(), |at| at + 1);
         self.text.extend_from_slice(&bytes[..taken]);
@@ -241,7 +243,7 @@ impl Splitter {
             return Ok((taken, None));
         }
         self.text.truncate(len);
-        Ok((taken, Some(End::Delimiter)))
+        Ok((taken, Some(RecordEnd::Delimiter)))
     }
 
     /// Ends the current line after `len` bytes of the text. If it ends within a quoted field, returns the number of the
@@ -262,15 +264,15 @@ impl Splitter {
     /// Follows the quotes through the `bytes` of the current line, and returns the first line of a field that stays open.
     fn open_field(&self, bytes: &[u8], csv: Csv) -> Result<Option<u64>, SplitError> {
         let (mut field, mut opened) = match self.state {
-            State::InField { line, .. } => (Field::Quoted, line),
-            _ if bytes.contains(&b'"') => (Field::Start, self.line),
+            State::InField { line, .. } => (FieldPosition::Quoted, line),
+            _ if bytes.contains(&b'"') => (FieldPosition::Start, self.line),
             _ => return Ok(None),
         };
         for &byte in bytes {
             let next = csv.step(field, byte);
             match (field, next) {
-                (Field::Start, Field::Quoted) => opened = self.line,
-                (Field::Closed, Field::Plain)
+                (FieldPosition::Start, FieldPosition::Quoted) => opened = self.line,
+                (FieldPosition::Closed, FieldPosition::Plain)
                     if opened < self.line && !byte.is_ascii_whitespace() =>
                 {
                     let [place, end] = [opened, self.line].map(|line| self.format.place(line));
@@ -280,7 +282,7 @@ impl Splitter {
             }
             field = next;
         }
-        Ok((field == Field::Quoted).then_some(opened))
+        Ok((field == FieldPosition::Quoted).then_some(opened))
     }
 
     /// Where the current line begins in the text.
@@ -292,7 +294,7 @@ impl Splitter {
         &mut self,
         byte: u8,
         splits_at_blanks: bool,
-    ) -> Result<Option<End>, SplitError> {
+    ) -> Result<Option<RecordEnd>, SplitError> {
         if self.state == State::Start {
             self.first_line = self.line;
         }
@@ -305,9 +307,11 @@ impl Splitter {
                 self.state = State::InWord { is_after_blank: false };
             }
             (State::InQuotes(_), _) => self.text.push(byte),
-            (State::InWord { is_after_blank: true }, b'\n') => end = Some(End::ContinuedLine),
-            (State::InWord { .. }, b'\n') => end = Some(End::Delimiter),
-            (State::InWord { .. }, _) if is_blank && splits_at_blanks => end = Some(End::Blank),
+            (State::InWord { is_after_blank: true }, b'\n') => end = Some(RecordEnd::ContinuedLine),
+            (State::InWord { .. }, b'\n') => end = Some(RecordEnd::Delimiter),
+            (State::InWord { .. }, _) if is_blank && splits_at_blanks => {
+                end = Some(RecordEnd::Blank)
+            }
             (State::Start | State::InWord { .. }, b'\'' | b'"') => {
                 self.state = State::InQuotes(byte)
             }
@@ -318,7 +322,7 @@ impl Splitter {
             }
         }
         if self.text.len() > self.bytes_max {
-            let place = Place::Line(self.first_line);
+            let place = InputPosition::Line(self.first_line);
             return Err(SplitError::LongWord { place, limit: self.limit() });
         }
         self.line += u64::from(byte == b'\n');
@@ -336,7 +340,7 @@ impl Splitter {
     }
 
     fn unclosed(&self, quote: u8) -> SplitError {
-        SplitError::UnclosedQuote { place: Place::Line(self.line), quote }
+        SplitError::UnclosedQuote { place: InputPosition::Line(self.line), quote }
     }
 
     fn limit(&self) -> Size {
@@ -344,7 +348,7 @@ impl Splitter {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for InputPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line(number) => write!(f, "line {number}"),

@@ -12,7 +12,7 @@ use super::utf16::{self, Utf16Reader};
 
 const UTF8_MARK: &[u8] = "\u{feff}".as_bytes();
 
-pub(super) struct Text {
+pub(super) struct InputText {
     reader: Box<dyn BufRead + Send>,
     /// Whether `reader` has ended. It must not be asked again, because a terminal reports its end only once.
     is_over: bool,
@@ -35,7 +35,7 @@ pub(super) enum LineEnd {
     Cr,
 }
 
-impl Text {
+impl InputText {
     pub(super) fn new(
         reader: Box<dyn BufRead + Send>,
         expects_mark: bool,
@@ -122,7 +122,7 @@ impl Text {
     }
 }
 
-impl BufRead for Text {
+impl BufRead for InputText {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while self.buffered().is_empty() && !self.is_over {
             self.buffer.clear();
@@ -146,7 +146,7 @@ impl BufRead for Text {
     }
 }
 
-impl Read for Text {
+impl Read for InputText {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let len = self.fill_buf()?.read(buffer)?;
         self.consume(len);

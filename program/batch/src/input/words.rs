@@ -4,9 +4,9 @@ use std::ffi::{OsStr, OsString};
 use std::iter;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
-use super::splitter::{Format, Splitter};
+use super::splitter::{SplitFormat, Splitter};
 
-pub(super) const FORMAT: Format = Format::Words { splits_at_blanks: true };
+pub(super) const FORMAT: SplitFormat = SplitFormat::Words { splits_at_blanks: true };
 
 /// Whether `line` has several words, and is not the name of a file.
 pub(super) fn has_several(line: &OsStr) -> bool {

@@ -13,7 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use tripod_fleet::client::WorkerRecord;
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_runner::partial_files::PartialFiles;
 
 use super::change::Change;
@@ -26,16 +26,16 @@ pub const VERSION: u32 = 2;
 
 /// A line of the log: an event and its time.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Line<'a> {
+pub struct LogLine<'a> {
     #[serde(flatten)]
-    pub event: Event<'a>,
+    pub event: LogEvent<'a>,
     /// Milliseconds since the start of the run, including the time between a stop and a resume.
     pub at_ms: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
-pub enum Event<'a> {
+pub enum LogEvent<'a> {
     Run(RunBegan),
     Queued(Queued<'a>),
     /// All arguments are queued.
@@ -46,8 +46,8 @@ pub enum Event<'a> {
         number: u64,
         paused_for: Option<Bound>,
     },
-    Ended(Ended<'a>),
-    Sample(Sample),
+    Ended(EndedEvent<'a>),
+    Sample(SampleEvent),
     Summary(Summary),
     Worker(WorkerRecord),
     /// The result of an ended command does not count, and a resumed run repeats the command. For example, its output is
@@ -174,7 +174,7 @@ pub struct Started {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Ended<'a> {
+pub struct EndedEvent<'a> {
     pub number: u64,
     pub attempt: u32,
     pub outcome: Cow<'a, str>,
@@ -218,7 +218,7 @@ pub struct Ended<'a> {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sample {
+pub struct SampleEvent {
     pub running: usize,
     pub waiting: usize,
     pub memory_used_bytes: u64,
@@ -299,10 +299,10 @@ fn decode(base64: &str) -> Option<OsString> {
 mod tests {
     use super::*;
 
-    fn check(event: Event<'_>, expected: serde_json::Value) {
-        let line = serde_json::to_string(&Line { event, at_ms: 7 }).unwrap();
+    fn check(event: LogEvent<'_>, expected: serde_json::Value) {
+        let line = serde_json::to_string(&LogLine { event, at_ms: 7 }).unwrap();
         assert_eq!(serde_json::from_str::<serde_json::Value>(&line).unwrap(), expected);
-        let read: Line<'_> = serde_json::from_str(&line).unwrap();
+        let read: LogLine<'_> = serde_json::from_str(&line).unwrap();
         assert_eq!(serde_json::to_string(&read).unwrap(), line, "it is read as it was written");
     }
 
@@ -310,7 +310,7 @@ mod tests {
     fn lines_have_the_documented_fields() {
         let words = ["gzip".into(), "{}".into()];
         check(
-            Event::Run(RunBegan::new(&words, 1, 1024, OsStr::new("/data"))),
+            LogEvent::Run(RunBegan::new(&words, 1, 1024, OsStr::new("/data"))),
             serde_json::json!({
                 "type": "run", "at_ms": 7, "v": 2, "started_unix_ms": 0, "command": ["gzip", "{}"],
                 "jobs": 1, "memory_budget_bytes": 1024, "directory": "/data", "has_names": false, "resumed": false,
@@ -319,14 +319,14 @@ mod tests {
         );
         let odd = OsString::from_vec(vec![b'a', 0xff]);
         check(
-            Event::Queued(Queued::new(3, &odd, OsStr::new("gzip a"))),
+            LogEvent::Queued(Queued::new(3, &odd, OsStr::new("gzip a"))),
             serde_json::json!({
                 "type": "queued", "at_ms": 7, "number": 3, "argument_base64": "Yf8=",
                 "command": "gzip a",
             }),
         );
         check(
-            Event::Started(Started {
+            LogEvent::Started(Started {
                 number: 3,
                 attempt: 1,
                 memory_reserved_bytes: 512,
@@ -353,6 +353,9 @@ mod tests {
     #[test]
     fn an_event_of_a_later_version_is_passed_over() {
         let line = r#"{"type":"paused","at_ms":1,"number":3}"#;
-        assert!(matches!(serde_json::from_str::<Line<'_>>(line).unwrap().event, Event::Unknown));
+        assert!(matches!(
+            serde_json::from_str::<LogLine<'_>>(line).unwrap().event,
+            LogEvent::Unknown
+        ));
     }
 }

@@ -14,29 +14,29 @@ use std::time::{Duration, SystemTime};
 
 use tokio::sync::Notify;
 use tripod_fleet::client::WorkerRecord;
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_memory::MemoryManager;
 use tripod_os::private::{self, PrivateFolder};
 use tripod_runner::command::Stream;
-use tripod_runner::{Limits, Start};
+use tripod_runner::{RunnerLimits, StartFacts};
 use tripod_scheduler::adaptive::Forecast;
 use tripod_text::units::{Elapsed, plural, unix_ms, whole_ms};
 
 use super::change::Change;
-use super::event::{Ended, Event, Outdated, Queued, RunBegan, Started};
+use super::event::{EndedEvent, LogEvent, Outdated, Queued, RunBegan, Started};
 use super::location::{self, JOBLOG, OUTPUT};
 use super::lock::TOUCH_EVERY;
 use super::output::KeptOutput;
 use crate::named_files::FileStamps;
 use crate::output::joblog::KnownRows;
 use crate::output::report::reason_with_hint;
-use crate::output::{CommandReport, ConsoleWriter, Finished, Skip, Summary, joblog};
+use crate::output::{CommandReport, ConsoleWriter, FinishedJob, Skip, Summary, joblog};
 use crate::template::Values;
 pub(crate) use log_dir::open_project_dir;
 pub use log_dir::{LogDirChoice, Resume, RunLogDir, RunLogDirError};
 use old_runs::Sizes;
 use output::ShortOutputs;
-pub use previous_run::{Counts, JobHistory, PreviousRun};
+pub use previous_run::{JobHistory, PreviousRun, RunProgress};
 use previous_run::{PastEvents, in_file};
 pub use writer::Sampler;
 use writer::{LogFiles, LogWriter};
@@ -126,7 +126,7 @@ impl Journal {
     pub fn start(
         log_dir: Option<RunLogDir>,
         naming: Naming,
-        limits: Limits,
+        limits: RunnerLimits,
         (memory, sampler): (MemoryManager, Sampler),
         stderr: &ConsoleWriter,
     ) -> Result<(Self, PreviousRun), JournalError> {
@@ -192,14 +192,14 @@ impl Journal {
         let queued = describe(entry);
         log.writer.add_with(|lines| {
             lines.unfinished += 1;
-            Event::Queued(queued)
+            LogEvent::Queued(queued)
         });
         JobHistory { entry, ..JobHistory::default() }
     }
 
     pub(crate) fn input_ended(&self) {
         let Some(log) = &self.log else { return };
-        log.writer.add(Event::InputEnded);
+        log.writer.add(LogEvent::InputEnded);
     }
 
     /// Records why a task is not up to date.
@@ -207,7 +207,7 @@ impl Journal {
         let Some(log) = &self.log else { return };
         let change_count = changes.len();
         changes.truncate(CHANGES_MAX);
-        log.writer.add(Event::Outdated(Outdated { number: entry, changes, change_count }));
+        log.writer.add(LogEvent::Outdated(Outdated { number: entry, changes, change_count }));
     }
 
     /// Records that a task does not have to run.
@@ -215,32 +215,32 @@ impl Journal {
         let Some(log) = &self.log else { return };
         log.writer.add_with(|lines| {
             lines.unfinished = lines.unfinished.saturating_sub(1);
-            Event::Skipped { number: entry, cause }
+            LogEvent::Skipped { number: entry, cause }
         });
     }
 
     /// Records that a service has passed its readiness check.
     pub fn ready(&self, entry: u64) {
         let Some(log) = &self.log else { return };
-        log.writer.add(Event::Ready { number: entry });
+        log.writer.add(LogEvent::Ready { number: entry });
     }
 
     pub fn worker(&self, record: WorkerRecord) {
         let Some(log) = &self.log else { return };
-        log.writer.add(Event::Worker(record));
+        log.writer.add(LogEvent::Worker(record));
     }
 
     /// Records that a command was paused or resumed.
     pub(crate) fn pause_changed(&self, number: u64, paused_for: Option<Bound>) {
         let Some(log) = &self.log else { return };
-        log.writer.add(Event::MemoryPause { number, paused_for });
+        log.writer.add(LogEvent::MemoryPause { number, paused_for });
     }
 
     /// Records the start of an attempt.
     pub fn started(
         &self,
         attempt: AttemptId,
-        start: Start,
+        start: StartFacts,
         expected: Option<Forecast>,
         worker: Option<&str>,
     ) {
@@ -261,12 +261,16 @@ impl Journal {
                 format!("{}, 95 % within {p95}", plural(runs as usize, "such command"))
             }),
         };
-        log.writer.add(Event::Started(started));
+        log.writer.add(LogEvent::Started(started));
     }
 
     /// Writes the output of an attempt to files of its own, if it is long, if the writer thread has fallen behind, or
     /// if the user has named the log directory. Other output is written with the final result.
-    pub(crate) async fn keep_output(&self, attempt: AttemptId, mut finished: Finished) -> Finished {
+    pub(crate) async fn keep_output(
+        &self,
+        attempt: AttemptId,
+        mut finished: FinishedJob,
+    ) -> FinishedJob {
         let Some(log) = &self.log else { return finished };
         let is_due = if log.log_dir.is_named() {
             log.resumed_ms.is_some() || attempt.number > 1 || !finished.output.is_empty()
@@ -294,9 +298,9 @@ impl Journal {
     }
 
     /// Records the end of an attempt of a command that will run again, in this run or after a resume.
-    pub fn ended(&self, attempt: AttemptId, finished: &Finished) {
+    pub fn ended(&self, attempt: AttemptId, finished: &FinishedJob) {
         let Some(log) = &self.log else { return };
-        log.writer.add(Event::Ended(log.ended(attempt, finished, false)));
+        log.writer.add(LogEvent::Ended(log.ended(attempt, finished, false)));
     }
 
     /// Adds a row to the job log. A saved result gets a row only if its row is missing from the file.
@@ -341,20 +345,20 @@ impl Journal {
             };
             let [out, err] = &mut lines.copies;
             (ended.stdout, ended.stderr) = (keep(out, Stream::Out), keep(err, Stream::Err));
-            Event::Ended(ended)
+            LogEvent::Ended(ended)
         });
     }
 
     /// Invalidates the final result of a command, so that a resumed run repeats it.
     pub(crate) fn retract(&self, entry: u64) {
         let Some(log) = &self.log else { return };
-        log.writer.add(Event::Lost { number: entry });
+        log.writer.add(LogEvent::Lost { number: entry });
     }
 
     /// Records the end of the run, and waits until everything is written.
     pub async fn finish(&self, summary: &Summary) {
         let Some(log) = &self.log else { return };
-        log.writer.close(Event::Summary(summary.clone())).await;
+        log.writer.close(LogEvent::Summary(summary.clone())).await;
         let remove = async {
             let Some(removed) = &log.removed else { return };
             removed.notified().await;
@@ -418,7 +422,7 @@ impl OpenLog {
         log_dir: RunLogDir,
         earlier: &PastEvents,
         has_names: bool,
-        limits: Limits,
+        limits: RunnerLimits,
         sampler: Sampler,
         stderr: &ConsoleWriter,
     ) -> io::Result<Self> {
@@ -433,7 +437,7 @@ impl OpenLog {
         let now_unix_ms = unix_ms(SystemTime::now());
         // The working directory may have been removed.
         let directory = std::env::current_dir().unwrap_or_default();
-        let Limits { jobs, budget_bytes, .. } = limits;
+        let RunnerLimits { jobs, budget_bytes, .. } = limits;
         let mut run = RunBegan::new(
             &log_dir.identity.command,
             jobs.get(),
@@ -451,10 +455,10 @@ impl OpenLog {
         // The clock may have been set back.
         let at_ms = now_unix_ms.saturating_sub(run.started_unix_ms);
         let at_ms = if is_resumed { at_ms.max(earlier.at_ms + 1) } else { 0 };
-        files.append(Event::Run(run), at_ms)?;
+        files.append(LogEvent::Run(run), at_ms)?;
         log_dir.announce();
         for number in &earlier.lost {
-            files.append(Event::Lost { number: *number }, at_ms)?;
+            files.append(LogEvent::Lost { number: *number }, at_ms)?;
         }
         let writer =
             LogWriter::start(files, log_dir.room()?, at_ms, earlier.unfinished(), sampler, stderr)?;
@@ -472,9 +476,14 @@ impl OpenLog {
         })
     }
 
-    fn ended(&self, attempt: AttemptId, finished: &Finished, is_final: bool) -> Ended<'static> {
+    fn ended(
+        &self,
+        attempt: AttemptId,
+        finished: &FinishedJob,
+        is_final: bool,
+    ) -> EndedEvent<'static> {
         let outcome = &finished.outcome;
-        Ended {
+        EndedEvent {
             number: attempt.entry,
             attempt: attempt.number,
             outcome: outcome.name().into(),

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
-use super::event::Line;
+use super::event::LogLine;
 
 /// How many damaged lines a message lists by number. The others are only counted.
 const NAMED_MAX: usize = 5;
@@ -28,12 +28,15 @@ impl EventLines {
     }
 
     /// The next event, and its offset in the file.
-    pub(crate) fn next(&mut self) -> io::Result<Option<(u64, Line<'static>)>> {
+    pub(crate) fn next(&mut self) -> io::Result<Option<(u64, LogLine<'static>)>> {
         self.next_with(&[""])
     }
 
     /// Like [`next`](Self::next), but quickly passes over the lines that contain none of the `texts`.
-    pub(crate) fn next_with(&mut self, texts: &[&str]) -> io::Result<Option<(u64, Line<'static>)>> {
+    pub(crate) fn next_with(
+        &mut self,
+        texts: &[&str],
+    ) -> io::Result<Option<(u64, LogLine<'static>)>> {
         loop {
             self.line.clear();
             self.reader.read_until(b'\n', &mut self.line)?;
@@ -56,7 +59,7 @@ impl EventLines {
 
     /// Returns the last event of the file if it lacks only its line feed. Call this after reading to the end. A resumed
     /// run cuts such a line off.
-    pub(crate) fn unterminated(&self) -> Option<Line<'static>> {
+    pub(crate) fn unterminated(&self) -> Option<LogLine<'static>> {
         serde_json::from_slice(&self.line).ok()
     }
 

@@ -6,18 +6,18 @@ use serde::Serialize;
 use tripod_fleet::client::{WorkerRecord, WorkerState};
 use tripod_fleet::frame::WorkerIdentity;
 
-use super::event::Ended;
+use super::event::EndedEvent;
 
 #[derive(Debug, Default)]
 pub struct Machines {
     pub by_name: BTreeMap<String, Machine>,
     /// The total capacity of the workers from each time on; `None` while the run is on one machine.
-    changes: Vec<(u64, Option<Capacity>)>,
-    connected: BTreeMap<WorkerIdentity, Capacity>,
+    changes: Vec<(u64, Option<MachineCapacity>)>,
+    connected: BTreeMap<WorkerIdentity, MachineCapacity>,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Capacity {
+pub struct MachineCapacity {
     pub workers: u64,
     pub jobs: u64,
     pub budget_bytes: u64,
@@ -61,10 +61,11 @@ impl Machines {
         let budget_bytes = memory_budget_bytes.unwrap_or(0);
         let mut now = self.at(u64::MAX).unwrap_or_default();
         if state == WorkerState::Arrived {
-            self.connected.extend(
-                processes.map(|identity| (identity, Capacity { workers: 1, jobs, budget_bytes })),
-            );
-            now = Capacity {
+            self.connected
+                .extend(processes.map(|identity| {
+                    (identity, MachineCapacity { workers: 1, jobs, budget_bytes })
+                }));
+            now = MachineCapacity {
                 workers: now.workers + 1,
                 jobs: now.jobs + jobs,
                 budget_bytes: now.budget_bytes + budget_bytes,
@@ -75,7 +76,7 @@ impl Machines {
         } else {
             let gone =
                 processes.and_then(|identity| self.connected.remove(&identity)).unwrap_or_default();
-            now = Capacity {
+            now = MachineCapacity {
                 workers: now.workers - gone.workers,
                 jobs: now.jobs - gone.jobs,
                 budget_bytes: now.budget_bytes - gone.budget_bytes,
@@ -91,7 +92,7 @@ impl Machines {
         self.changes.push((begun.map_or(now_ms, |(at_ms, _)| at_ms), Some(now)));
     }
 
-    pub(super) fn count(&mut self, ended: &Ended<'_>) {
+    pub(super) fn count(&mut self, ended: &EndedEvent<'_>) {
         let Some(machine) = ended.worker.as_ref().and_then(|name| self.by_name.get_mut(name))
         else {
             return;
@@ -101,13 +102,13 @@ impl Machines {
         machine.failed += u64::from(ended.outcome != "succeeded" && ended.outcome != "killed");
     }
 
-    pub fn at(&self, ms: u64) -> Option<Capacity> {
+    pub fn at(&self, ms: u64) -> Option<MachineCapacity> {
         self.changes[..self.changes.partition_point(|(at_ms, _)| *at_ms <= ms)].last()?.1
     }
 
     /// The capacity at the time when the workers offered the most jobs; `None` if the run did not use workers since its
     /// last start.
-    pub(super) fn peak(&self) -> Option<Capacity> {
+    pub(super) fn peak(&self) -> Option<MachineCapacity> {
         self.at(u64::MAX)?;
         self.changes
             .iter()

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::event::Ended;
+use super::event::EndedEvent;
 use super::location;
 use crate::output::Section;
 
@@ -36,7 +36,7 @@ pub enum Outputs {
 
 impl Outputs {
     /// The outputs that an `ended` event describes, in a log of this `version`.
-    pub fn of(ended: &Ended<'_>, version: u32) -> Self {
+    pub fn of(ended: &EndedEvent<'_>, version: u32) -> Self {
         if version < SINCE { Self::Files } else { Self::Known([ended.stdout, ended.stderr]) }
     }
 

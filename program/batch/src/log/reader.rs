@@ -13,11 +13,13 @@ use std::path::{self, Path, PathBuf};
 use std::time::SystemTime;
 
 use serde::Serialize;
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_text::console::say;
 use tripod_text::units::unix_ms;
 
-use super::event::{Ended, Event, Line, Outdated, Sample, Started, TaskFlags, VERSION};
+use super::event::{
+    EndedEvent, LogEvent, LogLine, Outdated, SampleEvent, Started, TaskFlags, VERSION,
+};
 use super::lanes;
 use super::lines::EventLines;
 use super::location::EVENTS;
@@ -47,7 +49,7 @@ pub struct RunLog {
     /// The attempts of the commands in `commands`, in the order in which they started.
     pub attempts: Vec<LoggedAttempt>,
     /// Samples with their times in milliseconds; each is valid until the next.
-    pub memory: Vec<(u64, Sample)>,
+    pub memory: Vec<(u64, SampleEvent)>,
     /// The summary of the run; `None` if the run was killed or is still running.
     pub summary: Option<Summary>,
     pub end_ms: u64,
@@ -211,7 +213,7 @@ impl RunLog {
             lines.next().map_err(failed)?.map(|(_, line)| line).or_else(|| lines.unterminated())
         {
             match line.event {
-                Event::Run(run) if run.v > VERSION => {
+                LogEvent::Run(run) if run.v > VERSION => {
                     return Err(LogError::Version { path: events, version: run.v });
                 }
                 _ => reader.take(line),
@@ -273,7 +275,7 @@ pub fn find_command(
 ) -> Option<(u64, String)> {
     let mut lines = EventLines::new(File::open(directory.join(EVENTS)).ok()?);
     loop {
-        if let Event::Queued(queued) = lines.next_with(&["\"queued\""]).ok()??.1.event
+        if let LogEvent::Queued(queued) = lines.next_with(&["\"queued\""]).ok()??.1.event
             && is_wanted(queued.number, &lossy(&queued.argument().unwrap_or_default()))
         {
             return Some((queued.number, lossy(&queued.command().unwrap_or_default())));
@@ -298,15 +300,15 @@ struct EventReader {
 }
 
 impl EventReader {
-    fn take(&mut self, line: Line<'_>) {
-        if let Event::Run(_) = line.event {
+    fn take(&mut self, line: LogLine<'_>) {
+        if let LogEvent::Run(_) = line.event {
             self.close_running();
             self.pauses_ms = line.at_ms.saturating_sub(self.log.end_ms);
         }
         let now_ms = line.at_ms.saturating_sub(self.pauses_ms);
         self.log.end_ms = self.log.end_ms.max(now_ms);
         match line.event {
-            Event::Run(run) => {
+            LogEvent::Run(run) => {
                 let first = self.log.periods.first();
                 let run_unix_ms = first.map_or(run.started_unix_ms, |first| first.start_unix_ms);
                 let start_unix_ms = run_unix_ms + line.at_ms;
@@ -319,7 +321,7 @@ impl EventReader {
                 self.log.template = run.words().unwrap_or_default().iter().map(lossy).collect();
                 self.log.summary = None;
             }
-            Event::Queued(queued) => {
+            LogEvent::Queued(queued) => {
                 self.log.timeline.read_ms = now_ms;
                 let mark = self.log.timeline.command(queued.number);
                 (mark.ready_ms, mark.is_ready, mark.is_service) =
@@ -335,30 +337,30 @@ impl EventReader {
                     ..LoggedCommand::default()
                 };
             }
-            Event::Started(started) => self.start(now_ms, started),
-            Event::MemoryPause { number, paused_for } => {
+            LogEvent::Started(started) => self.start(now_ms, started),
+            LogEvent::MemoryPause { number, paused_for } => {
                 self.change_pause(number, now_ms, paused_for)
             }
-            Event::Ended(ended) => self.end(now_ms, ended),
-            Event::Worker(record) => self.log.machines.add(now_ms, record),
-            Event::Sample(sample) => self.log.memory.push((now_ms, sample)),
-            Event::Summary(summary) => self.log.summary = Some(summary),
-            Event::Outdated(outdated) => {
+            LogEvent::Ended(ended) => self.end(now_ms, ended),
+            LogEvent::Worker(record) => self.log.machines.add(now_ms, record),
+            LogEvent::Sample(sample) => self.log.memory.push((now_ms, sample)),
+            LogEvent::Summary(summary) => self.log.summary = Some(summary),
+            LogEvent::Outdated(outdated) => {
                 self.log.timeline.command(outdated.number).is_skipped = false;
                 let Some(command) = self.command(outdated.number) else { return };
                 (command.outdated, command.skip) = (outdated, None);
             }
-            Event::Skipped { number, cause } => {
+            LogEvent::Skipped { number, cause } => {
                 self.log.timeline.command(number).is_skipped = true;
                 let Some(command) = self.command(number) else { return };
                 (command.skip, command.end_ms) = (Some(cause), now_ms);
                 command.outdated = Outdated::default();
             }
-            Event::Ready { number } => {
+            LogEvent::Ready { number } => {
                 let Some(command) = self.command(number) else { return };
                 command.serving_ms = Some(now_ms);
             }
-            Event::InputEnded | Event::Lost { .. } | Event::Unknown => {}
+            LogEvent::InputEnded | LogEvent::Lost { .. } | LogEvent::Unknown => {}
         }
     }
 
@@ -404,7 +406,7 @@ impl EventReader {
         });
     }
 
-    fn end(&mut self, now_ms: u64, ended: Ended<'_>) {
+    fn end(&mut self, now_ms: u64, ended: EndedEvent<'_>) {
         // A command that could not be started has an `ended` event without a `started` event, so add the start.
         if !self.running.contains_key(&ended.number) {
             let started = Started { number: ended.number, ..Started::default() };

@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use serde::Serialize;
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::bankers_algorithm::Bound;
 
-use super::event::Ended;
+use super::event::EndedEvent;
 
 /// A lower bound for the bytes that one command or attempt takes in the log.
 const EVENT_BYTES_MIN: u64 = 64;
@@ -82,7 +82,7 @@ pub enum AttemptEnd {
 }
 
 impl AttemptEnd {
-    pub(super) fn of(ended: &Ended<'_>) -> Self {
+    pub(super) fn of(ended: &EndedEvent<'_>) -> Self {
         match (&*ended.outcome, ended.is_final) {
             ("succeeded", _) => Self::Succeeded,
             ("killed", _) => Self::Unfinished,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tripod_memory::{Buffer, MemoryManager};
 use tripod_os::private;
-use tripod_runner::command::{self, Outcome, Output, Stream};
+use tripod_runner::command::{self, CommandOutcome, Output, Stream};
 use tripod_runner::gate::Gate;
 
 use super::console_writer::LineTracker;
@@ -26,7 +26,7 @@ const FIRST_BUFFER_BYTES: usize = 4 << 10;
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// A command that has ended, with its output.
-pub type Finished = command::Finished<Capture>;
+pub type FinishedJob = command::FinishedCommand<Capture>;
 
 /// The output of a command.
 #[derive(Debug)]
@@ -185,7 +185,7 @@ impl Output for Capture {
         }
     }
 
-    fn ended(&mut self, outcome: &Outcome) {
+    fn ended(&mut self, outcome: &CommandOutcome) {
         if let Some(live) = &mut self.live {
             live.finish();
         }

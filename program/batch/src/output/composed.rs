@@ -8,10 +8,10 @@ use std::io;
 use std::path::PathBuf;
 
 use tripod_fleet::client::OpenInput;
-use tripod_runner::command::{Outcome, Program, Starter};
+use tripod_runner::command::{CommandOutcome, Program, Starter};
 use tripod_runner::partial_files::PartialFiles;
 
-use super::capture::Finished;
+use super::capture::FinishedJob;
 use super::console_writer::ConsoleWriter;
 use super::live::Tag;
 use crate::Stop;
@@ -59,10 +59,10 @@ pub trait ComposedCommand: Starter {
     fn may_have_printed(&self) -> bool;
 
     /// Completes the result of an attempt with the output that went to files.
-    fn collect(&self, _finished: &mut Finished) {}
+    fn collect(&self, _finished: &mut FinishedJob) {}
 
     /// Counts the final result, and returns how to stop the run if this result ends it.
-    fn concluded(&self, outcome: &Outcome) -> Option<Stop>;
+    fn concluded(&self, outcome: &CommandOutcome) -> Option<Stop>;
 
     /// Prints the final result, on a thread that may block. `budget_bytes` is needed to explain a kill for memory.
     ///
@@ -70,7 +70,7 @@ pub trait ComposedCommand: Starter {
     /// If something cannot be written, which ends the run.
     fn print(
         &self,
-        finished: &Finished,
+        finished: &FinishedJob,
         budget_bytes: u64,
         console: &ConsoleWriter,
     ) -> io::Result<()>;

@@ -8,16 +8,16 @@ use tripod_runner::command::with_slot;
 
 use super::live::Tag;
 use super::results_dir::ResultsDir;
-use crate::template::{Syntax, TemplateError, Text, Values};
+use crate::template::{NameTemplate, Syntax, TemplateError, Values};
 
 #[derive(Debug, Default)]
 pub struct OptionTemplates {
-    tag: Option<Text>,
-    directory: Option<Text>,
+    tag: Option<NameTemplate>,
+    directory: Option<NameTemplate>,
     pub results: Option<ResultsDir>,
     /// The files that are sent to a worker with a command. `returned` has the files that come back.
-    pub sent: Vec<Text>,
-    pub returned: Vec<Text>,
+    pub sent: Vec<NameTemplate>,
+    pub returned: Vec<NameTemplate>,
     /// The files that all commands on a worker get.
     pub common: Vec<PathBuf>,
 }
@@ -38,7 +38,7 @@ impl OptionTemplates {
         results: Option<&Path>,
         syntax: &Syntax,
     ) -> Result<Self, TemplateError> {
-        let parse = |text: &OsStr| Text::parse(text, syntax);
+        let parse = |text: &OsStr| NameTemplate::parse(text, syntax);
         let tag = tag.map(|tag| match tag {
             TagOption::Text(text) => unescaped(text),
             // Blocks of standard input have no argument.
@@ -56,7 +56,7 @@ impl OptionTemplates {
 
     /// Whether a tag or the name of a result has `{%}`.
     pub fn shows_job_slot(&self) -> bool {
-        self.tag.as_ref().is_some_and(Text::has_job_slot)
+        self.tag.as_ref().is_some_and(NameTemplate::has_job_slot)
             || self.results.as_ref().is_some_and(ResultsDir::has_job_slot)
     }
 

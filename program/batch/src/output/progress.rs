@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use console::truncate_str;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_os::files;
 use tripod_runner::eta::Eta;
 use tripod_runner::monitor::Shortage;

@@ -13,11 +13,11 @@ use base64::engine::general_purpose::STANDARD;
 use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
 use tripod_runner::CommandError;
-use tripod_runner::command::{Outcome, Stream};
+use tripod_runner::command::{CommandOutcome, Stream};
 use tripod_text::printable::{label, one_line};
 use tripod_text::units::{unix_ms, whole_ms};
 
-use super::capture::{CapturedStream, Finished};
+use super::capture::{CapturedStream, FinishedJob};
 use super::composed::ComposedCommand;
 use super::live::Tag;
 use super::omission::{Omission, OmissionCause};
@@ -50,7 +50,7 @@ pub struct CommandReport {
     /// Whether an attempt had written files when it was killed for memory, and the command then ran again.
     pub(crate) repeats_writes: bool,
     pub budget_bytes: u64,
-    pub finished: Finished,
+    pub finished: FinishedJob,
     /// The tag that begins each line of the command's output.
     pub tag: Option<Tag>,
     /// The name that is printed above the command's output.
@@ -107,7 +107,7 @@ impl CommandReport {
 
     /// Whether the command was killed because the run was stopped, and so is not to blame for its end.
     pub(crate) fn is_unfinished(&self) -> bool {
-        self.finished.outcome == Outcome::Killed && !self.is_failure_allowed
+        self.finished.outcome == CommandOutcome::Killed && !self.is_failure_allowed
     }
 
     /// The line that reports a failure, such as `#3 failed (exit code 1): gzip -9 'a b'`. A task has its name instead of
@@ -241,16 +241,16 @@ fn for_each_base64(
 }
 
 /// Why a command has not succeeded, followed by the option that would help, if there is one.
-pub fn reason_with_hint(finished: &Finished, budget_bytes: u64) -> String {
+pub fn reason_with_hint(finished: &FinishedJob, budget_bytes: u64) -> String {
     let hint = match &finished.outcome {
         _ if finished.obstacle.is_some() => "",
-        Outcome::OutOfMemory if finished.remote.is_some() => "; it needs a larger worker",
+        CommandOutcome::OutOfMemory if finished.remote.is_some() => "; it needs a larger worker",
         _ if finished.lacks_budget() => "; raise --mem",
         _ if finished.has_failed_after_pause() => {
             "; a --task-mem that no command exceeds avoids pauses"
         }
-        Outcome::Error(CommandError::NulByte) => "; separate arguments by NUL with -0",
-        Outcome::Error(CommandError::WantedTerminal) => {
+        CommandOutcome::Error(CommandError::NulByte) => "; separate arguments by NUL with -0",
+        CommandOutcome::Error(CommandError::WantedTerminal) => {
             "; --tty lets one command at a time do that, and options such as `ssh -o BatchMode=yes` or `sudo -n` prevent it"
         }
         _ => "",
@@ -269,13 +269,13 @@ mod tests {
     use super::super::{Capture, Summary};
     use super::*;
 
-    fn report(out: &[u8], outcome: Outcome) -> CommandReport {
+    fn report(out: &[u8], outcome: CommandOutcome) -> CommandReport {
         let memory = MemoryManager::builder().build().unwrap();
         let mut output = Capture::new(memory);
         for chunk in out.chunks(4095) {
             output.append(Stream::Out, chunk).unwrap();
         }
-        let finished = Finished {
+        let finished = FinishedJob {
             remote: None,
             outcome,
             output,
@@ -322,7 +322,7 @@ mod tests {
 
     #[test]
     fn a_record_has_every_documented_field() {
-        let record = json(&report(b"out\n", Outcome::Exited(ExitStatus::Code(0))));
+        let record = json(&report(b"out\n", CommandOutcome::Exited(ExitStatus::Code(0))));
         let expected = serde_json::json!({
             "v": 1, "type": "command", "number": 3, "argument": "a b", "outcome": "succeeded",
             "exit_code": 0, "signal": null, "attempts": 2, "memory_stops": 1,
@@ -336,14 +336,14 @@ mod tests {
     #[test]
     fn output_of_any_size_keeps_its_text_across_pieces() {
         let text = "zwölf Boxkämpfer \u{1f94a} \"quoted\" \\ \t".repeat(60_000);
-        let record = json(&report(text.as_bytes(), Outcome::Exited(ExitStatus::Code(0))));
+        let record = json(&report(text.as_bytes(), CommandOutcome::Exited(ExitStatus::Code(0))));
         assert_eq!(record["stdout"].as_str().unwrap(), text);
     }
 
     #[test]
     fn output_that_is_no_text_is_base64() {
         for bytes in [&b"\xff\xfe\x00\x01"[..], b"cut character \xe2\x82", &[0x80; 10_000]] {
-            let record = json(&report(bytes, Outcome::Exited(ExitStatus::Signal(9))));
+            let record = json(&report(bytes, CommandOutcome::Exited(ExitStatus::Signal(9))));
             let encoded = record["stdout_base64"].as_str().unwrap();
             assert_eq!(STANDARD.decode(encoded).unwrap(), bytes);
             assert!(record.get("stdout").is_none());
@@ -354,9 +354,9 @@ mod tests {
 
     #[test]
     fn a_failure_is_one_line_with_the_reason() {
-        let line = report(b"", Outcome::Exited(ExitStatus::Code(2))).failure_line();
+        let line = report(b"", CommandOutcome::Exited(ExitStatus::Code(2))).failure_line();
         assert_eq!(line, "#3 failed (exit code 2, 2 attempts): gzip 'a b'");
-        let mut too_large = report(b"", Outcome::OutOfMemory);
+        let mut too_large = report(b"", CommandOutcome::OutOfMemory);
         too_large.finished.memory_peak_bytes = Some(2 << 30);
         let line = too_large.failure_line();
         assert!(line.contains("more than the whole budget of 1 GiB"), "{line}");
@@ -365,7 +365,7 @@ mod tests {
     #[test]
     fn a_command_that_was_stopped_with_its_run_is_not_called_failed() {
         assert_eq!(
-            report(b"", Outcome::Killed).failure_line(),
+            report(b"", CommandOutcome::Killed).failure_line(),
             "#3 did not finish (killed when the run was stopped, 2 attempts): gzip 'a b'"
         );
     }

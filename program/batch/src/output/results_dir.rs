@@ -7,16 +7,16 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use tripod_runner::CommandError;
-use tripod_runner::command::{Outcome, Stream, with_slot};
+use tripod_runner::command::{CommandOutcome, Stream, with_slot};
 
-use super::capture::Finished;
+use super::capture::FinishedJob;
 use crate::named_files::FileStamps;
-use crate::template::{Text, Values};
+use crate::template::{NameTemplate, Values};
 
 /// The directory, or the pattern for file names, that `--results` has given.
 #[derive(Debug, Clone)]
 pub struct ResultsDir {
-    path: Text,
+    path: NameTemplate,
     /// The names of the columns. Without them, the directories are called 1, 2 and so on.
     names: Vec<Vec<u8>>,
 }
@@ -39,7 +39,7 @@ pub fn create_file(path: &Path) -> io::Result<File> {
 }
 
 impl ResultsDir {
-    pub fn new(path: Text, names: Vec<Vec<u8>>) -> Self {
+    pub fn new(path: NameTemplate, names: Vec<Vec<u8>>) -> Self {
         Self { path, names }
     }
 
@@ -61,7 +61,7 @@ impl ResultsDir {
 }
 
 /// Writes the output of command `number`, which has ended. If that is impossible, the command counts as failed.
-pub fn write(files: &ResultFiles, number: u64, mut finished: Finished) -> Finished {
+pub fn write(files: &ResultFiles, number: u64, mut finished: FinishedJob) -> FinishedJob {
     let [out, err, seq] = files;
     let copy = |path, stream| {
         let copied =
@@ -72,7 +72,7 @@ pub fn write(files: &ResultFiles, number: u64, mut finished: Finished) -> Finish
     let copied = copy(out, Stream::Out).and_then(|()| copy(err, Stream::Err));
     if let Err((path, error)) = copied.and_then(write_number) {
         let text = format!("its output could not be written to {}: {error}", path.display());
-        finished.outcome = Outcome::Error(CommandError::Given(text));
+        finished.outcome = CommandOutcome::Error(CommandError::Given(text));
     }
     finished
 }
@@ -82,9 +82,9 @@ pub fn write(files: &ResultFiles, number: u64, mut finished: Finished) -> Finish
 pub fn restore(
     files: &ResultFiles,
     number: u64,
-    finished: Finished,
+    finished: FinishedJob,
     stamps: &mut FileStamps,
-) -> Finished {
+) -> FinishedJob {
     let [out, _, seq] = files;
     let is_replaced = stamps.take(seq).changes().next().is_some() && seq.exists();
     if out.exists() && !is_replaced {
@@ -118,8 +118,8 @@ mod tests {
     use crate::template::Syntax;
 
     fn out(path: &str, values: &[&str], names: &[&str]) -> PathBuf {
-        let path =
-            Text::parse(path.as_ref(), &Syntax { count: None, ..Syntax::default() }).unwrap();
+        let path = NameTemplate::parse(path.as_ref(), &Syntax { count: None, ..Syntax::default() })
+            .unwrap();
         let names = names.iter().map(|name| name.as_bytes().to_vec()).collect();
         let values = Values::new(values.iter().map(OsString::from)).unwrap();
         ResultsDir::new(path, names).files(&values, 7, None)[0].clone()

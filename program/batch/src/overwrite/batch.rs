@@ -14,7 +14,7 @@ use tripod_text::console::say;
 use tripod_text::failure::Failure;
 
 use super::{FileId, OverwriteError, ProtectedFiles, start_of};
-use crate::input::{Argument, ListOrigin, ListSpec, Source};
+use crate::input::{Argument, ArgumentSource, ListOrigin, ListSpec};
 use crate::log::location;
 use crate::named_files::paths_in;
 use crate::output::OptionTemplates;
@@ -83,7 +83,7 @@ impl BatchFiles {
     pub fn check_first_arguments(
         &mut self,
         joblog: Option<&Joblog>,
-        source: &mut Source,
+        source: &mut ArgumentSource,
     ) -> Result<(), Failure> {
         let is_other_file = |path: &&Path| path.is_file() && !is_table(&start_of(path, ROW_BYTES));
         let Some(path) = joblog.and_then(Joblog::path).filter(is_other_file) else { return Ok(()) };
@@ -104,10 +104,10 @@ impl BatchFiles {
     /// Makes `source` end with an error before a command whose `--results` or `--return` is refused.
     pub fn guard(
         mut self,
-        source: Source,
+        source: ArgumentSource,
         template: Template,
         templates: &OptionTemplates,
-    ) -> Source {
+    ) -> ArgumentSource {
         let results = templates.results.clone();
         let returned = templates.returned.clone();
         if results.is_none() && returned.is_empty() {

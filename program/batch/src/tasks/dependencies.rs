@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::job::Job;
 use super::positions::Positions;
-use super::step::{Effect, Step, Steps};
+use super::step::{EffectOnDependents, JobStep, JobSteps};
 use super::work::{NamedTask, TaskRole, index_of};
 
 #[derive(Debug)]
@@ -65,23 +65,23 @@ impl Dependencies {
 
     /// Holds a job until its dependencies have ended, or releases it at once if it waits for none. All jobs must be added
     /// before the first one ends.
-    pub(crate) fn add(&mut self, job: Job, steps: &mut Steps) {
+    pub(crate) fn add(&mut self, job: Job, steps: &mut JobSteps) {
         match self.nodes.get(index_of(job.number)) {
             Some(node) if node.missing > 0 => drop(self.held.insert(job.number, job)),
-            _ => steps.push_back(Step::Release(job)),
+            _ => steps.push_back(JobStep::Release(job)),
         }
     }
 
     /// Counts a service that could start now as done for its dependents, and releases the dependents that wait for nothing
     /// else. With `has_changed`, their saved results are discarded.
-    pub(crate) fn offer(&mut self, service: u64, has_changed: bool, steps: &mut Steps) {
+    pub(crate) fn offer(&mut self, service: u64, has_changed: bool, steps: &mut JobSteps) {
         for dependent in self.nodes[index_of(service)].dependents.clone().numbers() {
             self.count_down(dependent, has_changed, steps);
         }
     }
 
     /// Records the end of a job, and adds steps that release or omit the jobs that waited for it.
-    pub(crate) fn ended(&mut self, number: u64, effect: Effect, steps: &mut Steps) {
+    pub(crate) fn ended(&mut self, number: u64, effect: EffectOnDependents, steps: &mut JobSteps) {
         let Some(node) = self.nodes.get_mut(index_of(number)) else { return };
         let is_service = node.is_service;
         let is_always = node.is_always;
@@ -89,16 +89,18 @@ impl Dependencies {
         for dependent in std::mem::take(&mut node.dependents).numbers() {
             match effect {
                 _ if is_always => self.count_down(dependent, false, steps),
-                Effect::Unblocks { .. } if is_service => {}
-                Effect::Unblocks { has_run } => self.count_down(dependent, has_run, steps),
-                Effect::Blocks(cause) => {
-                    steps.extend(self.held.remove(&dependent).map(|job| Step::Omit(job, cause)));
+                EffectOnDependents::Unblocks { .. } if is_service => {}
+                EffectOnDependents::Unblocks { has_run } => {
+                    self.count_down(dependent, has_run, steps)
+                }
+                EffectOnDependents::Blocks(cause) => {
+                    steps.extend(self.held.remove(&dependent).map(|job| JobStep::Omit(job, cause)));
                 }
             }
         }
     }
 
-    fn count_down(&mut self, number: u64, is_stale: bool, steps: &mut Steps) {
+    fn count_down(&mut self, number: u64, is_stale: bool, steps: &mut JobSteps) {
         let node = &mut self.nodes[index_of(number)];
         node.missing -= 1;
         node.is_stale |= is_stale;
@@ -108,7 +110,7 @@ impl Dependencies {
             if node.is_stale {
                 job.discard_history();
             }
-            steps.push_back(Step::Release(job));
+            steps.push_back(JobStep::Release(job));
         }
     }
 
@@ -117,7 +119,7 @@ impl Dependencies {
         self.open == 0 && !self.is_in_cleanup && !self.held.is_empty()
     }
 
-    pub(crate) fn begin_cleanup(&mut self, steps: &mut Steps) {
+    pub(crate) fn begin_cleanup(&mut self, steps: &mut JobSteps) {
         self.is_in_cleanup = true;
         let is_always = |number: &u64| self.nodes[index_of(*number)].is_always;
         for number in self.held.keys().copied().filter(is_always).collect::<Vec<_>>() {

@@ -8,9 +8,9 @@ use std::collections::HashSet;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use tripod_machine::estimates::Kind;
+use tripod_machine::estimates::CommandKind;
 use tripod_machine::ledger;
-use tripod_runner::Limits;
+use tripod_runner::RunnerLimits;
 
 use super::freshness::{RecordStore, TrackedTask, Tracking};
 use super::work::{CommandOptions, NamedTask, Wording};
@@ -54,7 +54,7 @@ impl TaskList {
         file: &TaskFile,
         vars: &[(String, String)],
         defaults: CommandOptions,
-        limits: Limits,
+        limits: RunnerLimits,
         ledger: &ledger::Settings,
     ) -> Result<Self, TaskFileError> {
         let invalid = |problems| TaskFileError::invalid(&file.shown(), problems);
@@ -127,7 +127,7 @@ impl TaskList {
             let Wording { script, variables } = task.wording(&self.preamble);
             let new = NamedTask {
                 name: task.name.clone(),
-                kind: Kind::of(&[OsString::from(&task.name), script.clone()]),
+                kind: CommandKind::of(&[OsString::from(&task.name), script.clone()]),
                 script,
                 earlier_wordings: task.earlier_wordings(&self.preamble),
                 variables,

@@ -19,7 +19,7 @@ use tripod_text::printable::one_line;
 
 use super::positions::Positions;
 use crate::log::change::{Change, ChangeKind};
-use digest::Snapshot;
+use digest::FileStates;
 use file_set::Unreadable;
 pub(crate) use file_set::{FileSet, PatternError};
 pub use record::RecordStore;
@@ -99,8 +99,8 @@ struct Fingerprinted {
     /// Whether the task's record was converted from an old record that lacks `after`, and neither the task nor a
     /// dependency has run since.
     is_migrated: bool,
-    inputs: Snapshot,
-    outputs: Snapshot,
+    inputs: FileStates,
+    outputs: FileStates,
 }
 
 /// The result of a check.

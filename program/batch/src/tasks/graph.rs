@@ -10,8 +10,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::oneshot;
 use tripod_os::process::reaper::{ExitStatus, Reaper};
-use tripod_runner::command::Outcome;
-use tripod_runner::{CommandError, Limits};
+use tripod_runner::command::CommandOutcome;
+use tripod_runner::{CommandError, RunnerLimits};
 use tripod_text::printable::one_line;
 
 use super::checks::Checks;
@@ -20,8 +20,8 @@ use super::freshness::{Freshness, TrackedTask};
 use super::job::Job;
 use super::readiness::{self, NotReady, Probe, Readiness};
 use super::services::{ServicePhase, Services};
-use super::step::{Effect, Step, Steps};
-use super::work::Work;
+use super::step::{EffectOnDependents, JobStep, JobSteps};
+use super::work::BatchWork;
 use crate::log::journal::Journal;
 use crate::output::{Capture, ConsoleWriter, OmissionCause, Skip, TextWatch};
 
@@ -29,11 +29,11 @@ use crate::output::{Capture, ConsoleWriter, OmissionCause, Skip, TextWatch};
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct TaskGraph<'a> {
-    work: &'a Work,
+    work: &'a BatchWork,
     dependencies: Dependencies,
     pub(crate) checks: Checks,
     services: Services,
-    steps: Steps,
+    steps: JobSteps,
     /// A probe for each service that is starting. A probe yields `None` if the service's attempt ends first.
     probes: FuturesUnordered<BoxFuture<'static, Option<Probed>>>,
     journal: Journal,
@@ -78,8 +78,8 @@ struct Probed {
 
 impl<'a> TaskGraph<'a> {
     pub fn new(
-        work: &'a Work,
-        limits: Limits,
+        work: &'a BatchWork,
+        limits: RunnerLimits,
         journal: Journal,
         stderr: ConsoleWriter,
         is_quiet: bool,
@@ -89,7 +89,7 @@ impl<'a> TaskGraph<'a> {
             dependencies: Dependencies::of(work.tasks()),
             checks: Checks::new(limits.usual_jobs(), stderr.clone()),
             services: Services::of(work.tasks()),
-            steps: Steps::new(),
+            steps: JobSteps::new(),
             probes: FuturesUnordered::new(),
             journal,
             stderr,
@@ -107,16 +107,16 @@ impl<'a> TaskGraph<'a> {
     pub(crate) fn next_decision(&mut self, may_start: bool) -> Option<Decision> {
         loop {
             match self.steps.pop_front()? {
-                Step::Release(job) | Step::Admit(job) if !may_start => {
+                JobStep::Release(job) | JobStep::Admit(job) if !may_start => {
                     return Some(Decision::Omit(job, OmissionCause::Stopped));
                 }
-                Step::Release(job) => self.release(job),
-                Step::Admit(job) if job.finished.is_none() => {
+                JobStep::Release(job) => self.release(job),
+                JobStep::Admit(job) if job.finished.is_none() => {
                     self.services.admit(job, &mut self.steps);
                 }
-                Step::Admit(job) | Step::Queue(job) => return Some(Decision::Queue(job)),
-                Step::Omit(job, cause) => return Some(Decision::Omit(job, cause)),
-                Step::Cancel(number) => return Some(Decision::Cancel(number)),
+                JobStep::Admit(job) | JobStep::Queue(job) => return Some(Decision::Queue(job)),
+                JobStep::Omit(job, cause) => return Some(Decision::Omit(job, cause)),
+                JobStep::Cancel(number) => return Some(Decision::Cancel(number)),
             }
         }
     }
@@ -145,7 +145,7 @@ impl<'a> TaskGraph<'a> {
             self.dependencies.offer(job.number, !job.is_resumed, &mut self.steps);
             self.services.offer(job, &mut self.steps);
         } else {
-            self.steps.push_back(Step::Admit(job));
+            self.steps.push_back(JobStep::Admit(job));
         }
     }
 
@@ -187,7 +187,7 @@ impl<'a> TaskGraph<'a> {
                     ));
                 }
                 let cause = OmissionCause::Skipped(Skip::UpToDate);
-                return self.steps.push_back(Step::Omit(job, cause));
+                return self.steps.push_back(JobStep::Omit(job, cause));
             }
             // The job continues. If it is up to date and has a saved result, the resumed run prints that result.
             Freshness::UpToDate { .. } | Freshness::Passed => {}
@@ -298,13 +298,13 @@ impl<'a> TaskGraph<'a> {
     pub(crate) fn correct_outcome(
         &self,
         number: u64,
-        outcome: Outcome,
+        outcome: CommandOutcome,
         is_aborted: bool,
-    ) -> Outcome {
-        let was_stopped = outcome == Outcome::Killed || outcome.is_shortage();
+    ) -> CommandOutcome {
+        let was_stopped = outcome == CommandOutcome::Killed || outcome.is_shortage();
         let reason = match (self.services.phase(number), self.services.obstacle(number)) {
             (Some(ServicePhase::Stopping), _) if was_stopped => {
-                return Outcome::Exited(ExitStatus::Code(0));
+                return CommandOutcome::Exited(ExitStatus::Code(0));
             }
             (Some(ServicePhase::Unready(reason)), _) => reason.clone(),
             _ if is_aborted => return outcome,
@@ -320,12 +320,12 @@ impl<'a> TaskGraph<'a> {
             {
                 "it ended while tasks needed it; a service has to stay in the foreground".to_owned()
             }
-            (Some(ServicePhase::Ready), _) if outcome == Outcome::OutOfMemory => {
+            (Some(ServicePhase::Ready), _) if outcome == CommandOutcome::OutOfMemory => {
                 "it outgrew its reservation, and the budget had no room; raise `memory`".to_owned()
             }
             _ => return outcome,
         };
-        Outcome::Error(CommandError::Given(reason))
+        CommandOutcome::Error(CommandError::Given(reason))
     }
 
     /// Prepares for another attempt of a job. Returns false if one of its services has failed, or if the job is itself
@@ -345,7 +345,7 @@ impl<'a> TaskGraph<'a> {
 
     /// Handles the end of a job: releases or omits the jobs that depend on it, and stops the services that no other task
     /// needs.
-    pub fn ended(&mut self, number: u64, effect: Effect) {
+    pub fn ended(&mut self, number: u64, effect: EffectOnDependents) {
         self.dependencies.ended(number, effect, &mut self.steps);
         self.services.ended(number, effect, &mut self.steps);
     }
@@ -354,7 +354,7 @@ impl<'a> TaskGraph<'a> {
     pub(crate) fn omit_waiting(&mut self, queued: impl Iterator<Item = Job>, spares_cleanup: bool) {
         let held = self.dependencies.drain(spares_cleanup);
         let waiting = queued.chain(self.checks.drain()).chain(held);
-        self.steps.extend(waiting.map(|job| Step::Omit(job, OmissionCause::Stopped)));
+        self.steps.extend(waiting.map(|job| JobStep::Omit(job, OmissionCause::Stopped)));
         self.services.omit_waiting(&mut self.steps);
     }
 

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use tripod_runner::Need;
+use tripod_runner::CommandNeed;
 
 use super::freshness::PendingRecord;
-use super::work::{CommandOptions, Work};
+use super::work::{BatchWork, CommandOptions};
 use crate::input::{Argument, Block};
 use crate::log::journal::{AttemptId, JobHistory};
 use crate::named_files::FileStamps;
-use crate::output::{ComposedCommand, Finished};
+use crate::output::{ComposedCommand, FinishedJob};
 use crate::template::Values;
 
 /// A job without a final result.
@@ -22,11 +22,11 @@ pub struct Job {
     pub stdin: Option<Arc<Block>>,
     /// The complete command, if `tripod parallel` or `xargs` has composed it.
     pub composed: Option<Arc<dyn ComposedCommand>>,
-    pub need: Need,
+    pub need: CommandNeed,
     pub attempts: u32,
     pub options: CommandOptions,
     /// The result in the resumed run, if the job has already ended there.
-    pub finished: Option<Box<Finished>>,
+    pub finished: Option<Box<FinishedJob>>,
     /// The state of the command's files when the job ended in the resumed run.
     pub files: FileStamps,
     /// Whether the resumed run had this job, and none of its dependencies has run since.
@@ -37,7 +37,7 @@ pub struct Job {
 
 impl Job {
     /// Creates a job. `history` is the job's state in the log of the resumed run.
-    pub fn new(number: u64, argument: Argument, mut history: JobHistory, work: &Work) -> Self {
+    pub fn new(number: u64, argument: Argument, mut history: JobHistory, work: &BatchWork) -> Self {
         let mut options = work.options(number);
         let kind = work.kind_of(&argument.values, number);
         options.retries = argument.composed.as_ref().map_or(options.retries, |it| it.retries());
@@ -53,7 +53,7 @@ impl Job {
         // although the commands look the same.
         let arguments =
             (argument.stdin.is_none() && !values.is_empty()).then_some(text.as_encoded_bytes());
-        let mut need = Need::new(kind, arguments, argument.size_bytes, options.memory_bytes);
+        let mut need = CommandNeed::new(kind, arguments, argument.size_bytes, options.memory_bytes);
         need.memory_stops = history.memory_stops;
         need.repeats_writes = history.repeats_writes;
         need.is_service = flags.service;

@@ -1,13 +1,13 @@
 //! Decides when services start and stop, and holds back their users until they are ready.
 //!
 //! The users of a service are the tasks that name it in `after`. It starts when the first of them
-//! has to run, and is stopped when the last one has ended. This is a plain state machine: its decisions are [`Step`]s.
+//! has to run, and is stopped when the last one has ended. This is a plain state machine: its decisions are [`JobStep`]s.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::job::Job;
 use super::readiness::NotReady;
-use super::step::{Effect, Step, Steps};
+use super::step::{EffectOnDependents, JobStep, JobSteps};
 use super::work::{NamedTask, TaskRole};
 use crate::output::{OmissionCause, Skip};
 
@@ -116,13 +116,13 @@ impl Services {
 
     /// Handles a service whose dependencies are done. If no task depends on it, it starts now. If all its users have
     /// already ended, it is omitted. Otherwise it waits until a user has to run.
-    pub(crate) fn offer(&mut self, job: Job, steps: &mut Steps) {
+    pub(crate) fn offer(&mut self, job: Job, steps: &mut JobSteps) {
         let Some(node) = self.nodes.get_mut(&job.number) else { return };
         if node.is_standalone {
             node.phase = ServicePhase::Starting;
-            steps.push_back(Step::Admit(job));
+            steps.push_back(JobStep::Admit(job));
         } else if node.users.is_empty() {
-            steps.push_back(Step::Omit(job, NOT_NEEDED));
+            steps.push_back(JobStep::Omit(job, NOT_NEEDED));
         } else {
             node.dormant = Some(job);
         }
@@ -130,41 +130,49 @@ impl Services {
 
     /// Starts the services of a job that has to run, and queues the job once they are all ready. The job is omitted if one
     /// of its services has failed.
-    pub(crate) fn admit(&mut self, job: Job, steps: &mut Steps) {
+    pub(crate) fn admit(&mut self, job: Job, steps: &mut JobSteps) {
         if let Some(cause) = self.obstacle(job.number) {
-            return steps.push_back(Step::Omit(job, cause));
+            return steps.push_back(JobStep::Omit(job, cause));
         }
         let mut has_to_wait = false;
         for service in self.users.get(&job.number).iter().flat_map(|user| &user.services) {
             let Some(node) = self.nodes.get_mut(service) else { continue };
             if let Some(service) = node.dormant.take() {
                 node.phase = ServicePhase::Starting;
-                steps.push_back(Step::Admit(service));
+                steps.push_back(JobStep::Admit(service));
             }
             has_to_wait |= node.phase != ServicePhase::Ready;
         }
         if has_to_wait {
             self.parked.insert(job.number, job);
         } else {
-            steps.push_back(Step::Queue(job));
+            steps.push_back(JobStep::Queue(job));
         }
     }
 
     /// Handles the result of waiting for a starting service. A ready service releases the jobs that wait for it. The
     /// service is stopped if it did not get ready, or if nothing needs it.
-    pub(crate) fn probed(&mut self, number: u64, result: Result<(), NotReady>, steps: &mut Steps) {
+    pub(crate) fn probed(
+        &mut self,
+        number: u64,
+        result: Result<(), NotReady>,
+        steps: &mut JobSteps,
+    ) {
         let Some(node) = self.nodes.get_mut(&number) else { return };
         match result {
             Ok(()) if node.is_standalone && !node.is_persistent => self.stop(number, steps),
             Ok(()) => {
                 node.phase = ServicePhase::Ready;
                 steps.extend(
-                    node.users.iter().filter_map(|user| self.parked.remove(user)).map(Step::Admit),
+                    node.users
+                        .iter()
+                        .filter_map(|user| self.parked.remove(user))
+                        .map(JobStep::Admit),
                 );
             }
             Err(reason) => {
                 node.phase = ServicePhase::Unready(reason.to_string());
-                steps.push_back(Step::Cancel(number));
+                steps.push_back(JobStep::Cancel(number));
             }
         }
     }
@@ -181,14 +189,14 @@ impl Services {
 
     /// Handles the end of a service or a task. A service that has failed cancels its users. A task that was the last user
     /// of a service stops that service.
-    pub(crate) fn ended(&mut self, number: u64, effect: Effect, steps: &mut Steps) {
+    pub(crate) fn ended(&mut self, number: u64, effect: EffectOnDependents, steps: &mut JobSteps) {
         for number in self.nodes.remove(&number).into_iter().flat_map(|node| node.users) {
             let user = self.users.get_mut(&number).filter(|user| !user.is_always);
-            if let (Some(user), Effect::Blocks(cause)) = (user, effect) {
+            if let (Some(user), EffectOnDependents::Blocks(cause)) = (user, effect) {
                 user.obstacle.get_or_insert(cause);
-                steps.push_back(Step::Cancel(number));
+                steps.push_back(JobStep::Cancel(number));
             }
-            steps.extend(self.parked.remove(&number).map(Step::Admit));
+            steps.extend(self.parked.remove(&number).map(JobStep::Admit));
         }
         for service in self.users.remove(&number).into_iter().flat_map(|user| user.services) {
             let Some(node) = self.nodes.get_mut(&service) else { continue };
@@ -200,23 +208,23 @@ impl Services {
     }
 
     /// Omits the jobs that have not started, and stops services without users, because the run was stopped.
-    pub(crate) fn omit_waiting(&mut self, steps: &mut Steps) {
+    pub(crate) fn omit_waiting(&mut self, steps: &mut JobSteps) {
         let dormant = self.nodes.values_mut().filter_map(|node| node.dormant.take());
         let waiting = dormant.chain(std::mem::take(&mut self.parked).into_values());
-        steps.extend(waiting.map(|job| Step::Omit(job, OmissionCause::Stopped)));
+        steps.extend(waiting.map(|job| JobStep::Omit(job, OmissionCause::Stopped)));
         let alone = self.nodes.iter().filter(|(_, node)| node.is_standalone);
         for number in alone.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.stop(number, steps);
         }
     }
 
-    fn stop(&mut self, number: u64, steps: &mut Steps) {
+    fn stop(&mut self, number: u64, steps: &mut JobSteps) {
         let Some(node) = self.nodes.get_mut(&number) else { return };
         if let Some(job) = node.dormant.take().or_else(|| self.parked.remove(&number)) {
-            steps.push_back(Step::Omit(job, NOT_NEEDED));
+            steps.push_back(JobStep::Omit(job, NOT_NEEDED));
         } else if matches!(node.phase, ServicePhase::Starting | ServicePhase::Ready) {
             node.phase = ServicePhase::Stopping;
-            steps.push_back(Step::Cancel(number));
+            steps.push_back(JobStep::Cancel(number));
         }
     }
 }

@@ -8,11 +8,11 @@ use crate::output::OmissionCause;
 
 /// The steps to take, in order. They are queued, because direct calls along a long chain of tasks would overflow
 /// the stack.
-pub(crate) type Steps = VecDeque<Step>;
+pub(crate) type JobSteps = VecDeque<JobStep>;
 
 /// A step in the life of a job. A job is released, admitted and queued, in this order.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum JobStep {
     /// The dependencies are done: check whether the task is up to date.
     Release(Job),
     /// The task has to run: start its services.
@@ -26,7 +26,7 @@ pub(crate) enum Step {
 
 /// The effect of a task's end on its dependents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Effect {
+pub enum EffectOnDependents {
     /// The dependents may run. If the task `has_run` now, their results from a resumed run no longer count.
     Unblocks { has_run: bool },
     /// The dependents are omitted.

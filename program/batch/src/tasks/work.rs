@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tripod_machine::estimates::Kind;
+use tripod_machine::estimates::CommandKind;
 use tripod_machine::resources::Uses;
 use tripod_runner::command::Program;
 use tripod_scheduler::Priority;
@@ -37,11 +37,11 @@ pub struct CommandOptions {
 }
 
 #[derive(Debug)]
-pub enum Work {
+pub enum BatchWork {
     Map {
         template: Template,
         /// The key of the learned estimates; `None` if each argument is a command line of its own.
-        kind: Option<Kind>,
+        kind: Option<CommandKind>,
         options: Box<CommandOptions>,
     },
     /// Named tasks, sorted by their numbers. Dependencies come before the tasks that need them.
@@ -58,7 +58,7 @@ pub struct NamedTask {
     /// Variables to add to the environment.
     pub variables: Vec<(OsString, OsString)>,
     pub options: CommandOptions,
-    pub kind: Kind,
+    pub kind: CommandKind,
     /// The positions of the task's dependencies.
     pub after: Positions,
     pub role: TaskRole,
@@ -103,7 +103,7 @@ impl NamedTask {
     }
 }
 
-impl Work {
+impl BatchWork {
     /// The named tasks; none unless the run has a task file.
     pub fn tasks(&self) -> &[NamedTask] {
         match self {
@@ -163,7 +163,7 @@ impl Work {
     pub(crate) fn kind_of(&self, values: &Values, number: u64) -> Arc<str> {
         match self {
             Self::Map { kind: Some(kind), .. } => Arc::clone(&kind.text),
-            Self::Map { kind: None, .. } => Kind::of_line(&values.text()),
+            Self::Map { kind: None, .. } => CommandKind::of_line(&values.text()),
             Self::Tasks { tasks, .. } => Arc::clone(&task(tasks, number).kind.text),
         }
     }

@@ -9,37 +9,40 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tripod_machine::estimates::Prior;
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_os::process::reaper::ExitStatus;
-use tripod_runner::command::{Finished, Outcome, Output, Paused, Remote, Stream};
-use tripod_runner::{CommandError, Need, NoResult};
+use tripod_runner::command::{CommandOutcome, FinishedCommand, Output, Paused, Remote, Stream};
+use tripod_runner::{CommandError, CommandNeed, NoResult};
 use tripod_scheduler::adaptive::Forecast;
 use tripod_text::printable::one_line;
 use tripod_text::units::{Elapsed, Size, plural};
 
-use super::{Client, Event, Job, OnStart, OpenInput};
+use super::{Client, FleetEvent, OnStart, OpenInput, RemoteJob};
 use crate::engine::tool::in_one_line;
 use crate::files::{self, Arrival, wildcards};
-use crate::frame::{Bytes, Command, End, Ended, FilePlace, FromClient, Outbox, Piece, Ticket};
-use crate::rules::{Ending, ExpectedUse, Fate, WorkerId};
+use crate::frame::{
+    Bytes, CommandFrame, DeliveryId, EndedFrame, ExitFrame, FilePlace, FromClient, Outbox,
+    TransferPiece,
+};
+use crate::rules::{ExpectedUse, HealthEvidence, ResultVerdict, WorkerId};
 
 /// The cap on the sizes and times that a worker reports, so that sums cannot overflow: a petabyte, or 35 years in
 /// microseconds.
 pub(super) const FIGURE_MAX: u64 = 1 << 50;
 
-type Done<O> = oneshot::Sender<Result<Finished<O>, NoResult>>;
+type Done<O> = oneshot::Sender<Result<FinishedCommand<O>, NoResult>>;
 
 pub(super) struct RemoteAttempt<O> {
     pub(super) label: String,
     pub(super) expected: Option<Forecast>,
-    command: Arc<Command>,
+    command: Arc<CommandFrame>,
     files: Vec<PathBuf>,
     input: Option<OpenInput>,
     /// The result of the attempt. Its fields are filled in as they become known, and the outcome is set last.
-    pub(super) finished: Finished<O>,
+    pub(super) finished: FinishedCommand<O>,
     on_start: Option<OnStart>,
     done: Done<O>,
-    pub(super) delivery: Option<(WorkerId, Ticket)>,
+    pub(super) delivery: Option<(WorkerId, DeliveryId)>,
     /// The task that uploads the command's files and input. It exists until the command itself has been sent.
     upload: Option<AbortHandle>,
     pub(super) started: Option<Instant>,
@@ -54,13 +57,13 @@ pub(super) struct RemoteAttempt<O> {
 impl<O: Output> Client<O> {
     pub(super) fn submit(
         &mut self,
-        job: Job,
-        need: &Need,
+        job: RemoteJob,
+        need: &CommandNeed,
         mut output: O,
         on_start: OnStart,
         done: Done<O>,
     ) {
-        let Job { number, label, command, files, input } = job;
+        let RemoteJob { number, label, command, files, input } = job;
         let names = files
             .iter()
             .map(|path| files::name_of(path))
@@ -73,7 +76,7 @@ impl<O: Output> Client<O> {
                 one_line(name)
             ));
             output.ended(&outcome);
-            return drop(done.send(Ok(Finished::without_a_run(output, outcome))));
+            return drop(done.send(Ok(FinishedCommand::without_a_run(output, outcome))));
         }
         let clashes = |own: &&PathBuf| {
             self.common_files.iter().any(|it| files::hides(own, it) || files::hides(it, own))
@@ -84,7 +87,7 @@ impl<O: Output> Client<O> {
                 one_line(own)
             ));
             output.ended(&outcome);
-            return drop(done.send(Ok(Finished::without_a_run(output, outcome))));
+            return drop(done.send(Ok(FinishedCommand::without_a_run(output, outcome))));
         }
         let attempt = RemoteAttempt {
             label,
@@ -92,7 +95,7 @@ impl<O: Output> Client<O> {
             command: Arc::new(command),
             files,
             input,
-            finished: Finished::without_a_run(output, Outcome::Killed),
+            finished: FinishedCommand::without_a_run(output, CommandOutcome::Killed),
             on_start: Some(on_start),
             done,
             delivery: None,
@@ -122,7 +125,7 @@ impl<O: Output> Client<O> {
     pub(super) fn deliver(
         &mut self,
         worker: WorkerId,
-        ticket: Ticket,
+        ticket: DeliveryId,
         number: u64,
         reservation_bytes: u64,
     ) {
@@ -160,7 +163,7 @@ impl<O: Output> Client<O> {
             if let Err(error) = sent {
                 outbox.send(&FromClient::Discard { ticket });
                 attempt.finished.outcome = given(format!("cannot send {error}"));
-                client.rules.ended(now, worker, ticket, Ending::Neutral);
+                client.rules.ended(now, worker, ticket, HealthEvidence::Neutral);
             } else {
                 outbox.send(&run);
                 client.rules.delivered(now, worker, ticket);
@@ -173,7 +176,7 @@ impl<O: Output> Client<O> {
     pub(super) fn attempt(
         &mut self,
         worker: WorkerId,
-        ticket: Ticket,
+        ticket: DeliveryId,
     ) -> Option<&mut RemoteAttempt<O>> {
         self.attempts.get_mut(&self.rules.number_of(worker, ticket)?).map(Box::as_mut)
     }
@@ -182,17 +185,17 @@ impl<O: Output> Client<O> {
     pub(super) fn set_paused(
         &mut self,
         worker: WorkerId,
-        ticket: Ticket,
+        ticket: DeliveryId,
         paused_for: Option<Bound>,
     ) {
         let Some(attempt) = self.attempt(worker, ticket) else { return };
         if std::mem::replace(&mut attempt.paused_for, paused_for) != paused_for {
             let number = attempt.command.number;
-            self.add_event(Event::Pause { number, paused_for });
+            self.add_event(FleetEvent::Pause { number, paused_for });
         }
     }
 
-    pub(super) fn withdraw(&mut self, worker: WorkerId, ticket: Ticket) {
+    pub(super) fn withdraw(&mut self, worker: WorkerId, ticket: DeliveryId) {
         let upload = self.attempt(worker, ticket).and_then(|attempt| attempt.upload.take());
         let Some(upload) = upload else {
             return self.send(worker, &FromClient::Withdraw { ticket });
@@ -211,7 +214,7 @@ impl<O: Output> Client<O> {
     pub(super) fn on_started(
         &mut self,
         worker: WorkerId,
-        ticket: Ticket,
+        ticket: DeliveryId,
         reserved_bytes: u64,
         waited: Duration,
     ) {
@@ -230,7 +233,7 @@ impl<O: Output> Client<O> {
         self.rules.started(self.now(), worker, ticket);
     }
 
-    pub(super) fn on_slot(&mut self, worker: WorkerId, ticket: Ticket, number: u32) {
+    pub(super) fn on_slot(&mut self, worker: WorkerId, ticket: DeliveryId, number: u32) {
         if let Some(attempt) = self.attempt(worker, ticket) {
             attempt.finished.output.started(number);
         }
@@ -239,7 +242,7 @@ impl<O: Output> Client<O> {
     pub(super) fn on_output(
         &mut self,
         worker: WorkerId,
-        ticket: Ticket,
+        ticket: DeliveryId,
         is_error: bool,
         payload: &[u8],
     ) {
@@ -256,8 +259,8 @@ impl<O: Output> Client<O> {
     pub(super) fn on_file(
         &mut self,
         worker: WorkerId,
-        ticket: Ticket,
-        piece: &Piece,
+        ticket: DeliveryId,
+        piece: &TransferPiece,
         payload: &[u8],
         is_left_over: bool,
     ) {
@@ -265,7 +268,7 @@ impl<O: Output> Client<O> {
         let Some(attempt) = self.attempt(worker, ticket).filter(|it| it.started.is_some()) else {
             return;
         };
-        if let Piece::Directory { name, .. } | Piece::Begin { name, .. } = piece {
+        if let TransferPiece::Directory { name, .. } | TransferPiece::Begin { name, .. } = piece {
             let has_name =
                 |asked: &Bytes| wildcards::covers(files::name_of(asked.path()), name.path());
             if !attempt.command.returns.iter().any(has_name) {
@@ -286,8 +289,8 @@ impl<O: Output> Client<O> {
         }
     }
 
-    pub(super) fn on_ended(&mut self, worker: WorkerId, ended: Ended) {
-        let Ended {
+    pub(super) fn on_ended(&mut self, worker: WorkerId, ended: EndedFrame) {
+        let EndedFrame {
             ticket,
             end,
             peak_bytes,
@@ -313,30 +316,37 @@ impl<O: Output> Client<O> {
         finished.heap_advice = heap_advice.map(|text| in_one_line(text.lines()));
         let ending;
         (finished.outcome, ending) = match end {
-            End::Code(code @ (126 | 127)) => {
-                (Outcome::Exited(ExitStatus::Code(code)), Ending::NotFound)
+            ExitFrame::Code(code @ (126 | 127)) => {
+                (CommandOutcome::Exited(ExitStatus::Code(code)), HealthEvidence::NotFound)
             }
-            End::Code(code) => (
-                Outcome::Exited(ExitStatus::Code(code)),
-                if code == 0 { Ending::Success } else { Ending::Failure },
+            ExitFrame::Code(code) => (
+                CommandOutcome::Exited(ExitStatus::Code(code)),
+                if code == 0 { HealthEvidence::Success } else { HealthEvidence::Failure },
             ),
-            End::Signal(signal) => {
-                (Outcome::Exited(ExitStatus::Signal(signal.clamp(1, 127))), Ending::Failure)
-            }
-            End::TimedOut => (Outcome::TimedOut, Ending::Failure),
-            End::OutOfMemory { by_system, evicted_at_bytes } => {
+            ExitFrame::Signal(signal) => (
+                CommandOutcome::Exited(ExitStatus::Signal(signal.clamp(1, 127))),
+                HealthEvidence::Failure,
+            ),
+            ExitFrame::TimedOut => (CommandOutcome::TimedOut, HealthEvidence::Failure),
+            ExitFrame::OutOfMemory { by_system, evicted_at_bytes } => {
                 finished.was_killed_by_system = by_system;
                 let bound = if evicted_at_bytes.is_some() { Bound::Machine } else { Bound::Budget };
                 finished.killed_for = (!by_system).then_some(bound);
-                (Outcome::OutOfMemory, Ending::Neutral)
+                (CommandOutcome::OutOfMemory, HealthEvidence::Neutral)
             }
-            End::Killed => (Outcome::Killed, Ending::Neutral),
-            End::Starved(reason) => (given(in_one_line(reason.lines())), Ending::Shortage),
-            End::Refused(reason) => (given(in_one_line(reason.lines())), Ending::Refusal),
-            End::Error(reason) => (given(in_one_line(reason.lines())), Ending::Failure),
+            ExitFrame::Killed => (CommandOutcome::Killed, HealthEvidence::Neutral),
+            ExitFrame::Starved(reason) => {
+                (given(in_one_line(reason.lines())), HealthEvidence::Shortage)
+            }
+            ExitFrame::Refused(reason) => {
+                (given(in_one_line(reason.lines())), HealthEvidence::Refusal)
+            }
+            ExitFrame::Error(reason) => {
+                (given(in_one_line(reason.lines())), HealthEvidence::Failure)
+            }
         };
-        let problem =
-            (!matches!(ending, Ending::Success | Ending::Neutral)).then(|| finished.reason(0));
+        let problem = (!matches!(ending, HealthEvidence::Success | HealthEvidence::Neutral))
+            .then(|| finished.reason(0));
         if let Some(link) = self.links.get_mut(&worker) {
             link.done += 1;
             link.problem = problem.unwrap_or_else(|| std::mem::take(&mut link.problem));
@@ -353,13 +363,13 @@ impl<O: Output> Client<O> {
         if let Some(attempt) =
             self.attempts.values_mut().filter(of_worker).max_by_key(|it| it.used_bytes)
         {
-            attempt.finished.outcome = Outcome::OutOfMemory;
+            attempt.finished.outcome = CommandOutcome::OutOfMemory;
             attempt.finished.was_killed_by_system = true;
             attempt.finished.memory_peak_bytes = Some(attempt.used_bytes);
         }
     }
 
-    pub(super) fn conclude(&mut self, number: u64, fate: Fate) {
+    pub(super) fn conclude(&mut self, number: u64, verdict: ResultVerdict) {
         let Some(attempt) = self.attempts.remove(&number) else { return };
         let RemoteAttempt {
             mut finished,
@@ -373,13 +383,13 @@ impl<O: Output> Client<O> {
             ..
         } = *attempt;
         upload.inspect(AbortHandle::abort);
-        if !matches!(fate, Fate::Counts | Fate::Doubted) {
+        if !matches!(verdict, ResultVerdict::Counts | ResultVerdict::Doubted) {
             finished.wall_time = started.map(|started| started.elapsed()).unwrap_or_default();
         }
-        let displaced = |reason: String| Outcome::Starved(CommandError::Displaced(reason));
-        finished.outcome = match fate {
-            Fate::NotRun => return drop(done.send(Err(NoResult::NotRun))),
-            Fate::Counts => {
+        let displaced = |reason: String| CommandOutcome::Starved(CommandError::Displaced(reason));
+        finished.outcome = match verdict {
+            ResultVerdict::NotRun => return drop(done.send(Err(NoResult::NotRun))),
+            ResultVerdict::Counts => {
                 if command.attempt > 1 && failed_directory.is_none() && !command.returns.is_empty()
                 {
                     // An earlier attempt may have left files.
@@ -387,10 +397,10 @@ impl<O: Output> Client<O> {
                         std::fs::remove_dir_all(self.failed_root.join(command.number.to_string()));
                     let _ = std::fs::remove_dir(&self.failed_root);
                 }
-                let has_files = matches!(finished.outcome, Outcome::Exited(ExitStatus::Code(code))
+                let has_files = matches!(finished.outcome, CommandOutcome::Exited(ExitStatus::Code(code))
                     if code == 0 || self.setup.files != FilePlace::Private);
                 match output_error {
-                    Some(error) => Outcome::Error(CommandError::Output(error.to_string())),
+                    Some(error) => CommandOutcome::Error(CommandError::Output(error.to_string())),
                     None if let Some(directory) = failed_directory => {
                         self.keep_left_over_files(command.number, returned, &directory);
                         finished.outcome
@@ -405,17 +415,23 @@ impl<O: Output> Client<O> {
                     None => finished.outcome,
                 }
             }
-            Fate::Doubted => {
+            ResultVerdict::Doubted => {
                 displaced(format!("{}, which may be the fault of the machine", finished.reason(0)))
             }
-            Fate::Displaced if finished.outcome == Outcome::OutOfMemory => Outcome::OutOfMemory,
-            Fate::Displaced => displaced("its worker went away".to_owned()),
-            Fate::LostWorkers(count) => given(format!("{count} workers went away while it ran")),
-            Fate::MayHaveRun => given("its worker went away, and it must not run twice".to_owned()),
-            Fate::TooLong => {
+            ResultVerdict::Displaced if finished.outcome == CommandOutcome::OutOfMemory => {
+                CommandOutcome::OutOfMemory
+            }
+            ResultVerdict::Displaced => displaced("its worker went away".to_owned()),
+            ResultVerdict::LostWorkers(count) => {
+                given(format!("{count} workers went away while it ran"))
+            }
+            ResultVerdict::MayHaveRun => {
+                given("its worker went away, and it must not run twice".to_owned())
+            }
+            ResultVerdict::TooLong => {
                 given("it takes longer than a worker lasts; raise --worker-time".to_owned())
             }
-            Fate::TooLarge { budget_bytes } => given(format!(
+            ResultVerdict::TooLarge { budget_bytes } => given(format!(
                 "--task-mem is more than the largest budget of a worker, {}",
                 Size(budget_bytes)
             )),
@@ -496,15 +512,15 @@ impl<O: Output> Client<O> {
     }
 }
 
-fn given(reason: String) -> Outcome {
-    Outcome::Error(CommandError::Given(reason))
+fn given(reason: String) -> CommandOutcome {
+    CommandOutcome::Error(CommandError::Given(reason))
 }
 
 /// Sends files for the command with this `ticket`, or for all commands if it is `None`. On the worker they belong below
 /// `root`.
 pub(super) async fn send_files(
     outbox: &Outbox,
-    ticket: Option<Ticket>,
+    ticket: Option<DeliveryId>,
     paths: &[PathBuf],
     root: Option<Bytes>,
 ) -> io::Result<()> {
@@ -517,7 +533,7 @@ pub(super) async fn send_files(
 
 async fn upload(
     outbox: &Outbox,
-    ticket: Ticket,
+    ticket: DeliveryId,
     paths: &[PathBuf],
     root: Option<Bytes>,
     input: Option<OpenInput>,

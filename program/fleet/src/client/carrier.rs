@@ -15,7 +15,7 @@ use tripod_os::signal::{self, SIGKILL, SIGTERM};
 use tripod_runner::child::Child;
 
 use crate::engine::tool;
-use crate::frame::{Decoder, FAREWELL, Limits};
+use crate::frame::{Decoder, FAREWELL, FrameLimits};
 
 /// How long a carrier process, such as `ssh`, has to end by itself before it gets SIGTERM.
 const OWN_END_TIMEOUT: Duration = Duration::from_secs(1);
@@ -56,7 +56,7 @@ impl Carrier {
         command.stdin(stdin).stdout(stdout).stderr(stderr);
         let child = tool::start(reaper, command).await?;
         let listener = spawn_local(async move {
-            let mut lines = Decoder::new(Limits::OF_WORKER);
+            let mut lines = Decoder::new(FrameLimits::OF_WORKER);
             while lines.read(&errors).await {
                 while let Some(line) = lines.line() {
                     on_line(&String::from_utf8_lossy(line));

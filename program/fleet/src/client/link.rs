@@ -16,15 +16,15 @@ use tripod_text::printable;
 use tripod_text::units::{Elapsed, Size, is_auto_jobs, plural, whole_ms};
 
 use super::attempts::{FIGURE_MAX, send_files};
-use super::{Client, Event, WorkerRecord, WorkerState};
-use crate::engine::pool::Grant;
+use super::{Client, FleetEvent, WorkerRecord, WorkerState};
+use crate::engine::pool::GrantedResources;
 use crate::engine::start::{NoWorker, Sign, unfit};
 use crate::engine::tool::in_one_line;
 use crate::engine::{CarrierKind, Engine, WorkerRequest, slurm};
 use crate::frame::{
     CONFIRM_EVERY_BYTES, Decoder, FromClient, FromWorker, Outbox, PROTOCOL, Setup, WorkerIdentity,
 };
-use crate::rules::{Finding, Offer, Phase, WorkerId};
+use crate::rules::{HealthFinding, Offer, WorkerId, WorkerPhase};
 
 const JOBS_MAX: usize = 4096;
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
@@ -49,7 +49,7 @@ pub(super) struct Link {
     lacks_name: bool,
     /// The memory that was requested for the worker, if it belongs to a pool.
     pub(super) memory_bytes: Option<u64>,
-    pub(super) grant: Grant,
+    pub(super) grant: GrantedResources,
     /// The memory of the largest command that was waiting when the worker was requested.
     pub(super) wanted_bytes: u64,
     pub(super) ordered: Duration,
@@ -60,7 +60,7 @@ pub(super) struct Link {
     hangup: Option<Rc<Notify>>,
     outbox: Option<Arc<Outbox>>,
     identity: Option<WorkerIdentity>,
-    pub(super) stage: Stage,
+    pub(super) stage: LinkStage,
     /// The last lines that the worker's carrier process, such as `ssh`, has written to standard error.
     pub(super) words: VecDeque<String>,
     /// The engine's reason why the request for the worker still waits.
@@ -92,7 +92,7 @@ pub(super) struct Link {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum LinkStage {
     Coming,
     /// The worker will not come any more, with the reason if there is one.
     Abandoned(Option<String>),
@@ -124,7 +124,7 @@ impl Link {
             hangup: Some(hangup),
             outbox: None,
             identity: None,
-            stage: Stage::Coming,
+            stage: LinkStage::Coming,
             words: VecDeque::new(),
             waits_for: None,
             is_attachable: false,
@@ -146,12 +146,12 @@ impl Link {
     }
 
     pub(super) fn outbox(&self) -> Option<&Arc<Outbox>> {
-        self.outbox.as_ref().filter(|_| self.stage == Stage::Working)
+        self.outbox.as_ref().filter(|_| self.stage == LinkStage::Working)
     }
 
     /// The worker's identity, if the client could attach to the worker again.
     pub(super) fn attachable(&self) -> Option<&WorkerIdentity> {
-        self.identity.as_ref().filter(|_| self.is_attachable && self.stage == Stage::Working)
+        self.identity.as_ref().filter(|_| self.is_attachable && self.stage == LinkStage::Working)
     }
 
     pub(super) fn is_attended(&self) -> bool {
@@ -184,10 +184,10 @@ impl<O: Output> Client<O> {
     }
 
     /// Notes that the worker's Kubernetes pod runs, perhaps with other limits than were requested.
-    pub(super) fn on_placed(&mut self, id: WorkerId, actual: Grant) {
+    pub(super) fn on_placed(&mut self, id: WorkerId, actual: GrantedResources) {
         let link = self.link(id);
         link.waits_for = None;
-        link.grant = Grant {
+        link.grant = GrantedResources {
             processors: actual.processors.or(link.grant.processors),
             memory_bytes: link.grant.memory_bytes,
             ..actual
@@ -247,7 +247,8 @@ impl<O: Output> Client<O> {
     /// The job or pod of a worker that has ended without being asked to, so that its engine can be asked for the cause.
     pub(super) fn place_of_unexplained_end(&self, id: WorkerId) -> Option<String> {
         let link = &self.links[&id];
-        let is_asked_for = matches!(&link.stage, Stage::Gone(Some(reason)) if reason.is_empty());
+        let is_asked_for =
+            matches!(&link.stage, LinkStage::Gone(Some(reason)) if reason.is_empty());
         link.grant.place.clone().filter(|_| !is_asked_for && !self.is_closed)
     }
 
@@ -270,7 +271,7 @@ impl<O: Output> Client<O> {
         outbox: &Arc<Outbox>,
     ) -> Result<bool, NoWorker> {
         let now = self.now();
-        self.rules.hear(now, id);
+        self.rules.record_contact(now, id);
         let mut unconfirmed_bytes_min = CONFIRM_EVERY_BYTES;
         let result = loop {
             let frame = decoder
@@ -279,8 +280,8 @@ impl<O: Output> Client<O> {
             let result = match (frame, &self.links[&id].stage) {
                 (Err(error), _) => Err(error),
                 (Ok(None), _) => break Ok(true),
-                (Ok(Some((frame, _))), Stage::Coming) => self.on_greeting(id, frame, outbox),
-                (Ok(Some((frame, payload))), Stage::Working) => {
+                (Ok(Some((frame, _))), LinkStage::Coming) => self.on_greeting(id, frame, outbox),
+                (Ok(Some((frame, payload))), LinkStage::Working) => {
                     if matches!(frame, FromWorker::Ping { .. }) {
                         unconfirmed_bytes_min = 0;
                     }
@@ -300,7 +301,7 @@ impl<O: Output> Client<O> {
         }
         self.give_credit(id);
         self.settle();
-        result.map(|is_open| is_open && !matches!(self.links[&id].stage, Stage::Gone(_)))
+        result.map(|is_open| is_open && !matches!(self.links[&id].stage, LinkStage::Gone(_)))
     }
 
     fn on_greeting(
@@ -361,7 +362,7 @@ impl<O: Output> Client<O> {
                     lifetime: link.grant.lifetime,
                 };
                 (link.stage, link.outbox, link.budget_bytes) =
-                    (Stage::Working, Some(Arc::clone(outbox)), offer.budget_bytes);
+                    (LinkStage::Working, Some(Arc::clone(outbox)), offer.budget_bytes);
                 link.words.clear();
                 outbox.send(&FromClient::Credit { bytes: self.window_bytes });
                 if jobs_max.is_none() {
@@ -419,7 +420,7 @@ impl<O: Output> Client<O> {
             let mut client = client.borrow_mut();
             match sent {
                 Ok(()) => client.rules.set_open(id, true),
-                Err(error) => client.add_event(Event::NoUsableWorkers {
+                Err(error) => client.add_event(FleetEvent::NoUsableWorkers {
                     reasons: format!("cannot send {error}"),
                     lacks_directory: false,
                 }),
@@ -489,7 +490,7 @@ impl<O: Output> Client<O> {
             FromWorker::Note(text) => self.on_note(id, &text),
             FromWorker::Gone(other) => self.on_gone(id, &other),
             FromWorker::Bye { reason } => {
-                self.link(id).stage = Stage::Gone(Some(in_one_line(reason.lines())));
+                self.link(id).stage = LinkStage::Gone(Some(in_one_line(reason.lines())));
                 self.rules.remove_worker(now, id, true);
             }
             FromWorker::Hello { .. }
@@ -518,13 +519,13 @@ impl<O: Output> Client<O> {
             return;
         }
         let is_it = |(_, link): &(&WorkerId, &Link)| {
-            link.stage == Stage::Lost && link.identity.as_ref() == Some(other)
+            link.stage == LinkStage::Lost && link.identity.as_ref() == Some(other)
         };
         if let Some(lost) = self.links.iter().find(is_it).map(|(id, _)| *id) {
             self.rules.remove_worker(self.now(), lost, false);
         }
         for record in self.surroundings.earlier.remove(|identity, _| identity == other) {
-            self.add_event(Event::Worker(record));
+            self.add_event(FleetEvent::Worker(record));
         }
     }
 
@@ -541,11 +542,13 @@ impl<O: Output> Client<O> {
         for id in Vec::from_iter(self.links.keys().copied()) {
             self.give_credit(id);
             let link = self.link(id);
-            if link.stage == Stage::Coming
+            if link.stage == LinkStage::Coming
                 && link.progress.is_some_and(|progress| now >= progress + timeout)
             {
-                link.stage =
-                    Stage::Abandoned(Some(format!("it has not answered for {}", Elapsed(timeout))));
+                link.stage = LinkStage::Abandoned(Some(format!(
+                    "it has not answered for {}",
+                    Elapsed(timeout)
+                )));
                 link.hang_up();
             }
         }
@@ -555,7 +558,7 @@ impl<O: Output> Client<O> {
             let lost = self
                 .links
                 .values()
-                .filter(|link| link.stage == Stage::Lost)
+                .filter(|link| link.stage == LinkStage::Lost)
                 .flat_map(|link| &link.identity);
             for other in lost.chain(self.surroundings.earlier.identities()) {
                 let neighbours = self
@@ -576,7 +579,7 @@ impl<O: Output> Client<O> {
         let is_request = state == WorkerState::Requested;
         let is_arrival = state == WorkerState::Arrived;
         let offer = offer.filter(|_| is_arrival);
-        self.add_event(Event::Worker(WorkerRecord {
+        self.add_event(FleetEvent::Worker(WorkerRecord {
             state,
             worker: link.name.to_string(),
             processes: link.identity.clone(),
@@ -591,8 +594,8 @@ impl<O: Output> Client<O> {
     /// Marks a worker as lost and closes its connection, after the rules have given up on it.
     pub(super) fn disconnect(&mut self, id: WorkerId) {
         let link = self.link(id);
-        if link.stage == Stage::Working {
-            link.stage = Stage::Lost;
+        if link.stage == LinkStage::Working {
+            link.stage = LinkStage::Lost;
             if link.outbox.is_some() {
                 (link.words, link.is_silent) = ([SILENT.to_owned()].into(), true);
                 link.hang_up();
@@ -604,8 +607,8 @@ impl<O: Output> Client<O> {
     pub(super) fn on_closed(&mut self, id: WorkerId) {
         let link = self.link(id);
         link.outbox = None;
-        if link.stage == Stage::Coming {
-            link.stage = Stage::Abandoned(None);
+        if link.stage == LinkStage::Coming {
+            link.stage = LinkStage::Abandoned(None);
         }
         self.rules.lose(id);
         self.settle();
@@ -631,9 +634,11 @@ impl<O: Output> Client<O> {
             })
         };
         let reason = match (&error, &link.stage) {
-            (_, Stage::Gone(Some(reason))) if reason.is_empty() => None,
-            (_, Stage::Gone(Some(reason))) => Some(words.clone().unwrap_or_else(|| reason.clone())),
-            (_, Stage::Abandoned(Some(reason))) => Some(reason.clone()),
+            (_, LinkStage::Gone(Some(reason))) if reason.is_empty() => None,
+            (_, LinkStage::Gone(Some(reason))) => {
+                Some(words.clone().unwrap_or_else(|| reason.clone()))
+            }
+            (_, LinkStage::Abandoned(Some(reason))) => Some(reason.clone()),
             (
                 Some(
                     NoWorker::Failed(reason)
@@ -642,13 +647,13 @@ impl<O: Output> Client<O> {
                 ),
                 _,
             ) => Some(reason.clone()),
-            (None, Stage::Abandoned(None)) => None,
+            (None, LinkStage::Abandoned(None)) => None,
             _ => Some(said()),
         };
         let name = Arc::clone(&link.name);
         let stage = link.stage.clone();
         match (&stage, &reason) {
-            (Stage::Lost, Some(reason)) => {
+            (LinkStage::Lost, Some(reason)) => {
                 if link.memory_bytes.is_some() && blames_memory(reason) {
                     self.blame_largest(id);
                 }
@@ -663,10 +668,10 @@ impl<O: Output> Client<O> {
                 });
                 self.tell_loss(id, format!("({reason}){}", wait.unwrap_or_default()));
             }
-            (Stage::Gone(Some(_)), Some(reason)) if !self.is_closed => {
+            (LinkStage::Gone(Some(_)), Some(reason)) if !self.is_closed => {
                 self.say(format!("{name} has ended ({reason})"))
             }
-            (Stage::Abandoned(_), _) => self.record(id, WorkerState::Ended, reason.clone()),
+            (LinkStage::Abandoned(_), _) => self.record(id, WorkerState::Ended, reason.clone()),
             _ => {}
         }
         self.on_worker_ended(id, reason, error.as_ref());
@@ -683,7 +688,7 @@ impl<O: Output> Client<O> {
         let link = self.link(id);
         link.hangup = None;
         let source = link.source;
-        let is_lost = link.stage == Stage::Lost;
+        let is_lost = link.stage == LinkStage::Lost;
         self.sources[source].attended -= 1;
         if !is_lost {
             self.links.remove(&id);
@@ -696,27 +701,27 @@ impl<O: Output> Client<O> {
             self.tell_loss(id, format!("({SILENT})"));
         }
         let link = self.link(id);
-        let reason = if let Stage::Gone(reason) = &link.stage { reason.clone() } else { None };
-        link.stage = Stage::Gone(reason.clone());
+        let reason = if let LinkStage::Gone(reason) = &link.stage { reason.clone() } else { None };
+        link.stage = LinkStage::Gone(reason.clone());
         self.record(id, WorkerState::Ended, reason.filter(|reason| !reason.is_empty()));
         if !self.link(id).is_attended() {
             self.links.remove(&id);
         }
     }
 
-    pub(super) fn tell(&mut self, id: WorkerId, finding: Finding) {
+    pub(super) fn tell(&mut self, id: WorkerId, finding: HealthFinding) {
         let Link { name, problem, budget_bytes, .. } = &self.links[&id];
         self.say(match finding {
-            Finding::Suspected => format!(
+            HealthFinding::Suspected => format!(
                 "commands keep failing on {name} ({problem}); it gets no more until others show why"
             ),
-            Finding::Faulty => format!(
+            HealthFinding::Faulty => format!(
                 "commands fail on {name} ({problem}) and succeed elsewhere, so it is avoided, and its latest failed commands run again"
             ),
-            Finding::Cleared => format!(
+            HealthFinding::Cleared => format!(
                 "commands kept failing on {name} ({problem}), so the latest of them run a second time elsewhere, where they fail too"
             ),
-            Finding::TooSmall { wanted_bytes } => {
+            HealthFinding::TooSmall { wanted_bytes } => {
                 format!(
                     "{name} is too small for commands of {}: its budget is {}",
                     Size(wanted_bytes),
@@ -731,7 +736,7 @@ impl<O: Output> Client<O> {
         let lost = self
             .rules
             .workers()
-            .filter(|(id, worker)| worker.phase == Phase::Lost && self.links[id].has_worked);
+            .filter(|(id, worker)| worker.phase == WorkerPhase::Lost && self.links[id].has_worked);
         let messages = Vec::from_iter(lost.map(|(id, worker)| {
             let left = Elapsed(self.rules.lease_end(worker).saturating_sub(self.now()));
             format!(

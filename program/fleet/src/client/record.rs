@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tripod_runner::command::Output;
 use tripod_text::units::Elapsed;
 
-use super::{Client, Event};
+use super::{Client, FleetEvent};
 use crate::frame::WorkerIdentity;
 use crate::lease;
 
@@ -132,6 +132,6 @@ impl<O: Output> Client<O> {
             earlier.is_told = true;
             self.say(message);
         }
-        ended.into_iter().for_each(|record| self.add_event(Event::Worker(record)));
+        ended.into_iter().for_each(|record| self.add_event(FleetEvent::Worker(record)));
     }
 }

@@ -18,11 +18,11 @@ use tripod_runner::command::Output;
 
 use super::Client;
 use super::carrier::Carrier;
-use crate::engine::pool::{Grant, Resource, Status};
+use crate::engine::pool::{GrantedResources, RequestStatus, Resource};
 use crate::engine::start::{NoWorker, Sign};
 use crate::engine::tool::in_one_line;
 use crate::engine::{CarrierKind, Engine, WorkerRequest};
-use crate::frame::{Decoder, FromClient, FromWorker, Limits, Outbox, WorkerIdentity};
+use crate::frame::{Decoder, FrameLimits, FromClient, FromWorker, Outbox, WorkerIdentity};
 use crate::lease;
 
 /// A login that takes longer than this no longer counts towards the limit on simultaneous logins, so that the next
@@ -224,11 +224,11 @@ impl<O: Output> Session<O> {
         let started =
             Carrier::start(&self.reaper, command, self.engine.can_attach_again(), on_line).await;
         let (carrier, pipe, input) = started.map_err(NoWorker::Failed)?;
-        Ok((carrier, Inbox { pipe, decoder: Decoder::new(Limits::OF_WORKER) }, input))
+        Ok((carrier, Inbox { pipe, decoder: Decoder::new(FrameLimits::OF_WORKER) }, input))
     }
 
     /// Asks the engine about the request until it is granted, or until waiting is of no use.
-    async fn until_placed(&self) -> Result<Grant, NoWorker> {
+    async fn until_placed(&self) -> Result<GrantedResources, NoWorker> {
         let patience = (self.silence / 4).min(DOUBT_TIMEOUT);
         let begun = Instant::now();
         let mut doubtful_since = None;
@@ -236,23 +236,26 @@ impl<O: Output> Session<O> {
             sleep((begun.elapsed() / 4).clamp(POLL_EVERY[0], POLL_EVERY[1])).await;
             let carrier_words = self.client.borrow().links[&self.id()].last_words();
             let status = self.engine.status(&self.reaper, &self.order, &carrier_words).await;
-            let is_doubtful = matches!(status, Status::Doubtful(_) | Status::Crowded(..));
+            let is_doubtful =
+                matches!(status, RequestStatus::Doubtful(_) | RequestStatus::Crowded(..));
             doubtful_since = is_doubtful.then(|| doubtful_since.unwrap_or_else(Instant::now));
             let is_overdue = doubtful_since.is_some_and(|since| since.elapsed() >= patience);
             let reason = match status {
-                Status::Running(grant) => return Ok(grant),
-                Status::Ended(reason) => return Err(NoWorker::Failed(in_one_line(reason.lines()))),
-                Status::Refused(obstacle) => {
+                RequestStatus::Running(grant) => return Ok(grant),
+                RequestStatus::Ended(reason) => {
+                    return Err(NoWorker::Failed(in_one_line(reason.lines())));
+                }
+                RequestStatus::Refused(obstacle) => {
                     return Err(self.engine.give_up(&self.order, obstacle, true));
                 }
-                Status::Crowded(reason, scarce) => {
+                RequestStatus::Crowded(reason, scarce) => {
                     self.explain_or_shrink(&reason, scarce, is_overdue)?
                 }
-                Status::Doubtful(obstacle) if is_overdue => {
+                RequestStatus::Doubtful(obstacle) if is_overdue => {
                     return Err(self.engine.give_up(&self.order, obstacle, false));
                 }
-                Status::Doubtful(obstacle) => obstacle.reason,
-                Status::Waiting(reason) => reason,
+                RequestStatus::Doubtful(obstacle) => obstacle.reason,
+                RequestStatus::Waiting(reason) => reason,
             };
             self.client.borrow_mut().on_waiting(self.id(), &reason);
         }

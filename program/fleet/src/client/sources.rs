@@ -12,13 +12,13 @@ use tripod_os::capacity::default_budget_of;
 use tripod_runner::command::Output;
 use tripod_text::units::{Elapsed, jobs_for_processors};
 
-use super::link::{Link, Stage};
-use super::{Client, Event, WorkerState, session};
-use crate::engine::pool::{Shape, WorkerPool};
+use super::link::{Link, LinkStage};
+use super::{Client, FleetEvent, WorkerState, session};
+use crate::engine::pool::{WorkerPool, WorkerSize};
 use crate::engine::start::NoWorker;
 use crate::engine::{Engine, WorkerRequest};
 use crate::frame::FromClient;
-use crate::rules::{ComingWorkers, Offer, Phase, WorkerId};
+use crate::rules::{ComingWorkers, Offer, WorkerId, WorkerPhase};
 
 /// A source of workers (a host, Slurm or Kubernetes) is not given up for failed starts until this many workers in a row
 /// have failed to start.
@@ -110,7 +110,7 @@ impl WorkerSource {
 
     /// Whether no worker is expected from this source any more. A source that has worked gets twice the `silence` to
     /// recover. A source that never has, such as a mistyped host, gets no extra time.
-    fn is_hopeless(&self, now: Duration, silence: Duration) -> bool {
+    fn has_given_up(&self, now: Duration, silence: Duration) -> bool {
         let patience = if self.has_worked { silence.saturating_mul(2) } else { Duration::ZERO };
         self.unfit.is_some()
             || ((self.is_removed || self.failures >= FAILURES_MIN)
@@ -132,11 +132,12 @@ impl<O: Output> Client<O> {
         }
         self.update_coming_workers(now);
         self.explain_waits(now);
-        let has_worker = self.rules.workers().any(|(_, worker)| worker.phase != Phase::Lost);
-        let is_coming = |link: &Link| link.stage == Stage::Coming && link.memory_bytes.is_some();
-        let is_hopeless =
-            self.sources.iter().all(|source| source.is_hopeless(now, self.setup.silence));
-        if is_hopeless
+        let has_worker = self.rules.workers().any(|(_, worker)| worker.phase != WorkerPhase::Lost);
+        let is_coming =
+            |link: &Link| link.stage == LinkStage::Coming && link.memory_bytes.is_some();
+        let has_given_up =
+            self.sources.iter().all(|source| source.has_given_up(now, self.setup.silence));
+        if has_given_up
             && !has_worker
             && !self.links.values().any(is_coming)
             && !self.attempts.is_empty()
@@ -146,7 +147,7 @@ impl<O: Output> Client<O> {
             let reasons =
                 Vec::from_iter(self.sources.iter().filter_map(reason).take(REASONS_MAX)).join("; ");
             let lacks_directory = self.sources.iter().all(|source| source.unfit == Some(true));
-            self.add_event(Event::NoUsableWorkers {
+            self.add_event(FleetEvent::NoUsableWorkers {
                 reasons: format!("there is no worker, and none can come ({reasons})"),
                 lacks_directory,
             });
@@ -166,8 +167,9 @@ impl<O: Output> Client<O> {
         let coming = self
             .links
             .values()
-            .filter(|link| link.stage == Stage::Coming && link.memory_bytes.is_some());
-        let is_unready = |(_, it): &(WorkerId, &crate::rules::Worker)| it.phase == Phase::Closed;
+            .filter(|link| link.stage == LinkStage::Coming && link.memory_bytes.is_some());
+        let is_unready =
+            |(_, it): &(WorkerId, &crate::rules::Worker)| it.phase == WorkerPhase::Closed;
         // One request at a time is enough to see whether a failing engine is back.
         if source.failures > 0 && coming.clone().any(|link| link.source == index) {
             return false;
@@ -229,7 +231,7 @@ impl<O: Output> Client<O> {
         let wanted_bytes =
             self.rules.waiting().filter_map(|expected_use| expected_use.bytes).max().unwrap_or(0);
         let wanted_bytes = wanted_bytes.min(self.budget_bytes_of(&self.sources[index]));
-        let shape = engine.pool().map(|pool| Shape {
+        let shape = engine.pool().map(|pool| WorkerSize {
             memory_bytes: self.memory_bytes(pool, wanted_bytes),
             ..pool.usual
         });
@@ -253,10 +255,10 @@ impl<O: Output> Client<O> {
 
     fn update_coming_workers(&mut self, now: Duration) {
         let hopeful =
-            self.sources.iter().filter(|source| !source.is_hopeless(now, self.setup.silence));
+            self.sources.iter().filter(|source| !source.has_given_up(now, self.setup.silence));
         let budget_bytes = hopeful.map(|source| self.budget_bytes_of(source)).max().unwrap_or(0);
         let is_near = |link: &Link| {
-            link.stage == Stage::Coming
+            link.stage == LinkStage::Coming
                 && self.sources[link.source].failures == 0
                 && now < link.ordered + EXPECTED_WITHIN[0]
         };
@@ -268,7 +270,7 @@ impl<O: Output> Client<O> {
     fn release_idle(&mut self, now: Duration) {
         let is_quiet = self.rules.waiting().len() == 0;
         let is_spare = |(id, worker): &(WorkerId, &crate::rules::Worker)| {
-            let is_idle = worker.phase == Phase::Open
+            let is_idle = worker.phase == WorkerPhase::Open
                 && worker.commands() == 0
                 && self.links[id].memory_bytes.is_some();
             is_idle
@@ -281,7 +283,7 @@ impl<O: Output> Client<O> {
         }
         // A job that still waits in the engine's queue is not needed either.
         let is_late = |link: &&Link| {
-            link.stage == Stage::Coming
+            link.stage == LinkStage::Coming
                 && link.memory_bytes.is_some()
                 && now >= link.ordered + IDLE_AFTER
         };
@@ -307,7 +309,7 @@ impl<O: Output> Client<O> {
 
     fn explain_waits(&mut self, now: Duration) {
         let mut messages = Vec::new();
-        for link in self.links.values().filter(|link| link.stage == Stage::Coming) {
+        for link in self.links.values().filter(|link| link.stage == LinkStage::Coming) {
             let source = &mut self.sources[link.source];
             let waited = now.saturating_sub(link.ordered);
             // Use the carrier's message only after a longer wait, because the engine will soon give a better reason.
@@ -409,7 +411,7 @@ impl<O: Output> Client<O> {
     pub(super) fn dismiss_all(&mut self) {
         let is_missed = |link: &&Link| {
             let source = &self.sources[link.source];
-            link.stage == Stage::Coming
+            link.stage == LinkStage::Coming
                 && link.memory_bytes.is_none()
                 && source.problem.is_none()
                 && !source.has_worked

@@ -6,13 +6,13 @@ use std::time::Duration;
 use tripod_runner::command::Output;
 use tripod_scheduler::adaptive::Forecast;
 
-use super::link::Stage;
+use super::link::LinkStage;
 use super::{Client, Fleet};
-use crate::rules::Phase;
+use crate::rules::WorkerPhase;
 
 /// The sums over the workers that are connected.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct Totals {
+pub struct FleetTotals {
     pub workers: usize,
     pub jobs: usize,
     pub running: usize,
@@ -22,14 +22,14 @@ pub struct Totals {
 }
 
 #[derive(Debug)]
-pub struct Running {
+pub struct RemoteCommandView {
     pub number: u64,
     /// The name of the worker, followed by the command's argument.
     pub label: String,
     pub elapsed: Duration,
     pub used_bytes: u64,
     pub reserved_bytes: u64,
-    pub paused_for: Option<tripod_machine::rules::bank::Bound>,
+    pub paused_for: Option<tripod_machine::rules::bankers_algorithm::Bound>,
     pub expected: Option<Duration>,
 }
 
@@ -40,18 +40,18 @@ pub struct Machine {
     pub state: &'static str,
     /// Why the machine is not working; empty if it is.
     pub reason: String,
-    pub totals: Totals,
+    pub totals: FleetTotals,
     pub done: u64,
 }
 
 impl<O: Output> Client<O> {
-    fn totals_of(&self, id: u64) -> Option<Totals> {
-        let worker = self.rules.worker(id).filter(|worker| worker.phase != Phase::Lost)?;
+    fn totals_of(&self, id: u64) -> Option<FleetTotals> {
+        let worker = self.rules.worker(id).filter(|worker| worker.phase != WorkerPhase::Lost)?;
         let jobs = worker.offer.jobs;
         let budget_bytes = worker.offer.budget_bytes;
         let running = worker.commands().min(jobs);
         let used_bytes = self.links[&id].used_bytes;
-        Some(Totals {
+        Some(FleetTotals {
             workers: 1,
             jobs,
             running,
@@ -63,13 +63,14 @@ impl<O: Output> Client<O> {
 
     pub(super) fn publish_totals(&mut self) {
         let each = self.rules.workers().filter_map(|(id, _)| self.totals_of(id));
-        let totals = each.fold(Totals::default(), |sum, it| sum.combine(it, u64::saturating_add));
+        let totals =
+            each.fold(FleetTotals::default(), |sum, it| sum.combine(it, u64::saturating_add));
         self.peak = self.peak.combine(totals, u64::max);
         *self.surroundings.totals.lock().unwrap_or_else(PoisonError::into_inner) = totals;
     }
 }
 
-impl Totals {
+impl FleetTotals {
     fn combine(self, other: Self, by: fn(u64, u64) -> u64) -> Self {
         let counts = |one: usize, other: usize| by(one as u64, other as u64) as usize;
         Self {
@@ -85,14 +86,14 @@ impl Totals {
 
 impl<O: Output> Fleet<O> {
     /// The totals now, and the highest value that each has had.
-    pub fn totals(&self) -> (Totals, Totals) {
+    pub fn totals(&self) -> (FleetTotals, FleetTotals) {
         let mut client = self.client.borrow_mut();
         client.publish_totals();
         (*client.surroundings.totals.lock().unwrap_or_else(PoisonError::into_inner), client.peak)
     }
 
     /// The number of running commands, and the `count` oldest.
-    pub fn running(&self, count: usize) -> (usize, Vec<Running>) {
+    pub fn running(&self, count: usize) -> (usize, Vec<RemoteCommandView>) {
         let client = self.client.borrow();
         let mut all = Vec::from_iter(
             client.attempts.iter().filter_map(|(number, it)| Some((it.started?, *number))),
@@ -101,7 +102,7 @@ impl<O: Output> Fleet<O> {
         let shown = all.iter().take(count).map(|(started, number)| {
             let attempt = &client.attempts[number];
             let worker = attempt.finished.remote.as_ref().map_or("", |remote| &remote.name);
-            Running {
+            RemoteCommandView {
                 number: *number,
                 label: format!("{worker}: {}", attempt.label),
                 elapsed: started.elapsed(),
@@ -132,18 +133,18 @@ impl<O: Output> Fleet<O> {
         let client = self.client.borrow();
         let linked = client.links.iter().filter_map(|(id, link)| {
             let (state, reason) = match link.stage {
-                Stage::Coming => {
+                LinkStage::Coming => {
                     ("starting", link.waits_for.clone().unwrap_or_else(|| link.last_words()))
                 }
-                Stage::Working if client.rules.worker(*id)?.is_detached => {
+                LinkStage::Working if client.rules.worker(*id)?.is_detached => {
                     ("starting", format!("connecting again; {}", link.last_words()))
                 }
-                Stage::Working if client.rules.worker(*id)?.is_set_aside() => {
+                LinkStage::Working if client.rules.worker(*id)?.is_set_aside() => {
                     ("avoided", link.problem.clone())
                 }
-                Stage::Working => ("working", String::new()),
-                Stage::Lost => ("lost", link.last_words()),
-                Stage::Abandoned(_) | Stage::Gone(_) => return None,
+                LinkStage::Working => ("working", String::new()),
+                LinkStage::Lost => ("lost", link.last_words()),
+                LinkStage::Abandoned(_) | LinkStage::Gone(_) => return None,
             };
             let name = Arc::clone(&link.name);
             let totals = client.totals_of(*id).unwrap_or_default();
@@ -160,7 +161,7 @@ impl<O: Output> Fleet<O> {
                     name,
                     state: "unavailable",
                     reason,
-                    totals: Totals::default(),
+                    totals: FleetTotals::default(),
                     done: 0,
                 })
             });

@@ -6,20 +6,23 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
-use super::{Options, PlanError, Target};
+use super::{EngineOptions, PlanError, Target};
 
 /// An engine that takes arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Taker {
+pub(super) enum ArgumentEngine {
     Ssh,
     Slurm,
     Kubernetes,
 }
 
-const PREFIXES: [(&str, Taker); 3] =
-    [("ssh:", Taker::Ssh), ("slurm:", Taker::Slurm), ("k8s:", Taker::Kubernetes)];
+const PREFIXES: [(&str, ArgumentEngine); 3] = [
+    ("ssh:", ArgumentEngine::Ssh),
+    ("slurm:", ArgumentEngine::Slurm),
+    ("k8s:", ArgumentEngine::Kubernetes),
+];
 
-impl Taker {
+impl ArgumentEngine {
     fn of(target: &Target) -> Option<Self> {
         match target {
             Target::Logins(_) => Some(Self::Ssh),
@@ -30,9 +33,9 @@ impl Taker {
     }
 }
 
-impl Options {
+impl EngineOptions {
     /// The words for `taker`.
-    pub(super) fn arguments_for(&self, taker: Taker) -> Vec<OsString> {
+    pub(super) fn arguments_for(&self, taker: ArgumentEngine) -> Vec<OsString> {
         let own = self.addressed_words().filter(|(takers, _)| takers.contains(&taker));
         own.map(|(_, word)| word.to_owned()).collect()
     }
@@ -58,13 +61,15 @@ impl Options {
         })
     }
 
-    fn takers(&self) -> Vec<Taker> {
-        let is_used = |taker: &Taker| self.targets.iter().any(|it| Taker::of(it) == Some(*taker));
+    fn takers(&self) -> Vec<ArgumentEngine> {
+        let is_used = |taker: &ArgumentEngine| {
+            self.targets.iter().any(|it| ArgumentEngine::of(it) == Some(*taker))
+        };
         PREFIXES.into_iter().map(|(_, taker)| taker).filter(is_used).collect()
     }
 
     /// Each word without its prefix, and the engines that get it.
-    fn addressed_words(&self) -> impl Iterator<Item = (Vec<Taker>, &OsStr)> {
+    fn addressed_words(&self) -> impl Iterator<Item = (Vec<ArgumentEngine>, &OsStr)> {
         let mut takers = self.takers();
         self.engine_args.iter().map(move |word| {
             if let Some((taker, option)) = addressed(word) {
@@ -75,7 +80,7 @@ impl Options {
                 takers = self.takers();
             }
             if word.as_bytes().starts_with(b"--") && takers.len() > 1 && self.ssh.is_none() {
-                takers.retain(|taker| *taker != Taker::Ssh);
+                takers.retain(|taker| *taker != ArgumentEngine::Ssh);
             }
             (takers.clone(), word.as_os_str())
         })
@@ -83,7 +88,7 @@ impl Options {
 }
 
 /// The engine that `word` names, and the option after that prefix.
-fn addressed(word: &OsStr) -> Option<(Taker, &OsStr)> {
+fn addressed(word: &OsStr) -> Option<(ArgumentEngine, &OsStr)> {
     PREFIXES.into_iter().find_map(|(prefix, taker)| {
         let option =
             word.as_bytes().strip_prefix(prefix.as_bytes()).filter(|it| it.starts_with(b"-"))?;
@@ -95,11 +100,11 @@ fn addressed(word: &OsStr) -> Option<(Taker, &OsStr)> {
 mod tests {
     use super::*;
 
-    fn options(targets: &str, words: &str) -> Options {
-        Options {
+    fn options(targets: &str, words: &str) -> EngineOptions {
+        EngineOptions {
             targets: targets.split(' ').map(|it| it.parse().unwrap()).collect(),
             engine_args: words.split(' ').map(OsString::from).collect(),
-            ..Options::default()
+            ..EngineOptions::default()
         }
     }
 

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use tripod_text::printable::one_line;
 use tripod_text::text_file;
 
-use super::arguments::Taker;
-use super::{Carrier, CarrierKind, Engine, Options, PlanError, by_shell};
+use super::arguments::ArgumentEngine;
+use super::{Carrier, CarrierKind, Engine, EngineOptions, PlanError, by_shell};
 
 /// `[PROCESSORS/][COMMAND ][USER@]HOST[:PORT]`, or `:` for this machine.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -53,7 +53,9 @@ impl HostList {
     }
 
     pub(crate) fn engine(&self, login: &Login) -> Engine {
-        Engine::Fixed(login.carrier(&Options { ssh: self.ssh.clone(), ..Options::default() }))
+        Engine::Fixed(
+            login.carrier(&EngineOptions { ssh: self.ssh.clone(), ..EngineOptions::default() }),
+        )
     }
 }
 
@@ -97,7 +99,7 @@ impl Login {
         Ok(Self { processors, command, destination: destination.to_owned() })
     }
 
-    pub(super) fn carrier(&self, options: &Options) -> Carrier {
+    pub(super) fn carrier(&self, options: &EngineOptions) -> Carrier {
         let name = Some(self.destination.clone());
         let processors = self.processors.map(NonZeroUsize::get);
         if self.destination == ":" {
@@ -112,7 +114,7 @@ impl Login {
         let command = self.command.as_ref().or(options.ssh.as_ref());
         let mut words = command.map_or_else(|| vec!["ssh".into()], |command| by_shell(command));
         // The user's options come first, because ssh uses the first value of an option that is given twice.
-        words.extend(options.arguments_for(Taker::Ssh));
+        words.extend(options.arguments_for(ArgumentEngine::Ssh));
         if command.is_none() {
             // Start no ssh control master: it would end with this run, and take the sessions of other programs with it.
             let own = [
@@ -143,7 +145,7 @@ mod tests {
     fn a_login_has_processors_a_command_a_user_and_a_port() {
         let carriers = Login::parse_list("a, 4/me@b:22\n[::1]:7,::1,2/:,lsh -c x,,y d").unwrap();
         let shown = carriers.iter().map(|login| {
-            let Carrier { words, processors, .. } = login.carrier(&Options::default());
+            let Carrier { words, processors, .. } = login.carrier(&EngineOptions::default());
             let words =
                 words.iter().map(|word| word.to_str().unwrap()).filter(|it| !it.starts_with("-o"));
             format!("{}: {}", processors.unwrap_or(0), Vec::from_iter(words).join("|"))

@@ -9,15 +9,16 @@ use std::ffi::OsString;
 use serde_json::{Value, json};
 use tripod_os::process::reaper::Reaper;
 
-use super::arguments::Taker;
-use super::pool::{Obstacle, PROCESSOR_BYTES, Shape, Status, WorkerPool};
+use super::arguments::ArgumentEngine;
+use super::pool::{PROCESSOR_BYTES, RequestObstacle, RequestStatus, WorkerPool, WorkerSize};
 use super::tool::{self, ask};
-use super::{Options, PlanError, WorkerRequest};
+use super::{EngineOptions, PlanError, WorkerRequest};
 
 mod status;
 
 /// The default size of a worker. It is small, because small pods find room in most clusters.
-const DEFAULT: Shape = Shape { processors: 2, memory_bytes: PROCESSOR_BYTES, lifetime: None };
+const DEFAULT: WorkerSize =
+    WorkerSize { processors: 2, memory_bytes: PROCESSOR_BYTES, lifetime: None };
 const LABEL: &str = "tripod-run";
 /// The label by which a Job and its pod are found together.
 const JOB_LABEL: &str = "tripod-job";
@@ -53,13 +54,13 @@ pub(super) fn prelude(order: &WorkerRequest) -> String {
 
 impl Kubernetes {
     /// Builds the engine, and lets the API server check a Job in a dry run.
-    pub(super) fn check(options: &Options, tag: &str) -> Result<Self, PlanError> {
+    pub(super) fn check(options: &EngineOptions, tag: &str) -> Result<Self, PlanError> {
         let template = json!({ "spec": { "automountServiceAccountToken": false, "containers": [{ "name": "worker" }] } });
         let pool = WorkerPool::new(options, DEFAULT, None);
         let mut kubernetes = Self {
             pool: Cell::new(pool),
             advice: None,
-            arguments: options.arguments_for(Taker::Kubernetes),
+            arguments: options.arguments_for(ArgumentEngine::Kubernetes),
             template,
         };
         kubernetes.pin_context();
@@ -92,7 +93,7 @@ impl Kubernetes {
                     return Err(error);
                 }
                 self.restrict();
-            } else if let Status::Refused(Obstacle { excess: Some(excess), .. }) =
+            } else if let RequestStatus::Refused(RequestObstacle { excess: Some(excess), .. }) =
                 status::of_refused_pod(reason)
                 && let Some(lower) = self.pool.get().lowered(order.shape, excess)
             {
@@ -207,14 +208,18 @@ impl Kubernetes {
         tool::run(reaper, words, self.job(order).to_string().as_bytes()).await.map(drop)
     }
 
-    pub(super) async fn status(&self, reaper: &Reaper, order: &WorkerRequest) -> Status {
+    pub(super) async fn status(&self, reaper: &Reaper, order: &WorkerRequest) -> RequestStatus {
         // An error is not final, since the API server may be back in a moment.
         self.read_status(reaper, order)
             .await
-            .unwrap_or_else(|error| Status::Doubtful(Obstacle::new(error)))
+            .unwrap_or_else(|error| RequestStatus::Doubtful(RequestObstacle::new(error)))
     }
 
-    async fn read_status(&self, reaper: &Reaper, order: &WorkerRequest) -> Result<Status, String> {
+    async fn read_status(
+        &self,
+        reaper: &Reaper,
+        order: &WorkerRequest,
+    ) -> Result<RequestStatus, String> {
         let name = job_name(order);
         let objects =
             self.get(reaper, "jobs,pods", &format!("--selector={JOB_LABEL}={name}")).await?;
@@ -228,7 +233,7 @@ impl Kubernetes {
         let events = self
             .get(reaper, "events", &format!("--field-selector=involvedObject.name={subject}"))
             .await;
-        Ok(events.map_or_else(Status::Waiting, |events| status::of_events(&events, pod)))
+        Ok(events.map_or_else(RequestStatus::Waiting, |events| status::of_events(&events, pod)))
     }
 
     pub(super) async fn cause_of_end(&self, reaper: &Reaper, pod: &str) -> Option<String> {

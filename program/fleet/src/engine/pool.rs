@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tripod_text::units::{Elapsed, Size, plural};
 
-use super::Options;
+use super::EngineOptions;
 
 const WORKERS_DEFAULT: usize = 4;
 /// The default memory of a worker for each processor. A worker that is made smaller to find room keeps at least half of
@@ -14,14 +14,14 @@ pub(super) const PROCESSOR_BYTES: u64 = 2 << 30;
 /// A command that outgrows the workers gets a worker that is up to this many times as large.
 const GROWTH_MAX: u64 = 4;
 /// Tripod does not lower its own defaults below these values.
-const SMALLEST: Shape =
-    Shape { processors: 1, memory_bytes: 256 << 20, lifetime: Some(Duration::from_secs(60)) };
+const SMALLEST: WorkerSize =
+    WorkerSize { processors: 1, memory_bytes: 256 << 20, lifetime: Some(Duration::from_secs(60)) };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WorkerPool {
     pub(crate) workers: usize,
     /// The size of a worker while nothing is known about the commands.
-    pub(crate) usual: Shape,
+    pub(crate) usual: WorkerSize,
     /// The most memory that is requested for a worker.
     pub(crate) largest_bytes: u64,
     /// Whether the user has chosen the number of processors. The next two fields say the same for memory and lifetime.
@@ -35,7 +35,7 @@ pub(crate) struct WorkerPool {
 
 /// The size of one worker.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Shape {
+pub(crate) struct WorkerSize {
     pub(crate) processors: usize,
     pub(crate) memory_bytes: u64,
     pub(crate) lifetime: Option<Duration>,
@@ -50,23 +50,23 @@ pub(crate) enum Resource {
 
 /// The state of a request, as its engine reports it. Each text has the engine's own words.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Status {
+pub(crate) enum RequestStatus {
     /// The wait ends by itself, or when a person lifts a hold. The text may be empty.
     Waiting(String),
     /// The obstacle may be gone in a moment. If it is not, waiting longer will not help.
-    Doubtful(Obstacle),
+    Doubtful(RequestObstacle),
     /// There is no room for so much of the resource. Room may come, but perhaps no place is ever that large.
     Crowded(String, Resource),
     /// The request can never be granted as it is.
-    Refused(Obstacle),
+    Refused(RequestObstacle),
     /// The job or pod has ended before a worker ran in it. A new request may succeed.
     Ended(String),
     /// The job or pod is ready. For Kubernetes, the grant has the name of the pod.
-    Running(Grant),
+    Running(GrantedResources),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Obstacle {
+pub(crate) struct RequestObstacle {
     pub(crate) reason: String,
     /// The resource of which the request has too much, if that is the obstacle.
     pub(crate) excess: Option<Resource>,
@@ -75,7 +75,7 @@ pub(crate) struct Obstacle {
 /// The resources that the engine has granted to a worker. If `processors` or `memory_bytes` is `None`, the worker finds
 /// that limit by itself.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) struct Grant {
+pub(crate) struct GrantedResources {
     /// The name of the pod, or the ID of the job.
     pub(crate) place: Option<String>,
     pub(crate) processors: Option<usize>,
@@ -86,8 +86,12 @@ pub(crate) struct Grant {
 impl WorkerPool {
     /// The user's `options` come first, then the `default`, as far as the `largest` node allows. The memory of the `default`
     /// is for one processor.
-    pub(super) fn new(options: &Options, default: Shape, largest: Option<Shape>) -> Self {
-        let largest = largest.unwrap_or(Shape {
+    pub(super) fn new(
+        options: &EngineOptions,
+        default: WorkerSize,
+        largest: Option<WorkerSize>,
+    ) -> Self {
+        let largest = largest.unwrap_or(WorkerSize {
             processors: usize::MAX,
             memory_bytes: u64::MAX,
             lifetime: None,
@@ -100,7 +104,7 @@ impl WorkerPool {
         let lifetime = default.lifetime.map(|time| time.min(largest.lifetime.unwrap_or(time)));
         Self {
             workers: options.workers.map_or(WORKERS_DEFAULT, NonZeroUsize::get),
-            usual: Shape {
+            usual: WorkerSize {
                 processors,
                 memory_bytes: fitted(usual_bytes),
                 lifetime: options.time.or(lifetime),
@@ -120,7 +124,7 @@ impl WorkerPool {
 
     /// This pool, with the `excess` resource lowered to half of the amount in the `refused` request. `None` if the user
     /// has chosen that value, or if it cannot be smaller.
-    pub(crate) fn lowered(mut self, refused: Shape, excess: Resource) -> Option<Self> {
+    pub(crate) fn lowered(mut self, refused: WorkerSize, excess: Resource) -> Option<Self> {
         let usual = &mut self.usual;
         match excess {
             Resource::Processors
@@ -154,7 +158,7 @@ impl WorkerPool {
     /// fits. The largest worker stays as it is, since room may come.
     pub(crate) fn shrunk(
         self,
-        waiting: Shape,
+        waiting: WorkerSize,
         scarce: Resource,
         needed_bytes: u64,
     ) -> Option<Self> {
@@ -163,17 +167,18 @@ impl WorkerPool {
         }
         let half_bytes = waiting.memory_bytes / 2;
         let is_enough = half_bytes >= Self::bytes_for(needed_bytes).max(PROCESSOR_BYTES / 2);
-        let usual = Shape { memory_bytes: self.usual.memory_bytes.min(half_bytes), ..self.usual };
+        let usual =
+            WorkerSize { memory_bytes: self.usual.memory_bytes.min(half_bytes), ..self.usual };
         (is_enough && !self.is_memory_given).then_some(Self { usual, is_crowded: true, ..self })
     }
 
     /// The largest amount of `resource` that is requested for a worker, as text.
     pub(crate) fn amount_of(&self, resource: Resource) -> String {
-        Shape { memory_bytes: self.largest_bytes, ..self.usual }.amount_of(resource)
+        WorkerSize { memory_bytes: self.largest_bytes, ..self.usual }.amount_of(resource)
     }
 }
 
-impl Shape {
+impl WorkerSize {
     pub(crate) fn amount_of(&self, resource: Resource) -> String {
         match resource {
             Resource::Processors => plural(self.processors, "processor").to_string(),
@@ -208,7 +213,7 @@ impl Resource {
     }
 }
 
-impl Obstacle {
+impl RequestObstacle {
     pub(super) fn new(reason: String) -> Self {
         Self { reason, excess: None }
     }
@@ -218,7 +223,7 @@ impl Obstacle {
 mod tests {
     use super::*;
 
-    const DEFAULT: Shape = Shape {
+    const DEFAULT: WorkerSize = WorkerSize {
         processors: 8,
         memory_bytes: PROCESSOR_BYTES,
         lifetime: Some(Duration::from_secs(3600)),
@@ -230,7 +235,7 @@ mod tests {
             (Resource::Processors, "4 processors, 2 processors, 1 processor"),
             (Resource::Time, "30m 00s, 15m 00s, 7m 00s, 3m 00s, 1m 00s"),
         ] {
-            let mut pool = WorkerPool::new(&Options::default(), DEFAULT, None);
+            let mut pool = WorkerPool::new(&EngineOptions::default(), DEFAULT, None);
             let mut amounts = Vec::new();
             while let Some(lower) = pool.lowered(pool.usual, resource) {
                 assert_eq!(
@@ -247,18 +252,22 @@ mod tests {
 
     #[test]
     fn the_refusal_of_an_enlarged_worker_leaves_the_usual_size() {
-        let pool = WorkerPool::new(&Options::default(), DEFAULT, None);
-        let lower =
-            pool.lowered(Shape { memory_bytes: 20 << 30, ..pool.usual }, Resource::Memory).unwrap();
+        let pool = WorkerPool::new(&EngineOptions::default(), DEFAULT, None);
+        let lower = pool
+            .lowered(WorkerSize { memory_bytes: 20 << 30, ..pool.usual }, Resource::Memory)
+            .unwrap();
         assert_eq!([lower.usual.memory_bytes, lower.largest_bytes], [16 << 30; 2]);
     }
 
     #[test]
     fn a_worker_shrinks_to_find_room_only_while_its_command_fits() {
-        let pool = WorkerPool::new(&Options::default(), DEFAULT, None);
+        let pool = WorkerPool::new(&EngineOptions::default(), DEFAULT, None);
         let shrunk = |memory_bytes, needed_bytes| {
-            let pool =
-                pool.shrunk(Shape { memory_bytes, ..pool.usual }, Resource::Memory, needed_bytes)?;
+            let pool = pool.shrunk(
+                WorkerSize { memory_bytes, ..pool.usual },
+                Resource::Memory,
+                needed_bytes,
+            )?;
             Some([pool.usual.memory_bytes >> 30, pool.largest_bytes >> 30])
         };
         assert_eq!(
@@ -269,16 +278,16 @@ mod tests {
 
     #[test]
     fn a_value_of_the_user_is_never_lowered() {
-        let options = Options {
+        let options = EngineOptions {
             processors: NonZeroUsize::new(4),
             memory_bytes: Some(1 << 30),
             time: Some(Duration::from_secs(7200)),
-            ..Options::default()
+            ..EngineOptions::default()
         };
         let pool = WorkerPool::new(&options, DEFAULT, Some(SMALLEST));
         assert_eq!(
             pool.usual,
-            Shape { processors: 4, memory_bytes: 1 << 30, lifetime: options.time }
+            WorkerSize { processors: 4, memory_bytes: 1 << 30, lifetime: options.time }
         );
         for resource in [Resource::Processors, Resource::Memory, Resource::Time] {
             assert_eq!(pool.lowered(pool.usual, resource), None);

@@ -11,16 +11,18 @@ use std::time::Duration;
 
 use tripod_os::process::reaper::Reaper;
 
-use super::pool::{Grant, PROCESSOR_BYTES, Resource, Shape, Status, WorkerPool};
+use super::pool::{
+    GrantedResources, PROCESSOR_BYTES, RequestStatus, Resource, WorkerPool, WorkerSize,
+};
 use super::tool::{self, ask};
-use super::{Carrier, Options, PlanError, WorkerRequest};
+use super::{Carrier, EngineOptions, PlanError, WorkerRequest};
 use arguments::{Arguments, parse_time};
 
 mod arguments;
 mod gpus;
 mod reasons;
 
-const DEFAULT: Shape = Shape {
+const DEFAULT: WorkerSize = WorkerSize {
     processors: 8,
     memory_bytes: PROCESSOR_BYTES,
     lifetime: Some(Duration::from_secs(3600)),
@@ -74,7 +76,9 @@ fn without_variables(unwanted: impl Fn(&str) -> bool) -> Vec<OsString> {
 }
 
 /// A carrier for each node of the Slurm job in which this process runs; `None` outside of a job.
-pub(super) fn nodes_of_allocation(options: &Options) -> Result<Option<Vec<Carrier>>, PlanError> {
+pub(super) fn nodes_of_allocation(
+    options: &EngineOptions,
+) -> Result<Option<Vec<Carrier>>, PlanError> {
     let component = |suffix: &str, option: Option<String>| {
         let list = env::var_os(format!("SLURM_JOB_NODELIST{suffix}"))?;
         let id = env::var(format!("SLURM_JOB_ID{suffix}")).ok()?;
@@ -119,7 +123,7 @@ fn host_names(list: &OsStr) -> Result<String, PlanError> {
 
 impl Slurm {
     /// Finds a request that Slurm accepts. Only values that the user has not chosen are changed for that.
-    pub(super) fn check(options: &Options, tag: &str) -> Result<Self, PlanError> {
+    pub(super) fn check(options: &EngineOptions, tag: &str) -> Result<Self, PlanError> {
         let mut arguments = Arguments::new(options, |name| env::var(name).ok());
         arguments.check()?;
         if let Some(count) =
@@ -184,7 +188,7 @@ impl Slurm {
         });
         words.extend(srun(&self.arguments));
         words.push(format!("--job-name=tripod-{}", order.tag).into());
-        let Shape { processors, memory_bytes, lifetime } = order.shape;
+        let WorkerSize { processors, memory_bytes, lifetime } = order.shape;
         if !self.arguments.has_processors() {
             words.push(format!("--cpus-per-task={processors}").into());
         }
@@ -200,8 +204,8 @@ impl Slurm {
 
     /// The grant for a worker of this `shape`. Values stay `None` where the worker should read them from its job: the
     /// processors by default, and memory that the user's own arguments ask for.
-    pub(super) fn expected_grant(&self, shape: Shape) -> Grant {
-        Grant {
+    pub(super) fn expected_grant(&self, shape: WorkerSize) -> GrantedResources {
+        GrantedResources {
             place: None,
             processors: self.processors,
             memory_bytes: Some(shape.memory_bytes).filter(|_| !self.arguments.has_memory()),
@@ -215,7 +219,7 @@ impl Slurm {
         reaper: &Reaper,
         order: &WorkerRequest,
         srun_words: &str,
-    ) -> Status {
+    ) -> RequestStatus {
         // `srun --quiet` does not print its job ID. Then look at all pending jobs of this run, which wait for the same
         // reasons.
         let selection = match queued_job(srun_words) {
@@ -225,10 +229,10 @@ impl Slurm {
         let jobs = match self.squeue(reaper, &selection, "%i|%T|%a|%q|%r").await {
             Ok(jobs) => jobs,
             // `srun` outlasts an outage of the controller, and the job keeps its place in the queue.
-            Err(error) => return Status::Waiting(error),
+            Err(error) => return RequestStatus::Waiting(error),
         };
         let Some([id, state, account, qos, reason]) = jobs.lines().find_map(fields) else {
-            return Status::Waiting(String::new());
+            return RequestStatus::Waiting(String::new());
         };
         let mut is_alone = false;
         if let Some(group) = reasons::group_of(reason, account, qos) {
@@ -287,7 +291,7 @@ fn queued_job(srun_words: &str) -> Option<u64> {
 }
 
 /// Stores the job ID and the time left in `grant`. `line` is the output of the [`PRELUDE`] after the word `job`.
-pub(crate) fn note_job(grant: &mut Grant, line: &str) {
+pub(crate) fn note_job(grant: &mut GrantedResources, line: &str) {
     let (id, time_left) = line.split_once(' ').unwrap_or((line, ""));
     grant.place = id.parse::<u64>().ok().map(|id| id.to_string());
     grant.lifetime = parse_time(time_left).unwrap_or(grant.lifetime);
@@ -323,12 +327,12 @@ fn allots_gpus(arguments: &Arguments) -> bool {
 }
 
 /// The partition's name, and its largest node with the partition's time limit. Memory that Slurm does not allot is unlimited.
-fn largest_node(arguments: &Arguments) -> Option<(String, Shape)> {
+fn largest_node(arguments: &Arguments) -> Option<(String, WorkerSize)> {
     let node = |line: &String| {
         let [partition, processors, mebibytes, time] = fields(line)?;
         // Where memory is not configured, a node has 1 MiB.
         let mebibytes = Some(mebibytes.parse::<u64>().ok()?).filter(|mebibytes| *mebibytes > 1);
-        let shape = Shape {
+        let shape = WorkerSize {
             processors: processors.parse().ok()?,
             memory_bytes: mebibytes.map_or(u64::MAX, |mebibytes| mebibytes.saturating_mul(1 << 20)),
             lifetime: parse_time(time).flatten(),

@@ -101,7 +101,7 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
 
-    use super::super::{Decoder, Limits, encode};
+    use super::super::{Decoder, FrameLimits, encode};
     use super::*;
 
     #[derive(Debug, Clone)]
@@ -130,7 +130,7 @@ mod tests {
             let mut backlog = Backlog::new();
             backlog.keep_until_confirmed();
             let mut wire = VecDeque::new();
-            let mut decoder = Decoder::new(Limits::OF_WORKER);
+            let mut decoder = Decoder::new(FrameLimits::OF_WORKER);
             let mut sent = Vec::new();
             let mut arrived = Vec::new();
             let ending = [Step::Write(usize::MAX), Step::Read(u64::MAX), Step::Read(u64::MAX), Step::Confirm];
@@ -155,7 +155,7 @@ mod tests {
                     Step::Reconnect => {
                         wire.clear();
                         let position = decoder.position();
-                        decoder = Decoder::new(Limits::OF_WORKER);
+                        decoder = Decoder::new(FrameLimits::OF_WORKER);
                         decoder.continue_at(position);
                         prop_assert!(backlog.rewind(position));
                     }

@@ -17,11 +17,11 @@ const BUSY_BYTES: usize = 64 << 10;
 
 /// The size limit for the frames that one side accepts. A longer frame is an error.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
+pub struct FrameLimits {
     line_bytes: usize,
 }
 
-impl Limits {
+impl FrameLimits {
     pub const OF_WORKER: Self = Self { line_bytes: 64 << 10 };
     /// The limit for frames from the client. It is large because a line holds the arguments of a command, in up to six
     /// characters for each byte.
@@ -42,7 +42,7 @@ pub enum FrameError {
 
 #[derive(Debug)]
 pub struct Decoder {
-    limits: Limits,
+    limits: FrameLimits,
     /// The bytes that are not decoded yet are `bytes[start..end]`.
     bytes: Vec<u8>,
     start: usize,
@@ -55,7 +55,7 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    pub fn new(limits: Limits) -> Self {
+    pub fn new(limits: FrameLimits) -> Self {
         Self {
             limits,
             bytes: vec![0; READ_BYTES[0]],
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     fn decode(mut stream: &[u8], step: u64) -> Result<Vec<(Bytes, Vec<u8>)>, FrameError> {
-        let mut decoder = Decoder::new(Limits::OF_WORKER);
+        let mut decoder = Decoder::new(FrameLimits::OF_WORKER);
         let mut frames = Vec::new();
         while decoder.fill(|room| (&mut stream).take(step).read(room)).unwrap() > 0 {
             while let Some((frame, payload)) = decoder.frame()? {

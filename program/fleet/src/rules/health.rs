@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use super::{Action, Fate, Finding, Progress, Rules, Worker, WorkerId};
-use crate::frame::Ticket;
+use super::{FleetAction, HealthFinding, Progress, ResultVerdict, Rules, Worker, WorkerId};
+use crate::frame::DeliveryId;
 
 const STRIKES_MAX: u32 = 5;
 /// When this many commands in a row could not start on a worker, the worker is set aside: it gets only an occasional trial
@@ -29,7 +29,7 @@ const SUSPECTED_AFTER: Duration = Duration::from_secs(10);
 
 /// What the end of a command says about its machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Ending {
+pub(crate) enum HealthEvidence {
     Success,
     Failure,
     /// The shell has not found a program, or could not run it.
@@ -57,7 +57,7 @@ pub(super) struct Health {
     held: Vec<u64>,
     /// When the worker gets its next try, if it is set aside.
     next_try: Option<Duration>,
-    told: Option<Finding>,
+    told: Option<HealthFinding>,
 }
 
 impl Health {
@@ -98,10 +98,16 @@ impl Worker {
 impl Rules {
     /// Handles the result of a command: updates the health of its worker, and decides whether the result counts, is held
     /// back for now, or the command runs again. A result with an outdated or unknown ticket is ignored.
-    pub(crate) fn ended(&mut self, now: Duration, id: WorkerId, ticket: Ticket, ending: Ending) {
+    pub(crate) fn ended(
+        &mut self,
+        now: Duration,
+        id: WorkerId,
+        ticket: DeliveryId,
+        ending: HealthEvidence,
+    ) {
         let Some(placed) = self.take(now, id, ticket) else { return };
         let number = placed.command.number;
-        if !matches!(ending, Ending::Refusal | Ending::Shortage) {
+        if !matches!(ending, HealthEvidence::Refusal | HealthEvidence::Shortage) {
             self.change(id, |worker| worker.limit_jobs(worker.offer.jobs + 1));
         }
         let worker = self.workers.get_mut(&id).expect("it had the command");
@@ -116,7 +122,7 @@ impl Rules {
                 .count()
         };
         match ending {
-            Ending::Success => {
+            HealthEvidence::Success => {
                 (worker.health.successes, worker.health.succeeded) =
                     (worker.health.successes + 1, now);
                 worker.health.clear();
@@ -124,19 +130,23 @@ impl Rules {
                 blamed
                     .filter(|blamed| *blamed != id)
                     .into_iter()
-                    .for_each(|it| self.tell(it, Finding::Faulty));
-                self.conclude(number, Fate::Counts);
+                    .for_each(|it| self.tell(it, HealthFinding::Faulty));
+                self.conclude(number, ResultVerdict::Counts);
             }
-            _ if self.is_closed || ending == Ending::Neutral => self.conclude(number, Fate::Counts),
-            Ending::Failure | Ending::NotFound if placed.command.expected_use.runs_once => {
-                self.conclude(number, Fate::Counts);
+            _ if self.is_closed || ending == HealthEvidence::Neutral => {
+                self.conclude(number, ResultVerdict::Counts)
             }
-            Ending::Shortage if running() > 0 => {
+            HealthEvidence::Failure | HealthEvidence::NotFound
+                if placed.command.expected_use.runs_once =>
+            {
+                self.conclude(number, ResultVerdict::Counts);
+            }
+            HealthEvidence::Shortage if running() > 0 => {
                 let jobs = running();
                 self.change(id, |worker| worker.limit_jobs(worker.offer.jobs.min(jobs)));
-                self.conclude(number, Fate::Doubted);
+                self.conclude(number, ResultVerdict::Doubted);
             }
-            Ending::Refusal | Ending::Shortage => {
+            HealthEvidence::Refusal | HealthEvidence::Shortage => {
                 worker.health.refusals += 1;
                 if worker.health.refusals >= REFUSALS_MAX {
                     worker.health.next_try = Some(now + TRY_EVERY);
@@ -148,7 +158,10 @@ impl Rules {
                 let history = &self.histories[&number];
                 let has_chance = history.refusals < PROVEN_REFUSALS_MAX
                     && self.has_better_worker(placed.command.expected_use, Some(history));
-                self.conclude(number, if has_chance { Fate::Doubted } else { Fate::Counts });
+                self.conclude(
+                    number,
+                    if has_chance { ResultVerdict::Doubted } else { ResultVerdict::Counts },
+                );
             }
             _ if is_second_failure => {
                 worker.health.failures += 1;
@@ -156,13 +169,13 @@ impl Rules {
                 if let Some(blamed) = blamed.and_then(|blamed| self.workers.get_mut(&blamed)) {
                     blamed.health.clear();
                 }
-                blamed.into_iter().for_each(|it| self.tell(it, Finding::Cleared));
-                self.conclude(number, Fate::Counts);
+                blamed.into_iter().for_each(|it| self.tell(it, HealthFinding::Cleared));
+                self.conclude(number, ResultVerdict::Counts);
             }
             _ => {
                 let health = &mut worker.health;
                 health.struck = (if health.strikes == 0 { now } else { health.struck.0 }, now);
-                let is_telling = ending == Ending::NotFound && !health.is_proven();
+                let is_telling = ending == HealthEvidence::NotFound && !health.is_proven();
                 health.strikes =
                     health.strikes.saturating_add(if is_telling { STRIKES_MAX } else { 1 });
                 health.failures += 1;
@@ -216,7 +229,7 @@ impl Rules {
             self.change(id, |worker| worker.health.strikes = 0);
             self.accept_held(id);
         } else if waited >= SUSPECTED_AFTER {
-            self.tell(id, Finding::Suspected);
+            self.tell(id, HealthFinding::Suspected);
         }
     }
 
@@ -226,13 +239,15 @@ impl Rules {
             let history = self.histories.entry(number).or_default();
             (history.blamed, history.has_failed) = (Some(id), true);
             history.avoided.push(id);
-            self.conclude(number, Fate::Doubted);
+            self.conclude(number, ResultVerdict::Doubted);
         }
         self.withdraw(id, |_| true);
     }
 
     pub(super) fn accept_held(&mut self, id: WorkerId) {
-        self.take_held(id).into_iter().for_each(|number| self.conclude(number, Fate::Counts));
+        self.take_held(id)
+            .into_iter()
+            .for_each(|number| self.conclude(number, ResultVerdict::Counts));
     }
 
     fn take_held(&mut self, id: WorkerId) -> Vec<u64> {
@@ -240,12 +255,12 @@ impl Rules {
         worker.map(|worker| std::mem::take(&mut worker.health.held)).unwrap_or_default()
     }
 
-    fn tell(&mut self, id: WorkerId, finding: Finding) {
+    fn tell(&mut self, id: WorkerId, finding: HealthFinding) {
         let Some(worker) = self.workers.get_mut(&id) else { return };
-        if worker.health.told != Some(Finding::Faulty)
+        if worker.health.told != Some(HealthFinding::Faulty)
             && worker.health.told.replace(finding) != Some(finding)
         {
-            self.actions.push_back(Action::Tell(id, finding));
+            self.actions.push_back(FleetAction::Tell(id, finding));
         }
     }
 }

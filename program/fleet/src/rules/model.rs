@@ -5,8 +5,8 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-use super::{Action, Ending, ExpectedUse, Fate, Offer, Rules, WorkerId};
-use crate::frame::{Backlog, Ticket};
+use super::{ExpectedUse, FleetAction, HealthEvidence, Offer, ResultVerdict, Rules, WorkerId};
+use crate::frame::{Backlog, DeliveryId};
 use crate::lease::{self, Lease};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -18,12 +18,12 @@ const NEAR: WorkerId = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Frame {
-    Run(Ticket),
-    Withdraw(Ticket),
+    Run(DeliveryId),
+    Withdraw(DeliveryId),
     Pong(Duration),
     Ping(Duration),
-    Started(Ticket),
-    Ended(Ticket),
+    Started(DeliveryId),
+    Ended(DeliveryId),
     Bye,
 }
 
@@ -88,7 +88,7 @@ struct World {
     down: Stream,
     up: Stream,
     /// The ticket that runs on the far worker, and the ticket that runs on the near worker.
-    running: [Option<Ticket>; 2],
+    running: [Option<DeliveryId>; 2],
     results: u8,
 }
 
@@ -125,21 +125,21 @@ impl World {
             self.rules.place(self.now, usize::MAX);
             let Some(action) = self.rules.next_action() else { break };
             match action {
-                Action::Run { worker: FAR, ticket, .. } => {
+                FleetAction::Run { worker: FAR, ticket, .. } => {
                     self.rules.delivered(self.now, FAR, ticket);
                     self.down.send(Frame::Run(ticket));
                 }
-                Action::Run { ticket, .. } => {
+                FleetAction::Run { ticket, .. } => {
                     self.rules.started(self.now, NEAR, ticket);
                     self.running[1] = Some(ticket);
                 }
-                Action::Withdraw { ticket, .. } => self.down.send(Frame::Withdraw(ticket)),
-                Action::Conclude(_, Fate::Counts) => self.results += 1,
-                Action::Conclude(number, fate) => {
-                    assert_eq!(fate, Fate::Displaced, "a lost machine is no failure");
+                FleetAction::Withdraw { ticket, .. } => self.down.send(Frame::Withdraw(ticket)),
+                FleetAction::Conclude(_, ResultVerdict::Counts) => self.results += 1,
+                FleetAction::Conclude(number, verdict) => {
+                    assert_eq!(verdict, ResultVerdict::Displaced, "a lost machine is no failure");
                     self.rules.submit(number, ExpectedUse::default());
                 }
-                Action::Disconnect(_) | Action::Forget(_) | Action::Tell(..) => {}
+                FleetAction::Disconnect(_) | FleetAction::Forget(_) | FleetAction::Tell(..) => {}
             }
         }
         assert!(self.running.iter().flatten().count() <= 1, "it runs twice at once: {self:?}");
@@ -155,7 +155,7 @@ impl World {
         if self.lease.is_over(self.now) {
             self.end_worker();
         }
-        self.rules.hear(self.now, NEAR);
+        self.rules.record_contact(self.now, NEAR);
         self.rules.review(self.now);
         Some(())
     }
@@ -187,7 +187,7 @@ impl World {
     fn read_on_client(&mut self) -> Option<()> {
         let frame = self.up.read()?;
         let now = self.now;
-        self.rules.hear(now, FAR);
+        self.rules.record_contact(now, FAR);
         match frame {
             Frame::Ping(sent) => {
                 if self.rules.answer(now, FAR) {
@@ -195,7 +195,7 @@ impl World {
                 }
             }
             Frame::Started(ticket) => self.rules.started(now, FAR, ticket),
-            Frame::Ended(ticket) => self.rules.ended(now, FAR, ticket, Ending::Success),
+            Frame::Ended(ticket) => self.rules.ended(now, FAR, ticket, HealthEvidence::Success),
             _ => self.rules.remove_worker(now, FAR, true),
         }
         Some(())
@@ -228,7 +228,7 @@ impl World {
     fn end_near_command(&mut self) -> Option<()> {
         self.running[1]
             .take()
-            .map(|ticket| self.rules.ended(self.now, NEAR, ticket, Ending::Success))
+            .map(|ticket| self.rules.ended(self.now, NEAR, ticket, HealthEvidence::Success))
     }
 
     /// Whether the command gets its result even if no frame ever arrives again.

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tripod_runner::RESERVATION_BYTES_MIN;
 
 use super::{
-    Action, ExpectedUse, Fate, Finding, History, LOSSES_MAX, Phase, Placed, Progress, Rules,
-    WaitingCommand, Worker, WorkerId,
+    ExpectedUse, FleetAction, HealthFinding, History, LOSSES_MAX, Placed, Progress, ResultVerdict,
+    Rules, WaitingCommand, Worker, WorkerId, WorkerPhase,
 };
 
 /// The load of a worker whose job slots are all taken. Loads are in thousandths.
@@ -91,7 +91,7 @@ impl Worker {
 
 impl Rules {
     /// The largest budget that a command can get.
-    pub(crate) fn ceiling_bytes(&self) -> u64 {
+    pub(crate) fn largest_budget_bytes(&self) -> u64 {
         self.largest_budget_bytes.max(self.coming_workers.budget_bytes)
     }
 
@@ -116,13 +116,13 @@ impl Rules {
         let mut count = 0;
         let mut kept = None;
         while let Some(&command) = self.queue.get(index).filter(|_| count < count_max) {
-            let budget_bytes = self.ceiling_bytes();
+            let budget_bytes = self.largest_budget_bytes();
             if command.expected_use.is_given
                 && budget_bytes > 0
                 && command.expected_use.bytes > Some(budget_bytes)
             {
                 self.queue.remove(index);
-                self.conclude(command.number, Fate::TooLarge { budget_bytes });
+                self.conclude(command.number, ResultVerdict::TooLarge { budget_bytes });
                 continue;
             }
             let request = self.request(command);
@@ -152,7 +152,7 @@ impl Rules {
     fn request(&self, command: WaitingCommand) -> Request<'_> {
         let history = self.histories.get(&command.number);
         let ran = history.map(|history| history.ran + history.ran / 4).filter(|ran| !ran.is_zero());
-        let bytes = command.expected_use.bytes.map(|bytes| bytes.min(self.ceiling_bytes()));
+        let bytes = command.expected_use.bytes.map(|bytes| bytes.min(self.largest_budget_bytes()));
         let expected_use = ExpectedUse {
             bytes,
             duration: command.expected_use.duration.max(ran),
@@ -233,7 +233,7 @@ impl Rules {
                 ticket,
                 Placed { command, reservation_bytes, progress: Progress::Travelling },
             );
-            Action::Run { worker: id, ticket, number, reservation_bytes }
+            FleetAction::Run { worker: id, ticket, number, reservation_bytes }
         });
         self.actions.extend(action);
         // Report workers that are too small for this command, but only idle ones. They come first in the order by load.
@@ -246,7 +246,7 @@ impl Rules {
         for id in Vec::from_iter(small.map(|(id, _)| id)) {
             self.change(id, |worker| worker.is_named_too_small = true);
             let wanted_bytes = expected_use.bytes.unwrap_or(0);
-            self.actions.push_back(Action::Tell(id, Finding::TooSmall { wanted_bytes }));
+            self.actions.push_back(FleetAction::Tell(id, HealthFinding::TooSmall { wanted_bytes }));
         }
     }
 
@@ -281,7 +281,7 @@ impl Rules {
                 && self.suits(now, free_id, free, &request)
                 && free.reservation_bytes(request.expected_use) <= free.free_bytes()
         };
-        let busy = self.workers().filter(|(_, worker)| worker.phase == Phase::Open);
+        let busy = self.workers().filter(|(_, worker)| worker.phase == WorkerPhase::Open);
         let waiting =
             busy.flat_map(|(id, it)| it.commands.iter().map(move |placed| (id, it, placed)));
         let stuck = waiting

@@ -12,9 +12,9 @@ struct Run {
     now: Duration,
     expected_uses: BTreeMap<u64, ExpectedUse>,
     /// By ticket: the worker, and the number of the command.
-    sent: BTreeMap<Ticket, (WorkerId, u64)>,
-    fates: BTreeMap<u64, Fate>,
-    findings: Vec<(WorkerId, Finding)>,
+    sent: BTreeMap<DeliveryId, (WorkerId, u64)>,
+    verdicts: BTreeMap<u64, ResultVerdict>,
+    findings: Vec<(WorkerId, HealthFinding)>,
 }
 
 fn of_gib(gib: u64) -> ExpectedUse {
@@ -31,7 +31,7 @@ impl Run {
             now,
             expected_uses: [].into(),
             sent: [].into(),
-            fates: [].into(),
+            verdicts: [].into(),
             findings: Vec::new(),
         };
         for (id, (jobs, gib)) in (0..).zip(workers) {
@@ -59,7 +59,7 @@ impl Run {
         self.rules.place(self.now, usize::MAX);
         while let Some(action) = self.rules.next_action() {
             match action {
-                Action::Run { worker, ticket, number, .. } => {
+                FleetAction::Run { worker, ticket, number, .. } => {
                     assert!(
                         self.sent.values().all(|sent| sent.1 != number),
                         "{number} is in two places"
@@ -67,16 +67,19 @@ impl Run {
                     self.rules.delivered(self.now, worker, ticket);
                     self.sent.insert(ticket, (worker, number));
                 }
-                Action::Withdraw { worker, ticket } => {
+                FleetAction::Withdraw { worker, ticket } => {
                     self.sent.remove(&ticket);
                     self.rules.returned(self.now, worker, ticket);
                 }
-                Action::Conclude(number, Fate::Doubted | Fate::Displaced) => {
-                    self.rules.submit(number, self.expected_uses[&number])
+                FleetAction::Conclude(
+                    number,
+                    ResultVerdict::Doubted | ResultVerdict::Displaced,
+                ) => self.rules.submit(number, self.expected_uses[&number]),
+                FleetAction::Conclude(number, verdict) => {
+                    assert_eq!(self.verdicts.insert(number, verdict), None)
                 }
-                Action::Conclude(number, fate) => assert_eq!(self.fates.insert(number, fate), None),
-                Action::Tell(worker, finding) => self.findings.push((worker, finding)),
-                Action::Disconnect(_) | Action::Forget(_) => {}
+                FleetAction::Tell(worker, finding) => self.findings.push((worker, finding)),
+                FleetAction::Disconnect(_) | FleetAction::Forget(_) => {}
             }
             self.rules.place(self.now, usize::MAX);
         }
@@ -90,7 +93,7 @@ impl Run {
         self.sent.iter().for_each(|(ticket, (id, _))| self.rules.started(self.now, *id, *ticket));
     }
 
-    fn end(&mut self, number: u64, ending: Ending) {
+    fn end(&mut self, number: u64, ending: HealthEvidence) {
         let (ticket, (id, _)) =
             self.sent.extract_if(.., |_, sent| sent.1 == number).next().unwrap();
         self.now += SECOND / 1000;
@@ -112,19 +115,22 @@ impl Run {
     }
 
     /// Ends all commands, failures first since those are fast. Returns the endings of each.
-    fn finish(&mut self, ending: impl Fn(WorkerId, u64) -> Ending) -> BTreeMap<u64, Vec<Ending>> {
+    fn finish(
+        &mut self,
+        ending: impl Fn(WorkerId, u64) -> HealthEvidence,
+    ) -> BTreeMap<u64, Vec<HealthEvidence>> {
         let mut endings = BTreeMap::<_, Vec<_>>::new();
         for _ in 0..10_000 {
             match self
                 .sent
                 .values()
-                .min_by_key(|(id, number)| ending(*id, *number) == Ending::Success)
+                .min_by_key(|(id, number)| ending(*id, *number) == HealthEvidence::Success)
             {
                 Some(&(id, number)) => {
                     endings.entry(number).or_default().push(ending(id, number));
                     self.end(number, ending(id, number));
                 }
-                None if self.fates.len() == self.expected_uses.len() => return endings,
+                None if self.verdicts.len() == self.expected_uses.len() => return endings,
                 None => self.wait(SECOND / 10),
             }
         }
@@ -138,7 +144,7 @@ fn small_commands_spread_and_a_large_one_goes_where_it_fits_most_tightly() {
     run.submit([of_gib(7)]);
     run.submit([ExpectedUse::default(); 2]);
     assert_eq!([0, 1, 2].map(|id| run.on(id)), [[2], [1], [3]]);
-    assert_eq!(run.findings, [(2, Finding::TooSmall { wanted_bytes: 7 * GIB })]);
+    assert_eq!(run.findings, [(2, HealthFinding::TooSmall { wanted_bytes: 7 * GIB })]);
 }
 
 #[test]
@@ -146,7 +152,7 @@ fn one_worker_is_kept_free_for_a_command_that_fits_nowhere_now() {
     let mut run = Run::new(&[(4, 4), (4, 4)]);
     run.submit([of_gib(3), of_gib(2), of_gib(4), of_gib(1), of_gib(1)]);
     assert_eq!([run.on(0), run.on(1)], [vec![1, 4], vec![2]]);
-    run.end(2, Ending::Success);
+    run.end(2, HealthEvidence::Success);
     assert_eq!(run.on(1), [3]);
 }
 
@@ -158,7 +164,10 @@ fn a_command_waits_for_a_larger_worker_while_one_may_come() {
     assert!(run.sent.is_empty() && run.rules.is_outgrown(run.now, run.rules.worker(0).unwrap()));
     run.rules.coming_workers.budget_bytes = 0;
     run.settle();
-    assert_eq!((run.fates[&1], run.on(0)), (Fate::TooLarge { budget_bytes: GIB }, vec![2]));
+    assert_eq!(
+        (run.verdicts[&1], run.on(0)),
+        (ResultVerdict::TooLarge { budget_bytes: GIB }, vec![2])
+    );
 }
 
 #[test]
@@ -170,7 +179,7 @@ fn short_commands_go_ahead_and_come_back_from_behind_a_long_one() {
     assert_eq!(run.on(0).len(), 23);
     run.rules.started(run.now, 0, 1);
     run.add(1, offer);
-    run.end(24, Ending::Success);
+    run.end(24, HealthEvidence::Success);
     run.wait(2 * SECOND);
     assert_eq!((run.on(0), run.on(1).len()), (vec![1], 22));
 }
@@ -181,7 +190,7 @@ fn short_commands_follow_together_when_half_have_ended() {
     run.add(0, Offer { jobs: 1, budget_bytes: GIB, ..Offer::default() });
     run.submit([ExpectedUse { duration: Some(SECOND / 200), ..ExpectedUse::default() }; 20]);
     let held = [1, 2, 3, 4].map(|number| {
-        run.end(number, Ending::Success);
+        run.end(number, HealthEvidence::Success);
         run.on(0).len()
     });
     assert_eq!(held, [4, 3, 5, 4]);
@@ -200,7 +209,7 @@ fn a_command_avoids_a_worker_near_its_end_and_fails_if_it_outlasts_a_new_one() {
     run.start_all();
     run.wait(100 * SECOND);
     run.remove(1, true);
-    assert_eq!(run.fates[&1], Fate::TooLong);
+    assert_eq!(run.verdicts[&1], ResultVerdict::TooLong);
 }
 
 #[test]
@@ -208,32 +217,32 @@ fn a_command_that_has_lost_three_workers_fails() {
     let mut run = Run::new(&[(1, 1); 5]);
     run.submit([ExpectedUse::default()]);
     for (id, is_orderly) in [(0, false), (1, true), (2, false), (3, false)] {
-        assert!(run.fates.is_empty());
+        assert!(run.verdicts.is_empty());
         run.start_all();
         run.remove(id, is_orderly);
     }
-    assert_eq!(run.fates[&1], Fate::LostWorkers(4));
+    assert_eq!(run.verdicts[&1], ResultVerdict::LostWorkers(4));
 }
 
 #[test]
 fn machines_that_fail_everything_fail_no_command_and_are_named() {
-    for fault in [Ending::Failure, Ending::NotFound, Ending::Refusal] {
+    for fault in [HealthEvidence::Failure, HealthEvidence::NotFound, HealthEvidence::Refusal] {
         let mut run = Run::new(&[(2, 1); 3]);
         run.submit([ExpectedUse::default(); 50]);
-        let endings = run.finish(|id, _| if id == 2 { Ending::Success } else { fault });
+        let endings = run.finish(|id, _| if id == 2 { HealthEvidence::Success } else { fault });
         assert!(
-            endings.values().all(|endings| endings.last() == Some(&Ending::Success)),
+            endings.values().all(|endings| endings.last() == Some(&HealthEvidence::Success)),
             "{fault:?}: {endings:?}"
         );
         assert!(endings.values().map(Vec::len).sum::<usize>() <= 50 + 2 * 6);
         run.findings.sort_by_key(|finding| finding.0);
-        assert_eq!(run.findings, [(0, Finding::Faulty), (1, Finding::Faulty)]);
+        assert_eq!(run.findings, [(0, HealthFinding::Faulty), (1, HealthFinding::Faulty)]);
     }
 }
 
 #[test]
 fn commands_that_fail_everywhere_run_once_and_name_no_machine() {
-    for fault in [Ending::Failure, Ending::NotFound] {
+    for fault in [HealthEvidence::Failure, HealthEvidence::NotFound] {
         let mut run = Run::new(&[(2, 1); 3]);
         run.submit([ExpectedUse::default(); 50]);
         assert!(run.finish(|_, _| fault).values().all(|endings| endings.len() == 1));
@@ -246,11 +255,11 @@ fn a_worker_gets_its_jobs_back_after_a_shortage() {
     let mut run = Run::new(&[(4, 100)]);
     run.submit([of_gib(1); 20]);
     run.start_all();
-    run.end(4, Ending::Shortage);
-    run.end(3, Ending::Shortage);
+    run.end(4, HealthEvidence::Shortage);
+    run.end(3, HealthEvidence::Shortage);
     let jobs = [(); 4].map(|()| {
         let jobs = run.rules.worker(0).unwrap().offer.jobs;
-        run.end(run.on(0)[0], Ending::Success);
+        run.end(run.on(0)[0], HealthEvidence::Success);
         jobs
     });
     assert_eq!(jobs, [2, 3, 4, 4]);
@@ -266,9 +275,9 @@ proptest! {
     ) {
         let mut run = Run::new(&workers);
         run.submit(expected_uses.into_iter().map(|gib| gib.map_or_else(ExpectedUse::default, of_gib)));
-        let all = [Ending::Success, Ending::Failure, Ending::NotFound, Ending::Refusal, Ending::Shortage];
+        let all = [HealthEvidence::Success, HealthEvidence::Failure, HealthEvidence::NotFound, HealthEvidence::Refusal, HealthEvidence::Shortage];
         let endings = run.finish(|id, number| all[usize::from(faults[id as usize][number as usize % 4]) % all.len()]);
-        let has_run = |ending: &&Ending| !matches!(ending, Ending::Refusal | Ending::Shortage);
+        let has_run = |ending: &&HealthEvidence| !matches!(ending, HealthEvidence::Refusal | HealthEvidence::Shortage);
         prop_assert!(endings.values().all(|endings| endings.iter().filter(has_run).count() <= 2));
         prop_assert!(run.rules.histories.is_empty());
     }

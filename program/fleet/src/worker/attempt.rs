@@ -9,18 +9,19 @@ use std::sync::Arc;
 use tripod_os::private;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_runner::CommandError;
-use tripod_runner::command::{Finished, Outcome, Output, Stream};
+use tripod_runner::command::{CommandOutcome, FinishedCommand, Output, Stream};
 
 use super::scratch::Folder;
 use crate::files::{self, Arrival, FileToSend, Stamp, wildcards};
 use crate::frame::{
-    Bytes, Command, End, Ended, FilePlace, FromWorker, Outbox, PAYLOAD_BYTES_MAX, Piece, Ticket,
+    Bytes, CommandFrame, DeliveryId, EndedFrame, ExitFrame, FilePlace, FromWorker, Outbox,
+    PAYLOAD_BYTES_MAX, TransferPiece,
 };
 
 /// Sends the output of a command as it comes.
 #[derive(Debug)]
 pub(super) struct Forwarder {
-    pub(super) ticket: Ticket,
+    pub(super) ticket: DeliveryId,
     pub(super) outbox: Arc<Outbox>,
     pub(super) sends_slot: bool,
 }
@@ -62,7 +63,7 @@ impl ReceivedInputs {
     }
 
     /// Takes a piece of a file, whose name is relative to `root` if there is one.
-    pub(super) fn add_file(&mut self, root: Option<&Path>, piece: &Piece, payload: &[u8]) {
+    pub(super) fn add_file(&mut self, root: Option<&Path>, piece: &TransferPiece, payload: &[u8]) {
         if let Ok(Folder(folder)) = &self.folder {
             self.pieces.take(root.unwrap_or(folder), piece, payload);
         }
@@ -130,7 +131,7 @@ impl Workspace {
     /// Prepares the directory for `command`. A private directory also gets links to the files of `common`.
     pub(super) fn prepare(
         &mut self,
-        command: &mut Command,
+        command: &mut CommandFrame,
         place: FilePlace,
         common: Option<&Self>,
     ) -> io::Result<()> {
@@ -166,14 +167,15 @@ impl Workspace {
     /// returned.
     pub(super) async fn send_back(
         &mut self,
-        end: End,
+        end: ExitFrame,
         place: FilePlace,
         sends_left_over_files: bool,
         to: &mut Forwarder,
-    ) -> End {
+    ) -> ExitFrame {
         let is_strict = place == FilePlace::Private;
-        let has_results = matches!(end, End::Code(code) if code == 0 || !is_strict);
-        let has_failed = matches!(end, End::Code(1..) | End::Signal(_) | End::TimedOut);
+        let has_results = matches!(end, ExitFrame::Code(code) if code == 0 || !is_strict);
+        let has_failed =
+            matches!(end, ExitFrame::Code(1..) | ExitFrame::Signal(_) | ExitFrame::TimedOut);
         let may_leave_files = is_strict && sends_left_over_files;
         if self.returns.is_empty() || !(has_results || (has_failed && may_leave_files)) {
             return end;
@@ -181,14 +183,14 @@ impl Workspace {
         let (mut entries, errors) = self.list_returns(place);
         let end = match errors.first() {
             Some(error) if is_strict && has_results => {
-                End::Error(brief(&format!("cannot return {error}")))
+                ExitFrame::Error(brief(&format!("cannot return {error}")))
             }
             _ => end,
         };
         for error in errors.iter().filter(|_| !is_strict) {
             let _ = to.append(Stream::Err, format!("tripod: cannot return {error}\n").as_bytes());
         }
-        let is_left_over = is_strict && end != End::Code(0);
+        let is_left_over = is_strict && end != ExitFrame::Code(0);
         if is_left_over {
             entries.retain(|entry| may_leave_files && !entry.is_unchanged && !entry.is_directory);
         }
@@ -200,7 +202,7 @@ impl Workspace {
         })
         .await;
         if let Some(error) = sent.err().filter(|_| !is_left_over) {
-            return End::Error(brief(&format!("cannot return {error}")));
+            return ExitFrame::Error(brief(&format!("cannot return {error}")));
         }
         let cleans_up = place == FilePlace::InPlace { cleans_up: true };
         let removed = entries.into_iter().filter(|it| cleans_up && !it.is_directory && !it.stays);
@@ -250,29 +252,30 @@ fn link_tree(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// The frame for a command that has ended.
-pub(super) fn ended(finished: &Finished<Forwarder>) -> Ended {
+pub(super) fn ended(finished: &FinishedCommand<Forwarder>) -> EndedFrame {
     let end = match &finished.outcome {
-        Outcome::Exited(ExitStatus::Code(code)) => End::Code(*code),
-        Outcome::Exited(ExitStatus::Signal(signal)) => End::Signal(*signal),
-        Outcome::TimedOut => End::TimedOut,
-        Outcome::OutOfMemory => {
+        CommandOutcome::Exited(ExitStatus::Code(code)) => ExitFrame::Code(*code),
+        CommandOutcome::Exited(ExitStatus::Signal(signal)) => ExitFrame::Signal(*signal),
+        CommandOutcome::TimedOut => ExitFrame::TimedOut,
+        CommandOutcome::OutOfMemory => {
             let evicted_at_bytes = finished.memory_peak_bytes.filter(|_| finished.was_evicted());
             // A kill that forestalls the kernel's has the same consequences for the client.
             let by_system = finished.was_killed_by_system
-                || finished.killed_for == Some(tripod_machine::rules::bank::Bound::Container);
-            End::OutOfMemory { by_system, evicted_at_bytes }
+                || finished.killed_for
+                    == Some(tripod_machine::rules::bankers_algorithm::Bound::Container);
+            ExitFrame::OutOfMemory { by_system, evicted_at_bytes }
         }
-        Outcome::Killed => End::Killed,
-        Outcome::Starved(error) => End::Starved(brief(error)),
-        Outcome::Error(
+        CommandOutcome::Killed => ExitFrame::Killed,
+        CommandOutcome::Starved(error) => ExitFrame::Starved(brief(error)),
+        CommandOutcome::Error(
             error @ (CommandError::Start { .. }
             | CommandError::Directory { .. }
             | CommandError::Ledger { .. }),
-        ) => End::Refused(brief(error)),
-        Outcome::Error(error) => End::Error(brief(error)),
+        ) => ExitFrame::Refused(brief(error)),
+        CommandOutcome::Error(error) => ExitFrame::Error(brief(error)),
     };
     let times = [finished.wall_time, finished.user_time, finished.system_time];
-    Ended {
+    EndedFrame {
         ticket: finished.output.ticket,
         end,
         peak_bytes: finished.memory_peak_bytes,
@@ -285,7 +288,7 @@ pub(super) fn ended(finished: &Finished<Forwarder>) -> Ended {
         heap_advice: finished
             .heap_advice
             .clone()
-            .filter(|_| finished.outcome == Outcome::OutOfMemory),
+            .filter(|_| finished.outcome == CommandOutcome::OutOfMemory),
         times_us: times.map(|time| time.as_micros().try_into().unwrap_or(u64::MAX)),
     }
 }

@@ -15,7 +15,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tripod_os::{process, rendezvous};
 
-use crate::frame::{self, Decoder, FromClient, FromWorker, Limits, Outbox, WorkerIdentity};
+use crate::frame::{self, Decoder, FrameLimits, FromClient, FromWorker, Outbox, WorkerIdentity};
 
 /// A process that has connected to the worker's socket is disconnected unless it sends its first frame within this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -114,7 +114,7 @@ impl Connection {
                 if output.try_write(&answer).is_err() || !self.outbox.attach(output, of_client) {
                     return ConnectionEvent::Read;
                 }
-                self.decoder = Decoder::new(Limits::OF_CLIENT);
+                self.decoder = Decoder::new(FrameLimits::OF_CLIENT);
                 self.decoder.continue_at(position);
                 self.input = Some(input);
                 ConnectionEvent::Attached
@@ -144,7 +144,7 @@ async fn read_request(stream: UnixStream) -> Option<Request> {
     let socket = OwnedFd::from(of_own_user(stream).ok()?.into_std().ok()?);
     let output = pipe::Sender::from_owned_fd_unchecked(socket.try_clone().ok()?).ok()?;
     let input = pipe::Receiver::from_owned_fd_unchecked(socket).ok()?;
-    let frame = Decoder::new(Limits::OF_CLIENT).next_frame(&input).await?;
+    let frame = Decoder::new(FrameLimits::OF_CLIENT).next_frame(&input).await?;
     // Wait once for writability, or the runtime would refuse the later `try_write`.
     let _ = output.writable().await;
     Some(Request { frame, input, output })

@@ -9,15 +9,15 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 use std::{env, fmt};
 
-use tripod_machine::resources::{Request, Uses};
+use tripod_machine::resources::{ResourceRequest, Uses};
 use tripod_machine::{allocation, ledger};
 use tripod_os::{capacity, files};
 use tripod_runner::command::Program;
-use tripod_runner::{Cap, Limits, RESERVATION_BYTES_MIN};
+use tripod_runner::{Cap, RESERVATION_BYTES_MIN, RunnerLimits};
 use tripod_text::printable::one_line;
 use tripod_text::units::{is_auto_jobs, jobs_for_processors, parse_memory};
 
-use crate::frame::{Bytes, Call, Directory, Setup};
+use crate::frame::{Bytes, Directory, ProgramCall, Setup};
 
 /// How long to wait for the client's marker file, since a network file system may show a new file late. After that, the
 /// directory counts as not shared.
@@ -33,12 +33,12 @@ static BASH_FOR_FUNCTIONS: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
 
 /// Why this machine cannot work for the client.
 #[derive(Debug)]
-pub(super) struct Unfit {
+pub(super) struct UnfitMachine {
     pub(super) reason: String,
     pub(super) lacks_directory: bool,
 }
 
-impl<E: fmt::Display> From<E> for Unfit {
+impl<E: fmt::Display> From<E> for UnfitMachine {
     fn from(error: E) -> Self {
         Self { reason: error.to_string(), lacks_directory: false }
     }
@@ -46,7 +46,10 @@ impl<E: fmt::Display> From<E> for Unfit {
 
 /// Changes to the `directory` of the commands. Calls `note` with a message if the worker stays where it has started instead,
 /// and the user may not expect that.
-pub(super) async fn enter(directory: &Directory, note: impl FnOnce(String)) -> Result<(), Unfit> {
+pub(super) async fn enter(
+    directory: &Directory,
+    note: impl FnOnce(String),
+) -> Result<(), UnfitMachine> {
     let (path, marker, is_required, is_expected) = match directory {
         Directory::Shared { path, marker, is_required, is_expected } => {
             (path.path(), marker, *is_required, *is_expected)
@@ -76,7 +79,7 @@ pub(super) async fn enter(directory: &Directory, note: impl FnOnce(String)) -> R
         }
         let reason = format!("it does not share the directory {}", one_line(path));
         if is_required {
-            return Err(Unfit { reason, lacks_directory: true });
+            return Err(UnfitMachine { reason, lacks_directory: true });
         }
         if is_expected {
             note(format!("{reason}, so --wd begins in {}", one_line(env::current_dir()?)));
@@ -86,12 +89,15 @@ pub(super) async fn enter(directory: &Directory, note: impl FnOnce(String)) -> R
     Ok(env::set_current_dir(path)?)
 }
 
-pub(super) fn limits(setup: &Setup, settings: &ledger::Settings) -> Result<Limits, Unfit> {
+pub(super) fn limits(
+    setup: &Setup,
+    settings: &ledger::Settings,
+) -> Result<RunnerLimits, UnfitMachine> {
     let processors = setup.processors.unwrap_or_else(|| allocation::processors().get());
     let jobs = setup.jobs.as_deref().and_then(|text| jobs_for_processors(text, processors));
     let jobs = jobs.or(NonZeroUsize::new(processors)).unwrap_or(NonZeroUsize::MIN);
-    let default =
-        Limits::of_machine(jobs, settings).ok_or("it cannot tell how much memory is available")?;
+    let default = RunnerLimits::of_machine(jobs, settings)
+        .ok_or("it cannot tell how much memory is available")?;
     let allotted_bytes = setup.memory_bytes.map(capacity::default_budget_of);
     // The same `--mem` applies to all workers, and may be more than a small worker has.
     let given_bytes = setup.memory.as_deref().map(parse_memory).transpose()?;
@@ -112,9 +118,9 @@ pub(super) fn limits(setup: &Setup, settings: &ledger::Settings) -> Result<Limit
     Ok(if tripod_os::process::spares_leftovers() { limits.softened() } else { limits })
 }
 
-pub(super) fn uses(setup: &Setup, settings: &ledger::Settings) -> Result<Uses, Unfit> {
+pub(super) fn uses(setup: &Setup, settings: &ledger::Settings) -> Result<Uses, UnfitMachine> {
     let requests =
-        setup.uses.iter().map(|text| text.parse()).collect::<Result<Vec<Request>, _>>()?;
+        setup.uses.iter().map(|text| text.parse()).collect::<Result<Vec<ResourceRequest>, _>>()?;
     Ok(settings.uses(&requests)?)
 }
 
@@ -148,10 +154,10 @@ fn is_function(name: &OsStr) -> bool {
 }
 
 /// The program to run for `call` on this machine, where the shell may have another path than on the client.
-pub(super) fn program(call: Call) -> Program {
+pub(super) fn program(call: ProgramCall) -> Program {
     let all = |texts: Vec<Bytes>| -> Vec<_> { texts.into_iter().map(|text| text.0).collect() };
     let (shell, text, parameters, for_sh) = match call {
-        Call::Words { name, arguments }
+        ProgramCall::Words { name, arguments }
             if let Some(bash) = BASH_FOR_FUNCTIONS.as_ref().filter(|_| is_function(&name.0)) =>
         {
             let parameters = [name.0].into_iter().chain(all(arguments)).collect();
@@ -161,10 +167,10 @@ pub(super) fn program(call: Call) -> Program {
                 parameters,
             };
         }
-        Call::Words { name, arguments } => {
+        ProgramCall::Words { name, arguments } => {
             return Program::Words { name: name.0, found: None, arguments: all(arguments) };
         }
-        Call::Script { shell, text, parameters, for_sh } => {
+        ProgramCall::Script { shell, text, parameters, for_sh } => {
             (shell, text.0, all(parameters), for_sh)
         }
     };

@@ -17,19 +17,19 @@ use tripod_metrics::MetricsCollector;
 use tripod_os::clock;
 use tripod_os::process::{self, SIGNAL_PATIENCE, supervisor, table};
 use tripod_os::signal::{SIGTERM, SIGTSTP};
-use tripod_runner::command::{Finished, Outcome, Spec};
+use tripod_runner::command::{CommandOutcome, FinishedCommand, Spec};
 use tripod_runner::signals::Signals;
-use tripod_runner::{Need, NoResult, Notice, Runner, Start};
+use tripod_runner::{CommandNeed, NoResult, Notice, Runner, StartFacts};
 use tripod_scheduler::{Drain, Priority};
 
 use super::attempt::{self, Forwarder, ReceivedInputs, Workspace, brief};
 use super::connection::{self, Connection, ConnectionEvent};
-use super::machine::{self, Unfit};
+use super::machine::{self, UnfitMachine};
 use super::scratch::Scratch;
 use super::watchdog::Watchdog;
 use crate::frame::{
-    Bytes, CONFIRM_EVERY_BYTES, Command, End, Ended, FilePlace, FromClient, FromWorker, LOCALE,
-    Outbox, Piece, Setup, Ticket,
+    Bytes, CONFIRM_EVERY_BYTES, CommandFrame, DeliveryId, EndedFrame, ExitFrame, FilePlace,
+    FromClient, FromWorker, LOCALE, Outbox, Setup, TransferPiece,
 };
 use crate::lease::{self, Lease};
 
@@ -64,15 +64,15 @@ pub(super) struct Session {
     /// Whether the worker has changed its directory, so that its `PWD` is wrong for commands.
     has_moved: bool,
     /// The received files and input, by the ticket of their command. The key `None` has the files for all commands.
-    inputs: HashMap<Option<Ticket>, ReceivedInputs>,
+    inputs: HashMap<Option<DeliveryId>, ReceivedInputs>,
     /// The files for all commands, once they have arrived.
     common: Option<io::Result<Workspace>>,
-    submitted: HashMap<Ticket, Submitted>,
+    submitted: HashMap<DeliveryId, Submitted>,
     ends: (mpsc::UnboundedSender<CommandEnd>, mpsc::UnboundedReceiver<CommandEnd>),
     /// The tasks that send files and results.
-    reports: JoinSet<Ticket>,
+    reports: JoinSet<DeliveryId>,
     /// A sender for each command whose files are being returned. Dropping it stops the transfer.
-    transfers: HashMap<Ticket, oneshot::Sender<()>>,
+    transfers: HashMap<DeliveryId, oneshot::Sender<()>>,
     /// Whether a signal for the worker reaches its commands too, and perhaps earlier, as under Slurm.
     shares_signals: bool,
     /// Whether the client is suspended, as by Ctrl-Z, and so reads nothing for an unlimited time.
@@ -84,7 +84,7 @@ struct Submitted {
     workspace: Workspace,
 }
 
-type CommandEnd = (Ticket, Result<Finished<Forwarder>, NoResult>);
+type CommandEnd = (DeliveryId, Result<FinishedCommand<Forwarder>, NoResult>);
 
 impl Session {
     /// Applies the setup. `greeted` is when the worker sent its greeting; the setup is the answer, so this gives the
@@ -94,7 +94,7 @@ impl Session {
         greeted: Duration,
         is_attachable: bool,
         outbox: Arc<Outbox>,
-    ) -> Result<Self, Unfit> {
+    ) -> Result<Self, UnfitMachine> {
         let round_trip = clock::with_sleep().saturating_sub(greeted);
         let first_directory = std::env::current_dir().ok();
         let mut scratch = Scratch::new(setup.temporary_directory.as_ref().map(Bytes::path));
@@ -236,7 +236,7 @@ impl Session {
                     }
                     Ok(finished) => {
                         is_sure &= finished.outcome
-                            != Outcome::Error(tripod_runner::CommandError::Unstoppable)
+                            != CommandOutcome::Error(tripod_runner::CommandError::Unstoppable)
                     }
                     Err(no_result) => is_sure &= matches!(no_result, NoResult::NotRun),
                 }
@@ -309,7 +309,7 @@ impl Session {
             FromClient::Credit { bytes } => self.outbox.add_credit(bytes),
             FromClient::File { ticket, root, piece } => {
                 let root = (!self.place.is_private()).then(|| root.unwrap_or_default());
-                let bytes = if let Piece::Begin { bytes, .. } = piece { bytes } else { 0 };
+                let bytes = if let TransferPiece::Begin { bytes, .. } = piece { bytes } else { 0 };
                 self.inputs_of(ticket, bytes).add_file(
                     root.as_ref().map(|root| root.path()),
                     &piece,
@@ -321,8 +321,9 @@ impl Session {
                 if let Err(error) =
                     self.submit(ticket, reservation_bytes, Arc::unwrap_or_clone(command))
                 {
-                    let end = End::Refused(brief(&format!("cannot store its files: {error}")));
-                    let ended = Ended {
+                    let end =
+                        ExitFrame::Refused(brief(&format!("cannot store its files: {error}")));
+                    let ended = EndedFrame {
                         ticket,
                         end,
                         peak_bytes: None,
@@ -377,7 +378,7 @@ impl Session {
 
     /// The inputs that have arrived for `ticket`. If there are none yet, this creates a directory with room for
     /// `bytes`, the size of the first file.
-    fn inputs_of(&mut self, ticket: Option<Ticket>, bytes: u64) -> &mut ReceivedInputs {
+    fn inputs_of(&mut self, ticket: Option<DeliveryId>, bytes: u64) -> &mut ReceivedInputs {
         let name = || ticket.map_or_else(|| "all".to_owned(), |ticket| ticket.to_string());
         let new = || {
             ReceivedInputs::new(self.scratch.with_room_for(bytes).map(|parent| parent.join(name())))
@@ -385,7 +386,7 @@ impl Session {
         self.inputs.entry(ticket).or_insert_with(new)
     }
 
-    fn withdraw(&self, ticket: Ticket) {
+    fn withdraw(&self, ticket: DeliveryId) {
         if self.submitted.get(&ticket).is_some_and(|it| !it.has_started.load(Ordering::Relaxed)) {
             self.runner.cancel(ticket);
         }
@@ -393,9 +394,9 @@ impl Session {
 
     fn submit(
         &mut self,
-        ticket: Ticket,
+        ticket: DeliveryId,
         reservation_bytes: u64,
-        mut command: Command,
+        mut command: CommandFrame,
     ) -> io::Result<()> {
         if let Some(common) = self.inputs.remove(&None) {
             self.common = Some(common.unpack(self.place));
@@ -439,11 +440,11 @@ impl Session {
         let started = Arc::clone(&has_started);
         let output =
             Forwarder { ticket, outbox: Arc::clone(&outbox), sends_slot: self.sends_slots };
-        let on_start = move |Start { reserved_bytes, waited_for_others: waited, .. }| {
+        let on_start = move |StartFacts { reserved_bytes, waited_for_others: waited, .. }| {
             started.store(true, Ordering::Relaxed);
             outbox.send(&FromWorker::Started { ticket, reserved_bytes, waited });
         };
-        let mut need = Need::of_demand(command.demand, reservation_bytes);
+        let mut need = CommandNeed::of_demand(command.demand, reservation_bytes);
         need.threads = self.threads;
         let end = self.runner.submit(spec, &need, output, on_start).map_err(io::Error::other)?;
         self.submitted.insert(ticket, Submitted { has_started, workspace });
@@ -452,7 +453,7 @@ impl Session {
         Ok(())
     }
 
-    fn on_end(&mut self, ticket: Ticket, result: Result<Finished<Forwarder>, NoResult>) {
+    fn on_end(&mut self, ticket: DeliveryId, result: Result<FinishedCommand<Forwarder>, NoResult>) {
         self.runner.release(ticket);
         let Submitted { mut workspace, .. } =
             self.submitted.remove(&ticket).expect("each command ends once");
@@ -466,9 +467,9 @@ impl Session {
             Err(NoResult::Lost(reason)) => {
                 let output =
                     Forwarder { ticket, outbox: Arc::clone(&self.outbox), sends_slot: false };
-                Finished::without_a_run(
+                FinishedCommand::without_a_run(
                     output,
-                    Outcome::Error(tripod_runner::CommandError::Given(reason)),
+                    CommandOutcome::Error(tripod_runner::CommandError::Given(reason)),
                 )
             }
         };
@@ -485,7 +486,7 @@ impl Session {
             Some(_) if self.shares_signals => SIGNAL_PATIENCE / 5,
             _ => Duration::ZERO,
         };
-        if ended.end == End::Code(126)
+        if ended.end == ExitFrame::Code(126)
             && workspace.directory.as_ref().is_some_and(|path| self.scratch.forbids_programs(path))
         {
             let note = "its temporary directory is mounted with noexec, so a program that was sent cannot run; choose another with --worker-tmp";
@@ -508,7 +509,7 @@ impl Session {
             ended.end = tokio::select! {
                 biased;
                 end = workspace.send_back(ended.end, place, sends_left_over_files, &mut finished.output) => end,
-                _ = cancelled => End::Killed,
+                _ = cancelled => ExitFrame::Killed,
             };
             // On a shared file system, the cleanup must come before the client moves its copies into place.
             drop(workspace);

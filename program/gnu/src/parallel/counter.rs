@@ -9,7 +9,7 @@ use tripod_runner::slots::Slots;
 use super::EXIT_ERROR;
 use tripod_batch::Stop;
 use tripod_batch::engine::FrontEnd;
-use tripod_batch::engine::halt::{Halt, HaltOn, Limit};
+use tripod_batch::engine::halt::{Halt, HaltOn, HaltThreshold};
 
 /// The exit code for more than 100 failures.
 const FAILURES_MAX: u64 = 101;
@@ -53,7 +53,7 @@ impl JobStatus {
 
 impl JobCounter {
     pub(super) fn new(halt: Option<Halt>) -> Self {
-        let halt = halt.filter(|halt| halt.limit != Limit::Never);
+        let halt = halt.filter(|halt| halt.limit != HaltThreshold::Never);
         Self { halt, total: OnceLock::new(), counts: Mutex::default(), permits: OnceLock::new() }
     }
 
@@ -65,7 +65,7 @@ impl JobCounter {
     }
 
     pub(super) fn needs_total(&self) -> bool {
-        self.halt.is_some_and(|halt| matches!(halt.limit, Limit::Percent(_)))
+        self.halt.is_some_and(|halt| matches!(halt.limit, HaltThreshold::Percent(_)))
     }
 
     /// Counts a command that an earlier run has done.
@@ -101,9 +101,9 @@ impl JobCounter {
         };
         let total = self.total.get().copied().unwrap_or(counts.ended);
         let limit = match halt.limit {
-            Limit::Commands(limit) => limit as f64,
-            Limit::Percent(percent) => total as f64 * (percent / 100.0),
-            Limit::Never => return None,
+            HaltThreshold::Commands(limit) => limit as f64,
+            HaltThreshold::Percent(percent) => total as f64 * (percent / 100.0),
+            HaltThreshold::Never => return None,
         };
         if (count as f64) < limit {
             return None;

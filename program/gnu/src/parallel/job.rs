@@ -16,7 +16,7 @@ use tempfile::{TempDir, TempPath};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::signal::{SIGKILL, SIGTERM, Signal};
 use tripod_os::{fifo, files};
-use tripod_runner::command::{Outcome, Program, Starter, Stream};
+use tripod_runner::command::{CommandOutcome, Program, Starter, Stream};
 use tripod_runner::slots::Slot;
 use tripod_text::printable::{label, one_line};
 use tripod_text::units::unix_ms;
@@ -31,7 +31,7 @@ use crate::terminal::{StdoutMark, open_terminal};
 use tripod_batch::Stop;
 use tripod_batch::output::report::reason_with_hint;
 use tripod_batch::output::results_dir::{self, ResultFiles};
-use tripod_batch::output::{ComposedCommand, ConsoleWriter, Finished, RemoteSetup, Tag};
+use tripod_batch::output::{ComposedCommand, ConsoleWriter, FinishedJob, RemoteSetup, Tag};
 
 #[derive(Debug)]
 pub(super) struct ParallelJob {
@@ -244,7 +244,7 @@ impl ParallelJob {
     }
 
     /// Copies the output of a command that ran on a worker into the files that a local command would have written.
-    fn store(&self, finished: &Finished, resources: &mut JobResources) -> io::Result<()> {
+    fn store(&self, finished: &FinishedJob, resources: &mut JobResources) -> io::Result<()> {
         let copy = |(file, stream): (&Arc<File>, Stream)| {
             finished.output.stream(stream).copy_to(file.try_clone()?)
         };
@@ -252,31 +252,33 @@ impl ParallelJob {
     }
 
     /// The status of the command as the job log shows it; `None` if the command was killed because the run ends.
-    fn end(&self, outcome: &Outcome) -> Option<JobStatus> {
+    fn end(&self, outcome: &CommandOutcome) -> Option<JobStatus> {
         let (code, signal) = match *outcome {
-            Outcome::Killed => return None,
+            CommandOutcome::Killed => return None,
             _ if self.problem.get().is_some() => (-1, 0),
             _ if self.is_skipped => return Some(JobStatus::SKIPPED),
-            Outcome::Exited(ExitStatus::Code(code)) => (code.into(), 0),
+            CommandOutcome::Exited(ExitStatus::Code(code)) => (code.into(), 0),
             // GNU parallel has a shell around a command that reads blocks, and that shell turns the signal into an exit
             // code.
-            Outcome::Exited(ExitStatus::Signal(signal)) if self.data_bytes > 0 => (128 + signal, 0),
-            Outcome::Exited(ExitStatus::Signal(signal)) => (0, signal),
-            Outcome::TimedOut => (-1, SIGTERM),
-            Outcome::OutOfMemory => (-1, SIGKILL),
-            Outcome::Starved(_) | Outcome::Error(_) => (-1, 0),
+            CommandOutcome::Exited(ExitStatus::Signal(signal)) if self.data_bytes > 0 => {
+                (128 + signal, 0)
+            }
+            CommandOutcome::Exited(ExitStatus::Signal(signal)) => (0, signal),
+            CommandOutcome::TimedOut => (-1, SIGTERM),
+            CommandOutcome::OutOfMemory => (-1, SIGKILL),
+            CommandOutcome::Starved(_) | CommandOutcome::Error(_) => (-1, 0),
         };
         Some(JobStatus { code, signal })
     }
 
     /// Writes one stream of the output, with the tag before each line.
-    fn copy(&self, finished: &Finished, stream: Stream, to: &mut impl Write) -> io::Result<()> {
+    fn copy(&self, finished: &FinishedJob, stream: Stream, to: &mut impl Write) -> io::Result<()> {
         finished.output.stream(stream).write_to(self.tag.clone(), to)
     }
 
     fn print_output(
         &self,
-        finished: &Finished,
+        finished: &FinishedJob,
         entry: &JoblogRow<'_>,
         console: &ConsoleWriter,
     ) -> io::Result<()> {
@@ -408,7 +410,7 @@ impl ComposedCommand for ParallelJob {
         self.setup.partial_notes.of(self.number)
     }
 
-    fn collect(&self, finished: &mut Finished) {
+    fn collect(&self, finished: &mut FinishedJob) {
         self.setup.partial_notes.update(self.number, finished);
         let mut resources = self.resources();
         resources.block_file = None;
@@ -438,7 +440,7 @@ impl ComposedCommand for ParallelJob {
         }
     }
 
-    fn concluded(&self, outcome: &Outcome) -> Option<Stop> {
+    fn concluded(&self, outcome: &CommandOutcome) -> Option<Stop> {
         let mut resources = self.resources();
         resources.data = None;
         if self.setup.keeps_order {
@@ -456,7 +458,7 @@ impl ComposedCommand for ParallelJob {
 
     fn print(
         &self,
-        finished: &Finished,
+        finished: &FinishedJob,
         budget_bytes: u64,
         console: &ConsoleWriter,
     ) -> io::Result<()> {

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use super::error::ParallelError;
 use super::notation::unescape;
-use super::placeholder::{Piece, Placeholder, PlaceholderParser};
+use super::placeholder::{Placeholder, PlaceholderParser, TemplatePiece};
 use super::result_tables::TableFormat;
 use super::run_setup::RunSetup;
 use super::shell::Quoting;
@@ -49,7 +49,7 @@ impl JobTemplates {
         let mut words =
             parser.scan_words(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())?;
         if placeholders(words.iter().flatten()).next().is_none() && !reads_stdin {
-            words.push(vec![Piece::Placeholder(WHOLE)]);
+            words.push(vec![TemplatePiece::Placeholder(WHOLE)]);
         }
         let quotes = if given.has("quote") {
             Quotes::Words(quoting)
@@ -73,7 +73,7 @@ impl JobTemplates {
             Ok([text(&definition[at + 1..])?, text(&contents)?])
         };
         let transfers = (given.has("transfer") || given.has("trc")) && !given.has("transferfile");
-        let whole = transfers.then(|| Ok(of_pieces(vec![Piece::Placeholder(WHOLE)])));
+        let whole = transfers.then(|| Ok(of_pieces(vec![TemplatePiece::Placeholder(WHOLE)])));
         let templates = Self {
             sent: given.all("transferfile").map(text).chain(whole).collect::<Result<_, _>>()?,
             returned: given
@@ -82,9 +82,9 @@ impl JobTemplates {
                 .map(text)
                 .collect::<Result<_, _>>()?,
             command: TextTemplate::new(words.clone(), repeats_text, quotes),
-            tag: tag
-                .transpose()?
-                .or_else(|| given.has("tag").then(|| of_pieces(vec![Piece::Placeholder(WHOLE)]))),
+            tag: tag.transpose()?.or_else(|| {
+                given.has("tag").then(|| of_pieces(vec![TemplatePiece::Placeholder(WHOLE)]))
+            }),
             directory: given
                 .value("workdir")
                 .filter(|name| !name.is_empty() && !super::logins::has_special_directory(given))

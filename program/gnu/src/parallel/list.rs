@@ -12,7 +12,7 @@ use super::error::ParallelError;
 use super::notation::{is_space, unescape};
 use crate::getopt::GivenOptions;
 use crate::replace_all;
-use tripod_batch::input::splitter::{Format, RECORD_BYTES_MAX, ReadError, Splitter};
+use tripod_batch::input::splitter::{RECORD_BYTES_MAX, ReadError, SplitFormat, Splitter};
 use tripod_batch::input::{ArgumentList, Csv, ListOrigin, ListSpec};
 
 /// How arguments are written.
@@ -102,8 +102,8 @@ impl ListSyntax {
         Ok(Self { delimiter, end: end.map(<[u8]>::to_vec), skips_blank, continues })
     }
 
-    fn format(&self, csv: Option<Csv>) -> Format {
-        Format::Delimited { delimiter: self.delimiter.clone(), csv }
+    fn format(&self, csv: Option<Csv>) -> SplitFormat {
+        SplitFormat::Delimited { delimiter: self.delimiter.clone(), csv }
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use tripod_batch::output::Finished;
+use tripod_batch::output::FinishedJob;
 use tripod_runner::partial_files::{self, PartialFiles};
 
 use super::result_tables::beside_joblog;
@@ -50,7 +50,7 @@ impl PartialNotes {
         self.lock().get(&number).is_some_and(|note| note.has_obstacle)
     }
 
-    pub(super) fn update(&self, number: u64, finished: &Finished) {
+    pub(super) fn update(&self, number: u64, finished: &FinishedJob) {
         let (Some(path), Some(files)) = (&self.path, &finished.partial_files) else { return };
         let mut notes = self.lock();
         let has_obstacle = finished.obstacle.is_some();

@@ -11,7 +11,7 @@ use crate::getopt::GivenOptions;
 use crate::replace_all;
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Piece {
+pub(super) enum TemplatePiece {
     Text(Vec<u8>),
     Placeholder(Placeholder),
 }
@@ -152,7 +152,10 @@ impl PlaceholderParser {
     }
 
     /// Finds the placeholders in the words of a command. If a Perl expression spans several words, they become one word.
-    pub(super) fn scan_words(&self, words: &[&[u8]]) -> Result<Vec<Vec<Piece>>, ParallelError> {
+    pub(super) fn scan_words(
+        &self,
+        words: &[&[u8]],
+    ) -> Result<Vec<Vec<TemplatePiece>>, ParallelError> {
         let mut joined: Vec<Vec<u8>> = Vec::new();
         for word in words {
             match joined.last_mut().filter(|last| self.is_open(last)) {
@@ -163,7 +166,7 @@ impl PlaceholderParser {
         joined.iter().map(|word| self.scan(word)).collect()
     }
 
-    pub(super) fn scan(&self, text: &[u8]) -> Result<Vec<Piece>, ParallelError> {
+    pub(super) fn scan(&self, text: &[u8]) -> Result<Vec<TemplatePiece>, ParallelError> {
         let mut pieces = self.expressions(&self.with_positions(text))?;
         for tag in &self.tags {
             pieces = tag.replace_in(pieces)?;
@@ -189,14 +192,16 @@ impl PlaceholderParser {
         Some((&text[..start - left.len()], &text[start..end], &text[end + right.len()..]))
     }
 
-    fn expressions(&self, mut text: &[u8]) -> Result<Vec<Piece>, ParallelError> {
+    fn expressions(&self, mut text: &[u8]) -> Result<Vec<TemplatePiece>, ParallelError> {
         let mut pieces = Vec::new();
         while let Some((before, code, after)) = self.expression(text) {
-            pieces.extend((!before.is_empty()).then(|| Piece::Text(before.to_vec())));
-            pieces.push(Piece::Placeholder(perl(0, code)?));
+            pieces.extend((!before.is_empty()).then(|| TemplatePiece::Text(before.to_vec())));
+            pieces.push(TemplatePiece::Placeholder(perl(0, code)?));
             text = after;
         }
-        pieces.extend((!text.is_empty() || pieces.is_empty()).then(|| Piece::Text(text.to_vec())));
+        pieces.extend(
+            (!text.is_empty() || pieces.is_empty()).then(|| TemplatePiece::Text(text.to_vec())),
+        );
         Ok(pieces)
     }
 
@@ -239,11 +244,11 @@ fn leading_number(text: &[u8]) -> Option<(i64, usize)> {
 }
 
 impl Spelling {
-    fn replace_in(&self, pieces: Vec<Piece>) -> Result<Vec<Piece>, ParallelError> {
+    fn replace_in(&self, pieces: Vec<TemplatePiece>) -> Result<Vec<TemplatePiece>, ParallelError> {
         let mut out = Vec::new();
         for piece in pieces {
             match piece {
-                Piece::Text(text) if !text.is_empty() => out.extend(self.split(&text)?),
+                TemplatePiece::Text(text) if !text.is_empty() => out.extend(self.split(&text)?),
                 other => out.push(other),
             }
         }
@@ -252,17 +257,17 @@ impl Spelling {
 
     /// Splits `text` into plain text and uses of this tag. The search runs from the end, so that a group cannot reach
     /// over the next use of the tag.
-    fn split(&self, mut text: &[u8]) -> Result<Vec<Piece>, ParallelError> {
+    fn split(&self, mut text: &[u8]) -> Result<Vec<TemplatePiece>, ParallelError> {
         let mut pieces = Vec::new();
         for start in (0..text.len()).rev() {
             if let Some((placeholder, len)) = self.at_start(&text[start..])? {
                 let after = &text[start + len..];
-                pieces.extend((!after.is_empty()).then(|| Piece::Text(after.to_vec())));
-                pieces.push(Piece::Placeholder(placeholder));
+                pieces.extend((!after.is_empty()).then(|| TemplatePiece::Text(after.to_vec())));
+                pieces.push(TemplatePiece::Placeholder(placeholder));
                 text = &text[..start];
             }
         }
-        pieces.extend((!text.is_empty()).then(|| Piece::Text(text.to_vec())));
+        pieces.extend((!text.is_empty()).then(|| TemplatePiece::Text(text.to_vec())));
         pieces.reverse();
         Ok(pieces)
     }

@@ -8,7 +8,7 @@ use std::io;
 use std::ops::Range;
 
 use super::notation::is_space;
-use super::placeholder::{Piece, Placeholder};
+use super::placeholder::{Placeholder, TemplatePiece};
 use super::shell::Quoting;
 use super::transform::{Evaluator, PartialCommand, Transform, Value};
 use tripod_batch::template::index_of_position;
@@ -16,7 +16,7 @@ use tripod_batch::template::index_of_position;
 #[derive(Debug)]
 pub(super) struct TextTemplate {
     /// For each word, the parts that are repeated as a whole for each value.
-    words: Vec<Vec<Vec<Piece>>>,
+    words: Vec<Vec<Vec<TemplatePiece>>>,
     quotes: Quotes,
 }
 
@@ -44,8 +44,8 @@ pub(super) const WHOLE: Placeholder = Placeholder { position: 0, transform: Tran
 impl TextTemplate {
     /// Creates a template. With `repeats_text`, the text around a placeholder, up to the nearest blanks, is repeated for
     /// each value.
-    pub(super) fn new(words: Vec<Vec<Piece>>, repeats_text: bool, quotes: Quotes) -> Self {
-        let parts = |word: Vec<Piece>| {
+    pub(super) fn new(words: Vec<Vec<TemplatePiece>>, repeats_text: bool, quotes: Quotes) -> Self {
+        let parts = |word: Vec<TemplatePiece>| {
             if repeats_text {
                 between_blanks(word)
             } else {
@@ -93,14 +93,14 @@ impl TextTemplate {
 
     fn text_of(
         &self,
-        piece: &Piece,
+        piece: &TemplatePiece,
         evaluator: &mut Evaluator,
         command: &mut PartialCommand,
         index: usize,
     ) -> io::Result<Option<Vec<u8>>> {
         let placeholder = match piece {
-            Piece::Text(text) => return Ok(Some(text.clone())),
-            Piece::Placeholder(placeholder) => placeholder,
+            TemplatePiece::Text(text) => return Ok(Some(text.clone())),
+            TemplatePiece::Placeholder(placeholder) => placeholder,
         };
         let count = command.values.len().max(1);
         let index = match placeholder.position {
@@ -130,7 +130,7 @@ impl LengthMeter {
     /// Creates the meter for the command `words`. The placeholders in `others`, such as those in a tag, count towards the
     /// length too.
     pub(super) fn new<'a>(
-        words: &[Vec<Piece>],
+        words: &[Vec<TemplatePiece>],
         repeats_text: bool,
         quotes: Quotes,
         others: impl Iterator<Item = &'a Placeholder>,
@@ -146,8 +146,8 @@ impl LengthMeter {
         for word in words {
             // The bytes of the word, with `None` for each placeholder.
             let bytes = word.iter().flat_map(|piece| match piece {
-                Piece::Text(text) => text.iter().copied().map(Some).collect(),
-                Piece::Placeholder(_) => vec![None],
+                TemplatePiece::Text(text) => text.iter().copied().map(Some).collect(),
+                TemplatePiece::Placeholder(_) => vec![None],
             });
             let bytes: Vec<Option<u8>> = bytes.collect();
             first_bytes += bytes.iter().flatten().count();
@@ -191,19 +191,19 @@ impl LengthMeter {
 }
 
 pub(super) fn placeholders<'a>(
-    pieces: impl IntoIterator<Item = &'a Piece>,
+    pieces: impl IntoIterator<Item = &'a TemplatePiece>,
 ) -> impl Iterator<Item = &'a Placeholder> {
     pieces.into_iter().filter_map(|piece| match piece {
-        Piece::Placeholder(placeholder) => Some(placeholder),
-        Piece::Text(_) => None,
+        TemplatePiece::Placeholder(placeholder) => Some(placeholder),
+        TemplatePiece::Text(_) => None,
     })
 }
 
 /// Whether a placeholder is in the name of the program. The values are then code, such as whole command lines.
-pub(super) fn begins_with_placeholder(words: &[Vec<Piece>]) -> bool {
-    let is_in_name = |piece: &&Piece| match piece {
-        Piece::Text(text) => !text.iter().any(|byte| b" \t\n=".contains(byte)),
-        Piece::Placeholder(_) => true,
+pub(super) fn begins_with_placeholder(words: &[Vec<TemplatePiece>]) -> bool {
+    let is_in_name = |piece: &&TemplatePiece| match piece {
+        TemplatePiece::Text(text) => !text.iter().any(|byte| b" \t\n=".contains(byte)),
+        TemplatePiece::Placeholder(_) => true,
     };
     words
         .first()
@@ -211,21 +211,23 @@ pub(super) fn begins_with_placeholder(words: &[Vec<Piece>]) -> bool {
 }
 
 /// Divides a word into parts at its blanks. A space is a part of its own, and a tab begins the next part.
-fn between_blanks(word: Vec<Piece>) -> Vec<Vec<Piece>> {
+fn between_blanks(word: Vec<TemplatePiece>) -> Vec<Vec<TemplatePiece>> {
     let mut parts = vec![Vec::new()];
     for piece in word {
         let pieces = match piece {
-            Piece::Text(text) if !text.is_empty() => {
+            TemplatePiece::Text(text) if !text.is_empty() => {
                 let is_blank = |byte: &u8| matches!(byte, b' ' | b'\t');
                 let texts = text.chunk_by(|one, next| !is_blank(one) && !is_blank(next));
-                texts.map(|text| Piece::Text(text.to_vec())).collect()
+                texts.map(|text| TemplatePiece::Text(text.to_vec())).collect()
             }
             other => vec![other],
         };
         for piece in pieces {
             match (&piece, parts.last_mut()) {
-                (Piece::Text(text), _) if text == b" " => parts.extend([vec![piece], Vec::new()]),
-                (Piece::Text(text), _) if text == b"\t" => parts.push(vec![piece]),
+                (TemplatePiece::Text(text), _) if text == b" " => {
+                    parts.extend([vec![piece], Vec::new()])
+                }
+                (TemplatePiece::Text(text), _) if text == b"\t" => parts.push(vec![piece]),
                 (_, part) => part.expect("there is a first part").push(piece),
             }
         }

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::signal::{SIGHUP, SIGINT};
 use tripod_os::{exec, files};
-use tripod_runner::command::{Outcome, Program, SLOT, Starter};
+use tripod_runner::command::{CommandOutcome, Program, SLOT, Starter};
 use tripod_runner::slots::Slot;
 use tripod_text::printable::one_line;
 
@@ -23,7 +23,7 @@ use crate::terminal::{StdoutMark, open_terminal};
 use tripod_batch::Stop;
 use tripod_batch::engine::FrontEnd;
 use tripod_batch::output::report::reason_with_hint;
-use tripod_batch::output::{ComposedCommand, ConsoleWriter, Finished};
+use tripod_batch::output::{ComposedCommand, ConsoleWriter, FinishedJob};
 
 const EXIT_FAILED: u8 = 123;
 const EXIT_GAVE_UP: u8 = 124;
@@ -118,13 +118,17 @@ impl XargsCommand {
     }
 
     /// The exit code of `xargs`, if this outcome stops the run.
-    fn fatal_code(&self, outcome: &Outcome) -> Option<u8> {
+    fn fatal_code(&self, outcome: &CommandOutcome) -> Option<u8> {
         match outcome {
-            Outcome::Exited(ExitStatus::Code(255)) => Some(EXIT_GAVE_UP),
-            Outcome::Exited(ExitStatus::Code(_)) | Outcome::Killed => None,
-            Outcome::Exited(_) | Outcome::TimedOut | Outcome::OutOfMemory => Some(EXIT_KILLED),
-            Outcome::Error(_) if self.is_missing.load(Ordering::SeqCst) => Some(EXIT_NOT_FOUND),
-            Outcome::Error(_) | Outcome::Starved(_) => Some(EXIT_CANNOT_RUN),
+            CommandOutcome::Exited(ExitStatus::Code(255)) => Some(EXIT_GAVE_UP),
+            CommandOutcome::Exited(ExitStatus::Code(_)) | CommandOutcome::Killed => None,
+            CommandOutcome::Exited(_) | CommandOutcome::TimedOut | CommandOutcome::OutOfMemory => {
+                Some(EXIT_KILLED)
+            }
+            CommandOutcome::Error(_) if self.is_missing.load(Ordering::SeqCst) => {
+                Some(EXIT_NOT_FOUND)
+            }
+            CommandOutcome::Error(_) | CommandOutcome::Starved(_) => Some(EXIT_CANNOT_RUN),
         }
     }
 }
@@ -171,7 +175,7 @@ impl ComposedCommand for XargsCommand {
         self.started_at().is_some_and(StdoutMark::may_have_changed)
     }
 
-    fn concluded(&self, outcome: &Outcome) -> Option<Stop> {
+    fn concluded(&self, outcome: &CommandOutcome) -> Option<Stop> {
         self.shared.has_failure.fetch_or(!outcome.is_success(), Ordering::SeqCst);
         let code = self.fatal_code(outcome)?;
         self.shared.halted.get_or_init(|| code);
@@ -180,7 +184,7 @@ impl ComposedCommand for XargsCommand {
 
     fn print(
         &self,
-        finished: &Finished,
+        finished: &FinishedJob,
         budget_bytes: u64,
         console: &ConsoleWriter,
     ) -> io::Result<()> {
@@ -190,7 +194,9 @@ impl ComposedCommand for XargsCommand {
             let name = self.words[0].display();
             let reason = reason_with_hint(finished, budget_bytes);
             let note = match finished.outcome {
-                Outcome::Error(_) | Outcome::Starved(_) => format!("tripod: {reason}"),
+                CommandOutcome::Error(_) | CommandOutcome::Starved(_) => {
+                    format!("tripod: {reason}")
+                }
                 _ if is_fatal => format!("tripod: {name}: {reason}; no more commands start"),
                 _ => format!("tripod: {name}: {reason}"),
             };

@@ -5,7 +5,9 @@ use std::io::{BufRead, Seek, SeekFrom};
 use tripod_text::console::say;
 
 use super::ItemError;
-use tripod_batch::input::splitter::{End, Format, ReadError, Record, SplitError, Splitter};
+use tripod_batch::input::splitter::{
+    ReadError, Record, RecordEnd, SplitError, SplitFormat, Splitter,
+};
 
 /// How items are written.
 #[derive(Debug, Clone)]
@@ -40,8 +42,8 @@ impl<R: BufRead + Seek> Items<R> {
     /// Creates a reader of items that may have at most `bytes_max` bytes.
     pub(super) fn new(input: R, syntax: ItemSyntax, bytes_max: usize) -> Self {
         let format = match syntax {
-            ItemSyntax::Delimited(delimiter) => Format::ending_in(delimiter),
-            ItemSyntax::Words { splits_at_blanks, .. } => Format::Words { splits_at_blanks },
+            ItemSyntax::Delimited(delimiter) => SplitFormat::ending_in(delimiter),
+            ItemSyntax::Words { splits_at_blanks, .. } => SplitFormat::Words { splits_at_blanks },
         };
         let splitter = Splitter::new(format, bytes_max);
         Self { input, splitter, syntax, is_over: false, is_in_line: false, has_warned: false }
@@ -62,20 +64,20 @@ impl<R: BufRead + Seek> Items<R> {
                 self.input.stream_position().and_then(|at| self.input.seek(SeekFrom::Start(at)));
             return Ok(None);
         };
-        self.is_in_line = end == End::Blank;
+        self.is_in_line = end == RecordEnd::Blank;
         if text.contains(&0) && !std::mem::replace(&mut self.has_warned, true) {
             say("an item has a NUL byte, and ends there; -0 reads items that end with NUL");
         }
-        Ok(Some(Item { text, ends_line: end == End::Delimiter }))
+        Ok(Some(Item { text, ends_line: end == RecordEnd::Delimiter }))
     }
 
     /// Whether the list ends at `record`, which is then not an item.
     fn is_end(&self, record: &Record) -> bool {
         let ItemSyntax::Words { end: marker, .. } = &self.syntax else { return false };
         match record.end {
-            End::Input if record.text.is_empty() => true,
+            RecordEnd::Input if record.text.is_empty() => true,
             // On a last line without an end, only the first word can be the end marker.
-            End::Input if self.is_in_line => false,
+            RecordEnd::Input if self.is_in_line => false,
             _ => marker.as_ref() == Some(&record.text),
         }
     }

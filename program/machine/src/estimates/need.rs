@@ -34,7 +34,7 @@ pub enum Prior {
 
 /// The memory budgets within which a command runs. Guesses are fractions of these budgets.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Space {
+pub(crate) struct Budgets {
     /// The budget of the run. `is_strict` says whether a command is killed for exceeding it.
     pub(crate) budget_bytes: u64,
     pub(crate) is_strict: bool,
@@ -45,7 +45,7 @@ pub(crate) struct Space {
 /// A summary of the running commands of one kind. Small commands end first, so the ended commands alone would give
 /// too low an estimate.
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Peers {
+pub(crate) struct RunningPeers {
     /// The longest time that a command of unknown size has run.
     watched: Duration,
     /// The sum of the amounts by which the commands are projected to exceed their expected sizes, each weighted by its
@@ -71,7 +71,7 @@ impl Estimate {
     }
 
     /// The size for which a command seems to be heading.
-    fn heading_bytes(self, history: &UsageHistory) -> u64 {
+    fn projected_bytes(self, history: &UsageHistory) -> u64 {
         if history.has_settled() {
             history.peak_bytes
         } else {
@@ -80,12 +80,12 @@ impl Estimate {
     }
 }
 
-impl Peers {
+impl RunningPeers {
     pub(crate) fn add(&mut self, prior: Prior, history: &UsageHistory) {
         let known = prior.known().unwrap_or_default();
         let excess = |bytes: u64| bytes.saturating_sub(known.expected_bytes);
         let seconds = history.last.ran.as_secs_f64();
-        self.excess_byte_seconds += excess(known.heading_bytes(history)) as f64 * seconds;
+        self.excess_byte_seconds += excess(known.projected_bytes(history)) as f64 * seconds;
         self.seconds += seconds;
         self.read_in_pieces |= history.last.reads_in_pieces;
         self.excess_bytes_max = self.excess_bytes_max.max(excess(history.peak_bytes));
@@ -151,13 +151,13 @@ impl Prior {
         self,
         input_bytes: u64,
         history: &UsageHistory,
-        peers: &Peers,
-        space: Space,
+        peers: &RunningPeers,
+        space: Budgets,
     ) -> Estimate {
-        let Space { budget_bytes, tightest_bytes, is_strict } = space;
+        let Budgets { budget_bytes, tightest_bytes, is_strict } = space;
         let known = self.known().unwrap_or_default();
         let known_bytes = known.expected_bytes.min(budget_bytes);
-        let peers = if matches!(self, Self::Given(_)) { &Peers::default() } else { peers };
+        let peers = if matches!(self, Self::Given(_)) { &RunningPeers::default() } else { peers };
         let has_settled = history.has_settled();
 
         // Measured sizes count in full.
@@ -166,7 +166,7 @@ impl Prior {
             known.claim_bytes.max(known_bytes + peers.excess_bytes_max).min(budget_bytes);
 
         // Guesses count only up to a part of the budget.
-        let mut likely_bytes = known.heading_bytes(history);
+        let mut likely_bytes = known.projected_bytes(history);
         if !has_settled {
             likely_bytes = likely_bytes.max(known_bytes + peers.mean_excess_bytes());
         }

@@ -2,8 +2,9 @@ use super::*;
 
 #[test]
 fn a_kind_is_called_after_its_program() {
-    let program =
-        |words: &[&str]| Kind::of(&words.iter().map(OsString::from).collect::<Vec<_>>()).program;
+    let program = |words: &[&str]| {
+        CommandKind::of(&words.iter().map(OsString::from).collect::<Vec<_>>()).program
+    };
     assert_eq!(program(&["LC_ALL=C /usr/bin/sort -u {} | uniq"]), "sort");
     assert_eq!(program(&["grep", "-c", "a b"]), "grep");
     assert_eq!(program(&["X=1"]), "");
@@ -63,9 +64,9 @@ fn only_new_peaks_of_kinds_that_matter_are_stored() {
 
 #[test]
 fn a_claim_rises_eight_times_as_fast_as_a_surprise_up_to_a_part_of_the_budget() {
-    let space = Space { budget_bytes: 1000 * MIB, is_strict: true, tightest_bytes: 1000 * MIB };
+    let space = Budgets { budget_bytes: 1000 * MIB, is_strict: true, tightest_bytes: 1000 * MIB };
     let estimate = |sizes| {
-        Prior::Given(100 * MIB).estimate(0, &history(sizes, true), &Peers::default(), space)
+        Prior::Given(100 * MIB).estimate(0, &history(sizes, true), &RunningPeers::default(), space)
     };
     assert_eq!(estimate(&[90]), mib(100, 100));
     assert_eq!(estimate(&[110]), mib(180, 180));
@@ -77,11 +78,11 @@ fn a_claim_rises_eight_times_as_fast_as_a_surprise_up_to_a_part_of_the_budget() 
 
 #[test]
 fn an_unknown_command_that_has_written_files_keeps_its_claim_through_a_rest() {
-    let space = Space { budget_bytes: 1000 * MIB, is_strict: false, tightest_bytes: 1000 * MIB };
+    let space = Budgets { budget_bytes: 1000 * MIB, is_strict: false, tightest_bytes: 1000 * MIB };
     let after_rest = |has_written_files| {
         let mut rested = history(&[200; 30], false);
         rested.last.has_written_files = has_written_files;
-        let estimate = Prior::Unknown.estimate(0, &rested, &Peers::default(), space);
+        let estimate = Prior::Unknown.estimate(0, &rested, &RunningPeers::default(), space);
         estimate.claim_bytes / MIB
     };
     assert_eq!([false, true].map(after_rest), [250, 750]);
@@ -89,7 +90,7 @@ fn an_unknown_command_that_has_written_files_keeps_its_claim_through_a_rest() {
 
 #[test]
 fn a_sleeping_command_becomes_idle_and_then_lasting_but_a_starved_one_works() {
-    use Activity::{Idle, Lasting, Working};
+    use EndOutlook::{Idle, Lasting, Working};
     let after = |is_busy, usual| {
         [10, 11, 121, 601].map(|seconds| history(&vec![50; seconds], is_busy).activity(usual))
     };
@@ -100,11 +101,11 @@ fn a_sleeping_command_becomes_idle_and_then_lasting_but_a_starved_one_works() {
 
 #[test]
 fn an_unknown_command_may_load_its_input_until_one_of_its_kind_reads_in_pieces() {
-    let space = Space { budget_bytes: 1000 * MIB, is_strict: false, tightest_bytes: 1000 * MIB };
+    let space = Budgets { budget_bytes: 1000 * MIB, is_strict: false, tightest_bytes: 1000 * MIB };
     let expected_mib = |input_mib: u64, reads_in_pieces| {
         let mut peer = history(&[10; 5], true);
         peer.last.reads_in_pieces = reads_in_pieces;
-        let mut peers = Peers::default();
+        let mut peers = RunningPeers::default();
         peers.add(Prior::Unknown, &peer);
         let waiting = UsageHistory::default();
         Prior::Unknown.estimate(input_mib * MIB, &waiting, &peers, space).expected_bytes / MIB

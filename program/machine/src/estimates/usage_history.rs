@@ -6,7 +6,7 @@ use crate::tuning;
 
 /// Whether other commands can expect a command to end.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Activity {
+pub enum EndOutlook {
     #[default]
     Working,
     /// The command has done little work for a while, or has not grown for a long time. It may be waiting for a paused
@@ -113,18 +113,18 @@ impl UsageHistory {
     }
 
     /// Classifies the command as working, idle or lasting. `usual` is the normal duration of commands of its kind.
-    pub(crate) fn activity(&self, usual: Option<Duration>) -> Activity {
+    pub(crate) fn activity(&self, usual: Option<Duration>) -> EndOutlook {
         let ran = self.last.ran;
         if self.last.waits_for_lock {
-            Activity::Lasting
+            EndOutlook::Lasting
         } else if usual.is_some_and(|usual| ran / tuning::OVERDUE_FACTOR < usual) {
-            Activity::Working
+            EndOutlook::Working
         } else if self.rested >= tuning::LASTING_AFTER {
-            Activity::Lasting
+            EndOutlook::Lasting
         } else if self.is_idle() || ran >= self.grew_until + tuning::CLAIM_LASTS {
-            Activity::Idle
+            EndOutlook::Idle
         } else {
-            Activity::Working
+            EndOutlook::Working
         }
     }
 }

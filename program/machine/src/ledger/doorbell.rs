@@ -14,7 +14,7 @@ use std::time::Duration;
 use tripod_os::fifo::{self, ReadingEnd};
 use tripod_os::portable;
 
-use super::store::{MemberFile, Store};
+use super::store::{LedgerStore, MemberFile};
 
 /// A member that does not answer for this long keeps its place in the queue, but no longer delays the members behind
 /// it.
@@ -28,11 +28,15 @@ pub(super) struct Doorbell {
 }
 
 impl Doorbell {
-    pub(super) fn install(store: &Store, mirror: Option<&Store>, member: u64) -> io::Result<Self> {
+    pub(super) fn install(
+        store: &LedgerStore,
+        mirror: Option<&LedgerStore>,
+        member: u64,
+    ) -> io::Result<Self> {
         let presence = portable::is_selected()
             .then(|| store.create_pipe(member, MemberFile::Presence))
             .transpose()?;
-        let create = |store: &Store| store.create_pipe(member, MemberFile::Doorbell);
+        let create = |store: &LedgerStore| store.create_pipe(member, MemberFile::Doorbell);
         let mut pipes = vec![create(store)?];
         pipes.extend(mirror.and_then(|mirror| create(mirror).ok()));
         Ok(Self { pipes, _presence: presence })
@@ -66,7 +70,7 @@ pub(super) struct RemoteDoorbell {
 
 impl RemoteDoorbell {
     /// Opens the doorbell of `member`; `None` if that member is not waiting.
-    pub(super) fn of(store: &Store, member: u64) -> Option<Self> {
+    pub(super) fn of(store: &LedgerStore, member: u64) -> Option<Self> {
         let presence =
             portable::is_selected().then(|| watch_presence(store, member).ok()).flatten();
         let pipe = fifo::open_writer(&store.path(member, MemberFile::Doorbell)).ok()?;
@@ -95,7 +99,7 @@ impl RemoteDoorbell {
 
 /// Opens the presence pipe of `member`. A reader sees the end of a pipe only if the pipe has had a writer. The member
 /// may just have left, so this process acts as a writer for a moment.
-fn watch_presence(store: &Store, member: u64) -> io::Result<ReadingEnd> {
+fn watch_presence(store: &LedgerStore, member: u64) -> io::Result<ReadingEnd> {
     ReadingEnd::of(&fifo::open_no_link(&store.path(member, MemberFile::Presence), true)?)
 }
 
@@ -107,9 +111,9 @@ mod tests {
     use super::*;
 
     /// A ledger with the doorbells of the members 0 and 1.
-    fn two_waiters() -> (tempfile::TempDir, Store, [Doorbell; 2]) {
+    fn two_waiters() -> (tempfile::TempDir, LedgerStore, [Doorbell; 2]) {
         let folder = tempfile::tempdir().unwrap();
-        let store = Store::open(&Directory::Given(folder.path().to_owned())).unwrap();
+        let store = LedgerStore::open(&Directory::Given(folder.path().to_owned())).unwrap();
         let bells = [0, 1].map(|member| Doorbell::install(&store, None, member).unwrap());
         (folder, store, bells)
     }

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tripod_os::private;
 
-use super::store::{MemberFile, Store};
+use super::store::{LedgerStore, MemberFile};
 
 /// The maximum number of characters in each field of a label. The rest is cut off.
 const CHARACTERS_MAX: usize = 1000;
@@ -42,7 +42,7 @@ impl Label {
 }
 
 pub(super) fn write(
-    store: &Store,
+    store: &LedgerStore,
     member: u64,
     kind: MemberFile,
     value: &impl Serialize,
@@ -55,7 +55,11 @@ pub(super) fn write(
 }
 
 /// Reads a file of `member`; `None` if it cannot be read or belongs to another user.
-pub(super) fn read<T: DeserializeOwned>(store: &Store, member: u64, kind: MemberFile) -> Option<T> {
+pub(super) fn read<T: DeserializeOwned>(
+    store: &LedgerStore,
+    member: u64,
+    kind: MemberFile,
+) -> Option<T> {
     let file = private::open_plain(&store.path(member, kind)).ok()?;
     private::is_own(&file.metadata().ok()?).then_some(())?;
     let mut bytes = Vec::new();

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use super::own_entry::OwnEntry;
 use crate::estimates::Observation;
-use crate::rules::single::Single;
+use crate::rules::single::SingleCommand;
 use crate::rules::tests::PLENTY;
-use crate::rules::{Entry, LedgerView, Readings, State};
+use crate::rules::{Entry, EntryState, LedgerView, Readings};
 
 const MIB: u64 = 1 << 20;
 const BUDGET_MIB: u64 = 1600;
@@ -85,7 +85,7 @@ struct Command {
     program: Program,
     own: OwnEntry,
     /// The state of the memory rule, for a command of `share` that has started.
-    single: Option<Single>,
+    single: Option<SingleCommand>,
     killed_bytes: u64,
     /// The number of rounds in which the command has run.
     rounds: u64,
@@ -108,7 +108,7 @@ impl Command {
         (program.options)(&mut entry);
         if program.need_mib == 0 && entry.has_cap {
             // A small command of a run starts without waiting in the ledger's queue.
-            (entry.state, entry.started, entry.active) = (State::Running, arrived, arrived);
+            (entry.state, entry.started, entry.active) = (EntryState::Running, arrived, arrived);
         }
         let own = OwnEntry::new(entry);
         let processor_time = Duration::ZERO;
@@ -131,16 +131,16 @@ impl Command {
     fn run(&mut self, now: Duration, tick: Duration) {
         let entry = self.own.entry;
         match entry.state {
-            State::Waiting | State::Claiming => return,
-            State::Evicted => {
+            EntryState::Waiting | EntryState::Claiming => return,
+            EntryState::Evicted => {
                 *self = Self::new(self.program, entry.member, entry.arrived);
                 self.killed_bytes = entry.used_bytes;
                 self.own.entry.need_bytes =
                     entry.share_bytes().max(crate::tuning::RERUN_FACTOR * entry.used_bytes);
                 return;
             }
-            State::Paused => {}
-            State::Running => {
+            EntryState::Paused => {}
+            EntryState::Running => {
                 let percent = if self.is_done() { self.program.resting_percent } else { 100 };
                 self.processor_time += tick * percent / 100;
                 self.rounds += 1;
@@ -173,7 +173,7 @@ impl Machine {
         let Command { own: OwnEntry { entry, .. }, single, killed_bytes, has_ended, .. } =
             &mut self.commands[at];
         if entry.is_holder() && !entry.has_cap && !*has_ended {
-            let single = single.get_or_insert_with(|| Single::new(entry, *killed_bytes));
+            let single = single.get_or_insert_with(|| SingleCommand::new(entry, *killed_bytes));
             single.observe(Observation::of_size(self.now - entry.started, entry.used_bytes));
             entry.state = single.decide(&ledger, entry).state();
         }
@@ -209,7 +209,7 @@ impl Machine {
             .get(at + 1)
             .is_none_or(|next| next.is_done() || next.program.end == End::Replaced);
         let command = &mut self.commands[at];
-        if command.is_done() && command.own.entry.state == State::Running {
+        if command.is_done() && command.own.entry.state == EntryState::Running {
             match command.program.end {
                 End::Itself => command.has_ended = true,
                 End::AfterNext => command.has_ended = is_next_done,

@@ -16,9 +16,9 @@ use tripod_os::process;
 use super::doorbell::Doorbell;
 use super::label::{self, Label, PausedJob};
 use super::own_entry::OwnEntry;
-use super::store::{MemberFile, Store};
+use super::store::{LedgerStore, MemberFile};
 use super::{Settings, Viewer, nesting, now};
-use crate::rules::{Entry, LedgerView, Readings, State};
+use crate::rules::{Entry, EntryState, LedgerView, Readings};
 
 /// How often the first member of the queue takes a turn without being woken. For the others the interval grows with the
 /// square of their position.
@@ -220,7 +220,7 @@ impl Member {
                 None => {
                     self.own.values_mut().for_each(|own| own.record = None);
                     (self.doorbell, is_new) = (None, true);
-                    Store::open(&self.viewer.settings().directory)?
+                    LedgerStore::open(&self.viewer.settings().directory)?
                 }
             };
             let store = self.viewer.store.insert(store);
@@ -275,7 +275,10 @@ impl Member {
         {
             self.viewer.close_mirror();
         }
-        if !self.entries().any(|entry| matches!(entry.state, State::Waiting | State::Claiming)) {
+        if !self
+            .entries()
+            .any(|entry| matches!(entry.state, EntryState::Waiting | EntryState::Claiming))
+        {
             self.doorbell = None;
         }
         Ok(())

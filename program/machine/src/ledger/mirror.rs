@@ -8,18 +8,18 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use super::store::Store;
+use super::store::LedgerStore;
 use crate::rules::Entry;
 
 #[derive(Debug)]
 pub(super) struct Mirror {
-    pub(super) store: Store,
+    pub(super) store: LedgerStore,
     /// The slot of each of this member's commands, and the entry that was last written there.
     records: BTreeMap<u64, (usize, Option<Entry>)>,
 }
 
 impl Mirror {
-    pub(super) fn new(store: Store) -> Self {
+    pub(super) fn new(store: LedgerStore) -> Self {
         Self { store, records: BTreeMap::new() }
     }
 

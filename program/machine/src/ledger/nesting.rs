@@ -12,7 +12,7 @@ use std::ffi::OsString;
 use tripod_os::process::{own_id, own_namespace, table};
 
 use super::settings::Directory;
-use super::store::{self, MemberFile, Store};
+use super::store::{self, LedgerStore, MemberFile};
 use crate::resources::Use;
 use crate::rules::{Entry, LedgerView};
 
@@ -73,7 +73,7 @@ pub(super) fn enclosing(directory: &Directory) -> Vec<Entry> {
 }
 
 fn enclosing_in(directory: &Directory) -> Option<Vec<Entry>> {
-    let mut store = Store::open_existing(directory).ok()??;
+    let mut store = LedgerStore::open_existing(directory).ok()??;
     let holders = store.read().ok()?.into_iter().map(|(_, entry)| entry).filter(Entry::is_holder);
     let holders: Vec<Entry> = holders.collect();
     holders.first()?;

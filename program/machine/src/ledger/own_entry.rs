@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::rules::processors::load_of;
-use crate::rules::{Entry, State};
+use crate::rules::{Entry, EntryState};
 
 /// A peak is remembered for one to two of these periods.
 const PEAK_PERIOD: Duration = Duration::from_secs(30);
@@ -53,7 +53,7 @@ impl OwnEntry {
     ) {
         let entry = &mut self.entry;
         // The use of a paused command says nothing about its need, so its peak does not expire.
-        if entry.state == State::Running && now > self.period.0 + PEAK_PERIOD {
+        if entry.state == EntryState::Running && now > self.period.0 + PEAK_PERIOD {
             entry.peak_bytes = self.period.1;
             self.period = (now, 0);
         }
@@ -62,7 +62,7 @@ impl OwnEntry {
         entry.used_bytes = used_bytes;
         if entry.is_guess
             && entry.has_cap
-            && entry.state == State::Running
+            && entry.state == EntryState::Running
             && now > entry.started + GUESS_LASTS
         {
             entry.need_bytes = entry.need_bytes.min(entry.observed_need_bytes());
@@ -78,7 +78,7 @@ impl OwnEntry {
     fn observe_growth(&mut self, now: Duration) {
         let entry = &mut self.entry;
         let (since, bytes) = self.grown.get_or_insert((now, 0));
-        if entry.state == State::Paused {
+        if entry.state == EntryState::Paused {
             (*since, entry.active) = (now, now);
         }
         if entry.used_bytes > *bytes + entry.budget_bytes / GROWTH_STEPS {
@@ -116,8 +116,12 @@ mod tests {
             has_cap: true,
             ..Entry::default()
         };
-        let mut own =
-            OwnEntry::new(Entry { state: State::Running, started: at(0), active: at(0), ..entry });
+        let mut own = OwnEntry::new(Entry {
+            state: EntryState::Running,
+            started: at(0),
+            active: at(0),
+            ..entry
+        });
         let samples = [(1, 100), (2, 3000), (3, 100), (32, 100), (63, 100), (64, 400)];
         let held = samples.map(|(seconds, used_bytes)| {
             own.observe(at(seconds), used_bytes, Some(Duration::from_millis(seconds)));
@@ -132,7 +136,7 @@ mod tests {
     #[test]
     fn a_few_percent_of_a_processor_are_no_work() {
         let after_a_minute = |percent: u64| {
-            let mut own = OwnEntry::new(Entry { state: State::Running, ..Entry::default() });
+            let mut own = OwnEntry::new(Entry { state: EntryState::Running, ..Entry::default() });
             for second in 0..=60 {
                 let worked = Duration::from_millis(second * percent * 10);
                 own.observe(Duration::from_secs(second), 100, Some(worked));

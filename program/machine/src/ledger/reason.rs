@@ -15,7 +15,7 @@ const COMMAND_WIDTH_MAX: usize = 40;
 
 /// Why a command waits, for whom, and for how long.
 #[derive(Debug)]
-pub struct Reason {
+pub struct WaitExplanation {
     pub obstacle: WaitCause,
     /// The commands in the way, the most important first.
     pub blockers: Vec<Entry>,
@@ -47,7 +47,7 @@ impl WaitCause {
     }
 }
 
-impl Reason {
+impl WaitExplanation {
     /// The reason of the first waiting command of `member`.
     pub fn of_member(ledger: &LedgerView, member: u64) -> Option<Self> {
         let mut own = ledger.queue().filter(|(entry, _)| entry.member == member);

@@ -25,7 +25,7 @@ use std::time::Duration;
 use tripod_model::Priority;
 
 use crate::resources::{Name, Use, Uses};
-use crate::rules::{Entry, State};
+use crate::rules::{Entry, EntryState};
 
 /// The length of a record. It divides every page size, so the kernel writes a record whole or not at all.
 pub(super) const RECORD_BYTES: usize = 256;
@@ -97,8 +97,13 @@ impl Entry {
     /// Reads a [whole](RecordState::Whole) record. Another user may have written it, so sizes are capped to keep sums from
     /// overflowing.
     pub(super) fn decode(record: &[u8; RECORD_BYTES]) -> Option<Self> {
-        const STATES: [State; 5] =
-            [State::Waiting, State::Claiming, State::Running, State::Paused, State::Evicted];
+        const STATES: [EntryState; 5] = [
+            EntryState::Waiting,
+            EntryState::Claiming,
+            EntryState::Running,
+            EntryState::Paused,
+            EntryState::Evicted,
+        ];
         const BYTES_MAX: u64 = 1 << 46;
         let mut fields = Fields(record);
         let [state, priority, flags] = fields.next();
@@ -188,7 +193,7 @@ mod tests {
             user: 1000,
             pid: 4711,
             group: 77,
-            state: State::Paused,
+            state: EntryState::Paused,
             priority: Priority::High,
             arrived: Duration::new(1, 1),
             started: Duration::from_secs(2),
@@ -248,7 +253,7 @@ mod tests {
     #[test]
     fn half_of_a_new_record_is_noticed() {
         let mut record = sample().encode();
-        let new = Entry { state: State::Running, used_bytes: 0, ..sample() }.encode();
+        let new = Entry { state: EntryState::Running, used_bytes: 0, ..sample() }.encode();
         record[..64].copy_from_slice(&new[..64]);
         assert_eq!(RecordState::check(&record), RecordState::Torn);
         assert_eq!(RecordState::check(&[0; RECORD_BYTES]), RecordState::Empty);

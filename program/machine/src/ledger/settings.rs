@@ -15,7 +15,9 @@ use tripod_text::units::{JobsError, SizeError, parse_jobs, parse_size};
 
 use super::nesting;
 use crate::allocation;
-use crate::resources::{CUDA, Name, Request, ResourceError, Resources, UNITS_MAX, Use, Uses};
+use crate::resources::{
+    CUDA, Name, ResourceError, ResourceRequest, Resources, UNITS_MAX, Use, Uses,
+};
 
 /// The name of the table.
 pub const TABLE: &str = "share";
@@ -190,7 +192,7 @@ impl Settings {
     }
 
     /// Checks requests against the available resources. A nested command chooses among the units that its parent holds.
-    pub fn uses(&self, requests: &[Request]) -> Result<Uses, ResourceError> {
+    pub fn uses(&self, requests: &[ResourceRequest]) -> Result<Uses, ResourceError> {
         let chooses_gpu =
             requests.iter().any(|it| it.gpus().is_some()) && env::var_os(CUDA).is_none();
         if chooses_gpu && allocation::lacks_gpus_of_node() {

@@ -51,7 +51,7 @@ pub(crate) enum MemberFile {
 }
 
 #[derive(Debug)]
-pub(super) struct Store {
+pub(super) struct LedgerStore {
     directory: Directory,
     folder: File,
     locks: ByteLocks,
@@ -61,7 +61,7 @@ pub(super) struct Store {
     own: BTreeSet<usize>,
 }
 
-impl Store {
+impl LedgerStore {
     /// Opens the ledger, or creates it.
     pub(super) fn open(directory: &Directory) -> io::Result<Self> {
         // The last member may remove the file and the directory at any moment, so retry.

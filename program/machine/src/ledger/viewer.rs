@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::LazyLock;
 
-use tripod_os::capacity::{self, Memory};
+use tripod_os::capacity::{self, MemoryGauge};
 
 use super::doorbell::RemoteDoorbell;
 use super::label::{self, Label, PausedJob};
 use super::mirror::Mirror;
-use super::store::{MemberFile, Store};
+use super::store::{LedgerStore, MemberFile};
 use super::{Settings, now};
 use crate::rules::{Entry, LedgerView, MACHINE, Readings};
 
@@ -26,17 +26,17 @@ const FRONT: usize = 2;
 pub struct Viewer {
     settings: Settings,
     /// The source of memory readings. It is found on first use, so the shortest commands avoid the cost.
-    pub(super) memory: LazyLock<Memory>,
-    pub(super) store: Option<Store>,
+    pub(super) memory: LazyLock<MemoryGauge>,
+    pub(super) store: Option<LedgerStore>,
     pub(super) mirror: Option<Mirror>,
 }
 
 impl Viewer {
     pub fn new(settings: Settings) -> Self {
-        Self { settings, memory: LazyLock::new(Memory::find), store: None, mirror: None }
+        Self { settings, memory: LazyLock::new(MemoryGauge::find), store: None, mirror: None }
     }
 
-    pub fn memory(&self) -> &Memory {
+    pub fn memory(&self) -> &MemoryGauge {
         &self.memory
     }
 
@@ -53,7 +53,7 @@ impl Viewer {
         mut self,
         show: impl FnOnce(&Self, &LedgerView, &[Entry]) -> T,
     ) -> io::Result<T> {
-        self.store = Store::open_existing(&self.settings.directory)?;
+        self.store = LedgerStore::open_existing(&self.settings.directory)?;
         self.open_mirror(false);
         let entries = self.read_both(|store| {
             let mut entries = Vec::new();
@@ -126,23 +126,23 @@ impl Viewer {
     pub(super) fn open_mirror(&mut self, creates: bool) {
         let store = self.settings.directory.mirror().and_then(|directory| {
             if creates {
-                Store::open(&directory).ok()
+                LedgerStore::open(&directory).ok()
             } else {
-                Store::open_existing(&directory).ok()?
+                LedgerStore::open_existing(&directory).ok()?
             }
         });
         self.mirror = store.map(Mirror::new);
     }
 
     /// The ledger and its mirror, as far as they are open.
-    pub(super) fn stores(&self) -> impl Iterator<Item = &Store> {
+    pub(super) fn stores(&self) -> impl Iterator<Item = &LedgerStore> {
         self.store.iter().chain(self.mirror.as_ref().map(|mirror| &mirror.store))
     }
 
     /// The entries that `read` finds in the ledger, plus the mirror's entries for members that are not in the ledger.
     fn read_both(
         &mut self,
-        read: impl Fn(&mut Store) -> io::Result<Vec<Entry>>,
+        read: impl Fn(&mut LedgerStore) -> io::Result<Vec<Entry>>,
     ) -> io::Result<Vec<Entry>> {
         let mut entries = self.store.as_mut().map(&read).transpose()?.unwrap_or_default();
         if let Some(Ok(mirrored)) = self.mirror.as_mut().map(|mirror| read(&mut mirror.store)) {
@@ -181,7 +181,10 @@ impl Viewer {
         self.read_both(|store| Self::read_living(store, last_waiting))
     }
 
-    fn read_living(store: &mut Store, last_waiting: Option<&Entry>) -> io::Result<Vec<Entry>> {
+    fn read_living(
+        store: &mut LedgerStore,
+        last_waiting: Option<&Entry>,
+    ) -> io::Result<Vec<Entry>> {
         let mut entries = store.read()?;
         entries.sort_unstable_by_key(|(_, entry)| (!entry.is_holder(), entry.rank()));
         let (holders, waiters) =

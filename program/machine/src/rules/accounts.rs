@@ -1,5 +1,5 @@
 //! The commands of one run, from their wait to their end. This joins [the estimates](crate::estimates) and
-//! [the rule](super::bank), for the runner and for the simulator.
+//! [the rule](super::bankers_algorithm), for the runner and for the simulator.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,15 +8,17 @@ use std::time::Duration;
 
 use tripod_model::Priority;
 
-use super::bank::{self, Command, Pool, Processors, Scope, Situation, Threads, Verdict, Wait};
+use super::bankers_algorithm::{
+    self, CommandFacts, MemorySituation, Pool, Processors, Scope, StartObstacle, Threads, Verdict,
+};
 use crate::estimates::{
-    Activity, Estimate, Features, Load, Loads, Observation, Peaks, Peers, Prior, Space,
+    Budgets, EndOutlook, Estimate, Features, Load, Loads, Observation, Peaks, Prior, RunningPeers,
     UsageHistory,
 };
 
 /// A command that wants to run.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Request {
+pub struct StartRequest {
     pub features: Features,
     /// The knowledge about the command's size at the time of submission.
     pub prior: Prior,
@@ -39,7 +41,7 @@ pub struct Request {
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub enum AccountStage {
     #[default]
     Waiting,
     /// The command has its memory, but may still wait for other callers or for a resource.
@@ -53,8 +55,8 @@ pub enum Stage {
 
 #[derive(Debug, Default)]
 pub struct Account {
-    pub request: Request,
-    pub stage: Stage,
+    pub request: StartRequest,
+    pub stage: AccountStage,
     /// The command's memory estimate, as of the last decision.
     pub estimate: Estimate,
     /// Whether the command holds a lock on a file that others want.
@@ -72,9 +74,9 @@ pub struct Account {
 
 /// A running command of another caller.
 #[derive(Debug, Clone, Copy)]
-pub struct Rival {
+pub struct ForeignCommand {
     pub started: Duration,
-    pub command: Command,
+    pub command: CommandFacts,
 }
 
 /// The limits that apply to the commands of a run.
@@ -82,7 +84,7 @@ pub struct Rival {
 pub struct RunLimits<'a> {
     /// The memory pools. The first pool is the budget of the run.
     pub pools: &'a [Pool],
-    pub rivals: &'a [Rival],
+    pub rivals: &'a [ForeignCommand],
     pub jobs: usize,
     pub processors: Processors,
     pub is_stalled: bool,
@@ -92,11 +94,11 @@ pub struct RunLimits<'a> {
 
 /// A decision of the rule, with each command identified by its number.
 #[derive(Debug, Default)]
-pub struct Orders {
+pub struct Decision {
     pub verdicts: BTreeMap<u64, Verdict>,
     /// The answer for each waiting command, in the order of the queue. The commands that may start are already
     /// [admitted](Stage::Admitted).
-    pub starts: Vec<(u64, Result<(), Wait>)>,
+    pub starts: Vec<(u64, Result<(), StartObstacle>)>,
 }
 
 #[derive(Debug, Default)]
@@ -116,7 +118,7 @@ impl Account {
 
     /// Begins a command that has been measured while it waited.
     pub(super) fn continue_from(&mut self, now: Duration) {
-        self.stage = Stage::Running;
+        self.stage = AccountStage::Running;
         self.started = Some(now);
         self.began_unknown = self.request.prior == Prior::Unknown;
     }
@@ -167,27 +169,27 @@ impl Account {
         self.history.has_settled()
     }
 
-    pub fn activity(&self) -> Activity {
+    pub fn activity(&self) -> EndOutlook {
         self.history.activity(self.request.usual_duration)
     }
 
-    fn command(&self) -> Command {
-        let Request { prior, priority, may_pause, runs_once, is_service, .. } = self.request;
+    fn command(&self) -> CommandFacts {
+        let StartRequest { prior, priority, may_pause, runs_once, is_service, .. } = self.request;
         let has_written_files = self.history.last.has_written_files;
         let runs_once = runs_once || (self.request.runs_once_after_writes && has_written_files);
-        Command {
+        CommandFacts {
             scope: Scope::Run,
             priority,
             arrival: self.arrival,
             used_bytes: self.used_bytes(),
             estimate: self.estimate,
             keeps_given_size: matches!(prior, Prior::Given(bytes) if self.used_bytes() <= bytes)
-                && self.stage != Stage::Resting,
-            is_growing: self.history.is_growing() && self.stage != Stage::Ending,
+                && self.stage != AccountStage::Resting,
+            is_growing: self.history.is_growing() && self.stage != AccountStage::Ending,
             activity: match self.stage {
-                Stage::Running if !is_service => self.activity(),
-                Stage::Ending => Activity::Ending,
-                _ => Activity::Lasting,
+                AccountStage::Running if !is_service => self.activity(),
+                AccountStage::Ending => EndOutlook::Ending,
+                _ => EndOutlook::Lasting,
             },
             may_pause: may_pause && !self.history.last.escapes_pause,
             may_rerun: !is_service && !runs_once,
@@ -211,7 +213,7 @@ impl Accounts {
         Self { peaks, ..Self::default() }
     }
 
-    pub fn add(&mut self, number: u64, request: Request) {
+    pub fn add(&mut self, number: u64, request: StartRequest) {
         self.arrivals += 1;
         self.by_number
             .insert(number, Account { request, arrival: self.arrivals, ..Account::default() });
@@ -230,42 +232,49 @@ impl Accounts {
 
     /// The commands that hold memory.
     pub fn holders(&self) -> impl Iterator<Item = &Account> {
-        self.by_number.values().filter(|account| account.stage != Stage::Waiting)
+        self.by_number.values().filter(|account| account.stage != AccountStage::Waiting)
     }
 
     /// Updates the memory estimates, and decides which commands start, run, are paused or are killed. The commands that
     /// may start are marked as admitted.
-    pub fn decide(&mut self, bounds: &RunLimits<'_>) -> Orders {
+    pub fn decide(&mut self, bounds: &RunLimits<'_>) -> Decision {
         let RunLimits { pools, rivals, jobs, processors, is_stalled, unseen_bytes } = *bounds;
         self.estimate(pools, unseen_bytes);
         self.estimate_loads();
         let mut running = Vec::from_iter(rivals.iter().map(|it| (None, it.started, it.command)));
         let mut waiting = Vec::new();
         for (number, account) in &self.by_number {
-            let list = if account.stage == Stage::Waiting { &mut waiting } else { &mut running };
+            let list =
+                if account.stage == AccountStage::Waiting { &mut waiting } else { &mut running };
             list.push((Some(*number), account.started.unwrap_or(Duration::MAX), account.command()));
         }
         let [(running_numbers, running), (waiting_numbers, waiting)] =
             [running, waiting].map(by_seniority);
-        let situation =
-            Situation { pools, running: &running, waiting: &waiting, jobs, processors, is_stalled };
-        let decision = bank::decide(&situation);
+        let situation = MemorySituation {
+            pools,
+            running: &running,
+            waiting: &waiting,
+            jobs,
+            processors,
+            is_stalled,
+        };
+        let decision = bankers_algorithm::decide(&situation);
 
         let starts = Vec::from_iter(waiting_numbers.into_iter().flatten().zip(decision.waiting));
         let admitted = starts.iter().filter(|(_, start)| start.is_ok());
         for ((number, _), share) in admitted.zip(decision.shares) {
-            (self[*number].stage, self[*number].share) = (Stage::Admitted, share);
+            (self[*number].stage, self[*number].share) = (AccountStage::Admitted, share);
         }
         let verdicts = running_numbers.into_iter().zip(decision.running);
-        Orders {
+        Decision {
             verdicts: verdicts.filter_map(|(number, it)| Some((number?, it))).collect(),
             starts,
         }
     }
 
     /// The commands that hold memory, by seniority and with their numbers.
-    pub fn running(&self) -> Vec<(u64, Command)> {
-        let holders = self.by_number.iter().filter(|(_, it)| it.stage != Stage::Waiting);
+    pub fn running(&self) -> Vec<(u64, CommandFacts)> {
+        let holders = self.by_number.iter().filter(|(_, it)| it.stage != AccountStage::Waiting);
         let holders = holders
             .map(|(number, it)| (Some(*number), it.started.unwrap_or(Duration::MAX), it.command()));
         let (numbers, commands) = by_seniority(holders.collect());
@@ -273,19 +282,21 @@ impl Accounts {
     }
 
     /// Whether the process `number` of `tripod work` may begin a task. The process then asks to start anew, as `task`.
-    pub fn may_begin(&self, number: u64, task: Command, bounds: &RunLimits<'_>) -> bool {
-        let others =
-            self.by_number.iter().filter(|(own, it)| **own != number && it.stage != Stage::Waiting);
+    pub fn may_begin(&self, number: u64, task: CommandFacts, bounds: &RunLimits<'_>) -> bool {
+        let others = self
+            .by_number
+            .iter()
+            .filter(|(own, it)| **own != number && it.stage != AccountStage::Waiting);
         // A process without a task frees no memory by ending, so no task waits for it.
         let others = others.map(|(_, it)| {
-            let is_service = it.request.is_service || it.stage == Stage::Resting;
-            let command = Command { is_service, ..it.command() };
+            let is_service = it.request.is_service || it.stage == AccountStage::Resting;
+            let command = CommandFacts { is_service, ..it.command() };
             (None, it.started.unwrap_or(Duration::MAX), command)
         });
         let rivals = bounds.rivals.iter().map(|it| (None, it.started, it.command));
         let (_, running) = by_seniority(rivals.chain(others).collect());
         let RunLimits { pools, is_stalled, .. } = *bounds;
-        let situation = Situation {
+        let situation = MemorySituation {
             pools,
             running: &running,
             waiting: &[task],
@@ -293,7 +304,7 @@ impl Accounts {
             processors: Processors::IGNORED,
             is_stalled,
         };
-        bank::decide(&situation).waiting[0].is_ok()
+        bankers_algorithm::decide(&situation).waiting[0].is_ok()
     }
 
     /// Gives each command whose threads were not counted yet the load of its kind.
@@ -307,12 +318,12 @@ impl Accounts {
     }
 
     fn estimate(&mut self, pools: &[Pool], unseen_bytes: u64) {
-        let space = Space {
+        let space = Budgets {
             budget_bytes: pools[0].budget_bytes,
             is_strict: pools[0].limit_bytes < u64::MAX,
             tightest_bytes: pools.iter().map(|pool| pool.budget_bytes).fold(u64::MAX, u64::min),
         };
-        let mut kinds = BTreeMap::<u64, Peers>::new();
+        let mut kinds = BTreeMap::<u64, RunningPeers>::new();
         for Account { request, history, .. } in self.by_number.values_mut() {
             if request.follows_peaks {
                 let newer = self.peaks.prior(request.features).unwrap_or(request.prior);
@@ -336,8 +347,8 @@ impl Accounts {
 
 /// Sorts commands by priority, start time and arrival. Returns their numbers and the commands as two parallel lists.
 fn by_seniority(
-    mut all: Vec<(Option<u64>, Duration, Command)>,
-) -> (Vec<Option<u64>>, Vec<Command>) {
+    mut all: Vec<(Option<u64>, Duration, CommandFacts)>,
+) -> (Vec<Option<u64>>, Vec<CommandFacts>) {
     all.sort_by_key(|(_, started, it)| (Reverse(it.priority), *started, it.arrival));
     all.into_iter().map(|(number, _, command)| (number, command)).unzip()
 }

@@ -18,7 +18,7 @@ use crate::tuning;
 
 /// The state of a command in the ledger.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum State {
+pub enum EntryState {
     #[default]
     Waiting = 1,
     /// The command has taken its share, and has yet to check that no other command has taken the same memory.
@@ -40,7 +40,7 @@ pub struct Entry {
     pub pid: u32,
     /// The control group that limits the member's memory; 0 for none.
     pub group: u64,
-    pub state: State,
+    pub state: EntryState,
     pub priority: Priority,
     pub arrived: Duration,
     pub started: Duration,
@@ -102,7 +102,7 @@ impl Entry {
 
     /// Whether the command holds its share of memory, which it does in every state except waiting.
     pub fn is_holder(&self) -> bool {
-        self.state != State::Waiting
+        self.state != EntryState::Waiting
     }
 
     /// The memory that the command gets at its start.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Entry, EntryId, LedgerView, State};
+use super::{Entry, EntryId, EntryState, LedgerView};
 
 /// Only this many commands at the front of the queue get a forecast of their start. The cost of a forecast grows with
 /// the square of this number.
@@ -23,7 +23,7 @@ impl LedgerView {
                 if let Some(entry) =
                     future.entries.iter_mut().find(|entry| entry.id() == claim.id())
                 {
-                    *entry = Entry { state: State::Running, ..claim };
+                    *entry = Entry { state: EntryState::Running, ..claim };
                 }
             }
             let ends = future

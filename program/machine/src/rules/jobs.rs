@@ -1,4 +1,4 @@
-//! Applies [the rule](super::bank) to the *jobs* within one command of `tripod share`, such as the compilers of a build.
+//! Applies [the rule](super::bankers_algorithm) to the *jobs* within one command of `tripod share`, such as the compilers of a build.
 //!
 //! The jobs are treated like the commands of a run, with three differences. The build tool starts them, so a job that has to
 //! wait is paused as soon as it appears. A job cannot run again, so it claims more, and this module never kills one. And
@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use tripod_model::Priority;
 
-use super::accounts::{Accounts, Orders, Request, RunLimits, Stage};
-use super::bank::{Bound, Pool, Scope, Verdict, Wait};
-use crate::estimates::{Activity, Estimate, Features, Observation, Peak, Peaks, Prior};
+use super::accounts::{AccountStage, Accounts, Decision, RunLimits, StartRequest};
+use super::bankers_algorithm::{Bound, Pool, Scope, StartObstacle, Verdict};
+use crate::estimates::{EndOutlook, Estimate, Features, Observation, Peak, Peaks, Prior};
 use crate::tuning;
 
 pub use cause::Cause;
@@ -92,7 +92,8 @@ impl JobAccounts {
         pausing: Pausing,
         given_bytes: Option<u64>,
     ) {
-        self.accounts.add(number, Request { features, runs_once: true, ..Request::default() });
+        self.accounts
+            .add(number, StartRequest { features, runs_once: true, ..StartRequest::default() });
         let job = JobAccount {
             pausing,
             is_paused: false,
@@ -134,14 +135,14 @@ impl JobAccounts {
 
     /// Whether a job was paused as soon as it appeared, and has not run since.
     pub fn is_waiting(&self, number: u64) -> bool {
-        self[number].is_paused && self.accounts[number].stage == Stage::Waiting
+        self[number].is_paused && self.accounts[number].stage == AccountStage::Waiting
     }
 
     /// Whether a running job has hardly worked for a while, or stands still.
     pub fn is_idle(&self, number: u64) -> bool {
         let job = &self[number];
         !job.is_paused
-            && (job.stands_still || self.accounts[number].activity() != Activity::Working)
+            && (job.stands_still || self.accounts[number].activity() != EndOutlook::Working)
     }
 
     /// The least memory that lets a running job end, if the same jobs have run before; otherwise 0.
@@ -181,8 +182,8 @@ impl JobAccounts {
                 && !job.holds_wanted_lock
                 && !job.continues_recipe
                 && job.used_bytes <= small_bytes;
-            if !may_wait && self.accounts[*number].stage == Stage::Waiting {
-                self.accounts[*number].stage = Stage::Admitted;
+            if !may_wait && self.accounts[*number].stage == AccountStage::Waiting {
+                self.accounts[*number].stage = AccountStage::Admitted;
             }
         }
         self.start_admitted();
@@ -197,14 +198,14 @@ impl JobAccounts {
         self.renew_requests(room);
         self.order_by_lack(room);
         let limits = RunLimits {
-            processors: super::bank::Processors::IGNORED,
+            processors: super::bankers_algorithm::Processors::IGNORED,
             pools: &[pool],
             rivals: &[],
             jobs: self.jobs_max(room),
             is_stalled: false,
             unseen_bytes: 0,
         };
-        let Orders { verdicts, starts } = self.accounts.decide(&limits);
+        let Decision { verdicts, starts } = self.accounts.decide(&limits);
         self.start_admitted();
 
         let rooms = verdicts.values().filter_map(|verdict| match verdict {
@@ -221,8 +222,10 @@ impl JobAccounts {
                 (Some(Err(_)), _) | (_, Some(Verdict::Pause(_))) if is_small && !job.is_paused => {
                     Cause::BuildIsSmall
                 }
-                (Some(Err(Wait::Jobs | Wait::Processors)), _) => Cause::ProcessorsAreBusy,
-                (Some(Err(Wait::Memory(_))), _) => Cause::NoRoomToBegin,
+                (Some(Err(StartObstacle::Jobs | StartObstacle::Processors)), _) => {
+                    Cause::ProcessorsAreBusy
+                }
+                (Some(Err(StartObstacle::Memory(_))), _) => Cause::NoRoomToBegin,
                 (_, Some(Verdict::Pause(_))) => Cause::NoRoomToGrow,
                 (_, Some(Verdict::Overrun(_))) if job.finishes_recipe(room) => {
                     Cause::RecipeHasBegun
@@ -248,7 +251,7 @@ impl JobAccounts {
             let account = &mut self.accounts[*number];
             let claim_bytes =
                 account.request.prior.known().map_or(guess_bytes, |it| it.claim_bytes);
-            if account.stage == Stage::Running {
+            if account.stage == AccountStage::Running {
                 account.set_rank(claim_bytes + room.used_bytes.saturating_sub(job.used_bytes));
             }
         }
@@ -266,14 +269,15 @@ impl JobAccounts {
         if wanted.sum::<u64>() < tuning::roomy_build_bytes(room.budget_bytes) {
             return usize::MAX;
         }
-        let begun = all().filter(|(_, it)| it.stage != Stage::Waiting && !it.request.is_service);
+        let begun =
+            all().filter(|(_, it)| it.stage != AccountStage::Waiting && !it.request.is_service);
         room.processors + begun.filter(|(_, it)| !it.computes_and_grows()).count()
     }
 
     fn start_admitted(&mut self) {
         for number in self.jobs.keys() {
             let account = &mut self.accounts[*number];
-            if account.stage == Stage::Admitted {
+            if account.stage == AccountStage::Admitted {
                 account.continue_from(Duration::ZERO);
             }
         }
@@ -293,7 +297,7 @@ impl JobAccounts {
             let model_bytes = models.get(&job.features.kind)? + (1 << 20);
             model_bytes.checked_sub(job.used_bytes)
         };
-        all().filter(|(_, account)| account.stage != Stage::Waiting).map(growth).sum()
+        all().filter(|(_, account)| account.stage != AccountStage::Waiting).map(growth).sum()
     }
 
     fn renew_requests(&mut self, room: JobRoom) {
@@ -306,7 +310,7 @@ impl JobAccounts {
         let will_fit = self.expected_growth_bytes().is_some_and(|bytes| bytes < room.spare_bytes);
         for (number, job) in &self.jobs {
             let account = &mut self.accounts[*number];
-            let is_waiting = account.stage == Stage::Waiting;
+            let is_waiting = account.stage == AccountStage::Waiting;
             account.holds_wanted_lock = job.holds_wanted_lock;
             account.request.priority =
                 if job.is_awaited { Priority::High } else { Priority::Normal };
@@ -320,13 +324,13 @@ impl JobAccounts {
             };
             // An idle job may be waiting for a paused one. So others keep waiting for it only to avoid a kill.
             account.request.is_service = match account.activity() {
-                Activity::Working if job.stands_still => holds_another || !job.is_of_build,
+                EndOutlook::Working if job.stands_still => holds_another || !job.is_of_build,
                 // Such a job may also poll or spin while it waits, so it keeps its room only while it grows.
-                Activity::Working => {
+                EndOutlook::Working => {
                     job.pausing == Pausing::Halfway && holds_another && account.has_settled()
                 }
-                Activity::Idle => holds_another || job.pausing != Pausing::Early,
-                activity => activity == Activity::Lasting,
+                EndOutlook::Idle => holds_another || job.pausing != Pausing::Early,
+                activity => activity == EndOutlook::Lasting,
             };
         }
     }
@@ -341,7 +345,7 @@ impl JobAccount {
     fn finishes_recipe(&self, room: JobRoom) -> bool {
         self.continues_recipe
             && !room.is_kill_near
-            && self.used_bytes < tuning::cushion_bytes(room.budget_bytes)
+            && self.used_bytes < tuning::pause_margin_bytes(room.budget_bytes)
     }
 
     fn cautious_prior(&self, is_waiting: bool, budget_bytes: u64) -> Prior {

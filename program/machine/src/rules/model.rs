@@ -6,7 +6,7 @@
 use stateright::{Checker, Model, Property};
 
 use super::tests::{PLENTY, waits, with_gpus};
-use super::{Entry, LedgerView, Readings, State};
+use super::{Entry, EntryState, LedgerView, Readings};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Participant {
@@ -60,7 +60,10 @@ impl Protocol {
 }
 
 fn running(members: &[Participant]) -> impl Iterator<Item = Entry> {
-    members.iter().filter_map(|member| member.own).filter(|entry| entry.state == State::Running)
+    members
+        .iter()
+        .filter_map(|member| member.own)
+        .filter(|entry| entry.state == EntryState::Running)
 }
 
 impl Model for Protocol {
@@ -138,7 +141,7 @@ fn units_are_neither_doubled_nor_lost() {
 #[test]
 fn tokens_are_not_doubled() {
     let build = |member| Entry {
-        state: State::Running,
+        state: EntryState::Running,
         active: PLENTY.now,
         wants_tokens: true,
         ..waits(member, 1)

@@ -4,7 +4,7 @@
 //! polling. The rules cannot see such waits. So **a command waits or is paused for the budget only behind a command that
 //! is expected to end**, and each command is expected to end only for a limited time. After that it is *lasting*.
 
-use super::{Entry, EntryId, LedgerView, State};
+use super::{Entry, EntryId, EntryState, LedgerView};
 use crate::tuning;
 
 /// The maximum number of pipeline stages to follow. A limit is needed because named pipes can form a cycle.
@@ -22,7 +22,7 @@ impl Entry {
 
     /// Whether the command starts regardless of the memory that others hold. Small commands of a run do, and so do
     /// commands of `share` whose size is unknown. Such commands can keep arriving for ever.
-    pub(super) fn starts_unasked(&self) -> bool {
+    pub(super) fn skips_queue(&self) -> bool {
         if self.has_cap { self.need_bytes == 0 } else { self.is_guess }
     }
 
@@ -38,7 +38,7 @@ impl LedgerView {
     pub(super) fn is_idle(&self, entry: &Entry) -> bool {
         let rested = self.readings.now.saturating_sub(entry.active);
         let is_joined = |other: &Entry| entry.is_joined_to(other);
-        (entry.is_service() && entry.state == State::Running)
+        (entry.is_service() && entry.state == EntryState::Running)
             || entry.active.is_zero()
             || rested > tuning::HOLDER_IDLE_AFTER
             || (rested > tuning::PIPELINE_IDLE_AFTER && self.entries.iter().any(is_joined))

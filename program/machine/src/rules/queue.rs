@@ -8,10 +8,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::pool::{MACHINE, Pool};
-use super::{Entry, LedgerView, State, overtaking};
+use super::pool::{MACHINE, SharedBudget};
+use super::{Entry, EntryState, LedgerView, overtaking};
 use crate::resources::{Name, Use, Uses};
-use crate::tuning::{PRESSES_AFTER, RELEASED_WITHIN, kept_for_small_bytes, unasked_commands_max};
+use crate::tuning::{
+    RELEASED_WITHIN, REQUESTS_RELEASE_AFTER, kept_for_small_bytes, unqueued_commands_max,
+};
 
 /// Why a command waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,7 +82,7 @@ impl LedgerView {
     /// more than their measured peaks suggest, with their needs lowered to that.
     pub(super) fn release_unused(&self, member: u64) -> Vec<Entry> {
         let own = || self.holders().filter(|entry| entry.member == member && !entry.is_nested);
-        let is_wanted = |pool: Pool| {
+        let is_wanted = |pool: SharedBudget| {
             let memory = PoolMemory::of(self, pool.group);
             let lacks_memory = |entry: &Entry| {
                 entry.counts_in(pool.group)
@@ -99,12 +101,12 @@ impl LedgerView {
     /// Whether a command of any member other than `member` lacks memory, or runs beyond the budget.
     pub fn others_lack_memory(&self, member: u64) -> bool {
         let Some(own) = self.holders().find(|entry| entry.member == member) else { return false };
-        let lacks = |entry: &Entry, pool: Pool, memory: &PoolMemory| {
+        let lacks = |entry: &Entry, pool: SharedBudget, memory: &PoolMemory| {
             if entry.is_holder() {
-                return entry.state == State::Paused || memory.held_bytes > pool.budget_bytes;
+                return entry.state == EntryState::Paused || memory.held_bytes > pool.budget_bytes;
             }
             entry.share_bytes() > memory.free_bytes(pool)
-                && self.readings.now >= entry.arrived + PRESSES_AFTER
+                && self.readings.now >= entry.arrived + REQUESTS_RELEASE_AFTER
         };
         own.pools().any(|pool| {
             let memory = PoolMemory::of(self, pool.group);
@@ -119,7 +121,7 @@ impl LedgerView {
         let is_at_work = |other: &Entry| {
             !other.is_service()
                 && other.priority >= entry.priority
-                && self.readings.now < other.started.max(other.active) + PRESSES_AFTER
+                && self.readings.now < other.started.max(other.active) + REQUESTS_RELEASE_AFTER
         };
         entry.pools().any(|pool| {
             let others =
@@ -189,7 +191,7 @@ impl Pass<'_> {
             }
             return Err(obstacle);
         }
-        let state = State::Claiming;
+        let state = EntryState::Claiming;
         let started = now;
         let active = now;
         let claim = Entry { state, need_bytes, started, active, is_growing: true, ..*entry };
@@ -197,7 +199,7 @@ impl Pass<'_> {
         Ok(claim)
     }
 
-    fn memory(&mut self, pool: Pool) -> &mut PoolMemory {
+    fn memory(&mut self, pool: SharedBudget) -> &mut PoolMemory {
         self.pools.entry(pool.group).or_insert_with(|| PoolMemory::of(self.ledger, pool.group))
     }
 }
@@ -205,24 +207,29 @@ impl Pass<'_> {
 impl PoolMemory {
     /// Returns the need in bytes with which `entry` can start now, or the reason why it cannot. This is never called for a
     /// run that is alone, or for the small commands of any run.
-    fn admit(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> Result<u64, WaitCause> {
+    fn admit(
+        &self,
+        entry: &Entry,
+        pool: SharedBudget,
+        ledger: &LedgerView,
+    ) -> Result<u64, WaitCause> {
         let supply = ledger.supply(pool);
         let free_bytes = self.free_bytes(pool);
-        if entry.starts_unasked() && entry.need_bytes == 0 {
+        if entry.skips_queue() && entry.need_bytes == 0 {
             // Each such command may take a little memory before it is paused, so hundreds of them must not start at once.
-            let unasked = self.ending.iter().filter(|other| other.starts_unasked()).count() as u64;
-            let is_crowded = unasked > unasked_commands_max(supply.available_bytes);
+            let unasked = self.ending.iter().filter(|other| other.skips_queue()).count() as u64;
+            let is_crowded = unasked > unqueued_commands_max(supply.available_bytes);
             return if is_crowded { Err(WaitCause::Stalls) } else { Ok(0) };
         }
         let machine_free_bytes = supply.room_bytes(self.unallocated_bytes);
         // Commands that start without asking can keep arriving for ever, so no command waits for their memory.
-        let is_unasked = |other: &Entry| other.starts_unasked() && other.has_overtaken(entry);
-        let unasked_bytes: u64 =
-            self.ending.iter().filter(|it| is_unasked(it)).map(Entry::held_bytes).sum();
-        let may_wait = !self.ending.iter().all(is_unasked);
+        let skips_queue = |other: &Entry| other.skips_queue() && other.has_overtaken(entry);
+        let unqueued_bytes: u64 =
+            self.ending.iter().filter(|it| skips_queue(it)).map(Entry::held_bytes).sum();
+        let may_wait = !self.ending.iter().all(skips_queue);
         let mut share_bytes = entry.share_bytes();
         if share_bytes > free_bytes {
-            let lacks_more = share_bytes + self.held_bytes - unasked_bytes > pool.budget_bytes;
+            let lacks_more = share_bytes + self.held_bytes - unqueued_bytes > pool.budget_bytes;
             if (may_wait && lacks_more) || !self.starts_with_less(entry, pool, ledger) {
                 return Err(WaitCause::Memory { free_bytes });
             }
@@ -241,7 +248,7 @@ impl PoolMemory {
 
     /// Whether `entry` may start although the budget lacks room for it, because the running commands may never free
     /// more memory.
-    fn starts_with_less(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> bool {
+    fn starts_with_less(&self, entry: &Entry, pool: SharedBudget, ledger: &LedgerView) -> bool {
         let guess_fits =
             entry.is_guess && self.free_bytes(pool) > kept_for_small_bytes(entry.budget_bytes);
         let has_waited = ledger.readings.now >= entry.arrived + RELEASED_WITHIN;
@@ -251,7 +258,7 @@ impl PoolMemory {
 
     /// Whether the machine's real free memory will be enough for `entry`, once the commands that are expected to end
     /// have ended.
-    fn fits_machine(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> bool {
+    fn fits_machine(&self, entry: &Entry, pool: SharedBudget, ledger: &LedgerView) -> bool {
         let mut supply = ledger.supply(pool);
         supply.available_bytes = supply.available_bytes.saturating_add(self.ending_bytes());
         let room_bytes = if self.is_active {
@@ -268,7 +275,7 @@ impl PoolMemory {
     }
 
     /// Whether `entry` can start once the commands that are expected to end have ended.
-    fn will_admit(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> bool {
+    fn will_admit(&self, entry: &Entry, pool: SharedBudget, ledger: &LedgerView) -> bool {
         entry.share_bytes() + self.held_bytes - self.ending_bytes() <= pool.budget_bytes
             || self.fits_machine(entry, pool, ledger)
     }
@@ -279,7 +286,7 @@ impl PoolMemory {
     fn protect_if_first(
         &mut self,
         entry: &Entry,
-        pool: Pool,
+        pool: SharedBudget,
         waits_here: bool,
         ledger: &LedgerView,
     ) {
@@ -298,7 +305,7 @@ impl PoolMemory {
         self.ending.iter().map(Entry::held_bytes).sum()
     }
 
-    fn free_bytes(&self, pool: Pool) -> u64 {
+    fn free_bytes(&self, pool: SharedBudget) -> u64 {
         pool.budget_bytes.saturating_sub(self.held_bytes)
     }
 

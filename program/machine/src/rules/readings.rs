@@ -24,18 +24,18 @@ pub struct Readings {
 
 /// The memory that other programs leave.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Supply {
+pub(super) struct AvailableMemory {
     pub(super) available_bytes: u64,
     /// How much has to stay available to other programs.
-    pub(super) floor_bytes: u64,
+    pub(super) machine_reserve_bytes: u64,
     pub(super) stalled_percent: u8,
 }
 
 impl Readings {
     /// The memory supply of the control `group` with this budget. Only the group's own members can measure it, so
     /// other members treat it as unlimited. Every member can measure the machine.
-    pub(super) fn supply(&self, group: u64, budget_bytes: u64) -> Supply {
-        let floor_bytes = tuning::floor_bytes(budget_bytes);
+    pub(super) fn supply(&self, group: u64, budget_bytes: u64) -> AvailableMemory {
+        let machine_reserve_bytes = tuning::machine_reserve_bytes(budget_bytes);
         let (available_bytes, stalled_percent) = if group == self.group {
             (self.available_bytes, self.stalled_percent)
         } else if group == MACHINE {
@@ -43,17 +43,17 @@ impl Readings {
         } else {
             (u64::MAX, 0)
         };
-        Supply { available_bytes, floor_bytes, stalled_percent }
+        AvailableMemory { available_bytes, machine_reserve_bytes, stalled_percent }
     }
 }
 
-impl Supply {
+impl AvailableMemory {
     pub(super) fn is_stalled(self) -> bool {
         self.stalled_percent >= STALLED_PERCENT
     }
 
     /// The memory for new commands, once the running ones have allocated their `unallocated_bytes`.
     pub(super) fn room_bytes(self, unallocated_bytes: u64) -> u64 {
-        self.available_bytes.saturating_sub(self.floor_bytes + unallocated_bytes)
+        self.available_bytes.saturating_sub(self.machine_reserve_bytes + unallocated_bytes)
     }
 }

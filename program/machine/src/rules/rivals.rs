@@ -1,19 +1,19 @@
-//! The other members of the ledger, as [the rule](super::bank) sees them.
+//! The other members of the ledger, as [the rule](super::bankers_algorithm) sees them.
 
 use std::time::Duration;
 
-use super::accounts::Rival;
-use super::bank::{Bound, Command, Pool, Scope};
-use super::{Entry, LedgerView, MACHINE, State};
-use crate::estimates::{Activity, Estimate};
+use super::accounts::ForeignCommand;
+use super::bankers_algorithm::{Bound, CommandFacts, Pool, Scope};
+use super::{Entry, EntryState, LedgerView, MACHINE};
+use crate::estimates::{EndOutlook, Estimate};
 use crate::tuning;
 
 impl LedgerView {
     /// The running commands of all members except `member`.
-    pub fn rivals_of(&self, member: u64) -> Vec<Rival> {
+    pub fn rivals_of(&self, member: u64) -> Vec<ForeignCommand> {
         let others = self.holders_in(MACHINE).filter(|entry| entry.member != member);
         others
-            .map(|entry| Rival { started: entry.started, command: self.as_rival(entry) })
+            .map(|entry| ForeignCommand { started: entry.started, command: self.as_rival(entry) })
             .collect()
     }
 
@@ -32,7 +32,7 @@ impl LedgerView {
         shared.collect()
     }
 
-    pub(super) fn as_rival(&self, entry: &Entry) -> Command {
+    pub(super) fn as_rival(&self, entry: &Entry) -> CommandFacts {
         // Add no margin for a sleeping command. Add none for a run's command either, unless it grows to an unknown size.
         let sleeps = !entry.is_growing && self.readings.now > entry.active + tuning::IDLE_AFTER;
         let estimate = if entry.has_cap && entry.is_guess && entry.is_growing {
@@ -45,9 +45,9 @@ impl LedgerView {
         } else {
             estimate_of(entry, self.readings.now)
         };
-        Command {
+        CommandFacts {
             has_written_files: false,
-            threads: super::bank::Threads::default(),
+            threads: super::bankers_algorithm::Threads::default(),
             scope: if entry.counts_in(self.readings.group) { Scope::Group } else { Scope::Machine },
             priority: entry.priority,
             arrival: 0,
@@ -58,11 +58,11 @@ impl LedgerView {
             holds_wanted_lock: false,
             is_growing: entry.is_growing,
             activity: match entry.state {
-                _ if !self.is_ending(entry) => Activity::Lasting,
-                State::Evicted => Activity::Ending,
-                _ => Activity::Working,
+                _ if !self.is_ending(entry) => EndOutlook::Lasting,
+                EntryState::Evicted => EndOutlook::Ending,
+                _ => EndOutlook::Working,
             },
-            may_pause: entry.state == State::Paused,
+            may_pause: entry.state == EntryState::Paused,
             may_rerun: entry.may_rerun,
             is_service: entry.is_service(),
         }

@@ -1,4 +1,4 @@
-//! Applies [the rule](super::bank) to the one command of `tripod share`, as [`accounts`](super::accounts) does for the
+//! Applies [the rule](super::bankers_algorithm) to the one command of `tripod share`, as [`accounts`](super::accounts) does for the
 //! commands of a run.
 //!
 //! Two things differ from a run. A user is waiting for this command, so it may grow [a
@@ -9,10 +9,10 @@ use std::ops::RangeInclusive;
 
 use tripod_os::capacity;
 
-use super::bank::{self, Bound, Command, Pool, Scope, Situation, Verdict};
+use super::bankers_algorithm::{self, Bound, CommandFacts, MemorySituation, Pool, Scope, Verdict};
 use super::jobs::JobRoom;
-use super::{Entry, LedgerView, MACHINE, State};
-use crate::estimates::{Activity, Observation, UsageHistory};
+use super::{Entry, EntryState, LedgerView, MACHINE};
+use crate::estimates::{EndOutlook, Observation, UsageHistory};
 use crate::tuning;
 
 #[cfg(test)]
@@ -20,7 +20,7 @@ mod tests;
 
 /// The state that the rule keeps for the command between decisions.
 #[derive(Debug, Default)]
-pub struct Single {
+pub struct SingleCommand {
     /// The memory that the queue set aside for the command at its start.
     reserved_bytes: u64,
     /// The command's size when it was last killed; 0 in its first run.
@@ -32,7 +32,7 @@ pub struct Single {
     pub job_lacks_bytes: u64,
 }
 
-impl Single {
+impl SingleCommand {
     pub fn new(admitted: &Entry, killed_bytes: u64) -> Self {
         Self { reserved_bytes: admitted.share_bytes(), killed_bytes, ..Self::default() }
     }
@@ -60,10 +60,10 @@ impl Single {
         }
         let allowance_bytes = ledger.allowance_bytes(own);
         let allowed_bytes = (self.settled_bytes + allowance_bytes).saturating_sub(own.used_bytes);
-        let command = Command {
+        let command = CommandFacts {
             scope: Scope::Run,
             is_growing: self.history.is_growing() && allowed_bytes == 0,
-            activity: Activity::Working,
+            activity: EndOutlook::Working,
             may_pause: own.may_pause,
             may_rerun: own.may_rerun && self.may_be_killed() && own.used_bytes > allowance_bytes,
             ..ledger.as_rival(own)
@@ -99,7 +99,7 @@ impl Single {
         let taken_bytes = |other: &Entry| match other.state {
             _ if !ledger.is_ending(other) => other.used_bytes,
             _ if other.seniority() < own.seniority() => ledger.as_rival(other).estimate.claim_bytes,
-            State::Paused => other.used_bytes,
+            EntryState::Paused => other.used_bytes,
             _ => other.held_bytes(),
         };
         let of_budgets = own.pools().filter_map(|pool| {
@@ -109,7 +109,8 @@ impl Single {
                 .then(|| pool.budget_bytes.saturating_sub(taken).max(self.reserved_bytes))
         });
         let taken: u64 = others(ledger.readings.group).map(taken_bytes).sum();
-        let of_machine = ledger.capacity_bytes().saturating_sub(ledger.floor_bytes() + taken);
+        let of_machine =
+            ledger.capacity_bytes().saturating_sub(ledger.machine_reserve_bytes() + taken);
         let left_bytes = ledger.readings.available_bytes.saturating_add(free_swap_bytes);
         JobRoom {
             // The sums of the rule must not overflow if the machine cannot be measured.
@@ -120,7 +121,7 @@ impl Single {
             used_bytes: own.used_bytes,
             spare_bytes: left_bytes.saturating_sub(ledger.least_available_bytes()),
             is_half_used: left_bytes < ledger.used_bytes(ledger.readings.group),
-            is_kill_near: left_bytes < ledger.floor_bytes()
+            is_kill_near: left_bytes < ledger.machine_reserve_bytes()
                 && own.used_bytes > least_use_for_kill_bytes(own),
         }
     }
@@ -155,7 +156,7 @@ impl LedgerView {
 
     /// Whether commands have begun to use the memory that should stay available to other programs.
     pub fn is_short(&self) -> bool {
-        self.readings.available_bytes < self.floor_bytes()
+        self.readings.available_bytes < self.machine_reserve_bytes()
     }
 
     /// Whether the command of `own` has to be killed, so that the machine does not run out of memory. Swap counts as
@@ -165,39 +166,40 @@ impl LedgerView {
         let left_bytes = self.readings.available_bytes.saturating_add(free_swap_bytes);
         // If another command can be killed and rerun, that kill comes first, because it loses no result.
         let makes_way = |it: &Entry| {
-            it.state == State::Evicted
+            it.state == EntryState::Evicted
                 || (it.may_rerun
-                    && it.state == State::Paused
+                    && it.state == EntryState::Paused
                     && !self.is_idle(it)
-                    && it.used_bytes > self.floor_bytes())
+                    && it.used_bytes > self.machine_reserve_bytes())
         };
         let has_outgrown = |it: &&Entry| {
             it.is_growing && it.used_bytes > it.share_bytes().max(tuning::NEGLIGIBLE_BYTES)
         };
         // Among commands that each fit, the one that has refused a pause pays for that refusal.
-        let guilt = |it: &&Entry| {
-            let refuses_pause = !it.may_pause && !it.has_cap && it.used_bytes > self.floor_bytes();
+        let kill_rank = |it: &&Entry| {
+            let refuses_pause =
+                !it.may_pause && !it.has_cap && it.used_bytes > self.machine_reserve_bytes();
             (it.used_bytes > it.budget_bytes, refuses_pause, it.used_bytes)
         };
-        let largest = self.holders_in(group).filter(has_outgrown).max_by_key(guilt);
+        let largest = self.holders_in(group).filter(has_outgrown).max_by_key(kill_rank);
         left_bytes < self.least_available_bytes()
             && self.used_bytes(group) > least_use_for_kill_bytes(own)
             && !self.holders_in(group).any(makes_way)
             && largest.is_some_and(|it| it.id() == own.id())
     }
 
-    fn verdict(&self, own: &Entry, command: Command, pools: &[Pool]) -> Verdict {
+    fn verdict(&self, own: &Entry, command: CommandFacts, pools: &[Pool]) -> Verdict {
         let pipeline = self.pipeline(own);
         let is_short = self.is_short();
         let rival = |other: &Entry| {
             let mut rival = self.as_rival(other);
             if self.pipeline(other) == pipeline {
                 // The commands of a pipeline cannot end without each other.
-                rival.activity = Activity::Lasting;
-            } else if is_short && rival.activity == Activity::Lasting && !self.is_idle(other) {
+                rival.activity = EndOutlook::Lasting;
+            } else if is_short && rival.activity == EndOutlook::Lasting && !self.is_idle(other) {
                 // Memory is short, so wait even for a command that may never end. A long wait is better than the kill
                 // that would follow otherwise.
-                rival.activity = Activity::Working;
+                rival.activity = EndOutlook::Working;
             }
             rival
         };
@@ -212,15 +214,15 @@ impl LedgerView {
             others[places].rotate_right(1);
             position = others.iter().take_while(|it| it.id() != own.id()).count();
         }
-        let situation = Situation {
+        let situation = MemorySituation {
             pools,
             running: &running,
             waiting: &[],
             jobs: 1,
-            processors: bank::Processors::IGNORED,
+            processors: bankers_algorithm::Processors::IGNORED,
             is_stalled: false,
         };
-        bank::decide(&situation).running[position]
+        bankers_algorithm::decide(&situation).running[position]
     }
 
     /// The positions from an older command to the largest command, if the largest has to go first so that neither is killed.
@@ -230,28 +232,33 @@ impl LedgerView {
         &self,
         own: &Entry,
         entries: &[&Entry],
-        running: &[Command],
+        running: &[CommandFacts],
     ) -> Option<RangeInclusive<usize>> {
         let machine = [self.machine_pool(own)?];
         let mut working = (0..running.len()).filter(|at| {
-            running[*at].activity == Activity::Working && running[*at].scope <= Scope::Group
+            running[*at].activity == EndOutlook::Working && running[*at].scope <= Scope::Group
         });
         let largest = working.clone().max_by_key(|at| running[*at].used_bytes)?;
         let entry = entries[largest];
         let may_lead = !entry.has_cap
             && !entry.may_rerun
-            && (entry.id() == own.id() || entry.state == State::Running);
+            && (entry.id() == own.id() || entry.state == EntryState::Running);
         let passed = working.find(|at| {
-            bank::order::should_pass(&running[largest], &running[*at], &machine, running)
+            bankers_algorithm::order::should_pass(
+                &running[largest],
+                &running[*at],
+                &machine,
+                running,
+            )
         })?;
         (may_lead && passed < largest).then_some(passed..=largest)
     }
 
     /// Whether the machine lacks `bytes` that it will have once other running commands have ended.
     fn others_block(&self, own: &Entry, bytes: u64) -> bool {
-        let others = self
-            .holders_in(self.readings.group)
-            .filter(|it| it.state == State::Running && self.pipeline(it) != self.pipeline(own));
+        let others = self.holders_in(self.readings.group).filter(|it| {
+            it.state == EntryState::Running && self.pipeline(it) != self.pipeline(own)
+        });
         let lacking_bytes = bytes.saturating_sub(self.readings.available_bytes);
         lacking_bytes > 0 && lacking_bytes <= others.map(|it| it.used_bytes).sum()
     }
@@ -260,7 +267,7 @@ impl LedgerView {
         (self.readings.available_bytes < u64::MAX).then(|| Pool {
             bound: Bound::Machine,
             scope: Scope::Group,
-            budget_bytes: self.capacity_bytes().saturating_sub(self.floor_bytes()),
+            budget_bytes: self.capacity_bytes().saturating_sub(self.machine_reserve_bytes()),
             limit_bytes: self
                 .capacity_bytes()
                 .saturating_sub(self.least_available_bytes())
@@ -273,16 +280,16 @@ impl LedgerView {
         self.readings.available_bytes.saturating_add(self.used_bytes(self.readings.group))
     }
 
-    fn floor_bytes(&self) -> u64 {
-        tuning::floor_bytes(capacity::default_budget_of(self.capacity_bytes()))
+    fn machine_reserve_bytes(&self) -> u64 {
+        tuning::machine_reserve_bytes(capacity::default_budget_of(self.capacity_bytes()))
     }
 
     /// With less available memory than this, a command is killed. A container has no desktop to protect.
     fn least_available_bytes(&self) -> u64 {
         if self.readings.available_bytes < self.readings.machine_available_bytes {
-            tuning::exhausted_bytes(self.floor_bytes())
+            tuning::exhausted_bytes(self.machine_reserve_bytes())
         } else {
-            tuning::runaway_bytes(self.floor_bytes())
+            tuning::runaway_bytes(self.machine_reserve_bytes())
         }
     }
 }
@@ -290,16 +297,16 @@ impl LedgerView {
 /// The least total use of all commands that justifies a kill. If they use less, other programs have caused the shortage,
 /// and a kill would not end it.
 fn least_use_for_kill_bytes(own: &Entry) -> u64 {
-    tuning::floor_bytes(own.budget_bytes)
+    tuning::machine_reserve_bytes(own.budget_bytes)
 }
 
 impl Verdict {
     /// The state of a command after this verdict.
-    pub fn state(self) -> State {
+    pub fn state(self) -> EntryState {
         match self {
-            Self::Run { .. } | Self::Overrun(_) => State::Running,
-            Self::Pause(_) => State::Paused,
-            Self::Kill(_) => State::Evicted,
+            Self::Run { .. } | Self::Overrun(_) => EntryState::Running,
+            Self::Pause(_) => EntryState::Paused,
+            Self::Kill(_) => EntryState::Evicted,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tripod_model::Priority;
 
-use super::single::Single;
+use super::single::SingleCommand;
 use super::*;
 use crate::estimates::Observation;
 use crate::resources::{Name, Use, Uses};
@@ -38,7 +38,7 @@ pub(super) fn runs(member: u64, need: u64, used: u64) -> Entry {
     let started = Duration::from_secs(900 + member);
     let used_bytes = used * MIB;
     Entry {
-        state: State::Running,
+        state: EntryState::Running,
         started,
         active: NOW,
         used_bytes,
@@ -91,7 +91,7 @@ fn settled(readings: Readings, entries: &[Entry]) -> Vec<Entry> {
         }
         let own = entries[at];
         if own.is_holder() && !own.has_cap {
-            let mut single = Single::new(&own, 0);
+            let mut single = SingleCommand::new(&own, 0);
             single.observe(Observation::of_size(Duration::ZERO, own.used_bytes));
             entries[at].state = single
                 .decide(
@@ -105,7 +105,7 @@ fn settled(readings: Readings, entries: &[Entry]) -> Vec<Entry> {
 }
 
 #[track_caller]
-fn check_states(readings: Readings, entries: &[Entry], expected: &[State]) {
+fn check_states(readings: Readings, entries: &[Entry], expected: &[EntryState]) {
     assert_eq!(
         settled(readings, entries).iter().map(|entry| entry.state).collect::<Vec<_>>(),
         expected
@@ -122,7 +122,7 @@ fn commands_start_by_priority_while_their_shares_fit() {
     check_queue(PLENTY, &[runs(1, 100, 1000), waits(2, 601)], &["memory"]);
     check_queue(PLENTY, &[runs(1, 50, 50), waits(2, 99_999)], &["starts"]);
     let urgent = Entry { priority: Priority::High, ..waits(2, 900) };
-    check_states(PLENTY, &[waits(1, 900), urgent], &[State::Waiting, State::Running]);
+    check_states(PLENTY, &[waits(1, 900), urgent], &[EntryState::Waiting, EntryState::Running]);
 }
 
 #[test]
@@ -150,14 +150,14 @@ fn a_guess_of_an_earlier_release_takes_half_at_most_and_does_not_wait_for_idle_c
     let guess = |member| Entry { is_guess: true, ..waits(member, 2048) };
     check_queue(PLENTY, &[guess(1), guess(2), guess(3)], &["starts", "starts", "memory"]);
     check_queue(PLENTY, &[runs(1, 1200, 0), guess(2)], &["memory"]);
-    check_states(PLENTY, &[idle(runs(1, 1200, 0)), guess(2)], &[State::Running; 2]);
+    check_states(PLENTY, &[idle(runs(1, 1200, 0)), guess(2)], &[EntryState::Running; 2]);
 }
 
 #[test]
 fn when_nobody_works_holders_give_up_what_they_have_not_used() {
     let upstream = Entry { peak_bytes: 10 * MIB, ..runs(1, 1000, 10) };
-    check_states(PLENTY, &[upstream, waits(2, 1000)], &[State::Running, State::Waiting]);
-    check_states(PLENTY, &[idle(upstream), waits(2, 1000)], &[State::Running; 2]);
+    check_states(PLENTY, &[upstream, waits(2, 1000)], &[EntryState::Running, EntryState::Waiting]);
+    check_states(PLENTY, &[idle(upstream), waits(2, 1000)], &[EntryState::Running; 2]);
     assert_eq!(settled(PLENTY, &[idle(upstream)])[0].need_bytes, 1000 * MIB, "nobody waits");
 }
 
@@ -182,7 +182,7 @@ fn beside_lasting_commands_one_starts_beyond_the_budget_if_the_machine_has_the_m
     check_queue(PLENTY, &[steady(server), large], &["memory"]);
     let known_to_be_long = Entry { expected: Some(Duration::from_secs(450)), ..lasting(server) };
     check_queue(PLENTY, &[known_to_be_long, large], &["memory"]);
-    let of_stopped_run = Entry { state: State::Paused, ..idle(server) };
+    let of_stopped_run = Entry { state: EntryState::Paused, ..idle(server) };
     check_queue(PLENTY, &[of_stopped_run, large], &["starts"]);
 }
 
@@ -200,15 +200,15 @@ fn commands_of_a_pipeline_wait_only_briefly_for_each_other() {
     check_queue(PLENTY, &[rested, waits(2, 1000)], &["memory"]);
     check_queue(PLENTY, &pipe(rested, waits(2, 1000)), &["starts"]);
     check_queue(PLENTY, &pipe(waits(2, 1000), rested), &["starts"]);
-    check_states(PLENTY, &pipe(runs(1, 1000, 1000), runs(2, 100, 900)), &[State::Running; 2]);
+    check_states(PLENTY, &pipe(runs(1, 1000, 1000), runs(2, 100, 900)), &[EntryState::Running; 2]);
 }
 
 #[test]
 fn no_memory_is_kept_free_for_a_command_that_does_not_grow() {
-    use State::{Paused, Running};
+    use EntryState::{Paused, Running};
     let server = runs(1, 200, 200);
     let paused = |used| Entry { state: Paused, ..runs(2, 100, used) };
-    // The last 16 MiB of a budget are its cushion.
+    // The last 16 MiB of a budget are its pause margin.
     check_states(PLENTY, &[steady(server), paused(1383)], &[Running, Running]);
     check_states(PLENTY, &[steady(server), paused(1401)], &[Running, Paused]);
     check_states(PLENTY, &[lasting(server), paused(1401)], &[Running, Running]);
@@ -250,7 +250,7 @@ fn runs_do_not_wait_for_each_others_services() {
 
 #[test]
 fn a_command_in_a_control_group_is_bound_by_its_budget_and_by_that_of_the_machine() {
-    use State::{Paused, Running};
+    use EntryState::{Paused, Running};
     let within = |group, entry| Entry { group, budget_bytes: 800 * MIB, ..entry };
     let first = within(7, runs(1, 500, 500));
     check_queue(PLENTY, &[first, within(7, waits(2, 301))], &["memory"]);
@@ -287,7 +287,7 @@ fn nobody_but_a_nested_command_overtakes_with_a_resource() {
     let one = with_gpus(1, 0, waits(3, 500));
     check_queue(PLENTY, &[holder, both, one], &["resource", "resource"]);
     let after = settled(PLENTY, &[holder, both, Entry { is_nested: true, ..one }]);
-    assert_eq!((after[2].state, after[2].uses.0[0].units), (State::Running, 0b10));
+    assert_eq!((after[2].state, after[2].uses.0[0].units), (EntryState::Running, 0b10));
 }
 
 #[test]
@@ -308,7 +308,7 @@ fn a_run_that_is_alone_keeps_to_its_own_budget() {
 
 #[test]
 fn a_command_grows_while_the_older_ones_keep_room() {
-    use State::{Paused, Running};
+    use EntryState::{Paused, Running};
     let beside = |older, room| {
         check_states(PLENTY, &[older, runs(2, 100, room - 1)], &[Running, Running]);
         check_states(PLENTY, &[older, runs(2, 100, room)], &[Running, Paused]);
@@ -325,7 +325,7 @@ fn a_command_grows_while_the_older_ones_keep_room() {
 
 #[test]
 fn a_paused_command_goes_on_when_there_is_room_or_nobody_works() {
-    use State::{Paused, Running};
+    use EntryState::{Paused, Running};
     let paused = |used| Entry { state: Paused, ..runs(2, 100, used) };
     check_states(PLENTY, &[runs(1, 800, 0), paused(800)], &[Running, Paused]);
     check_states(PLENTY, &[runs(1, 800, 0), paused(799)], &[Running, Running]);
@@ -335,7 +335,7 @@ fn a_paused_command_goes_on_when_there_is_room_or_nobody_works() {
 
 #[test]
 fn only_a_command_that_allows_it_is_evicted_and_never_the_oldest() {
-    use State::{Evicted, Paused, Running};
+    use EntryState::{Evicted, Paused, Running};
     let rerun = |entry| Entry { may_rerun: true, ..entry };
     let [a, b, c] = [1, 2, 3].map(|member| runs(member, 100, 600));
     check_states(PLENTY, &[a, b, c], &[Running, Paused, Paused]);
@@ -346,10 +346,10 @@ fn only_a_command_that_allows_it_is_evicted_and_never_the_oldest() {
 
 #[test]
 fn a_machine_that_is_short_brakes_all_but_the_oldest() {
-    use State::{Evicted, Paused, Running};
+    use EntryState::{Evicted, Paused, Running};
     let all =
         [runs(1, 200, 200), runs(2, 200, 200), Entry { may_rerun: true, ..runs(3, 200, 200) }];
-    // A tenth of what other programs leave stays free, and the cushion.
+    // A tenth of what other programs leave stays free, and the pause margin.
     check_states(available(90), &all, &[Running; 3]);
     check_states(available(80), &all, &[Running, Paused, Paused]);
     check_states(available(45), &all, &[Running, Paused, Evicted]);
@@ -358,7 +358,7 @@ fn a_machine_that_is_short_brakes_all_but_the_oldest() {
 #[test]
 fn commands_that_use_little_are_not_killed_for_other_programs() {
     let small = [runs(1, 100, 100), Entry { may_rerun: true, ..runs(2, 100, 99) }];
-    check_states(available(0), &small, &[State::Running, State::Paused]);
+    check_states(available(0), &small, &[EntryState::Running, EntryState::Paused]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! Each working command has one job of its own, as in the jobserver protocol of GNU make. The remaining processors are
 //! tokens. A command gets all free tokens, or an equal share once other commands want tokens too.
 
-use super::{Entry, LedgerView, State};
+use super::{Entry, EntryState, LedgerView};
 use crate::tuning;
 
 impl Entry {
@@ -16,7 +16,8 @@ impl Entry {
 impl LedgerView {
     /// The commands that use processors.
     fn working(&self) -> impl Iterator<Item = &Entry> {
-        let runs = |entry: &&Entry| matches!(entry.state, State::Claiming | State::Running);
+        let runs =
+            |entry: &&Entry| matches!(entry.state, EntryState::Claiming | EntryState::Running);
         self.holders().filter(runs).filter(|entry| !entry.is_nested && !self.is_idle(entry))
     }
 
@@ -46,7 +47,7 @@ impl LedgerView {
 
     /// How many tokens `own` may have.
     pub fn tokens_allowed(&self, own: &Entry) -> u16 {
-        if own.state != State::Running || self.is_tight(own) {
+        if own.state != EntryState::Running || self.is_tight(own) {
             return 0;
         }
         let others = || self.working().filter(|other| other.id() != own.id());

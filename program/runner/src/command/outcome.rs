@@ -4,22 +4,22 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tripod_machine::estimates::{Features, Peak};
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::signal::SIGINT;
 use tripod_text::units::{Elapsed, Size};
 
 use crate::CommandError;
-use crate::Need;
+use crate::CommandNeed;
 use crate::monitor::Paused;
-use crate::partial_files::{End, Evidence, NamedFiles, PartialFiles};
+use crate::partial_files::{AttemptExit, NamedFiles, PartialFiles, WriteEvidence};
 
 const WRITTEN_TWICE: &str = "ran again after a kill for memory, and writes files before it reaches \
     the size of that kill, so it may have written them twice; check its files";
 
 /// How a command ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CommandOutcome {
     Exited(ExitStatus),
     TimedOut,
     /// The rule for memory or the system has killed a process of the command for lack of memory. Or an earlier attempt
@@ -35,7 +35,7 @@ pub enum Outcome {
     Error(CommandError),
 }
 
-impl Outcome {
+impl CommandOutcome {
     pub fn is_success(&self) -> bool {
         *self == Self::Exited(ExitStatus::Code(0))
     }
@@ -86,8 +86,8 @@ impl Outcome {
 
 /// A command that has ended, with its output.
 #[derive(Debug)]
-pub struct Finished<O> {
-    pub outcome: Outcome,
+pub struct FinishedCommand<O> {
+    pub outcome: CommandOutcome,
     pub output: O,
     pub started: SystemTime,
     pub wall_time: Duration,
@@ -126,9 +126,9 @@ pub struct Remote {
     pub budget_bytes: u64,
 }
 
-impl<O> Finished<O> {
+impl<O> FinishedCommand<O> {
     /// A result that has only an outcome, and no measured times or memory.
-    pub fn without_a_run(output: O, outcome: Outcome) -> Self {
+    pub fn without_a_run(output: O, outcome: CommandOutcome) -> Self {
         Self {
             outcome,
             output,
@@ -154,36 +154,36 @@ impl<O> Finished<O> {
     /// Adds the partial files to this result, and turns a success that cannot be trusted into a failure.
     pub(super) async fn judge_by_files(
         &mut self,
-        need: Need,
-        evidence: Evidence,
+        need: CommandNeed,
+        evidence: WriteEvidence,
         named: impl FnOnce() -> NamedFiles,
     ) {
         let is_success = self.outcome.is_success();
         let forbids_copies = need.runs_once_after_writes;
         let end = match self.outcome {
-            Outcome::OutOfMemory => {
+            CommandOutcome::OutOfMemory => {
                 self.has_written_files = evidence.shows_written_files(named()).await;
                 self.may_have_written_files =
                     evidence.has_sent_elsewhere && !self.has_written_files;
-                End::Killed
+                AttemptExit::Killed
             }
-            Outcome::Exited(_) => {
+            CommandOutcome::Exited(_) => {
                 self.has_written_files =
                     need.doubtful_kill_at_bytes.is_some_and(|it| evidence.shows_writes_before(it));
                 let peak_bytes = self.memory_peak_bytes.unwrap_or(0);
-                End::Exited { is_success, peak_bytes, forbids_copies }
+                AttemptExit::Exited { is_success, peak_bytes, forbids_copies }
             }
             _ => return,
         };
-        if end == End::Killed || !need.partial_files.is_empty() {
+        if end == AttemptExit::Killed || !need.partial_files.is_empty() {
             let (files, obstacle) = need.partial_files.review(end, evidence).await;
             (self.partial_files, self.obstacle) = (Some(files), obstacle);
         }
-        if end != End::Killed && self.has_written_files && forbids_copies {
+        if end != AttemptExit::Killed && self.has_written_files && forbids_copies {
             self.obstacle.get_or_insert_with(|| WRITTEN_TWICE.into());
         }
         if is_success && self.obstacle.is_some() {
-            self.outcome = Outcome::OutOfMemory;
+            self.outcome = CommandOutcome::OutOfMemory;
         }
     }
 
@@ -207,7 +207,7 @@ impl<O> Finished<O> {
 
     /// Whether estimates can learn from this attempt: it has ended by itself, and no partial file has cut it short.
     pub(crate) fn is_typical(&self) -> bool {
-        matches!(self.outcome, Outcome::Exited(_)) && self.obstacle.is_none()
+        matches!(self.outcome, CommandOutcome::Exited(_)) && self.obstacle.is_none()
     }
 
     /// The command's peak memory, for later estimates; `None` unless the attempt [is typical](Self::is_typical).
@@ -223,7 +223,7 @@ impl<O> Finished<O> {
     pub fn reason(&self, budget_bytes: u64) -> String {
         let cause = self.cause(budget_bytes);
         match (&self.outcome, &self.obstacle, self.paused) {
-            (Outcome::OutOfMemory, Some(obstacle), _) => obstacle.clone(),
+            (CommandOutcome::OutOfMemory, Some(obstacle), _) => obstacle.clone(),
             (_, Some(obstacle), _) => format!("{cause}; {obstacle}"),
             (_, None, Some(paused)) if self.has_failed_after_pause() => {
                 format!(
@@ -243,7 +243,7 @@ impl<O> Finished<O> {
 
     /// Whether a larger budget would have prevented the command's kill.
     pub fn lacks_budget(&self) -> bool {
-        self.outcome == Outcome::OutOfMemory
+        self.outcome == CommandOutcome::OutOfMemory
             && self.obstacle.is_none()
             && !self.was_killed_by_system
             && self.killed_for.is_none_or(|bound| bound == Bound::Budget)
@@ -252,7 +252,7 @@ impl<O> Finished<O> {
     /// Remarks to follow the reason of a final kill: how to limit the heap, and which files the command has left. They are
     /// often empty.
     pub fn remarks_on_kill(&self) -> String {
-        if self.outcome != Outcome::OutOfMemory || self.obstacle.is_some() {
+        if self.outcome != CommandOutcome::OutOfMemory || self.obstacle.is_some() {
             return String::new();
         }
         let names = self.partial_files.as_ref().and_then(PartialFiles::names);
@@ -264,24 +264,26 @@ impl<O> Finished<O> {
         let budget_bytes = self.remote.as_ref().map_or(budget_bytes, |remote| remote.budget_bytes);
         let peak = Size(self.memory_peak_bytes.unwrap_or(0));
         match &self.outcome {
-            Outcome::Exited(ExitStatus::Code(code)) => format!("exit code {code}"),
-            Outcome::Exited(ExitStatus::Signal(signal)) => format!("killed by signal {signal}"),
-            Outcome::TimedOut => format!("timed out after {}", Elapsed(self.ran())),
-            Outcome::OutOfMemory if self.was_killed_by_system => {
+            CommandOutcome::Exited(ExitStatus::Code(code)) => format!("exit code {code}"),
+            CommandOutcome::Exited(ExitStatus::Signal(signal)) => {
+                format!("killed by signal {signal}")
+            }
+            CommandOutcome::TimedOut => format!("timed out after {}", Elapsed(self.ran())),
+            CommandOutcome::OutOfMemory if self.was_killed_by_system => {
                 format!("killed by the system for lack of memory at {peak}")
             }
-            Outcome::OutOfMemory if !self.lacks_budget() || peak.0 < budget_bytes => {
+            CommandOutcome::OutOfMemory if !self.lacks_budget() || peak.0 < budget_bytes => {
                 let bound = self.killed_for.unwrap_or(Bound::Budget);
                 format!("killed for memory at {peak}, because {}", bound.reason())
             }
-            Outcome::OutOfMemory => {
+            CommandOutcome::OutOfMemory => {
                 format!(
                     "used {peak} running alone, more than the whole budget of {}",
                     Size(budget_bytes)
                 )
             }
-            Outcome::Killed => "killed when the run was stopped".to_owned(),
-            Outcome::Starved(error) | Outcome::Error(error) => error.to_string(),
+            CommandOutcome::Killed => "killed when the run was stopped".to_owned(),
+            CommandOutcome::Starved(error) | CommandOutcome::Error(error) => error.to_string(),
         }
     }
 }

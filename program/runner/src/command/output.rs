@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::net::unix::pipe;
 use tokio::sync::Notify;
 
-use super::Outcome;
+use super::CommandOutcome;
 use crate::monitor::OutputPipes;
 
 /// How long to wait for the output of an ended command if another process still holds its pipe. After this time, the pipes
@@ -45,7 +45,7 @@ pub trait Output: Send + 'static {
     fn note_cut_work(&mut self) {}
 
     /// Is called when the command has ended, before the next one can start.
-    fn ended(&mut self, _outcome: &Outcome) {}
+    fn ended(&mut self, _outcome: &CommandOutcome) {}
 }
 
 /// Where the output of a command goes.

@@ -5,8 +5,8 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use tripod_machine::estimates::Observation;
-use tripod_machine::rules::bank::{Bound, Verdict};
-use tripod_machine::rules::{Entry, State};
+use tripod_machine::rules::bankers_algorithm::{Bound, Verdict};
+use tripod_machine::rules::{Entry, EntryState};
 use tripod_machine::tuning::CLEAN_UP_TIME;
 use tripod_os::clock;
 use tripod_os::process::table;
@@ -15,10 +15,10 @@ use tripod_os::signal::Signal;
 
 use super::commands::SAMPLE_INTERVAL_MAX;
 use super::files::FileNotes;
-use super::kernel_kills::Loss;
+use super::kernel_kills::OomKillEvidence;
 use super::termination::Termination;
 use super::{NewCommand, Paused};
-use crate::partial_files::Evidence;
+use crate::partial_files::WriteEvidence;
 
 #[derive(Debug)]
 pub(super) struct MonitoredCommand {
@@ -42,9 +42,9 @@ pub(super) struct MonitoredCommand {
     termination: Option<Termination>,
     /// The limit for which the rule has killed the command; `None` if the command ended by itself just before.
     pub(super) killed_for: Option<Bound>,
-    pub(super) loss: Loss,
+    pub(super) loss: OomKillEvidence,
     pub(super) files: FileNotes,
-    phase: Phase,
+    phase: CommandPhase,
     /// When the command's process, or its current task, began.
     began: Instant,
     /// The total of the command's pauses that are over.
@@ -58,7 +58,7 @@ pub(super) struct MonitoredCommand {
 
 /// The life cycle of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Phase {
+pub(super) enum CommandPhase {
     /// The command's first process may exist, but its ID is not known yet.
     Starting,
     Running(i32),
@@ -70,8 +70,8 @@ pub(super) enum Phase {
 
 /// The children of this process that are not known as the first process of a command.
 pub(super) fn unknown_children(commands: &[MonitoredCommand]) -> io::Result<Vec<i32>> {
-    let phases: HashSet<Phase> = commands.iter().map(MonitoredCommand::phase).collect();
-    table::own_children_except(|pid| phases.contains(&Phase::Running(pid)))
+    let phases: HashSet<CommandPhase> = commands.iter().map(MonitoredCommand::phase).collect();
+    table::own_children_except(|pid| phases.contains(&CommandPhase::Running(pid)))
 }
 
 impl MonitoredCommand {
@@ -84,7 +84,7 @@ impl MonitoredCommand {
             marker,
             started,
             tree: Tree::new(group, started),
-            entry: Entry { state: State::Running, started: now, active: now, ..entry },
+            entry: Entry { state: EntryState::Running, started: now, active: now, ..entry },
             verdict: Verdict::Run { room_bytes: 0 },
             due: started,
             waits_for_lock: false,
@@ -92,9 +92,9 @@ impl MonitoredCommand {
             waits_at_server: false,
             termination: None,
             killed_for: None,
-            loss: Loss::None,
+            loss: OomKillEvidence::None,
             files: FileNotes::new(output, folders_to_watch),
-            phase: Phase::Starting,
+            phase: CommandPhase::Starting,
             began: started,
             paused: None,
             paused_since: None,
@@ -103,36 +103,36 @@ impl MonitoredCommand {
         }
     }
 
-    pub(super) fn phase(&self) -> Phase {
+    pub(super) fn phase(&self) -> CommandPhase {
         self.phase
     }
 
     /// Whether the command is paused, or has stopped growing.
     pub(super) fn is_steady(&self) -> bool {
-        self.entry.state != State::Evicted && self.tree.time_to_limit().is_none()
+        self.entry.state != EntryState::Evicted && self.tree.time_to_limit().is_none()
     }
 
     /// Records the ID of the first process, unless that process was already reaped.
     pub(super) fn set_running(&mut self, pid: i32) {
-        if self.phase == Phase::Starting {
+        if self.phase == CommandPhase::Starting {
             self.began = Instant::now();
         }
-        if matches!(self.phase, Phase::Starting | Phase::Running(_)) {
-            self.phase = Phase::Running(pid);
+        if matches!(self.phase, CommandPhase::Starting | CommandPhase::Running(_)) {
+            self.phase = CommandPhase::Running(pid);
             self.tree.set_first(pid);
         }
     }
 
     /// Records that the first process `pid` was reaped.
     pub(super) fn set_finishing(&mut self, pid: i32, leaves_group: bool) {
-        self.phase = Phase::Finishing(pid);
+        self.phase = CommandPhase::Finishing(pid);
         self.tree.first_has_ended(leaves_group.then_some(pid));
     }
 
     /// Marks the command as ended. Its remaining processes now count as leftovers, to which the memory rules no longer
     /// apply.
     pub(super) fn set_ended(&mut self) {
-        self.phase = Phase::Ended;
+        self.phase = CommandPhase::Ended;
     }
 
     pub(super) fn paused_for(&self) -> Option<Bound> {
@@ -150,7 +150,7 @@ impl MonitoredCommand {
 
     /// How long the command has run, without pauses and only until it is `done`.
     pub(super) fn ran(&self, now: Instant) -> Duration {
-        if self.phase == Phase::Starting {
+        if self.phase == CommandPhase::Starting {
             return Duration::ZERO;
         }
         let now = self.done.unwrap_or(now);
@@ -222,7 +222,7 @@ impl MonitoredCommand {
         self.advance_termination(now);
     }
 
-    pub(super) fn take_evidence(&mut self) -> Evidence {
+    pub(super) fn take_evidence(&mut self) -> WriteEvidence {
         std::mem::take(&mut self.files).into_evidence(self.killed_for.is_some())
     }
 
@@ -232,10 +232,12 @@ impl MonitoredCommand {
         // A command that has just finished by itself must not run again.
         let has_work = match self.phase {
             _ if self.done.is_some() => false,
-            Phase::Running(pid) if table::is_alive(pid) || !table::is_own_namespace() => true,
+            CommandPhase::Running(pid) if table::is_alive(pid) || !table::is_own_namespace() => {
+                true
+            }
             _ => self.tree.pids().iter().copied().any(table::is_alive),
         };
-        if has_work && self.loss != Loss::Certain {
+        if has_work && self.loss != OomKillEvidence::Certain {
             self.killed_for = Some(bound);
         }
         self.files.take(&self.tree, now);
@@ -247,10 +249,10 @@ impl MonitoredCommand {
 
     /// Carries out a verdict, or repeats its signal. A kill is final.
     pub(super) fn apply(&mut self, verdict: Verdict, now: Instant) {
-        if self.phase == Phase::Ended {
+        if self.phase == CommandPhase::Ended {
             return;
         }
-        if self.entry.state != State::Evicted {
+        if self.entry.state != EntryState::Evicted {
             if std::mem::discriminant(&verdict) != std::mem::discriminant(&self.verdict) {
                 tracing::debug!(
                     number = self.entry.number,
@@ -268,7 +270,7 @@ impl MonitoredCommand {
         self.entry.state = self.verdict.state();
         if self.is_being_terminated() {
             self.advance_termination(now);
-        } else if self.entry.state == State::Paused {
+        } else if self.entry.state == EntryState::Paused {
             self.tree.pause(now);
             self.tree.swap_out(now);
         } else {
@@ -282,11 +284,11 @@ pub(super) mod tests {
     use super::*;
 
     /// A command whose marker belongs to no process.
-    pub(crate) fn command(id: u64, phase: Phase) -> MonitoredCommand {
+    pub(crate) fn command(id: u64, phase: CommandPhase) -> MonitoredCommand {
         let entry = Entry { number: id, ..Entry::default() };
         let new = NewCommand { entry, marker: format!("marker-{id}"), ..NewCommand::default() };
         let mut command = MonitoredCommand::new(id, new, Instant::now());
-        if let Phase::Running(pid) = phase {
+        if let CommandPhase::Running(pid) = phase {
             command.set_running(pid);
         }
         command.phase = phase;
@@ -295,7 +297,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_pause_does_not_count_as_running() {
-        let mut command = command(1, Phase::Finishing(0));
+        let mut command = command(1, CommandPhase::Finishing(0));
         let at = |seconds| command.began + Duration::from_secs(seconds);
         let [first, second, third, end] = [1, 2, 5, 6].map(at);
         command.apply(Verdict::Pause(Bound::Budget), first);

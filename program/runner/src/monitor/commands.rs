@@ -7,27 +7,27 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tripod_machine::estimates::Peaks;
-use tripod_machine::gauge::Reading;
-use tripod_machine::rules::State;
-use tripod_machine::rules::accounts::{Accounts, RunLimits, Stage};
-use tripod_machine::rules::bank::{Bound, Verdict};
+use tripod_machine::gauge::GaugeReading;
+use tripod_machine::rules::EntryState;
+use tripod_machine::rules::accounts::{AccountStage, Accounts, RunLimits};
+use tripod_machine::rules::bankers_algorithm::{Bound, Verdict};
 use tripod_machine::tuning;
 use tripod_os::capacity;
 use tripod_os::process::locks::{CommandFiles, Locks};
 use tripod_os::process::table::Processes;
 use tripod_os::signal::{self, SIGCONT};
 
-use super::command::{MonitoredCommand, Phase, unknown_children};
-use super::kernel_kills::{KernelKills, Loss};
+use super::command::{CommandPhase, MonitoredCommand, unknown_children};
+use super::kernel_kills::{KernelKills, OomKillEvidence};
 use super::load::LoadMeter;
 use super::orphans::Orphans;
-use super::pace::{Pace, Pacer};
-use super::peers::Peers;
-use super::queue::Queue;
+use super::pace::{Pacer, SampleScope};
+use super::peers::WritesByKind;
+use super::queue::StartQueue;
 use super::servers::Servers;
-use super::surroundings::Surroundings;
-use super::{NewCommand, Totals, starting};
-use crate::Limits;
+use super::surroundings::MachineView;
+use super::{MemoryTotals, NewCommand, starting};
+use crate::RunnerLimits;
 
 /// The longest and the shortest time between two samples. The timer cannot wait for less than the shortest.
 pub(super) const SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(100);
@@ -49,18 +49,18 @@ const MANY_COMMANDS: usize = 64;
 #[derive(Debug)]
 pub(super) struct Commands {
     pub(super) accounts: Accounts,
-    pub(super) queue: Queue,
-    pub(super) surroundings: Surroundings,
+    pub(super) queue: StartQueue,
+    pub(super) surroundings: MachineView,
     /// The running commands, in the order in which they were started.
     pub(super) all: Vec<MonitoredCommand>,
     started: u64,
     /// The number of the first command that was allowed to continue beyond the run's budget.
     pub(super) first_beyond_budget: Option<u64>,
-    pub(super) totals: Totals,
+    pub(super) totals: MemoryTotals,
     pub(super) orphans: Orphans,
     pub(super) servers: Servers,
     pub(super) kernel_kills: KernelKills,
-    pub(super) peers: Peers,
+    pub(super) peers: WritesByKind,
     pub(super) load: LoadMeter,
     locks: Locks,
     pacer: Pacer,
@@ -73,19 +73,19 @@ pub(super) struct Commands {
 }
 
 impl Commands {
-    pub(super) fn new(limits: Limits, peaks: Peaks) -> Self {
+    pub(super) fn new(limits: RunnerLimits, peaks: Peaks) -> Self {
         Self {
             accounts: Accounts::new(peaks),
-            queue: Queue::default(),
-            surroundings: Surroundings::new(limits),
+            queue: StartQueue::default(),
+            surroundings: MachineView::new(limits),
             all: Vec::new(),
             started: 0,
             first_beyond_budget: None,
-            totals: Totals::default(),
+            totals: MemoryTotals::default(),
             orphans: Orphans::default(),
             servers: Servers::default(),
             kernel_kills: KernelKills::default(),
-            peers: Peers::default(),
+            peers: WritesByKind::default(),
             load: LoadMeter::default(),
             locks: Locks::default(),
             pacer: Pacer::default(),
@@ -157,7 +157,7 @@ impl Commands {
         &mut self,
         ask: impl FnOnce(&mut Accounts, &RunLimits<'_>) -> T,
     ) -> T {
-        let Surroundings { limits, others, .. } = &self.surroundings;
+        let MachineView { limits, others, .. } = &self.surroundings;
         let limits = RunLimits {
             pools: &self.surroundings.pools(),
             rivals: &others.rivals,
@@ -190,7 +190,7 @@ impl Commands {
                 // A process that escapes this pause keeps running, because this program stops as well and cannot repeat
                 // the signal.
                 command.tree.pause(now);
-            } else if command.entry.state == State::Running {
+            } else if command.entry.state == EntryState::Running {
                 command.tree.resume(now);
             }
         }
@@ -253,7 +253,7 @@ impl Commands {
                 && command.tree.is_limited_by_kernel();
             let shortest = if is_safe { unhurried } else { Duration::ZERO };
             if let Some(time) =
-                command.tree.time_to_limit().filter(|_| command.phase() != Phase::Ended)
+                command.tree.time_to_limit().filter(|_| command.phase() != CommandPhase::Ended)
             {
                 return time.clamp(SAMPLE_INTERVAL_MIN, GROWING_SAMPLE_INTERVAL_MAX).max(shortest);
             }
@@ -282,7 +282,7 @@ impl Commands {
 
     /// Measures the commands that this `pace` asks for, and the machine. Returns for each command whether it was measured,
     /// and then whether all measurements succeeded.
-    fn measure(&mut self, pace: Pace, now: Instant) -> (Vec<bool>, bool) {
+    fn measure(&mut self, pace: SampleScope, now: Instant) -> (Vec<bool>, bool) {
         let may_hold_locks = self.has_paused() || !self.servers.all.is_empty();
         let mut are_measured = vec![false; self.all.len()];
         let mut is_complete = true;
@@ -294,16 +294,16 @@ impl Commands {
         };
         for (index, command) in self.all.iter_mut().enumerate() {
             let is_due = match pace {
-                Pace::Calm { all_measured } => {
+                SampleScope::Calm { all_measured } => {
                     // The machine's figure stands in for a measurement.
                     command.due = now + SAMPLE_INTERVAL_MAX;
                     command.tree.lags_behind(all_measured)
                 }
                 // Commands that are nearly due are measured too, so that all commands keep one rhythm.
-                Pace::Due => {
+                SampleScope::Due => {
                     !command.is_steady() || now + STEADY_SAMPLE_INTERVAL_MIN / 2 >= command.due
                 }
-                Pace::All => true,
+                SampleScope::All => true,
             };
             if is_due {
                 measure(index, command);
@@ -364,15 +364,19 @@ impl Commands {
     /// or wait for ever. A service stays, since servers replace their processes.
     fn end_commands_with_losses(&mut self, now: Instant) {
         self.kernel_kills.examine(&mut self.all, self.surroundings.memory.as_ref(), now);
-        let hit =
-            self.all.iter().filter(|it| it.loss == Loss::Certain && !it.is_being_terminated());
+        let hit = self
+            .all
+            .iter()
+            .filter(|it| it.loss == OomKillEvidence::Certain && !it.is_being_terminated());
         for id in Vec::from_iter(hit.map(|command| command.id)) {
             self.take_used_servers(id, now);
         }
-        for command in self.all.iter_mut().filter(|command| command.loss == Loss::Certain) {
+        for command in
+            self.all.iter_mut().filter(|command| command.loss == OomKillEvidence::Certain)
+        {
             let account = &mut self.accounts[command.entry.number];
             if !account.request.is_service {
-                account.stage = Stage::Ending;
+                account.stage = AccountStage::Ending;
                 command.apply(Verdict::Kill(Bound::Machine), now);
             }
         }
@@ -384,11 +388,11 @@ impl Commands {
         let tolerance_bytes = self.tolerance_bytes();
         // Without a tolerance, the commands are measured whatever the machine's figure says.
         let machine_bytes = tolerance_bytes.and_then(|_| capacity::program_bytes());
-        let reading = |own_bytes| Some(Reading { machine_bytes: machine_bytes?, own_bytes });
+        let reading = |own_bytes| Some(GaugeReading { machine_bytes: machine_bytes?, own_bytes });
         let pace = self.pacer.next(reading(self.used_bytes()), tolerance_bytes, now);
         let (are_measured, is_complete) = self.measure(pace, now);
         if let Some(reading) =
-            reading(self.used_bytes()).filter(|_| pace == Pace::All && is_complete)
+            reading(self.used_bytes()).filter(|_| pace == SampleScope::All && is_complete)
         {
             self.pacer.gauge.set_baseline(reading);
         }
@@ -426,7 +430,7 @@ impl Commands {
                 verdict => verdict,
             };
             match verdict {
-                Verdict::Kill(_) => self.accounts[number].stage = Stage::Ending,
+                Verdict::Kill(_) => self.accounts[number].stage = AccountStage::Ending,
                 Verdict::Pause(_) => {}
                 Verdict::Run { .. } | Verdict::Overrun(_) => self.accounts[number].grant(),
             }
@@ -455,7 +459,7 @@ mod tests {
     use std::process::{Child, Command, Stdio};
 
     use tripod_machine::rules::Entry;
-    use tripod_machine::rules::accounts::Request;
+    use tripod_machine::rules::accounts::StartRequest;
 
     use super::*;
 
@@ -472,9 +476,11 @@ mod tests {
 
     fn commands(budget_bytes: u64, count: u64) -> Commands {
         let mut commands =
-            Commands::new(Limits::strict(NonZeroUsize::MAX, budget_bytes), Peaks::default());
+            Commands::new(RunnerLimits::strict(NonZeroUsize::MAX, budget_bytes), Peaks::default());
         for number in 1..=count {
-            commands.accounts.add(number, Request { may_pause: true, ..Request::default() });
+            commands
+                .accounts
+                .add(number, StartRequest { may_pause: true, ..StartRequest::default() });
             let entry = Entry { number, ..Entry::default() };
             commands.add(NewCommand { entry, ..NewCommand::default() }, Instant::now());
         }
@@ -504,11 +510,11 @@ mod tests {
         let mut now = Instant::now();
         while !commands.all[0].is_steady() {
             now += Duration::from_secs(1);
-            commands.measure(Pace::All, now);
+            commands.measure(SampleScope::All, now);
         }
         shell.wait().unwrap();
         let is_noticed = [SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX].map(|later| {
-            commands.measure(Pace::Due, now + later);
+            commands.measure(SampleScope::Due, now + later);
             commands.all[0].tree.used_bytes() == 0
         });
         assert_eq!(is_noticed, [false, true]);
@@ -525,7 +531,7 @@ mod tests {
         let start = Instant::now();
         let is_settled =
             (0..=5).any(|second| commands.enforce(start + Duration::from_secs(second)));
-        let killed = commands.all.iter().filter(|it| it.entry.state == State::Evicted).count();
+        let killed = commands.all.iter().filter(|it| it.entry.state == EntryState::Evicted).count();
         commands.all.iter_mut().for_each(|command| command.tree.kill());
         shells.iter_mut().for_each(|shell| drop(shell.wait()));
         assert_eq!((is_settled, killed), (true, 1));

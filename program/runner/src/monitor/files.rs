@@ -17,7 +17,7 @@ use tripod_os::process::{table, writes};
 use super::commands::SAMPLE_INTERVAL_MAX;
 use super::tmpfs_writes::TmpfsWrites;
 use super::writes::{OutputPipes, WriteMeter, Writes};
-use crate::partial_files::{Evidence, Writer, Written};
+use crate::partial_files::{WriteEvidence, WriteMode, Writer};
 
 /// The longest time between two notes while all commands have room.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
@@ -226,16 +226,16 @@ impl FileNotes {
 
     /// The evidence on an ended command. If the rule has killed it, the last note `is_exact`, because the command was
     /// stopped for that note. After a kill by the kernel, the last note may already lack the victim.
-    pub(super) fn into_evidence(self, is_exact: bool) -> Evidence {
+    pub(super) fn into_evidence(self, is_exact: bool) -> WriteEvidence {
         let mut notes = vec![self.latest];
         notes.extend((!is_exact).then_some(self.earlier));
         notes.sort_by_key(|note| Reverse(note.used_bytes));
-        let mut evidence = Evidence {
+        let mut evidence = WriteEvidence {
             outputs: self.outputs,
             may_have_gone_on: !is_exact,
             has_written_files: notes[0].writes.are_unexplained(),
             has_sent_elsewhere: notes[0].writes.sent_elsewhere_bytes() > 0,
-            ..Evidence::default()
+            ..WriteEvidence::default()
         };
         for note in notes {
             let repeatable = note.files.iter().filter(|held| held.may_be_written_again());
@@ -245,12 +245,12 @@ impl FileNotes {
                 let is_mere_lock =
                     file.access == Access::Write && file.lock.is_some() && file.position == 0;
                 if file.access != Access::Read && file.descriptor != STDERR && !is_mere_lock {
-                    evidence.written.entry(file.path).or_insert(Written::InPlace { writer });
+                    evidence.written.entry(file.path).or_insert(WriteMode::InPlace { writer });
                 }
             }
         }
         for (path, append) in self.appends.into_iter().filter(|(_, append)| !append.is_log) {
-            evidence.written.insert(path, Written::Appended { clean_len: append.clean_len });
+            evidence.written.insert(path, WriteMode::Appended { clean_len: append.clean_len });
         }
         evidence
     }

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tripod_machine::rules::State;
-use tripod_machine::rules::accounts::Stage;
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::EntryState;
+use tripod_machine::rules::accounts::AccountStage;
+use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_os::process::reaper::Exit;
 use tripod_os::signal::Signal;
 
 use super::command::MonitoredCommand;
 use super::{MemoryMonitor, Paused};
-use crate::partial_files::Evidence;
+use crate::partial_files::WriteEvidence;
 
 /// Registers a command with the monitor until dropped.
 #[derive(Debug)]
@@ -62,12 +62,12 @@ impl MonitorHandle {
 
     /// Whether a server that the command has left is being ended.
     pub(crate) fn has_leaving_server(&self) -> bool {
-        self.monitor.lock().commands.servers.fates_of(self.id).0
+        self.monitor.lock().commands.servers.states_of(self.id).0
     }
 
     /// Whether a server that the command has left stays for other commands.
     pub(crate) fn has_kept_server(&self) -> bool {
-        self.monitor.lock().commands.servers.fates_of(self.id).1
+        self.monitor.lock().commands.servers.states_of(self.id).1
     }
 
     /// Records whether the command waits only for processes that it has not asked to wait for. That time counts against no
@@ -82,7 +82,7 @@ impl MonitorHandle {
     pub(crate) fn end(&self) {
         self.with(MonitoredCommand::set_ended);
         let (mut shared, now) = (self.monitor.lock(), Instant::now());
-        shared.commands.accounts[self.number].stage = Stage::Ending;
+        shared.commands.accounts[self.number].stage = AccountStage::Ending;
         // Decide now, before the next command starts.
         shared.commands.servers.hurry_doubtful(now);
         shared.commands.review_servers(now);
@@ -118,7 +118,7 @@ impl MonitorHandle {
     }
 
     /// Whether the rule lets the command run, or has paused or killed it.
-    pub(crate) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> EntryState {
         self.with(|command| command.entry.state)
     }
 
@@ -133,7 +133,7 @@ impl MonitorHandle {
     }
 
     /// Takes what the monitor has seen of the command's files.
-    pub(crate) fn take_evidence(&self) -> Evidence {
+    pub(crate) fn take_evidence(&self) -> WriteEvidence {
         let mut evidence = self.with(MonitoredCommand::take_evidence);
         let commands = &self.monitor.lock().commands;
         commands

@@ -1,27 +1,27 @@
 //! Finds out which commands have lost a process to the kernel's OOM killer.
 //!
 //! A command's own control group counts its kills. Without one, a counter only says that the kernel has killed some
-//! process nearby. The kernel chooses the largest, so each of the largest processes has a [`Witness`], which is asked
+//! process nearby. The kernel chooses the largest, so each of the largest processes has a [`KillDetector`], which is asked
 //! when the counter rises. Where doubt remains, the command counts as killed: that costs a rerun, but never a result.
 //! A counter of the whole machine is ignored while the run's own memory is ample.
 //!
-//! The witnesses hold descriptors of the monitor's thread, so only that thread may call [`KernelKills::examine`].
+//! The detectors hold descriptors of the monitor's thread, so only that thread may call [`KernelKills::examine`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use tripod_machine::tuning::NEGLIGIBLE_BYTES;
-use tripod_os::capacity::Memory;
-use tripod_os::process::fate::{Fate, Witness};
+use tripod_os::capacity::MemoryGauge;
+use tripod_os::process::kill_detector::{KillDetector, KillStatus};
 use tripod_os::process::oom::{KILL_BLAMED_WITHIN, KillCounter};
 use tripod_os::process::reaper::{Exit, ExitStatus};
 
-use super::command::{MonitoredCommand, Phase};
+use super::command::{CommandPhase, MonitoredCommand};
 
 /// Whether the kernel has killed a process of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Loss {
+pub(super) enum OomKillEvidence {
     None,
     /// The kernel has killed a process while the command ran, but none that the monitor had seen.
     Possible,
@@ -36,17 +36,17 @@ pub(super) struct KernelKills {
     examined: u64,
     /// Whether the last examination has found too few victims. It may have come between the count and the signal.
     looks_again: bool,
-    ample: AmpleSpell,
+    ample: PeriodWithoutShortage,
     watched: BTreeMap<i32, Watched>,
-    /// The labels of commands that have succeeded with a [`Loss::Possible`].
+    /// The labels of commands that have succeeded with a [`OomKillEvidence::Possible`].
     pub(super) doubted: Vec<String>,
 }
 
 /// The first and the last of the measurements in a row that have found the run's memory ample.
 #[derive(Debug, Default)]
-struct AmpleSpell(Option<(Instant, Instant)>);
+struct PeriodWithoutShortage(Option<(Instant, Instant)>);
 
-impl AmpleSpell {
+impl PeriodWithoutShortage {
     fn observe(&mut self, now: Instant, is_ample: bool) {
         // A shortage may itself have kept the monitor from measuring.
         let is_continued = |(_, last): &(_, Instant)| now < *last + KILL_BLAMED_WITHIN / 2;
@@ -63,7 +63,7 @@ impl AmpleSpell {
 
 #[derive(Debug)]
 struct Watched {
-    witness: Witness,
+    detector: KillDetector,
     command_id: u64,
     bytes: u64,
 }
@@ -74,14 +74,14 @@ impl KernelKills {
     }
 
     /// Forgets the kills from a time in which no command ran.
-    pub(super) fn skip_past_kills(&mut self, memory: Option<&Memory>, now: Instant) {
+    pub(super) fn skip_past_kills(&mut self, memory: Option<&MemoryGauge>, now: Instant) {
         self.examined += self.unexamined(now);
         self.observe(memory, now);
     }
 
-    fn observe(&mut self, memory: Option<&Memory>, now: Instant) {
+    fn observe(&mut self, memory: Option<&MemoryGauge>, now: Instant) {
         let matters = self.counter.as_ref().is_some_and(KillCounter::counts_other_groups);
-        self.ample.observe(now, matters && memory.is_some_and(Memory::is_ample));
+        self.ample.observe(now, matters && memory.is_some_and(MemoryGauge::is_ample));
     }
 
     /// How many processes the kernel has killed since the last examination.
@@ -94,13 +94,13 @@ impl KernelKills {
     pub(super) fn examine(
         &mut self,
         commands: &mut [MonitoredCommand],
-        memory: Option<&Memory>,
+        memory: Option<&MemoryGauge>,
         now: Instant,
     ) {
         self.observe(memory, now);
         let largest = largest_processes(commands);
         for &(pid, bytes, command_id) in &largest {
-            let new = || Watched { witness: Witness::of(pid), command_id, bytes };
+            let new = || Watched { detector: KillDetector::of(pid), command_id, bytes };
             self.watched.entry(pid).or_insert_with(new).bytes = bytes;
         }
         let kills = self.unexamined(now);
@@ -111,7 +111,7 @@ impl KernelKills {
             self.looks_again = found < kills && !self.looks_again;
             self.examined += if self.looks_again { found } else { kills };
             if found < kills && !self.looks_again {
-                commands.iter_mut().for_each(|it| it.loss = it.loss.max(Loss::Possible));
+                commands.iter_mut().for_each(|it| it.loss = it.loss.max(OomKillEvidence::Possible));
             }
         }
         self.watched.retain(|pid, _| largest.iter().any(|(kept, ..)| kept == pid));
@@ -121,12 +121,12 @@ impl KernelKills {
     fn blame(&self, kills: u64, commands: &mut [MonitoredCommand]) -> u64 {
         let suspect = |watched: &Watched| {
             let command = commands.iter().find(|command| command.id == watched.command_id);
-            match watched.witness.fate() {
+            match watched.detector.kill_status() {
                 // This SIGKILL may be the monitor's own, or belong to an earlier count.
-                Fate::Killed if command.is_none_or(MonitoredCommand::is_being_terminated) => {
-                    (Fate::Unknown, watched.bytes)
+                KillStatus::Killed if command.is_none_or(MonitoredCommand::is_being_terminated) => {
+                    (KillStatus::Unknown, watched.bytes)
                 }
-                fate => (fate, watched.bytes),
+                kill_status => (kill_status, watched.bytes),
             }
         };
         let suspects = Vec::from_iter(self.watched.values().map(suspect));
@@ -137,13 +137,13 @@ impl KernelKills {
         for command in commands.iter_mut().filter(|command| !command.tree.has_group()) {
             let has_lost = victims.iter().any(|(pid, watched)| {
                 // The exit status of the first process will show for certain whether it was killed.
-                let is_first =
-                    [Phase::Running(*pid), Phase::Finishing(*pid)].contains(&command.phase());
+                let is_first = [CommandPhase::Running(*pid), CommandPhase::Finishing(*pid)]
+                    .contains(&command.phase());
                 watched.command_id == command.id
-                    && (!is_first || watched.witness.fate() == Fate::Killed)
+                    && (!is_first || watched.detector.kill_status() == KillStatus::Killed)
             });
             if has_lost {
-                command.loss = Loss::Certain;
+                command.loss = OomKillEvidence::Certain;
             }
         }
         victims.len() as u64
@@ -158,54 +158,57 @@ impl KernelKills {
         // A process can grow and die between two samples. Then only the kernel's figure for the peak shows it.
         let peak_bytes = command.tree.peak_bytes(exit.process_peak_bytes.unwrap_or(0));
         let has_unseen_peak = peak_bytes > command.tree.peak_bytes(0) + NEGLIGIBLE_BYTES;
-        let has_hit = command.loss == Loss::Certain
-            || (command.loss == Loss::Possible && has_unseen_peak)
+        let has_hit = command.loss == OomKillEvidence::Certain
+            || (command.loss == OomKillEvidence::Possible && has_unseen_peak)
             || (!self.ample.covers(command.started, now)
                 && self.counter.as_mut().is_some_and(|it| it.explains(exit.status, now)));
-        if !has_hit && command.loss == Loss::Possible && exit.status == ExitStatus::Code(0) {
+        if !has_hit
+            && command.loss == OomKillEvidence::Possible
+            && exit.status == ExitStatus::Code(0)
+        {
             self.doubted.push(label.to_owned());
         }
         has_hit
     }
 }
 
-/// The ID, the size and the command of as many of the largest processes as can have a witness.
+/// The ID, the size and the command of as many of the largest processes as can have a detector.
 fn largest_processes(commands: &[MonitoredCommand]) -> Vec<(i32, u64, u64)> {
     let mut all = Vec::new();
     for command in commands {
         all.extend(command.tree.sizes().iter().map(|&(pid, bytes)| (pid, bytes, command.id)));
     }
     all.sort_by_key(|(_, bytes, _)| Reverse(*bytes));
-    all.truncate(Witness::count_max());
+    all.truncate(KillDetector::count_max());
     all
 }
 
-/// Says for each suspect, given by its fate and its last known size, whether it counts as a victim of the `kills`.
-fn victims(kills: u64, suspects: &[(Fate, u64)]) -> Vec<bool> {
-    let others = || suspects.iter().filter(|(fate, _)| *fate != Fate::Killed);
+/// Says for each suspect, given by its kill_status and its last known size, whether it counts as a victim of the `kills`.
+fn victims(kills: u64, suspects: &[(KillStatus, u64)]) -> Vec<bool> {
+    let others = || suspects.iter().filter(|(kill_status, _)| *kill_status != KillStatus::Killed);
     let missing = (kills as usize).saturating_sub(suspects.len() - others().count());
     let mut sizes = Vec::from_iter(others().map(|(_, bytes)| *bytes));
     sizes.sort_by_key(|bytes| Reverse(*bytes));
     // The kernel has taken the largest processes, but a process may have doubled since it was measured.
     let bytes_min = sizes.iter().take(missing).next_back().map_or(u64::MAX, |bytes| bytes / 2);
-    let is_victim = |&(fate, bytes): &(Fate, u64)| match fate {
-        Fate::Killed => true,
-        Fate::Unknown => bytes >= bytes_min,
-        Fate::Spared => false,
+    let is_victim = |&(kill_status, bytes): &(KillStatus, u64)| match kill_status {
+        KillStatus::Killed => true,
+        KillStatus::Unknown => bytes >= bytes_min,
+        KillStatus::Spared => false,
     };
     suspects.iter().map(is_victim).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Fate::{Killed, Spared, Unknown};
+    use super::KillStatus::{Killed, Spared, Unknown};
     use super::*;
 
     #[test]
     fn a_kill_is_foreign_only_if_no_recent_measurement_was_short_or_missed() {
         let start = Instant::now();
         let at = |tenths: u32| start + std::time::Duration::from_millis(100) * tenths;
-        let mut ample = AmpleSpell::default();
+        let mut ample = PeriodWithoutShortage::default();
         let mut is_foreign_after = |tenths: std::ops::RangeInclusive<u32>, is_ample| {
             tenths.clone().for_each(|tenth| ample.observe(at(tenth), is_ample));
             ample.covers(start, at(*tenths.end()))

@@ -1,15 +1,15 @@
-//! Counts the runnable threads of the commands: for the [rule](tripod_machine::rules::bank) under `-j auto`, and to tell
+//! Counts the runnable threads of the commands: for the [rule](tripod_machine::rules::bankers_algorithm) under `-j auto`, and to tell
 //! the user of any other run how the processors were used.
 
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use tripod_machine::rules::accounts::Stage;
-use tripod_machine::rules::bank::{Processors, Wait};
+use tripod_machine::rules::accounts::AccountStage;
+use tripod_machine::rules::bankers_algorithm::{Processors, StartObstacle};
 use tripod_os::process::busy;
 use tripod_text::units::whole_ms;
 
-use super::command::{MonitoredCommand, Phase};
+use super::command::{CommandPhase, MonitoredCommand};
 use super::commands::Commands;
 
 /// The time between two counts: under `-j auto` while a command is young and others wait, under `-j auto` otherwise, and
@@ -57,7 +57,7 @@ impl Commands {
             _ if !self.surroundings.limits.processors.is_auto => {
                 FIXED_COUNT_EVERY.max(took * FIXED_PARTS)
             }
-            Some(Wait::Processors) if is_young => YOUNG_COUNT_EVERY.max(took * AUTO_PARTS),
+            Some(StartObstacle::Processors) if is_young => YOUNG_COUNT_EVERY.max(took * AUTO_PARTS),
             _ => AUTO_COUNT_EVERY.max(took * AUTO_PARTS),
         };
         Some(counted + interval)
@@ -91,14 +91,14 @@ impl Commands {
 
     fn add_to_total(&mut self, elapsed: Duration) {
         let processors @ Processors { count, is_auto } = self.surroundings.limits.processors;
-        let running = self.accounts.holders().filter(|it| it.stage == Stage::Running);
+        let running = self.accounts.holders().filter(|it| it.stage == AccountStage::Running);
         let loads = Vec::from_iter(running.filter(|it| !it.request.is_service).map(|it| it.load()));
         let (jobs, load) = (loads.len(), loads.iter().sum::<f32>());
         if is_auto && jobs > 0 {
             self.load.jobs = Some(processors.jobs_for(load / jobs as f32));
         }
         let is_idle = load <= IDLE_LOAD_MAX * count as f32;
-        let could_double = self.queue.first_wait == Some(Wait::Jobs)
+        let could_double = self.queue.first_wait == Some(StartObstacle::Jobs)
             && 2 * jobs <= processors.jobs_for(0.0)
             && self.reserved_bytes() <= self.unreserved_bytes();
         let is_crowded = jobs > 1 && load >= CROWDED_LOAD_MIN * jobs.max(count as usize) as f32;
@@ -114,9 +114,9 @@ impl Commands {
 fn runnable_threads(command: &MonitoredCommand) -> Option<usize> {
     let mut known = command.tree.pids().to_vec();
     match command.phase() {
-        Phase::Running(first) => known.push(first),
-        Phase::Finishing(_) => {}
-        Phase::Starting | Phase::Ended => return None,
+        CommandPhase::Running(first) => known.push(first),
+        CommandPhase::Finishing(_) => {}
+        CommandPhase::Starting | CommandPhase::Ended => return None,
     }
     // Where the system shows no threads, a busy command counts as one.
     let by_processes = || usize::from(command.tree.has_busy_process());

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tripod_os::process::table;
 use tripod_os::signal::Signal;
 
-use super::command::{MonitoredCommand, Phase, unknown_children};
+use super::command::{CommandPhase, MonitoredCommand, unknown_children};
 use super::commands::SAMPLE_INTERVAL_MAX;
 use super::servers::Server;
 use super::{MARKER, is_own};
@@ -149,8 +149,9 @@ impl Orphans {
     /// Gives the command with this ID, which is ending, the daemons that no other running command can own. A daemon that
     /// rewrites its title, as ssh and Redis do, has lost its marker.
     pub(super) fn claim_daemons(&mut self, id: u64, commands: &mut [MonitoredCommand]) {
-        let runs =
-            |it: &&MonitoredCommand| matches!(it.phase(), Phase::Starting | Phase::Running(_));
+        let runs = |it: &&MonitoredCommand| {
+            matches!(it.phase(), CommandPhase::Starting | CommandPhase::Running(_))
+        };
         let oldest = commands.iter().filter(runs).map(|it| it.id).find(|other| *other != id);
         let Some(command) = commands.iter_mut().find(|command| command.id == id) else { return };
         for (pid, origin) in &mut self.known {
@@ -198,7 +199,8 @@ impl Orphans {
 /// The marker of the command in whose process group `pid` is.
 fn marker_of_group(pid: i32, commands: &[MonitoredCommand]) -> Option<String> {
     let group = tripod_os::process::groups::group_of(pid)?;
-    let leads = |phase| phase == Phase::Running(group) || phase == Phase::Finishing(group);
+    let leads =
+        |phase| phase == CommandPhase::Running(group) || phase == CommandPhase::Finishing(group);
     commands.iter().find(|command| leads(command.phase())).map(|command| command.marker.clone())
 }
 
@@ -215,9 +217,11 @@ fn belongs_to(owner: &OrphanOrigin, commands: &[MonitoredCommand]) -> Belongs {
         OrphanOrigin::UpTo(id) => command.id <= *id,
     };
     let possible = || commands.iter().filter(comes_from).map(|command| command.phase());
-    if possible().any(|phase| phase == Phase::Starting) {
+    if possible().any(|phase| phase == CommandPhase::Starting) {
         Belongs::Starting
-    } else if possible().any(|phase| matches!(phase, Phase::Running(_) | Phase::Finishing(_))) {
+    } else if possible()
+        .any(|phase| matches!(phase, CommandPhase::Running(_) | CommandPhase::Finishing(_)))
+    {
         Belongs::Running
     } else {
         Belongs::Nobody
@@ -233,9 +237,9 @@ mod tests {
     #[test]
     fn a_process_is_a_leftover_once_no_command_can_own_it() {
         let marked = |id: u64| OrphanOrigin::Marked(format!("marker-{id}"));
-        let starting = Phase::Starting;
-        let running = Phase::Running(4711);
-        let ended = Phase::Ended;
+        let starting = CommandPhase::Starting;
+        let running = CommandPhase::Running(4711);
+        let ended = CommandPhase::Ended;
         for (owner, phases, expected) in [
             (marked(1), &[][..], Belongs::Nobody),
             (marked(1), &[running], Belongs::Running),

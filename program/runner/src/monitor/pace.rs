@@ -2,13 +2,13 @@
 
 use std::time::Instant;
 
-use tripod_machine::gauge::{Gauge, Reading};
+use tripod_machine::gauge::{Gauge, GaugeReading};
 
 use super::commands::SAMPLE_INTERVAL_MAX;
 
 /// Which commands a sample measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Pace {
+pub(super) enum SampleScope {
     /// Those whose [files are noted](super::files), which is each command about once a second, and those whose size lags
     /// behind the last time that all were measured.
     Calm {
@@ -26,7 +26,7 @@ pub(super) struct Pacer {
     all_measured: Option<Instant>,
 }
 
-impl Pace {
+impl SampleScope {
     pub(super) fn is_calm(self) -> bool {
         matches!(self, Self::Calm { .. })
     }
@@ -37,18 +37,18 @@ impl Pacer {
     /// something needs close attention, such as a pause.
     pub(super) fn next(
         &mut self,
-        reading: Option<Reading>,
+        reading: Option<GaugeReading>,
         tolerance_bytes: Option<u64>,
         now: Instant,
-    ) -> Pace {
+    ) -> SampleScope {
         let is_calm = self.gauge.is_level(reading, tolerance_bytes);
         let was_calm = std::mem::replace(&mut self.was_calm, is_calm);
         match self.all_measured {
-            Some(all_measured) if is_calm => Pace::Calm { all_measured },
-            Some(last) if !was_calm && now < last + SAMPLE_INTERVAL_MAX => Pace::Due,
+            Some(all_measured) if is_calm => SampleScope::Calm { all_measured },
+            Some(last) if !was_calm && now < last + SAMPLE_INTERVAL_MAX => SampleScope::Due,
             _ => {
                 self.all_measured = Some(now);
-                Pace::All
+                SampleScope::All
             }
         }
     }
@@ -60,11 +60,11 @@ mod tests {
 
     use super::*;
 
-    fn name(pace: Pace) -> &'static str {
+    fn name(pace: SampleScope) -> &'static str {
         match pace {
-            Pace::Calm { .. } => "calm",
-            Pace::Due => "due",
-            Pace::All => "all",
+            SampleScope::Calm { .. } => "calm",
+            SampleScope::Due => "due",
+            SampleScope::All => "all",
         }
     }
 
@@ -75,10 +75,10 @@ mod tests {
         samples.map(|(true_bytes, others_bytes)| {
             now += Duration::from_millis(10);
             let machine_bytes = true_bytes + others_bytes;
-            let pace = pacer.next(Some(Reading { machine_bytes, own_bytes }), Some(50), now);
-            if pace == Pace::All {
+            let pace = pacer.next(Some(GaugeReading { machine_bytes, own_bytes }), Some(50), now);
+            if pace == SampleScope::All {
                 own_bytes = true_bytes;
-                pacer.gauge.set_baseline(Reading { machine_bytes, own_bytes });
+                pacer.gauge.set_baseline(GaugeReading { machine_bytes, own_bytes });
             }
             name(pace)
         })
@@ -112,8 +112,8 @@ mod tests {
     #[test]
     fn without_a_tolerance_there_is_no_calm() {
         let (mut pacer, now) = (Pacer::default(), Instant::now());
-        pacer.gauge.set_baseline(Reading { machine_bytes: 999, own_bytes: 0 });
-        let reading = Some(Reading { machine_bytes: 1000, own_bytes: 0 });
+        pacer.gauge.set_baseline(GaugeReading { machine_bytes: 999, own_bytes: 0 });
+        let reading = Some(GaugeReading { machine_bytes: 1000, own_bytes: 0 });
         let paces =
             [None, Some(50), None, None].map(|tolerance| name(pacer.next(reading, tolerance, now)));
         assert_eq!(paces, ["all", "calm", "all", "due"]);

@@ -6,19 +6,19 @@
 use std::collections::BTreeMap;
 
 use super::files::FileNotes;
-use crate::partial_files::Evidence;
+use crate::partial_files::WriteEvidence;
 
 /// How many kinds of commands are remembered.
 const REMEMBERED_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
-pub(super) struct Peers {
+pub(super) struct WritesByKind {
     /// For each kind, the smallest size at which a command has written files and then grown. A result that is written at the
     /// end does not count, since a command that is killed for its growth has not come that far.
     early_writes: BTreeMap<u64, u64>,
 }
 
-impl Peers {
+impl WritesByKind {
     /// Learns from the `notes` on a command of this `kind`.
     pub(super) fn learn(&mut self, kind: u64, notes: &FileNotes) {
         let Some(bytes) = notes.early_write_at_bytes() else { return };
@@ -30,7 +30,7 @@ impl Peers {
     }
 
     /// Adds what was learned to the `evidence` on a command of this `kind`.
-    pub(super) fn complete(&self, kind: u64, evidence: &mut Evidence) {
+    pub(super) fn complete(&self, kind: u64, evidence: &mut WriteEvidence) {
         evidence.early_write_at_bytes = self.early_writes.get(&kind).copied();
     }
 }

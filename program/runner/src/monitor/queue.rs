@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use tripod_machine::rules::bank::{Bound, Wait};
+use tripod_machine::rules::bankers_algorithm::{Bound, StartObstacle};
 use tripod_scheduler::TaskId;
 
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct StartQueue {
     waiters: BTreeMap<u64, Waiter>,
     /// The first command that waits for memory, and the limit that holds it back.
     pub(super) blocked: Option<(u64, Bound)>,
     /// Why the first waiting command does not start.
-    pub(super) first_wait: Option<Wait>,
+    pub(super) first_wait: Option<StartObstacle>,
     /// When the rule was last asked.
     decided: Option<Instant>,
     /// For how long commands have waited because the machine was short of memory.
@@ -30,7 +30,7 @@ pub(super) struct Waiter {
     pub(super) lacks_processors_since: Option<Instant>,
 }
 
-impl Queue {
+impl StartQueue {
     pub(super) fn add(&mut self, number: u64, task: TaskId) {
         self.waiters.insert(
             number,
@@ -44,7 +44,7 @@ impl Queue {
 
     /// Applies the rule's decisions in `starts`: adds the commands that may start to `admitted`, and records which command
     /// waits for memory, and for how long.
-    pub(super) fn update(&mut self, starts: &[(u64, Result<(), Wait>)], now: Instant) {
+    pub(super) fn update(&mut self, starts: &[(u64, Result<(), StartObstacle>)], now: Instant) {
         let earlier = self.decided.replace(now).unwrap_or(now);
         if let Some((_, Bound::Machine)) = self.blocked.take() {
             self.machine_delay += now.saturating_duration_since(earlier);
@@ -53,12 +53,14 @@ impl Queue {
         for &(number, start) in starts {
             match start {
                 Ok(()) => self.admitted.extend(self.waiters.get(&number)),
-                Err(Wait::Jobs) => {}
-                Err(Wait::Processors) => {
+                Err(StartObstacle::Jobs) => {}
+                Err(StartObstacle::Processors) => {
                     let note = |it: &mut Waiter| _ = it.lacks_processors_since.get_or_insert(now);
                     self.waiters.entry(number).and_modify(note);
                 }
-                Err(Wait::Memory(bound)) => _ = self.blocked.get_or_insert((number, bound)),
+                Err(StartObstacle::Memory(bound)) => {
+                    _ = self.blocked.get_or_insert((number, bound))
+                }
             }
         }
         if let Some((number, Bound::Budget)) = self.blocked

@@ -2,17 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-use tripod_machine::estimates::Activity;
-use tripod_machine::rules::accounts::{Account, Stage};
+use tripod_machine::estimates::EndOutlook;
+use tripod_machine::rules::accounts::{Account, AccountStage};
 use tripod_os::process::daemons::{Sockets, Visits};
 use tripod_os::process::table::{self, Processes};
 use tripod_os::process::{groups, spares_leftovers, supervisor};
 
-use super::command::{MonitoredCommand, Phase};
+use super::command::{CommandPhase, MonitoredCommand};
 use super::commands::Commands;
 use super::servers::Server;
-use super::servers::rule::{self, Others, Usage};
-use super::termination::Dismissal;
+use super::servers::rule::{self, OtherCommands, ServerUsage};
+use super::termination::OrphanTermination;
 
 /// How often to look at a server that is being ended, and at most and at least how often at any other. The looks become
 /// rarer as the use of a server stays in doubt.
@@ -39,8 +39,9 @@ impl Commands {
     pub(super) fn take_used_servers(&mut self, id: u64, now: Instant) -> bool {
         let Some(command) = self.all.iter().find(|command| command.id == id) else { return false };
         // A signal for the command goes to its whole process group.
-        let is_apart =
-            |root: &i32| groups::group_of(*root).map(Phase::Running) != Some(command.phase());
+        let is_apart = |root: &i32| {
+            groups::group_of(*root).map(CommandPhase::Running) != Some(command.phase())
+        };
         let roots = Vec::from_iter(self.orphans.of(&command.marker).filter(is_apart));
         let (sockets, count) = (Sockets::default(), self.servers.all.len());
         for root in roots {
@@ -48,7 +49,10 @@ impl Commands {
             if let Some(server) =
                 server.filter(|it| self.is_connected(it, self.twins(it, &sockets) == 0, &sockets))
             {
-                self.add_server(root, Server { usage: Usage::Seen, was_offered: true, ..server });
+                self.add_server(
+                    root,
+                    Server { usage: ServerUsage::Seen, was_offered: true, ..server },
+                );
             }
         }
         self.servers.all.len() > count
@@ -111,7 +115,7 @@ impl Commands {
             program,
             visits: Visits::default(),
             awaited: None,
-            usage: if is_private { Usage::Private } else { Usage::Unknown },
+            usage: if is_private { ServerUsage::Private } else { ServerUsage::Unknown },
             taken: now,
             due: now,
             processes,
@@ -134,15 +138,15 @@ impl Commands {
         if server.dismissal.is_none() && !self.is_needed(&mut server, sockets) {
             let is_root = |pid: &i32| self.orphans.has(*pid);
             let roots = Vec::from_iter(server.processes.pids.iter().copied().filter(is_root));
-            server.dismissal = Some(Dismissal::begin(&roots));
-            if matches!(server.usage, Usage::Private | Usage::Unknown) {
+            server.dismissal = Some(OrphanTermination::begin(&roots));
+            if matches!(server.usage, ServerUsage::Private | ServerUsage::Unknown) {
                 self.servers.stopped_unused = Some(server.program.clone());
             }
         }
         server.due = now
             + match server.dismissal {
                 Some(_) => LEAVING_LOOK_EVERY,
-                None if server.usage == Usage::Unknown => {
+                None if server.usage == ServerUsage::Unknown => {
                     (now.saturating_duration_since(server.taken) / 20)
                         .clamp(LOOK_EVERY_MIN, LOOK_EVERY)
                 }
@@ -153,56 +157,56 @@ impl Commands {
 
     /// Ends the doubt about a `server` once somebody has connected to it, or new commands have waited long enough.
     fn follow_doubt(&mut self, server: &mut Server, now: Instant) {
-        if server.usage != Usage::Unknown || server.dismissal.is_some() {
+        if server.usage != ServerUsage::Unknown || server.dismissal.is_some() {
             return;
         }
         let is_held = |(_, it): (u64, &Account)| {
-            it.stage == Stage::Admitted && it.request.features.kind == server.kind
+            it.stage == AccountStage::Admitted && it.request.features.kind == server.kind
         };
         server.awaited = server.awaited.or(self.accounts.all().any(is_held).then_some(now));
         if server.visits.has_any() {
-            server.usage = Usage::Seen;
+            server.usage = ServerUsage::Seen;
         } else if server.awaited.is_some_and(|since| now >= since + rule::DOUBT_LASTS) {
-            server.usage = Usage::Private;
+            server.usage = ServerUsage::Private;
             self.servers.unshared.insert((server.kind, server.program.clone()));
         }
     }
 
     fn is_needed(&self, server: &mut Server, sockets: &Sockets) -> bool {
-        let is_seen = server.usage == Usage::Seen;
+        let is_seen = server.usage == ServerUsage::Seen;
         if spares_leftovers()
             || (is_seen && rule::is_needed(server.usage, self.others_of(server, 0)))
         {
             return true;
         }
-        let is_private = server.usage == Usage::Private;
+        let is_private = server.usage == ServerUsage::Private;
         let twins = if is_private { 0 } else { self.twins(server, sockets) };
         let is_connected = self.is_connected(server, twins == 0, sockets);
-        let others = Others { is_connected, ..self.others_of(server, twins) };
-        server.usage = if is_connected { Usage::Seen } else { server.usage };
+        let others = OtherCommands { is_connected, ..self.others_of(server, twins) };
+        server.usage = if is_connected { ServerUsage::Seen } else { server.usage };
         let is_needed = rule::is_needed(server.usage, others);
         server.was_offered |= is_needed || (twins == 0 && !is_private);
         is_needed
     }
 
     /// The other commands, of which `twins` have a server like this one.
-    fn others_of(&self, server: &Server, twins: usize) -> Others {
-        let has_owner_ended = server.usage != Usage::Seen;
+    fn others_of(&self, server: &Server, twins: usize) -> OtherCommands {
+        let has_owner_ended = server.usage != ServerUsage::Seen;
         let (mut any_runs, mut any_waits, mut any_works, mut peers) = (false, false, false, 0);
         for (number, account) in self.accounts.all().filter(|(_, it)| !it.request.is_service) {
             match account.stage {
-                Stage::Waiting | Stage::Admitted => any_waits = true,
-                Stage::Running if !(has_owner_ended && number == server.owner_number) => {
-                    let works = account.activity() != Activity::Lasting;
+                AccountStage::Waiting | AccountStage::Admitted => any_waits = true,
+                AccountStage::Running if !(has_owner_ended && number == server.owner_number) => {
+                    let works = account.activity() != EndOutlook::Lasting;
                     any_runs = true;
                     any_works |= works;
                     peers += usize::from(works && account.request.features.kind == server.kind);
                 }
-                Stage::Running | Stage::Resting | Stage::Ending => {}
+                AccountStage::Running | AccountStage::Resting | AccountStage::Ending => {}
             }
         }
         let is_next_due = any_waits && !any_runs;
-        Others { is_connected: false, any_works, peer_lacks_one: peers > twins, is_next_due }
+        OtherCommands { is_connected: false, any_works, peer_lacks_one: peers > twins, is_next_due }
     }
 
     /// Whether another command than the owner is connected to `server`, or may be waiting for a connection. A connection
@@ -231,7 +235,8 @@ impl Commands {
     /// The present processes of each command but the owner of `server`.
     fn processes_of_others(&self, server: &Server) -> Vec<Vec<i32>> {
         let of = |command: &MonitoredCommand| {
-            let first = if let Phase::Running(pid) = command.phase() { Some(pid) } else { None };
+            let first =
+                if let CommandPhase::Running(pid) = command.phase() { Some(pid) } else { None };
             family(first.into_iter().chain(self.orphans.of(&command.marker))).pids
         };
         self.all.iter().filter(|command| command.id != server.owner_id).map(of).collect()

@@ -9,8 +9,8 @@ use std::time::Instant;
 use tripod_os::process::daemons::Visits;
 use tripod_os::process::table::Processes;
 
-use super::termination::Dismissal;
-use rule::Usage;
+use super::termination::OrphanTermination;
+use rule::ServerUsage;
 
 pub(super) mod rule;
 
@@ -40,11 +40,11 @@ pub(super) struct Server {
     pub(super) visits: Visits,
     /// Since when a new command has waited to learn whether the server is shared.
     pub(super) awaited: Option<Instant>,
-    pub(super) usage: Usage,
+    pub(super) usage: ServerUsage,
     pub(super) taken: Instant,
     pub(super) due: Instant,
     pub(super) processes: Processes,
-    pub(super) dismissal: Option<Dismissal>,
+    pub(super) dismissal: Option<OrphanTermination>,
     /// Whether other commands have had the chance to rely on the server.
     pub(super) was_offered: bool,
 }
@@ -54,13 +54,13 @@ impl Servers {
     pub(super) fn awaited(&self, kind: u64) -> Option<&str> {
         let is_awaited = |server: &&Server| match server.dismissal {
             Some(_) => server.was_offered,
-            None => server.usage == Usage::Unknown && server.kind == kind,
+            None => server.usage == ServerUsage::Unknown && server.kind == kind,
         };
         self.all.iter().find(is_awaited).map(|server| &*server.program)
     }
 
     /// Whether a server of the command with this ID is being ended, and whether one is kept.
-    pub(super) fn fates_of(&self, owner_id: u64) -> (bool, bool) {
+    pub(super) fn states_of(&self, owner_id: u64) -> (bool, bool) {
         let own = || self.all.iter().filter(|server| server.owner_id == owner_id);
         (own().any(|it| it.dismissal.is_some()), own().any(|it| it.dismissal.is_none()))
     }
@@ -76,7 +76,8 @@ impl Servers {
 
     /// Makes the review of the servers due whose use is unknown, because a command has ended.
     pub(super) fn hurry_doubtful(&mut self, now: Instant) {
-        let doubtful = |it: &&mut Server| it.usage == Usage::Unknown && it.dismissal.is_none();
+        let doubtful =
+            |it: &&mut Server| it.usage == ServerUsage::Unknown && it.dismissal.is_none();
         self.all.iter_mut().filter(doubtful).for_each(|server| server.due = now);
     }
 }

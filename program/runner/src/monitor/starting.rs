@@ -8,14 +8,14 @@
 use tripod_os::process::table;
 
 use super::MARKER;
-use super::command::{MonitoredCommand, Phase, unknown_children};
+use super::command::{CommandPhase, MonitoredCommand, unknown_children};
 
 /// Finds the processes of commands that are being started.
 ///
 /// A background process of the command has the same marker and may be mistaken for it, so the ID
 /// that the starting thread reports takes precedence.
 pub(super) fn find(commands: &mut [MonitoredCommand]) {
-    let is_starting = |command: &MonitoredCommand| command.phase() == Phase::Starting;
+    let is_starting = |command: &MonitoredCommand| command.phase() == CommandPhase::Starting;
     if !commands.iter().any(is_starting) {
         return;
     }
@@ -40,7 +40,12 @@ mod tests {
 
     #[test]
     fn a_command_that_is_being_started_is_known_by_its_marker() {
-        let phases = [Phase::Running(1), Phase::Starting, Phase::Starting, Phase::Ended];
+        let phases = [
+            CommandPhase::Running(1),
+            CommandPhase::Starting,
+            CommandPhase::Starting,
+            CommandPhase::Ended,
+        ];
         let mut commands: Vec<_> =
             (1..).zip(phases).map(|(id, phase)| command(id, phase)).collect();
         let mut child = Command::new("/bin/sh")
@@ -54,10 +59,10 @@ mod tests {
         // finds it.
         wait_until(|| {
             find(&mut commands);
-            commands[2].phase() != Phase::Starting
+            commands[2].phase() != CommandPhase::Starting
         });
         let found: Vec<_> = commands.iter().map(MonitoredCommand::phase).collect();
-        assert_eq!(found, [phases[0], phases[1], Phase::Running(pid), phases[3]]);
+        assert_eq!(found, [phases[0], phases[1], CommandPhase::Running(pid), phases[3]]);
         drop(child.stdin.take());
         child.wait().unwrap();
     }

@@ -1,34 +1,34 @@
 //! The memory that a run may use at present. It depends on the run's budget, on the memory that other callers hold, and
 //! on the memory that other programs leave.
 
-use tripod_machine::rules::accounts::Rival;
-use tripod_machine::rules::bank::{Bound, Pool, Scope};
+use tripod_machine::rules::accounts::ForeignCommand;
+use tripod_machine::rules::bankers_algorithm::{Bound, Pool, Scope};
 use tripod_machine::tuning;
-use tripod_os::capacity::{self, Memory};
+use tripod_os::capacity::{self, MemoryGauge};
 
-use crate::{Cap, Limits, RESERVATION_BYTES_MIN};
+use crate::{Cap, RESERVATION_BYTES_MIN, RunnerLimits};
 
 /// The commands of other callers and the state of the machine, as of the last turn in the ledger.
 #[derive(Debug, Default)]
-pub(crate) struct Others {
-    pub(crate) rivals: Vec<Rival>,
+pub(crate) struct OtherCallers {
+    pub(crate) rivals: Vec<ForeignCommand>,
     /// The budgets that the run shares with other callers.
     pub(crate) pools: Vec<Pool>,
     pub(crate) is_stalled: bool,
 }
 
 #[derive(Debug)]
-pub(super) struct Surroundings {
-    pub(super) limits: Limits,
-    pub(super) others: Others,
+pub(super) struct MachineView {
+    pub(super) limits: RunnerLimits,
+    pub(super) others: OtherCallers,
     /// `None` until it is settled in which control group the commands run.
-    pub(super) memory: Option<Memory>,
+    pub(super) memory: Option<MemoryGauge>,
     /// The memory that has to stay available to other programs.
-    pub(super) floor_bytes: u64,
+    pub(super) machine_reserve_bytes: u64,
     /// The memory that other programs leave to the commands of all callers, whether the commands use it or not; `None` if
     /// unknown.
     pub(super) capacity_bytes: Option<u64>,
-    /// Whether less memory than `floor_bytes` is available.
+    /// Whether less memory than `machine_reserve_bytes` is available.
     pub(super) is_short: bool,
     /// The free swap space, which the kernel can use to make room instead of killing a process.
     swap_bytes: u64,
@@ -45,14 +45,14 @@ pub(super) struct Surroundings {
     stride_bytes: u64,
 }
 
-impl Surroundings {
-    pub(super) fn new(limits: Limits) -> Self {
-        let others = Others::default();
+impl MachineView {
+    pub(super) fn new(limits: RunnerLimits) -> Self {
+        let others = OtherCallers::default();
         Self {
             limits,
             others,
             memory: None,
-            floor_bytes: 0,
+            machine_reserve_bytes: 0,
             capacity_bytes: None,
             is_short: false,
             swap_bytes: 0,
@@ -83,7 +83,7 @@ impl Surroundings {
         let grown_bytes =
             own_bytes.saturating_sub(std::mem::replace(&mut self.own_bytes, own_bytes));
         self.stride_bytes = grown_bytes.max(self.stride_bytes / 2);
-        self.is_short = available_bytes < self.floor_bytes;
+        self.is_short = available_bytes < self.machine_reserve_bytes;
         self.swap_bytes = if self.is_short { memory.free_swap_bytes() } else { 0 };
         self.is_critical = self.dies_whole
             && available_bytes + self.swap_bytes
@@ -118,7 +118,7 @@ impl Surroundings {
         let limit = |bytes: u64, margin_bytes| {
             (bytes + self.swap_bytes)
                 .saturating_sub(margin_bytes)
-                .max(self.floor_bytes + self.tmpfs_bytes)
+                .max(self.machine_reserve_bytes + self.tmpfs_bytes)
         };
         let container = self.capacity_bytes.filter(|_| self.dies_whole).map(|bytes| Pool {
             bound: Bound::Container,
@@ -129,8 +129,8 @@ impl Surroundings {
         let machine = self.capacity_bytes.map(|bytes| Pool {
             bound: Bound::Machine,
             scope: Scope::Group,
-            budget_bytes: bytes.saturating_sub(self.floor_bytes),
-            limit_bytes: limit(bytes, tuning::exhausted_bytes(self.floor_bytes)),
+            budget_bytes: bytes.saturating_sub(self.machine_reserve_bytes),
+            limit_bytes: limit(bytes, tuning::exhausted_bytes(self.machine_reserve_bytes)),
         });
         let shared = self.others.pools.iter().copied().map(without_files);
         [without_files(own)].into_iter().chain(container).chain(shared).chain(machine).collect()

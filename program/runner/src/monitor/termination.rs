@@ -75,14 +75,14 @@ impl Termination {
 
 /// The termination of orphans that a command has left behind.
 #[derive(Debug)]
-pub(crate) struct Dismissal {
+pub(crate) struct OrphanTermination {
     tree: Tree,
     termination: Termination,
     /// All processes that were seen in the tree.
     pids: BTreeSet<i32>,
 }
 
-impl Dismissal {
+impl OrphanTermination {
     /// Sends SIGTERM to the trees below `roots`.
     pub(crate) fn begin(roots: &[i32]) -> Self {
         let now = Instant::now();

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tripod_machine::estimates::Estimate;
-use tripod_machine::rules::accounts::{Request, Stage};
+use tripod_machine::rules::accounts::{AccountStage, StartRequest};
 
 use super::MemoryMonitor;
-use crate::Limits;
+use crate::RunnerLimits;
 use crate::threads::ThreadCount;
 
 /// A command's account with the monitor. When the ticket is dropped, the command's place among the jobs and its memory
@@ -20,8 +20,8 @@ pub(crate) struct Ticket {
 
 /// With what the rule has admitted a command, and how long the command has waited for that.
 #[derive(Debug)]
-pub(crate) struct Admission {
-    pub(crate) request: Request,
+pub(crate) struct AdmissionFacts {
+    pub(crate) request: StartRequest,
     pub(crate) estimate: Estimate,
     pub(crate) threads: ThreadCount,
     pub(crate) waited_for_memory: Duration,
@@ -34,13 +34,13 @@ impl Ticket {
     }
 
     /// Takes the command out of the queue.
-    pub(crate) fn take_admission(&self) -> Admission {
+    pub(crate) fn take_admission(&self) -> AdmissionFacts {
         let commands = &mut self.monitor.lock().commands;
         let waiter = commands.queue.remove(self.number);
         let waited = |since: Option<Instant>| since.map(|it| it.elapsed()).unwrap_or_default();
         let account = &commands.accounts[self.number];
-        let Limits { jobs, processors, .. } = commands.surroundings.limits;
-        Admission {
+        let RunnerLimits { jobs, processors, .. } = commands.surroundings.limits;
+        AdmissionFacts {
             request: account.request,
             estimate: account.estimate,
             threads: match account.share {
@@ -61,7 +61,7 @@ impl Ticket {
             .awaited(commands.accounts[self.number].request.features.kind)
             .is_none();
         if may_begin {
-            commands.accounts[self.number].stage = Stage::Running;
+            commands.accounts[self.number].stage = AccountStage::Running;
         }
         may_begin
     }

@@ -3,16 +3,16 @@
 
 use std::time::{Duration, Instant};
 
-use tripod_machine::estimates::{Activity, Estimate, Prior};
-use tripod_machine::rules::accounts::{Request, Stage};
-use tripod_machine::rules::bank::Command;
-use tripod_machine::rules::{Entry, State};
+use tripod_machine::estimates::{EndOutlook, Estimate, Prior};
+use tripod_machine::rules::accounts::{AccountStage, StartRequest};
+use tripod_machine::rules::bankers_algorithm::CommandFacts;
+use tripod_machine::rules::{Entry, EntryState};
 use tripod_os::process::{daemons, table};
 use tripod_scheduler::Priority;
 
-use super::command::{MonitoredCommand, Phase};
+use super::command::{CommandPhase, MonitoredCommand};
 use super::commands::Commands;
-use super::{MemoryMonitor, Usage};
+use super::{MemoryMonitor, WarmUsage};
 use crate::RESERVATION_BYTES_MIN;
 
 /// Reading all connections of the machine is slow.
@@ -22,7 +22,7 @@ const EXAMINED_WITHIN: Duration = Duration::from_millis(1);
 
 impl MemoryMonitor {
     /// The commands that hold memory, as the rule sees them: by seniority, and with their numbers.
-    pub fn holders(&self) -> Vec<(u64, Command)> {
+    pub fn holders(&self) -> Vec<(u64, CommandFacts)> {
         self.lock().commands.accounts.running()
     }
 
@@ -33,16 +33,16 @@ impl MemoryMonitor {
         let mut shared = self.lock();
         let commands = &mut shared.commands;
         let Some(command) = commands.numbered(entry.number) else { return false };
-        let is_well =
-            matches!(command.phase(), Phase::Running(_)) && command.entry.state == State::Running;
+        let is_well = matches!(command.phase(), CommandPhase::Running(_))
+            && command.entry.state == EntryState::Running;
         command.tree.expect_growth(now);
-        let task = Command { priority: entry.priority, estimate, ..Command::default() };
+        let task = CommandFacts { priority: entry.priority, estimate, ..CommandFacts::default() };
         if !is_well
             || !commands.within_limits(|accounts, it| accounts.may_begin(entry.number, task, it))
         {
             return false;
         }
-        commands.renew(entry, Stage::Running, estimate, now);
+        commands.renew(entry, AccountStage::Running, estimate, now);
         commands.accounts[entry.number].request.runs_once = runs_once;
         if let Some(wait) = commands.next_sample(now) {
             self.schedule_sample_by(&mut shared, now + wait);
@@ -52,7 +52,7 @@ impl MemoryMonitor {
 
     /// Ends the task of a warm command. The command then reserves only the memory that it uses, and is the first to be
     /// killed if another command needs room.
-    pub(crate) fn rest(&self, entry: Entry, was_instant: bool) -> Usage {
+    pub(crate) fn rest(&self, entry: Entry, was_instant: bool) -> WarmUsage {
         // The kernel may have killed a child of the task, and only the monitor's thread can find that out.
         while !was_instant && self.has_unexamined_kills() {
             std::thread::sleep(EXAMINED_WITHIN);
@@ -60,22 +60,22 @@ impl MemoryMonitor {
         let now = Instant::now();
         let commands = &mut self.lock().commands;
         let Some(tree) = commands.numbered(entry.number).map(|it| &mut it.tree) else {
-            return Usage::default();
+            return WarmUsage::default();
         };
         let peak_bytes = if was_instant { tree.used_bytes() } else { tree.take_peak_bytes(now) };
         let used_bytes = tree.used_bytes();
         let is_killed =
-            commands.numbered(entry.number).is_some_and(|it| it.entry.state == State::Evicted);
+            commands.numbered(entry.number).is_some_and(|it| it.entry.state == EntryState::Evicted);
         if !is_killed {
             let entry = Entry { priority: Priority::Low, may_rerun: true, ..entry };
             commands.renew(
                 entry,
-                Stage::Resting,
+                AccountStage::Resting,
                 Estimate::exactly(used_bytes + RESERVATION_BYTES_MIN),
                 now,
             );
         }
-        Usage { used_bytes, peak_bytes, is_killed }
+        WarmUsage { used_bytes, peak_bytes, is_killed }
     }
 }
 
@@ -87,8 +87,8 @@ impl Commands {
             it.is_warm
                 && it.paused_for().is_none()
                 && !it.tree.has_busy_process()
-                && self.accounts[it.entry.number].stage == Stage::Running
-                && self.accounts[it.entry.number].activity() != Activity::Working
+                && self.accounts[it.entry.number].stage == AccountStage::Running
+                && self.accounts[it.entry.number].activity() != EndOutlook::Working
         };
         let matters = self.has_paused() || self.all.iter().any(|it| it.waits_at_server);
         if !matters || self.servers_compared.is_some_and(|last| now < last + COMPARE_SERVERS_EVERY)
@@ -118,17 +118,17 @@ impl Commands {
         self.servers_compared = Some(now);
     }
 
-    fn renew(&mut self, entry: Entry, stage: Stage, estimate: Estimate, now: Instant) {
+    fn renew(&mut self, entry: Entry, stage: AccountStage, estimate: Estimate, now: Instant) {
         let Entry { number, priority, may_pause, is_guess, .. } = entry;
         let Some(command) = self.all.iter_mut().find(|it| it.entry.number == number) else {
             return;
         };
         command.renew(entry, now);
         let account = &mut self.accounts[number];
-        if account.stage != Stage::Ending {
+        if account.stage != AccountStage::Ending {
             let is_exact = estimate.claim_bytes == estimate.expected_bytes;
             account.estimate = estimate;
-            account.request = Request {
+            account.request = StartRequest {
                 prior: if is_guess {
                     Prior::Unknown
                 } else if is_exact {

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tripod_os::process::open_files::{Access, OpenFile};
 use tripod_os::process::table;
-use tripod_os::process::writes::{self, Counts};
+use tripod_os::process::writes::{self, WriteCounts};
 
 /// Fewer bytes than this are no evidence if they may have been output, as a shell's word is. Nor are they without a dirtied
 /// page in a process with threads: the JVM sends a few bytes to files of the kernel.
@@ -95,7 +95,7 @@ impl WriteMeter {
     /// so that a write in between is explained.
     pub(super) fn measure(
         &mut self,
-        counts: &[(i32, Counts)],
+        counts: &[(i32, WriteCounts)],
         open: &[(i32, &OpenFile)],
     ) -> Writes {
         let all_sent_bytes: u64 = counts.iter().map(|(_, counts)| counts.sent_bytes).sum();
@@ -116,7 +116,12 @@ impl WriteMeter {
         writes
     }
 
-    fn beyond_open(&self, pid: i32, counts: Counts, open: &[(i32, &OpenFile)]) -> ProcessWrites {
+    fn beyond_open(
+        &self,
+        pid: i32,
+        counts: WriteCounts,
+        open: &[(i32, &OpenFile)],
+    ) -> ProcessWrites {
         let own_part = |(_, file): &(i32, &OpenFile)| {
             Some((
                 file.path.clone(),

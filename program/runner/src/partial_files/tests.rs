@@ -5,12 +5,12 @@ use super::*;
 const KILLED_AT: u64 = 100;
 
 /// A file with a first row, and the list and the obstacle after its writer was killed.
-fn killed(written: Written) -> (tempfile::TempPath, PartialFiles, Option<String>) {
+fn killed(written: WriteMode) -> (tempfile::TempPath, PartialFiles, Option<String>) {
     let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
     fs::write(&path, "row\n").unwrap();
     let written = [(path.to_path_buf(), written)].into();
-    let evidence = Evidence { used_bytes: KILLED_AT, written, ..Evidence::default() };
-    let (files, obstacle) = PartialFiles::default().after(End::Killed, evidence);
+    let evidence = WriteEvidence { used_bytes: KILLED_AT, written, ..WriteEvidence::default() };
+    let (files, obstacle) = PartialFiles::default().after(AttemptExit::Killed, evidence);
     (path, files, obstacle)
 }
 
@@ -19,11 +19,14 @@ fn writer_of(program: &str) -> Writer {
 }
 
 fn is_trusted(files: &PartialFiles, peak_bytes: u64, writer: &str) -> bool {
-    let evidence =
-        Evidence { outputs: [("/other".into(), writer_of(writer))].into(), ..Evidence::default() };
-    let (left, obstacle) = files
-        .clone()
-        .after(End::Exited { is_success: true, peak_bytes, forbids_copies: false }, evidence);
+    let evidence = WriteEvidence {
+        outputs: [("/other".into(), writer_of(writer))].into(),
+        ..WriteEvidence::default()
+    };
+    let (left, obstacle) = files.clone().after(
+        AttemptExit::Exited { is_success: true, peak_bytes, forbids_copies: false },
+        evidence,
+    );
     assert_eq!(
         left.is_empty(),
         obstacle.is_none(),
@@ -34,7 +37,7 @@ fn is_trusted(files: &PartialFiles, peak_bytes: u64, writer: &str) -> bool {
 
 #[test]
 fn a_rerun_is_trusted_if_it_changes_the_file_or_does_the_same_work_elsewhere() {
-    let (path, files, obstacle) = killed(Written::InPlace { writer: Some(writer_of("sort")) });
+    let (path, files, obstacle) = killed(WriteMode::InPlace { writer: Some(writer_of("sort")) });
     assert_eq!(obstacle, None);
     assert!(!is_trusted(&files, 10, "sort"), "it has stayed small");
     assert!(!is_trusted(&files, 500, "xz"), "only a later step has run");
@@ -45,18 +48,18 @@ fn a_rerun_is_trusted_if_it_changes_the_file_or_does_the_same_work_elsewhere() {
 
 #[test]
 fn a_database_may_stay_unchanged() {
-    let (_path, files, _) = killed(Written::InPlace { writer: None });
+    let (_path, files, _) = killed(WriteMode::InPlace { writer: None });
     assert!(is_trusted(&files, KILLED_AT, "any"));
 }
 
 #[test]
 fn appended_rows_are_an_obstacle_until_they_are_removed() {
-    assert_eq!(killed(Written::Appended { clean_len: Some(4) }).2, None, "the row is older");
+    assert_eq!(killed(WriteMode::Appended { clean_len: Some(4) }).2, None, "the row is older");
     assert!(
-        killed(Written::Appended { clean_len: Some(0) }).2.is_some(),
+        killed(WriteMode::Appended { clean_len: Some(0) }).2.is_some(),
         "it was written in dying"
     );
-    let (path, files, obstacle) = killed(Written::Appended { clean_len: None });
+    let (path, files, obstacle) = killed(WriteMode::Appended { clean_len: None });
     assert!(obstacle.unwrap().contains(path.to_str().unwrap()));
     File::options().append(true).open(&path).unwrap().write_all(b"of another\n").unwrap();
     assert!(files.clone().unchanged().doubling().is_some());

@@ -15,13 +15,13 @@ use tripod_api::Workload;
 use tripod_machine::estimates::UnsavedEstimates;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::table;
-use tripod_runner::command::{Finished, Outcome};
+use tripod_runner::command::{CommandOutcome, FinishedCommand};
 use tripod_runner::eta::RemainingWork;
 use tripod_runner::partial_files;
-use tripod_runner::{Need, NoResult, Notice, RESERVATION_BYTES_MIN, Runner, Setup};
+use tripod_runner::{CommandNeed, NoResult, Notice, RESERVATION_BYTES_MIN, Runner, Setup};
 
 use super::output_log::{self, OutputLog};
-use super::{CommandEnd, CommandSettings, CommandTask, Ending, Load, TaskAttempt};
+use super::{CommandEnd, CommandEnding, CommandSettings, CommandTask, Load, TaskAttempt};
 
 /// How many commands to lease beyond those that could run: enough for short commands until the server
 /// has leased more, and few enough that most stay in the queue.
@@ -41,13 +41,13 @@ pub(super) type DriverRequest = Box<dyn FnOnce(&mut Driver) + Send>;
 #[derive(Debug)]
 struct PendingCommand {
     command: CommandTask,
-    need: Need,
+    need: CommandNeed,
     /// How the command ends if it was asked to stop.
-    requested_end: Option<Ending>,
+    requested_end: Option<CommandEnding>,
     reply: oneshot::Sender<CommandEnd>,
 }
 
-type EndedRun = (u64, Result<Finished<OutputLog>, NoResult>);
+type EndedRun = (u64, Result<FinishedCommand<OutputLog>, NoResult>);
 
 pub(super) struct Driver {
     settings: CommandSettings,
@@ -178,7 +178,7 @@ impl Driver {
             Ok(end) => self.in_flight.push(Box::pin(async move { (number, end.await) })),
             Err(error) => {
                 tracing::debug!(%error, "not started");
-                self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted));
+                self.conclude(number, CommandEnd::without_a_run(CommandEnding::NotStarted));
             }
         }
     }
@@ -193,7 +193,7 @@ impl Driver {
         // Reserve at least the minimum, since the budget would not limit a command without a reservation.
         let memory_bytes = command.memory_bytes.map(|bytes| bytes.max(RESERVATION_BYTES_MIN));
         let identity = command.spec.program.identity();
-        let mut need = Need::new(
+        let mut need = CommandNeed::new(
             Arc::clone(&command.kind),
             Some(identity.as_encoded_bytes()),
             None,
@@ -212,7 +212,7 @@ impl Driver {
         command.spec.cancel_grace = Some(self.settings.grace);
         self.pending.insert(number, PendingCommand { command, need, requested_end: None, reply });
         if self.is_stopping {
-            return self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted));
+            return self.conclude(number, CommandEnd::without_a_run(CommandEnding::NotStarted));
         }
         self.waiting.push_back(number);
     }
@@ -220,12 +220,12 @@ impl Driver {
     pub(super) fn cancel(&mut self, attempt: TaskAttempt) {
         let found = self.pending.iter_mut().find(|(_, pending)| pending.command.attempt == attempt);
         let Some((&number, pending)) = found else { return };
-        pending.requested_end.get_or_insert(Ending::Cancelled);
+        pending.requested_end.get_or_insert(CommandEnding::Cancelled);
         if !self.runner.cancel(number)
             && let Some(index) = self.waiting.iter().position(|waiting| *waiting == number)
         {
             self.waiting.remove(index);
-            self.conclude(number, CommandEnd::without_a_run(Ending::Cancelled));
+            self.conclude(number, CommandEnd::without_a_run(CommandEnding::Cancelled));
         }
     }
 
@@ -247,7 +247,7 @@ impl Driver {
         for (kind, elapsed) in accepted.chain(queued.into_iter().map(|kind| (kind, Duration::ZERO)))
         {
             let forecast = forecasts.entry(kind).or_insert_with_key(|kind| {
-                let mut need = Need::new(Arc::clone(kind), None, None, None);
+                let mut need = CommandNeed::new(Arc::clone(kind), None, None, None);
                 self.runner.update_forecast(&mut need);
                 need.expected
             });
@@ -272,7 +272,7 @@ impl Driver {
         }
         self.stop_due = self.stop_due.map(|planned| planned.min(due));
         for number in std::mem::take(&mut self.waiting) {
-            self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted));
+            self.conclude(number, CommandEnd::without_a_run(CommandEnding::NotStarted));
         }
         // Cancel the commands that have not started. The scheduler would return them only after all running ones have
         // ended.
@@ -286,7 +286,7 @@ impl Driver {
     fn stop_running(&mut self) {
         self.stop_due = None;
         for pending in self.pending.values_mut() {
-            pending.requested_end.get_or_insert(Ending::Interrupted);
+            pending.requested_end.get_or_insert(CommandEnding::Interrupted);
         }
         self.runner.stop(Drain::Now);
     }
@@ -308,17 +308,17 @@ impl Driver {
             let id = pending.command.attempt.id;
             partial_files::save(&output_log::partial_list(&self.settings.folder, id), files);
         }
-        if finished.outcome == Outcome::OutOfMemory {
+        if finished.outcome == CommandOutcome::OutOfMemory {
             let CommandTask { attempt, kind, .. } = &pending.command;
             let reason = finished.reason(self.settings.limits.budget_bytes);
             tracing::warn!(task = attempt.id, %kind, runs_again = decision.again.is_some(), has_written_files = finished.has_written_files, "{reason}");
         }
-        let is_starved = matches!(finished.outcome, Outcome::Starved(_));
+        let is_starved = matches!(finished.outcome, CommandOutcome::Starved(_));
         if decision.again.is_some() || (is_starved && self.is_stopping) {
             if pending.requested_end.is_none() && !self.is_stopping {
                 return self.waiting.push_front(number);
             }
-            pending.requested_end.get_or_insert(Ending::Interrupted);
+            pending.requested_end.get_or_insert(CommandEnding::Interrupted);
         }
         let end = pending.end(finished, self.settings.limits.budget_bytes);
         self.conclude(number, end);
@@ -337,31 +337,31 @@ impl PendingCommand {
     fn end_without_a_run(&self, no_result: NoResult) -> CommandEnd {
         match no_result {
             NoResult::Lost(reason) => {
-                CommandEnd { reason, ..CommandEnd::without_a_run(Ending::Error) }
+                CommandEnd { reason, ..CommandEnd::without_a_run(CommandEnding::Error) }
             }
-            NoResult::NotRun if self.requested_end == Some(Ending::Cancelled) => {
-                CommandEnd::without_a_run(Ending::Cancelled)
+            NoResult::NotRun if self.requested_end == Some(CommandEnding::Cancelled) => {
+                CommandEnd::without_a_run(CommandEnding::Cancelled)
             }
-            NoResult::NotRun => CommandEnd::without_a_run(Ending::NotStarted),
+            NoResult::NotRun => CommandEnd::without_a_run(CommandEnding::NotStarted),
         }
     }
 
     /// The final result of the command.
-    fn end(&self, finished: Finished<OutputLog>, budget_bytes: u64) -> CommandEnd {
+    fn end(&self, finished: FinishedCommand<OutputLog>, budget_bytes: u64) -> CommandEnd {
         let ending = match &finished.outcome {
-            Outcome::Exited(ExitStatus::Code(0)) => Ending::Succeeded,
-            Outcome::Exited(_) => Ending::Failed,
-            Outcome::TimedOut => Ending::TimedOut,
-            Outcome::Error(_) => Ending::Error,
-            Outcome::Killed => self.requested_end.unwrap_or(Ending::Interrupted),
+            CommandOutcome::Exited(ExitStatus::Code(0)) => CommandEnding::Succeeded,
+            CommandOutcome::Exited(_) => CommandEnding::Failed,
+            CommandOutcome::TimedOut => CommandEnding::TimedOut,
+            CommandOutcome::Error(_) => CommandEnding::Error,
+            CommandOutcome::Killed => self.requested_end.unwrap_or(CommandEnding::Interrupted),
             // The command would have been rerun, but it was asked to stop.
-            Outcome::OutOfMemory => self.requested_end.unwrap_or(Ending::OutOfMemory),
-            Outcome::Starved(_) => self.requested_end.unwrap_or(Ending::Error),
+            CommandOutcome::OutOfMemory => self.requested_end.unwrap_or(CommandEnding::OutOfMemory),
+            CommandOutcome::Starved(_) => self.requested_end.unwrap_or(CommandEnding::Error),
         };
         let reason = match ending {
-            Ending::Succeeded => String::new(),
-            Ending::Cancelled => "cancelled".to_owned(),
-            Ending::Interrupted => "stopped with the server".to_owned(),
+            CommandEnding::Succeeded => String::new(),
+            CommandEnding::Cancelled => "cancelled".to_owned(),
+            CommandEnding::Interrupted => "stopped with the server".to_owned(),
             _ => finished.reason(budget_bytes) + hint(&finished) + &finished.remarks_on_kill(),
         };
         let memory_stops = self.need.memory_stops;
@@ -370,7 +370,7 @@ impl PendingCommand {
 }
 
 /// What the user can do about a failed command, to follow its reason.
-fn hint(finished: &Finished<OutputLog>) -> &'static str {
+fn hint(finished: &FinishedCommand<OutputLog>) -> &'static str {
     if finished.obstacle.is_some() {
         ", then use `tripod retry`"
     } else if finished.lacks_budget() {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use tripod_os::private::FILE_MODE;
 use tripod_os::process::is_shortage;
-use tripod_runner::command::{Outcome, Output, Stream};
+use tripod_runner::command::{CommandOutcome, Output, Stream};
 use tripod_text::units::Size;
 
 use super::TaskAttempt;
@@ -157,7 +157,7 @@ impl Output for OutputLog {
 
     /// Writes the output that is still buffered. The pipes of the command are closed now, so file descriptors are
     /// available again.
-    fn ended(&mut self, _: &Outcome) {
+    fn ended(&mut self, _: &CommandOutcome) {
         for index in 0..self.outputs.len() {
             let written = self.outputs[index].write_out();
             self.record(index, written);
@@ -200,7 +200,7 @@ mod tests {
         {
             output_log.append(stream, text.as_bytes()).unwrap();
         }
-        output_log.ended(&Outcome::Killed);
+        output_log.ended(&CommandOutcome::Killed);
         assert_eq!((output_log.kept_bytes, output_log.dropped_bytes), (10, 3));
         assert_eq!(output_log.error, None);
         let texts: Vec<_> =
@@ -217,7 +217,7 @@ mod tests {
         let mut output_log = OutputLog::begin(paths, 10);
         output_log.append(Stream::Out, b"123").unwrap();
         output_log.append(Stream::Out, b"4").unwrap();
-        output_log.ended(&Outcome::Killed);
+        output_log.ended(&CommandOutcome::Killed);
         assert_eq!((output_log.kept_bytes, output_log.dropped_bytes), (0, 4));
         assert!(output_log.error.unwrap().contains("17.2.log: No such file"));
     }

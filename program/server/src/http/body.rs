@@ -13,7 +13,7 @@ use tripod_api::limits::BODY_BYTES_MAX;
 use tripod_api::{Problem, ProblemKind};
 
 use super::handler::AuthorizedCall;
-use super::limits::{Excess, SchemaLimits};
+use super::limits::{ExceededLimit, SchemaLimits};
 use crate::access::Caller;
 use crate::access::tokens::Role;
 use crate::memory::{COPIES, SMALL_BYTES, adjust, reserve};
@@ -176,7 +176,7 @@ fn too_large(bytes_max: usize) -> Problem {
 }
 
 /// Reports which part of a request is too long.
-pub(crate) fn too_long(excess: Excess) -> Problem {
+pub(crate) fn too_long(excess: ExceededLimit) -> Problem {
     let kind = if excess.is_of_one_value() { ProblemKind::TooLarge } else { ProblemKind::Invalid };
     Problem::new(kind, excess)
 }

@@ -3,11 +3,15 @@
 use axum::http::HeaderName;
 use axum::http::request::Parts;
 
-use super::limits::Excess;
+use super::limits::ExceededLimit;
 use super::route::Parameter;
 
 /// Checks the parameters of a request; `in_path` is the value of the path parameter.
-pub(crate) fn check(parameters: &[Parameter], head: &Parts, in_path: &str) -> Result<(), Excess> {
+pub(crate) fn check(
+    parameters: &[Parameter],
+    head: &Parts,
+    in_path: &str,
+) -> Result<(), ExceededLimit> {
     for parameter in parameters {
         match parameter.location {
             "path" => parameter.limits.check_text(parameter.name, in_path)?,
@@ -28,7 +32,7 @@ pub(crate) fn check(parameters: &[Parameter], head: &Parts, in_path: &str) -> Re
 }
 
 /// Checks the parameters of a query. The values of a repeated parameter form a list.
-fn check_query(parameters: &[Parameter], query: &str) -> Result<(), Excess> {
+fn check_query(parameters: &[Parameter], query: &str) -> Result<(), ExceededLimit> {
     let mut counts = vec![0; parameters.len()];
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
         let is_named = |known: &Parameter| known.location == "query" && known.name == name;

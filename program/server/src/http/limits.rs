@@ -101,7 +101,7 @@ impl SchemaLimits {
     /// Checks a body, and returns the approximate memory of its values without their texts.
     ///
     /// Invalid JSON is checked up to the first error, which the parser reports later.
-    pub(crate) fn check(&self, text: &[u8]) -> Result<usize, Excess> {
+    pub(crate) fn check(&self, text: &[u8]) -> Result<usize, ExceededLimit> {
         if text.len() <= self.limit_min {
             return Ok(0);
         }
@@ -121,25 +121,25 @@ impl SchemaLimits {
     }
 
     /// Checks the plain text of a parameter.
-    pub(crate) fn check_text(&self, name: &str, text: &str) -> Result<(), Excess> {
+    pub(crate) fn check_text(&self, name: &str, text: &str) -> Result<(), ExceededLimit> {
         self.excess_of(text).map_or(Ok(()), |excess| Err(excess.within(name)))
     }
 
     /// Checks how often a parameter is repeated.
-    pub(crate) fn check_count(&self, name: &str, items: usize) -> Result<(), Excess> {
-        let excess = Excess::beyond(self.items_max, items, Measure::Items);
+    pub(crate) fn check_count(&self, name: &str, items: usize) -> Result<(), ExceededLimit> {
+        let excess = ExceededLimit::beyond(self.items_max, items, Measure::Items);
         excess.map_or(Ok(()), |excess| Err(excess.within(name)))
     }
 
-    fn excess_of(&self, text: &str) -> Option<Excess> {
+    fn excess_of(&self, text: &str) -> Option<ExceededLimit> {
         let most = self.chars_max.filter(|most| text.len() > *most)?;
-        Excess::beyond(Some(most), text.chars().count(), Measure::Characters)
+        ExceededLimit::beyond(Some(most), text.chars().count(), Measure::Characters)
     }
 }
 
 /// A value that exceeds a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Excess {
+pub(crate) struct ExceededLimit {
     /// The path to the value, the innermost name first.
     path: Vec<String>,
     measure: Measure,
@@ -157,7 +157,7 @@ enum Measure {
     Entries,
 }
 
-impl Excess {
+impl ExceededLimit {
     fn beyond(most: Option<usize>, len: usize, measure: Measure) -> Option<Self> {
         let most = most.filter(|most| len > *most)?;
         Some(Self { path: Vec::new(), measure, len, most })
@@ -175,7 +175,7 @@ impl Excess {
     }
 }
 
-impl fmt::Display for Excess {
+impl fmt::Display for ExceededLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { path, measure, len, most } = self;
         f.write_str("`")?;
@@ -199,12 +199,12 @@ impl fmt::Display for Excess {
 #[derive(Debug, Default)]
 struct CheckState {
     built_bytes: usize,
-    excess: Option<Excess>,
+    excess: Option<ExceededLimit>,
 }
 
 impl CheckState {
     /// Ends the check if a limit is exceeded.
-    fn stop_at<E: Error>(&mut self, excess: Option<Excess>) -> Result<(), E> {
+    fn stop_at<E: Error>(&mut self, excess: Option<ExceededLimit>) -> Result<(), E> {
         self.excess = excess;
         if self.excess.is_some() { Err(E::custom("too long")) } else { Ok(()) }
     }
@@ -233,9 +233,9 @@ impl<'de> DeserializeSeed<'de> for Walk<'_> {
             return input.deserialize_any(Walk { limits, found });
         }
         let text = <&RawValue>::deserialize(input)?.get();
-        found.stop_at(Excess::beyond(limits.bytes_max, text.len(), Measure::Bytes))?;
+        found.stop_at(ExceededLimit::beyond(limits.bytes_max, text.len(), Measure::Bytes))?;
         if let Some(most) = limits.depth_max.filter(|most| text.len() > *most) {
-            found.stop_at(Excess::beyond(Some(most), depth(text), Measure::Levels))?;
+            found.stop_at(ExceededLimit::beyond(Some(most), depth(text), Measure::Levels))?;
         }
         if limits.fields.is_empty() {
             return Ok(());
@@ -269,7 +269,11 @@ impl<'de> Visitor<'de> for Walk<'_> {
             match item.inspect_err(|_| found.prepend_to_path(format!("[{len}]")))? {
                 Some(()) => len += 1,
                 None => {
-                    return found.stop_at(Excess::beyond(limits.items_max, len, Measure::Items));
+                    return found.stop_at(ExceededLimit::beyond(
+                        limits.items_max,
+                        len,
+                        Measure::Items,
+                    ));
                 }
             }
         }
@@ -283,7 +287,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
             if let Some(names) = limits.names.as_deref() {
                 found.built_bytes += VALUE_BYTES;
                 let excess = names.excess_of(&name);
-                let of_name = |excess| Excess { measure: Measure::NameCharacters, ..excess };
+                let of_name = |excess| ExceededLimit { measure: Measure::NameCharacters, ..excess };
                 found.stop_at(excess.map(of_name))?;
             }
             let value = match limits.fields.get(&*name).or(limits.values.as_deref()) {
@@ -292,7 +296,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
             };
             value.inspect_err(|_| found.prepend_to_path(name))?;
         }
-        found.stop_at(Excess::beyond(limits.entries_max, len, Measure::Entries))
+        found.stop_at(ExceededLimit::beyond(limits.entries_max, len, Measure::Entries))
     }
 
     fn visit_bool<E>(self, _: bool) -> Result<(), E> {

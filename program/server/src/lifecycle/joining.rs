@@ -10,14 +10,14 @@ use super::{ServerSignals, check_options, failure};
 use crate::members::{self, Formation, JoinError, MemberError, Membership, Secret};
 use crate::routes::MemberRoutes;
 use crate::server::Server;
-use crate::{MemberOptions, Options, Requirement, ServeError};
+use crate::{MemberOptions, Requirement, ServeError, ServerOptions};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Refuses a directory that lacks what `options.require` asks for. Also refuses a member's directory that has lost the
 /// file that marks it as one, unless the options show that it should run as a member.
-pub(super) fn check_directory(options: &Options) -> Result<(), ServeError> {
-    let Options { directory, require, member, .. } = options;
+pub(super) fn check_directory(options: &ServerOptions) -> Result<(), ServeError> {
+    let ServerOptions { directory, require, member, .. } = options;
     match (Standing::of(directory), *require) {
         (Standing::Member, _) | (Standing::Single, Some(Requirement::Data)) => Ok(()),
         (Standing::Unmarked, _) => {
@@ -37,8 +37,8 @@ pub(super) fn check_directory(options: &Options) -> Result<(), ServeError> {
 }
 
 /// Accepts the invitation in the options, unless the server is a member already.
-pub(super) fn join(options: &Options) -> Result<(), ServeError> {
-    let Options { directory, member, .. } = options;
+pub(super) fn join(options: &ServerOptions) -> Result<(), ServeError> {
+    let ServerOptions { directory, member, .. } = options;
     let (Some(invitation), Some(address)) = (&member.invitation, &member.address) else {
         return Ok(());
     };
@@ -55,11 +55,11 @@ pub(super) fn join(options: &Options) -> Result<(), ServeError> {
 /// Forms a cluster with the peers in the options, unless the server is a member already. Returns false if a signal
 /// came first.
 pub(super) fn form(
-    options: &Options,
+    options: &ServerOptions,
     secret: Option<&Secret>,
     signals: &OwnedFd,
 ) -> Result<bool, ServeError> {
-    let Options { directory, member, .. } = options;
+    let ServerOptions { directory, member, .. } = options;
     let wanted = member.peers.as_ref().zip(secret).filter(|_| !is_member(directory));
     let Some((peers, secret)) = wanted else { return Ok(true) };
     check_options(options, true)?;

@@ -23,7 +23,7 @@ use crate::http::route::refuse;
 use crate::problems::unavailable;
 use crate::routes::RequestHandler;
 use crate::server::Server;
-use crate::{Options, ServeError, wait_on_shortage};
+use crate::{ServeError, ServerOptions, wait_on_shortage};
 
 /// How long a client may take for the head of a request, and for a TLS handshake. Then the connection is closed.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,7 +49,7 @@ pub(super) struct Listeners {
 
 impl Listeners {
     pub(super) async fn open(
-        options: &Options,
+        options: &ServerOptions,
         has_tokens: bool,
         certificate: Option<&Arc<Certificate>>,
     ) -> Result<Self, ServeError> {
@@ -84,7 +84,7 @@ impl Listeners {
 
 /// Classifies the TCP address by who can reach it, and refuses a public one without tokens and TLS.
 pub(super) fn listener_kind(
-    options: &Options,
+    options: &ServerOptions,
     has_tokens: bool,
 ) -> Result<ListenerKind, ServeError> {
     if options.allow_insecure {

@@ -8,7 +8,7 @@ use tripod_api::work::{Lease, LeaseRequest, Leases, NextLeases, NextRequest};
 use tripod_api::{ProblemKind, is_command_queue};
 
 use super::reports::Claims;
-use super::steps::Page;
+use super::steps::OutcomePage;
 use super::tasks::{WAIT_LONGEST, WAIT_MAX};
 use crate::access::tokens::Role;
 use crate::convert;
@@ -109,7 +109,7 @@ async fn wait_for_tasks(call: &AuthorizedCall, request: &LeaseRequest) -> ApiRes
         wanted = wanted.tentative();
     }
     let queue = &call.server.queue;
-    call.server.roster.hear_request(request);
+    call.server.roster.record_request(request);
     let _waiting = call.server.demands.begin(queue, request);
     let _asking = call.server.kinds.begin(queue, request, call.number_in_query("memory_bytes"));
     // Try without waiting first, so that a ready task is granted even if the wait would end at once. That happens if
@@ -134,9 +134,9 @@ async fn deliver(server: &Server, leases: Vec<queue::Lease>) -> ApiResult<Vec<Le
     let mut fitting = Vec::new();
     let mut all_bytes = 0;
     for lease in &leases {
-        let page = Some(Page::read(&server.queue, &lease.task.after, &lease.steps, 0))
-            .filter(Page::is_last);
-        all_bytes += lease.task.payload.len() + page.as_ref().map_or(0, Page::bytes);
+        let page = Some(OutcomePage::read(&server.queue, &lease.task.after, &lease.steps, 0))
+            .filter(OutcomePage::is_last);
+        all_bytes += lease.task.payload.len() + page.as_ref().map_or(0, OutcomePage::bytes);
         all_bytes += lease.steps.iter().map(Step::bytes).sum::<usize>();
         // Each lease is in memory twice while the response is built: as a value and as JSON text.
         if (all_bytes > LIST_BYTES_MAX && !fitting.is_empty())
@@ -155,6 +155,6 @@ async fn deliver(server: &Server, leases: Vec<queue::Lease>) -> ApiResult<Vec<Le
     }
     Ok(fitting
         .into_iter()
-        .map(|(lease, page)| convert::lease(lease, page.map(Page::into_outcomes)))
+        .map(|(lease, page)| convert::lease(lease, page.map(OutcomePage::into_outcomes)))
         .collect())
 }

@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use tripod::queue::cluster::{Cluster, MemberStatus};
 use tripod_api::{Invitation, Member, Problem, ProblemKind};
 
-use crate::access::tokens::sessions::Sponsor;
+use crate::access::tokens::sessions::SessionCreator;
 use crate::access::tokens::{Replacement, Role};
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
@@ -50,7 +50,7 @@ fn for_admin(call: &AuthorizedCall) -> Result<&Cluster, Problem> {
 
 fn for_owner(call: &AuthorizedCall) -> Result<&Cluster, Problem> {
     match call.caller.sponsor() {
-        Some(Sponsor::Owner) => cluster(call),
+        Some(SessionCreator::Owner) => cluster(call),
         _ => Err(forbidden("tokens are managed with `tripod token`, on the machine of a member")),
     }
 }

@@ -51,7 +51,7 @@ async fn family(call: AuthorizedCall) -> ApiResult<Family> {
 
 async fn outcomes(call: AuthorizedCall) -> ApiResult<Outcomes> {
     let (cursor, (task, steps)) = (cursor(call.query())?, task_with_steps(&call)?);
-    Ok(Page::read(&call.server.queue, &task.after, &steps, cursor).into_outcomes())
+    Ok(OutcomePage::read(&call.server.queue, &task.after, &steps, cursor).into_outcomes())
 }
 
 fn cursor(query: &str) -> Result<usize, QueryError> {
@@ -65,7 +65,7 @@ fn cursor(query: &str) -> Result<usize, QueryError> {
 }
 
 /// A page of outcomes, whose texts are still shared with the table.
-pub(super) struct Page<'a> {
+pub(super) struct OutcomePage<'a> {
     steps: &'a [queue::Step],
     found: Vec<TaskOutcome<'a>>,
     bytes: usize,
@@ -79,7 +79,7 @@ struct TaskOutcome<'a> {
     outcome: Option<(TaskState, Option<EndInfo>)>,
 }
 
-impl<'a> Page<'a> {
+impl<'a> OutcomePage<'a> {
     /// Reads the outcomes of the tasks in `after` and of the children in `steps`, without the first `cursor` of them.
     pub(super) fn read(
         queue: &DurableQueue,

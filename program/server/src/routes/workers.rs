@@ -25,7 +25,7 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn tell(call: AuthorizedCall, status: WorkerStatus) -> ApiResult<WorkerStatus> {
-    call.server.roster.hear_status(&status);
+    call.server.roster.record_status(&status);
     Ok(status)
 }
 

@@ -37,7 +37,7 @@ const RUNS_OF_COMMAND_MAX: usize = 32;
 const RUNS_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum RunEnding {
     Complete = 0,
     /// The run was ended early, so it might have needed more memory.
     Killed = 1,
@@ -47,9 +47,9 @@ pub(super) enum Outcome {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Run {
+pub(super) struct LearnedRun {
     pub(super) identity: CommandIdentity,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: RunEnding,
     /// When the run ended, as the time since 1970.
     pub(super) ended: Duration,
     pub(super) ran: Duration,
@@ -62,10 +62,10 @@ pub(super) struct Run {
     pub(super) processor_time: Duration,
 }
 
-impl Run {
+impl LearnedRun {
     pub(super) fn forgets(&self, other: &CommandIdentity) -> bool {
         let CommandIdentity { project, verb, .. } = self.identity;
-        self.outcome == Outcome::Forgotten
+        self.outcome == RunEnding::Forgotten
             && project == other.project
             && [0, other.verb].contains(&verb)
     }
@@ -84,7 +84,7 @@ impl RunFile {
     }
 
     /// Reads the runs, oldest first. A damaged file counts as empty.
-    pub(super) fn read(&self) -> Vec<Run> {
+    pub(super) fn read(&self) -> Vec<LearnedRun> {
         fs::read(&self.0).ok().and_then(|bytes| decode(&bytes)).unwrap_or_default()
     }
 
@@ -104,13 +104,13 @@ impl RunFile {
     }
 
     /// Changes the runs, and drops the oldest if there are too many.
-    pub(super) fn update(&self, change: impl FnOnce(&mut Vec<Run>)) -> io::Result<()> {
+    pub(super) fn update(&self, change: impl FnOnce(&mut Vec<LearnedRun>)) -> io::Result<()> {
         let _lock = self.lock()?;
         let mut runs = self.read();
         change(&mut runs);
         let mut counts = HashMap::new();
         runs.reverse();
-        runs.retain(|Run { identity, outcome, .. }| {
+        runs.retain(|LearnedRun { identity, outcome, .. }| {
             let count =
                 counts.entry((identity.words, identity.directory, *outcome as u8)).or_insert(0);
             *count += 1;
@@ -122,7 +122,7 @@ impl RunFile {
     }
 }
 
-fn encode(runs: &[Run]) -> Vec<u8> {
+fn encode(runs: &[LearnedRun]) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     for run in runs {
         let CommandIdentity { project, verb, words, directory } = run.identity;
@@ -148,15 +148,15 @@ fn encode(runs: &[Run]) -> Vec<u8> {
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Option<Vec<Run>> {
+fn decode(bytes: &[u8]) -> Option<Vec<LearnedRun>> {
     let (body, sum) = bytes.split_last_chunk()?;
     let records =
         body.strip_prefix(MAGIC).filter(|_| crc32c::crc32c(body) == u32::from_le_bytes(*sum))?;
     let run = |fields: &[[u8; 8]; FIELDS]| {
         let [project, verb, words, directory, outcome, ended_ms, ran_ms, peak_bytes, processor_ms] =
             fields.map(u64::from_le_bytes);
-        let outcomes = [Outcome::Complete, Outcome::Killed, Outcome::Forgotten];
-        Some(Run {
+        let outcomes = [RunEnding::Complete, RunEnding::Killed, RunEnding::Forgotten];
+        Some(LearnedRun {
             identity: CommandIdentity { project, verb, words, directory },
             outcome: outcomes.into_iter().find(|known| *known as u64 == outcome)?,
             ended: Duration::from_millis(ended_ms),
@@ -167,7 +167,7 @@ fn decode(bytes: &[u8]) -> Option<Vec<Run>> {
             processor_time: Duration::from_millis(processor_ms),
         })
     };
-    let mut runs: Vec<Run> = Vec::new();
+    let mut runs: Vec<LearnedRun> = Vec::new();
     for fields in records.as_chunks().0.as_chunks::<FIELDS>().0 {
         match (fields.map(u64::from_le_bytes), runs.last_mut()) {
             ([.., NOTE, _, _, base_bytes, overflows], Some(last)) => {
@@ -183,9 +183,9 @@ fn decode(bytes: &[u8]) -> Option<Vec<Run>> {
 mod tests {
     use super::*;
 
-    const RUN: Run = Run {
+    const RUN: LearnedRun = LearnedRun {
         identity: CommandIdentity { project: 1, verb: 2, words: 3, directory: 4 },
-        outcome: Outcome::Killed,
+        outcome: RunEnding::Killed,
         ended: Duration::from_millis(6),
         ran: Duration::from_millis(7),
         peak_bytes: 8,
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn a_note_follows_its_run_as_a_record_that_older_releases_skip() {
-        let runs = [Run { base_bytes: 5, overflows: true, ..RUN }, RUN];
+        let runs = [LearnedRun { base_bytes: 5, overflows: true, ..RUN }, RUN];
         let bytes = encode(&runs);
         assert_eq!(bytes[..80], encode(&[RUN])[..80]);
         assert_eq!(bytes[80..152], [0_u64, 0, 0, 0, 3, 0, 0, 5, 1].map(u64::to_le_bytes).concat());
@@ -217,7 +217,7 @@ mod tests {
     fn a_frequent_command_does_not_displace_the_others() {
         let folder = tempfile::tempdir().unwrap();
         let file = RunFile(folder.path().join("00.runs"));
-        let rare = Run { identity: CommandIdentity { words: 9, ..RUN.identity }, ..RUN };
+        let rare = LearnedRun { identity: CommandIdentity { words: 9, ..RUN.identity }, ..RUN };
         file.update(|runs| runs.extend([rare].into_iter().chain(vec![RUN; 2 * RUNS_MAX]))).unwrap();
         assert_eq!((file.read()[0], file.read().len()), (rare, 1 + RUNS_OF_COMMAND_MAX));
     }

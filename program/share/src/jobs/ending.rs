@@ -5,28 +5,28 @@ use std::time::{Duration, Instant};
 
 use tripod_machine::rules::jobs::Pausing;
 use tripod_machine::tuning::CLEAN_UP_TIME;
-use tripod_os::process::fate::{Fate, Witness};
+use tripod_os::process::kill_detector::{KillDetector, KillStatus};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::tree::Tree;
-use tripod_os::process::{doom, table};
+use tripod_os::process::{kill_at_exit, table};
 use tripod_os::signal::{self, SIGCONT, SIGKILL, SIGTERM};
 
-use super::family::Relative;
-use super::program::Role;
+use super::family::FamilyProcess;
+use super::program::BuildRole;
 use super::{JobSize, Jobs};
 
 #[derive(Debug, Default)]
 pub(super) struct Kills {
     /// The processes of a killed job that still hold their memory, and when they were killed.
     dying: Option<(Vec<i32>, Instant)>,
-    /// The recipes that have lost a process, and are [doomed](doom) to fail.
-    doomed: Vec<i32>,
+    /// The recipes that have lost a process, and are [killed at their exit](kill_at_exit).
+    failing: Vec<i32>,
     /// The test runners that have lost a test, each with its exit status once that is known.
     runners: BTreeMap<i32, Option<ExitStatus>>,
     /// Whether a job was killed that no test runner could repeat.
     is_final: bool,
     /// The number of the job with the largest process, which the kernel would kill first, and that process.
-    largest: Option<(u64, i32, Witness)>,
+    largest: Option<(u64, i32, KillDetector)>,
 }
 
 impl Jobs {
@@ -40,7 +40,7 @@ impl Jobs {
         let members = self.family.members(job.head);
         let victim = members.into_iter().max_by_key(|it| it.own_bytes)?.process.pid;
         let runner = self.runner_of(victim);
-        let is_of_build = self.family.line(job.head).any(Relative::is_tool)
+        let is_of_build = self.family.line(job.head).any(FamilyProcess::is_tool)
             || (self.learned.is_loaded() && self.family.pausing(job.head) == Pausing::Early);
         if !(is_of_build || runner.is_some())
             || self.jobs.keys().map(bytes_of).sum::<u64>() < used_bytes / 2
@@ -50,7 +50,7 @@ impl Jobs {
         // A recipe must not succeed after a kill, or the next build would take a wrong target for finished. But a recipe
         // that runs the test runner is right if the runner is.
         let is_below_runner =
-            |it: &Relative| runner.is_none() || self.runner_of(it.process.pid).is_some();
+            |it: &FamilyProcess| runner.is_none() || self.runner_of(it.process.pid).is_some();
         if let Some((recipe, tool)) =
             self.family.recipe_of(victim).filter(|(it, _)| is_below_runner(it))
         {
@@ -58,9 +58,9 @@ impl Jobs {
                 return None;
             }
             let recipe = recipe.process.pid;
-            if recipe != victim && !self.kills.doomed.contains(&recipe) {
-                doom::begin(recipe);
-                self.kills.doomed.push(recipe);
+            if recipe != victim && !self.kills.failing.contains(&recipe) {
+                kill_at_exit::begin(recipe);
+                self.kills.failing.push(recipe);
             }
         }
         self.kills.is_final |= runner.is_none();
@@ -68,7 +68,7 @@ impl Jobs {
             && self.kills.runners.insert(runner, None).is_none()
             && runner != first
         {
-            doom::await_end(runner);
+            kill_at_exit::await_end(runner);
         }
         let pids = Vec::from_iter(self.family.members(victim).iter().map(|it| it.process.pid));
         // After SIGTERM, a job could exit with 0.
@@ -82,13 +82,13 @@ impl Jobs {
 
     /// The outermost test runner above `pid`.
     fn runner_of(&self, pid: i32) -> Option<i32> {
-        let runners = self.family.line(pid).skip(1).filter(|it| it.program.role == Role::Test);
+        let runners = self.family.line(pid).skip(1).filter(|it| it.program.role == BuildRole::Test);
         runners.last().map(|it| it.process.pid)
     }
 
     /// Whether a recipe or a test runner that has lost a process is still running.
     pub(crate) fn awaits_end_after_kill(&self) -> bool {
-        !self.kills.doomed.is_empty()
+        !self.kills.failing.is_empty()
             || self.kills.runners.keys().any(|pid| self.family.get(*pid).is_some())
     }
 
@@ -103,9 +103,9 @@ impl Jobs {
     /// Takes the news that `signal` has stopped the process or thread `pid`, which is not the command's first process.
     pub(crate) fn note_stop(&self, pid: i32, signal: i32) {
         if self.kills.runners.contains_key(&pid) {
-            doom::pass_on(pid, signal);
-        } else if !self.kills.doomed.is_empty() {
-            doom::follow(pid, signal);
+            kill_at_exit::pass_on(pid, signal);
+        } else if !self.kills.failing.is_empty() {
+            kill_at_exit::follow(pid, signal);
         }
     }
 
@@ -131,7 +131,7 @@ impl Jobs {
             pids.iter().all(|pid| self.family.get(*pid).is_none())
                 || killed.elapsed() > CLEAN_UP_TIME
         });
-        self.kills.doomed.retain(|pid| table::is_alive(*pid));
+        self.kills.failing.retain(|pid| table::is_alive(*pid));
         let living =
             self.jobs.iter().filter(|(_, job)| !job.was_killed && self.learned.is_loaded());
         let members = living.flat_map(|(number, job)| {
@@ -140,13 +140,14 @@ impl Jobs {
         let largest =
             members.max_by_key(|(_, it)| it.own_bytes).map(|(number, it)| (number, it.process.pid));
         if largest != self.kills.largest.as_ref().map(|(number, pid, _)| (*number, *pid)) {
-            self.kills.largest = largest.map(|(number, pid)| (number, pid, Witness::of(pid)));
+            self.kills.largest = largest.map(|(number, pid)| (number, pid, KillDetector::of(pid)));
         }
     }
 
     /// The job that has lost a process, given that the kernel has just killed one.
     pub(crate) fn victim_of_kernel(&mut self) -> Option<JobSize> {
-        let (number, ..) = self.kills.largest.take_if(|(.., it)| it.fate() != Fate::Spared)?;
+        let (number, ..) =
+            self.kills.largest.take_if(|(.., it)| it.kill_status() != KillStatus::Spared)?;
         self.jobs.get(&number).filter(|job| !job.was_killed)?;
         self.note_kill(number)
     }

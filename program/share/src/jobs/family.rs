@@ -13,7 +13,7 @@ use tripod_os::process::open_files;
 use tripod_os::process::table::{self, Process};
 use tripod_os::process::tree::Tree;
 
-use super::program::{NestedCall, Program, Role};
+use super::program::{BuildRole, NestedCall, Program};
 
 mod pausing;
 
@@ -23,7 +23,7 @@ const JOB_BYTES_MIN: u64 = 1 << 20;
 const PREPARATION_TIME_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
-pub(super) struct Relative {
+pub(super) struct FamilyProcess {
     pub(super) process: Process,
     pub(super) program: Program,
     /// Counts the programs of the command in the order of their appearance. Unlike an ID, it is never used again.
@@ -45,8 +45,8 @@ pub(super) struct Relative {
 
 /// The processes of a command, by their IDs.
 #[derive(Debug, Default)]
-pub(super) struct Family {
-    relatives: BTreeMap<i32, Relative>,
+pub(super) struct ProcessFamily {
+    relatives: BTreeMap<i32, FamilyProcess>,
     /// The IDs, with each process after its parent.
     order: Vec<i32>,
     count: u64,
@@ -60,7 +60,7 @@ struct Below {
     has_pipeline: bool,
 }
 
-impl Relative {
+impl FamilyProcess {
     fn read(process: &Process, number: u64) -> Self {
         let pid = process.pid;
         let is_pipe = |target: &PathBuf| target.to_string_lossy().starts_with("pipe:");
@@ -82,13 +82,13 @@ impl Relative {
     }
 
     pub(super) fn is_tool(&self) -> bool {
-        matches!(self.program.role, Role::BuildTool { .. }) && !self.process.is_fork()
+        matches!(self.program.role, BuildRole::BuildTool { .. }) && !self.process.is_fork()
     }
 
     /// Whether the process decides by the success of its children what its next run can skip. xargs does not, and drops
     /// its remaining items if a signal ends a child.
     pub(super) fn keeps_targets(&self) -> bool {
-        let is_script = self.program.role == Role::BuildScript && !self.process.is_fork();
+        let is_script = self.program.role == BuildRole::BuildScript && !self.process.is_fork();
         is_script || (self.is_tool() && self.program.name != "xargs")
     }
 
@@ -103,18 +103,18 @@ impl Relative {
     }
 }
 
-impl Family {
+impl ProcessFamily {
     /// Takes over the last measurement of `tree`. Returns whether a program has appeared.
     pub(super) fn update(&mut self, tree: &Tree) -> bool {
         let (mut known, count) = (std::mem::take(&mut self.relatives), self.count);
         self.order.clear();
         for process in tree.processes() {
             // A process shows no command line in the middle of an exec.
-            let is_same = |it: &Relative| {
+            let is_same = |it: &FamilyProcess| {
                 it.process.program_mark() == process.program_mark() && !it.program.name.is_empty()
             };
             let mut relative = match known.remove(&process.pid).filter(is_same) {
-                Some(relative) => Relative { process: process.clone(), ..relative },
+                Some(relative) => FamilyProcess { process: process.clone(), ..relative },
                 None => self.meet(process, &mut known),
             };
             let parent = self.relatives.get(&process.parent()).filter(|_| process.is_fork());
@@ -128,9 +128,13 @@ impl Family {
         self.count > count
     }
 
-    fn meet(&mut self, process: &Process, unvisited: &mut BTreeMap<i32, Relative>) -> Relative {
+    fn meet(
+        &mut self,
+        process: &Process,
+        unvisited: &mut BTreeMap<i32, FamilyProcess>,
+    ) -> FamilyProcess {
         self.count += 1;
-        let mut new = Relative::read(process, self.count);
+        let mut new = FamilyProcess::read(process, self.count);
         let others = self.relatives.values_mut().chain(unvisited.values_mut());
         for sibling in others.filter(|it| it.process.parent() == process.parent()) {
             if sibling.writes_to(&new) || new.writes_to(sibling) {
@@ -149,11 +153,17 @@ impl Family {
             let is_whole = (has_pipeline || self.nested_call(*pid).is_some()) && !heads.is_empty();
             let Some(it) = self.relatives.get_mut(pid) else { continue };
             let role = it.program.role;
-            let has_tool = has_tool || it.is_tool() || role == Role::Tripod;
+            let has_tool = has_tool || it.is_tool() || role == BuildRole::Tripod;
             let works = it.was_large
-                && matches!(role, Role::BuildScript | Role::Compiler | Role::Test | Role::Other);
+                && matches!(
+                    role,
+                    BuildRole::BuildScript
+                        | BuildRole::Compiler
+                        | BuildRole::Test
+                        | BuildRole::Other
+                );
             it.has_run_several_jobs |= works && heads.len() > 1;
-            if role == Role::Tripod {
+            if role == BuildRole::Tripod {
                 heads.clear();
             } else if !has_tool && !it.has_run_several_jobs && (works || is_whole) {
                 heads = vec![*pid];
@@ -168,22 +178,22 @@ impl Family {
         heads
     }
 
-    pub(super) fn get(&self, pid: i32) -> Option<&Relative> {
+    pub(super) fn get(&self, pid: i32) -> Option<&FamilyProcess> {
         self.relatives.get(&pid)
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &Relative> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &FamilyProcess> {
         self.relatives.values()
     }
 
     /// The process `pid`, its parent, and so on.
-    pub(super) fn line(&self, pid: i32) -> impl Iterator<Item = &Relative> + Clone {
+    pub(super) fn line(&self, pid: i32) -> impl Iterator<Item = &FamilyProcess> + Clone {
         let line = std::iter::successors(self.get(pid), |it| self.get(it.process.parent()));
         line.take(self.order.len())
     }
 
     /// The process `head` and all processes below it.
-    pub(super) fn members(&self, head: i32) -> Vec<&Relative> {
+    pub(super) fn members(&self, head: i32) -> Vec<&FamilyProcess> {
         let mut members = Vec::from_iter(self.get(head));
         for next in 0..self.order.len() {
             let Some(&parent) = members.get(next) else { break };
@@ -200,11 +210,11 @@ impl Family {
 
     /// Whether a compiler or linker holds memory until the job of `head` has ended, as in link-time optimisation.
     pub(super) fn is_awaited_by_compiler(&self, head: i32) -> bool {
-        self.line(head).skip(1).any(|it| it.was_large && it.program.role == Role::Compiler)
+        self.line(head).skip(1).any(|it| it.was_large && it.program.role == BuildRole::Compiler)
     }
 
     /// The *recipe* of `pid`, and its build tool. A recipe is the process that the tool has started to make a target.
-    pub(super) fn recipe_of(&self, pid: i32) -> Option<(&Relative, &Relative)> {
+    pub(super) fn recipe_of(&self, pid: i32) -> Option<(&FamilyProcess, &FamilyProcess)> {
         let line = self.line(pid);
         line.clone().zip(line.skip(1)).find(|(_, parent)| parent.keeps_targets())
     }
@@ -215,8 +225,8 @@ impl Family {
         let with_job =
             BTreeSet::from_iter(heads.iter().flat_map(|head| self.line(*head)).map(|it| it.number));
         let is_recipe =
-            |it: &&Relative| self.get(it.process.parent()).is_some_and(Relative::is_tool);
-        let prepares = |it: &&Relative| {
+            |it: &&FamilyProcess| self.get(it.process.parent()).is_some_and(FamilyProcess::is_tool);
+        let prepares = |it: &&FamilyProcess| {
             let members = self.members(it.process.pid);
             let processor_time: Duration =
                 members.iter().map(|it| it.process.processor_time()).sum();
@@ -243,15 +253,19 @@ impl Family {
     }
 
     /// The parents that would notice if the processes `pids` were stopped, and those that would notice in turn. A stopped
-    /// parent no longer shows how it waits, so the `earlier` witnesses count without a look.
-    pub(super) fn witnesses(&self, pids: &BTreeSet<i32>, earlier: &BTreeSet<i32>) -> BTreeSet<i32> {
-        let notices = |(child, parent): &(&Relative, &Relative)| {
+    /// parent no longer shows how it waits, so the `earlier` watching_parents count without a look.
+    pub(super) fn watching_parents(
+        &self,
+        pids: &BTreeSet<i32>,
+        earlier: &BTreeSet<i32>,
+    ) -> BTreeSet<i32> {
+        let notices = |(child, parent): &(&FamilyProcess, &FamilyProcess)| {
             let (role, pid) = (parent.program.role, parent.process.pid);
-            if earlier.contains(&pid) || role == Role::Relay {
+            if earlier.contains(&pid) || role == BuildRole::Relay {
                 return true;
             }
             let has_job_control =
-                || role == Role::Shell && group_of(pid) != group_of(child.process.pid);
+                || role == BuildRole::Shell && group_of(pid) != group_of(child.process.pid);
             !child.process.is_stopped() && (has_job_control() || table::waits_for_stops(pid))
         };
         let above = |pid: &i32| self.line(*pid).zip(self.line(*pid).skip(1)).take_while(notices);

@@ -88,7 +88,7 @@ const SOURCE_ENDINGS: &[&str] =
 const TITLE_WIDTH_MAX: usize = 48;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum BuildRole {
     /// Starts jobs, and waits for them without a time limit.
     BuildTool {
         runs_tests: bool,
@@ -113,7 +113,7 @@ pub(super) enum Role {
 pub(super) struct Program {
     /// The name of the program, or of the script that it interprets.
     pub(super) name: String,
-    pub(super) role: Role,
+    pub(super) role: BuildRole,
     arguments: Vec<String>,
 }
 
@@ -134,7 +134,7 @@ impl Program {
     /// A short name for the user, such as `cc1plus parser.cpp`.
     pub(super) fn title(&self) -> String {
         let subject = self.value_of("--crate-name").or(self.source()).or(self.value_of("-o"));
-        let rest = match subject.filter(|_| self.role == Role::Compiler) {
+        let rest = match subject.filter(|_| self.role == BuildRole::Compiler) {
             Some(subject) => name_of(subject).to_owned(),
             None => self.arguments.join(" "),
         };
@@ -145,7 +145,7 @@ impl Program {
     /// A hash by which the next build recognises this job. The paths that a compiler gets are often temporary, so the
     /// name and the size of its source file stand for them.
     pub(super) fn fingerprint(&self, file_bytes: impl FnOnce(&str) -> Option<u64>) -> u64 {
-        if self.role != Role::Compiler {
+        if self.role != BuildRole::Compiler {
             return hash(self.arguments.join("\0").as_bytes());
         }
         let options = self.arguments.iter().filter(|word| !word.contains('/')).map(String::as_str);
@@ -174,27 +174,27 @@ impl Program {
     }
 }
 
-fn role_of(name: &str, arguments: &[String]) -> Role {
+fn role_of(name: &str, arguments: &[String]) -> BuildRole {
     let plain = without_version(name);
     let is_among = |names: &[&str]| names.contains(&name) || names.contains(&plain);
     // The name of a cross compiler begins with its target.
     let is_compiler =
         is_among(COMPILERS) || plain.rsplit('-').next().is_some_and(|it| COMPILERS.contains(&it));
     match name {
-        "tripod" if arguments.first().is_none_or(|verb| verb != "share") => Role::Tripod,
-        "tripod" | "tripod-share" | "ccache" | "cmake" | "sccache" => Role::Wrapper,
-        "(budget)" | "doas" | "runuser" | "script" | "su" | "sudo" => Role::Relay,
-        "timeout" | "gtimeout" => Role::Timeout,
-        _ if is_among(BUILD_TOOLS) => Role::BuildTool {
+        "tripod" if arguments.first().is_none_or(|verb| verb != "share") => BuildRole::Tripod,
+        "tripod" | "tripod-share" | "ccache" | "cmake" | "sccache" => BuildRole::Wrapper,
+        "(budget)" | "doas" | "runuser" | "script" | "su" | "sudo" => BuildRole::Relay,
+        "timeout" | "gtimeout" => BuildRole::Timeout,
+        _ if is_among(BUILD_TOOLS) => BuildRole::BuildTool {
             runs_tests: arguments.iter().any(|word| RUNNING_VERBS.contains(&word.as_str())),
         },
-        _ if is_among(BUILD_SCRIPTS) || name.starts_with("build-script-") => Role::BuildScript,
-        _ if is_among(SHELLS) => Role::Shell,
+        _ if is_among(BUILD_SCRIPTS) || name.starts_with("build-script-") => BuildRole::BuildScript,
+        _ if is_among(SHELLS) => BuildRole::Shell,
         _ if name.split(|c: char| !c.is_alphabetic()).any(|part| TESTS.contains(&part)) => {
-            Role::Test
+            BuildRole::Test
         }
-        _ if is_compiler => Role::Compiler,
-        _ => Role::Other,
+        _ if is_compiler => BuildRole::Compiler,
+        _ => BuildRole::Other,
     }
 }
 
@@ -242,16 +242,16 @@ mod tests {
     #[test]
     fn a_command_line_tells_the_role_and_a_title() {
         for (line, role, title) in [
-            ("/usr/lib/gcc/cc1 -quiet src/a.c -o /tmp/x.s", Role::Compiler, "cc1 a.c"),
-            ("arm-none-eabi-ld -o out/app a.o", Role::Compiler, "arm-none-eabi-ld app"),
-            ("clang++-17 -c test.cpp", Role::Compiler, "clang++-17 test.cpp"),
-            ("rustc --crate-name syn src/lib.rs", Role::Compiler, "rustc syn"),
-            ("python3.11 -m pytest -n2", Role::Test, "pytest -n2"),
-            ("python3 -c test", Role::Other, "python3 -c test"),
-            ("python3 /bin/pip3 install .", Role::BuildScript, "pip3 install ."),
-            ("./latest", Role::Other, "latest"),
-            ("make check", Role::BuildTool { runs_tests: true }, "make check"),
-            ("-bash", Role::Shell, "bash"),
+            ("/usr/lib/gcc/cc1 -quiet src/a.c -o /tmp/x.s", BuildRole::Compiler, "cc1 a.c"),
+            ("arm-none-eabi-ld -o out/app a.o", BuildRole::Compiler, "arm-none-eabi-ld app"),
+            ("clang++-17 -c test.cpp", BuildRole::Compiler, "clang++-17 test.cpp"),
+            ("rustc --crate-name syn src/lib.rs", BuildRole::Compiler, "rustc syn"),
+            ("python3.11 -m pytest -n2", BuildRole::Test, "pytest -n2"),
+            ("python3 -c test", BuildRole::Other, "python3 -c test"),
+            ("python3 /bin/pip3 install .", BuildRole::BuildScript, "pip3 install ."),
+            ("./latest", BuildRole::Other, "latest"),
+            ("make check", BuildRole::BuildTool { runs_tests: true }, "make check"),
+            ("-bash", BuildRole::Shell, "bash"),
         ] {
             assert_eq!((program(line).role, &*program(line).title()), (role, title));
         }

@@ -16,7 +16,7 @@ pub(crate) struct JobSize {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Summary {
+pub(crate) struct JobsSummary {
     /// The memory that the command had when a job was first paused; `None` if no job was.
     pub(crate) budget_bytes: Option<u64>,
     pub(crate) paused_jobs: usize,
@@ -29,7 +29,7 @@ pub(crate) struct Summary {
     base_bytes: u64,
 }
 
-impl Summary {
+impl JobsSummary {
     /// Notes the memory of the command, and the part of it that is in jobs which may be paused early.
     pub(super) fn observe(&mut self, used_bytes: u64, early_bytes: u64) {
         self.has_had_early_job |= early_bytes > 0;

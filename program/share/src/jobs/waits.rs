@@ -8,7 +8,7 @@ use tripod_machine::tuning;
 use tripod_os::process::locks::CommandFiles;
 use tripod_os::process::{open_files, timers};
 
-use super::family::Relative;
+use super::family::FamilyProcess;
 use super::{Job, Jobs};
 
 /// How often the locks, sockets and timers of jobs are read while a pause is near.
@@ -19,7 +19,7 @@ impl Jobs {
     /// lasts until its job works again.
     pub(super) fn find_standstill(&mut self) {
         let waits = |job: &Job| {
-            let waits = |it: &&Relative| timers::waits_for_input(it.process.pid);
+            let waits = |it: &&FamilyProcess| timers::waits_for_input(it.process.pid);
             !job.is_busy && self.family.members(job.head).iter().all(waits)
         };
         let mut running = self.jobs.iter().filter(|(number, _)| !self.accounts[**number].is_paused);

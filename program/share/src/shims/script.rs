@@ -27,7 +27,7 @@ const ENV: &str = "/usr/bin/env";
 const SMALL_PROGRAM: &str = "tripod-share";
 
 /// What the shims of one installation call.
-pub(super) struct Caller {
+pub(super) struct ShimTarget {
     /// The line before the mark, unless the shims are scripts for the shell.
     first_line: Option<Vec<u8>>,
     program: PathBuf,
@@ -36,7 +36,7 @@ pub(super) struct Caller {
     arguments: String,
 }
 
-impl Caller {
+impl ShimTarget {
     /// `program` is `tripod-share` if it `is_small`, and otherwise `tripod`.
     ///
     /// # Errors

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
-use tripod_machine::gauge::{Gauge, Reading};
-use tripod_os::process::fate::Witness;
+use tripod_machine::gauge::{Gauge, GaugeReading};
+use tripod_os::process::kill_detector::KillDetector;
 use tripod_os::process::table;
 use tripod_os::{capacity, fifo};
 
@@ -23,7 +23,7 @@ pub(super) struct Lookout {
     /// The newest process ID before the last measurement.
     newest_id: Option<i32>,
     /// The running jobs whose ends would let a paused job continue.
-    ends: BTreeMap<i32, Witness>,
+    ends: BTreeMap<i32, KillDetector>,
 }
 
 impl Lookout {
@@ -51,8 +51,8 @@ impl Lookout {
     /// Watches for the ends of exactly these processes. Returns whether the system can report them all.
     pub(super) fn watch_ends(&mut self, pids: &[i32]) -> bool {
         self.ends.retain(|pid, _| pids.contains(pid));
-        for pid in pids.iter().take(Witness::count_max()) {
-            self.ends.entry(*pid).or_insert_with(|| Witness::of(*pid));
+        for pid in pids.iter().take(KillDetector::count_max()) {
+            self.ends.entry(*pid).or_insert_with(|| KillDetector::of(*pid));
         }
         self.descriptors().count() == pids.len()
     }
@@ -64,7 +64,7 @@ impl Lookout {
 
     /// The descriptors that become readable with news.
     pub(super) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.ends.values().filter_map(Witness::descriptor)
+        self.ends.values().filter_map(KillDetector::descriptor)
     }
 
     pub(super) fn due(&self) -> Option<Instant> {
@@ -98,6 +98,6 @@ impl Lookout {
 }
 
 /// The command's known size is the same from one turn to the next, so it need not be subtracted.
-fn reading() -> Option<Reading> {
-    Some(Reading { machine_bytes: capacity::program_bytes()?, own_bytes: 0 })
+fn reading() -> Option<GaugeReading> {
+    Some(GaugeReading { machine_bytes: capacity::program_bytes()?, own_bytes: 0 })
 }

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use tripod_machine::ledger;
-use tripod_machine::ledger::reason::Reason;
-use tripod_machine::rules::bank::Verdict;
-use tripod_machine::rules::{Entry, LedgerView, State};
+use tripod_machine::ledger::reason::WaitExplanation;
+use tripod_machine::rules::bankers_algorithm::Verdict;
+use tripod_machine::rules::{Entry, EntryState, LedgerView};
 use tripod_machine::tuning;
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::reaper::ExitStatus;
@@ -142,11 +142,11 @@ impl Watcher {
             self.turn_due = Instant::now();
         }
         match own.state {
-            State::Evicted => self.evict(ledger, &entry),
-            State::Paused if started.pause() => {
+            EntryState::Evicted => self.evict(ledger, &entry),
+            EntryState::Paused if started.pause() => {
                 self.invocation.notices.paused(self.member.viewer(), ledger, &entry);
             }
-            State::Paused => {}
+            EntryState::Paused => {}
             _ => self.resume(),
         }
         self.slow_jobs(ledger);
@@ -183,7 +183,8 @@ impl Watcher {
         let is_runaway = ledger.is_short()
             && !started.jobs.is_ending_job()
             && self.invocation.given_bytes.is_none_or(|bytes| killable_bytes > bytes)
-            && (tmpfs_bytes == 0 || killable_bytes > tuning::floor_bytes(entry.budget_bytes))
+            && (tmpfs_bytes == 0
+                || killable_bytes > tuning::machine_reserve_bytes(entry.budget_bytes))
             && ledger.is_runaway(&entry, self.member.viewer().memory().free_swap_bytes());
         // Kill only if two turns in a row agree. A turn reads the machine's memory before the ledger, and the real
         // runaway may have ended in between.
@@ -219,7 +220,7 @@ impl Watcher {
             (entry.may_pause, self.turn_due) = (false, Instant::now());
             return None;
         }
-        let reason = ledger.and_then(|ledger| Reason::of_member(ledger, self.member.id()));
+        let reason = ledger.and_then(|ledger| WaitExplanation::of_member(ledger, self.member.id()));
         notices.gave_up(self.member.viewer(), reason.as_ref(), patience.waited());
         Some(ExitStatus::Code(EXIT_WAIT_TIMED_OUT))
     }

@@ -9,18 +9,18 @@ use tripod_api::work::{self, Completion, Heartbeat, Release};
 use tripod_api::{Claim, ProblemKind, RawValue, Retry, TaskAnswer, TaskState};
 use tripod_client::path_segment;
 
-use crate::protocol::{Failure, Steps};
+use crate::protocol::{StepResults, TaskFailure};
 
 /// Longer error texts are cut to this size before they are sent. The server stores even less.
 const ERROR_BYTES_MAX: usize = 128 << 10;
 
 /// The server's answer to a report about one task.
 #[derive(Debug, Clone)]
-pub(crate) enum Reply {
+pub(crate) enum ReportReply {
     Accepted,
     /// The task was cancelled, or its lease has ended.
     Stop,
-    Refused(Failure),
+    Refused(TaskFailure),
 }
 
 #[derive(Debug, Clone)]
@@ -29,7 +29,7 @@ pub(super) struct Reports {
     pub(super) lease: Duration,
 }
 
-fn first_step(steps: &Steps) -> Option<&String> {
+fn first_step(steps: &StepResults) -> Option<&String> {
     steps.keys().find(|name| !name.starts_with(Step::NOTE_PREFIX))
 }
 
@@ -49,7 +49,7 @@ impl Reports {
             .collect()
     }
 
-    pub(super) async fn save(&self, heartbeat: Heartbeat) -> Reply {
+    pub(super) async fn save(&self, heartbeat: Heartbeat) -> ReportReply {
         let sent =
             self.requests.report("heartbeat", std::slice::from_ref(&heartbeat), Some(self.lease));
         only_reply(sent.await).with_context(first_step(&heartbeat.steps), "the progress")
@@ -67,10 +67,10 @@ impl Reports {
         let sent = self.requests.report("complete", &batch, None).await;
         for (completion, mut reply) in batch.iter().zip(replies(sent, batch.len())) {
             // One bad result can make the server refuse the whole batch, so send this result again alone.
-            if batch.len() > 1 && matches!(reply, Reply::Refused(_)) {
+            if batch.len() > 1 && matches!(reply, ReportReply::Refused(_)) {
                 reply = self.tell("complete", completion).await;
             }
-            if let Reply::Refused(Failure { error, retry: Retry::Never, .. }) = &reply {
+            if let ReportReply::Refused(TaskFailure { error, retry: Retry::Never, .. }) = &reply {
                 tracing::warn!(
                     task = completion.task,
                     error,
@@ -80,14 +80,14 @@ impl Reports {
                 reply = self.tell("complete", &Completion { result, ..*completion }).await;
             }
             match reply.with_context(None, "the result") {
-                Reply::Refused(failure) => {
+                ReportReply::Refused(failure) => {
                     self.fail(claim(completion), failure, completion.memory_peak_bytes).await
                 }
-                Reply::Stop => tracing::warn!(
+                ReportReply::Stop => tracing::warn!(
                     task = completion.task,
                     "the result came after the end of its lease"
                 ),
-                Reply::Accepted => {}
+                ReportReply::Accepted => {}
             }
         }
         batch.iter().map(claim).collect()
@@ -98,8 +98,8 @@ impl Reports {
         // Treat every error as a refusal, since a 404 or 409 can be about the queue of a child. If it is about the
         // lease instead, reporting the failure has no effect.
         let sent = self.requests.report("release", std::slice::from_ref(&release), None).await;
-        let reply = sent.map_or_else(Reply::refused, |_| Reply::Accepted);
-        if let Reply::Refused(failure) = reply.with_context(step, "the wait") {
+        let reply = sent.map_or_else(ReportReply::refused, |_| ReportReply::Accepted);
+        if let ReportReply::Refused(failure) = reply.with_context(step, "the wait") {
             self.fail(
                 Claim { task: release.task, token: release.token },
                 failure,
@@ -112,10 +112,11 @@ impl Reports {
     pub(super) async fn fail(
         &self,
         claim: Claim,
-        failure: Failure,
+        failure: TaskFailure,
         memory_peak_bytes: Option<u64>,
     ) {
-        let (Claim { task, token }, Failure { mut error, retry, outgrew_bytes }) = (claim, failure);
+        let (Claim { task, token }, TaskFailure { mut error, retry, outgrew_bytes }) =
+            (claim, failure);
         if error.len() > ERROR_BYTES_MAX {
             let [start, end] = [ERROR_BYTES_MAX / 2, error.len() - ERROR_BYTES_MAX / 2]
                 .map(|at| error.floor_char_boundary(at));
@@ -133,36 +134,37 @@ impl Reports {
         self.tell(&route, &claim).await;
     }
 
-    async fn tell(&self, route: &str, claim: &(impl Serialize + Sync)) -> Reply {
+    async fn tell(&self, route: &str, claim: &(impl Serialize + Sync)) -> ReportReply {
         only_reply(self.requests.report(route, std::slice::from_ref(claim), None).await)
     }
 }
 
-fn only_reply(sent: Result<Vec<TaskAnswer>, QueueError>) -> Reply {
-    replies(sent, 1).pop().unwrap_or(Reply::Stop)
+fn only_reply(sent: Result<Vec<TaskAnswer>, QueueError>) -> ReportReply {
+    replies(sent, 1).pop().unwrap_or(ReportReply::Stop)
 }
 
-fn replies(sent: Result<Vec<TaskAnswer>, QueueError>, count: usize) -> Vec<Reply> {
+fn replies(sent: Result<Vec<TaskAnswer>, QueueError>, count: usize) -> Vec<ReportReply> {
     let of_answer = |answer: TaskAnswer| match answer.problem {
         Some(problem)
             if matches!(problem.kind, ProblemKind::LeaseLost | ProblemKind::UnknownTask) =>
         {
-            Reply::Stop
+            ReportReply::Stop
         }
-        Some(problem) => {
-            Reply::refused(QueueError::Server { status: problem.status, detail: problem.detail })
-        }
-        None if answer.state == Some(TaskState::Stopping) => Reply::Stop,
-        None => Reply::Accepted,
+        Some(problem) => ReportReply::refused(QueueError::Server {
+            status: problem.status,
+            detail: problem.detail,
+        }),
+        None if answer.state == Some(TaskState::Stopping) => ReportReply::Stop,
+        None => ReportReply::Accepted,
     };
     match sent {
         Ok(answers) => answers.into_iter().map(of_answer).collect(),
-        Err(error) if Requests::is_lost(&error) => vec![Reply::Stop; count],
-        Err(error) => vec![Reply::refused(error); count],
+        Err(error) if Requests::is_lost(&error) => vec![ReportReply::Stop; count],
+        Err(error) => vec![ReportReply::refused(error); count],
     }
 }
 
-impl Reply {
+impl ReportReply {
     fn refused(error: QueueError) -> Self {
         let retry = match error {
             QueueError::TooLarge { .. } | QueueError::Server { status: 400 | 413 | 422, .. } => {
@@ -170,13 +172,13 @@ impl Reply {
             }
             _ => Retry::Backoff,
         };
-        Self::Refused(Failure { retry, ..Failure::new(error.to_string()) })
+        Self::Refused(TaskFailure { retry, ..TaskFailure::new(error.to_string()) })
     }
 
     /// If this is a refusal, begins its error with "cannot save" and the name of `step`. Without a step, `otherwise`
     /// says what could not be saved.
     fn with_context(mut self, step: Option<&String>, otherwise: &str) -> Self {
-        if let Self::Refused(Failure { error, .. }) = &mut self
+        if let Self::Refused(TaskFailure { error, .. }) = &mut self
             && !error.starts_with("cannot save")
         {
             let what = step.map_or(otherwise.to_owned(), |step| format!("step {step:?}"));

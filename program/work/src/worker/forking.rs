@@ -14,8 +14,8 @@ use tripod_text::units::{Elapsed, Size};
 use super::Worker;
 use super::processes::READY_WITHIN;
 use crate::WorkError;
-use crate::process::{Channel, Origin, ProcessEvent};
-use crate::protocol::Message;
+use crate::process::{Channel, ProcessEvent, ProcessOrigin};
+use crate::protocol::ProcessMessage;
 
 #[derive(Debug)]
 pub(super) struct TemplateProcess {
@@ -35,13 +35,13 @@ struct Loaded {
 
 impl Worker {
     /// How the next process is to be started; `None` while the template is loading. Starts the template if there is none.
-    pub(super) fn next_origin(&mut self, now: Instant) -> Option<Origin> {
+    pub(super) fn next_origin(&mut self, now: Instant) -> Option<ProcessOrigin> {
         if !self.options.forks {
-            return Some(Origin::Program);
+            return Some(ProcessOrigin::Program);
         }
         match &self.template {
             Some(TemplateProcess { loaded: Some(loaded), .. }) => {
-                return Some(Origin::ForkOf(Arc::clone(&loaded.template)));
+                return Some(ProcessOrigin::ForkOf(Arc::clone(&loaded.template)));
             }
             Some(loading) if now - loading.since >= READY_WITHIN => {
                 self.give_up(WorkError::Program(format!(
@@ -58,14 +58,15 @@ impl Worker {
 
     fn start_template(&mut self, now: Instant) {
         let start = (RESERVATION_BYTES_MIN, Priority::Normal);
-        if let Some((number, channel)) = self.open_channel(Origin::ProgramAsTemplate, start) {
+        if let Some((number, channel)) = self.open_channel(ProcessOrigin::ProgramAsTemplate, start)
+        {
             self.template = Some(TemplateProcess { number, channel, since: now, loaded: None });
         }
     }
 
     pub(super) fn on_template(&mut self, number: u64, event: ProcessEvent) {
         let problem = match event {
-            ProcessEvent::Line(Ok(Message::Ready(ready))) if ready.forks => {
+            ProcessEvent::Line(Ok(ProcessMessage::Ready(ready))) if ready.forks => {
                 match self.on_loaded(number) {
                     Ok(()) => return,
                     Err(problem) => problem,

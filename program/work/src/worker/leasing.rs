@@ -17,7 +17,7 @@ use tripod_api::work::{Lease, LeaseRequest};
 use super::{WaitingTask, Worker};
 use crate::WorkError;
 use crate::estimates::TaskFacts;
-use crate::rules::{Need, Phase};
+use crate::rules::{ProcessPhase, TaskNeed};
 
 /// How long a lease request waits for a task. A request is never dropped, so a worker may take that long to stop.
 const WAIT_MS: u64 = 1_000;
@@ -112,7 +112,7 @@ impl Leasing {
 
 impl Worker {
     /// The need of the next task of each kind.
-    pub(super) fn needs(&self) -> impl Iterator<Item = Need<'_>> {
+    pub(super) fn needs(&self) -> impl Iterator<Item = TaskNeed<'_>> {
         self.abilities.kinds.iter().filter_map(|kind| {
             let awaited = self.leasing.awaited.iter().find(|awaited| awaited.facts.kind == *kind);
             let facts = awaited.map(|awaited| &awaited.facts).or(self.estimates.usual(kind))?;
@@ -121,7 +121,7 @@ impl Worker {
     }
 
     /// The need of the task for which room is kept, and how many tasks had started when it went back.
-    pub(super) fn first_awaited(&self) -> Option<(Need<'_>, u64)> {
+    pub(super) fn first_awaited(&self) -> Option<(TaskNeed<'_>, u64)> {
         self.leasing.awaited.first().map(|it| (self.estimates.need(&it.facts), it.turn))
     }
 
@@ -171,7 +171,7 @@ impl Worker {
             return None;
         }
         let pool = self.pool();
-        let idle = pool.count(Phase::Idle);
+        let idle = pool.count(ProcessPhase::Idle);
         if awaited.is_empty() && (self.is_dormant() || (idle > 0 && has_overtaken)) {
             return Some((self.abilities.kinds.clone(), 1));
         }

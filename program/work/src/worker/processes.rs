@@ -6,7 +6,7 @@ use tripod::Priority;
 use tripod_machine::tuning::RERUN_FACTOR;
 use tripod_os::process::supervisor::has_reached_both;
 use tripod_os::signal::SIGTERM;
-use tripod_runner::command::{Finished, Outcome};
+use tripod_runner::command::{CommandOutcome, FinishedCommand};
 use tripod_runner::{NoResult, RESERVATION_BYTES_MIN, SMALL_BYTES};
 use tripod_text::units::{Elapsed, Size};
 
@@ -14,10 +14,10 @@ use super::Worker;
 use super::tasks::Task;
 use crate::WorkError;
 use crate::code::Code;
-use crate::process::{Channel, Inherited, Origin, ProcessEvent};
-use crate::protocol::{Abilities, Failure, Ready};
-use crate::rules::{KeptMemory, Phase, ProcessPool, ProcessSnapshot, command_of};
-use crate::server::Report;
+use crate::process::{Channel, Inherited, ProcessEvent, ProcessOrigin};
+use crate::protocol::{Abilities, Ready, TaskFailure};
+use crate::rules::{KeptMemory, ProcessPhase, ProcessPool, ProcessSnapshot, command_of};
+use crate::server::AttemptReport;
 use crate::time_slice::{TimeSlice, UNUSED_AFTER};
 
 /// All idle processes but one end after this time.
@@ -35,7 +35,7 @@ const STOPPED: &str = "it was stopped with its worker";
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) channel: Channel,
-    pub(super) phase: Phase,
+    pub(super) phase: ProcessPhase,
     /// When the current phase began.
     pub(super) since: Instant,
     pub(super) task: Option<Task>,
@@ -61,7 +61,7 @@ pub(super) struct Process {
     pub(super) keeps_share: bool,
     /// Whether the process gets no further task, and ends once it is idle.
     pub(super) is_outdated: bool,
-    pub(super) hears_crashes: bool,
+    pub(super) accepts_crash_reports: bool,
 }
 
 #[derive(Debug, Default)]
@@ -99,7 +99,7 @@ impl Process {
 
     pub(super) fn lasting_slice(&self, now: Instant) -> Option<TimeSlice> {
         let is_in_use = self.task.as_ref().is_some_and(|task| self.is_loaded_for(&task.facts.load));
-        self.slice.filter(|slice| self.phase != Phase::Ending && slice.lasts(is_in_use, now))
+        self.slice.filter(|slice| self.phase != ProcessPhase::Ending && slice.lasts(is_in_use, now))
     }
 }
 
@@ -158,8 +158,8 @@ impl Worker {
             return Some((bytes, Priority::Normal));
         }
         // An additional process gets low priority, so that it yields to processes with a task until it has one itself.
-        let is_wanted =
-            pool.count(Phase::Busy) > 0 && self.needs().any(|need| pool.wants_process(need, bytes));
+        let is_wanted = pool.count(ProcessPhase::Busy) > 0
+            && self.needs().any(|need| pool.wants_process(need, bytes));
         is_wanted.then_some((bytes, Priority::Low))
     }
 
@@ -177,7 +177,7 @@ impl Worker {
             };
             let process = Process {
                 channel,
-                phase: Phase::Starting,
+                phase: ProcessPhase::Starting,
                 since: now,
                 task: None,
                 turn: 0,
@@ -191,7 +191,7 @@ impl Worker {
                 slice: None,
                 keeps_share: false,
                 is_outdated: false,
-                hears_crashes: false,
+                accepts_crash_reports: false,
             };
             self.processes.insert(number, process);
             self.runner.monitor().start_what_fits();
@@ -201,7 +201,7 @@ impl Worker {
     /// Starts a process with a reservation and a priority, and returns its number.
     pub(super) fn open_channel(
         &mut self,
-        origin: Origin,
+        origin: ProcessOrigin,
         start: (u64, Priority),
     ) -> Option<(u64, Channel)> {
         self.starts.count += 1;
@@ -238,9 +238,9 @@ impl Worker {
         (self.starts.fresh_bytes, self.starts.peak_bytes) = (usage.used_bytes, usage.peak_bytes);
         let Some(process) = self.processes.get_mut(&number) else { return };
         self.starts.took = std::mem::replace(&mut process.since, Instant::now()).elapsed();
-        (process.phase, process.used_bytes) = (Phase::Idle, usage.used_bytes);
+        (process.phase, process.used_bytes) = (ProcessPhase::Idle, usage.used_bytes);
         process.code.replace_by(ready.code);
-        process.hears_crashes = ready.crashes;
+        process.accepts_crash_reports = ready.crashes;
         process.keeps_share = std::mem::take(&mut self.starts.is_on_demand) && !process.is_extra;
         if !process.keeps_share {
             self.runner.return_share(number, usage.used_bytes);
@@ -248,7 +248,7 @@ impl Worker {
         let is_newest = self
             .processes
             .iter()
-            .all(|(other, it)| *other <= number || it.phase == Phase::Starting);
+            .all(|(other, it)| *other <= number || it.phase == ProcessPhase::Starting);
         if is_newest {
             let singles =
                 ready.functions.iter().map(|it| &it.options).filter(|it| it.attempts == Some(1));
@@ -262,7 +262,7 @@ impl Worker {
             tracing::info!(%server, ?queues, kinds = kinds.len(), jobs = limits.jobs, budget = %Size(limits.budget_bytes), "working");
             // Different queues or kinds mean that the program has changed on disk, so the other processes are outdated.
             for (&other, process) in &mut self.processes {
-                process.is_outdated |= other != number && process.phase != Phase::Starting;
+                process.is_outdated |= other != number && process.phase != ProcessPhase::Starting;
             }
             kinds.iter().for_each(|kind| self.estimates.recall(kind, self.runner.learning()));
             self.abilities = abilities;
@@ -274,8 +274,10 @@ impl Worker {
     /// process that started first gets no more tasks.
     fn retire_older_code(&mut self, number: u64) {
         let code = &self.processes[&number].code;
-        let others =
-            self.processes.iter().filter(|(_, it)| it.phase != Phase::Starting && !it.is_outdated);
+        let others = self
+            .processes
+            .iter()
+            .filter(|(_, it)| it.phase != ProcessPhase::Starting && !it.is_outdated);
         let differing = others.filter_map(|(other, it)| Some((*other, code.difference(&it.code)?)));
         let (older, parts): (Vec<_>, Vec<_>) =
             differing.map(|(other, part)| (other.min(number), part)).unzip();
@@ -292,7 +294,7 @@ impl Worker {
         let expects_task = self.first_awaited().is_some() && !self.waits_for_machine;
         let mut in_the_way = Vec::new();
         for (&number, process) in &mut self.processes {
-            if process.phase != Phase::Idle || (process.awaits_task() && expects_task) {
+            if process.phase != ProcessPhase::Idle || (process.awaits_task() && expects_task) {
                 continue;
             }
             let is_unused = now - process.since >= UNUSED_AFTER;
@@ -300,7 +302,7 @@ impl Worker {
                 self.runner.return_share(number, process.used_bytes);
             }
             let has_had_slice = process.is_warm && process.lasting_slice(now).is_none();
-            let for_others = self.runner.is_pressed() && (is_unused || has_had_slice);
+            let for_others = self.runner.others_lack_memory() && (is_unused || has_had_slice);
             // The ledger expects every holder of memory to end. So this worker's own request must not wait for long
             // behind one of its idle processes.
             let for_own_task = self.waits_for_machine && is_unused;
@@ -317,7 +319,7 @@ impl Worker {
 
     pub(super) fn stop_overdue(&mut self, now: Instant) {
         let drained = self.drain.filter(|drain| now >= drain.end);
-        let idle = self.processes.iter().filter(|(_, process)| process.phase == Phase::Idle);
+        let idle = self.processes.iter().filter(|(_, process)| process.phase == ProcessPhase::Idle);
         let warmest = idle.max_by_key(|(_, process)| process.turn).map(|(number, _)| *number);
         let mut overdue = Vec::new();
         for (&number, process) in &self.processes {
@@ -325,20 +327,22 @@ impl Worker {
             let timeout = process.task.as_ref().and_then(|task| task.timeout);
             let is_final = process.task.as_ref().is_some_and(|task| task.is_final);
             let error = match (process.phase, timeout) {
-                (Phase::Busy, Some((leased, timeout))) if now - leased >= timeout => {
+                (ProcessPhase::Busy, Some((leased, timeout))) if now - leased >= timeout => {
                     Some(format!("took longer than its timeout of {timeout:?}"))
                 }
-                (Phase::Busy, _) if drained.is_some_and(|it| it.is_forced || !is_final) => None,
-                (Phase::Starting | Phase::Idle, _)
+                (ProcessPhase::Busy, _) if drained.is_some_and(|it| it.is_forced || !is_final) => {
+                    None
+                }
+                (ProcessPhase::Starting | ProcessPhase::Idle, _)
                     if self.drain.is_some() || process.is_outdated =>
                 {
                     None
                 }
-                (Phase::Idle, _) if age >= IDLE_LASTS && warmest != Some(number) => None,
-                (Phase::Starting, _) if age >= READY_WITHIN => {
+                (ProcessPhase::Idle, _) if age >= IDLE_LASTS && warmest != Some(number) => None,
+                (ProcessPhase::Starting, _) if age >= READY_WITHIN => {
                     Some(format!("it was not ready after {}", Elapsed(age)))
                 }
-                (Phase::Starting, _)
+                (ProcessPhase::Starting, _)
                     if age >= SLOW_START && number == 1 && !self.starts.has_warned =>
                 {
                     self.starts.has_warned = true;
@@ -349,7 +353,7 @@ impl Worker {
                 }
                 _ => continue,
             };
-            overdue.push((number, error.map(Failure::new)));
+            overdue.push((number, error.map(TaskFailure::new)));
         }
         overdue.into_iter().for_each(|(number, failure)| self.stop(number, failure));
     }
@@ -358,11 +362,15 @@ impl Worker {
     /// wait for ever, so it is terminated once no idle or busy process is left.
     pub(super) fn watch_starts(&mut self) {
         let running = self.runner.monitor().running();
-        let is_alone =
-            self.processes.values().all(|it| matches!(it.phase, Phase::Starting | Phase::Ending));
+        let is_alone = self
+            .processes
+            .values()
+            .all(|it| matches!(it.phase, ProcessPhase::Starting | ProcessPhase::Ending));
         let mut stranded = Vec::new();
         for (&number, process) in &mut self.processes {
-            if process.phase == Phase::Starting && running.iter().all(|it| it.number != number) {
+            if process.phase == ProcessPhase::Starting
+                && running.iter().all(|it| it.number != number)
+            {
                 process.since = Instant::now();
                 stranded.extend((process.is_extra && is_alone).then_some(number));
             }
@@ -379,12 +387,13 @@ impl Worker {
 
     /// Ends a process. Afterwards its task fails, or goes back to its queue if there is no `failure`. A `failure` of a
     /// process without a task counts as a failed start.
-    pub(super) fn stop(&mut self, number: u64, failure: Option<Failure>) {
-        let Some(process) = self.processes.get_mut(&number).filter(|it| it.phase != Phase::Ending)
+    pub(super) fn stop(&mut self, number: u64, failure: Option<TaskFailure>) {
+        let Some(process) =
+            self.processes.get_mut(&number).filter(|it| it.phase != ProcessPhase::Ending)
         else {
             return;
         };
-        process.phase = Phase::Ending;
+        process.phase = ProcessPhase::Ending;
         process.channel.close();
         self.runner.cancel(number);
         match (&mut process.task, failure) {
@@ -394,7 +403,10 @@ impl Worker {
         }
     }
 
-    pub(super) fn reason_of_end(&self, result: &Result<Finished<Inherited>, NoResult>) -> String {
+    pub(super) fn reason_of_end(
+        &self,
+        result: &Result<FinishedCommand<Inherited>, NoResult>,
+    ) -> String {
         let budget_bytes = self.options.limits.budget_bytes;
         match result {
             Ok(finished) if finished.lacks_budget() => {
@@ -409,7 +421,7 @@ impl Worker {
     fn on_ended(
         &mut self,
         number: u64,
-        result: Result<Finished<Inherited>, NoResult>,
+        result: Result<FinishedCommand<Inherited>, NoResult>,
         has_read_all: bool,
     ) {
         self.runner.release(number);
@@ -423,10 +435,10 @@ impl Worker {
         }
         let reason = self.reason_of_end(&result);
         let killed =
-            result.as_ref().ok().filter(|finished| finished.outcome == Outcome::OutOfMemory);
+            result.as_ref().ok().filter(|finished| finished.outcome == CommandOutcome::OutOfMemory);
         if let Some(bytes) = evicted_at_bytes {
             self.starts.is_on_demand = self.starts.fresh_bytes >= SMALL_BYTES;
-            if process.phase == Phase::Starting {
+            if process.phase == ProcessPhase::Starting {
                 // Raise the reservation for a start, so that the next process waits until there is room.
                 self.starts.peak_bytes =
                     self.starts.peak_bytes.max(bytes + bytes / 2).min(budget_bytes);
@@ -435,20 +447,20 @@ impl Worker {
         let has_read_all = has_read_all && process.channel.has_written_all();
         // A process that got SIGTERM together with the worker was stopped on purpose: systemd sends its signal to every
         // process.
-        let was_stopped = process.phase == Phase::Ending || has_reached_both(SIGTERM);
+        let was_stopped = process.phase == ProcessPhase::Ending || has_reached_both(SIGTERM);
         let peak_bytes = result.as_ref().ok().and_then(|finished| finished.memory_peak_bytes);
         let has_run =
             process.task.as_ref().is_some_and(|it| it.has_begun || (it.is_sent && has_read_all));
         match (process.task, killed) {
             (Some(Task { claim, failure: Some(failure), .. }), _) => {
-                self.server.report(claim, Report::Fail(failure), peak_bytes)
+                self.server.report(claim, AttemptReport::Fail(failure), peak_bytes)
             }
             (Some(task), Some(killed)) if task.is_sent && !was_stopped => {
                 self.on_outgrown(&task, killed, is_evicted, reason)
             }
             (Some(task), _) if has_run && was_stopped && task.is_final => {
-                let failure = Failure::new(format!("{STOPPED}, and has only one attempt"));
-                self.server.report(task.claim, Report::Fail(failure), peak_bytes);
+                let failure = TaskFailure::new(format!("{STOPPED}, and has only one attempt"));
+                self.server.report(task.claim, AttemptReport::Fail(failure), peak_bytes);
             }
             (Some(task), _) if has_run && was_stopped => {
                 self.server.give_back(task.claim, STOPPED.to_owned(), peak_bytes)
@@ -457,7 +469,7 @@ impl Worker {
                 // Indent the stack, since the last line without an indent is taken as the summary of an error.
                 let stack = process.last_words.replace('\n', "\n  ");
                 let error = format!("its process has ended: {reason}\n  {stack}");
-                self.report_crash(&task, Failure::new(error.trim_end().to_owned()), peak_bytes);
+                self.report_crash(&task, TaskFailure::new(error.trim_end().to_owned()), peak_bytes);
             }
             (task, _) => {
                 self.server.decline(task.iter().map(|task| task.claim).collect());
@@ -476,7 +488,7 @@ impl Worker {
     fn on_outgrown(
         &mut self,
         task: &Task,
-        killed: &Finished<Inherited>,
+        killed: &FinishedCommand<Inherited>,
         is_evicted: bool,
         reason: String,
     ) {
@@ -487,12 +499,12 @@ impl Worker {
             // The next task of this kind must not die for the same wrong estimate.
             let needed_bytes = peak_bytes.saturating_sub(self.starts.fresh_bytes);
             self.estimates.learn(&task.facts, needed_bytes * RERUN_FACTOR, Duration::ZERO);
-            let failure = Failure::new(format!("{reason}; it has only one attempt"));
+            let failure = TaskFailure::new(format!("{reason}; it has only one attempt"));
             return self.report_crash(task, failure, Some(peak_bytes));
         }
         if task.memory.reservation_bytes >= budget_bytes && task.is_rerun && !is_evicted {
             let outgrew_bytes = self.options.limits.strict_bytes();
-            let failure = Failure { outgrew_bytes, ..Failure::new(reason) };
+            let failure = TaskFailure { outgrew_bytes, ..TaskFailure::new(reason) };
             return self.report_crash(task, failure, Some(peak_bytes));
         }
         tracing::info!(
@@ -517,7 +529,7 @@ impl Worker {
         let has_recovered = starts.due.is_some_and(|due| due.elapsed() > READY_WITHIN * 2);
         starts.failures = if has_recovered { 1 } else { starts.failures + 1 };
         starts.due = Some(Instant::now() + RESTART_AFTER * (1 << starts.failures.min(8)));
-        let is_last = self.processes.values().all(|process| process.phase == Phase::Ending);
+        let is_last = self.processes.values().all(|process| process.phase == ProcessPhase::Ending);
         if self.abilities.kinds.is_empty() || (is_last && starts.failures >= FAILURES_MAX) {
             return self.give_up(WorkError::Program(reason));
         }

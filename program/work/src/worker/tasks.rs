@@ -14,9 +14,9 @@ use super::leasing::AHEAD_TIME;
 use super::processes::Process;
 use super::{WaitingTask, Worker};
 use crate::estimates::TaskFacts;
-use crate::protocol::{Answer, Failure, Message, Wait};
-use crate::rules::{Phase, Placement};
-use crate::server::{Reply, Report};
+use crate::protocol::{HeartbeatAnswer, ProcessMessage, TaskFailure, WaitRequest};
+use crate::rules::{Placement, ProcessPhase};
+use crate::server::{AttemptReport, ReportReply};
 use crate::time_slice::{TimeSlice, UNUSED_AFTER};
 
 /// A leased task that has not started within this time goes back to its queue, since another worker may be free.
@@ -35,7 +35,7 @@ pub(super) struct Task {
     /// When the task was leased, and its time limit.
     pub(super) timeout: Option<(Instant, Duration)>,
     /// If set, the task ends with this failure, whatever its process reports.
-    pub(super) failure: Option<Failure>,
+    pub(super) failure: Option<TaskFailure>,
     /// Whether the task was killed for memory before.
     pub(super) is_rerun: bool,
     /// Whether the process has got the task, and `is_final` whether that was the task's only attempt.
@@ -44,7 +44,7 @@ pub(super) struct Task {
     /// Whether the process has sent a line about the task.
     pub(super) has_begun: bool,
     /// Set while a heartbeat waits for its answer. Later lines wait here, so that all are answered in order.
-    later: Option<Vec<Message>>,
+    later: Option<Vec<ProcessMessage>>,
     /// Whether tasks like this one can safely be leased in advance: they have another attempt if the worker dies, and
     /// no short time limit.
     may_wait: bool,
@@ -136,15 +136,19 @@ impl Worker {
             return false;
         };
         let error = format!("it needs more than {}; raise --mem", Size(bytes));
-        let failure = Failure { outgrew_bytes: Some(bytes), ..Failure::new(error) };
-        self.server.report(lease.claim(), Report::Fail(failure), None);
+        let failure = TaskFailure { outgrew_bytes: Some(bytes), ..TaskFailure::new(error) };
+        self.server.report(lease.claim(), AttemptReport::Fail(failure), None);
         true
     }
 
     /// Returns a task to its queue with a delay of `time`, without using up an attempt.
     fn put_off(&mut self, claim: Claim, time: Duration) {
-        let wait = Wait { delay_ms: Some(whole_ms(time)), is_unstarted: true, ..Wait::default() };
-        self.server.report(claim, Report::Release(wait), None);
+        let wait = WaitRequest {
+            delay_ms: Some(whole_ms(time)),
+            is_unstarted: true,
+            ..WaitRequest::default()
+        };
+        self.server.report(claim, AttemptReport::Release(wait), None);
     }
 
     /// Gives the leased tasks that have not started and are `unwanted` back to the server, without using up an attempt.
@@ -164,7 +168,8 @@ impl Worker {
         let timeout = lease.timeout_ms.map(Duration::from_millis);
         tracing::debug!(task = lease.task, kind = lease.kind, process = number, reserved = %Size(memory.reservation_bytes), "started");
         self.turn += 1;
-        (process.phase, process.since, process.turn) = (Phase::Busy, Instant::now(), self.turn);
+        (process.phase, process.since, process.turn) =
+            (ProcessPhase::Busy, Instant::now(), self.turn);
         process.task = Some(Task {
             claim: lease.claim(),
             attempts: [lease.attempt, lease.attempts_max],
@@ -195,7 +200,7 @@ impl Worker {
     }
 
     fn send(&mut self, number: u64, lease: &Lease) {
-        if let Some(Process { task: Some(task), channel, phase: Phase::Busy, .. }) =
+        if let Some(Process { task: Some(task), channel, phase: ProcessPhase::Busy, .. }) =
             self.processes.get_mut(&number)
         {
             (task.is_sent, task.is_final) = (true, lease.attempts_max == 1);
@@ -227,16 +232,16 @@ impl Worker {
             Ok(lease) => self.prepare(number, lease),
             Err(error) => {
                 let error = format!("cannot read the results of other tasks: {error}");
-                self.finish(number, Report::Fail(Failure::new(error)));
+                self.finish(number, AttemptReport::Fail(TaskFailure::new(error)));
             }
         }
     }
 
-    pub(super) fn on_saved(&mut self, claim: Claim, reply: Reply) {
+    pub(super) fn on_saved(&mut self, claim: Claim, reply: ReportReply) {
         let refusal = match reply {
-            Reply::Accepted => None,
-            Reply::Refused(failure) => Some(failure),
-            Reply::Stop => return self.cancel(claim),
+            ReportReply::Accepted => None,
+            ReportReply::Refused(failure) => Some(failure),
+            ReportReply::Stop => return self.cancel(claim),
         };
         let Some(number) = self.number_of(claim) else { return };
         let Some(Process { task: Some(task), channel, .. }) = self.processes.get_mut(&number)
@@ -244,7 +249,7 @@ impl Worker {
             return;
         };
         task.failure = task.failure.take().or(refusal.clone());
-        channel.send(&Answer { refusal });
+        channel.send(&HeartbeatAnswer { refusal });
         for message in task.later.take().unwrap_or_default() {
             self.on_message(number, message);
         }
@@ -254,7 +259,7 @@ impl Worker {
     pub(super) fn cancel(&mut self, claim: Claim) {
         self.give_back(|waiting| waiting.lease.claim() == claim);
         if let Some(number) =
-            self.number_of(claim).filter(|it| self.processes[it].phase == Phase::Busy)
+            self.number_of(claim).filter(|it| self.processes[it].phase == ProcessPhase::Busy)
         {
             tracing::info!(
                 task = claim.task,
@@ -264,14 +269,14 @@ impl Worker {
         }
     }
 
-    pub(super) fn on_message(&mut self, number: u64, message: Message) {
+    pub(super) fn on_message(&mut self, number: u64, message: ProcessMessage) {
         let Some(process) = self.processes.get_mut(&number) else { return };
         let report = match (message, &mut process.task) {
-            (Message::Ready(ready), _) if process.phase == Phase::Starting => {
+            (ProcessMessage::Ready(ready), _) if process.phase == ProcessPhase::Starting => {
                 return self.on_ready(number, ready);
             }
             (message, Some(Task { later: Some(later), .. })) => return later.push(message),
-            (Message::Heartbeat { steps, progress }, Some(running)) => {
+            (ProcessMessage::Heartbeat { steps, progress }, Some(running)) => {
                 let Claim { task, token } = running.claim;
                 (running.has_begun, running.later) = (true, Some(Vec::new()));
                 // The server counts the attempt that saves a step as the first.
@@ -280,36 +285,37 @@ impl Worker {
                 }
                 return self.server.save(Heartbeat { task, token, progress, steps });
             }
-            (Message::Retire {}, Some(_)) => return process.is_outdated = true,
-            (Message::Complete { result }, Some(_)) => Report::Complete(result),
-            (Message::Release(wait), Some(_)) => Report::Release(wait),
+            (ProcessMessage::Retire {}, Some(_)) => return process.is_outdated = true,
+            (ProcessMessage::Complete { result }, Some(_)) => AttemptReport::Complete(result),
+            (ProcessMessage::Release(wait), Some(_)) => AttemptReport::Release(wait),
             // A task that fails because it is being stopped does not lose an attempt for that.
-            (Message::Fail(failure), Some(_)) if process.phase == Phase::Busy => {
-                Report::Fail(failure)
+            (ProcessMessage::Fail(failure), Some(_)) if process.phase == ProcessPhase::Busy => {
+                AttemptReport::Fail(failure)
             }
             _ => {
                 let error = "the program has sent a line out of turn; it sends `ready` once, and then ends each task once";
-                return self.stop(number, Some(Failure::new(error.to_owned())));
+                return self.stop(number, Some(TaskFailure::new(error.to_owned())));
             }
         };
         self.finish(number, report);
     }
 
-    fn finish(&mut self, number: u64, report: Report) {
+    fn finish(&mut self, number: u64, report: AttemptReport) {
         let Some(process) = self.processes.get_mut(&number) else { return };
         let now = Instant::now();
         let ran = now - process.since;
-        let usage = (process.phase != Phase::Ending).then(|| self.runner.rest(number, Some(ran)));
+        let usage =
+            (process.phase != ProcessPhase::Ending).then(|| self.runner.rest(number, Some(ran)));
         // After a kill for memory, a part of the work may be missing. The end of the process decides what follows.
         let Some(task) = process.task.take_if(|_| usage.is_none_or(|it| !it.is_killed)) else {
             return process.channel.close();
         };
-        let report = task.failure.map_or(report, Report::Fail);
+        let report = task.failure.map_or(report, AttemptReport::Fail);
         self.server.report(task.claim, report, usage.map(|it| it.peak_bytes));
         let Some(usage) = usage else { return };
         process.since = now;
         (process.phase, process.used_bytes, self.starts.failures) =
-            (Phase::Idle, usage.used_bytes, 0);
+            (ProcessPhase::Idle, usage.used_bytes, 0);
         process.is_warm = true;
         let [grown_bytes, kept_bytes] = [usage.peak_bytes, usage.used_bytes]
             .map(|it| it.saturating_sub(task.memory.used_bytes));

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::cgroup::{Cgroup, Limits};
+use crate::cgroup::{Cgroup, GroupLimits};
 
 /// How soon a group without a limit is read again, in case it has got one.
 const UNLIMITED_READ_EVERY: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ impl Level {
     }
 
     /// `None` if the group has no limit.
-    fn limits(&self, now: Instant) -> Option<Limits> {
+    fn limits(&self, now: Instant) -> Option<GroupLimits> {
         let found = || self.found_unlimited.lock().unwrap_or_else(PoisonError::into_inner);
         if found().is_some_and(|moment| now < moment + UNLIMITED_READ_EVERY) {
             return None;
@@ -55,7 +55,7 @@ pub(super) fn least_free_bytes(levels: &[Level], machine_bytes: u64, now: Instan
     least_bytes
 }
 
-fn free_bytes(Limits { hard_bytes, soft_bytes }: Limits, used_bytes: u64) -> u64 {
+fn free_bytes(GroupLimits { hard_bytes, soft_bytes }: GroupLimits, used_bytes: u64) -> u64 {
     let free = hard_bytes.map(|limit| limit.saturating_sub(used_bytes));
     // A group can stay above its soft limit for long and still run.
     let soft_free = soft_bytes.map(|limit| limit.saturating_sub(used_bytes).max(limit / 10));

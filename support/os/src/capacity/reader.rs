@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 const FRESH_FOR: Duration = Duration::from_millis(2);
 
 #[derive(Debug)]
-pub(super) struct Reader<T> {
+pub(super) struct CapacityReader<T> {
     state: Mutex<State<T>>,
     changed: Condvar,
 }
@@ -19,7 +19,7 @@ struct State<T> {
     latest: Option<(Instant, T)>,
 }
 
-impl<T: Copy + Send + 'static> Reader<T> {
+impl<T: Copy + Send + 'static> CapacityReader<T> {
     /// Starts the thread, which lasts as long as the process.
     pub(super) fn start(mut read: impl FnMut() -> T + Send + 'static) -> io::Result<Arc<Self>> {
         let state = Mutex::new(State { is_reading: false, latest: None });
@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn a_slow_reading_holds_up_no_question_and_gives_no_old_answer() {
         let (answers, readings) = mpsc::channel();
-        let reader = Reader::start(move || readings.recv().unwrap_or(3)).unwrap();
+        let reader = CapacityReader::start(move || readings.recv().unwrap_or(3)).unwrap();
         answers.send(1).unwrap();
         assert_eq!(reader.ask(DEADLINE), Some(1));
         until(|| reader.ask(Duration::ZERO).is_none().then_some(()));

@@ -48,7 +48,7 @@ pub fn survive_file_size_limit() {
     extern "C" fn do_nothing(_: i32, _: *mut libc::siginfo_t, _: *mut libc::c_void) {}
     if !is_ignored(libc::SIGXFSZ) {
         // SAFETY: a function that does nothing is safe at any moment.
-        unsafe { crate::signal::Action::calling(do_nothing) }.install(libc::SIGXFSZ);
+        unsafe { crate::signal::SignalAction::calling(do_nothing) }.install(libc::SIGXFSZ);
     }
 }
 

@@ -17,7 +17,7 @@ pub(super) mod linux;
 
 /// A program to start.
 #[derive(Debug, Clone)]
-pub struct Call<'a> {
+pub struct ProgramStart<'a> {
     /// The program, and its arguments.
     pub words: &'a [OsString],
     /// Its `argv[0]`, if that is not the first word.
@@ -29,7 +29,7 @@ pub struct Call<'a> {
 /// A program to start with streams of its own.
 #[derive(Debug)]
 pub struct Redirected {
-    /// `words`, `name` and `variables` have the same meaning as in a [`Call`].
+    /// `words`, `name` and `variables` have the same meaning as in a [`ProgramStart`].
     pub words: Vec<OsString>,
     pub name: OsString,
     pub variables: Vec<(OsString, OsString)>,
@@ -58,7 +58,8 @@ impl Redirected {
     /// `spawn`.
     pub fn into_command(self) -> Command {
         let Self { words, name, variables, .. } = self;
-        let mut command = command(Call { words: &words, name: Some(&name), variables: Vec::new() });
+        let mut command =
+            command(ProgramStart { words: &words, name: Some(&name), variables: Vec::new() });
         for name in self.withheld {
             command.env_remove(name);
         }
@@ -82,7 +83,7 @@ pub fn id_of(child: io::Result<std::process::Child>) -> io::Result<i32> {
 }
 
 /// Replaces this process with a program. Returns only if that fails.
-pub fn replace(call: Call<'_>) -> io::Error {
+pub fn replace(call: ProgramStart<'_>) -> io::Error {
     let Err(error) = or_as_script(call, |call| Err::<std::convert::Infallible, _>(execute(call)));
     error
 }
@@ -90,13 +91,13 @@ pub fn replace(call: Call<'_>) -> io::Error {
 /// Calls `start`, and retries with `/bin/sh` if the program is a script without a `#!` line. The `execvp` of every C
 /// library but musl does the same.
 pub(super) fn or_as_script<T>(
-    call: Call<'_>,
-    start: impl Fn(Call<'_>) -> io::Result<T>,
+    call: ProgramStart<'_>,
+    start: impl Fn(ProgramStart<'_>) -> io::Result<T>,
 ) -> io::Result<T> {
     match start(call.clone()) {
         Err(error) if error.raw_os_error() == Some(libc::ENOEXEC) => {
             let shell = ["/bin/sh", "-c", r#"exec "$0" "$@""#].map(OsString::from);
-            start(Call {
+            start(ProgramStart {
                 words: &[&shell, call.words].concat(),
                 name: None,
                 variables: call.variables,
@@ -106,7 +107,7 @@ pub(super) fn or_as_script<T>(
     }
 }
 
-fn execute(call: Call<'_>) -> io::Error {
+fn execute(call: ProgramStart<'_>) -> io::Error {
     let restore = || {
         inherited::restore();
         Ok(())
@@ -117,7 +118,7 @@ fn execute(call: Call<'_>) -> io::Error {
 }
 
 /// Starts a program with the signal `mask`, and with these signals `ignored`. The caller has blocked all signals.
-pub(super) fn spawn(call: Call<'_>, mask: SignalSet, ignored: Vec<i32>) -> io::Result<i32> {
+pub(super) fn spawn(call: ProgramStart<'_>, mask: SignalSet, ignored: Vec<i32>) -> io::Result<i32> {
     let restore = move || {
         signal::numbers().for_each(|signal| _ = signal::reset(signal));
         ignored.iter().copied().for_each(signal::ignore);
@@ -132,7 +133,7 @@ pub(super) fn spawn(call: Call<'_>, mask: SignalSet, ignored: Vec<i32>) -> io::R
     Ok(pid)
 }
 
-fn command(Call { words, name, variables }: Call<'_>) -> Command {
+fn command(ProgramStart { words, name, variables }: ProgramStart<'_>) -> Command {
     let mut command = Command::new(&words[0]);
     command.arg0(name.unwrap_or(&words[0])).args(&words[1..]).envs(variables);
     command

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::open_files::{self, Lock, OpenFile};
+use super::open_files::{self, HeldLock, OpenFile};
 use super::own_id;
 use crate::open_watch::OpenWatch;
 
@@ -35,7 +35,7 @@ pub struct Locks {
 #[derive(Default)]
 struct Users {
     positions: BTreeSet<usize>,
-    strongest: Option<Lock>,
+    strongest: Option<HeldLock>,
 }
 
 impl Locks {
@@ -64,7 +64,7 @@ impl Locks {
         }
         let is_wanted = |file: &OpenFile| match file.lock.zip(locked.get(&*file.path)) {
             None => false,
-            Some((Lock::Shared, users)) => users.strongest == Some(Lock::AwaitsReaders),
+            Some((HeldLock::Shared, users)) => users.strongest == Some(HeldLock::AwaitsReaders),
             Some((_, users)) => users.positions.len() > 1 || self.tried.contains(&file.path),
         };
         commands.iter().map(|command| command.open.iter().copied().any(is_wanted)).collect()
@@ -77,5 +77,5 @@ impl Locks {
 }
 
 fn is_exclusive(file: &OpenFile) -> bool {
-    file.lock >= Some(Lock::Exclusive)
+    file.lock >= Some(HeldLock::Exclusive)
 }

@@ -23,7 +23,7 @@ pub struct OpenFile {
     /// The offset of the next read or write. With [`Access::Append`], it is 0 until the first write.
     pub position: u64,
     /// The strongest lock that is held through this descriptor.
-    pub lock: Option<Lock>,
+    pub lock: Option<HeldLock>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub enum Access {
 
 /// A lock of `flock` or `fcntl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lock {
+pub enum HeldLock {
     Shared,
     Exclusive,
     /// An exclusive lock whose holder cannot go on until all shared locks on the file are gone.
@@ -72,7 +72,7 @@ pub(super) fn matching(pid: i32, is_wanted: fn(&Path) -> bool) -> Vec<OpenFile> 
 /// positions. A file that is open for appending then counts as written to if it is not empty.
 fn with_cautious_guesses(file: OpenFile, link: &Path, has_position: bool) -> OpenFile {
     match file.access {
-        Access::ReadAndWrite => OpenFile { lock: Some(Lock::Exclusive), ..file },
+        Access::ReadAndWrite => OpenFile { lock: Some(HeldLock::Exclusive), ..file },
         Access::Append if !has_position => {
             OpenFile { position: link.metadata().map_or(0, |it| it.len()), ..file }
         }
@@ -116,11 +116,11 @@ fn parse(descriptor: i32, path: PathBuf, info: &str) -> Option<OpenFile> {
 }
 
 /// Parses a line of proc_locks(5), such as `1: POSIX ADVISORY WRITE 42 fe:00:77 0 EOF`.
-fn parse_lock(line: &str) -> Option<Lock> {
+fn parse_lock(line: &str) -> Option<HeldLock> {
     match Vec::from_iter(line.split_ascii_whitespace())[..] {
-        [.., "WRITE", _, _, SQLITE_PENDING_BYTE, _] => Some(Lock::AwaitsReaders),
-        [.., "WRITE", _, _, _, _] => Some(Lock::Exclusive),
-        [.., "READ", _, _, _, _] => Some(Lock::Shared),
+        [.., "WRITE", _, _, SQLITE_PENDING_BYTE, _] => Some(HeldLock::AwaitsReaders),
+        [.., "WRITE", _, _, _, _] => Some(HeldLock::Exclusive),
+        [.., "READ", _, _, _, _] => Some(HeldLock::Shared),
         _ => None,
     }
 }
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(seen(), [(Access::Append, 0, None)]);
         file.write_all(b"new").unwrap();
         file.lock().unwrap();
-        assert_eq!(seen(), [(Access::Append, 6, Some(Lock::Exclusive))]);
+        assert_eq!(seen(), [(Access::Append, 6, Some(HeldLock::Exclusive))]);
         fs::remove_file(&path).unwrap();
         assert_eq!(seen(), []);
     }
@@ -159,6 +159,6 @@ mod tests {
             lock:\t1: POSIX  ADVISORY  READ 42 fe:00:77 1073741826 1073742335\n\
             lock:\t2: POSIX  ADVISORY  WRITE 42 fe:00:77 1073741824 1073741825\n";
         let file = parse(3, "/all.db".into(), info).unwrap();
-        assert_eq!((file.access, file.lock), (Access::ReadAndWrite, Some(Lock::AwaitsReaders)));
+        assert_eq!((file.access, file.lock), (Access::ReadAndWrite, Some(HeldLock::AwaitsReaders)));
     }
 }

@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use super::cgroup::CommandGroup;
-use super::launch::{self, Call};
+use super::launch::{self, ProgramStart};
 use super::supervisor::is_ignored;
 use crate::fifo;
-use crate::signal::{self, Action, SignalSet};
+use crate::signal::{self, SignalAction, SignalSet};
 
 const NO_SENDER: i32 = -1;
 
@@ -50,7 +50,7 @@ impl SignalQueue {
         let original = all.block();
         let ignored = signal::numbers().filter(|signal| is_ignored(*signal)).collect();
         // SAFETY: the handler only changes an atomic.
-        let action = unsafe { Action::calling(record) };
+        let action = unsafe { SignalAction::calling(record) };
         signal::numbers().for_each(|signal| _ = action.install(signal));
         Ok(Self { queue: None, original, ignored })
     }
@@ -87,7 +87,7 @@ impl SignalQueue {
     )]
     pub fn spawn(
         &self,
-        call: Call<'_>,
+        call: ProgramStart<'_>,
         group: Option<&CommandGroup>,
         least_niceness: Option<i32>,
     ) -> io::Result<i32> {

@@ -18,7 +18,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, 
 
 use super::reaper::ExitStatus;
 use super::{ending, table};
-use crate::signal::{self, Action, SignalSet};
+use crate::signal::{self, SignalAction, SignalSet};
 
 /// The signals that the supervisor forwards.
 const FORWARDED: [libc::c_int; 5] =
@@ -38,7 +38,7 @@ pub fn let_children_finish(time: Duration) {
 
 /// The role of this process after the fork.
 #[derive(Debug)]
-pub enum Role {
+pub enum ForkRole {
     /// The runner process, with the pipe for signals.
     Runner(OwnedFd),
     /// The supervisor, after the runner process has ended with this exit code.
@@ -51,7 +51,7 @@ pub enum Role {
 ///
 /// # Errors
 /// If the system refuses a pipe or a fork (for lack of processes or memory).
-pub fn split() -> io::Result<Role> {
+pub fn split() -> io::Result<ForkRole> {
     // If the parent process has ignored SIGCHLD, the end of a child would not be reported. And macOS
     // discards that signal unless it has a handler, even while it is blocked.
     record(libc::SIGCHLD);
@@ -75,12 +75,12 @@ pub fn split() -> io::Result<Role> {
             // Register the memory barrier now. Once there are more threads, the kernel takes some 10 ms for it.
             #[cfg(feature = "memory")]
             crate::memory::register_barrier();
-            Ok(Role::Runner(read_end))
+            Ok(ForkRole::Runner(read_end))
         }
         Some(pid) => {
             drop(read_end);
             let runner = Pid::from_raw(pid).expect("fork returns a positive id to the parent");
-            Ok(Role::Supervisor(supervise(runner, taken, &write_end)))
+            Ok(ForkRole::Supervisor(supervise(runner, taken, &write_end)))
         }
     }
 }
@@ -104,7 +104,7 @@ fn record(signal: libc::c_int) {
         RECEIVED.fetch_or(1 << signal, Ordering::SeqCst);
     }
     // SAFETY: the handler only changes an atomic.
-    unsafe { Action::calling(set_bit) }.install(signal);
+    unsafe { SignalAction::calling(set_bit) }.install(signal);
 }
 
 /// Whether `signal` has reached the runner process directly: it was sent to the process group, as by a terminal, or to

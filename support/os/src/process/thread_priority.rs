@@ -6,7 +6,7 @@ mod linux;
 
 /// The scheduling policy of the thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Policy {
+pub enum SchedulingPolicy {
     /// Before all ordinary threads. On Linux it needs a privilege (`CAP_SYS_NICE` or `RLIMIT_RTPRIO`).
     RealTime,
     /// An ordinary thread with short time slices, which is scheduled sooner (Linux 6.12).
@@ -16,7 +16,7 @@ pub enum Policy {
 }
 
 /// Raises the priority of the calling thread as far as the system permits. Its work must be short.
-pub fn raise() -> Policy {
+pub fn raise() -> SchedulingPolicy {
     on_linux!(return linux::raise());
     #[allow(unsafe_code, reason = "scheduling attributes are not offered by a safe crate")]
     // SAFETY: the struct consists of integers, and is valid for reading during the call.
@@ -25,5 +25,5 @@ pub fn raise() -> Policy {
         parameters.sched_priority = libc::sched_get_priority_max(libc::SCHED_RR);
         libc::pthread_setschedparam(libc::pthread_self(), libc::SCHED_RR, &raw const parameters)
     };
-    if failed == 0 { Policy::RealTime } else { Policy::Ordinary }
+    if failed == 0 { SchedulingPolicy::RealTime } else { SchedulingPolicy::Ordinary }
 }

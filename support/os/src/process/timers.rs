@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn the_ways_in_which_python_waits_for_a_child_are_told_apart() {
-        if crate::portable::is_selected() || !crate::process::doom::is_possible() {
+        if crate::portable::is_selected() || !crate::process::kill_at_exit::is_possible() {
             return skip("kernel support for /proc/PID/syscall");
         }
         for (wait, expected, is_for_input) in [

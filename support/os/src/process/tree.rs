@@ -14,7 +14,7 @@ use super::table::{self, Process, Processes};
 use super::{busy, groups, oom};
 use crate::capacity;
 use crate::signal::{self, SIGKILL, Signal};
-use demand::Demand;
+use demand::ProcessorDemand;
 use growth::GrowthRate;
 use run_state::RunState;
 use shared_pages::SharedPages;
@@ -67,13 +67,13 @@ pub struct Tree {
     /// The room that the kernel was given since the last measurement, up to the soft and the hard limit.
     kernel_room_bytes: Option<[u64; 2]>,
     growth_rate: GrowthRate,
-    demand: Demand,
+    demand: ProcessorDemand,
     /// When the tree was last measured or resumed.
     measured: Instant,
     /// When the tree's last pause began.
     paused: Instant,
     run_state: RunState,
-    held: held::Held,
+    held: held::HeldProcesses,
     /// The processes that have got SIGSTOP in the last pause.
     stopped: BTreeSet<i32>,
 }
@@ -109,10 +109,10 @@ impl Tree {
             limit_bytes: u64::MAX,
             kernel_room_bytes: None,
             growth_rate: GrowthRate::FRESH,
-            demand: Demand::default(),
+            demand: ProcessorDemand::default(),
             measured: now,
             run_state: RunState::Running,
-            held: held::Held::default(),
+            held: held::HeldProcesses::default(),
             stopped: BTreeSet::new(),
         }
     }

@@ -15,7 +15,7 @@ pub use crate::mounts::is_in_tmpfs;
 
 /// What a process and the children that it has reaped have written.
 #[derive(Debug, Clone, Copy)]
-pub struct Counts {
+pub struct WriteCounts {
     /// The bytes of all calls such as `write`, whether to a file, a pipe or a socket.
     pub sent_bytes: u64,
     /// The cached pages that were clean and then had to go to a disk. Some file systems add their own records, such as
@@ -26,13 +26,13 @@ pub struct Counts {
 }
 
 /// `None` if the kernel does not tell, or not to this user.
-pub fn counts(pid: i32) -> Option<Counts> {
+pub fn counts(pid: i32) -> Option<WriteCounts> {
     if crate::portable::is_selected() {
         return None;
     }
     let text = kernel_file::read(format!("/proc/{pid}/io")).ok()?;
     let value = |key| crate::cgroup::stat(&text, key);
-    Some(Counts {
+    Some(WriteCounts {
         sent_bytes: value("wchar:")?,
         dirtied_bytes: value("write_bytes:")?,
         cancelled_bytes: value("cancelled_write_bytes:")?,

@@ -4,7 +4,7 @@ use std::io::{self, PipeReader, PipeWriter};
 use std::os::fd::OwnedFd;
 use std::sync::OnceLock;
 
-use super::Action;
+use super::SignalAction;
 
 /// The pipe to which signal handlers write. Both ends stay open, since a handler may run at any time.
 static PIPE: OnceLock<(PipeReader, PipeWriter)> = OnceLock::new();
@@ -15,7 +15,7 @@ pub fn catch(signals: &[i32]) -> io::Result<OwnedFd> {
     crate::files::set_nonblocking(&writer)?;
     let reader = PIPE.get_or_init(|| (reader, writer)).0.try_clone()?;
     // SAFETY: the handler only reads a value that no longer changes, and calls write(2).
-    let action = unsafe { Action::calling(write_number) };
+    let action = unsafe { SignalAction::calling(write_number) };
     for signal in signals {
         action.install(*signal);
     }

@@ -1,7 +1,7 @@
 //! The lines of `tripod doctor` about what a container hides or forbids.
 
-use tripod_os::capacity::{self, Memory};
-use tripod_os::process::{doom, oom};
+use tripod_os::capacity::{self, MemoryGauge};
+use tripod_os::process::{kill_at_exit, oom};
 use tripod_os::{host, user_dirs};
 
 use super::Line;
@@ -12,7 +12,7 @@ pub(super) fn lines() -> Vec<Line> {
     let scratch = user_dirs::scratch();
     let findings = [
         (
-            Memory::find().tightest_limit().is_none()
+            MemoryGauge::find().tightest_limit().is_none()
                 && (is_gvisor || capacity::may_have_unseen_limit()),
             "see a limit on a parent of this container; if there is one, set TRIPOD_SHARE_MEM to 80 % of it",
         ),
@@ -23,7 +23,7 @@ pub(super) fn lines() -> Vec<Line> {
         (is_gvisor, "see which pages of a fork were copied; a fork counts only with its growth"),
         (is_gvisor, "see file locks; a file that is open for reading and writing counts as locked"),
         (
-            !tripod_os::portable::is_selected() && !doom::is_possible(),
+            !tripod_os::portable::is_selected() && !kill_at_exit::is_possible(),
             "make a recipe fail after its job was killed; use .DELETE_ON_ERROR in Makefiles",
         ),
         (

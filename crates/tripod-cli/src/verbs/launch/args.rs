@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use tripod_machine::allocation;
 use tripod_machine::ledger::settings::priority_parser;
-use tripod_machine::resources::Request;
+use tripod_machine::resources::ResourceRequest;
 use tripod_text::units::{
     DurationError, JobsError, SizeError, is_auto_jobs, jobs_for_processors, parse_duration,
     parse_jobs, parse_memory, parse_size,
@@ -66,7 +66,7 @@ pub(crate) struct BatchArgs {
 
     /// Give each command N units of a resource from the settings, such as gpu=1; can be repeated
     #[arg(long = "use", value_name = "NAME=N", hide_short_help = true)]
-    pub(crate) uses: Vec<Request>,
+    pub(crate) uses: Vec<ResourceRequest>,
 
     /// The shell for commands of one word, such as bash [default: bash, or sh if that surely does
     /// the same or there is no bash]

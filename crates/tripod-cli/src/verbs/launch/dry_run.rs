@@ -6,12 +6,12 @@ use std::os::unix::ffi::OsStrExt;
 use tripod_text::console::say;
 use tripod_text::printable::{self, one_line};
 
-use tripod_batch::input::Source;
+use tripod_batch::input::ArgumentSource;
 use tripod_batch::output::Skip;
-use tripod_batch::tasks::{NamedTask, Work, index_of};
+use tripod_batch::tasks::{BatchWork, NamedTask, index_of};
 
 /// Prints each command as a person would type it. On a terminal, hidden characters are escaped.
-pub(super) fn print_commands(work: &Work, source: Source) -> io::Result<()> {
+pub(super) fn print_commands(work: &BatchWork, source: ArgumentSource) -> io::Result<()> {
     let is_terminal = io::stdout().is_terminal();
     let mut out = io::BufWriter::new(io::stdout().lock());
     let skips = skips(work.tasks());

@@ -8,10 +8,10 @@ use std::{env, io};
 
 use clap::Args;
 use tripod_fleet::client::{Config, SharedDirectory};
-use tripod_fleet::engine::{Options, Plan, PlanError, Target};
+use tripod_fleet::engine::{EngineOptions, EnginePlan, PlanError, Target};
 use tripod_fleet::frame::{Bytes, Directory, FilePlace, LOCALE, Setup};
 use tripod_machine::allocation;
-use tripod_machine::resources::Request;
+use tripod_machine::resources::ResourceRequest;
 use tripod_runner::threads::THREADS;
 use tripod_text::console::say;
 use tripod_text::failure::Failure;
@@ -141,7 +141,7 @@ pub(crate) enum WorkDirectory {
 /// The checked options of a run on other machines. No worker has been requested yet.
 #[derive(Debug)]
 pub(crate) struct FleetRequest {
-    pub(crate) plan: Plan,
+    pub(crate) plan: EnginePlan,
     silence: Duration,
     temporary_directory: Option<Bytes>,
     variables: Vec<(Bytes, Bytes)>,
@@ -209,7 +209,7 @@ impl FleetArgs {
             tripod_fleet::client::check_common_file(path, files)
                 .map_err(|error| Failure::usage(CommonFileError(path.clone(), error)))?;
         }
-        let options = Options {
+        let options = EngineOptions {
             targets: self.on.clone(),
             engine_args: self.engine_arg.clone(),
             ssh: self.ssh.clone(),
@@ -220,7 +220,7 @@ impl FleetArgs {
             image: self.image.clone(),
             pod_template: self.pod_template.clone(),
             command_bytes: batch.task_mem,
-            gpus: batch.uses.iter().rev().find_map(Request::gpus),
+            gpus: batch.uses.iter().rev().find_map(ResourceRequest::gpus),
         };
         options.doubt_of_arguments().into_iter().for_each(say);
         // An exported function of bash is a part of the command.
@@ -232,7 +232,7 @@ impl FleetArgs {
         Ok(Some(FleetRequest {
             worker_file: None,
             wants_slots: false,
-            plan: Plan::new(&options).map_err(plan_failure)?,
+            plan: EnginePlan::new(&options).map_err(plan_failure)?,
             temporary_directory: self.worker_tmp.as_ref().map(Bytes::from),
             silence: self.silence.unwrap_or(SILENCE_DEFAULT),
             variables: env::vars_os()

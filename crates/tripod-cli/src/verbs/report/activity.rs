@@ -4,14 +4,14 @@ use tripod_batch::log::RunLog;
 
 /// Numbers of commands. A paused command does not count as running, although it keeps its job slot.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Activity {
+pub(super) struct CommandCounts {
     pub(super) running: u64,
     pub(super) paused: u64,
     pub(super) waiting: u64,
 }
 
 /// The activity at time 0 and after each change, with the times in milliseconds. Services are left out.
-pub(super) fn over_time(log: &RunLog) -> Vec<(u64, Activity)> {
+pub(super) fn over_time(log: &RunLog) -> Vec<(u64, CommandCounts)> {
     let jobs = log.attempts.iter().filter(|attempt| !log.commands[&attempt.number].flags.service);
     let pauses = jobs.flat_map(|attempt| &attempt.pauses_ms);
     let (mut starts_ms, mut ends_ms): (Vec<u64>, Vec<u64>) =
@@ -30,7 +30,7 @@ pub(super) fn over_time(log: &RunLog) -> Vec<(u64, Activity)> {
         // The queue has an entry for time 0.
         let (_, queue) = queue[queue.partition_point(|(at_ms, _)| *at_ms <= now_ms) - 1];
         let running = queue.running.cast_unsigned().saturating_sub(paused);
-        (now_ms, Activity { running, paused, waiting: queue.waiting.cast_unsigned() })
+        (now_ms, CommandCounts { running, paused, waiting: queue.waiting.cast_unsigned() })
     };
     changes_ms.into_iter().map(at).collect()
 }

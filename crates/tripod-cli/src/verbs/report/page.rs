@@ -11,11 +11,11 @@ use std::io::{self, Write};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
-use super::activity::{self, Activity};
+use super::activity::{self, CommandCounts};
 use super::outputs::{self, FailedOutput};
-use super::totals::Totals;
+use super::totals::RunTotals;
 use crate::verbs::limits::LimitTimes;
-use tripod_batch::log::event::Sample;
+use tripod_batch::log::event::SampleEvent;
 use tripod_batch::log::machines::Machine;
 use tripod_batch::log::{AttemptEnd, LoggedAttempt, RunLog};
 
@@ -45,7 +45,7 @@ const SCRIPT: &str = concat!(
 );
 
 /// Writes the page of a run.
-pub(super) fn write(log: &RunLog, totals: &Totals, out: &mut dyn Write) -> io::Result<()> {
+pub(super) fn write(log: &RunLog, totals: &RunTotals, out: &mut dyn Write) -> io::Result<()> {
     let data = html_safe_json(&PageData::of(log, totals))?;
     let mut rest = PAGE;
     for (marker, part) in [("{{style}}", STYLE), ("{{data}}", &data), ("{{script}}", SCRIPT)] {
@@ -67,7 +67,7 @@ fn html_safe_json(value: &impl Serialize) -> serde_json::Result<String> {
 struct PageData<'a> {
     directory: Cow<'a, str>,
     template: &'a [String],
-    totals: &'a Totals,
+    totals: &'a RunTotals,
     /// A sentence on what has limited the run.
     limit: String,
     periods: Vec<[u64; 2]>,
@@ -83,7 +83,7 @@ struct PageData<'a> {
 }
 
 impl<'a> PageData<'a> {
-    fn of(log: &'a RunLog, totals: &'a Totals) -> Self {
+    fn of(log: &'a RunLog, totals: &'a RunTotals) -> Self {
         let attempts = select_attempts(&log.attempts, ATTEMPTS_MAX);
         let lanes = log.attempts.iter().map(|attempt| attempt.lane + 1).max().unwrap_or(0);
         Self {
@@ -286,13 +286,13 @@ fn plot<T>(series: &[(u64, T)], columns: &[Column<T>]) -> Value {
     plot
 }
 
-const QUEUE_COLUMNS: [Column<Activity>; 3] = [
+const QUEUE_COLUMNS: [Column<CommandCounts>; 3] = [
     ("running", |activity| activity.running),
     ("paused", |activity| activity.paused),
     ("waiting", |activity| activity.waiting),
 ];
 
-const MEMORY_COLUMNS: [Column<Sample>; 3] = [
+const MEMORY_COLUMNS: [Column<SampleEvent>; 3] = [
     ("used_bytes", |sample| sample.memory_used_bytes),
     ("reserved_bytes", |sample| sample.memory_reserved_bytes),
     ("budget_bytes", |sample| sample.memory_budget_bytes),

@@ -8,7 +8,7 @@ use tripod_batch::output::Summary;
 /// The totals of a run. The counts of commands come from the run's summary. If the run has no summary, they are counted
 /// from its events.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Totals {
+pub(super) struct RunTotals {
     state: RunStatus,
     /// The number of commands that have succeeded or failed.
     commands: u64,
@@ -34,7 +34,7 @@ pub(super) struct Totals {
     exit_code: Option<u8>,
 }
 
-impl Totals {
+impl RunTotals {
     pub(super) fn of(log: &RunLog) -> Self {
         let commands = |end| log.commands.values().filter(|c| c.end == end).count() as u64;
         let attempts = |end| log.attempts.iter().filter(|a| a.end == end).count() as u64;

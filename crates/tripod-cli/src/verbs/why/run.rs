@@ -3,12 +3,12 @@
 use std::fmt;
 
 use serde::Serialize;
-use tripod_machine::rules::bank::Bound;
+use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_text::printable::one_line;
 use tripod_text::units::{Size, plural};
 
 use super::time;
-use crate::verbs::limits::{self, Limit, LimitTimes};
+use crate::verbs::limits::{self, LimitTimes, LimitingFactor};
 use tripod_batch::log::machines::Machine;
 use tripod_batch::log::{RunLog, RunStatus};
 
@@ -19,7 +19,7 @@ const MACHINES_MAX: usize = 20;
 pub(super) struct RunExplanation<'a> {
     state: RunStatus,
     wall_ms: u64,
-    limited_by: Limit,
+    limited_by: LimitingFactor,
     limits: LimitTimes,
     jobs: u64,
     #[serde(skip)]
@@ -126,8 +126,12 @@ impl fmt::Display for RunExplanation<'_> {
         writeln!(f, "{state} {wall}. {}", self.limits.sentence(self.log))?;
         // A user can mend a lack of memory, so it is named even if another limit applied longer.
         let memory_percent = self.limits.memory_ms * 100 / self.wall_ms.max(1);
-        if self.limited_by != Limit::Memory && memory_percent >= 10 {
-            writeln!(f, "For another {memory_percent} %, {}.", Limit::Memory.describe(self.log))?;
+        if self.limited_by != LimitingFactor::Memory && memory_percent >= 10 {
+            writeln!(
+                f,
+                "For another {memory_percent} %, {}.",
+                LimitingFactor::Memory.describe(self.log)
+            )?;
         }
         if let Some(last) = self.last.as_ref().filter(|last| last.alone_ms * 10 > self.wall_ms) {
             let [title, command] = [&last.title, &last.command].map(one_line);

@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 use serde_json::Value;
 use tripod_testing::{DEADLINE, skip, until};
 
-use crate::harness::{Bench, shared_machine, stderr, stdout};
+use crate::harness::{TestDir, shared_machine, stderr, stdout};
 use crate::serve::Server;
 use crate::serve_faults::add_shim;
 
@@ -29,7 +29,7 @@ const NETWORK: &str = r#"set -e; PATH=$PATH:/usr/sbin:/sbin; mount -t tmpfs tmpf
 
 pub(super) struct Lab {
     pub(super) servers: BTreeMap<Name, Server>,
-    pub(super) bench: Bench,
+    pub(super) bench: TestDir,
 }
 
 pub(super) fn ip(name: Name) -> String {
@@ -40,7 +40,7 @@ impl Lab {
     /// Runs the calling test again, inside the namespaces. Only there it gets a lab.
     pub(super) fn new() -> Option<Self> {
         if std::env::var_os(INSIDE).is_some() {
-            let lab = Self { servers: BTreeMap::new(), bench: Bench::new() };
+            let lab = Self { servers: BTreeMap::new(), bench: TestDir::new() };
             lab.sh("a", "mkdir a b c d");
             add_shim(&mut Command::new("true"), &lab.bench);
             return Some(lab);

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{Scene, add_dead_tasks};
-use crate::harness::{Bench, wait};
+use crate::harness::{TestDir, wait};
 use crate::serve::{JSON, Server};
 use crate::terminal::Terminal;
 
@@ -83,7 +83,7 @@ fn a_dialog_keeps_settings_made_elsewhere_and_closes_with_its_page() {
 
 #[test]
 fn a_question_in_a_terminal_says_what_will_be_lost_and_holds_for_the_tasks_that_it_has_counted() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let terminal = Terminal::new();
     let server = Server::start(&bench, &[]);
     let history = json!({ "history": { "tasks_max": 4, "age_ms": 3_600_000 } });
@@ -123,7 +123,7 @@ fn a_question_in_a_terminal_says_what_will_be_lost_and_holds_for_the_tasks_that_
 
 #[test]
 fn a_command_is_found_as_it_is_shown_also_without_the_right_to_see_its_variables() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let task = json!({ "command": { "argv": ["echo", "-n", "my file"] }, "delay_ms": 3_600_000 });
     assert_eq!(server.post_at_socket("/v1/tasks", &task).status, 201);

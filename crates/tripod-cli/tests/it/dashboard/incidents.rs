@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::Scene;
 use crate::browser::Browser;
-use crate::harness::Bench;
+use crate::harness::TestDir;
 use crate::serve::Server;
 
 /// Leases the tasks that are due, and fails them until tomorrow.
@@ -20,7 +20,7 @@ fn fail_all(server: &Server, error: &str) {
 #[ignore = "slow"]
 fn failing_attempts_schedules_and_full_memory_need_attention_and_a_pause_does_not() {
     let Some(browser) = Browser::start() else { return };
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &["--queue-mem", "1M"]);
     let mut scene = Scene { browser, server, bench };
     scene.add(&json!({}), 3);

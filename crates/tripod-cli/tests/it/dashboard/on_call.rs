@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::looks::inspect;
 use super::{HOSTILE, HOSTILE_SHOWN, Scene};
 use crate::browser::Browser;
-use crate::harness::Bench;
+use crate::harness::TestDir;
 use crate::serve::{JSON, Server};
 use crate::serve_steps::{claim, lease, report};
 
@@ -33,7 +33,7 @@ fn run(server: &Server, schedule: &str) {
 
 #[test]
 fn a_large_family_is_counted_whole_and_lists_what_matters() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     server.add(&json!({ "kind": "ingest" }));
     let mut steps = Value::from_iter((10..40).map(|step| (step.to_string(), children("ocr", 12))));
@@ -75,7 +75,7 @@ fn a_large_family_is_counted_whole_and_lists_what_matters() {
 
 #[test]
 fn each_end_of_a_lease_counts_once_for_its_kind_with_its_memory() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let leased = |kind| {
         server.add(&json!({ "kind": kind }));
@@ -129,7 +129,7 @@ fn each_end_of_a_lease_counts_once_for_its_kind_with_its_memory() {
 
 #[test]
 fn last_runs_and_busy_workers_outlast_a_restart() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     for name in ["backup", "never", "report"] {
         schedule(&server, name, &json!({ "payload": name }));

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::looks::inspect;
 use crate::browser::Browser;
-use crate::harness::{Bench, send, wait};
+use crate::harness::{TestDir, send, wait};
 
 const ENDED: &str = "The run has ended with exit code 1";
 
@@ -30,7 +30,7 @@ struct Run {
 }
 
 impl Run {
-    fn start(bench: &Bench) -> Self {
+    fn start(bench: &TestDir) -> Self {
         let fifo = bench.fifo();
         let mut run = bench.map(&[
             "--metrics-addr",
@@ -69,7 +69,7 @@ impl Run {
 
 #[test]
 fn a_run_shows_its_commands_to_its_owner_and_leaves_its_last_state() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let Some(mut browser) = Browser::start() else { return };
     let run = Run::start(&bench);
     browser.prepare(NOTE_WAITS);
@@ -107,7 +107,7 @@ fn a_run_shows_its_commands_to_its_owner_and_leaves_its_last_state() {
 
 #[test]
 fn an_answer_that_was_on_its_way_does_not_change_a_paused_page() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let Some(mut browser) = Browser::start() else { return };
     let run = Run::start(&bench);
     run.open_link(&mut browser);
@@ -135,7 +135,7 @@ fn an_answer_that_was_on_its_way_does_not_change_a_paused_page() {
 #[test]
 #[ignore = "slow"]
 fn the_wait_for_the_end_counts_among_the_streams_of_visible_windows() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let Some(mut browser) = Browser::start() else { return };
     let run = Run::start(&bench);
     // With a stream for each, the browser would have no connection left for a request.
@@ -154,7 +154,7 @@ fn the_wait_for_the_end_counts_among_the_streams_of_visible_windows() {
 #[test]
 #[ignore = "slow"]
 fn hidden_tabs_wait_for_the_end_on_one_connection() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let Some(mut browser) = Browser::start() else { return };
     let run = Run::start(&bench);
     // One more than the browser has connections.
@@ -180,7 +180,7 @@ fn hidden_tabs_wait_for_the_end_on_one_connection() {
 #[test]
 #[ignore = "slow"]
 fn the_wait_for_the_end_outlasts_a_lost_connection_and_a_failing_proxy() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let Some(mut browser) = Browser::start() else { return };
     let run = Run::start(&bench);
     browser.prepare(NOTE_WAITS);
@@ -199,7 +199,7 @@ fn the_wait_for_the_end_outlasts_a_lost_connection_and_a_failing_proxy() {
 #[test]
 fn a_client_with_the_token_gets_the_last_state_also_after_a_signal() {
     for (signal, exit_code) in [(None, 1), (Some("-TERM"), 143)] {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         let run = Run::start(&bench);
         let [body, _] = [(&*run.token, "200"), ("guessed", "403")].map(|(token, status)| {
             let mut stream =

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 
 use regex::bytes::Regex;
 
-use crate::harness::{Bench, heed_signals, run_on, within_deadline};
+use crate::harness::{TestDir, heed_signals, run_on, within_deadline};
 
 /// A command line, and what it finds.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ pub(crate) enum Verdict {
 }
 
 pub(crate) struct Oracle {
-    bench: Bench,
+    bench: TestDir,
     patience_seconds: u32,
     /// What differs from run to run, and what replaces it.
     chance: Vec<(Regex, &'static str)>,
@@ -52,7 +52,7 @@ pub(crate) struct Oracle {
 impl Oracle {
     /// The real program gets `patience_seconds` for a case.
     pub(crate) fn new(patience_seconds: u32) -> Self {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         for name in ["parallel", "xargs"] {
             symlink(env!("CARGO_BIN_EXE_tripod"), bench.path().join(name)).unwrap();
         }

@@ -5,14 +5,14 @@
 use serde_json::Value;
 
 use super::MIB;
-use crate::harness::{Bench, hog, quiet_machine, records};
+use crate::harness::{TestDir, hog, quiet_machine, records};
 
 /// Runs `script` under `budget` for each of `calms`. The script gets `hog` and a number of seconds as its arguments.
 fn run(budget: &str, script: &str, calms: &[&str]) -> Vec<Value> {
     let machine = quiet_machine();
     let hog = hog().display().to_string();
     let words = ["--json", "-j", "1", "--mem", budget, "sh", "-c", script, &hog, ":::"];
-    records(&Bench::on_quiet_machine(&machine).run(&[&words, calms].concat(), b""))
+    records(&TestDir::on_quiet_machine(&machine).run(&[&words, calms].concat(), b""))
 }
 
 #[test]

@@ -7,11 +7,11 @@ use tempfile::TempDir;
 use tripod_testing::is_installed;
 
 use super::MIB;
-use crate::harness::{Bench, hog, lacks_linux, records, stderr};
+use crate::harness::{TestDir, hog, lacks_linux, records, stderr};
 
 /// Runs a Python program until Tripod has had time to measure it, and returns the command's record.
 fn run(budget: &str, program: &str, argument: &str) -> Value {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let program = format!("import mmap, os, sys, time\n{program}\ntime.sleep(1.5)\n");
     fs::write(bench.path().join("job.py"), program).unwrap();
     let output = bench.run(&["--json", "--mem", budget, "python3", "job.py", ":::", argument], b"");
@@ -75,7 +75,7 @@ fn the_kill_of_a_runtime_names_the_setting_for_its_heap() {
     if lacks_linux() {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     // A link would show the name of its target, and a copy by this process could be busy when it is executed.
     let mut copy = bench.program("cp");
     assert!(copy.arg(hog()).arg("node").status().unwrap().success());

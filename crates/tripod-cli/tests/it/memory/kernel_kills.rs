@@ -2,7 +2,7 @@
 
 use std::process::{Command, Output};
 
-use crate::harness::{Bench, can_mount, lacks_linux, run_on, stderr, within_deadline};
+use crate::harness::{TestDir, can_mount, lacks_linux, run_on, stderr, within_deadline};
 
 /// Runs a verb on the script `job`, whose first attempt does `first` and then dies as under the OOM killer: the count
 /// in /proc/vmstat rises, and SIGKILL arrives. `None` without mount namespaces.
@@ -12,7 +12,7 @@ fn killed_once(line: &[&str], first: &str) -> Option<Output> {
     {
         return None;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let job = format!(
         "[ -e killed ] && exec echo done; : > killed; {first}; : > victim-$$; exec sleep 1000"
     );

@@ -4,7 +4,7 @@ use std::process::Output;
 
 use tripod_testing::is_installed;
 
-use crate::harness::{Bench, lacks_linux, records, stderr, stdout};
+use crate::harness::{TestDir, lacks_linux, records, stderr, stdout};
 
 /// What the programs of these tests can call. They grow slowly enough to be paused on a busy machine.
 const PRELUDE: &str = "
@@ -25,7 +25,7 @@ def why(*words):
 ";
 
 /// Runs two commands of a Python `program` in 200 MiB.
-fn run_two(bench: &Bench, size: &str, program: &str) -> Output {
+fn run_two(bench: &TestDir, size: &str, program: &str) -> Output {
     std::fs::write(bench.path().join("program.py"), [PRELUDE, program].concat()).unwrap();
     let command = "python3 program.py {}; exit $?";
     let options = ["--json", "-k", "-j2", "--mem", "200M", "--task-mem", size];
@@ -39,7 +39,7 @@ fn a_pause_is_shown_and_does_not_count_against_the_timeout() {
     if !is_installed("python3") {
         return;
     }
-    let bench = Bench::new();
+    let bench = TestDir::new();
     // The first task ends when the second has been paused for longer than its timeout.
     let program = "
 until(lambda: any(it.get('paused_ms', 0) > 5000 for it in json.loads(why('--json', 'second') or '{}').get('attempts', [])))
@@ -88,7 +88,7 @@ signal.signal(signal.SIGTERM, lambda *_: (os.remove(name), os._exit(0)))
 grow(70); meet(); grow(90)
 print('done')
 ";
-    let output = run_two(&Bench::new(), "90M", program);
+    let output = run_two(&TestDir::new(), "90M", program);
     let all = records(&output);
     assert!(
         all[2]["memory_stops"] == 1 && all[..2].iter().all(|it| it["stdout"] == "done\n"),
@@ -110,13 +110,13 @@ if is_first:
 else:
     fcntl.flock(lock, fcntl.LOCK_EX); meet(); grow(140)
 ";
-    let all = records(&run_two(&Bench::new(), "100M", program));
+    let all = records(&run_two(&TestDir::new(), "100M", program));
     assert!(all[1]["paused_ms"].as_u64() < Some(5000) && all[2]["memory_stops"] == 0, "{all:?}");
 }
 
 #[test]
 fn the_next_run_expects_of_each_command_its_own_peak() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let hog = crate::harness::hog();
     let run = || {
         records(&bench.run(

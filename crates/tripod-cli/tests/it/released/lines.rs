@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::harness::{Bench, run_on, stderr, stdout};
+use crate::harness::{TestDir, run_on, stderr, stdout};
 use crate::seal::shell;
 use crate::serve::Server;
 
@@ -60,7 +60,7 @@ const OPTIONS: &str = "
 
 #[test]
 fn each_option_is_known() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for line in OPTIONS.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let mut words = line.split(' ');
         let mut command = bench.tripod(words.next().unwrap());
@@ -224,7 +224,7 @@ $ tripod queue repair --truncate tasks
 
 /// Runs each line of a transcript in `sh`, one after the other in the same folder.
 #[track_caller]
-fn check(bench: &Bench, transcript: &str) {
+fn check(bench: &TestDir, transcript: &str) {
     for exchange in transcript.split("\n$ ").skip(1) {
         let (line, expected) = exchange.split_once('\n').unwrap_or((exchange, ""));
         let output = shell(bench, &format!("export TRIPOD_URL=unix:socket; {line}"));
@@ -238,12 +238,12 @@ fn check(bench: &Bench, transcript: &str) {
 
 #[test]
 fn commands_run_for_arguments() {
-    check(&Bench::new(), MAP);
+    check(&TestDir::new(), MAP);
 }
 
 #[test]
 fn tasks_run_in_their_order_and_runs_are_looked_into() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     fs::write(bench.path().join("tasks.toml"), TASKS).unwrap();
     fs::create_dir(bench.path().join("d")).unwrap();
     check(&bench, RUN);
@@ -251,12 +251,12 @@ fn tasks_run_in_their_order_and_runs_are_looked_into() {
 
 #[test]
 fn files_are_sealed_and_opened() {
-    check(&Bench::new(), SEAL);
+    check(&TestDir::new(), SEAL);
 }
 
 #[test]
 fn tasks_of_a_server_are_added_and_looked_at() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let _server = Server::start(&bench, &[]);
     check(&bench, SERVER);
 }

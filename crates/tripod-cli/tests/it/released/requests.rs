@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::harness::Bench;
+use crate::harness::TestDir;
 use crate::serve::{JSON, Server};
 
 /// A request, its body, the status of the answer and some of its fields, each as `a.0.b` or `a.0.b=text`.
@@ -142,7 +142,7 @@ const MISTAKES: &[Exchange] = &[
 /// Sends each request to the same new server.
 #[track_caller]
 fn check(exchanges: &[Exchange]) {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let mut token = String::new();
     for (request, body, status, fields) in exchanges {

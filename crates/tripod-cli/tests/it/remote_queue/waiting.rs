@@ -64,7 +64,7 @@ fn task(kind: &str) -> NewTask {
     once("default").kind(kind)
 }
 
-fn serve(bench: &Bench, settings: &Value) -> Server {
+fn serve(bench: &TestDir, settings: &Value) -> Server {
     let server = Server::start(bench, &[]);
     assert_eq!(server.send_at_socket("PUT", "/v1/queues/default", settings).status, 200);
     server
@@ -72,7 +72,7 @@ fn serve(bench: &Bench, settings: &Value) -> Server {
 
 #[tokio::test]
 async fn another_worker_gets_the_task_with_its_attempt_and_its_rate() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let hourly = json!({ "tasks": 1, "period_ms": 3_600_000 });
     let server = serve(&bench, &json!({ "rate": hourly, "key_rate": hourly }));
     let mut full = Worker::start(&server).await;
@@ -83,7 +83,7 @@ async fn another_worker_gets_the_task_with_its_attempt_and_its_rate() {
 
 #[tokio::test]
 async fn an_urgent_task_goes_before_those_that_wait_and_those_that_fit() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = serve(&bench, &json!({}));
     let mut worker = Worker::start(&server).await;
     let crowd = worker.crowd();
@@ -98,7 +98,7 @@ async fn an_urgent_task_goes_before_those_that_wait_and_those_that_fit() {
 
 #[tokio::test]
 async fn no_room_is_kept_for_a_cancelled_task() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = serve(&bench, &json!({}));
     let mut worker = Worker::start(&server).await;
     let _crowd = worker.crowd();
@@ -110,7 +110,7 @@ async fn no_room_is_kept_for_a_cancelled_task() {
 
 #[tokio::test]
 async fn no_room_is_kept_for_a_paused_queue() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = serve(&bench, &json!({}));
     let mut worker = Worker::start(&server).await;
     let _crowd = worker.crowd();
@@ -122,7 +122,7 @@ async fn no_room_is_kept_for_a_paused_queue() {
 
 #[tokio::test]
 async fn a_key_keeps_its_order_while_its_first_task_goes_back() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = serve(&bench, &json!({ "key_concurrency": 1 }));
     let mut worker = Worker::start(&server).await;
     let crowd = worker.crowd();
@@ -135,7 +135,7 @@ async fn a_key_keeps_its_order_while_its_first_task_goes_back() {
 
 #[tokio::test]
 async fn urgent_tasks_are_not_leased_one_by_one_while_others_wait_for_a_slot() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = serve(&bench, &json!({}));
     let mut worker = Worker::start(&server).await;
     let block = |_| worker.tripod.submit(tripod::Task::new(std::future::pending::<()>())).unwrap();

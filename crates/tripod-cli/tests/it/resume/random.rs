@@ -6,7 +6,7 @@ use std::process::Output;
 use fastrand::Rng;
 use tripod_testing::is_installed;
 
-use crate::harness::{Bench, stderr, stdout, within_deadline};
+use crate::harness::{TestDir, stderr, stdout, within_deadline};
 
 /// A command kills its run if `TRIPOD_TEST_KILL` names its argument and a signal.
 const PRELUDE: &str = "echo >>../ran; case $TRIPOD_TEST_KILL in {}:*) kill -${TRIPOD_TEST_KILL#*:} $(ps -o ppid= -p $PPID); exec sleep 1000; esac";
@@ -43,7 +43,7 @@ impl Call {
         }
     }
 
-    fn run(&self, bench: &Bench, option: &str, kill: &str) -> Output {
+    fn run(&self, bench: &TestDir, option: &str, kill: &str) -> Output {
         let options = OPTIONS.iter().zip(self.options).map(|(all, chosen)| all[chosen]);
         let mut command = bench.map(&["-kq", option]);
         command.args(options.filter(|option| !option.is_empty()));
@@ -54,7 +54,11 @@ impl Call {
     }
 
     /// The exit code, the output, and the files of `--results`.
-    fn result(&self, bench: &Bench, output: &Output) -> (Option<i32>, String, Vec<Option<String>>) {
+    fn result(
+        &self,
+        bench: &TestDir,
+        output: &Output,
+    ) -> (Option<i32>, String, Vec<Option<String>>) {
         // Equal arguments write one file, in any order.
         let is_unique = |it: &&u8| self.arguments.iter().filter(|other| other == it).count() == 1;
         let files = self.arguments.iter().filter(is_unique).map(|argument| {
@@ -65,8 +69,8 @@ impl Call {
     }
 }
 
-fn project() -> Bench {
-    let bench = Bench::new();
+fn project() -> TestDir {
+    let bench = TestDir::new();
     fs::write(bench.path().join("show.sh"), "echo $V").unwrap();
     for place in ["1", "2", "3", "4", "5"] {
         fs::create_dir(bench.path().join(place)).unwrap();
@@ -76,7 +80,7 @@ fn project() -> Bench {
 }
 
 /// Zeroes or cuts a file of a log, as a power failure does.
-fn damage(bench: &Bench, random: &mut Rng) {
+fn damage(bench: &TestDir, random: &mut Rng) {
     let pattern = |files| format!("{}/**/{files}", bench.path().display());
     let found = ["events.jsonl", "output/*"].map(|files| glob::glob(&pattern(files)).unwrap());
     let Some(path) = random.choice(Vec::from_iter(found.into_iter().flatten().flatten())) else {

@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use super::{check_refused, printed, read, write};
-use crate::harness::{Bench, run_on, stderr, stdout};
+use crate::harness::{TestDir, run_on, stderr, stdout};
 
 const TASKS: &str = r#"
 [task.test]
@@ -24,15 +24,15 @@ after = "test"
 "#;
 
 /// A project with `tasks.toml` and the directory `sub`.
-fn project() -> Bench {
-    let bench = Bench::new();
+fn project() -> TestDir {
+    let bench = TestDir::new();
     [("tasks.toml", TASKS), ("source", "text"), ("sub/file", "")]
         .iter()
         .for_each(|(path, text)| write(&bench, path, text));
     bench
 }
 
-fn run_in(bench: &Bench, directory: &str, words: &[&str]) -> Output {
+fn run_in(bench: &TestDir, directory: &str, words: &[&str]) -> Output {
     let mut command = bench.tripod("run");
     command.arg("-k").args(words).current_dir(bench.path().join(directory));
     run_on(command, b"")
@@ -64,7 +64,7 @@ fn a_file_with_tasks_comes_before_a_task_of_its_name() {
 
 #[test]
 fn a_word_that_is_neither_file_nor_task_is_refused() {
-    let check = |bench: &Bench, words: &[&str], part: &str| {
+    let check = |bench: &TestDir, words: &[&str], part: &str| {
         let output = run_in(bench, "", words);
         assert_eq!(output.status.code(), Some(2));
         assert!(stderr(&output).contains(part), "{}", stderr(&output));

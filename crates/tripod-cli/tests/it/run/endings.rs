@@ -3,11 +3,11 @@
 use serde_json::json;
 
 use super::{check_refused, fates, interrupt, printed, read, run, start, why, write};
-use crate::harness::{Bench, Ears, records, send, stderr, stdout, wait};
+use crate::harness::{PipeReader, TestDir, records, send, stderr, stdout, wait};
 
 #[test]
 fn a_failure_that_is_allowed_stops_nothing() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tasks = "
         [task.lint]\ncommand = 'exit 3'\nmay_fail = true
         [task.next]\ncommand = 'echo next'\nafter = 'lint'";
@@ -46,8 +46,8 @@ command = 'true'
 after = 'next'
 ";
 
-fn bench_with(work: &str, clean: &str) -> Bench {
-    let bench = Bench::new();
+fn bench_with(work: &str, clean: &str) -> TestDir {
+    let bench = TestDir::new();
     write(&bench, "work", work);
     write(&bench, "clean", clean);
     bench
@@ -108,7 +108,7 @@ fn they_run_after_the_first_ctrl_c_whenever_it_comes() {
         let bench = bench_with(work, clean);
         let fifo = bench.fifo();
         let mut child = start(&bench, WITH_CLEANUP, &["--json", "-k"]);
-        Ears::open(&fifo).until_all_are_gone();
+        PipeReader::open(&fifo).until_all_are_gone();
         interrupt(&mut child);
         write(&bench, "go", "");
         let output = wait(child);
@@ -123,7 +123,7 @@ fn they_do_not_run_after_the_second() {
     let bench = bench_with(PAUSE, "");
     let fifo = bench.fifo();
     let mut child = start(&bench, WITH_CLEANUP, &["--json", "-k"]);
-    Ears::open(&fifo).until_all_are_gone();
+    PipeReader::open(&fifo).until_all_are_gone();
     interrupt(&mut child);
     send("-INT", child.id());
     let expected = ["work killed", "next stopped", "end stopped", "clean stopped", "last stopped"];
@@ -138,7 +138,7 @@ fn only_keeps_those_that_belong_to_the_chosen_tasks() {
         [task.of-b]\ncommand = 'echo of-b'\nalways = true\nafter = 'b'
         [task.of-both]\ncommand = 'echo of-both'\nalways = true\nafter = ['a', 'b']
         [task.of-all]\ncommand = 'echo of-all'\nalways = true";
-    assert_eq!(printed(&Bench::new(), tasks, &["-k", "--only", "a"]), "a\nof-both\nof-all\n");
+    assert_eq!(printed(&TestDir::new(), tasks, &["-k", "--only", "a"]), "a\nof-both\nof-all\n");
     let later = format!("{tasks}\n[task.c]\ncommand = 'true'\nafter = 'of-all'");
     check_refused(&later, &[], &["task `c`: after: `of-all` runs at the very end"]);
 }

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::os::unix::fs::{PermissionsExt, symlink};
 
 use super::{await_message, interrupt, printed, read, run, start, why, write};
-use crate::harness::{Bench, Ears, run_on, stderr, stdout, wait};
+use crate::harness::{PipeReader, TestDir, run_on, stderr, stdout, wait};
 
 /// A task that prints its name, and then runs `script`.
 fn task(name: &str, script: &str, fields: &str) -> String {
@@ -17,8 +17,8 @@ fn service(name: &str, fields: &str) -> String {
 }
 
 /// A directory with the files `source` and `spec`.
-fn project() -> Bench {
-    let bench = Bench::new();
+fn project() -> TestDir {
+    let bench = TestDir::new();
     write(&bench, "source", "old");
     write(&bench, "spec", "");
     bench
@@ -26,7 +26,7 @@ fn project() -> Bench {
 
 /// Asserts that a run prints `names`, and the next one nothing.
 #[track_caller]
-fn runs_once(bench: &Bench, tasks: &str, names: &str) {
+fn runs_once(bench: &TestDir, tasks: &str, names: &str) {
     assert_eq!([(); 2].map(|()| printed(bench, tasks, &["-k"])), [names, ""], "{tasks}");
 }
 
@@ -140,7 +140,7 @@ fn the_variables_of_the_environment_that_a_command_names_count() {
 #[test]
 fn a_new_input_among_the_outputs_counts() {
     for inputs in ["docs/*.md", "**/*.md", "docs", "."] {
-        let bench = Bench::new();
+        let bench = TestDir::new();
         let script = "for page in docs/*.md; do cp $page ${page%.md}.html; done";
         let tasks = task("pages", script, &format!("inputs = '{inputs}'\noutputs = 'docs'"));
         write(&bench, "docs/a.md", "a");
@@ -154,7 +154,7 @@ fn a_new_input_among_the_outputs_counts() {
 
 #[test]
 fn a_task_that_rewrites_its_inputs_runs_until_it_changes_nothing() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tasks = task("format", "sed -i s/ugly/neat/ *.c", "inputs = '*.c'\noutputs = '*.c'");
     for file in ["a.c", "b.c", "a.c"] {
         write(&bench, file, "ugly");
@@ -165,7 +165,7 @@ fn a_task_that_rewrites_its_inputs_runs_until_it_changes_nothing() {
 
 #[test]
 fn outputs_that_a_wider_pattern_of_inputs_matches_do_not_count() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let script = "mkdir -p dist; echo >> dist/all.js; ln -f a.js dist";
     let tasks = task("bundle", script, "inputs = '**/*.js'\noutputs = 'dist'");
     for contents in ["old", "new"] {
@@ -258,7 +258,7 @@ fn a_second_run_waits_for_a_task_of_the_first_and_then_skips_it() {
     let bench = project();
     let fifo = bench.fifo();
     let first = start(&bench, SLOW, &["--only", "slow"]);
-    Ears::open(&fifo).until_all_are_gone();
+    PipeReader::open(&fifo).until_all_are_gone();
     let [mut second, mut third] = ["slow", "other"].map(|name| {
         let mut child = start(&bench, SLOW, &["-j1", "--only", "slow", name]);
         await_message(&mut child, "slow waits for another run in this directory");
@@ -279,7 +279,7 @@ fn without_locks_a_task_that_two_runs_have_run_at_once_has_no_record() {
     fs::create_dir_all(bench.path().join(".tripod/tasks/lock")).unwrap();
     let tasks = task("a", "if mkfifo go; then echo up > fifo; cat go; fi", "inputs = 'source'");
     let first = start(&bench, &tasks, &[]);
-    Ears::open(&fifo).until_all_are_gone();
+    PipeReader::open(&fifo).until_all_are_gone();
     assert_eq!(stdout(&wait(start(&bench, &tasks, &[]))), "a\n");
     write(&bench, "go", "");
     assert!(stderr(&wait(first)).contains("another run has run it at the same time"));
@@ -288,7 +288,7 @@ fn without_locks_a_task_that_two_runs_have_run_at_once_has_no_record() {
 
 #[test]
 fn two_runs_can_lock_more_tasks_than_they_have_descriptors() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let numbers = Vec::from_iter((0..100).map(|number| number.to_string()));
     let tasks = format!(
         "[task.a]\ncommand = 'echo $i >>ran; : >o$i'\noutputs = 'o${{i}}'\nmatrix.i = {numbers:?}"

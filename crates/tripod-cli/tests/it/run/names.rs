@@ -3,7 +3,7 @@
 use std::fs::File;
 
 use super::{printed, read, run, write};
-use crate::harness::{Bench, stderr};
+use crate::harness::{TestDir, stderr};
 
 const TASKS: &str = "
 [task.one]
@@ -18,7 +18,7 @@ after = 'silent'
 
 #[test]
 fn the_name_stands_above_the_output_on_standard_error() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     write(&bench, "tasks.toml", TASKS);
     for options in [&[][..], &["--line-buffer"]] {
         let both = File::create(bench.path().join("both")).unwrap();
@@ -34,7 +34,7 @@ fn the_name_stands_above_the_output_on_standard_error() {
 
 #[test]
 fn a_tag_puts_it_on_each_line_instead() {
-    let output = run(&Bench::new(), TASKS, &["--tag"]);
+    let output = run(&TestDir::new(), TASKS, &["--tag"]);
     assert_eq!(output.stdout, b"one\ta\none\tb");
     assert!(stderr(&output).starts_with("two\tc\n"));
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 
 use super::{read, start, write};
-use crate::harness::{Bench, Ears, send, stderr, stdout, wait};
+use crate::harness::{PipeReader, TestDir, send, stderr, stdout, wait};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -54,7 +54,7 @@ struct Sources {
 
 struct Project {
     dice: Rng,
-    bench: Bench,
+    bench: TestDir,
     tasks: Vec<Task>,
     sources: Vec<Sources>,
     /// What has happened, for the message of a failure.
@@ -114,7 +114,7 @@ impl Sources {
         }
     }
 
-    fn write(self, bench: &Bench, number: usize) {
+    fn write(self, bench: &TestDir, number: usize) {
         let at = |name: &str| bench.path().join(format!("t{number}/src/{name}"));
         let shared = format!("shared/{number}-{}", self.link);
         write(bench, &format!("{shared}/c.in"), format!("{shared} {}", self.linked_contents));
@@ -139,7 +139,7 @@ impl Project {
         }
         let sources = vec![Sources::default(); tasks.len()];
         let project =
-            Self { dice, bench: Bench::new(), tasks, sources, story: format!("seed {seed}") };
+            Self { dice, bench: TestDir::new(), tasks, sources, story: format!("seed {seed}") };
         project.write_sources();
         project.bench.fifo();
         project
@@ -148,7 +148,7 @@ impl Project {
     /// The same tasks and sources in a new directory.
     fn fresh_copy(self) -> Self {
         drop(self.bench);
-        let copy = Self { bench: Bench::new(), ..self };
+        let copy = Self { bench: TestDir::new(), ..self };
         copy.write_sources();
         copy
     }
@@ -215,10 +215,10 @@ impl Project {
     fn kill_in(&self, number: usize) {
         write(&self.bench, &format!("traps/{number}before"), "exec sleep 1000 > fifo");
         let child = start(&self.bench, &self.text(), &["--force", "--no-learn"]);
-        let ears = Ears::open(&self.bench.path().join("fifo"));
+        let pipe_reader = PipeReader::open(&self.bench.path().join("fifo"));
         send("-KILL", child.id());
         wait(child);
-        ears.until_all_are_gone();
+        pipe_reader.until_all_are_gone();
     }
 
     /// Those of services are left out: they start only for other tasks.

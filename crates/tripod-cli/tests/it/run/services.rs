@@ -9,7 +9,7 @@ use rustix::net;
 use super::{
     await_message, check_refused, fates, interrupt, printed, read, run, start, why, write,
 };
-use crate::harness::{Bench, Ears, hog, records, send, stderr, stdout, wait};
+use crate::harness::{PipeReader, TestDir, hog, records, send, stderr, stdout, wait};
 
 /// A service that notes its start and its SIGTERM in the file `events`.
 fn service(name: &str, fields: &str) -> String {
@@ -40,7 +40,7 @@ fn sorted_fates(output: &Output) -> Vec<String> {
 
 #[test]
 fn services_take_no_job_start_when_needed_and_end_in_reverse() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tasks = [
         service("db", ""),
         service("cache", "after = 'db'"),
@@ -60,12 +60,12 @@ fn services_take_no_job_start_when_needed_and_end_in_reverse() {
 fn the_job_of_a_service_is_not_given_to_other_tasks() {
     let tasks = service("db", "after = 'alone'")
         + "[task.alone]\ncommand = 'echo $PARALLEL_JOBSLOT'\nmatrix.n = [1, 2, 3]\nmemory = '1M'";
-    assert_eq!(printed(&Bench::new(), &tasks, &["-j1"]), "1\n1\n1\n");
+    assert_eq!(printed(&TestDir::new(), &tasks, &["-j1"]), "1\n1\n1\n");
 }
 
 #[test]
 fn a_service_ends_with_its_last_user_and_not_with_the_run() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     bench.fifo();
     let tasks = service("db", "").replace(">> events; exit", "> fifo; exit")
         + &task("test", "after = 'db'")
@@ -75,7 +75,7 @@ fn a_service_ends_with_its_last_user_and_not_with_the_run() {
 
 #[test]
 fn a_check_is_repeated_in_the_directory_and_environment_of_its_service() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     write(&bench, "sub/tries", "");
     let tasks = r#"
         [task.db]
@@ -100,13 +100,13 @@ fn reserved_port() -> (OwnedFd, u16) {
 
 #[test]
 fn a_port_is_ready_when_it_accepts_a_connection() {
-    let (bench, (socket, port)) = (Bench::new(), reserved_port());
+    let (bench, (socket, port)) = (TestDir::new(), reserved_port());
     let fifo = bench.fifo();
     let tasks = service("db", "").replace("output = 'listens'", "port = '${port}'");
     let tasks = format!("vars.port = 0\n{tasks}{}", task("test", "after = 'db'"));
     let tasks = tasks.replace("up >> events", "up > fifo");
     let child = start(&bench, &tasks, &["--var", &format!("port={port}")]);
-    Ears::open(&fifo).until_all_are_gone();
+    PipeReader::open(&fifo).until_all_are_gone();
     assert_eq!(read(&bench, "events"), "");
     net::listen(&socket, 8).unwrap();
     assert_eq!(stdout(&wait(child)), "test\n");
@@ -114,7 +114,7 @@ fn a_port_is_ready_when_it_accepts_a_connection() {
 
 #[test]
 fn a_service_whose_port_already_answers_fails_without_starting() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let tasks = service("db", "").replace("output = 'listens'", &format!("port = {port}"));
@@ -126,7 +126,7 @@ fn a_service_whose_port_already_answers_fails_without_starting() {
 
 #[test]
 fn a_service_waits_for_the_port_of_one_that_is_being_stopped() {
-    let (bench, (socket, port)) = (Bench::new(), reserved_port());
+    let (bench, (socket, port)) = (TestDir::new(), reserved_port());
     let [up, down] = ["up", "down"].map(|name| bench.path().join(name));
     [&up, &down].iter().for_each(|path| std::fs::rename(bench.fifo(), path).unwrap());
     let ready = format!("service = true\nready.port = {port}\n");
@@ -138,9 +138,9 @@ fn a_service_waits_for_the_port_of_one_that_is_being_stopped() {
         task("two", "after = 'new'"),
     );
     let child = start(&bench, &tasks, &["--json"]);
-    Ears::open(&up).until_all_are_gone();
+    PipeReader::open(&up).until_all_are_gone();
     net::listen(&socket, 8).unwrap();
-    Ears::open(&down).until_all_are_gone();
+    PipeReader::open(&down).until_all_are_gone();
     net::shutdown(&socket, net::Shutdown::Both).unwrap();
     write(&bench, "go", "");
     assert_eq!(reason(&wait(child), "new"), "exit code 3", "it was started");
@@ -157,7 +157,7 @@ fn a_service_that_never_gets_ready_fails_what_needs_it() {
         ("command = 'exit 3'\nready = 'false'", "exit code 3"),
     ] {
         let tasks = format!("[task.db]\nservice = true\n{fields}\n{users}");
-        let output = run(&Bench::new(), &tasks, &["--json"]);
+        let output = run(&TestDir::new(), &tasks, &["--json"]);
         assert_eq!(output.status.code(), Some(1));
         assert!(reason(&output, "db").contains(expected), "{}", stdout(&output));
         let others = ["next dependency_failed db", "other succeeded", "test dependency_failed db"];
@@ -168,12 +168,12 @@ fn a_service_that_never_gets_ready_fails_what_needs_it() {
 #[test]
 fn a_service_is_retried_until_it_is_ready() {
     let tasks = service("db", "retries = 1").replace("trap", "mkdir once && exit 1; trap");
-    assert_eq!(printed(&Bench::new(), &(tasks + &task("test", "after = 'db'")), &[]), "test\n");
+    assert_eq!(printed(&TestDir::new(), &(tasks + &task("test", "after = 'db'")), &[]), "test\n");
 }
 
 #[test]
 fn a_service_that_dies_stops_its_users() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     bench.fifo();
     let tasks = "
         [task.db]\ncommand = 'cat fifo'\nservice = true\nretries = 1
@@ -191,7 +191,7 @@ fn a_service_that_dies_stops_its_users() {
 
 #[test]
 fn a_service_starts_only_for_tasks_that_have_to_run() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     write(&bench, "cases", "");
     let tasks = service("db", "")
         + &task("seed", "after = 'db'\ninputs = 'cases'")
@@ -212,7 +212,7 @@ fn a_service_starts_only_for_tasks_that_have_to_run() {
 #[test]
 fn a_task_does_not_wait_for_memory_that_its_service_holds() {
     let tasks = service("db", "memory = '100M'") + &task("test", "after = 'db'\nmemory = '90M'");
-    assert_eq!(printed(&Bench::new(), &tasks, &["--mem", "100M", "-j1"]), "test\n");
+    assert_eq!(printed(&TestDir::new(), &tasks, &["--mem", "100M", "-j1"]), "test\n");
     // `large` already waits when the service starts, which has the higher priority.
     let tasks = [
         task("first", "memory = '30M'\npriority = 'critical'").replace("echo first", "cat fifo"),
@@ -221,7 +221,7 @@ fn a_task_does_not_wait_for_memory_that_its_service_holds() {
         task("test", "after = ['db', 'large']"),
         task("early", "after = 'db'\nmemory = '1M'"),
     ];
-    let bench = Bench::new();
+    let bench = TestDir::new();
     bench.fifo();
     let output = printed(&bench, &tasks.concat(), &["--mem", "100M", "-kj2"]);
     assert_eq!(output, "db up\nlarge\ntest\nearly\n");
@@ -233,21 +233,21 @@ fn a_task_that_cannot_fit_beside_its_service_fails() {
     let tasks = format!("{db}\n[task.test]\ncommand = '{} 20 1000'\nafter = 'db'", hog().display());
     // With the first budget it cannot even start.
     for budget in ["7M", "16M"] {
-        let output = run(&Bench::new(), &tasks, &["--mem", budget, "-j1", "--json"]);
+        let output = run(&TestDir::new(), &tasks, &["--mem", budget, "-j1", "--json"]);
         assert!(reason(&output, "test").contains("the services leave too little"), "{budget}");
     }
 }
 
 #[test]
 fn after_ctrl_c_a_service_stays_for_those_that_still_need_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let tasks = service("db", "")
         + "[task.test]\ncommand = 'mkfifo go; echo up > fifo; cat go >> events'\nafter = 'db'\n"
         + &task("never", "after = ['db', 'test']")
         + &task("dump", "after = 'db'\nalways = true");
     let mut child = start(&bench, &tasks, &[]);
-    Ears::open(&fifo).until_all_are_gone();
+    PipeReader::open(&fifo).until_all_are_gone();
     interrupt(&mut child);
     write(&bench, "go", "test\n");
     assert_eq!(wait(child).status.code(), Some(130));
@@ -256,7 +256,7 @@ fn after_ctrl_c_a_service_stays_for_those_that_still_need_it() {
 
 #[test]
 fn a_service_that_is_asked_for_by_name_runs_until_ctrl_c() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mut child = start(&bench, &service("db", ""), &["--only", "db"]);
     await_message(&mut child, "db is ready; Ctrl-C ends it");
     assert_eq!(read(&bench, "events"), "db up\n");
@@ -282,7 +282,7 @@ fn contradictions_are_refused() {
 
 #[test]
 fn a_task_fails_if_its_service_holds_the_resource_that_it_needs() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let settings = bench.home().join("tripod");
     std::fs::create_dir_all(&settings).unwrap();
     std::fs::write(settings.join("config.toml"), "[share.resources]\ndisk = 1\n").unwrap();

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::{check_refused, fates, printed, read, run, why, write};
-use crate::harness::{Bench, records, stderr, stdout};
+use crate::harness::{TestDir, records, stderr, stdout};
 
 const BUILD: &str = r#"
 vars = { flag = "-s", unused = "1" }
@@ -24,8 +24,8 @@ after = "build"
 "#;
 
 /// A directory in which both tasks have run.
-fn built() -> Bench {
-    let bench = Bench::new();
+fn built() -> TestDir {
+    let bench = TestDir::new();
     for (path, contents) in [("src/a.c", "a"), ("src/x/b.h", "b"), ("cases", "")] {
         write(&bench, path, contents);
     }
@@ -97,7 +97,7 @@ fn a_task_that_has_failed_is_not_up_to_date() {
 
 #[test]
 fn patterns_are_relative_to_the_directory_of_the_task() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tasks = "[task.a]\ncommand = 'cat in'\ninputs = 'in'\ndirectory = 'sub'";
     for contents in ["one", "two"] {
         write(&bench, "sub/in", contents);
@@ -107,7 +107,7 @@ fn patterns_are_relative_to_the_directory_of_the_task() {
 
 #[test]
 fn its_own_outputs_and_the_run_log_are_no_inputs() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     bench.fifo();
     let tasks = "[task.a]\ncommand = 'echo a | tee out'\ninputs = '.'\noutputs = 'out'";
     assert_eq!([(); 2].map(|()| printed(&bench, tasks, &[])), ["a\n", ""]);
@@ -115,7 +115,7 @@ fn its_own_outputs_and_the_run_log_are_no_inputs() {
 
 #[test]
 fn a_pattern_that_matches_nothing_is_named_and_hides_no_change() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     for (field, reason) in
         [("inputs", "no file matches the input *.x"), ("outputs", "the output *.x is missing")]
     {
@@ -166,7 +166,7 @@ fn a_resumed_run_repeats_only_what_has_changed() {
 
 #[test]
 fn records_go_where_logs_go_and_have_no_secret() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     write(&bench, "t.toml", "env.A = 'hunter2'\n[task.a]\ncommand = 'echo a'\ninputs = 't.toml'");
     let ran = ["t.toml", "./t.toml"].map(|file| {
         let mut command = bench.tripod("run");
@@ -185,7 +185,7 @@ const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/tasks-1/
 
 #[test]
 fn stored_records_and_events_are_read() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     assert!(Command::new("cp").args(["-r", STORED]).arg(bench.path()).status().unwrap().success());
     let explained = |name| why(&bench, &[name, "--run", "log"]);
     assert!(explained("build").contains("It is up to date"));
@@ -207,7 +207,7 @@ fn stored_records_and_events_are_read() {
 
 #[test]
 fn a_task_whose_background_work_was_stopped_is_not_up_to_date() {
-    let bench = crate::harness::Bench::new();
+    let bench = crate::harness::TestDir::new();
     let task = "[task.a]\ncommand = 'echo ran; sleep 600 & touch out'\noutputs = 'out'\n";
     std::fs::write(bench.path().join("tasks.toml"), task).unwrap();
     for _ in 0..2 {

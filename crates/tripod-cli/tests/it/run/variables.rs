@@ -1,11 +1,11 @@
 //! The keys for a whole file, and the matrix.
 
 use super::{check_refused, printed, read, run, write};
-use crate::harness::{Bench, run_on, stderr, stdout};
+use crate::harness::{TestDir, run_on, stderr, stdout};
 
 #[test]
 fn the_nearest_value_of_an_environment_variable_counts() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     write(&bench, ".env", "A=first\nB=first\nC=first\nD=first\nE=first\n");
     write(&bench, ".env.local", "B=local\n");
     let tasks = r#"
@@ -23,7 +23,7 @@ fn the_nearest_value_of_an_environment_variable_counts() {
 
 #[test]
 fn a_dotenv_file_is_the_same_however_an_editor_has_saved_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tasks = "dotenv = '.env'\n[task.a]\ncommand = 'printf \"%s|\" \"$A\" \"$B\"'";
     let windows = "\u{feff}A=caf\u{e9} \r\n\r\n# note\r\nexport B=\"one\r\ntwo\"\r\n\r\n";
     let wide: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -39,7 +39,7 @@ fn a_dotenv_file_is_the_same_however_an_editor_has_saved_it() {
 
 #[test]
 fn a_value_of_a_dotenv_file_is_not_shown_and_its_change_is_noticed() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tasks = "dotenv = '.env'\n[task.a]\ncommand = 'echo ${#TOKEN}'";
     write(&bench, ".env", "TOKEN=hunter2");
     assert_eq!(printed(&bench, tasks, &["--dry-run"]), "a: echo ${#TOKEN}\n");
@@ -67,7 +67,7 @@ after = "make"
 
 #[test]
 fn variables_reach_all_fields_and_the_command_line_sets_them() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     assert_eq!(printed(&bench, WITH_VARS, &[]), "debug debug in build/debug\n");
     let odd = "a  'b\"; touch ran $(touch ran) ${out} *";
     let shown = printed(&bench, WITH_VARS, &["--var", &format!("profile={odd}")]);
@@ -78,7 +78,7 @@ fn variables_reach_all_fields_and_the_command_line_sets_them() {
 }
 
 /// The output of `tasks` with `OUTER=outer` in the environment, and a wrong `PWD`.
-fn printed_in_environment(bench: &Bench, tasks: &str) -> String {
+fn printed_in_environment(bench: &TestDir, tasks: &str) -> String {
     let mut command = bench.tripod("run");
     command.args(["-", "-q"]).envs([("OUTER", "outer"), ("PWD", "/")]);
     let output = run_on(command, tasks.as_bytes());
@@ -87,7 +87,7 @@ fn printed_in_environment(bench: &Bench, tasks: &str) -> String {
 
 #[test]
 fn the_environment_and_defaults_are_replaced_outside_of_scripts() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     write(&bench, ".env.dev", "NAME=shop\nURL=db/$NAME\nFOLDER=sub\n");
     write(&bench, "sub/in", "");
     let tasks = r#"
@@ -112,12 +112,12 @@ fn program_text_and_doubled_dollars_are_not_replaced() {
     let tasks = r#"[task.a]
         command = ["sh", "-c", 'x=2; echo "$0" "$B" "${A}${x}${x%2}"', "$${A} $A {{A}} ${1}"]
         env = { A = "1", B = "$${HOME} $HOME" }"#;
-    assert_eq!(printed(&Bench::new(), tasks, &[]), "${A} $A {{A}} ${1} ${HOME} $HOME 12\n");
+    assert_eq!(printed(&TestDir::new(), tasks, &[]), "${A} $A {{A}} ${1} ${HOME} $HOME 12\n");
 }
 
 #[test]
 fn a_variable_of_the_environment_in_a_list_is_one_word_and_is_not_logged() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     write(&bench, ".env", "TOKEN='hunter2  $(false) *'");
     let tasks = "dotenv = '.env'\n[task.a]\ncommand = ['printf', '%s|', 'a ${TOKEN} b', '']";
     assert_eq!(printed(&bench, tasks, &[]), "a hunter2  $(false) * b||");
@@ -137,12 +137,12 @@ fn an_unknown_variable_is_refused_in_every_field() {
     }
     let tasks = "[task.a]\ncommand = ['echo', '${NO}']\n[task.b]\ncommand = 'echo b'";
     check_refused(tasks, &[], &["-:2: task `a`: command: NO is not set"]);
-    assert_eq!(printed(&Bench::new(), tasks, &["--only", "b"]), "b\n", "`a` does not run");
+    assert_eq!(printed(&TestDir::new(), tasks, &["--only", "b"]), "b\n", "`a` does not run");
 }
 
 #[test]
 fn stop_on_error_includes_pipes_where_the_shell_can() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tasks = "[task.a]\ncommand = 'false | cat; echo on'";
     assert_eq!(printed(&bench, tasks, &["--shell", "bash"]), "on\n");
     let tasks = format!("stop_on_error = true\n{tasks}");
@@ -174,7 +174,7 @@ after = "test"
 
 #[test]
 fn a_matrix_makes_a_task_of_each_combination() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let builds = "build bsd\nbuild a; echo b\n";
     let tests = "test bsd 3.9\ntest bsd 3.10\ntest a; echo b 4\n";
     assert_eq!(
@@ -206,7 +206,7 @@ fn mistakes_in_a_matrix_and_in_the_keys_of_the_file_are_named() {
 
 #[test]
 fn a_script_goes_on_after_a_failed_line_unless_the_file_says_otherwise() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let tasks = "[task.a]\ncommand = '''\necho one\nfalse\necho two\n'''";
     assert_eq!(printed(&bench, tasks, &[]), "one\ntwo\n");
     let stopped = run(&bench, &format!("stop_on_error = true\n{tasks}"), &[]);
@@ -217,13 +217,13 @@ fn a_script_goes_on_after_a_failed_line_unless_the_file_says_otherwise() {
 fn in_json_an_object_without_a_name_has_the_keys_of_the_file() {
     let keys = r#"{"env": {"A": "1"}, "vars": {"b": "2"}}"#;
     let task = r#"{"name": "a", "command": "echo $A $b $c", "matrix": {"c": [3, 4]}}"#;
-    assert_eq!(printed(&Bench::new(), &format!("{keys}\n{task}"), &["-k"]), "1 2 3\n1 2 4\n");
+    assert_eq!(printed(&TestDir::new(), &format!("{keys}\n{task}"), &["-k"]), "1 2 3\n1 2 4\n");
     check_refused(&format!("{keys}\n{keys}"), &[], &["-:2: line 1 already has the keys"]);
 }
 
 #[test]
 fn a_value_that_vars_takes_from_the_environment_is_never_shown_or_stored() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let file = r#"
         [vars]
         header = "Bearer ${TOKEN}"
@@ -254,7 +254,7 @@ fn a_value_that_vars_takes_from_the_environment_is_never_shown_or_stored() {
 
 #[test]
 fn a_renewed_token_in_vars_can_be_ignored_by_resume() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     write(
         &bench,
         "t.toml",

@@ -3,14 +3,14 @@
 use serde_json::{Value, json};
 
 use super::{add, new_token, send, until_status};
-use crate::harness::Bench;
+use crate::harness::TestDir;
 use crate::serve::{Reply, Server};
 
 const PASSWORD: &str = "hunter2-hunter2";
 
 #[test]
 fn only_admin_and_the_socket_see_values_of_variables() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let mut serve = bench.tripod("serve");
     serve.args(["tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]);
     let server = Server::of(serve.env("TRIPOD_LOG", "debug"), &bench);
@@ -43,7 +43,7 @@ fn state(server: &Server, id: u64) -> Value {
 
 #[test]
 fn a_token_that_cannot_add_commands_cannot_change_them() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let submit = new_token(&bench, "submit", "submit");
     until_status(&server, &submit, 200);
@@ -75,7 +75,7 @@ fn a_token_that_cannot_add_commands_cannot_change_them() {
 
 #[test]
 fn without_a_token_commands_and_their_schedules_cannot_be_changed() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let nightly = json!({ "cron": "0 3 * * *", "task": { "command": { "argv": ["true"] } } });
     let made = server.send_at_socket("PUT", "/v1/schedules/nightly", &nightly);

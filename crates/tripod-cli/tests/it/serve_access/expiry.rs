@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use serde_json::json;
 
 use super::{SOON, add, new_token, send, token, until_status};
-use crate::harness::Bench;
+use crate::harness::TestDir;
 use crate::serve::{JSON, Server};
 
 /// A request whose response is not complete.
@@ -60,7 +60,7 @@ impl Open {
 
 #[test]
 fn open_requests_end_with_their_token() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     bench.fifo();
     let server = Server::start(&bench, &[]);
     let command = add(&server, &json!({ "command": { "script": "echo begun; cat fifo" } }));
@@ -96,7 +96,7 @@ fn open_requests_end_with_their_token() {
 
 #[test]
 fn a_token_that_loses_a_role_keeps_its_other_requests() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let [worker, boss] = [("worker", "work"), ("boss", "admin")];
     let [worker, boss] = [worker, boss].map(|(name, role)| new_token(&bench, name, role));
@@ -126,7 +126,7 @@ fn a_token_that_loses_a_role_keeps_its_other_requests() {
 
 #[test]
 fn the_first_token_ends_requests_without_one() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let events = Open::begin(&server, "GET /v1/events", "", "every change from now on");
     new_token(&bench, "ci", "read");

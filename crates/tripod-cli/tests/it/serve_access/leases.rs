@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{add, new_token, send, token, until_status};
-use crate::harness::Bench;
+use crate::harness::TestDir;
 use crate::serve::{Reply, Server};
 
 /// Leases the next task, and returns the claim.
@@ -29,7 +29,7 @@ const VERBS: [&str; 4] = ["heartbeat", "release", "fail", "complete"];
 
 #[test]
 fn only_the_token_that_leased_a_task_can_end_it() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let [one, other, boss] = [("one", "work"), ("other", "work"), ("boss", "admin")]
         .map(|(name, role)| new_token(&bench, name, role));
@@ -66,7 +66,7 @@ fn only_the_token_that_leased_a_task_can_end_it() {
 
 #[test]
 fn a_task_that_was_leased_without_a_token_can_be_ended_with_one() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     add(&server, &json!({}));
     let claim = lease(&server, "");
@@ -77,7 +77,7 @@ fn a_task_that_was_leased_without_a_token_can_be_ended_with_one() {
 
 #[test]
 fn workers_cannot_end_commands_of_the_server() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let fifo = bench.fifo();
     let server = Server::start(&bench, &[]);
     let worker = new_token(&bench, "worker", "work");
@@ -100,7 +100,7 @@ fn workers_cannot_end_commands_of_the_server() {
 
 #[test]
 fn a_worker_adds_children_only_to_its_own_task_and_queue() {
-    let bench = Bench::new();
+    let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let [one, other] = ["one", "other"].map(|name| new_token(&bench, name, "work"));
     until_status(&server, &other, 200);

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{add, new_token, send, until_status};
-use crate::harness::Bench;
+use crate::harness::TestDir;
 use crate::serve::{Reply, Server};
 
 /// A sender of requests.
@@ -177,7 +177,7 @@ fn rows() -> Vec<Vec<String>> {
 }
 
 /// Starts a server with an ended command as task 1.
-fn start(bench: &Bench) -> Server {
+fn start(bench: &TestDir) -> Server {
     let server = Server::start(bench, &[]);
     let environment = json!({ "PASSWORD": "hunter2" });
     let command = json!({ "argv": ["false"], "environment": environment });
@@ -188,8 +188,8 @@ fn start(bench: &Bench) -> Server {
 
 #[test]
 fn the_table_in_the_guide_is_correct() {
-    let open_bench = Bench::new();
-    let bench = Bench::new();
+    let open_bench = TestDir::new();
+    let bench = TestDir::new();
     let open = start(&open_bench);
     let server = start(&bench);
     let [holder, read, submit, work, admin] = [

@@ -8,7 +8,7 @@ use super::super::error::QueryError;
 use super::super::math::quantile;
 use super::super::plan::{Aggregate, Grouping, Operation};
 use super::super::series::{Builder, Matrix, Places, kept, with};
-use super::steps::{Present, Steps};
+use super::steps::{MatrixCursor, Present};
 use super::{Evaluation, Grid};
 use crate::labels::{Labels, NAME_LABEL};
 use crate::source::Point;
@@ -116,7 +116,7 @@ fn reduced(
     let mut builder = Builder::default();
     let places: Vec<usize> = labels_of.into_iter().map(|labels| builder.place(labels)).collect();
     let mut values: Vec<Vec<f64>> = vec![Vec::new(); places.len()];
-    let mut steps = Steps::new(matrix);
+    let mut steps = MatrixCursor::new(matrix);
     for (step, time_ms) in grid.times().enumerate() {
         for present in steps.at(time_ms) {
             values[group_of[present.series]].push(present.value);
@@ -142,7 +142,7 @@ fn chosen(
     let (group_of, labels_of) = groups(matrix, grouping);
     let mut builder = Builder::default();
     let mut places = Places::new(matrix);
-    let mut steps = Steps::new(matrix);
+    let mut steps = MatrixCursor::new(matrix);
     for (step, time_ms) in grid.times().enumerate() {
         let present = steps.at(time_ms);
         let Some(count) = whole(counts[step])? else { continue };
@@ -181,7 +181,7 @@ fn counted(
         without @ Grouping::Without(_) => without.clone(),
     };
     let mut builder = Builder::default();
-    let mut steps = Steps::new(matrix);
+    let mut steps = MatrixCursor::new(matrix);
     for time_ms in grid.times() {
         let mut counts: HashMap<usize, f64> = HashMap::new();
         for present in steps.at(time_ms) {

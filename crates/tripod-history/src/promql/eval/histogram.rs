@@ -6,7 +6,7 @@ use super::super::error::QueryError;
 use super::super::histogram::{Bucket, bucket_quantile};
 use super::super::plan::{Scalar, Vector};
 use super::super::series::{Builder, Matrix, kept};
-use super::steps::Steps;
+use super::steps::MatrixCursor;
 use super::{Evaluation, Grid};
 use crate::labels::{Labels, NAME_LABEL};
 use crate::source::Point;
@@ -28,7 +28,7 @@ impl Evaluation<'_> {
         let matrix = self.vector(of, grid)?;
         let (memberships, histograms) = histograms(&matrix);
         let mut builder = Builder::default();
-        let mut steps = Steps::new(&matrix);
+        let mut steps = MatrixCursor::new(&matrix);
         for (step, time_ms) in grid.times().enumerate() {
             let mut buckets: Vec<Vec<Bucket>> = vec![Vec::new(); histograms.len()];
             for present in steps.at(time_ms) {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::super::error::QueryError;
 use super::super::plan::{Cardinality, Join, Matching, Operator, SetOperator, Vector};
 use super::super::series::{Builder, Matrix, Places, kept, with, without_name};
-use super::steps::{Present, Steps};
+use super::steps::{MatrixCursor, Present};
 use super::{Evaluation, Grid};
 use crate::labels::{Labels, NAME_LABEL};
 use crate::source::Point;
@@ -74,8 +74,8 @@ impl Evaluation<'_> {
         let lhs = self.vector(lhs, grid)?;
         let rhs = self.vector(rhs, grid)?;
         let groups = Groups::new(matching, &lhs, &rhs);
-        let mut left = Steps::new(&lhs);
-        let mut right = Steps::new(&rhs);
+        let mut left = MatrixCursor::new(&lhs);
+        let mut right = MatrixCursor::new(&rhs);
         let mut left_places = Places::new(&lhs);
         let mut right_places = Places::new(&rhs);
         let mut builder = Builder::default();
@@ -118,8 +118,8 @@ impl Evaluation<'_> {
         let left = Side { matrix: lhs, group_of: left_groups };
         let right = Side { matrix: rhs, group_of: right_groups };
         let (many, one) = if swapped { (right, left) } else { (left, right) };
-        let mut many_steps = Steps::new(&many.matrix);
-        let mut one_steps = Steps::new(&one.matrix);
+        let mut many_steps = MatrixCursor::new(&many.matrix);
+        let mut one_steps = MatrixCursor::new(&one.matrix);
         let mut joined = Joined { plan, many: &many, one: &one, swapped, places: HashMap::new() };
         let mut builder = Builder::default();
         for time_ms in grid.times() {

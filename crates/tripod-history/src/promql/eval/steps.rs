@@ -12,14 +12,14 @@ pub(super) struct Present {
 
 /// Iterates over a matrix in order of time.
 #[derive(Debug)]
-pub(super) struct Steps<'a> {
+pub(super) struct MatrixCursor<'a> {
     matrix: &'a Matrix,
     /// The number of consumed points of each series.
     past: Vec<usize>,
     present: Vec<Present>,
 }
 
-impl<'a> Steps<'a> {
+impl<'a> MatrixCursor<'a> {
     pub(super) fn new(matrix: &'a Matrix) -> Self {
         Self { matrix, past: vec![0; matrix.len()], present: Vec::with_capacity(matrix.len()) }
     }

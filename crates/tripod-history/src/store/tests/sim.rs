@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use crate::store::disk::{Disk, Lock};
+use crate::store::disk::{Disk, FileLock};
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
@@ -181,10 +181,10 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    fn lock(&self, _: &Path) -> Result<Lock, TryLockError> {
+    fn lock(&self, _: &Path) -> Result<FileLock, TryLockError> {
         match self.sim().refuse {
             Some(kind) => Err(TryLockError::Error(kind.into())),
-            None => Ok(Lock::none()),
+            None => Ok(FileLock::none()),
         }
     }
 }

@@ -9,7 +9,7 @@
 const NONE: u32 = u32::MAX;
 
 /// `(rank, oldest stamp, region)`.
-pub(super) type Key = (u8, u64, u32);
+pub(super) type RegionOrderKey = (u8, u64, u32);
 
 #[derive(Debug)]
 pub(super) struct Order {
@@ -51,7 +51,7 @@ impl Order {
     }
 
     /// Adds a key that is not in the set. [`make_room`](Self::make_room) must have covered its region.
-    pub(super) fn insert(&mut self, key: Key) {
+    pub(super) fn insert(&mut self, key: RegionOrderKey) {
         let (rank, oldest, region) = key;
         self.nodes[region as usize] = Node { rank, oldest, left: NONE, right: NONE };
         // The new node takes the place of the first node on its path that has a lower priority. The subtree at that
@@ -75,7 +75,7 @@ impl Order {
     }
 
     /// Removes a key that is in the set.
-    pub(super) fn remove(&mut self, key: Key) {
+    pub(super) fn remove(&mut self, key: RegionOrderKey) {
         let (mut place, at) = self.seek(key, |at| at == key.2);
         debug_assert_eq!(at, key.2, "it is here");
         // The children move up; of two, the one with the higher priority becomes the parent.
@@ -93,7 +93,7 @@ impl Order {
     }
 
     /// Returns the first key whose rank is at least `rank`.
-    pub(super) fn first_from(&self, rank: u8) -> Option<Key> {
+    pub(super) fn first_from(&self, rank: u8) -> Option<RegionOrderKey> {
         let mut at = self.root;
         let mut first = None;
         while at != NONE {
@@ -108,14 +108,14 @@ impl Order {
         first
     }
 
-    fn key(&self, at: u32) -> Key {
+    fn key(&self, at: u32) -> RegionOrderKey {
         let node = &self.nodes[at as usize];
         (node.rank, node.oldest, at)
     }
 
     /// Descends from the root towards `key` until `is_there` holds or the path ends. Returns that position and the
     /// node there.
-    fn seek(&self, key: Key, is_there: impl Fn(u32) -> bool) -> (Link, u32) {
+    fn seek(&self, key: RegionOrderKey, is_there: impl Fn(u32) -> bool) -> (Link, u32) {
         let mut place = Link::Root;
         let mut at = self.root;
         while at != NONE && !is_there(at) {
@@ -166,7 +166,7 @@ mod tests {
         let mut order = Order::new();
         let mut model = BTreeSet::new();
         let mut random = Rng::with_seed(42);
-        let mut keys: Vec<Option<Key>> = vec![None; REGIONS as usize];
+        let mut keys: Vec<Option<RegionOrderKey>> = vec![None; REGIONS as usize];
         assert!(order.make_room(REGIONS));
         for step in 0..100_000_u64 {
             let region = random.u32(..REGIONS);

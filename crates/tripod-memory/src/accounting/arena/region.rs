@@ -13,7 +13,7 @@ use crate::sys::{Base, heap};
 #[derive(Debug)]
 pub(super) struct Region {
     pub(super) base: Base,
-    pub(super) counts: Counts,
+    pub(super) counts: SpanCounts,
     /// The region's positions in the sorted sets by which the arena chooses regions. The arena maintains them.
     pub(super) filed: Filed,
     /// Whether the region was handed out to be collapsed into huge pages, and none of its spans has been discarded
@@ -32,7 +32,7 @@ pub(super) struct Region {
 
 /// The number of spans and slots in each state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(super) struct SpanCounts {
     pub(super) taken_slots: u32,
     pub(super) free_slots: u32,
     pub(super) vacant_spans: u32,
@@ -81,7 +81,7 @@ impl Region {
         let span = Span { stamp: 0, free: 0, state: State::Vacant };
         Some(Self {
             base,
-            counts: Counts { vacant_spans: layout.spans, ..Counts::default() },
+            counts: SpanCounts { vacant_spans: layout.spans, ..SpanCounts::default() },
             filed: Filed::default(),
             huge: false,
             oldest: 0,

@@ -165,7 +165,7 @@ impl Model {
         emptiest.map(|id| (id, longest(id))).collect()
     }
 
-    fn set(&mut self, leaving: &Leaving, state: Span) {
+    fn set(&mut self, leaving: &DiscardedSpans, state: Span) {
         let spans = &mut self.regions.get_mut(&leaving.region.0).unwrap().1;
         let first = leaving.first_span as usize;
         spans[first..first + leaving.spans as usize].fill(state);
@@ -195,7 +195,7 @@ struct Pair {
     arena: SizeClassArena,
     model: Model,
     out: Vec<Slot>,
-    leaving: Vec<Leaving>,
+    leaving: Vec<DiscardedSpans>,
     mapped: usize,
 }
 
@@ -273,7 +273,7 @@ impl Pair {
         self.leaving.push(leaving);
     }
 
-    fn left(&mut self, leaving: Leaving) {
+    fn left(&mut self, leaving: DiscardedSpans) {
         let id = leaving.region.0;
         let bytes = leaving.len_bytes as u64;
         self.model.set(&leaving, Span::Vacant);

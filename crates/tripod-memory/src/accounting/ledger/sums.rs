@@ -3,7 +3,7 @@
 //! The proofs in `xtask/verify/proofs` compile this file alone, so it imports nothing.
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sums {
+pub(crate) struct BudgetSums {
     /// The lowest limit on the node's path.
     pub(crate) limit: u64,
     pub(crate) charged: u64,
@@ -12,7 +12,7 @@ pub(crate) struct Sums {
     pub(crate) peak: u64,
 }
 
-impl Sums {
+impl BudgetSums {
     pub(crate) fn new(limit: u64) -> Self {
         Self { limit, charged: 0, reserved: 0, peak: 0 }
     }

@@ -33,9 +33,9 @@ fn used_bytes_bind_a_child_and_its_parent_but_not_the_root() {
     ledger.take(Charge::Used, A, 30).unwrap();
     ledger.take(Charge::Used, B, 70).unwrap();
     ledger.take(Charge::Used, ROOT, 100).unwrap();
-    let refusal = Refusal::Short { node: A, free: 0 };
+    let refusal = ChargeRefusal::Short { node: A, free: 0 };
     assert_eq!(ledger.take(Charge::Used, AB, 1), Err(refusal));
-    assert_eq!(ledger.take(Charge::Used, AA, 31), Err(Refusal::Unsatisfiable));
+    assert_eq!(ledger.take(Charge::Used, AA, 31), Err(ChargeRefusal::Unsatisfiable));
     let charged = [ROOT, A, AA, B].map(|node| ledger.charged(node));
     assert_eq!(charged, [100, 60, 30, 70]);
     ledger.uncommit(100);
@@ -46,10 +46,13 @@ fn used_bytes_bind_a_child_and_its_parent_but_not_the_root() {
 fn what_is_committed_takes_the_room_of_reservations_and_the_other_way_round() {
     let mut ledger = ledger();
     ledger.commit(60).unwrap();
-    assert_eq!(ledger.take(Charge::Reserved, B, 41), Err(Refusal::Short { node: ROOT, free: 40 }));
+    assert_eq!(
+        ledger.take(Charge::Reserved, B, 41),
+        Err(ChargeRefusal::Short { node: ROOT, free: 40 })
+    );
     granted(&mut ledger, B, 10);
-    assert_eq!(ledger.commit(31), Err(Refusal::Short { node: ROOT, free: 30 }));
-    assert_eq!(ledger.commit(101), Err(Refusal::Unsatisfiable));
+    assert_eq!(ledger.commit(31), Err(ChargeRefusal::Short { node: ROOT, free: 30 }));
+    assert_eq!(ledger.commit(101), Err(ChargeRefusal::Unsatisfiable));
 }
 
 #[test]
@@ -60,13 +63,13 @@ fn the_largest_limit_overflows_no_sum() {
     for node in [a, b, ROOT] {
         ledger.take(Charge::Used, node, u64::MAX).unwrap();
     }
-    assert_eq!(ledger.take(Charge::Used, a, 1), Err(Refusal::Short { node: a, free: 0 }));
+    assert_eq!(ledger.take(Charge::Used, a, 1), Err(ChargeRefusal::Short { node: a, free: 0 }));
     ledger.release(Charge::Used, a, u64::MAX);
     ledger.commit(1).unwrap();
     ledger.commit(u64::MAX - 1).unwrap();
     ledger.uncommit(u64::MAX);
     granted(&mut ledger, a, u64::MAX);
-    assert_eq!(ledger.take(Charge::Reserved, b, 1), Err(Refusal::Short { node: b, free: 0 }));
+    assert_eq!(ledger.take(Charge::Reserved, b, 1), Err(ChargeRefusal::Short { node: b, free: 0 }));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::passing::Step;
+use super::passing::PassingStep;
 use super::turns::TURN_NS;
 use super::*;
 use crate::accounting::ledger::Charge;
@@ -17,8 +17,8 @@ pub(super) const TICKS_PER_TURN: u64 = 4;
 /// The part of the engine that carries out plans.
 pub(super) struct World {
     pub(super) ledger: Ledger,
-    pub(super) queue: Queue<()>,
-    pub(super) plan: Plan,
+    pub(super) queue: WaitQueue<()>,
+    pub(super) plan: GrantPlan,
     ticks: u64,
     /// Whether a future that probes is polled again before those that it has woken, as can happen with several threads.
     is_hasty: bool,
@@ -26,8 +26,8 @@ pub(super) struct World {
     passed_bytes: BTreeMap<Ticket, u64>,
 }
 
-pub(super) fn request(node: NodeId, is_buffer: bool, bytes: u64) -> Request {
-    Request { class: is_buffer.then_some(0), ..Request::reservation(node, bytes) }
+pub(super) fn request(node: NodeId, is_buffer: bool, bytes: u64) -> MemoryRequest {
+    MemoryRequest { class: is_buffer.then_some(0), ..MemoryRequest::reservation(node, bytes) }
 }
 
 pub(super) fn supply(ledger: &Ledger) -> Supply<'_> {
@@ -42,15 +42,15 @@ impl World {
         }
         Self {
             ledger,
-            queue: Queue::default(),
-            plan: Plan::default(),
+            queue: WaitQueue::default(),
+            plan: GrantPlan::default(),
             ticks: 0,
             is_hasty: false,
             passed_bytes: BTreeMap::new(),
         }
     }
 
-    pub(super) fn ask(&mut self, request: Request, priority: u8) -> Ticket {
+    pub(super) fn ask(&mut self, request: MemoryRequest, priority: u8) -> Ticket {
         let ticket = self.queue.push(request, priority, ());
         self.settle();
         self.poll(ticket);
@@ -72,7 +72,7 @@ impl World {
     }
 
     fn probe(&mut self, ticket: Ticket) {
-        while let Step::Wake(tickets) = self.queue.probe(ticket, supply(&self.ledger)) {
+        while let PassingStep::Wake(tickets) = self.queue.probe(ticket, supply(&self.ledger)) {
             for woken in tickets {
                 self.queue.note_woken(woken);
                 if woken == ticket || !self.is_hasty {
@@ -83,7 +83,7 @@ impl World {
         self.settle();
     }
 
-    pub(super) fn release(&mut self, Request { node, bytes, class, .. }: Request) {
+    pub(super) fn release(&mut self, MemoryRequest { node, bytes, class, .. }: MemoryRequest) {
         match class {
             None => self.ledger.release(Charge::Reserved, node, bytes),
             Some(_) => {
@@ -110,7 +110,7 @@ impl World {
     }
 
     fn serve(&mut self, ticket: Ticket) {
-        let Request { node, bytes, class, .. } =
+        let MemoryRequest { node, bytes, class, .. } =
             self.queue.serve(ticket, &self.ledger).unwrap().request;
         let earlier =
             self.queue.requests().filter(|(it, _)| *it < ticket && !self.queue.is_set_aside(*it));
@@ -136,7 +136,7 @@ impl World {
 /// begins again at once.
 #[derive(Clone, Debug)]
 struct Client {
-    requests: Vec<Request>,
+    requests: Vec<MemoryRequest>,
     hold_ticks: u64,
     asked: Vec<Ticket>,
     held_ticks: u64,
@@ -144,7 +144,7 @@ struct Client {
 }
 
 impl Client {
-    fn new(requests: Vec<Request>, hold_ticks: u64) -> Self {
+    fn new(requests: Vec<MemoryRequest>, hold_ticks: u64) -> Self {
         Self { requests, hold_ticks, asked: Vec::new(), held_ticks: 0, rounds: 0 }
     }
 

@@ -10,7 +10,7 @@
 //! A future on another thread may just be late. So all buffers that have passed a request must together leave room for
 //! it, and none passes once the first request has waited for a turn.
 
-use super::{Queue, Request, Supply, Ticket};
+use super::{MemoryRequest, Supply, Ticket, WaitQueue};
 use crate::accounting::ledger::{NodeId, ROOT};
 
 /// A buffer passes at most this many others. That bounds the cost of a probe.
@@ -40,7 +40,7 @@ pub(super) struct Passing {
 
 /// What the caller has to do for a request that was polled and is not next.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum PassingStep {
     Wait,
     /// Wake these futures in this order.
     Wake(Vec<Ticket>),
@@ -49,7 +49,7 @@ pub(crate) enum Step {
 }
 
 impl Passing {
-    fn add(&mut self, request: Request) {
+    fn add(&mut self, request: MemoryRequest) {
         self.bytes = self.bytes.saturating_add(request.bytes);
         self.root_bytes = self.root_bytes.saturating_add(request.root_bytes);
         self.class = self.class.max(request.class);
@@ -62,23 +62,25 @@ impl Passing {
     }
 }
 
-impl<W> Queue<W> {
+impl<W> WaitQueue<W> {
     /// Takes the next step of a probe, for a request that was just polled.
-    pub(crate) fn probe(&mut self, ticket: Ticket, supply: Supply<'_>) -> Step {
-        let Some(mut earlier) = self.passable(ticket, supply) else { return Step::Wait };
+    pub(crate) fn probe(&mut self, ticket: Ticket, supply: Supply<'_>) -> PassingStep {
+        let Some(mut earlier) = self.passable(ticket, supply) else { return PassingStep::Wait };
         let is_any_polled =
             |since| earlier.iter().any(|it| self.waiters[it].passing.polled_at > since);
         let (probe, step) = match self.waiters[&ticket].passing.probe {
-            Probe::NotBegun => (Probe::First(self.polls), Step::Wake(vec![earlier[0], ticket])),
+            Probe::NotBegun => {
+                (Probe::First(self.polls), PassingStep::Wake(vec![earlier[0], ticket]))
+            }
             Probe::First(since) if self.waiters[&earlier[0]].passing.polled_at <= since => {
                 earlier.push(ticket);
-                (Probe::All(self.polls), Step::Wake(earlier))
+                (Probe::All(self.polls), PassingStep::Wake(earlier))
             }
             Probe::All(since) if !is_any_polled(since) => {
                 self.pass(ticket, &earlier);
-                (Probe::Over, Step::Pass)
+                (Probe::Over, PassingStep::Pass)
             }
-            _ => (Probe::Over, Step::Wait),
+            _ => (Probe::Over, PassingStep::Wait),
         };
         self.waiters.entry(ticket).and_modify(|waiter| waiter.passing.probe = probe);
         step
@@ -119,7 +121,7 @@ impl<W> Queue<W> {
     }
 
     /// Whether `earlier` fits beside `later`, the buffers that have passed it before, and the memory of other lines.
-    fn leaves_room(&self, later: Request, earlier: Ticket, supply: Supply<'_>) -> bool {
+    fn leaves_room(&self, later: MemoryRequest, earlier: Ticket, supply: Supply<'_>) -> bool {
         let earlier = &self.waiters[&earlier];
         supply.ledger.path(later.node).all(|node| {
             let of_others = supply.used(node).saturating_sub(supply.held_by_line(later, node));
@@ -132,7 +134,7 @@ impl<W> Queue<W> {
     fn waits_for_other_line(
         &mut self,
         ticket: Ticket,
-        request: Request,
+        request: MemoryRequest,
         supply: Supply<'_>,
     ) -> bool {
         let plan = self.plan(supply);

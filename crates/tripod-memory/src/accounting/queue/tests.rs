@@ -4,22 +4,22 @@ use super::*;
 impl World {
     #[track_caller]
     fn waits(&mut self, node: NodeId, bytes: u64, priority: u8) -> Ticket {
-        let ticket = self.ask(Request::reservation(node, bytes), priority);
+        let ticket = self.ask(MemoryRequest::reservation(node, bytes), priority);
         assert!(!self.poll(ticket), "it was granted");
         ticket
     }
 
     #[track_caller]
     fn holds(&mut self, node: NodeId, bytes: u64) {
-        let ticket = self.ask(Request::reservation(node, bytes), 0);
+        let ticket = self.ask(MemoryRequest::reservation(node, bytes), 0);
         assert!(self.poll(ticket), "it waits");
     }
 
     fn frees(&mut self, node: NodeId, bytes: u64) {
-        self.release(Request::reservation(node, bytes));
+        self.release(MemoryRequest::reservation(node, bytes));
     }
 
-    fn lets_pass(&mut self, new: Request) -> bool {
+    fn lets_pass(&mut self, new: MemoryRequest) -> bool {
         self.queue.obstacle(new, true, supply(&self.ledger)).is_none()
     }
 

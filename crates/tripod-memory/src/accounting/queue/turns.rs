@@ -18,7 +18,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Queue, Supply, Ticket};
+use super::{Supply, Ticket, WaitQueue};
 use crate::accounting::ledger::NodeId;
 
 /// How long the first request waits before the queue first changes the rule for passing it. Later turns double in
@@ -133,7 +133,7 @@ impl Turns {
     }
 }
 
-impl<W> Queue<W> {
+impl<W> WaitQueue<W> {
     /// Advances the time, and returns the budgets at which a new turn begins. The caller then wakes all futures that
     /// wait for a buffer, to find out whether they are still being polled.
     pub(crate) fn review(&mut self, now_ns: u64, supply: Supply<'_>) -> Vec<FirstWaiter> {

@@ -20,7 +20,7 @@ pub(crate) type Make<T> = Box<dyn Fn() -> T + Send + Sync>;
 pub(crate) type Reset<T> = Box<dyn Fn(&mut T) + Send + Sync>;
 
 /// The shared state of a pool. The counters are only statistics, so all accesses to them are Relaxed.
-pub(crate) struct Inner<T> {
+pub(crate) struct PoolState<T> {
     /// The number of shards is a power of two.
     shards: Box<[Shard<T>]>,
     make: Make<T>,
@@ -39,7 +39,7 @@ pub(crate) struct Inner<T> {
 #[derive(Debug, Default)]
 struct Made(AtomicU64);
 
-impl<T> Inner<T> {
+impl<T> PoolState<T> {
     pub(crate) fn new(
         make: Make<T>,
         reset: Option<Reset<T>>,

@@ -26,14 +26,14 @@ struct Stack<T> {
     /// The idle objects. The top of the stack is at the back.
     idle: VecDeque<T>,
     ages: Ages,
-    counts: Counts,
+    counts: ShardCounts,
     /// Whether the pool has ended, so that the stack rejects new objects.
     closed: bool,
 }
 
 /// How many objects have passed through a shard.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct ShardCounts {
     /// Objects that callers have taken.
     pub(crate) hits: u64,
     /// Objects that callers have returned.
@@ -50,7 +50,7 @@ impl<T> Shard<T> {
         let stack = Stack {
             idle: VecDeque::new(),
             ages: Ages::default(),
-            counts: Counts::default(),
+            counts: ShardCounts::default(),
             closed: false,
         };
         Self { len: AtomicUsize::new(0), room, stack: Mutex::new(stack) }
@@ -167,9 +167,9 @@ impl<T> Shard<T> {
         std::mem::take(&mut stack.idle)
     }
 
-    pub(crate) fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> ShardCounts {
         let stack = self.lock();
-        Counts { idle: stack.idle.len() as u64, ..stack.counts }
+        ShardCounts { idle: stack.idle.len() as u64, ..stack.counts }
     }
 
     fn push_locked(&self, stack: &mut Stack<T>, object: T) -> Result<(), T> {

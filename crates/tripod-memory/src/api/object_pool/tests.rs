@@ -5,16 +5,16 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
-use super::inner::Inner;
+use super::inner::PoolState;
 use super::*;
 
 const TTL: Duration = Duration::from_secs(10);
 
 /// A pool whose objects are numbered from 0.
-fn numbered(shards: usize, idle_max: usize) -> Inner<u64> {
+fn numbered(shards: usize, idle_max: usize) -> PoolState<u64> {
     let next = AtomicU64::new(0);
     let make = Box::new(move || next.fetch_add(1, Ordering::SeqCst));
-    Inner::with_shards(shards, make, None, TTL, idle_max)
+    PoolState::with_shards(shards, make, None, TTL, idle_max)
 }
 
 #[test]

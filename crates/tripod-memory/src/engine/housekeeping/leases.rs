@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use crate::api::buffer::Buffer;
 use crate::engine::collector;
 
+pub(crate) use self::table::LeaseRefusal;
 use self::table::LeaseTable;
-pub(crate) use self::table::Refusal;
 
 /// An expired lease may be released up to this much later, so that the background collector handles many leases in one
 /// run.
@@ -46,7 +46,7 @@ pub struct LeaseId {
 /// tasks. The lock comes from the standard library even under loom: it only guards a table.
 #[derive(Debug)]
 pub(crate) struct Leases {
-    state: Mutex<State>,
+    state: Mutex<LeaseState>,
     /// The number of buffers that were removed from the table but not yet released; `leaving_bytes` is their capacity.
     /// These are only statistics, so accesses are Relaxed.
     leaving: AtomicU64,
@@ -54,14 +54,14 @@ pub(crate) struct Leases {
 }
 
 #[derive(Debug)]
-pub(crate) struct State {
+pub(crate) struct LeaseState {
     pub(crate) table: LeaseTable<Buffer>,
     /// When the background collector runs next, if it is used.
     comes_by: Option<Instant>,
     is_in_background: bool,
 }
 
-impl State {
+impl LeaseState {
     /// Wakes the background collector if a lease ends before its next run.
     pub(crate) fn wake_if_too_late(&mut self) {
         let Some(end) = self.table.next_end().filter(|_| self.is_in_background) else { return };
@@ -78,13 +78,13 @@ impl Leases {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let table = LeaseTable::new(NEXT.fetch_add(1, Ordering::Relaxed));
         Self {
-            state: Mutex::new(State { table, comes_by: None, is_in_background: false }),
+            state: Mutex::new(LeaseState { table, comes_by: None, is_in_background: false }),
             leaving: AtomicU64::new(0),
             leaving_bytes: AtomicU64::new(0),
         }
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, LeaseState> {
         // No user code runs under the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

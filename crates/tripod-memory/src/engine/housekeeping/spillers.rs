@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crate::accounting::ledger::NodeId;
-use crate::engine::record::Record;
+use crate::engine::record::BudgetRecord;
 use crate::sync::try_lock::TryLock;
 
 /// A holder of memory that can free it on request, such as a cache, or a sort that can continue from a file.
@@ -95,7 +95,7 @@ struct RegisteredSpiller {
     spiller: Weak<dyn Spill>,
     /// The budget to which the spiller's bytes are charged. That budget cannot be removed while this entry exists.
     node: NodeId,
-    _budget: Option<Arc<Record>>,
+    _budget: Option<Arc<BudgetRecord>>,
     /// Held while the spiller runs.
     lock: TryLock,
 }
@@ -104,7 +104,7 @@ impl Spillers {
     /// Adds a spiller. It is called until the registration or the spiller itself is dropped.
     pub(crate) fn register<S: Spill + 'static>(
         &self,
-        (node, budget): (NodeId, Option<Arc<Record>>),
+        (node, budget): (NodeId, Option<Arc<BudgetRecord>>),
         spiller: &Arc<S>,
     ) -> SpillRegistration {
         let spiller: Arc<dyn Spill> = spiller.clone();
@@ -128,7 +128,7 @@ impl Spillers {
     /// Before each choice, `wanted` is called with the sum so far, and returns the shortages that remain, in the order
     /// in which to relieve them. The spillers' sizes are read again too, since one spiller may change the size of
     /// another.
-    pub(crate) fn relieve(&self, mut wanted: impl FnMut(u64) -> Vec<Wanted>) -> u64 {
+    pub(crate) fn relieve(&self, mut wanted: impl FnMut(u64) -> Vec<SpillRequest>) -> u64 {
         let mut given_back: u64 = 0;
         let mut asked = BTreeSet::new();
         loop {
@@ -216,7 +216,7 @@ struct Candidate {
 }
 
 /// Bytes that a budget lacks: for a waiting request or task, or to end an overdraft.
-pub(crate) struct Wanted {
+pub(crate) struct SpillRequest {
     pub(crate) bytes: u64,
     /// Tells for a budget whether releasing bytes in it would reduce this shortage.
     pub(crate) is_within: Box<dyn Fn(NodeId) -> bool>,
@@ -305,7 +305,7 @@ mod tests {
 
     fn relieve_within(spillers: &Spillers, bytes: u64, is_within: fn(NodeId) -> bool) -> u64 {
         let rest = |given_back| bytes.saturating_sub(given_back);
-        let wanted = |bytes| Wanted { bytes, is_within: Box::new(is_within) };
+        let wanted = |bytes| SpillRequest { bytes, is_within: Box::new(is_within) };
         spillers.relieve(|given_back| {
             Some(rest(given_back)).filter(|&rest| rest > 0).map(wanted).into_iter().collect()
         })

@@ -3,7 +3,7 @@
 use fastrand::Rng;
 
 use super::*;
-use crate::protected::checksum::{Binding, Sums};
+use crate::protected::checksum::{Binding, BlockChecksums};
 
 fn stripe(data: usize, parity: usize, random: &mut Rng) -> Stripe {
     let random = |_| std::array::from_fn(|_| random.u8(..));
@@ -27,7 +27,7 @@ fn parity_of(data: &[Block]) -> [Block; 2] {
 fn certify(stripe: &mut Stripe) {
     let checksums = stripe.blocks.iter().enumerate().map(|(member, block)| {
         let binding = Binding::new(1, member as u32, 2);
-        ChecksumCopies { copies: [Sums::new(block, binding); 3], binding }
+        ChecksumCopies { copies: [BlockChecksums::new(block, binding); 3], binding }
     });
     stripe.checksums = checksums.collect();
 }
@@ -49,10 +49,10 @@ fn check(damage: impl FnOnce(&mut [Block]), damaged: &[usize], left: &[usize]) {
     assert!(stripe.blocks[16..] == parity_of(&counted[..16]), "parity does not match the data");
 }
 
-fn outcome(damaged: u64, left: u64) -> Outcome {
+fn outcome(damaged: u64, left: u64) -> RepairOutcome {
     let damaged = Members(damaged);
     let left = Members(left);
-    Outcome { damaged, repaired: damaged.without(left), left }
+    RepairOutcome { damaged, repaired: damaged.without(left), left }
 }
 
 fn lose(blocks: &mut [Block], members: &[usize]) {
@@ -123,7 +123,7 @@ fn lost_blocks_take_no_protection_from_the_others() {
     assert!(stripe.blocks[4..16] == whole[4..16]);
     // They are accepted again once they are correct.
     stripe.blocks[..4].copy_from_slice(&whole[..4]);
-    assert_eq!(stripe.repair(), Outcome::default());
+    assert_eq!(stripe.repair(), RepairOutcome::default());
     assert!(stripe.blocks == whole);
 }
 
@@ -171,7 +171,7 @@ fn a_stale_block_whose_sums_are_stale_too_is_restored_if_p_and_q_agree() {
         let mut stripe = stripe(16, 2, &mut Rng::with_seed(15));
         let whole = stripe.blocks.clone();
         stripe.blocks[member].fill(3);
-        let stale = Sums::new(&stripe.blocks[member], Binding::new(1, member as u32, 1));
+        let stale = BlockChecksums::new(&stripe.blocks[member], Binding::new(1, member as u32, 1));
         stripe.checksums[member].copies = [stale; 3];
         assert_eq!(stripe.repair().left, Members::default());
         assert!(stripe.blocks == whole, "member {member}");

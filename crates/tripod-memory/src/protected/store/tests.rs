@@ -30,7 +30,7 @@ fn a_writer_readers_and_the_scrubber_share_a_stripe() {
         // A block that could not be repaired while it was read is repaired now.
         store.repair(0);
         let (stripe, outcome) = store.repair(0);
-        assert_eq!(outcome, Outcome::default());
+        assert_eq!(outcome, RepairOutcome::default());
         assert!(stripe.blocks[..2] == [[byte; BLOCK_BYTES], [5; BLOCK_BYTES]]);
     }
 }

@@ -36,13 +36,13 @@ const STANZA_BYTES: usize = ID_BYTES + x_wing::CIPHERTEXT_BYTES + WRAPPED_BYTES;
 const COMMITMENT_BYTES: usize = 32;
 
 /// The parts that all envelopes of a sealer have in common.
-pub(super) struct Contents {
+pub(super) struct HeaderTemplate {
     key: Secret<32>,
     /// The content key, wrapped for each recipient.
     stanzas: Vec<u8>,
 }
 
-impl Contents {
+impl HeaderTemplate {
     pub(super) fn new(recipients: &[&Recipient]) -> Result<Self, CryptoError> {
         let key = Secret::new(|key: &mut [u8; 32]| rand::fill(key).map_err(CryptoError::from))?;
         let mut stanzas = vec![0; recipients.len() * STANZA_BYTES];
@@ -83,7 +83,7 @@ impl Contents {
 }
 
 /// The header of an envelope that can be opened.
-pub(super) struct Header {
+pub(super) struct EnvelopeHeader {
     pub(super) chunks: Chunks,
     /// The signer's public key, if the envelope is signed. The signature is at the end of the envelope.
     pub(super) signer: Option<Box<[u8; SIGNER_BYTES]>>,
@@ -91,7 +91,7 @@ pub(super) struct Header {
     pub(super) bytes: Vec<u8>,
 }
 
-impl Header {
+impl EnvelopeHeader {
     pub(super) fn read(reader: &mut impl Read, identities: &[Identity]) -> Result<Self, OpenError> {
         let mut bytes = vec![0; START_BYTES];
         read_start(reader, &mut bytes)?;

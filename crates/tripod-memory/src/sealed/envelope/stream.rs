@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use zeroize::Zeroize;
 
 use super::chunks::{CHUNK_BYTES, Chunks, LENGTH_BYTES, Length, TAG_BYTES};
-use super::header::Header;
+use super::header::EnvelopeHeader;
 use super::transcript::Transcript;
 use super::{OpenError, SealError};
 use crate::sealed::keys::{SIGNATURE_BYTES, SIGNER_BYTES, Signer, Verifier};
@@ -193,8 +193,12 @@ enum State {
 }
 
 impl<R: Read> EnvelopeReader<R> {
-    pub(super) fn new(reader: R, header: Header, memory: &Budget) -> Result<Self, OpenError> {
-        let Header { chunks, signer, bytes } = header;
+    pub(super) fn new(
+        reader: R,
+        header: EnvelopeHeader,
+        memory: &Budget,
+    ) -> Result<Self, OpenError> {
+        let EnvelopeHeader { chunks, signer, bytes } = header;
         let signing = signer.map(|signer| (signer, Transcript::of(&bytes)));
         let chunk = Chunk::acquire(memory)?;
         Ok(Self { reader, chunks, signing, chunk, number: 0, unread: 0..0, state: State::Within })

@@ -1,6 +1,6 @@
 //! Pages for secrets, with the best protection that the system provides.
 //!
-//! A refusal by the system is either an error or listed with the pages ([`Pages::denied`]).
+//! A refusal by the system is either an error or listed with the pages ([`SecretPages::denied`]).
 
 use std::fmt;
 use std::io;
@@ -150,13 +150,13 @@ impl fmt::Display for Limit {
 
 /// Whole pages for secrets, initially zero and unmapped when dropped.
 #[derive(Debug)]
-pub(crate) struct Pages {
+pub(crate) struct SecretPages {
     area: Area,
     shelter: PageProtection,
     denied: Vec<Denied>,
 }
 
-impl Pages {
+impl SecretPages {
     /// Maps `len` bytes, a multiple of the page size, with the best available protection.
     ///
     /// Secret memory is touched at once, which takes about 20 us per page.
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn pages_begin_with_zeroes_and_know_their_range() {
-        let pages = Pages::map(2 * page_bytes(), PageProtection::Unlocked)
+        let pages = SecretPages::map(2 * page_bytes(), PageProtection::Unlocked)
             .expect("unprotected pages are available");
         assert!(pages.are_here());
         for offset in [0, page_bytes(), 2 * page_bytes() - 1] {
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn better_protection_has_fewer_refusals() {
-        let pages = Pages::map(page_bytes(), PageProtection::Unlocked)
+        let pages = SecretPages::map(page_bytes(), PageProtection::Unlocked)
             .expect("unprotected pages are available");
         let reasons = match pages.shelter() {
             PageProtection::SecretMemory => 0,
@@ -264,12 +264,14 @@ mod tests {
     fn unavailable_pages_are_refused_with_the_limit() {
         // More than the address space, so the area itself cannot be mapped.
         let bytes = 1 << 60;
-        let refused = Pages::map(bytes, PageProtection::Locked).expect_err("nobody has so much");
+        let refused =
+            SecretPages::map(bytes, PageProtection::Locked).expect_err("nobody has so much");
         assert!(
             matches!(refused, SecretError::Exposed { required: PageProtection::Locked, .. }),
             "{refused}"
         );
-        let refused = Pages::map(bytes, PageProtection::Unlocked).expect_err("nobody has so much");
+        let refused =
+            SecretPages::map(bytes, PageProtection::Unlocked).expect_err("nobody has so much");
         assert!(matches!(refused, SecretError::NoPages { bytes: asked, .. } if asked == bytes));
     }
 }

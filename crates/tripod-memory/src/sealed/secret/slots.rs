@@ -5,7 +5,7 @@
 use std::ptr::NonNull;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::pages::{PageProtection, Pages, SecretError};
+use super::pages::{PageProtection, SecretError, SecretPages};
 use crate::sys::page_bytes;
 
 /// The smallest size of a slot: a 64th of a page. So secrets do not share cache lines, and one word has a bit for each
@@ -19,14 +19,14 @@ static REGIONS: Mutex<Vec<Region>> = Mutex::new(Vec::new());
 /// A page with slots, or the pages of a single large slot.
 #[derive(Debug)]
 struct Region {
-    pages: &'static Pages,
+    pages: &'static SecretPages,
     slot_bytes: usize,
     /// One bit per slot, set while it is free.
     free: u64,
 }
 
 /// Takes a slot of at least `len` bytes, all zero and aligned to 64.
-pub(super) fn take(len: usize) -> Result<(NonNull<u8>, &'static Pages), SecretError> {
+pub(super) fn take(len: usize) -> Result<(NonNull<u8>, &'static SecretPages), SecretError> {
     let slot_bytes = slot_bytes(len);
     let mut regions = lock();
     let fits = |region: &&mut Region| {
@@ -35,7 +35,7 @@ pub(super) fn take(len: usize) -> Result<(NonNull<u8>, &'static Pages), SecretEr
     if let Some(region) = regions.iter_mut().find(fits) {
         return Ok(region.take());
     }
-    let pages = Pages::map(slot_bytes.max(page_bytes()), PageProtection::Unlocked)?;
+    let pages = SecretPages::map(slot_bytes.max(page_bytes()), PageProtection::Unlocked)?;
     let slots = (page_bytes() / slot_bytes).max(1);
     let mut region =
         Region { pages: Box::leak(Box::new(pages)), slot_bytes, free: u64::MAX >> (64 - slots) };
@@ -65,7 +65,7 @@ fn lock() -> MutexGuard<'static, Vec<Region>> {
 }
 
 impl Region {
-    fn take(&mut self) -> (NonNull<u8>, &'static Pages) {
+    fn take(&mut self) -> (NonNull<u8>, &'static SecretPages) {
         let index = self.free.trailing_zeros() as usize;
         self.free &= self.free - 1;
         (self.pages.at(index * self.slot_bytes), self.pages)

@@ -13,7 +13,7 @@ const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Label values to look up.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Key {
+pub(super) struct LabelKey {
     hash: u64,
     words: Words,
     /// Whether the words identify the values completely.
@@ -46,7 +46,7 @@ impl Words {
     }
 }
 
-impl Key {
+impl LabelKey {
     #[inline]
     pub(super) fn new(seed: u64, values: &[&str]) -> Self {
         let mut words = Words { lengths: values.len() as u64, ends: [[0; 2]; INLINE_VALUES_MAX] };
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     fn is_same(a: &[&str], b: &[&str]) -> bool {
-        Key::new(7, a).is(&Key::new(7, b).remember(b), a)
+        LabelKey::new(7, a).is(&LabelKey::new(7, b).remember(b), a)
     }
 
     #[test]
@@ -193,7 +193,7 @@ mod tests {
                 let mut other = text.clone();
                 other.replace_range(place..=place, "y");
                 assert!(!is_same(&[&text], &[&other]), "byte {place} of {length}");
-                assert_ne!(Key::new(7, &[&text]).hash(), Key::new(7, &[&other]).hash());
+                assert_ne!(LabelKey::new(7, &[&text]).hash(), LabelKey::new(7, &[&other]).hash());
             }
         }
     }

@@ -8,7 +8,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, RaftLogReader, StorageError};
 
 use super::world::{World, simulate};
-use crate::cluster::confirmed::Doubt;
+use crate::cluster::confirmed::VoteRestriction;
 use crate::cluster::image::Image;
 use crate::cluster::raft::{Entry, LogId, NOBODY, Types, Vote};
 use crate::cluster::replica::Replica;
@@ -97,7 +97,7 @@ fn released_promises_are_read() {
         let slot = [&crc32c::crc32c(&bytes).to_le_bytes()[..], &bytes].concat();
         host.disk.create(&host.folder.join("confirmed")).unwrap().write_at(&slot, 0).unwrap();
         let store = open(&world, 0);
-        assert_eq!(store.doubt(), Some(Doubt::Lacks(LogId::new_term_index(2, 300))));
+        assert_eq!(store.doubt(), Some(VoteRestriction::Lacks(LogId::new_term_index(2, 300))));
         assert_eq!(
             (store.vote(), store.confirmed.promises().level),
             (Some(Vote::new_committed(2, 7)), 2)

@@ -12,8 +12,8 @@ use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::damage::CONFIRMED;
-use crate::clock::{Reading, Watch};
-use crate::cluster::confirmed::{self, Doubt};
+use crate::clock::{BothClocks, ClockSource};
+use crate::cluster::confirmed::{self, VoteRestriction};
 use crate::cluster::host::Host;
 use crate::cluster::image::Image;
 use crate::cluster::marks::MarksFile;
@@ -104,11 +104,11 @@ pub(super) struct Hardware {
     pub(super) latency_ms: AtomicUsize,
 }
 
-impl Watch for Hardware {
-    fn read(&self) -> Reading {
+impl ClockSource for Hardware {
+    fn read(&self) -> BothClocks {
         let steady = self.begin.elapsed();
         let ahead = self.clock_ahead_ms.load(Relaxed);
-        Reading {
+        BothClocks {
             wall: Timestamp::from_ms((1_700_000_000_000 + ahead).cast_unsigned()) + steady,
             steady,
         }
@@ -281,7 +281,7 @@ impl World {
         let term = node.store.vote().map_or(0, |vote| vote.leader_id.term);
         let knows_its_vote = term >= self.state().servers[at].voted_term;
         assert!(
-            knows_its_vote || node.store.doubt() == Some(Doubt::Forgotten),
+            knows_its_vote || node.store.doubt() == Some(VoteRestriction::Forgotten),
             "{at} has forgotten its vote"
         );
         // A power failure may take entries that the others have committed, but none that this member has confirmed.

@@ -5,7 +5,7 @@ use std::sync::{Condvar, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use super::super::syncing::{Progress, Syncing};
+use super::super::syncing::{SyncProgress, Syncing};
 use super::*;
 use crate::disk::DiskFile;
 
@@ -58,7 +58,7 @@ impl DiskFile for LossyFile {
 #[test]
 fn of_two_syncs_at_once_none_succeeds_if_one_has_lost_entries() {
     let file: Arc<dyn DiskFile> = Arc::new(LossyFile::default());
-    let progress = Arc::new(Progress::new(Path::new(DIRECTORY), 0));
+    let progress = Arc::new(SyncProgress::new(Path::new(DIRECTORY), 0));
     let finish = || Syncing::new(Arc::clone(&file), Arc::clone(&progress), 1).finish();
     thread::scope(|scope| {
         let other = scope.spawn(finish);

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use super::*;
 use crate::TaskState;
-use crate::clock::{Reading, Watch};
+use crate::clock::{BothClocks, ClockSource};
 use crate::time::Timestamp;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -12,10 +12,10 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// A clock that is ahead by this duration.
 struct Ahead(Duration, SystemWatch);
 
-impl Watch for Ahead {
-    fn read(&self) -> Reading {
+impl ClockSource for Ahead {
+    fn read(&self) -> BothClocks {
         let reading = self.1.read();
-        Reading { wall: reading.wall + self.0, ..reading }
+        BothClocks { wall: reading.wall + self.0, ..reading }
     }
 }
 

@@ -309,7 +309,7 @@ proptest! {
             let mut bytes = Vec::new();
             command.encode(&mut bytes);
             prop_assert_eq!(&Command::decode_all(&bytes).unwrap(), &command);
-            history.hear(&fixture.table.apply(index, command));
+            history.record_declaration(&fixture.table.apply(index, command));
             check(&fixture.table, &mut seen);
             fixture.index = index;
         }

@@ -85,7 +85,7 @@ impl History {
         place.map_or(Claim { task: self.task(back.task), token: 0 }, |place| self.leases[place])
     }
 
-    pub(super) fn hear(&mut self, effects: &[Effect]) {
+    pub(super) fn record_declaration(&mut self, effects: &[Effect]) {
         for effect in effects {
             match effect {
                 Effect::Added(id) => self.last_id = id.get(),
@@ -459,7 +459,7 @@ fn compare(table: &Table, model: &Model) -> Result<(), TestCaseError> {
         }
         let ready_at = queue.ready_at.map(|at| at.max(model.now));
         prop_assert_eq!(ready_at, model.ready_at(&queue.name), "{}", &queue.name);
-        let wanted = Wanted { queues: vec![Arc::clone(&queue.name)], kinds: None };
+        let wanted = LeaseFilter { queues: vec![Arc::clone(&queue.name)], kinds: None };
         let ready = table.count_ready(&wanted, model.now, 10);
         prop_assert_eq!(ready > 0, ready_at == Some(model.now), "{} are ready", ready);
     }
@@ -496,7 +496,7 @@ proptest! {
             let (index, command) = history.next(step);
             let effects = table.apply(index, command.clone());
             prop_assert_eq!(&effects, &model.apply(index, command.clone()), "{:?}", command);
-            history.hear(&effects);
+            history.record_declaration(&effects);
             compare(&table, &model)?;
         }
     }
@@ -511,7 +511,7 @@ proptest! {
             command.encode(&mut bytes);
             prop_assert_eq!(&Command::decode_all(&bytes).unwrap(), &command);
             let effects = table.apply(index, command);
-            history.hear(&effects);
+            history.record_declaration(&effects);
             for effect in effects {
                 if let Effect::Leased(id) = effect {
                     let expires_at = table.history(id).unwrap().expires_at;
@@ -538,7 +538,7 @@ proptest! {
         let mut go_on = |tables: &mut [&mut Table], step| -> Result<(), TestCaseError> {
             let (index, command) = history.next(step);
             let effects = tables[0].apply(index, command.clone());
-            history.hear(&effects);
+            history.record_declaration(&effects);
             for table in &mut tables[1..] {
                 prop_assert_eq!(&table.apply(index, command.clone()), &effects, "{:?}", command);
             }

@@ -28,7 +28,7 @@ fn write_log(seed: u64) -> Vec<u8> {
         for step in &steps {
             let (index, command) = history.next(step);
             log.push(command.clone());
-            history.hear(&table.apply(index, command));
+            history.record_declaration(&table.apply(index, command));
         }
     }
     let mut out = Vec::new();

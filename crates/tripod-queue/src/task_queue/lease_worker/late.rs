@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use super::{Event, Handler, Held, LeaseWorker, tell};
-use crate::task_queue::handler_state::{FOR_ROOM, STARTS_WITHIN, Wanted};
+use super::{Handler, Held, LeaseEvent, LeaseWorker, tell};
+use crate::task_queue::handler_state::{FOR_ROOM, STARTS_WITHIN, TaskDemand};
 use crate::task_queue::leased::Leased;
 use crate::task_queue::scheduled::SchedulerPlace;
 use crate::task_queue::vacancies::CheckResult;
@@ -27,7 +27,7 @@ pub(super) fn patience(timeout: Option<Duration>) -> Duration {
 
 /// Why a task was leased.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::task_queue) enum Origin {
+pub(in crate::task_queue) enum LeaseOrigin {
     /// The request with this number.
     Request(u64),
     /// A periodic check of the queue, made while no vacant place had started.
@@ -101,7 +101,7 @@ impl LeaseWorker {
                 request.abort();
                 state
                     .waits
-                    .inspect(|number| tell(&self.events, Event::Leased(*number, Vec::new())));
+                    .inspect(|number| tell(&self.events, LeaseEvent::Leased(*number, Vec::new())));
             }
         }
     }
@@ -129,11 +129,11 @@ impl LeaseWorker {
         let states = Vec::from_iter(
             self.stations.values_mut().filter(|state| state.handler.queue == *queue),
         );
-        if waits(Origin::Turn) {
+        if waits(LeaseOrigin::Turn) {
             return states.into_iter().for_each(|state| state.vacancies.make_way());
         }
         if self.declining > 0
-            || waits(Origin::Look)
+            || waits(LeaseOrigin::Look)
             || states.iter().any(|state| state.vacancies.is_checking())
         {
             return;
@@ -164,7 +164,7 @@ impl LeaseWorker {
             state.handler.name == handler.name || (is_for_any_kind && state.is_below_limit())
         });
         let kinds = able.map(|state| state.handler.kind.clone()).collect();
-        let wanted = Wanted {
+        let wanted = TaskDemand {
             queue: Arc::clone(&handler.queue),
             kinds: all.map(|state| state.handler.kind.clone()).collect(),
             lease: handler.lease,
@@ -184,8 +184,8 @@ impl LeaseWorker {
                 None if leases.is_empty() && source.is_in_line(task).await => CheckResult::Limit,
                 None => CheckResult::Nothing,
             };
-            let origin = if ready > 0 { Origin::Turn } else { Origin::Look };
-            tell(&events, Event::Checked(Arc::clone(&handler.name), leases, origin, found));
+            let origin = if ready > 0 { LeaseOrigin::Turn } else { LeaseOrigin::Look };
+            tell(&events, LeaseEvent::Checked(Arc::clone(&handler.name), leases, origin, found));
             Ok(())
         });
     }
@@ -194,7 +194,7 @@ impl LeaseWorker {
         &mut self,
         name: &str,
         leases: Vec<Leased>,
-        origin: Origin,
+        origin: LeaseOrigin,
         found: CheckResult,
     ) {
         self.start_all(leases, origin);

@@ -10,12 +10,12 @@ use tripod_scheduler::Priority;
 
 use crate::command::{AfterFailure, Claim};
 use crate::error::QueueError;
-use crate::marks::Marks;
 use crate::task::{
     After, Attempts, EndInfo, Expiry, NewTask, TaskId, TaskInfo, TaskState, whole_ms,
 };
+use crate::task_flags::TaskFlags;
 use crate::task_queue::failure::Failure;
-use crate::task_queue::leased::{Ended, Leased, Outcome, Outcomes, Wait};
+use crate::task_queue::leased::{ChildOutcome, Leased, Outcomes, ReportedAttempt, ResumeCondition};
 use crate::time::Timestamp;
 
 /// Checks a JSON text; `what` names it in the error.
@@ -51,11 +51,11 @@ pub(super) fn new_task(task: NewTask) -> Result<api::NewTask, QueueError> {
         priority: priority_to_api(priority),
         run_at: (run_at != Timestamp::default()).then(|| api::Time::from_ms(run_at.as_ms())),
         delay_ms,
-        attempts: is_given(Marks::OWN_ATTEMPTS, attempts.max == Attempts::default().max)
+        attempts: is_given(TaskFlags::OWN_ATTEMPTS, attempts.max == Attempts::default().max)
             .then_some(attempts.max),
-        backoff: is_given(Marks::OWN_BACKOFF, attempts.has_default_backoff())
+        backoff: is_given(TaskFlags::OWN_BACKOFF, attempts.has_default_backoff())
             .then_some(api::Backoff { initial_ms: attempts.initial_ms, max_ms: attempts.cap_ms }),
-        timeout_ms: is_given(Marks::OWN_TIMEOUT, timeout_ms == 0).then_some(timeout_ms),
+        timeout_ms: is_given(TaskFlags::OWN_TIMEOUT, timeout_ms == 0).then_some(timeout_ms),
         key: key.as_deref().map(str::to_owned),
         unique: unique.map(|it| api::Unique { key: it.key.to_string(), window_ms: it.window_ms }),
         labels: labels.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
@@ -110,7 +110,7 @@ pub(super) fn heartbeat(claim: Claim) -> work::Heartbeat {
 }
 
 pub(super) fn completion(
-    (ended, result): &(Ended, Vec<u8>),
+    (ended, result): &(ReportedAttempt, Vec<u8>),
 ) -> Result<work::Completion, QueueError> {
     Ok(work::Completion {
         task: ended.claim.task.get(),
@@ -120,7 +120,7 @@ pub(super) fn completion(
     })
 }
 
-pub(super) fn failure(ended: Ended, failure: &Failure) -> work::Failure {
+pub(super) fn failure(ended: ReportedAttempt, failure: &Failure) -> work::Failure {
     let retry = match failure.retry() {
         AfterFailure::Backoff => api::Retry::Backoff,
         AfterFailure::Never => api::Retry::Never,
@@ -143,7 +143,10 @@ pub(super) fn release(claim: Claim) -> work::Release {
     work::Release { task: claim.task.get(), token: claim.token, ..Default::default() }
 }
 
-pub(super) fn suspension(ended: Ended, wait: Wait) -> Result<work::Release, QueueError> {
+pub(super) fn suspension(
+    ended: ReportedAttempt,
+    wait: ResumeCondition,
+) -> Result<work::Release, QueueError> {
     let now = SystemTime::now().into();
     let children = wait.children.into_iter().map(|(name, tasks)| {
         let tasks: Result<_, _> = tasks.into_iter().map(|task| child(now, task)).collect();
@@ -201,12 +204,12 @@ pub(super) fn outcomes(
     }
 }
 
-fn outcome(outcome: api::Outcome) -> Outcome {
+fn outcome(outcome: api::Outcome) -> ChildOutcome {
     let result = match outcome.state {
         Some(api::TaskState::Succeeded) => Ok(bytes(outcome.result)),
         _ => Err(outcome.error.unwrap_or_default().into()),
     };
-    Outcome { task: TaskId::new(outcome.task), result }
+    ChildOutcome { task: TaskId::new(outcome.task), result }
 }
 
 pub(super) fn ended(task: api::Task) -> TaskInfo {

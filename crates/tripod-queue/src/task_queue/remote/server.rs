@@ -20,8 +20,8 @@ use crate::error::QueueError;
 use crate::queue::{Enqueued, is_queue_name};
 use crate::task::{NewTask, TaskId, TaskInfo, TaskState, whole_ms};
 use crate::task_queue::failure::Failure;
-use crate::task_queue::handler_state::Wanted;
-use crate::task_queue::leased::{Ended, Leased, Outcomes, Wait};
+use crate::task_queue::handler_state::TaskDemand;
+use crate::task_queue::leased::{Leased, Outcomes, ReportedAttempt, ResumeCondition};
 
 /// How long a request is repeated while the server is unreachable. Then the caller gets the error.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
@@ -174,7 +174,7 @@ impl Server {
         ordered().insert((queues, Instant::now())).0.contains(&**queue)
     }
 
-    pub(in crate::task_queue) async fn lease(&self, wanted: Wanted) -> Vec<Leased> {
+    pub(in crate::task_queue) async fn lease(&self, wanted: TaskDemand) -> Vec<Leased> {
         let request = work::LeaseRequest {
             queues: vec![wanted.queue.to_string()],
             kinds: wanted.kinds.map(|kinds| kinds.iter().map(ToString::to_string).collect()),
@@ -263,7 +263,7 @@ impl Server {
 
     pub(in crate::task_queue) async fn complete(
         &self,
-        results: &[(Ended, Vec<u8>)],
+        results: &[(ReportedAttempt, Vec<u8>)],
     ) -> Result<(), QueueError> {
         let claims = results.iter().map(convert::completion).collect::<Result<Vec<_>, _>>()?;
         self.end("complete", &claims).await
@@ -271,7 +271,7 @@ impl Server {
 
     pub(in crate::task_queue) async fn fail(
         &self,
-        ended: Ended,
+        ended: ReportedAttempt,
         failure: &Failure,
     ) -> Result<(), QueueError> {
         self.end("fail", &[convert::failure(ended, failure)]).await
@@ -279,8 +279,8 @@ impl Server {
 
     pub(in crate::task_queue) async fn suspend(
         &self,
-        ended: Ended,
-        wait: Wait,
+        ended: ReportedAttempt,
+        wait: ResumeCondition,
     ) -> Result<(), QueueError> {
         let claims = [convert::suspension(ended, wait)?];
         // Statuses 404 and 409 are not ignored here, because they can also be about the queue of a child.

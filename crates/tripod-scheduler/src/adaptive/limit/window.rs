@@ -18,7 +18,7 @@ const TASKS_MAX: u32 = 200;
 /// limit. It is unknown what earlier tasks waited for (envoy#11579). The first tasks to end, as many as the limit,
 /// are skipped as well, because they are short and began together.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Window {
+pub(super) struct LatencyWindow {
     /// When the window began; `None` while more tasks run than the limit allows.
     began: Option<Duration>,
     left_out: u32,
@@ -29,7 +29,7 @@ pub(super) struct Window {
     running_max: u32,
 }
 
-impl Window {
+impl LatencyWindow {
     /// Adds an ended task. Returns false if the task says nothing about the current limit.
     pub(super) fn note(&mut self, sample: &Sample, limit: u32) -> bool {
         let Some(began) = self.began else {

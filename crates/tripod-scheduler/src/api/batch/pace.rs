@@ -1,4 +1,4 @@
-//! Decides whether a batch may take one more item, by measuring the processors for its [`Window`], and the memory.
+//! Decides whether a batch may take one more item, by measuring the processors for its [`BatchWindow`], and the memory.
 
 use std::pin::Pin;
 use std::task::Context;
@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::window::{ITEMS_MAX, Window};
+use super::window::{BatchWindow, ITEMS_MAX};
 use crate::engine::panics::catch;
-use crate::engine::shared::Shared;
+use crate::engine::shared::SchedulerCore;
 use crate::engine::watchdog::TICK;
 use crate::queue::nanos;
 
@@ -16,8 +16,8 @@ use crate::queue::nanos;
 const IDLE_LOOK: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
-pub(super) struct Pace {
-    window: Window,
+pub(super) struct BatchPacer {
+    window: BatchWindow,
     next_look_ns: u64,
     /// The timer for the next look; `None` if the runtime has no timers.
     timer: Option<Pin<Box<Sleep>>>,
@@ -25,12 +25,12 @@ pub(super) struct Pace {
     initial_resident_bytes: u64,
 }
 
-impl Pace {
-    pub(super) fn new(shared: &Shared) -> Self {
+impl BatchPacer {
+    pub(super) fn new(shared: &SchedulerCore) -> Self {
         let heap = shared.admission.limited_heap();
         let _runtime = shared.runtime.enter();
         Self {
-            window: Window::new(shared.processors.count()),
+            window: BatchWindow::new(shared.processors.count()),
             next_look_ns: 0,
             // tokio panics here if the runtime was built without timers.
             timer: heap.and_then(|_| catch(|| Box::pin(sleep(Duration::ZERO))).ok()),
@@ -42,7 +42,7 @@ impl Pace {
     /// to ask again, unless the end of an item will do that.
     pub(super) fn has_room(
         &mut self,
-        shared: &Shared,
+        shared: &SchedulerCore,
         running: usize,
         early: usize,
         cx: &mut Context<'_>,
@@ -80,7 +80,7 @@ impl Pace {
 }
 
 /// How many threads compute for the `working` tasks, or would if the runtime had more workers.
-fn busy_threads(shared: &Shared, working: impl Fn() -> usize) -> usize {
+fn busy_threads(shared: &SchedulerCore, working: impl Fn() -> usize) -> usize {
     let busy = shared.processors.busy_with(working);
     let has_backlog = shared.has_work() && !shared.processors.has_idle_worker(&shared.runtime);
     if has_backlog { busy.max(shared.processors.count()) } else { busy }

@@ -8,7 +8,7 @@
 pub(super) const ITEMS_MAX: usize = 128;
 
 #[derive(Debug)]
-pub(super) struct Window {
+pub(super) struct BatchWindow {
     processors: usize,
     items: usize,
     /// Whether the last look found a processor idle. One look can fall between two steps of an item, so the window grows only
@@ -16,7 +16,7 @@ pub(super) struct Window {
     was_idle: bool,
 }
 
-impl Window {
+impl BatchWindow {
     pub(super) fn new(processors: usize) -> Self {
         Self { processors, items: processors, was_idle: false }
     }
@@ -48,7 +48,7 @@ mod tests {
 
     /// The window after each look, if it is always full.
     fn sizes<const N: usize>(busy: [usize; N]) -> [usize; N] {
-        let mut window = Window::new(4);
+        let mut window = BatchWindow::new(4);
         busy.map(|busy| {
             window.adapt(window.items(), busy);
             window.items()

@@ -164,12 +164,12 @@ fn nothing_is_due_before_its_time_and_the_next_time_is_told() {
     let previous = utc("2026-05-04T09:00:00Z");
     for recurrence in [cron("0 * * * *", "UTC"), Recurrence::every(HOUR).unwrap()] {
         let early = recurrence.plan(previous, previous + HOUR - TICK);
-        assert_eq!(early, Plan { runs: vec![], previous, next: Some(previous + HOUR) });
+        assert_eq!(early, RecurrenceStep { runs: vec![], previous, next: Some(previous + HOUR) });
 
         let due = previous + HOUR;
         let next = previous + 2 * HOUR;
         let late = recurrence.plan(previous, due + Duration::from_millis(3));
-        assert_eq!(late, Plan { runs: vec![due], previous: due, next: Some(next) });
+        assert_eq!(late, RecurrenceStep { runs: vec![due], previous: due, next: Some(next) });
     }
 }
 
@@ -191,7 +191,7 @@ fn each_policy_does_with_missed_times_what_it_says() {
             let recurrence = recurrence.clone().missed(missed);
             for (now, runs) in [(on_time, runs_on_time), (late, runs_late)] {
                 let next = Some(start + 5 * HOUR);
-                let expected = Plan { runs, previous: start + 4 * HOUR, next };
+                let expected = RecurrenceStep { runs, previous: start + 4 * HOUR, next };
                 assert_eq!(recurrence.plan(start, now), expected, "{missed:?}");
             }
         }

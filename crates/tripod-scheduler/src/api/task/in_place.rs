@@ -6,7 +6,7 @@ use super::Task;
 use crate::admission::Applicant;
 use crate::api::handle::TaskHandle;
 use crate::engine::kind::Kind;
-use crate::engine::shared::Shared;
+use crate::engine::shared::SchedulerCore;
 use crate::queue::CreditPermit;
 
 impl Task<()> {
@@ -26,7 +26,7 @@ impl Task<()> {
     /// `is_extra` takes no permit. If the heap has no room for the request after all, it waits in the queue.
     pub(crate) fn start_in_place(
         mut self,
-        shared: &Arc<Shared>,
+        shared: &Arc<SchedulerCore>,
         kind: &Arc<Kind>,
         is_extra: bool,
     ) -> Result<TaskHandle<()>, Self> {

@@ -14,13 +14,13 @@ use crate::adaptive::TaskProfile;
 use crate::api::placeholder::{self, Placeholder};
 use crate::api::task::{NAME_BYTES_MAX, Task};
 use crate::engine::kind::Kind;
-use crate::heap::{Heap, Outlook, Sort};
+use crate::heap::{Heap, LightForecast, Sort};
 use crate::reports::error::SubmitError;
 
 /// What all services of one layer share. A server clones its service for each request, so the reference count has a cache line of
 /// its own.
 #[repr(align(128))]
-pub(super) struct Entrance<B> {
+pub(super) struct LayerState<B> {
     pub(super) tasks: SchedulerLayer<Request<B>>,
     pub(super) allowance: Allowance,
     pub(super) stall_timeout: Option<Duration>,
@@ -29,7 +29,7 @@ pub(super) struct Entrance<B> {
     routes: LightRoutes,
 }
 
-impl<B> Entrance<B> {
+impl<B> LayerState<B> {
     pub(super) fn new(
         tasks: SchedulerLayer<Request<B>>,
         allowance: Allowance,
@@ -56,7 +56,7 @@ impl<B> Entrance<B> {
     }
 }
 
-impl<B: Body> Entrance<B> {
+impl<B: Body> LayerState<B> {
     /// Starts or queues the task of a request. Also returns its priority.
     pub(super) fn begin(
         &self,
@@ -90,7 +90,7 @@ impl<B: Body> Entrance<B> {
         if let Some(kind) =
             kind.filter(|_| shared.admission.counted_heap().is_none_or(Heap::is_calm))
         {
-            let is_extra = shared.allows_extra() && outlook.is_some_and(Outlook::is_brief);
+            let is_extra = shared.allows_extra() && outlook.is_some_and(LightForecast::is_brief);
             task = match task.submitted_at(layer.location).start_in_place(shared, kind, is_extra) {
                 Ok(handle) => return (Ok(Placeholder::new(handle)), priority),
                 Err(task) => task,

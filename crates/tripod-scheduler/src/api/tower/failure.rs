@@ -22,11 +22,11 @@ pub(super) enum Code {
     Unavailable = 14,
 }
 
-pub(super) trait Failure: Display + Clone + Send + Sync + 'static {
+pub(super) trait RequestFailure: Display + Clone + Send + Sync + 'static {
     fn code(&self) -> Code;
 }
 
-impl Failure for SubmitError {
+impl RequestFailure for SubmitError {
     fn code(&self) -> Code {
         match self {
             Self::QueueFull { .. }
@@ -39,7 +39,7 @@ impl Failure for SubmitError {
     }
 }
 
-impl Failure for TaskError {
+impl RequestFailure for TaskError {
     fn code(&self) -> Code {
         match self {
             Self::HeapLimit { .. } | Self::Unsatisfiable { .. } => Code::ResourceExhausted,
@@ -56,7 +56,7 @@ pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
     matches!(rest, Some([] | [b'+' | b';', ..]))
 }
 
-pub(super) fn response(error: impl Failure, is_grpc: bool) -> Response<Bytes> {
+pub(super) fn response(error: impl RequestFailure, is_grpc: bool) -> Response<Bytes> {
     let mut response = Response::new(Bytes::new());
     if is_grpc {
         *response.headers_mut() = grpc_status(&error);
@@ -78,7 +78,7 @@ pub(super) fn response(error: impl Failure, is_grpc: bool) -> Response<Bytes> {
     response
 }
 
-pub(super) fn grpc_status(error: &impl Failure) -> HeaderMap {
+pub(super) fn grpc_status(error: &impl RequestFailure) -> HeaderMap {
     let encode = |byte: u8| match byte {
         b' '..=b'~' if byte != b'%' => char::from(byte).to_string(),
         _ => format!("%{byte:02X}"),

@@ -17,12 +17,12 @@ use tripod_memory::heap::uncounted;
 use tripod_model::Priority;
 
 use super::SchedulerLayer;
-use super::entrance::Entrance;
+use super::entrance::LayerState;
 use super::failure;
 use super::patience::StallWatch;
-use super::read_ahead::{Allowance, ReadAhead, Source};
+use super::read_ahead::{Allowance, BufferedBody, ReadAhead};
 use super::request_body::CountedBody;
-use super::response::{Running, ScheduledBody, failed};
+use super::response::{RunningRequest, ScheduledBody, failed};
 #[cfg(doc)]
 use crate::reports::error::{SubmitError, TaskError};
 
@@ -69,12 +69,12 @@ impl<B> SchedulerLayer<Request<B>> {
             self.scheduler.shared().admission.budget.as_ref().map(|budget| budget.limit_bytes());
         let bytes =
             budget.filter(|bytes| *bytes < u64::MAX).map_or(READ_AHEAD_BYTES, |bytes| bytes / 4);
-        HttpSchedulerLayer(Entrance::new(self, Allowance::new(bytes), None))
+        HttpSchedulerLayer(LayerState::new(self, Allowance::new(bytes), None))
     }
 }
 
 /// A layer for HTTP; made by [`SchedulerLayer::http`].
-pub struct HttpSchedulerLayer<B>(Arc<Entrance<B>>);
+pub struct HttpSchedulerLayer<B>(Arc<LayerState<B>>);
 
 impl<B> HttpSchedulerLayer<B> {
     /// Sets how many bytes the bodies of all waiting or paused HTTP/2 requests may take, beside the budget; default: a quarter of the
@@ -96,7 +96,7 @@ impl<B> HttpSchedulerLayer<B> {
     /// ```
     #[must_use]
     pub fn read_ahead_bytes(self, bytes: u64) -> Self {
-        Self(Entrance::new(self.0.tasks.clone(), Allowance::new(bytes), self.0.stall_timeout))
+        Self(LayerState::new(self.0.tasks.clone(), Allowance::new(bytes), self.0.stall_timeout))
     }
 
     /// Sets after how long a request gets the status 503, with [`SubmitError::Overloaded`], if the queue in which it waits
@@ -118,7 +118,7 @@ impl<B> HttpSchedulerLayer<B> {
     /// ```
     #[must_use]
     pub fn stall_timeout(self, timeout: Duration) -> Self {
-        Self(Entrance::new(self.0.tasks.clone(), self.0.allowance.clone(), Some(timeout)))
+        Self(LayerState::new(self.0.tasks.clone(), self.0.allowance.clone(), Some(timeout)))
     }
 }
 
@@ -188,7 +188,7 @@ where
         });
         let is_counted = layer.tasks.scheduler.shared().admission.counted_heap().is_some();
         let request =
-            request.map(|body| CountedBody::new(Source::new(body, allowance), is_counted));
+            request.map(|body| CountedBody::new(BufferedBody::new(body, allowance), is_counted));
         let stall_timeout = layer.stall_timeout;
         let ahead = if is_multiplexed {
             ReadAhead::of(&request.body().source)
@@ -220,7 +220,7 @@ where
                 patience.end();
                 return Ok(refusal);
             }
-            let mut running = Running::new(placeholder, ahead, is_grpc, has_effects);
+            let mut running = RunningRequest::new(placeholder, ahead, is_grpc, has_effects);
             let mut response = None;
             {
                 let mut handler = pin!(None);

@@ -11,10 +11,10 @@ use tripod_model::Priority;
 
 use crate::admission::{Applicant, TaskHeap};
 use crate::engine::cell::TaskRef;
-use crate::engine::credit::Place;
+use crate::engine::credit::CreditSlot;
 use crate::engine::panics::catch;
 use crate::heap::{Class, Heap, SETTLE_NS, STALL_NS};
-use crate::queue::{Executor, Line, nanos};
+use crate::queue::{Executor, WaitingLine, nanos};
 use crate::reports::error::SubmitError;
 
 /// When a request without a response is first checked, to find out when a standstill began. Later checks come each
@@ -34,7 +34,7 @@ pub(super) struct StallWatch {
     arrival_ns: u64,
     /// The line that the request waited in at the last check and the number of times that line had moved, with the
     /// time since which both are unchanged.
-    seen: Option<((Line, u64), Instant)>,
+    seen: Option<((WaitingLine, u64), Instant)>,
     /// The request's route, once the request was seen waiting for memory.
     crowded_route: Option<Arc<Class>>,
     has_started: bool,
@@ -65,7 +65,7 @@ impl StallWatch {
     /// Notes that the client gets a response.
     pub(super) fn end(&mut self) {
         if let Some(route) = self.crowded_route.take() {
-            route.overload().note_stayer(self.age_ns());
+            route.overload().note_waiting_client(self.age_ns());
         }
     }
 
@@ -123,13 +123,13 @@ impl StallWatch {
         let state = self.line();
         self.seen =
             self.seen.filter(|(seen, _)| Some(*seen) == state).or(state.map(|state| (state, now)));
-        let lacks_memory = state.is_some_and(|(line, _)| line != Line::Permits);
-        let is_hopeless = lacks_memory && self.timeout_ns.is_none() && self.is_hopeless();
+        let lacks_memory = state.is_some_and(|(line, _)| line != WaitingLine::Permits);
+        let can_never_fit = lacks_memory && self.timeout_ns.is_none() && self.can_never_fit();
         let lacks_memory = lacks_memory && !self.would_wait_for_permit();
         let timeout_ns = self.timeout_ns.unwrap_or(if lacks_memory { STALL_NS } else { u64::MAX });
         let left_ns = self.time_left_ns(lacks_memory).unwrap_or(u64::MAX);
         match self.seen {
-            Some(((line, _), _)) if is_hopeless => Err(self.cause(line)),
+            Some(((line, _), _)) if can_never_fit => Err(self.cause(line)),
             Some(((line, _), since)) if nanos(now - since) >= timeout_ns => Err(self.cause(line)),
             Some(((line, _), _)) if left_ns == 0 => {
                 Err(format!("clients leave before their turn comes; {}", self.cause(line)))
@@ -143,11 +143,11 @@ impl StallWatch {
         self.task.shared().admission.counted_heap().is_some_and(Heap::is_near_limit)
     }
 
-    fn is_hopeless(&self) -> bool {
+    fn can_never_fit(&self) -> bool {
         let shared = self.task.shared();
         let attempt = self.task.extra().and_then(|extra| extra.holdings.attempt());
         let waiter = shared.admission.counted_heap().zip(attempt);
-        waiter.is_some_and(|(heap, attempt)| heap.is_hopeless(&attempt, shared.clock.now_ns()))
+        waiter.is_some_and(|(heap, attempt)| heap.can_never_fit(&attempt, shared.clock.now_ns()))
     }
 
     /// Whether the request would still be waiting for a permit if there were no extra requests. Such a wait has no limit by
@@ -163,7 +163,7 @@ impl StallWatch {
 
     /// The line in which the request waits, and how often it has moved. A request that has waited for its client or in a
     /// pause gives up its permit here.
-    fn line(&self) -> Option<(Line, u64)> {
+    fn line(&self) -> Option<(WaitingLine, u64)> {
         let shared = self.task.shared();
         let attempt = self.task.extra().and_then(|extra| extra.holdings.attempt());
         let is_held_up = self.task.light().waits_for_sender()
@@ -174,7 +174,7 @@ impl StallWatch {
         if let (Some(heap), Some(attempt)) = (&shared.admission.heap, attempt) {
             heap.log_excess(shared.clock.now_ns());
             if let Some(moves) = heap.moves_for(&attempt) {
-                return Some((Line::Heap, moves));
+                return Some((WaitingLine::Heap, moves));
             }
         }
         shared.state_without_recall().queue.line_of(self.task.id())
@@ -187,18 +187,18 @@ impl StallWatch {
         }
         let age_ns = self.age_ns();
         let mut overload = self.crowded_route.as_ref()?.overload();
-        overload.note_stayer(age_ns);
+        overload.note_waiting_client(age_ns);
         if !lacks_memory || self.has_started {
             return None;
         }
         overload.time_left_ns(age_ns, self.arrival_ns + age_ns)
     }
 
-    fn cause(&self, line: Line) -> String {
+    fn cause(&self, line: WaitingLine) -> String {
         let attempt = self.task.extra().and_then(|extra| extra.holdings.attempt());
         match (line, &self.task.shared().admission.heap, attempt) {
-            (Line::Permits, ..) => "the limit of concurrent requests is reached".to_owned(),
-            (Line::Heap, Some(heap), Some(attempt)) => heap.shortage(&attempt),
+            (WaitingLine::Permits, ..) => "the limit of concurrent requests is reached".to_owned(),
+            (WaitingLine::Heap, Some(heap), Some(attempt)) => heap.shortage(&attempt),
             _ => "the memory that the request reserves is held by others".to_owned(),
         }
     }
@@ -207,7 +207,7 @@ impl StallWatch {
 impl Drop for StallWatch {
     fn drop(&mut self) {
         if let Some(route) = &self.crowded_route {
-            route.overload().note_leaver(self.arrival_ns, self.task.shared().clock.now_ns());
+            route.overload().note_disconnect(self.arrival_ns, self.task.shared().clock.now_ns());
         }
     }
 }
@@ -225,12 +225,12 @@ fn raise_if_trivial(task: &TaskRef) {
     let shared = task.shared();
     let is_trivial = || Some(route_of(task)?.is_trivial(task.extra()?.input_bytes()?));
     if shared.is_scarce()
-        && task.place() == Place::NONE
+        && task.place() == CreditSlot::NONE
         && shared.admission.limits_heap()
         && task.priority() >= Priority::Normal
         && shared.state().queue.saturation(Executor::Driver) >= 1.0
         && is_trivial() == Some(true)
-        && matches!(shared.state().queue.line_of(task.id()), Some((Line::Permits, _)))
+        && matches!(shared.state().queue.line_of(task.id()), Some((WaitingLine::Permits, _)))
     {
         shared.raise(task.id(), Priority::Emergency);
     }

@@ -36,7 +36,7 @@ impl Allowance {
 }
 
 /// The body of a request, and the frames that were taken from it but not yet passed on.
-pub(super) struct Source<B: Body> {
+pub(super) struct BufferedBody<B: Body> {
     body: Pin<Box<B>>,
     ahead: VecDeque<Result<Frame<Bytes>, B::Error>>,
     has_ended: bool,
@@ -71,7 +71,7 @@ fn data_len<E>(frame: &Result<Frame<Bytes>, E>) -> usize {
     frame.as_ref().ok().and_then(Frame::data_ref).map_or(0, Bytes::len)
 }
 
-impl<B: Body<Data = Bytes>> Source<B> {
+impl<B: Body<Data = Bytes>> BufferedBody<B> {
     pub(super) fn new(body: B, allowance: Option<Allowance>) -> Self {
         let body = Box::pin(body);
         let ahead = VecDeque::new();
@@ -104,7 +104,7 @@ impl<B: Body<Data = Bytes>> Source<B> {
     }
 }
 
-impl<B: Body> Source<B> {
+impl<B: Body> BufferedBody<B> {
     fn give_back(&mut self, bytes: u64) {
         if let Some(allowance) = self.allowance.as_ref().filter(|_| bytes > 0) {
             self.taken_bytes -= bytes;
@@ -113,20 +113,20 @@ impl<B: Body> Source<B> {
     }
 }
 
-impl<B: Body> Drop for Source<B> {
+impl<B: Body> Drop for BufferedBody<B> {
     fn drop(&mut self) {
         self.give_back(self.taken_bytes);
     }
 }
 
-/// A [`Source`] of any type.
+/// A [`BufferedBody`] of any type.
 trait Fill: Send {
     /// Reads the frames that have arrived. Returns the waker of the reader, and an error if the frames exceed the
     /// allowance.
     fn fill(&mut self, cx: &mut Context<'_>) -> (Option<Waker>, Result<(), SubmitError>);
 }
 
-impl<B: Body<Data = Bytes, Error: Send> + Send> Fill for Source<B> {
+impl<B: Body<Data = Bytes, Error: Send> + Send> Fill for BufferedBody<B> {
     fn fill(&mut self, cx: &mut Context<'_>) -> (Option<Waker>, Result<(), SubmitError>) {
         while self.ahead.back().is_none_or(Result::is_ok)
             && let Some(Allowance { limit_bytes, used_bytes }) = self.allowance.clone()
@@ -150,9 +150,9 @@ pub(super) struct ReadAhead(Option<Weak<Mutex<dyn Fill>>>);
 
 impl ReadAhead {
     pub(super) fn of<B: Body<Data = Bytes, Error: Send> + Send + 'static>(
-        source: &Arc<Mutex<Source<B>>>,
+        source: &Arc<Mutex<BufferedBody<B>>>,
     ) -> Self {
-        let source: Weak<Mutex<Source<B>>> = Arc::downgrade(source);
+        let source: Weak<Mutex<BufferedBody<B>>> = Arc::downgrade(source);
         Self(Some(source))
     }
 

@@ -9,14 +9,14 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 
-use super::read_ahead::{Next, Source, copy, lock};
+use super::read_ahead::{BufferedBody, Next, copy, lock};
 use crate::admission::{Applicant, Holdings};
 use crate::engine::current;
 
 /// The body of a request. The server allocates its data outside of any task, so if the heap is counted, the task that reads
 /// it gets a copy.
 pub struct CountedBody<B: Body> {
-    pub(super) source: Arc<Mutex<Source<B>>>,
+    pub(super) source: Arc<Mutex<BufferedBody<B>>>,
     /// Whether reads still count for the task's heap. False after the last data, or if the heap is not counted.
     is_counted: bool,
     /// The trailers, which are held back while the task waits for memory.
@@ -24,7 +24,7 @@ pub struct CountedBody<B: Body> {
 }
 
 impl<B: Body> CountedBody<B> {
-    pub(super) fn new(source: Source<B>, is_counted: bool) -> Self {
+    pub(super) fn new(source: BufferedBody<B>, is_counted: bool) -> Self {
         Self { source: Arc::new(Mutex::new(source)), is_counted, trailers: None }
     }
 }

@@ -10,12 +10,12 @@ use http::Response;
 use http_body::{Body, Frame, SizeHint};
 
 use super::BoxError;
-use super::failure::{self, Failure};
+use super::failure::{self, RequestFailure};
 use super::patience::StallWatch;
 use super::read_ahead::{ReadAhead, longer};
 use crate::api::handle::TaskHandle;
 use crate::api::placeholder::Placeholder;
-use crate::heap::{Attempt, Ending};
+use crate::heap::{Attempt, HandlerEnding};
 use crate::reports::error::{SubmitError, TaskError};
 
 /// The maximum size of a response frame. A server takes the next frame only when it has sent most of the previous one,
@@ -23,12 +23,12 @@ use crate::reports::error::{SubmitError, TaskError};
 const FRAME_BYTES_MAX: usize = 256 << 10;
 
 /// A request that has started.
-pub(super) struct Running {
+pub(super) struct RunningRequest {
     placeholder: Placeholder,
     ahead: ReadAhead,
     /// Why the request was cancelled, if the layer cancelled it.
     refusal: Option<Box<SubmitError>>,
-    ending: Ending,
+    ending: HandlerEnding,
     is_grpc: bool,
     /// Whether the handler may change something, so that it must not be dropped half way.
     has_effects: bool,
@@ -38,7 +38,7 @@ pub(super) struct Running {
     is_sending: bool,
 }
 
-impl Running {
+impl RunningRequest {
     pub(super) fn new(
         placeholder: Placeholder,
         ahead: ReadAhead,
@@ -49,7 +49,7 @@ impl Running {
             placeholder,
             ahead,
             refusal: None,
-            ending: Ending { has_spawned: false, is_instant: true },
+            ending: HandlerEnding { has_spawned: false, is_instant: true },
             is_grpc,
             has_effects,
             has_begun: false,
@@ -179,7 +179,7 @@ impl Running {
     }
 }
 
-pub(super) fn failed<R>(error: impl Failure, is_grpc: bool) -> Response<ScheduledBody<R>> {
+pub(super) fn failed<R>(error: impl RequestFailure, is_grpc: bool) -> Response<ScheduledBody<R>> {
     failure::response(error, is_grpc).map(|text| {
         ScheduledBody(if text.is_empty() { Stage::Ended } else { Stage::Refused(text) })
     })
@@ -194,7 +194,7 @@ enum Stage<R> {
     Sending {
         rest: Bytes,
         body: Pin<Box<R>>,
-        running: Running,
+        running: RunningRequest,
     },
     /// The task is about to end. If it was stopped, its error ends the body.
     Ending {

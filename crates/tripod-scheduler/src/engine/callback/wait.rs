@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
-use super::{Backlog, CallbackThreads};
+use super::{CallbackThreads, PendingCallbacks};
 use crate::engine::clock::has_tokio_stopped;
 use crate::engine::panics::catch;
 
@@ -26,7 +26,7 @@ impl CallbackThreads {
     /// that the wait depends on. All tasks must have ended.
     pub(crate) async fn finish(self: &Arc<Self>, patience: Duration) {
         self.note_waiter();
-        let Backlog { callbacks, mut returned, .. } = self.backlog();
+        let PendingCallbacks { callbacks, mut returned, .. } = self.backlog();
         if callbacks == 0 {
             return;
         }
@@ -59,7 +59,7 @@ impl CallbackThreads {
     }
 }
 
-fn warn_of_stall(backlog: &Backlog) {
+fn warn_of_stall(backlog: &PendingCallbacks) {
     let tasks: Vec<_> = backlog.running.iter().map(ToString::to_string).collect();
     tracing::warn!(
         callbacks = backlog.callbacks,

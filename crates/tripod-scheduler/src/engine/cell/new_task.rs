@@ -8,12 +8,12 @@ use std::sync::Arc;
 use tripod_model::Priority;
 
 use super::{
-    Cell, HANDLE, HandleRef, Header, LateExtra, REFERENCE, Returns, SCHEDULED, Stage, TaskPtr,
+    Cell, CellHeader, HANDLE, HandleRef, LateExtra, REFERENCE, Returns, SCHEDULED, Stage, TaskPtr,
     TaskRef, Timeout,
 };
-use crate::engine::credit::Place;
+use crate::engine::credit::CreditSlot;
 use crate::engine::extra::Extra;
-use crate::engine::shared::Shared;
+use crate::engine::shared::SchedulerCore;
 use crate::heap::Light;
 use crate::queue::{ColdFields, TaskId};
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Ordering, UnsafeCell};
@@ -32,7 +32,7 @@ impl<T> NewTask<T> {
         F: Future<Output = T> + Send + 'static,
     {
         let location = Location::caller();
-        let header = || Header {
+        let header = || CellHeader {
             state: AtomicU64::new(REFERENCE),
             vtable: &Cell::<F>::VTABLE,
             id: UnsafeCell::new(TaskId::NONE),
@@ -40,7 +40,7 @@ impl<T> NewTask<T> {
             extra: UnsafeCell::new(LateExtra::default()),
             location: UnsafeCell::new(location),
             timeout: UnsafeCell::new(Timeout::NONE),
-            place: UnsafeCell::new(Place::NONE),
+            place: UnsafeCell::new(CreditSlot::NONE),
             light: Light::default(),
             is_timed: UnsafeCell::new(false),
             priority: AtomicU8::new(Priority::default().index() as u8),
@@ -118,7 +118,7 @@ impl<T> NewTask<T> {
     /// # Safety
     /// The caller must call [`accepted`](Self::accepted) or [`refused`](Self::refused) before any thread uses the
     /// pointer.
-    pub(crate) unsafe fn offer(&mut self, shared: &Arc<Shared>) {
+    pub(crate) unsafe fn offer(&mut self, shared: &Arc<SchedulerCore>) {
         // SAFETY: no other thread has the cell.
         unsafe { *self.task.header().shared.get() = Some(Arc::clone(shared)) };
         // The lock of the scheduler state publishes this store, so `Relaxed` is enough.

@@ -11,7 +11,7 @@ fn poll<T>(handle: &mut HandleRef<T>) -> Poll<Result<T, TaskError>> {
     handle.poll(&Context::from_waker(Waker::noop()))
 }
 
-fn end(token: Token) -> Ended {
+fn end(token: Token) -> EndedTask {
     match token.run(|_, _| {}) {
         PollOutcome::Ended(ended, _) => ended,
         ran => panic!("{ran:?}"),
@@ -168,6 +168,6 @@ fn a_waker_that_panics_stops_nobody_who_tells_a_task_to_stop() {
 fn what_threads_share_of_a_cell_may_be_shared() {
     fn is_shared<V: Send + Sync>() {}
     is_shared::<Extra>();
-    is_shared::<Arc<Shared>>();
+    is_shared::<Arc<SchedulerCore>>();
     is_shared::<Option<TaskId>>();
 }

@@ -4,7 +4,7 @@ use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
 use std::task::{RawWaker, RawWakerVTable, Waker};
 
-use super::{Header, TaskRef};
+use super::{CellHeader, TaskRef};
 
 static VTABLE: RawWakerVTable = RawWakerVTable::new(clone, wake, wake_by_ref, drop_waker);
 
@@ -23,7 +23,7 @@ pub(super) unsafe fn borrowed(task: &TaskRef) -> ManuallyDrop<Waker> {
 /// result.
 unsafe fn reference(data: *const ()) -> TaskRef {
     // SAFETY: the pointer comes from a `NonNull` in `borrowed`.
-    TaskRef(unsafe { NonNull::new_unchecked(data.cast_mut().cast::<Header>()) })
+    TaskRef(unsafe { NonNull::new_unchecked(data.cast_mut().cast::<CellHeader>()) })
 }
 
 /// # Safety

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering::SeqCst;
 use tripod_model::Priority;
 
 use crate::engine::cell::Token;
-use crate::engine::shared::Shared;
+use crate::engine::shared::SchedulerCore;
 
-pub(crate) fn stand_in(shared: &Shared) {
+pub(crate) fn stand_in(shared: &SchedulerCore) {
     if !shared.drivers.begin_stand_in() {
         return;
     }
@@ -21,7 +21,7 @@ pub(crate) fn stand_in(shared: &Shared) {
 
 /// Takes the most urgent task. It may be a task that a blocked driver has left in its run queue, a woken task, or a new
 /// task.
-fn take(shared: &Shared) -> Option<Token> {
+fn take(shared: &SchedulerCore) -> Option<Token> {
     let top = |rows: u8| rows.checked_ilog2().map(|row| row as usize);
     let level = top(shared.work(SeqCst));
     let queues = shared.drivers.remotes().iter().map(|remote| &remote.run_queue);

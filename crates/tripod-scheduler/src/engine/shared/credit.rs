@@ -2,7 +2,7 @@
 //!
 //! While no task waits, the order of starts does not matter, so no central decision is needed. A *recall* ends that state: the
 //! queue takes the permits back, adopts the running tasks and records the ended ones. It is then exactly as if it had started
-//! these tasks itself. [`Shared::state`] recalls the credit, so whoever asks about a task or changes a limit sees every task. So
+//! these tasks itself. [`SchedulerCore::state`] recalls the credit, so whoever asks about a task or changes a limit sees every task. So
 //! does a change after which a task would have to wait.
 //!
 //! Credit is drawn only under the lock of the state. So no task starts on credit while a thread holds that lock after a recall.
@@ -16,18 +16,18 @@ mod tests;
 
 use tripod_model::Priority;
 
-use super::{SchedulerState, Shared};
+use super::{SchedulerCore, SchedulerState};
 use crate::admission::Applicant;
-use crate::engine::cell::{Ended, TaskPtr, TaskRef};
-use crate::engine::credit::{BATCH, Credit, Credits, Place, shards_in};
-use crate::queue::lifecycle::{Event, Outcome};
+use crate::engine::cell::{EndedTask, TaskPtr, TaskRef};
+use crate::engine::credit::{BATCH, Credit, CreditSlot, Credits, shards_in};
+use crate::queue::lifecycle::{LifecycleEnd, LifecycleEvent};
 use crate::queue::{
-    ColdFields, CreditPermit, EndedOnCredit, NEVER, Start, StartedOnCredit, TaskId,
+    ColdFields, CreditPermit, EndedOnCredit, NEVER, StartedOnCredit, TaskId, TaskStart,
 };
 use crate::sync::Ordering;
 
-fn start_of(task: &StartedOnCredit<TaskPtr>) -> Start<TaskPtr> {
-    Start {
+fn start_of(task: &StartedOnCredit<TaskPtr>) -> TaskStart<TaskPtr> {
+    TaskStart {
         id: task.id,
         payload: task.payload,
         priority: task.priority,
@@ -52,7 +52,7 @@ impl SchedulerState {
 }
 
 /// Drawing and recalling.
-impl Shared {
+impl SchedulerCore {
     /// Takes all credit back, so that the queue knows every task that has left the inbox.
     #[inline]
     pub(super) fn recall(&self, state: &mut SchedulerState) {
@@ -103,14 +103,14 @@ impl Shared {
 }
 
 /// The life of a task on credit.
-impl Shared {
+impl SchedulerCore {
     /// Starts the oldest tasks of the inbox with this thread's credit, up to `room` of them. Returns false if the queue has to
     /// decide which tasks start.
     pub(crate) fn start_on_credit(
         &self,
         now: u64,
         room: usize,
-        starts: &mut Vec<Start<TaskPtr>>,
+        starts: &mut Vec<TaskStart<TaskPtr>>,
     ) -> bool {
         let mut credit = self.credits.lock(Credits::own_shard());
         let room = room.min(credit.permits as usize);
@@ -147,9 +147,9 @@ impl Shared {
     fn change_record<R>(
         &self,
         task: &TaskRef,
-        change: impl FnOnce(&mut Credit, Place) -> Option<R>,
+        change: impl FnOnce(&mut Credit, CreditSlot) -> Option<R>,
     ) -> Option<R> {
-        let place = Some(task.place()).filter(|place| *place != Place::NONE)?;
+        let place = Some(task.place()).filter(|place| *place != CreditSlot::NONE)?;
         change(&mut self.credits.lock(place.shard()), place)
     }
 
@@ -157,7 +157,7 @@ impl Shared {
     /// next recall, for which the alarm is set. So requests with a timeout of 30 s take the lock of the state once in 30 s.
     pub(super) fn limit_run_on_credit(&self, task: &TaskRef, due_ns: u64) -> bool {
         // An alarm that goes off for nothing would advance a paused clock.
-        if self.clock.follows_tokio() && task.place() != Place::NONE {
+        if self.clock.follows_tokio() && task.place() != CreditSlot::NONE {
             self.adopt_one(task.place(), task.id());
             return false;
         }
@@ -190,15 +190,15 @@ impl Shared {
 
     /// Ends a task on credit, and wakes its handle. Otherwise returns the task, which the queue then knows.
     #[inline]
-    pub(crate) fn end_on_credit(&self, ended: Ended, now: u64) -> Result<(), Ended> {
+    pub(crate) fn end_on_credit(&self, ended: EndedTask, now: u64) -> Result<(), EndedTask> {
         let task = ended.task();
         let (place, id) = (task.place(), task.id());
-        if place == Place::NONE {
+        if place == CreditSlot::NONE {
             return Err(ended);
         }
         let mut credit = self.credits.lock(place.shard());
         // A listener that comes later recalls the credit, and so finds the end.
-        let is_plain_end = ended.event() == Event::Returned
+        let is_plain_end = ended.event() == LifecycleEvent::Returned
             && !self.reports_all()
             && task.extra().is_none_or(|extra| extra.callbacks.is_empty());
         if !is_plain_end {
@@ -211,7 +211,7 @@ impl Shared {
         let kind = task.kind();
         let end = EndedOnCredit { id, priority, queued_ns, ended_ns: now };
         let has_batch = credit.note_end(end, kind.map(|kind| kind.shared_name()));
-        self.telemetry.ended(priority, Outcome::Succeeded);
+        self.telemetry.ended(priority, LifecycleEnd::Succeeded);
         drop(credit);
         let ran_ns = now.saturating_sub(started_ns);
         self.telemetry.ran(priority, ran_ns);
@@ -225,7 +225,7 @@ impl Shared {
 
     /// Lets the queue adopt one task that needs no timer, unless it has done so already.
     #[cold]
-    fn adopt_one(&self, place: Place, id: TaskId) {
+    fn adopt_one(&self, place: CreditSlot, id: TaskId) {
         let mut state = self.state_without_recall();
         let mut credit = self.credits.lock(place.shard());
         if let Some(record) = credit.take(place, id) {

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
 
-use super::Shared;
+use super::SchedulerCore;
 use crate::admission::Applicant;
 use crate::engine::cell::TaskRef;
 use crate::engine::panics::catch;
@@ -21,7 +21,7 @@ use crate::heap::{STALL_NS, Seniority};
 #[derive(Debug, Default)]
 pub(super) struct Crowd(Mutex<BTreeMap<Seniority, (Waker, u64)>>);
 
-impl Shared {
+impl SchedulerCore {
     fn crowd(&self) -> MutexGuard<'_, BTreeMap<Seniority, (Waker, u64)>> {
         self.crowd.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -2,13 +2,13 @@
 
 use tripod_model::Priority;
 
-use super::{DeferredActions, SchedulerState, Shared};
+use super::{DeferredActions, SchedulerCore, SchedulerState};
 use crate::engine::cell::{TaskPtr, Token};
 use crate::engine::completion_ring::CompletionRing;
 use crate::engine::credit::Credits;
-use crate::queue::{Executor, Start};
+use crate::queue::{Executor, TaskStart};
 
-impl Shared {
+impl SchedulerCore {
     /// Finalizes the `completed` tasks, and adds new ones of `priority` or less to `starts`, all with one lock.
     ///
     /// `room_at` gets a level of priority and the length of `starts`, and returns the length that `starts` may reach.
@@ -19,7 +19,7 @@ impl Shared {
         completed: &CompletionRing,
         priority: Priority,
         room_at: impl Fn(usize, usize) -> usize,
-        starts: &mut Vec<Start<TaskPtr>>,
+        starts: &mut Vec<TaskStart<TaskPtr>>,
         deferred: &mut DeferredActions,
     ) {
         let mut state = self.state_with_submissions();
@@ -57,7 +57,7 @@ impl Shared {
 
     /// Undoes the starts of tasks, which then are the next ones in the queue again. Those that were told to stop remain in `starts`.
     #[cold]
-    pub(crate) fn put_back(&self, starts: &mut Vec<Start<TaskPtr>>) {
+    pub(crate) fn put_back(&self, starts: &mut Vec<TaskStart<TaskPtr>>) {
         starts.reverse();
         self.change(|SchedulerState { queue, effects, .. }, now| {
             starts.retain(|start| !queue.put_back(now, start, effects));

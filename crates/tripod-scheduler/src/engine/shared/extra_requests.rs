@@ -9,10 +9,10 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use super::{SchedulerState, Shared};
+use super::{SchedulerCore, SchedulerState};
 use crate::admission::Applicant;
 use crate::engine::cell::TaskRef;
-use crate::engine::credit::Place;
+use crate::engine::credit::CreditSlot;
 use crate::heap::{Heap, Sort};
 use crate::queue::TaskId;
 
@@ -26,7 +26,7 @@ pub(super) struct ExtraRequests {
     initial_resident_bytes: OnceLock<u64>,
 }
 
-impl Shared {
+impl SchedulerCore {
     /// Whether the process leaves a processor idle. On a paused clock, computing takes no time.
     pub(super) fn has_idle_processor(&self) -> bool {
         let working = || self.admission.heap.as_ref().map_or(0, Heap::working);
@@ -103,7 +103,7 @@ impl Shared {
     pub(super) fn note_unpolled(&self, task: &TaskRef) {
         if let Some(heap) = task.holdings().and_then(|it| it.heap.as_ref())
             && heap.may_be_extra
-            && task.place() == Place::NONE
+            && task.place() == CreditSlot::NONE
             && !heap.is_unpolled.swap(true, Relaxed)
         {
             self.extra_requests.unpolled.fetch_add(1, Relaxed);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tripod_metrics::{Family, Gauge, MetricsCollector};
 use tripod_model::Priority;
 
-use super::Shared;
+use super::SchedulerCore;
 use crate::admission::Applicant;
 use crate::queue::TaskId;
 use crate::reports::error::TelemetryError;
@@ -37,7 +37,7 @@ impl NamedTasks {
     }
 }
 
-impl Shared {
+impl SchedulerCore {
     /// Registers gauges that read the lengths of the queue for as long as the scheduler exists.
     pub(crate) fn observe(
         self: &Arc<Self>,

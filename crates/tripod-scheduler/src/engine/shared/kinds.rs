@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use super::Shared;
-use crate::engine::kind::{Kind, Limits};
+use super::SchedulerCore;
+use crate::engine::kind::{Kind, KindSettings};
 use crate::heap::Heap;
 
 /// Once there are this many kinds, unused kinds are forgotten.
@@ -24,7 +24,7 @@ impl Kinds {
     }
 }
 
-impl Shared {
+impl SchedulerCore {
     /// Finds or creates a kind.
     pub(crate) fn kind(&self, name: &Arc<str>) -> Arc<Kind> {
         self.kinds.find(name).unwrap_or_else(|| self.add_kind(name))
@@ -59,9 +59,9 @@ impl Shared {
         }
     }
 
-    pub(crate) fn limit_kind(self: &Arc<Self>, name: &Arc<str>, limits: Limits) {
+    pub(crate) fn limit_kind(self: &Arc<Self>, name: &Arc<str>, limits: KindSettings) {
         let kind = self.kind(name);
-        let Limits { concurrency, rate, .. } = limits;
+        let KindSettings { concurrency, rate, .. } = limits;
         kind.set_limits(limits);
         self.change(|state, now| {
             let concurrency = kind.found_limit().unwrap_or(concurrency);

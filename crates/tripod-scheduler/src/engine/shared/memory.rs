@@ -8,16 +8,16 @@ use std::time::Instant;
 use tripod_memory::watch::{Ticket, Watcher};
 use tripod_model::Priority;
 
-use super::{SchedulerState, Shared};
-use crate::admission::{Applicant, Engine, Holdings, TaskHeap};
+use super::{SchedulerCore, SchedulerState};
+use crate::admission::{AdmissionHost, Applicant, Holdings, TaskHeap};
 use crate::engine::cell::{TaskPtr, TaskRef};
 use crate::engine::current;
 use crate::engine::extra::Extra;
 use crate::engine::panics::catch;
 use crate::heap::{Attempt, Class, Light};
-use crate::queue::{Effect, Executor, NEVER, Queue, TaskId};
+use crate::queue::{Executor, NEVER, Queue, TaskEffect, TaskId};
 
-impl Shared {
+impl SchedulerCore {
     /// Polls a future as a part of `task`, unless the task is paused.
     #[inline]
     pub(crate) fn poll_within<R>(
@@ -59,7 +59,7 @@ fn is_of_batch(task: &TaskRef) -> bool {
     task.holdings().is_some_and(|holdings| holdings.batch_place().is_some())
 }
 
-impl Engine for Shared {
+impl AdmissionHost for SchedulerCore {
     type Payload = TaskPtr;
     type Task = TaskRef;
 
@@ -82,7 +82,7 @@ impl Engine for Shared {
 
     fn change_queue<R>(
         &self,
-        change: impl FnOnce(&mut Queue<TaskPtr>, u64, &mut Vec<Effect<TaskPtr>>) -> R,
+        change: impl FnOnce(&mut Queue<TaskPtr>, u64, &mut Vec<TaskEffect<TaskPtr>>) -> R,
     ) -> R {
         self.change(|SchedulerState { queue, effects, .. }, now| change(queue, now, effects))
     }
@@ -192,7 +192,7 @@ impl Applicant for TaskRef {
     }
 }
 
-impl Watcher for Shared {
+impl Watcher for SchedulerCore {
     fn note_wait(&self, ticket: Ticket) {
         self.admission.note_wait(self, ticket);
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{SchedulerState, Shared};
+use super::{SchedulerCore, SchedulerState};
 use crate::engine::cell::TaskRef;
 use crate::engine::permit_watch::LONG_WAIT_NS;
 use crate::queue::NEVER;
@@ -13,7 +13,7 @@ use crate::queue::NEVER;
 /// The warning describes at most this many of the tasks that hold permits.
 const HOLDERS_MAX: usize = 8;
 
-impl Shared {
+impl SchedulerCore {
     /// Tells the watch about a change of the queue.
     #[inline]
     pub(super) fn watch_permits(&self, state: &mut SchedulerState, now: u64) {

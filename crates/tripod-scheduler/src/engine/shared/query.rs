@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tripod_model::Priority;
 
-use super::{SchedulerState, Shared};
+use super::{SchedulerCore, SchedulerState};
 use crate::admission::Applicant;
 use crate::engine::cell::{TaskPtr, TaskRef};
 use crate::engine::extra::Extra;
@@ -17,7 +17,7 @@ use crate::sync::{MutexGuard, Ordering};
 /// How many slots a search reads before it releases the lock for others.
 const SEARCH_SLOTS: u32 = 4096;
 
-impl Shared {
+impl SchedulerCore {
     /// Returns a consistent snapshot of the statistics. It is consistent because the counters change only under the
     /// lock.
     pub(crate) fn stats(&self) -> SchedulerStats {

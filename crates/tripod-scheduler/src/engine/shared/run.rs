@@ -8,22 +8,22 @@ use std::time::Duration;
 use tokio::runtime::RuntimeFlavor;
 use tripod_model::Priority;
 
-use super::Shared;
+use super::SchedulerCore;
 use crate::engine::cell::{PollOutcome, TaskPtr, TaskRef, Token};
 use crate::engine::clock::has_tokio_stopped;
 use crate::engine::kind::Kind;
 use crate::engine::panics::catch;
-use crate::engine::termination::Tally;
+use crate::engine::termination::OutcomeCounts;
 use crate::queue::drain::Drain;
-use crate::queue::lifecycle::Outcome;
-use crate::queue::{Executor, Family, NEVER, Start, TaskId};
+use crate::queue::lifecycle::LifecycleEnd;
+use crate::queue::{CancelScope, Executor, NEVER, TaskId, TaskStart};
 use crate::reports::stats::LongPoll;
 use crate::sync::Ordering;
 
-impl Shared {
+impl SchedulerCore {
     /// Prepares a task that the queue has started, and returns its token. Returns `None` if the task's memory is not free;
     /// the task then waits for the memory.
-    pub(crate) fn begin(&self, start: &Start<TaskPtr>, now: u64) -> Option<Token> {
+    pub(crate) fn begin(&self, start: &TaskStart<TaskPtr>, now: u64) -> Option<Token> {
         // SAFETY: this is the only token of this start.
         let token = unsafe { start.payload.token() };
         if !self.admission.admit(self, start, token.task(), now) {
@@ -85,7 +85,7 @@ impl Shared {
         if let Some(attempt) = attempt {
             token.leave_to_queue();
             if let Some(kind) = task.kind().filter(|kind| kind.is_adaptive()) {
-                self.adapt(kind, attempt, Outcome::Failed);
+                self.adapt(kind, attempt, LifecycleEnd::Failed);
             }
             self.notify_listeners(task.id());
             return None;
@@ -279,12 +279,12 @@ impl Shared {
     }
 
     /// Returns how tasks have ended so far, and how many have not.
-    pub(crate) fn tally(&self) -> (Tally, u64) {
+    pub(crate) fn tally(&self) -> (OutcomeCounts, u64) {
         let state = self.state();
         (state.tally, (state.queue.running() + state.queue.waiting()) as u64)
     }
 
-    pub(crate) fn cancel_family(&self, family: Family) -> usize {
+    pub(crate) fn cancel_family(&self, family: CancelScope) -> usize {
         let now = self.clock.now_ns();
         let mut state = self.state_with_submissions();
         self.recall(&mut state);
@@ -313,7 +313,7 @@ impl Shared {
     /// the runtime cannot drop a driver that is within `block_in_place`, and that driver's task may be waiting for the
     /// destructor of another task.
     pub(crate) fn watch_runtime(self: Arc<Self>) -> impl Future<Output = ()> {
-        struct Guard(Arc<Shared>);
+        struct Guard(Arc<SchedulerCore>);
         impl Drop for Guard {
             fn drop(&mut self) {
                 self.0.end_with_runtime();
@@ -335,7 +335,7 @@ impl Shared {
         }
         self.close(Drain::Now, false);
         for task in self.running_tasks(Executor::Driver) {
-            let (_, token) = task.request_stop(Outcome::Cancelled);
+            let (_, token) = task.request_stop(LifecycleEnd::Cancelled);
             [token, task.abort()].into_iter().flatten().for_each(|token| self.wake(token));
         }
         // Set the flag as late as possible, because from now on a thread that wakes a task drops it, whatever locks it
@@ -358,7 +358,7 @@ impl Shared {
     }
 
     fn drop_running(&self, token: Token) {
-        token.task().request_stop(Outcome::Cancelled);
+        token.task().request_stop(LifecycleEnd::Cancelled);
         token.task().abort();
         if let PollOutcome::Ended(ended, _) = token.run(|_, _| {}) {
             self.end_attempt(ended.task());

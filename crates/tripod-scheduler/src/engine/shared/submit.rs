@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use tripod_model::Priority;
 
-use super::{SchedulerState, Shared};
+use super::{SchedulerCore, SchedulerState};
 use crate::engine::cell::{HandleRef, NewTask, TaskPtr};
 use crate::engine::current;
 use crate::engine::inbox::{self, IDS_PER_SHARD};
-use crate::queue::{ColdFields, Executor, Family, Refusal, TaskId};
+use crate::queue::{CancelScope, ColdFields, Executor, SubmitRefusal, TaskId};
 use crate::sync::{MutexGuard, Ordering};
 
 /// How many tasks ahead the processor prefetches.
@@ -37,15 +37,15 @@ impl SchedulerState {
         cold: Option<Box<ColdFields>>,
         task: TaskPtr,
         if_full: IfFull,
-    ) -> Result<TaskId, Refusal> {
+    ) -> Result<TaskId, SubmitRefusal> {
         if if_full == IfFull::Refuse && self.queue.is_full() {
-            return Err(Refusal::Full);
+            return Err(SubmitRefusal::Full);
         }
         self.queue.submit(now, priority, executor, cold, task, &mut self.effects)
     }
 }
 
-impl Shared {
+impl SchedulerCore {
     /// Locks the state, and moves all tasks from the inbox into the queue. The caller must [`apply`](Self::apply) the
     /// change. This does not recall the credit.
     pub(crate) fn state_with_submissions(&self) -> MutexGuard<'_, SchedulerState> {
@@ -101,7 +101,7 @@ impl Shared {
         mut new_task: NewTask<T>,
         executor: Executor,
         if_full: IfFull,
-    ) -> Result<HandleRef<T>, (Refusal, NewTask<T>)> {
+    ) -> Result<HandleRef<T>, (SubmitRefusal, NewTask<T>)> {
         let cold = new_task.take_cold_fields();
         let now = self.clock.now_ns();
         // With listeners the inbox is skipped, because they get an event for each task as soon as it is in the queue.
@@ -163,7 +163,7 @@ impl Shared {
         executor: Executor,
         cold: Option<Box<ColdFields>>,
         if_full: IfFull,
-    ) -> Result<HandleRef<T>, (Refusal, NewTask<T>)> {
+    ) -> Result<HandleRef<T>, (SubmitRefusal, NewTask<T>)> {
         let priority = new_task.priority();
         if executor != Executor::Driver {
             self.notice_paused_clock();
@@ -182,7 +182,7 @@ impl Shared {
         if self.refuses(&state, cold.as_deref()) {
             self.refuse(state, now, cold.as_deref(), new_task.location());
             // SAFETY: the queue has not seen the pointer.
-            return Err((Refusal::Closed, unsafe { new_task.refused(spare) }));
+            return Err((SubmitRefusal::Closed, unsafe { new_task.refused(spare) }));
         }
         match state.submit(now, priority, executor, cold, new_task.ptr(), if_full) {
             Ok(id) => {
@@ -213,7 +213,7 @@ impl Shared {
         let mut families = cold.iter().flat_map(|cold| &cold.families);
         polled.is_some_and(|task| state.queue.is_running(task.id()))
             || families
-                .any(|it| matches!(it, Family::Of(parent) if state.queue.is_running(*parent)))
+                .any(|it| matches!(it, CancelScope::Of(parent) if state.queue.is_running(*parent)))
     }
 
     /// Counts a submission that a shutdown refuses. Warns at once of the first one that a running task makes, because

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tripod_memory::heap::STEP_BYTES;
 
-use super::need::Reading;
-use super::{Attempt, AttemptState, Sort, Status, in_steps};
+use super::need::ClassForecast;
+use super::{Attempt, AttemptState, GateStatus, Sort, in_steps};
 use crate::heap::forecast::{NativeForecast, faded};
 
 /// Native memory counts in whole steps of the room for it divided by this number.
@@ -24,8 +24,8 @@ impl Attempt {
     /// The native memory that the attempt is expected to need. An encoder takes as much for a small input as for a large one, so the
     /// peak of the class is never scaled down. It is scaled up for an input that is larger than all before, unless that is a
     /// request, which may claim any length.
-    pub(super) fn native_need(&self, reading: &Reading) -> u64 {
-        let Reading { native_bytes, largest_input_bytes, .. } = *reading;
+    pub(super) fn native_need(&self, reading: &ClassForecast) -> u64 {
+        let ClassForecast { native_bytes, largest_input_bytes, .. } = *reading;
         let bytes = match self.task.size_bytes.filter(|_| self.task.sort != Sort::Request) {
             Some(bytes) if (1..bytes).contains(&largest_input_bytes) => {
                 let scaled_bytes = native_bytes as f64 * bytes as f64 / largest_input_bytes as f64;
@@ -57,7 +57,7 @@ impl Attempt {
     /// amount than before.
     pub(in crate::heap) fn measure_native(&self, state: &mut AttemptState, now_ns: u64) -> bool {
         let (bytes, peak_bytes) = self.native_bytes(state);
-        if matches!(state.status, Status::Ended | Status::Paused) {
+        if matches!(state.status, GateStatus::Ended | GateStatus::Paused) {
             return false;
         }
         if peak_bytes > state.native_peak_bytes {

@@ -2,8 +2,8 @@
 
 use tripod_memory::heap::STEP_BYTES;
 
-use super::{Attempt, AttemptState, Sort, Status, in_steps};
-use crate::heap::forecast::{Ending, Need, Sample, with_tolerance};
+use super::{Attempt, AttemptState, GateStatus, Sort, in_steps};
+use crate::heap::forecast::{HandlerEnding, HeapNeed, PeakSample, with_tolerance};
 use crate::heap::rule::SMALL_PARTS;
 
 /// Until a similar task has ended, a task is expected to need this many times the size of its input. A tree of parsed
@@ -18,23 +18,23 @@ const BRIEF_NS: u64 = 200_000;
 
 /// What the forecasts of a class say about an input of one size.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reading {
+pub(super) struct ClassForecast {
     /// The version of the class, and the size.
     key: (u64, u64),
-    work: Need,
-    sending: Need,
+    work: HeapNeed,
+    sending: HeapNeed,
     pub(super) native_bytes: u64,
     pub(super) largest_input_bytes: u64,
     ended: u64,
 }
 
 impl Attempt {
-    pub(super) fn read_forecasts(&self, state: &AttemptState) -> Reading {
+    pub(super) fn read_forecasts(&self, state: &AttemptState) -> ClassForecast {
         let size_bytes = self.size_bytes(state);
         let key = (self.class.version(), size_bytes);
         state.reading.get().filter(|reading| reading.key == key).unwrap_or_else(|| {
             let forecasts = self.class.forecasts();
-            let reading = Reading {
+            let reading = ClassForecast {
                 key,
                 work: forecasts.work.need(size_bytes),
                 sending: forecasts.sending.need(size_bytes),
@@ -48,17 +48,17 @@ impl Attempt {
     }
 
     /// The memory that the attempt is expected to need from now until its end.
-    pub(in crate::heap) fn need(&self, state: &AttemptState) -> Need {
+    pub(in crate::heap) fn need(&self, state: &AttemptState) -> HeapNeed {
         if self.task.is_given
             || state.is_producer
-            || (self.is_async_without_kind() && state.status != Status::Unstarted)
+            || (self.is_async_without_kind() && state.status != GateStatus::Unstarted)
         {
-            return Need { is_known: true, ..Need::default() };
+            return HeapNeed { is_known: true, ..HeapNeed::default() };
         }
         let reading = self.read_forecasts(state);
         let sending = match reading.sending {
             need if need.is_known => need,
-            need => Need { is_known: true, leap_bytes: need.own_bytes, ..need },
+            need => HeapNeed { is_known: true, leap_bytes: need.own_bytes, ..need },
         };
         let mut work = if state.exchange.is_sending { sending } else { reading.work };
         let has_usual = work.is_known;
@@ -70,7 +70,7 @@ impl Attempt {
             _ if self.is_async_without_kind() => work.usual_bytes,
             // Until a request proves to be an outlier, it needs room only for the poll that would prove it.
             true if self.may_become_outlier(state) => {
-                let until_proof = |need: Need| {
+                let until_proof = |need: HeapNeed| {
                     need.own_bytes.min(with_tolerance(need.usual_bytes).max(need.leap_bytes))
                 };
                 until_proof(work).max(until_proof(sending))
@@ -88,14 +88,14 @@ impl Attempt {
             .map(|bytes| in_steps(bytes).min(self.limits.budget_bytes.max(1)));
         let [own_bytes, usual_bytes] =
             [own_bytes, usual_bytes].map(|bytes| bytes.max(self.connection_bytes(state, work)));
-        Need { own_bytes, outside_bytes, usual_bytes, native_bytes, ..work }
+        HeapNeed { own_bytes, outside_bytes, usual_bytes, native_bytes, ..work }
     }
 
     /// A request keeps its connection open, whose memory is not the request's heap. That matters if the handler leaves a task
-    /// behind, as for a websocket. At the ceiling, it matters for every request that takes time.
-    fn connection_bytes(&self, state: &AttemptState, need: Need) -> u64 {
+    /// behind, as for a websocket. At the safe limit, it matters for every request that takes time.
+    fn connection_bytes(&self, state: &AttemptState, need: HeapNeed) -> u64 {
         let matters = need.spawns || (self.limits.is_full && !need.is_instant);
-        let is_arriving = self.task.sort == Sort::Request && state.status == Status::Unstarted;
+        let is_arriving = self.task.sort == Sort::Request && state.status == GateStatus::Unstarted;
         if is_arriving && matters && self.limits.is_counted { STEP_BYTES } else { 0 }
     }
 
@@ -106,7 +106,7 @@ impl Attempt {
 
     /// Whether this is an async item whose input is of a higher power of two than all before. Libraries change their strategy with
     /// the size, so such an item tries its polls first, as it would compute alone under `buffer_unordered`.
-    fn is_of_new_magnitude(&self, reading: &Reading) -> bool {
+    fn is_of_new_magnitude(&self, reading: &ClassForecast) -> bool {
         let magnitude = self.task.size_bytes.and_then(u64::checked_ilog2);
         self.task.batch.is_some()
             && self.task.sort == Sort::Async
@@ -129,7 +129,7 @@ impl Attempt {
     /// The expected size of the response body: the memory that the handler allocates and the response keeps. Memory
     /// that a stream allocates later does not count, because it belongs to work that ends by itself.
     pub(super) fn body_bytes(&self, state: &AttemptState) -> u64 {
-        let Reading { work, sending, .. } = self.read_forecasts(state);
+        let ClassForecast { work, sending, .. } = self.read_forecasts(state);
         work.bytes().min(sending.bytes())
     }
 
@@ -176,7 +176,7 @@ impl Attempt {
 
     /// Reports the peak of the current stage to the attempt's class. A request has two stages, its handler and the
     /// sending of its response; other tasks have one. Without an `ending`, the peak is only a lower bound.
-    pub(in crate::heap) fn teach(&self, state: &AttemptState, ending: Option<Ending>) {
+    pub(in crate::heap) fn teach(&self, state: &AttemptState, ending: Option<HandlerEnding>) {
         let own_bytes = self.usage().stage_peak_bytes;
         let size_bytes = self.size_bytes(state);
         let awaited_bytes = Some(self.probe.peak_bytes())
@@ -198,7 +198,7 @@ impl Attempt {
             match ending {
                 Some(ending) => forecast.learn(
                     size_bytes,
-                    Sample { own_bytes, outside_bytes, sure_outside_bytes, ending },
+                    PeakSample { own_bytes, outside_bytes, sure_outside_bytes, ending },
                 ),
                 None => forecast.raise(size_bytes, own_bytes),
             }

@@ -12,7 +12,7 @@ use tripod_model::Priority;
 
 use super::{Attempt, AttemptState, Sort};
 use crate::heap::class::Forecasts;
-use crate::heap::forecast::Need;
+use crate::heap::forecast::HeapNeed;
 use crate::heap::rule::{LITTLE_PARTS, STALL_NS, Trial};
 
 impl AttemptState {
@@ -35,14 +35,14 @@ impl Attempt {
 
     /// Whether the polls of this attempt can still become trials. The tasks of some classes never end, so trials cover only
     /// a task's first seconds.
-    pub(in crate::heap) fn is_new(&self, state: &AttemptState, need: Need) -> bool {
+    pub(in crate::heap) fn is_new(&self, state: &AttemptState, need: HeapNeed) -> bool {
         // A guess says nothing about native memory, so the items of a batch try each poll first in any case.
         let is_counted_item = self.limits.is_counted && self.task.batch.is_some();
         !need.is_known && state.polled_age_ns < STALL_NS && (self.needs_trial() || is_counted_item)
     }
 
     /// Whether the attempt's next poll is a trial.
-    pub(super) fn is_untried(&self, state: &AttemptState, need: Need) -> bool {
+    pub(super) fn is_untried(&self, state: &AttemptState, need: HeapNeed) -> bool {
         let is_first =
             || state.progress >= self.class.forecasts().work.tried(self.size_bytes(state));
         (state.trial.is_some() && !need.is_known)
@@ -51,7 +51,7 @@ impl Attempt {
 
     /// Whether the class would hold more than a quarter of its room if each of its tasks took as much as the largest has so far. For
     /// a task that keeps growing, a little is enough.
-    fn is_heavy(&self, state: &AttemptState, need: Need) -> bool {
+    fn is_heavy(&self, state: &AttemptState, need: HeapNeed) -> bool {
         let parts = if state.growth.step_bytes > 0 { LITTLE_PARTS } else { 4 };
         let members = self.class.members.load(Relaxed);
         let is_much = |bytes: u64, of_bytes| bytes.saturating_mul(members) > of_bytes / parts;

@@ -3,15 +3,15 @@
 use tripod_memory::heap::{Load, Margin};
 
 use super::{LITTLE_PARTS, SMALL_PARTS};
-use crate::heap::forecast::Need;
+use crate::heap::forecast::HeapNeed;
 
 /// A request that can still be refused may exceed the budget by `1 / HEADROOM_PARTS` of it.
 const HEADROOM_PARTS: u64 = 5;
 
 /// A task, as the rule sees it at the moment.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Claim {
-    pub(crate) need: Need,
+pub(crate) struct GateFacts {
+    pub(crate) need: HeapNeed,
     pub(crate) size_bytes: u64,
     /// The memory that the body of the task's response is expected to hold.
     pub(crate) body_bytes: u64,
@@ -43,15 +43,15 @@ pub(crate) struct Claim {
     pub(crate) is_ahead: bool,
 }
 
-pub(crate) trait Claimant: Clone {
+pub(crate) trait GatedTask: Clone {
     fn class(&self) -> usize;
-    fn claim(&self) -> Claim;
-    fn activity(&self) -> Activity;
+    fn claim(&self) -> GateFacts;
+    fn activity(&self) -> WorkEvidence;
 }
 
 /// The evidence that a started task is at work.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Activity {
+pub(crate) struct WorkEvidence {
     /// When the task last grew or was let through.
     pub(crate) moved_ns: u64,
     /// The longest time between two steps of the task's growth.
@@ -62,7 +62,7 @@ pub(crate) struct Activity {
 
 /// The memory that a started task holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Hold {
+pub(crate) struct HeldMemory {
     /// The task's heap or its reservation, whichever is more.
     pub(crate) own_bytes: u64,
     pub(crate) outside_bytes: u64,
@@ -84,14 +84,14 @@ pub(crate) struct Trial {
     pub(crate) outside_bytes: u64,
 }
 
-impl Hold {
+impl HeldMemory {
     pub(in crate::heap) fn bytes(self) -> u64 {
         self.own_bytes + self.outside_bytes
     }
 }
 
 /// The time and the state of memory at the moment of a decision.
-pub(crate) struct Situation<'a> {
+pub(crate) struct HeapSituation<'a> {
     pub(crate) now_ns: u64,
     pub(crate) load: Load,
     /// The lowest value that the heap outside of tasks has had. It consists of data that stays, for example data that `main`
@@ -108,7 +108,7 @@ pub(crate) struct Situation<'a> {
     pub(crate) fits_group: &'a dyn Fn(u64, Margin) -> bool,
 }
 
-impl Situation<'_> {
+impl HeapSituation<'_> {
     pub(super) fn small_bytes(&self) -> u64 {
         self.load.limit_bytes / SMALL_PARTS
     }
@@ -124,13 +124,13 @@ impl Situation<'_> {
 
     /// The most memory that requests may fill. The heap that existed before the first request is added, so that it cannot
     /// shut out all requests.
-    pub(super) fn headroom_bytes(&self, may_borrow: bool) -> u64 {
+    pub(super) fn headroom_bytes(&self, may_exceed: bool) -> u64 {
         let Load { limit_bytes, spare_bytes, .. } = self.load;
         if self.is_strict {
             return limit_bytes;
         }
-        let loan_bytes = if may_borrow { limit_bytes / HEADROOM_PARTS } else { 0 };
-        limit_bytes.saturating_add(loan_bytes + self.initial_bytes.saturating_sub(spare_bytes))
+        let exemption_bytes = if may_exceed { limit_bytes / HEADROOM_PARTS } else { 0 };
+        limit_bytes.saturating_add(exemption_bytes + self.initial_bytes.saturating_sub(spare_bytes))
     }
 
     pub(super) fn allocated_bytes(&self) -> u64 {
@@ -138,7 +138,7 @@ impl Situation<'_> {
         used_bytes.saturating_sub(self.promised_bytes) + outside_bytes.saturating_sub(spare_bytes)
     }
 
-    pub(super) fn fits_ceiling(&self, bytes: u64) -> bool {
+    pub(super) fn fits_safe_limit(&self, bytes: u64) -> bool {
         (!self.is_strict || self.allocated_bytes() + bytes <= self.load.limit_bytes)
             && (self.fits_group)(bytes, Margin::Narrow)
     }

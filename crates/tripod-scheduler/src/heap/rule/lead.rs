@@ -1,11 +1,11 @@
 //! Leaves one task room to finish, when several tasks of a class grow beyond their forecast.
 //!
-//! If all of them grew evenly, they would reach the ceiling half done, and none could end. So the first to outgrow its
-//! forecast *leads*, and the others leave it room below the ceiling. The lead lapses when the leader stops growing, since
+//! If all of them grew evenly, they would reach the safe limit half done, and none could end. So the first to outgrow its
+//! forecast *leads*, and the others leave it room below the safe limit. The lead lapses when the leader stops growing, since
 //! the leader may be waiting for the others.
 
-use super::loan::SETTLE_NS;
-use super::{Candidate, Claimant, Gate, Seniority, Situation};
+use super::exemption::SETTLE_NS;
+use super::{Candidate, Gate, GatedTask, HeapSituation, Seniority};
 use crate::heap::forecast::with_tolerance;
 
 #[derive(Clone, Copy, Debug)]
@@ -16,9 +16,9 @@ pub(super) struct Lead {
     until_ns: u64,
 }
 
-impl<T: Claimant> Gate<T> {
+impl<T: GatedTask> Gate<T> {
     /// Lets a waiter take the lead of its class, or renews its lead.
-    pub(super) fn note_lead(&mut self, it: &Candidate, at: &Situation<'_>) {
+    pub(super) fn note_lead(&mut self, it: &Candidate, at: &HeapSituation<'_>) {
         let is_free =
             it.class.lead.is_none_or(|lead| lead.key == it.key && at.now_ns <= lead.until_ns);
         if is_free && it.claim.step_bytes > 0 && !it.claim.is_producer {
@@ -33,12 +33,13 @@ impl<T: Claimant> Gate<T> {
     }
 
     /// Whether a waiter has to leave its room to the leader. A request that can be refused never gets stuck, so it need not.
-    pub(super) fn yields_to_leader(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+    pub(super) fn yields_to_leader(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let bytes = it.lacking_bytes.max(it.claim.step_bytes);
         let lead = it.class.lead.filter(|lead| lead.key != it.key && at.now_ns <= lead.until_ns);
         bytes > 0
             && !it.claim.may_refuse
-            && lead
-                .is_some_and(|lead| !at.fits_ceiling(bytes + lead.bytes + self.promised_bytes(at)))
+            && lead.is_some_and(|lead| {
+                !at.fits_safe_limit(bytes + lead.bytes + self.promised_bytes(at))
+            })
     }
 }

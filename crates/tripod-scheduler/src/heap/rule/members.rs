@@ -4,15 +4,17 @@ use std::cmp::Reverse;
 
 use tripod_memory::heap::STEP_BYTES;
 
-use super::{Candidate, Claimant, Gate, Grant, Hold, Holder, Seniority, Situation, Waiter};
+use super::{
+    Candidate, Gate, GatedTask, HeapSituation, HeldMemory, Holder, RunPermission, Seniority, Waiter,
+};
 
-impl<T: Claimant> Gate<T> {
+impl<T: GatedTask> Gate<T> {
     pub(super) fn enqueue(
         &mut self,
         key: Seniority,
         task: &T,
         given_bytes: Option<u64>,
-        at: &Situation<'_>,
+        at: &HeapSituation<'_>,
     ) {
         let claim = task.claim();
         let line = (task.class(), claim.size_bytes.checked_ilog2(), claim.is_outlier);
@@ -55,9 +57,14 @@ impl<T: Claimant> Gate<T> {
         Some(waiter.task)
     }
 
-    pub(super) fn grant(&mut self, it: Candidate, is_loan: bool, at: &Situation<'_>) -> Grant<T> {
+    pub(super) fn grant(
+        &mut self,
+        it: Candidate,
+        is_exempt: bool,
+        at: &HeapSituation<'_>,
+    ) -> RunPermission<T> {
         self.note_lead(&it, at);
-        self.note_ceiling(&it, is_loan, at);
+        self.note_safe_limit(&it, is_exempt, at);
         let Waiter { task, line, .. } = &self.waiters[&it.key];
         let task = task.clone();
         self.lines.entry(*line).and_modify(|line| line.low_bytes = None);
@@ -67,14 +74,14 @@ impl<T: Claimant> Gate<T> {
         }
 
         let has_room = self.used_bytes(&it, at) + it.lacking_bytes <= at.load.limit_bytes;
-        let is_beyond = (is_loan || self.discount_bytes(&it, at) > 0)
+        let is_beyond = (is_exempt || self.discount_bytes(&it, at) > 0)
             && self.heap_bytes(at) + it.lacking_bytes > at.load.limit_bytes;
         if !has_room && it.claim.is_trial && it.class.trials == 0 {
-            self.last_scout = Some(it.key);
+            self.last_trial_beyond_budget = Some(it.key);
         }
         self.join(it.key, &task);
         self.dequeue(it.key);
-        Grant { task, claim: it.claim, is_loan, is_beyond }
+        RunPermission { task, claim: it.claim, is_exempt, is_beyond }
     }
 
     pub(super) fn join(&mut self, key: Seniority, task: &T) -> &mut Holder<T> {
@@ -83,20 +90,20 @@ impl<T: Claimant> Gate<T> {
             self.classes.entry(task.class()).or_default().members += 1;
             Holder {
                 task: task.clone(),
-                hold: Hold::default(),
-                has_borrowed: false,
+                hold: HeldMemory::default(),
+                was_exempt: false,
                 borrowed_ns: 0,
-                vain_waits: 0,
+                expired_waits: 0,
                 has_stood_still: false,
             }
         })
     }
 
     /// Records how much memory a started task holds now.
-    pub(crate) fn update(&mut self, key: Seniority, task: &T, hold: Hold) {
+    pub(crate) fn update(&mut self, key: Seniority, task: &T, hold: HeldMemory) {
         let holder = self.join(key, task);
         let before = std::mem::replace(&mut holder.hold, hold);
-        let with_client = |hold: Hold| if hold.is_with_client { hold.bytes() } else { 0 };
+        let with_client = |hold: HeldMemory| if hold.is_with_client { hold.bytes() } else { 0 };
         let class = self.classes.entry(task.class()).or_default();
         class.held_bytes = class.held_bytes - before.bytes() + hold.bytes();
         class.with_clients_bytes =
@@ -112,7 +119,7 @@ impl<T: Claimant> Gate<T> {
         self.native_bytes = self.native_bytes - before.native_bytes + hold.native_bytes;
         self.coming_native_bytes =
             self.coming_native_bytes - before.coming_native_bytes + hold.coming_native_bytes;
-        self.borrower.take_if(|borrower| *borrower == key && hold.is_with_client);
+        self.exempt_task.take_if(|exempt_task| *exempt_task == key && hold.is_with_client);
     }
 
     /// Notes in each line whether the heap has fallen to a new low.
@@ -148,9 +155,9 @@ impl<T: Claimant> Gate<T> {
     /// Forgets a task that has ended, or holds nothing any more.
     pub(crate) fn remove(&mut self, key: Seniority, task: &T) {
         self.dequeue(key);
-        self.update(key, task, Hold::default());
+        self.update(key, task, HeldMemory::default());
         self.holders.remove(&key);
-        self.borrower.take_if(|borrower| *borrower == key);
+        self.exempt_task.take_if(|exempt_task| *exempt_task == key);
         self.classes.entry(task.class()).or_default().lead.take_if(|lead| lead.key == key);
         self.leave_class(task.class());
     }
@@ -180,7 +187,7 @@ impl<T: Claimant> Gate<T> {
     }
 
     /// How many bytes the first waiter lacks, and since when its line has not moved; `None` if no task waits.
-    pub(crate) fn first_wait(&self, at: &Situation<'_>) -> Option<(u64, u64)> {
+    pub(crate) fn first_wait(&self, at: &HeapSituation<'_>) -> Option<(u64, u64)> {
         let key = *self.waiters.keys().next()?;
         Some((self.candidate(key, at).lacking_bytes, self.still_since_ns(key)))
     }

@@ -3,7 +3,7 @@
 use tripod_memory::heap::Load;
 
 use super::*;
-use crate::heap::forecast::Need;
+use crate::heap::forecast::HeapNeed;
 
 const LIMIT: u64 = 160;
 const TICK_NS: u64 = 500_000_000;
@@ -38,20 +38,20 @@ struct Task {
     seen: (Option<u64>, u64),
 }
 
-impl Claimant for Task {
+impl GatedTask for Task {
     fn class(&self) -> usize {
         self.program.bytes as usize
     }
 
-    fn claim(&self) -> Claim {
+    fn claim(&self) -> GateFacts {
         let Program { bytes, is_known, is_request, .. } = self.program;
         let own_bytes = if is_known { (2 * bytes).min(LIMIT) } else { 0 };
-        let need = Need { own_bytes, usual_bytes: own_bytes, is_known, ..Need::default() };
-        Claim { need, is_request, may_refuse: is_request, ..Claim::default() }
+        let need = HeapNeed { own_bytes, usual_bytes: own_bytes, is_known, ..HeapNeed::default() };
+        GateFacts { need, is_request, may_refuse: is_request, ..GateFacts::default() }
     }
 
-    fn activity(&self) -> Activity {
-        Activity::default()
+    fn activity(&self) -> WorkEvidence {
+        WorkEvidence::default()
     }
 }
 
@@ -60,10 +60,10 @@ impl Task {
         (Reverse(Priority::Normal), self.number as u64)
     }
 
-    fn hold(&self) -> Hold {
-        Hold {
+    fn hold(&self) -> HeldMemory {
+        HeldMemory {
             own_bytes: self.reserved_bytes.max(self.steps * self.program.bytes),
-            ..Hold::default()
+            ..HeldMemory::default()
         }
     }
 }
@@ -78,13 +78,13 @@ struct World {
 }
 
 impl World {
-    fn situation(&self) -> Situation<'static> {
+    fn situation(&self) -> HeapSituation<'static> {
         let load = Load {
             limit_bytes: LIMIT,
             used_bytes: self.tasks.iter().map(|it| it.hold().own_bytes).sum(),
             ..Load::default()
         };
-        Situation {
+        HeapSituation {
             now_ns: self.now_ns,
             load,
             initial_bytes: 0,
@@ -122,7 +122,7 @@ impl World {
         }
     }
 
-    fn carry_out(&mut self, grant: &Grant<Task>) {
+    fn carry_out(&mut self, grant: &RunPermission<Task>) {
         let task = &mut self.tasks[grant.task.number];
         (task.is_waiting, task.reserved_bytes) = (false, grant.claim.need.own_bytes);
         self.gate.update(task.key(), task, task.hold());

@@ -5,11 +5,11 @@
 
 use tripod_memory::heap::Margin;
 
-use super::{Awaits, Candidate, Claimant, Gate, Hold, Situation};
+use super::{Awaits, Candidate, Gate, GatedTask, HeapSituation, HeldMemory};
 
-impl<T: Claimant> Gate<T> {
+impl<T: GatedTask> Gate<T> {
     /// Whether native memory, the candidate's or that of the holders, leaves the candidate no room.
-    pub(super) fn lacks_native_room(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+    pub(super) fn lacks_native_room(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let native_bytes = self.native_bytes + it.lacking_native_bytes;
         let exceeds_budget =
             it.claim.is_extra && !at.is_counted && native_bytes > at.load.limit_bytes;
@@ -18,16 +18,16 @@ impl<T: Claimant> Gate<T> {
             && (exceeds_budget || !self.fits_native(it, Margin::Wide, at))
     }
 
-    fn fits_native(&self, it: &Candidate, margin: Margin, at: &Situation<'_>) -> bool {
+    fn fits_native(&self, it: &Candidate, margin: Margin, at: &HeapSituation<'_>) -> bool {
         let bytes = it.lacking_bytes + it.lacking_native_bytes + self.coming_native_bytes;
         self.fits_group(bytes, margin, at)
     }
 
-    /// Whether a loan would take the process beyond the ceiling, while tasks at work will free native memory.
+    /// Whether an exemption would take the process beyond the safe limit, while tasks at work will free native memory.
     ///
-    /// The peak of a running task may be a model for all tasks. So it keeps a loan only from an extra task, which the program
+    /// The peak of a running task may be a model for all tasks. So it keeps an exemption only from an extra task, which the program
     /// can do without. Likewise, a task that has started is not kept from finishing.
-    pub(super) fn exceeds_native_ceiling(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+    pub(super) fn exceeds_native_safe_limit(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let is_sure =
             it.claim.is_extra || (it.claim.need.is_known && !self.paused.contains(&it.key));
         it.lacks_native_room
@@ -39,7 +39,7 @@ impl<T: Claimant> Gate<T> {
 
 impl Candidate {
     /// The part of a holder's memory whose end would make room for the candidate.
-    pub(super) fn wanted_bytes(&self, hold: Hold) -> u64 {
+    pub(super) fn wanted_bytes(&self, hold: HeldMemory) -> u64 {
         hold.bytes() + if self.lacks_native_room { hold.native_bytes } else { 0 }
     }
 }

@@ -1,54 +1,55 @@
-//! Derives the table in the documentation of `TaskStatus` from [`State::after`].
+//! Derives the table in the documentation of `TaskStatus` from [`LifecycleState::after`].
 
 use std::fmt::Write as _;
 
 use super::*;
 
 /// Every state and its name; both forms of stopping have the same.
-const STATES: [(State, &str); 12] = [
-    (State::Blocked, "Blocked"),
-    (State::Delayed, "Delayed"),
-    (State::Queued, "Queued"),
-    (State::Throttled, "Throttled"),
-    (State::Running, "Running"),
-    (State::Stopping(StopReason::Cancelled), "Stopping"),
-    (State::Stopping(StopReason::TimedOut), "Stopping"),
-    (State::Ended(Outcome::Succeeded), "Succeeded"),
-    (State::Ended(Outcome::Failed), "Failed"),
-    (State::Ended(Outcome::Cancelled), "Cancelled"),
-    (State::Ended(Outcome::TimedOut), "TimedOut"),
-    (State::Ended(Outcome::Expired), "Expired"),
+const STATES: [(LifecycleState, &str); 12] = [
+    (LifecycleState::Blocked, "Blocked"),
+    (LifecycleState::Delayed, "Delayed"),
+    (LifecycleState::Queued, "Queued"),
+    (LifecycleState::Throttled, "Throttled"),
+    (LifecycleState::Running, "Running"),
+    (LifecycleState::Stopping(StopReason::Cancelled), "Stopping"),
+    (LifecycleState::Stopping(StopReason::TimedOut), "Stopping"),
+    (LifecycleState::Ended(LifecycleEnd::Succeeded), "Succeeded"),
+    (LifecycleState::Ended(LifecycleEnd::Failed), "Failed"),
+    (LifecycleState::Ended(LifecycleEnd::Cancelled), "Cancelled"),
+    (LifecycleState::Ended(LifecycleEnd::TimedOut), "TimedOut"),
+    (LifecycleState::Ended(LifecycleEnd::Expired), "Expired"),
 ];
 
-const EVENTS: [(Event, &str); 13] = [
-    (Event::Unblocked, "unblocked"),
-    (Event::Postponed, "postponed"),
-    (Event::Due, "due"),
-    (Event::Refused, "refused"),
-    (Event::Admitted, "admitted"),
-    (Event::Started, "started"),
-    (Event::RetryPlanned, "retry planned"),
-    (Event::CancelRequested, "cancel"),
-    (Event::TimeoutPassed, "timeout"),
-    (Event::Expired, "expired"),
-    (Event::Returned, "returned"),
-    (Event::Failed, "failed"),
-    (Event::Stopped, "stopped"),
+const EVENTS: [(LifecycleEvent, &str); 13] = [
+    (LifecycleEvent::Unblocked, "unblocked"),
+    (LifecycleEvent::Postponed, "postponed"),
+    (LifecycleEvent::Due, "due"),
+    (LifecycleEvent::Refused, "refused"),
+    (LifecycleEvent::Admitted, "admitted"),
+    (LifecycleEvent::Started, "started"),
+    (LifecycleEvent::RetryPlanned, "retry planned"),
+    (LifecycleEvent::CancelRequested, "cancel"),
+    (LifecycleEvent::TimeoutPassed, "timeout"),
+    (LifecycleEvent::Expired, "expired"),
+    (LifecycleEvent::Returned, "returned"),
+    (LifecycleEvent::Failed, "failed"),
+    (LifecycleEvent::Stopped, "stopped"),
 ];
 
-fn name(state: State) -> &'static str {
+fn name(state: LifecycleState) -> &'static str {
     STATES.iter().find(|(each, _)| *each == state).expect("every state has a name").1
 }
 
 /// The events that end a task in any waiting state.
-const ENDS_OF_WAITING: [Event; 3] = [Event::CancelRequested, Event::TimeoutPassed, Event::Expired];
+const ENDS_OF_WAITING: [LifecycleEvent; 3] =
+    [LifecycleEvent::CancelRequested, LifecycleEvent::TimeoutPassed, LifecycleEvent::Expired];
 
-fn is_final(state: State) -> bool {
-    matches!(state, State::Ended(_))
+fn is_final(state: LifecycleState) -> bool {
+    matches!(state, LifecycleState::Ended(_))
 }
 
 /// The states that follow those with one name; several only if the reason for a stop matters.
-fn next(from: &str, event: Event) -> Vec<&'static str> {
+fn next(from: &str, event: LifecycleEvent) -> Vec<&'static str> {
     let states = STATES.iter().filter(|(_, name)| *name == from);
     let mut next: Vec<_> = states.filter_map(|(state, _)| state.after(event)).map(name).collect();
     next.dedup();
@@ -86,7 +87,8 @@ fn the_documentation_shows_the_transitions_of_the_code() {
 #[test]
 fn an_ended_task_never_moves_and_every_other_state_can_reach_an_end() {
     for (state, name) in STATES {
-        let next: Vec<State> = EVENTS.iter().filter_map(|(event, _)| state.after(*event)).collect();
+        let next: Vec<LifecycleState> =
+            EVENTS.iter().filter_map(|(event, _)| state.after(*event)).collect();
         assert_eq!(is_final(state), next.is_empty(), "{name}");
         assert_eq!(is_final(state), !next.iter().copied().any(is_final), "{name}");
     }
@@ -104,9 +106,12 @@ fn whoever_waits_can_be_cancelled_time_out_and_expire_and_whoever_runs_cannot_ex
 #[test]
 fn the_first_reason_to_stop_is_the_one_that_counts() {
     for reason in [StopReason::Cancelled, StopReason::TimedOut] {
-        let state = State::Stopping(reason);
-        assert_eq!(state.after(Event::CancelRequested), None);
-        assert_eq!(state.after(Event::TimeoutPassed), None);
-        assert_eq!(state.after(Event::Stopped), Some(State::Ended(reason.into())));
+        let state = LifecycleState::Stopping(reason);
+        assert_eq!(state.after(LifecycleEvent::CancelRequested), None);
+        assert_eq!(state.after(LifecycleEvent::TimeoutPassed), None);
+        assert_eq!(
+            state.after(LifecycleEvent::Stopped),
+            Some(LifecycleState::Ended(reason.into()))
+        );
     }
 }

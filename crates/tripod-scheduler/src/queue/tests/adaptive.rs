@@ -193,7 +193,7 @@ proptest! {
                 }
                 Step::Finish(choice) if !running.is_empty() => {
                     let number = running.swap_remove(choice % running.len());
-                    queue.finish(now, ids[number], Event::Returned, &mut effects);
+                    queue.finish(now, ids[number], LifecycleEvent::Returned, &mut effects);
                     ended += 1;
                 }
                 Step::Retry(choice) if !running.is_empty() => {
@@ -211,7 +211,7 @@ proptest! {
                     }
                 }
                 Step::Cancel(choice) if !ids.is_empty() => {
-                    queue.stop(now, ids[choice % ids.len()], Event::CancelRequested, &mut effects);
+                    queue.stop(now, ids[choice % ids.len()], LifecycleEvent::CancelRequested, &mut effects);
                 }
                 Step::Raise(choice, priority) if !ids.is_empty() => {
                     let id = ids[choice % ids.len()];
@@ -227,11 +227,11 @@ proptest! {
             let started = start(&mut queue, now, Executor::Driver, 9, &mut effects);
             running.extend(started.iter().map(|number| number.parse::<usize>().unwrap()));
             for number in running.drain(..) {
-                queue.finish(now, ids[number], Event::Returned, &mut effects);
+                queue.finish(now, ids[number], LifecycleEvent::Returned, &mut effects);
                 ended += 1;
             }
         }
-        let discarded = effects.iter().filter(|effect| matches!(effect, Effect::Discard { .. })).count();
+        let discarded = effects.iter().filter(|effect| matches!(effect, TaskEffect::Discard { .. })).count();
         prop_assert_eq!(ended + discarded, ids.len());
         queue.assert_idle();
     }

@@ -41,7 +41,7 @@ fn a_timeout_tells_a_task_to_stop_and_the_end_of_its_grace_ends_it() {
     );
     assert_eq!(
         bench.queue.see(900, bench.ids["a"]).unwrap().state,
-        State::Ended(Outcome::TimedOut)
+        LifecycleState::Ended(LifecycleEnd::TimedOut)
     );
 }
 

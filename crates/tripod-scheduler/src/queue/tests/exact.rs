@@ -123,13 +123,23 @@ impl Model {
             Step::Start(pick) => self.start(pick),
             Step::Finish(pick) => {
                 if let Some(number) = picked(&running, pick) {
-                    self.queue.finish(now, self.ids[number], Event::Returned, &mut effects);
+                    self.queue.finish(
+                        now,
+                        self.ids[number],
+                        LifecycleEvent::Returned,
+                        &mut effects,
+                    );
                     self.running.retain(|task| task.number != number);
                 }
             }
             Step::Cancel(pick) => {
                 if let Some(number) = picked(&waiting, pick) {
-                    self.queue.stop(now, self.ids[number], Event::CancelRequested, &mut effects);
+                    self.queue.stop(
+                        now,
+                        self.ids[number],
+                        LifecycleEvent::CancelRequested,
+                        &mut effects,
+                    );
                     self.waiting.retain(|task| task.number != number);
                 }
             }

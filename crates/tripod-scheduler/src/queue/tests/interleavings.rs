@@ -33,7 +33,7 @@ enum Act {
         gets_memory: bool,
     },
     /// The number is an index among the running tasks.
-    Finish(usize, Event),
+    Finish(usize, LifecycleEvent),
     Retry(usize),
     Cancel(usize),
     Raise(usize),
@@ -152,9 +152,9 @@ impl Bounds {
             next.extend(self.needs_memory.then_some(Act::Start { gets_memory: false }));
         }
         for number in 0..model.queue.running() {
-            next.push(Act::Finish(number, Event::Returned));
-            next.push(Act::Finish(number, Event::Stopped));
-            next.extend(self.fails.then_some(Act::Finish(number, Event::Failed)));
+            next.push(Act::Finish(number, LifecycleEvent::Returned));
+            next.push(Act::Finish(number, LifecycleEvent::Stopped));
+            next.extend(self.fails.then_some(Act::Finish(number, LifecycleEvent::Failed)));
             next.extend((retries > 0).then_some(Act::Retry(number)));
         }
         for number in model.live() {

@@ -125,7 +125,7 @@ fn starts_in_a_flood(
         }
         running.extend(starts.iter().map(|start| start.id));
         let ended = running.pop_front().expect("the flood never ends");
-        queue.finish(now, ended, Event::Returned, &mut effects);
+        queue.finish(now, ended, LifecycleEvent::Returned, &mut effects);
         starts.iter().any(|start| start.payload == "low")
     })
 }

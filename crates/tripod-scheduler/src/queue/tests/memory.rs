@@ -23,7 +23,7 @@ fn who_finds_no_memory_gives_its_permit_back_and_waits() {
         ],
     );
     let seen = bench.queue.see(0, bench.ids["large"]).unwrap();
-    assert_eq!((seen.attempt, seen.state), (1, State::Ended(Outcome::Succeeded)));
+    assert_eq!((seen.attempt, seen.state), (1, LifecycleState::Ended(LifecycleEnd::Succeeded)));
     assert!(bench.queue.take_memory_waiters_changed());
 }
 

@@ -25,7 +25,7 @@ pub(super) enum Step {
         memory: u64,
     },
     /// In the other steps, a number selects a task, modulo the number of tasks.
-    Finish(usize, Event),
+    Finish(usize, LifecycleEvent),
     Retry(usize, u64),
     Cancel(usize),
     CancelGroup,
@@ -123,7 +123,11 @@ fn rate() -> impl Strategy<Value = Option<Rate>> {
 
 fn step() -> impl Strategy<Value = Step> {
     let pick = any::<usize>;
-    let event = prop::sample::select(vec![Event::Returned, Event::Failed, Event::Stopped]);
+    let event = prop::sample::select(vec![
+        LifecycleEvent::Returned,
+        LifecycleEvent::Failed,
+        LifecycleEvent::Stopped,
+    ]);
     let drain = prop::sample::select(vec![Drain::Finish, Drain::FinishRunning, Drain::Now]);
     let dispatch = |(executor, room, memory)| Step::Dispatch { executor, room, memory };
     prop_oneof![
@@ -178,7 +182,7 @@ enum Life {
     Runs {
         is_told: bool,
     },
-    Ended(Outcome),
+    Ended(LifecycleEnd),
 }
 
 #[derive(Debug)]
@@ -313,7 +317,7 @@ impl Model {
             }
             Step::CancelGroup => {
                 self.may_cancel = true;
-                self.queue.stop_family(now, Family::Group(0), &mut effects);
+                self.queue.stop_family(now, CancelScope::Group(0), &mut effects);
             }
             Step::Raise(pick, priority) => {
                 if let Some(number) = self.pick(pick, |_| true) {
@@ -365,16 +369,16 @@ impl Model {
         self.ids.drain(..).for_each(|id| self.queue.return_id(id));
     }
 
-    fn submit(&mut self, draft: Draft, effects: &mut Vec<Effect<usize>>) {
+    fn submit(&mut self, draft: Draft, effects: &mut Vec<TaskEffect<usize>>) {
         let now = self.now;
         let number = self.tasks.len();
         let at = |time| if time == 0 { NEVER } else { now + time };
         let after: Vec<usize> =
             draft.after.iter().filter_map(|pick| self.pick(*pick, |_| true)).collect();
         let mut families = Vec::new();
-        families.extend(draft.is_grouped.then_some(Family::Group(0)));
+        families.extend(draft.is_grouped.then_some(CancelScope::Group(0)));
         let parent = draft.parent.and_then(|pick| self.pick(pick, Task::runs));
-        families.extend(parent.map(|parent| Family::Of(self.tasks[parent].id)));
+        families.extend(parent.map(|parent| CancelScope::Of(self.tasks[parent].id)));
         let cold = ColdFields {
             memory_bytes: draft.memory_bytes,
             deadline_ns: at(draft.deadline),
@@ -432,9 +436,9 @@ impl Model {
                     draft,
                 });
             }
-            Err(Refusal::Full) => assert!(is_full),
-            Err(Refusal::Closed) => assert!(self.is_closed),
-            Err(Refusal::Unknown(id)) => {
+            Err(SubmitRefusal::Full) => assert!(is_full),
+            Err(SubmitRefusal::Closed) => assert!(self.is_closed),
+            Err(SubmitRefusal::Unknown(id)) => {
                 let task = self.tasks.iter().find(|task| task.id == id).unwrap();
                 assert!(matches!(task.life, Life::Ended(_)));
             }
@@ -446,7 +450,7 @@ impl Model {
         executor: Executor,
         room: usize,
         memory: u64,
-        effects: &mut Vec<Effect<usize>>,
+        effects: &mut Vec<TaskEffect<usize>>,
     ) {
         let Some(top) = priority_queue::top(self.queue.startable(executor)) else { return };
         let mut starts = Vec::new();
@@ -509,7 +513,7 @@ impl Model {
         };
         let running = |is_it: &dyn Fn(&Task) -> bool| count(Permit::Executor, is_it);
         let is_done = |earlier: &usize| match self.tasks[*earlier].life {
-            Life::Ended(outcome) => outcome == Outcome::Succeeded || task.draft.runs_anyway,
+            Life::Ended(outcome) => outcome == LifecycleEnd::Succeeded || task.draft.runs_anyway,
             _ => false,
         };
         let (lowest, slots) = match task.executor() {
@@ -568,15 +572,18 @@ impl Model {
         }
     }
 
-    fn finish(&mut self, pick: usize, event: Event, effects: &mut Vec<Effect<usize>>) {
+    fn finish(&mut self, pick: usize, event: LifecycleEvent, effects: &mut Vec<TaskEffect<usize>>) {
         let Some(number) = self.pick(pick, Task::runs) else { return };
         let finished = self.queue.finish(self.now, self.tasks[number].id, event, effects);
         let task = &mut self.tasks[number];
         assert_eq!(finished.priority, task.priority);
         match event {
-            Event::Returned => assert_eq!(finished.outcome, Outcome::Succeeded),
-            Event::Failed => assert_eq!(finished.outcome, Outcome::Failed),
-            _ => assert!(matches!(finished.outcome, Outcome::Cancelled | Outcome::TimedOut)),
+            LifecycleEvent::Returned => assert_eq!(finished.outcome, LifecycleEnd::Succeeded),
+            LifecycleEvent::Failed => assert_eq!(finished.outcome, LifecycleEnd::Failed),
+            _ => assert!(matches!(
+                finished.outcome,
+                LifecycleEnd::Cancelled | LifecycleEnd::TimedOut
+            )),
         }
         task.life = Life::Ended(finished.outcome);
     }
@@ -593,10 +600,13 @@ impl Model {
         }
     }
 
-    fn cancel(&mut self, number: usize, effects: &mut Vec<Effect<usize>>) {
+    fn cancel(&mut self, number: usize, effects: &mut Vec<TaskEffect<usize>>) {
         let task = &self.tasks[number];
         let is_new = task.waits() || task.life == Life::Runs { is_told: false };
-        assert_eq!(self.queue.stop(self.now, task.id, Event::CancelRequested, effects), is_new);
+        assert_eq!(
+            self.queue.stop(self.now, task.id, LifecycleEvent::CancelRequested, effects),
+            is_new
+        );
     }
 
     fn grant(&mut self, pick: usize) {
@@ -614,7 +624,7 @@ impl Model {
         self.queue.limit_kind(self.now, self.kinds[kind].0, tasks_max, rate);
     }
 
-    fn pass(&mut self, time: u64, effects: &mut Vec<Effect<usize>>) {
+    fn pass(&mut self, time: u64, effects: &mut Vec<TaskEffect<usize>>) {
         self.now = time;
         while self.queue.next_tick_ns().is_some_and(|next_ns| next_ns <= time) {
             self.queue.tick(time, effects);
@@ -622,23 +632,23 @@ impl Model {
     }
 
     /// Applies an effect, which must have a reason.
-    fn note(&mut self, effect: Effect<usize>) {
+    fn note(&mut self, effect: TaskEffect<usize>) {
         match effect {
-            Effect::Discard { id, payload, outcome, cause } => {
+            TaskEffect::Discard { id, payload, outcome, cause } => {
                 let task = &self.tasks[payload];
                 assert!(task.waits() && task.id == id, "{task:?}");
                 let reason = match (outcome, cause) {
-                    (Outcome::Expired, None) => task.expires_at <= self.now || self.may_expire,
-                    (Outcome::TimedOut, None) => task.ends_at <= self.now,
-                    (Outcome::Cancelled, None) => {
+                    (LifecycleEnd::Expired, None) => task.expires_at <= self.now || self.may_expire,
+                    (LifecycleEnd::TimedOut, None) => task.ends_at <= self.now,
+                    (LifecycleEnd::Cancelled, None) => {
                         self.orphans.extend((!self.may_cancel).then_some(payload));
                         true
                     }
-                    (Outcome::Cancelled, Some(Cause::Dependency(cause))) => {
+                    (LifecycleEnd::Cancelled, Some(Cause::Dependency(cause))) => {
                         task.after.iter().any(|earlier| {
                             let earlier = &self.tasks[*earlier];
                             let has_failed =
-                                !matches!(earlier.life, Life::Ended(Outcome::Succeeded));
+                                !matches!(earlier.life, Life::Ended(LifecycleEnd::Succeeded));
                             earlier.id == cause && has_failed && !task.draft.runs_anyway
                         })
                     }
@@ -647,24 +657,24 @@ impl Model {
                 assert!(reason, "{outcome:?} with {cause:?}: {task:?}");
                 self.tasks[payload].life = Life::Ended(outcome);
             }
-            Effect::Stop { payload, outcome } => {
+            TaskEffect::Stop { payload, outcome } => {
                 let task = &self.tasks[payload];
                 assert_eq!(task.life, Life::Runs { is_told: false });
                 match outcome {
-                    Outcome::TimedOut => assert!(task.ends_at.min(task.run_until) <= self.now),
+                    LifecycleEnd::TimedOut => assert!(task.ends_at.min(task.run_until) <= self.now),
                     _ => self.orphans.extend((!self.may_cancel).then_some(payload)),
                 }
                 self.tasks[payload].life = Life::Runs { is_told: true };
             }
-            Effect::Abort { payload } => {
+            TaskEffect::Abort { payload } => {
                 assert_eq!(self.tasks[payload].life, Life::Runs { is_told: true });
             }
-            Effect::Raise { payload, priority } => {
+            TaskEffect::Raise { payload, priority } => {
                 let task = &mut self.tasks[payload];
                 assert!(!matches!(task.life, Life::Ended(_)) && task.priority < priority);
                 task.priority = priority;
             }
-            Effect::Start { start, executor } => {
+            TaskEffect::Start { start, executor } => {
                 let number = start.payload;
                 assert_eq!(self.why_not(number), None, "task {number} has started");
                 let task = &mut self.tasks[number];
@@ -679,7 +689,7 @@ impl Model {
 
     fn has_lost_parent(&self, number: usize) -> bool {
         let is_lost = |parent: usize| match self.tasks[parent].life {
-            Life::Ended(outcome) => outcome != Outcome::Succeeded,
+            Life::Ended(outcome) => outcome != LifecycleEnd::Succeeded,
             life => life == Life::Runs { is_told: true },
         };
         self.tasks[number].parent.is_some_and(is_lost)
@@ -727,7 +737,7 @@ impl Model {
                 self.apply(Step::Dispatch { executor, room: 100, memory: u64::MAX });
             }
             for _ in 0..self.queue.running() {
-                self.apply(Step::Finish(0, Event::Returned));
+                self.apply(Step::Finish(0, LifecycleEvent::Returned));
             }
             (0..Priority::COUNT).for_each(|_| self.apply(Step::Grant(0)));
         }

@@ -40,7 +40,7 @@ fn positions_are_exact_with_deadlines_and_without_and_after_cancels() {
         })
         .collect();
     for id in ids.iter().skip(1_000).step_by(7).take(500) {
-        queue.stop(0, *id, Event::CancelRequested, &mut effects);
+        queue.stop(0, *id, LifecycleEvent::CancelRequested, &mut effects);
     }
     check_positions(&mut queue, &ids);
     assert_eq!(queue.waiting(), 0);

@@ -58,7 +58,7 @@ fn a_task_cannot_come_after_one_that_nobody_knows() {
 fn a_cancel_reaches_children_and_their_children_and_a_group_all_its_members() {
     let mut bench = check(rules(2), [(Submit("parent", Normal.into()), "")]);
     let of = |bench: &Bench, name: Name| {
-        let family = Family::Of(bench.ids[name]);
+        let family = CancelScope::Of(bench.ids[name]);
         Normal.options().with(|cold| cold.families.push(family))
     };
     let child = of(&bench, "parent");
@@ -71,7 +71,7 @@ fn a_cancel_reaches_children_and_their_children_and_a_group_all_its_members() {
         (Stopped("parent"), ""),
         (Stopped("child"), ""),
     ]);
-    let grouped = || Normal.options().with(|cold| cold.families.push(Family::Group(7)));
+    let grouped = || Normal.options().with(|cold| cold.families.push(CancelScope::Group(7)));
     bench.check([
         (Submit("one", grouped()), ""),
         (Submit("two", grouped()), ""),
@@ -91,7 +91,7 @@ fn a_timeout_between_two_attempts_ends_the_children_as_well() {
             (Start(1), "parent"),
         ],
     );
-    let family = Family::Of(bench.ids["parent"]);
+    let family = CancelScope::Of(bench.ids["parent"]);
     bench.check([
         (Submit("child", Normal.options().with(|cold| cold.families.push(family))), ""),
         (Retry("parent", 100), ""),

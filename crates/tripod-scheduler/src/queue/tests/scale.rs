@@ -2,7 +2,7 @@
 
 use super::*;
 
-type Effects = Vec<Effect<u32>>;
+type Effects = Vec<TaskEffect<u32>>;
 
 fn submit(queue: &mut Queue<u32>, options: TaskOptions, number: u32) -> TaskId {
     let mut effects = Vec::new();
@@ -64,7 +64,7 @@ fn thousands_with_a_kind_and_a_key_do_not_go_to_and_fro_between_the_two() {
         queue.dispatch(0, Executor::Driver, Normal, 64, &mut starts, &mut effects);
         assert!(starts.len() <= 2, "one of the kind, and one of the key");
         for start in starts.drain(..) {
-            queue.finish(0, start.id, Event::Returned, &mut effects);
+            queue.finish(0, start.id, LifecycleEvent::Returned, &mut effects);
             ended += 1;
         }
     }
@@ -84,7 +84,7 @@ fn a_chain_of_a_hundred_thousand_ends_with_its_first() {
     let mut effects = Effects::new();
     queue.raise(0, last, High, &mut effects);
     assert_eq!(effects.drain(..).len(), TASKS as usize);
-    queue.stop(0, first, Event::CancelRequested, &mut effects);
+    queue.stop(0, first, LifecycleEvent::CancelRequested, &mut effects);
     assert_eq!((effects.len(), queue.waiting()), (TASKS as usize, 0));
 }
 
@@ -96,7 +96,7 @@ fn who_waits_for_a_long_task_and_is_cancelled_leaves_nothing_with_it() {
     let mut effects = Effects::new();
     for number in 2..10_000 {
         let after = submit(&mut queue, Normal.options().with(|cold| cold.after.push(long)), number);
-        queue.stop(0, after, Event::CancelRequested, &mut effects);
+        queue.stop(0, after, LifecycleEvent::CancelRequested, &mut effects);
     }
     let cold = queue.slots[long.slot()].cold.as_deref().unwrap();
     assert!(cold.dependents.capacity() <= 64, "{}", cold.dependents.capacity());

@@ -5,7 +5,7 @@ use std::io::{self, BufReader, Cursor, Read};
 
 use tripod_text::units::Size;
 
-use super::{End, Format, Place, ReadError, Record, SplitError, Splitter};
+use super::{InputPosition, ReadError, Record, RecordEnd, SplitError, SplitFormat, Splitter};
 use crate::input::Csv;
 
 /// Input that arrives in pieces of a fixed length.
@@ -37,10 +37,10 @@ pub fn check(choices: [u8; 3], input: &[u8]) {
     let bytes_max = usize::from(choices[1]);
     let mut expected = Vec::new();
     let expected_end = match &format {
-        Format::Delimited { delimiter, csv } => {
+        SplitFormat::Delimited { delimiter, csv } => {
             rows(input, delimiter, *csv, bytes_max, &mut expected)
         }
-        Format::Words { splits_at_blanks } => {
+        SplitFormat::Words { splits_at_blanks } => {
             words(input, *splits_at_blanks, bytes_max, &mut expected)
         }
     };
@@ -65,15 +65,16 @@ pub fn check(choices: [u8; 3], input: &[u8]) {
     }
 }
 
-fn format(choice: u8) -> Format {
+fn format(choice: u8) -> SplitFormat {
     let csv = Csv::new(b',');
     let quoting = [None, Some(csv), Some(Csv { skips_blanks: true, ..csv })];
     let delimiters = [&b"\n"[..], b"\0", b"\r\n", b"\n\n", b"aba"];
     match usize::from(choice) % 20 {
-        index @ ..15 => {
-            Format::Delimited { delimiter: delimiters[index / 3].to_vec(), csv: quoting[index % 3] }
-        }
-        index => Format::Words { splits_at_blanks: index > 15 },
+        index @ ..15 => SplitFormat::Delimited {
+            delimiter: delimiters[index / 3].to_vec(),
+            csv: quoting[index % 3],
+        },
+        index => SplitFormat::Words { splits_at_blanks: index > 15 },
     }
 }
 
@@ -88,7 +89,11 @@ fn rows(
     let ends = Vec::from_iter(memchr::memmem::find_iter(input, delimiter));
     let place = |at: usize| {
         let number = 1 + ends.iter().filter(|end| **end < at).count() as u64;
-        if matches!(delimiter, b"\n" | b"\r\n") { Place::Line(number) } else { Place::Item(number) }
+        if matches!(delimiter, b"\n" | b"\r\n") {
+            InputPosition::Line(number)
+        } else {
+            InputPosition::Item(number)
+        }
     };
     let limit = Size(bytes_max as u64);
     let mut start = 0;
@@ -101,7 +106,7 @@ fn rows(
         }
         open = csv.map_or(Ok(None), |csv| open_field(text, csv, |at| place(start + at)))?;
         if open.is_none() && start < input.len() {
-            let kind = if end < input.len() { End::Delimiter } else { End::Input };
+            let kind = if end < input.len() { RecordEnd::Delimiter } else { RecordEnd::Input };
             records.push(Record { text: text.to_vec(), end: kind });
             start = end + delimiter.len();
         }
@@ -113,8 +118,8 @@ fn rows(
 fn open_field(
     row: &[u8],
     csv: Csv,
-    place: impl Fn(usize) -> Place,
-) -> Result<Option<Place>, SplitError> {
+    place: impl Fn(usize) -> InputPosition,
+) -> Result<Option<InputPosition>, SplitError> {
     let place_of = |rest: &[u8]| place(row.len() - rest.len());
     let mut fields = Vec::new();
     let mut rest = row;
@@ -162,7 +167,9 @@ fn words(
     records: &mut Vec<Record>,
 ) -> Result<(), SplitError> {
     let line_of = |rest: &[u8]| {
-        Place::Line(input[..input.len() - rest.len()].split(|byte| *byte == b'\n').count() as u64)
+        InputPosition::Line(
+            input[..input.len() - rest.len()].split(|byte| *byte == b'\n').count() as u64
+        )
     };
     let mut rest = input;
     while let Some(start) = rest.iter().position(|byte| !b" \t\n\x0b\x0c\r".contains(byte)) {
@@ -187,15 +194,15 @@ fn word<'a>(
     input: &'a [u8],
     splits_at_blanks: bool,
     text: &mut Vec<u8>,
-) -> (Result<End, u8>, &'a [u8]) {
+) -> (Result<RecordEnd, u8>, &'a [u8]) {
     let mut rest = input;
     loop {
         let is_after_blank = matches!(input[..input.len() - rest.len()], [.., b' ' | b'\t']);
         match rest {
-            [] | [b'\\'] => return (Ok(End::Input), &[]),
-            [b'\n', after @ ..] if is_after_blank => return (Ok(End::ContinuedLine), after),
-            [b'\n', after @ ..] => return (Ok(End::Delimiter), after),
-            [b' ' | b'\t', after @ ..] if splits_at_blanks => return (Ok(End::Blank), after),
+            [] | [b'\\'] => return (Ok(RecordEnd::Input), &[]),
+            [b'\n', after @ ..] if is_after_blank => return (Ok(RecordEnd::ContinuedLine), after),
+            [b'\n', after @ ..] => return (Ok(RecordEnd::Delimiter), after),
+            [b' ' | b'\t', after @ ..] if splits_at_blanks => return (Ok(RecordEnd::Blank), after),
             [quote @ (b'\'' | b'"'), inside @ ..] => {
                 let len = inside.iter().take_while(|byte| ![*quote, b'\n'].contains(byte)).count();
                 text.extend(&inside[..len]);

@@ -4,12 +4,12 @@ use std::io::{BufReader, Read, repeat};
 
 use super::*;
 
-fn csv() -> Format {
-    Format::Delimited { delimiter: vec![b'\n'], csv: Some(Csv::new(b',')) }
+fn csv() -> SplitFormat {
+    SplitFormat::Delimited { delimiter: vec![b'\n'], csv: Some(Csv::new(b',')) }
 }
 
 /// The message of the first error in `input`.
-fn error(format: Format, input: impl Read) -> String {
+fn error(format: SplitFormat, input: impl Read) -> String {
     let mut splitter = Splitter::new(format, RECORD_BYTES_MAX);
     let mut input = BufReader::new(input);
     let mut records = std::iter::from_fn(|| splitter.read(&mut input).transpose());
@@ -38,11 +38,11 @@ fn random_input_is_split_as_by_the_reference() {
 #[test]
 fn input_without_an_end_is_refused_at_the_limit() {
     for (format, start, message) in [
-        (Format::ending_in(b'\n'), "a\n", "line 2 is longer than 16 MiB;"),
-        (Format::ending_in(0), "a\0b\0", "item 3 is longer than 16 MiB;"),
+        (SplitFormat::ending_in(b'\n'), "a\n", "line 2 is longer than 16 MiB;"),
+        (SplitFormat::ending_in(0), "a\0b\0", "item 3 is longer than 16 MiB;"),
         (csv(), "a\nb,\"c\n", "a quoted field in line 2 does not end within 16 MiB;"),
         (
-            Format::Words { splits_at_blanks: true },
+            SplitFormat::Words { splits_at_blanks: true },
             "a b\n'",
             "a word in line 2 is longer than 16 MiB;",
         ),
@@ -67,13 +67,13 @@ fn a_stray_quote_does_not_swallow_the_rows_up_to_the_next_quoted_field() {
 
 #[test]
 fn continued_lines_share_the_limit() {
-    let mut splitter = Splitter::new(Format::ending_in(b'\n'), 4);
+    let mut splitter = Splitter::new(SplitFormat::ending_in(b'\n'), 4);
     let mut input = &b"a \nb \nc\n"[..];
     let mut line = Vec::new();
     let joined = [(); 3].map(|()| {
         let record = splitter.read(&mut input).unwrap().unwrap();
         splitter.join(&mut line, &record.text)
     });
-    let error = SplitError::LongContinuation { place: Place::Line(3), limit: Size(4) };
+    let error = SplitError::LongContinuation { place: InputPosition::Line(3), limit: Size(4) };
     assert_eq!(joined, [Ok(()), Ok(()), Err(error)]);
 }

@@ -9,14 +9,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tripod_machine::allocation::{ARRAY_TASK, array_task};
 
-use crate::input::Source;
-use crate::log::event::{Event, RunBegan};
+use crate::input::ArgumentSource;
+use crate::log::event::{LogEvent, RunBegan};
 use crate::log::identity::{Difference, Identity};
 use crate::log::lines::EventLines;
 use crate::log::location::{EVENTS, latest_begun, numbers, of_number};
 
 /// The number of the run to resume. If several runs have the same work, this function reads ahead in `source`.
-pub(super) fn choose(identity: &Identity, source: &mut Source) -> Option<u64> {
+pub(super) fn choose(identity: &Identity, source: &mut ArgumentSource) -> Option<u64> {
     let mut runs = runs_of(&identity.command);
     runs.retain(|(_, run)| run.changes_to(identity).for_all.is_none());
     if runs.len() < 2 {
@@ -71,8 +71,8 @@ impl Overlap {
         let mut has_read_all = run.context.is_none();
         if let Some(mut lines) = lines_in(&of_number(number)) {
             while let Ok(Some((_, line))) = lines.next_with(&["\"queued\"", "\"input_ended\""]) {
-                has_read_all |= matches!(line.event, Event::InputEnded);
-                if let Event::Queued(queued) = line.event {
+                has_read_all |= matches!(line.event, LogEvent::InputEnded);
+                if let LogEvent::Queued(queued) = line.event {
                     let known = queued.argument().and_then(|argument| sample.get(&argument));
                     total += 1;
                     has_others |= known.is_none();
@@ -144,15 +144,15 @@ fn add_starts(starts: &mut OtherStarts, number: u64, run: &RunBegan) {
         let time = UNIX_EPOCH + Duration::from_millis(run.started_unix_ms + line.at_ms);
         match line.event {
             // Services and tasks with `always` start in every run, so their starts say nothing about their dependents.
-            Event::Queued(queued) if queued.flags.service || queued.flags.always => {}
-            Event::Queued(queued) => {
+            LogEvent::Queued(queued) if queued.flags.service || queued.flags.always => {}
+            LogEvent::Queued(queued) => {
                 names.extend(queued.argument().map(|name| (queued.number, name)));
             }
-            Event::Started(started) if let Some(name) = names.get(&started.number) => {
+            LogEvent::Started(started) if let Some(name) = names.get(&started.number) => {
                 let latest = starts.entry(name.clone()).or_insert((time, number));
                 *latest = (time, number).max(*latest);
             }
-            Event::Ended(ended) if !run.has_names && ended.outcome == "succeeded" => {
+            LogEvent::Ended(ended) if !run.has_names && ended.outcome == "succeeded" => {
                 if let Some(name) = names.remove(&ended.number)
                     && starts.get(&name).is_some_and(|(_, latest_run)| *latest_run == number)
                 {
@@ -188,7 +188,7 @@ pub(super) fn runs_of(command: &[OsString]) -> Vec<(u64, RunBegan)> {
 pub(super) fn first_run(folder: &Path) -> Option<RunBegan> {
     let mut lines = lines_in(folder)?;
     loop {
-        if let Event::Run(run) = lines.next_with(&["\"run\""]).ok()??.1.event {
+        if let LogEvent::Run(run) = lines.next_with(&["\"run\""]).ok()??.1.event {
             return Some(run);
         }
     }

@@ -24,7 +24,7 @@ use tripod_text::console::say;
 use super::choice::{self, first_run};
 use super::old_runs;
 use super::room::DiskSpace;
-use crate::input::Source;
+use crate::input::ArgumentSource;
 use crate::log::event::VERSION;
 use crate::log::identity::{Difference, Identity};
 use crate::log::location::{
@@ -126,7 +126,7 @@ impl RunLogDir {
         choice: LogDirChoice<'_>,
         resume: Resume,
         identity: Identity,
-        source: &mut Source,
+        source: &mut ArgumentSource,
     ) -> Result<Self, RunLogDirError> {
         let (path, handle, runs) = match choice.named {
             // An existing directory keeps its mode: it may also have other uses.
@@ -315,7 +315,7 @@ fn choose_run(
     LogDirChoice { location, joblog, .. }: LogDirChoice<'_>,
     resume: Resume,
     identity: &Identity,
-    source: &mut Source,
+    source: &mut ArgumentSource,
 ) -> Result<(PathBuf, File), RunLogDirError> {
     let mut same = || match joblog {
         Some(joblog) if !joblog.exists() => None,

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use tripod_os::private;
 
 use super::choice::first_run;
-use crate::log::event::Event;
+use crate::log::event::LogEvent;
 use crate::log::lines::EventLines;
 use crate::log::location::{EVENTS, JOBLOG, LOCK, OUTPUT, REPORT, is_output, numbers_in};
 use crate::log::lock::RunLock;
@@ -97,7 +97,7 @@ fn has_succeeded(path: &Path) -> io::Result<bool> {
     let mut lines = EventLines::new(events);
     let mut has_succeeded = false;
     while let Some((_, line)) = lines.next()? {
-        has_succeeded = matches!(line.event, Event::Summary(summary) if summary.exit_code == 0);
+        has_succeeded = matches!(line.event, LogEvent::Summary(summary) if summary.exit_code == 0);
     }
     Ok(has_succeeded)
 }

@@ -20,18 +20,18 @@ use tripod_memory::MemoryManager;
 use tripod_os::private;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_runner::CommandError;
-use tripod_runner::command::{Outcome, Paused, Remote};
+use tripod_runner::command::{CommandOutcome, Paused, Remote};
 use tripod_runner::partial_files::PartialFiles;
 
 use super::choice::OtherStarts;
 use super::variables::{self, Variables};
-use crate::log::event::{Ended, Event, Line, Queued, RunBegan};
+use crate::log::event::{EndedEvent, LogEvent, LogLine, Queued, RunBegan};
 use crate::log::identity::{Changes, Identity};
 use crate::log::lines::EventLines;
 use crate::log::location::EVENTS;
 use crate::log::output::Outputs;
 use crate::named_files::FileStamps;
-use crate::output::{Capture, Finished};
+use crate::output::{Capture, FinishedJob};
 
 /// A lower bound for the bytes that one command takes in the log.
 const COMMAND_BYTES_MIN: u64 = 64;
@@ -64,7 +64,7 @@ pub struct JobHistory {
     /// Whether one of these attempts had written files.
     pub(crate) repeats_writes: bool,
     /// The final result with its output, if there is one.
-    pub finished: Option<Finished>,
+    pub finished: Option<FinishedJob>,
     /// The position of the final result in the log.
     pub(crate) ended_at: u64,
     pub files: FileStamps,
@@ -73,13 +73,13 @@ pub struct JobHistory {
 
 /// How far a run has got.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Counts {
+pub struct RunProgress {
     pub done: u64,
     pub failed: u64,
     pub left: u64,
 }
 
-impl Counts {
+impl RunProgress {
     /// Counts a command. `is_success` is `None` if the command has no result yet.
     pub fn add(&mut self, is_success: Option<bool>) {
         match is_success {
@@ -274,12 +274,12 @@ impl PastEvents {
         &mut self,
         folder: &Path,
         offset: u64,
-        line: Line<'_>,
+        line: LogLine<'_>,
         identity: &Identity,
     ) -> io::Result<()> {
         self.at_ms = line.at_ms;
         match line.event {
-            Event::Run(run) => {
+            LogEvent::Run(run) => {
                 if run.reruns_failed {
                     self.forget_failures();
                 }
@@ -287,12 +287,12 @@ impl PastEvents {
                 self.periods.push(Period { offset, at_ms: line.at_ms, version: run.v, changes });
                 self.run.get_or_insert(run);
             }
-            Event::Queued(queued) => self.add_queued(queued),
-            Event::Ended(ended) => self.add_ended(folder, offset, &ended)?,
-            Event::Started(started) => self.add_started(started.number),
-            Event::Worker(record) => self.workers.add(record),
-            Event::Summary(_) => self.workers.forget_jobs(),
-            Event::Lost { number } => self.forget_result(number),
+            LogEvent::Queued(queued) => self.add_queued(queued),
+            LogEvent::Ended(ended) => self.add_ended(folder, offset, &ended)?,
+            LogEvent::Started(started) => self.add_started(started.number),
+            LogEvent::Worker(record) => self.workers.add(record),
+            LogEvent::Summary(_) => self.workers.forget_jobs(),
+            LogEvent::Lost { number } => self.forget_result(number),
             _ => {}
         }
         Ok(())
@@ -326,7 +326,7 @@ impl PastEvents {
         }
     }
 
-    fn add_ended(&mut self, folder: &Path, offset: u64, ended: &Ended<'_>) -> io::Result<()> {
+    fn add_ended(&mut self, folder: &Path, offset: u64, ended: &EndedEvent<'_>) -> io::Result<()> {
         self.forget_result(ended.number);
         self.partial_files.extend(ended.partial_files.clone().map(|files| (ended.number, files)));
         let is_its_own = |period: &&Period| ended.resumed_ms.is_none_or(|ms| ms == period.at_ms);
@@ -369,7 +369,7 @@ impl PreviousRun {
     }
 
     /// Adds the commands that have not been [taken](Self::take) to `counts`.
-    pub(crate) fn count_rest(&self, counts: &mut Counts) {
+    pub(crate) fn count_rest(&self, counts: &mut RunProgress) {
         for record in self.past.commands.iter().filter(|it| it.state != PastState::Taken) {
             counts.add(record.ended_at.map(|_| record.state == PastState::Succeeded));
         }
@@ -418,7 +418,7 @@ impl PreviousRun {
     }
 
     /// The result in the event at `offset`.
-    fn finished(&mut self, offset: u64) -> io::Result<(Finished, FileStamps)> {
+    fn finished(&mut self, offset: u64) -> io::Result<(FinishedJob, FileStamps)> {
         let events = match &mut self.events {
             Some(events) => events,
             none => {
@@ -428,14 +428,15 @@ impl PreviousRun {
         let mut line = Vec::new();
         events.seek(SeekFrom::Start(offset))?;
         events.read_until(b'\n', &mut line)?;
-        let Line { event: Event::Ended(ended), at_ms } = serde_json::from_slice(&line)? else {
+        let LogLine { event: LogEvent::Ended(ended), at_ms } = serde_json::from_slice(&line)?
+        else {
             return Err(io::Error::other("the run log has changed"));
         };
         let outputs = Outputs::of(&ended, self.past.period_at(offset).version);
         let output =
             Capture::of_log(self.memory.clone(), outputs.sections(&self.path, ended.number));
         let ended_unix_ms = self.past.run.as_ref().map_or(0, |run| run.started_unix_ms) + at_ms;
-        let finished = Finished {
+        let finished = FinishedJob {
             started: UNIX_EPOCH
                 + Duration::from_millis(ended_unix_ms.saturating_sub(ended.wall_ms)),
             wall_time: Duration::from_millis(ended.wall_ms),
@@ -455,19 +456,19 @@ impl PreviousRun {
                 name: name.into(),
                 budget_bytes: ended.memory_reserved_bytes,
             }),
-            ..Finished::without_a_run(output, outcome(&ended))
+            ..FinishedJob::without_a_run(output, outcome(&ended))
         };
         Ok((finished, ended.files))
     }
 }
 
-fn outcome(ended: &Ended<'_>) -> Outcome {
+fn outcome(ended: &EndedEvent<'_>) -> CommandOutcome {
     match (&*ended.outcome, ended.exit_code, ended.signal) {
-        (_, Some(code), _) => Outcome::Exited(ExitStatus::Code(code)),
-        (_, _, Some(signal)) => Outcome::Exited(ExitStatus::Signal(signal)),
-        ("timed_out", ..) => Outcome::TimedOut,
-        ("out_of_memory", ..) => Outcome::OutOfMemory,
-        _ => Outcome::Error(CommandError::Given(ended.reason.clone().unwrap_or_default())),
+        (_, Some(code), _) => CommandOutcome::Exited(ExitStatus::Code(code)),
+        (_, _, Some(signal)) => CommandOutcome::Exited(ExitStatus::Signal(signal)),
+        ("timed_out", ..) => CommandOutcome::TimedOut,
+        ("out_of_memory", ..) => CommandOutcome::OutOfMemory,
+        _ => CommandOutcome::Error(CommandError::Given(ended.reason.clone().unwrap_or_default())),
     }
 }
 

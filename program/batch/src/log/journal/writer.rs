@@ -17,7 +17,7 @@ use tripod_text::units::whole_ms;
 
 use super::output::{SharedFile, ShortOutputs};
 use super::room::DiskSpace;
-use crate::log::event::{Event, Line, Sample};
+use crate::log::event::{LogEvent, LogLine, SampleEvent};
 use crate::log::location::{self, EVENTS, JOBLOG};
 use crate::output::{ConsoleWriter, joblog};
 
@@ -26,7 +26,7 @@ const GATHER: Duration = Duration::from_millis(10);
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
 /// Returns the state of the run, except for the commands that wait.
-pub type Sampler = Box<dyn Fn() -> Sample + Send>;
+pub type Sampler = Box<dyn Fn() -> SampleEvent + Send>;
 
 /// The lines to write, and the state of the writer thread.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl LogFiles {
     }
 
     /// Appends one event at once.
-    pub(super) fn append(&mut self, event: Event<'_>, at_ms: u64) -> io::Result<()> {
+    pub(super) fn append(&mut self, event: LogEvent<'_>, at_ms: u64) -> io::Result<()> {
         let mut line = Vec::new();
         add_line(&mut line, event, at_ms);
         self.events.write_all(&line)
@@ -116,12 +116,12 @@ impl LogWriter {
         Ok(handle)
     }
 
-    pub(super) fn add(&self, event: Event<'_>) {
+    pub(super) fn add(&self, event: LogEvent<'_>) {
         self.add_with(|_| event);
     }
 
     /// Adds the event that `make` returns. `make` runs under the lock, and may add output.
-    pub(super) fn add_with<'a>(&self, make: impl FnOnce(&mut PendingLines) -> Event<'a>) {
+    pub(super) fn add_with<'a>(&self, make: impl FnOnce(&mut PendingLines) -> LogEvent<'a>) {
         let mut lines = self.lock();
         if lines.is_closed {
             return;
@@ -148,7 +148,7 @@ impl LogWriter {
     }
 
     /// Closes the log with its `last` event, and waits until the thread has written everything.
-    pub(super) async fn close(&self, last: Event<'_>) {
+    pub(super) async fn close(&self, last: LogEvent<'_>) {
         // Add the event and close the log under one lock, so that the thread cannot add a sample after the event.
         self.add_with(|lines| {
             lines.is_closed = true;
@@ -206,9 +206,9 @@ impl LogWriter {
                 sample_due = Instant::now() + SAMPLE_EVERY;
                 let sample = sampler();
                 let sample =
-                    Sample { waiting: unfinished.saturating_sub(sample.running), ..sample };
+                    SampleEvent { waiting: unfinished.saturating_sub(sample.running), ..sample };
                 if last_sample.as_ref() != Some(&sample) {
-                    add_line(&mut events, Event::Sample(sample.clone()), now_ms);
+                    add_line(&mut events, LogEvent::Sample(sample.clone()), now_ms);
                     last_sample = Some(sample);
                 }
             }
@@ -241,9 +241,9 @@ impl LogWriter {
     }
 }
 
-fn add_line(events: &mut Vec<u8>, event: Event<'_>, at_ms: u64) {
+fn add_line(events: &mut Vec<u8>, event: LogEvent<'_>, at_ms: u64) {
     // Writing to memory cannot fail, and all fields can be serialized.
-    let _ = serde_json::to_writer(&mut *events, &Line { event, at_ms });
+    let _ = serde_json::to_writer(&mut *events, &LogLine { event, at_ms });
     events.push(b'\n');
 }
 
@@ -266,7 +266,7 @@ mod tests {
             stderr: ConsoleWriter::start(None).unwrap(),
             written: Notify::new(),
         };
-        let sampler: Sampler = Box::new(|| Sample {
+        let sampler: Sampler = Box::new(|| SampleEvent {
             running: 0,
             waiting: 0,
             memory_used_bytes: 0,
@@ -275,7 +275,7 @@ mod tests {
         });
         // The test does the work of the thread afterwards, so `close` must not wait for it.
         writer.written.notify_one();
-        writer.close(Event::Summary(Summary::default())).await;
+        writer.close(LogEvent::Summary(Summary::default())).await;
         writer.write_until_closed(&mut files, &sampler).unwrap();
 
         let events = std::fs::read_to_string(folder.path().join(EVENTS)).unwrap();

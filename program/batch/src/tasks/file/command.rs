@@ -12,7 +12,7 @@ use tripod_runner::threads::THREADS;
 use super::error::FieldError;
 use super::reference::{self, ExpandError, ExpandedPart, Form, split_name};
 use super::value::{self, Pairs, is_name};
-use super::vars::{Piece, Scope};
+use super::vars::{Scope, ValuePiece};
 use crate::log::identity::{can_be_used, used_variables};
 use crate::template::{interpreter_of, quote};
 
@@ -121,7 +121,7 @@ fn assignment(name: &str, value: &str, scope: Scope<'_>) -> String {
 }
 
 /// Whether a reference in the script gives the text of `piece`.
-fn is_still_there(Piece { text, source }: &Piece, scope: Scope<'_>) -> bool {
+fn is_still_there(ValuePiece { text, source }: &ValuePiece, scope: Scope<'_>) -> bool {
     source.as_ref().is_none_or(|it| {
         scope.var(it).is_none() && scope.find(it, Form::Braced).as_ref() == Some(text)
     })
@@ -129,7 +129,7 @@ fn is_still_there(Piece { text, source }: &Piece, scope: Scope<'_>) -> bool {
 
 /// Whether the references in the [`assignment`] of a variable are not enough to give it its value, or to notice a change.
 fn needs_passing(name: &str, scope: Scope<'_>) -> bool {
-    let is_enough = |piece: &Piece| {
+    let is_enough = |piece: &ValuePiece| {
         is_still_there(piece, scope) && piece.source.as_deref().is_none_or(can_be_used)
     };
     scope.borrowed(name).is_some_and(|pieces| !pieces.iter().all(is_enough))

@@ -10,7 +10,7 @@ use tripod_text::console::say;
 use tripod_text::text_file;
 
 use super::error::TaskFileError;
-use super::syntax::{self, Contents};
+use super::syntax::{self, TaskFileContents};
 
 const DEFAULT: &str = "tasks.toml";
 /// A larger task file is an error. This size leaves room for a million tasks.
@@ -22,7 +22,7 @@ pub struct TaskFile {
     pub path: PathBuf,
     /// The directory in which the tasks run; `None` if it is the working directory.
     pub directory: Option<PathBuf>,
-    pub(super) contents: Contents,
+    pub(super) contents: TaskFileContents,
 }
 
 impl TaskFile {
@@ -61,7 +61,7 @@ impl TaskFile {
         let is_usable = |path: PathBuf| path.is_file() && !private::is_planted(&path);
         let found = here.ancestors().find(|directory| is_usable(directory.join(DEFAULT)))?;
         let directory = (found != here).then(|| found.to_owned());
-        let file = Self { path: DEFAULT.into(), directory, contents: Contents::default() };
+        let file = Self { path: DEFAULT.into(), directory, contents: TaskFileContents::default() };
         Some(read(&file.shown()).map(|contents| Self { contents, ..file }))
     }
 
@@ -78,7 +78,7 @@ fn is_like_a_file(path: &Path) -> bool {
         || path.extension().is_some()
 }
 
-fn read(path: &Path) -> Result<Contents, TaskFileError> {
+fn read(path: &Path) -> Result<TaskFileContents, TaskFileError> {
     let is_stdin = path == Path::new("-");
     if is_stdin && io::stdin().is_terminal() {
         say("reading tasks from the terminal; end with Ctrl-D");

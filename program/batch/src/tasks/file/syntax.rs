@@ -16,7 +16,7 @@ use super::repair::repaired;
 
 /// The contents of a file, in its order.
 #[derive(Debug, Default)]
-pub(super) struct Contents {
+pub(super) struct TaskFileContents {
     /// The keys for the whole file.
     pub(super) preamble: Vec<Field>,
     pub(super) entries: Vec<TaskEntry>,
@@ -39,7 +39,7 @@ pub(super) struct Field {
 
 /// # Errors
 /// If the text is neither TOML nor JSON, or contains anything but tasks and the keys of a file.
-pub(super) fn read(text: &str) -> Result<Contents, Problem> {
+pub(super) fn read(text: &str) -> Result<TaskFileContents, Problem> {
     let start = skip_comments(text);
     // No TOML file begins with a brace, or with `[{` or `[]`.
     let is_list =
@@ -66,7 +66,7 @@ fn is_comment(text: &str) -> bool {
     text.starts_with('#') || text.starts_with("//")
 }
 
-fn read_json(text: &str, lines: &Lines, is_list: bool) -> Result<Contents, Problem> {
+fn read_json(text: &str, lines: &Lines, is_list: bool) -> Result<TaskFileContents, Problem> {
     let bad = |error: &serde_json::Error| {
         let line = error.line().max(1);
         Problem { line, text: format!("this is not valid JSON: {error}{}", lookalike(text, line)) }
@@ -78,7 +78,7 @@ fn read_json(text: &str, lines: &Lines, is_list: bool) -> Result<Contents, Probl
         objects.collect::<Result<_, _>>().map_err(|error| bad(&error))?
     };
     let line = |object: &RawValue| lines.at(object.get().as_ptr().addr() - text.as_ptr().addr());
-    let mut contents = Contents::default();
+    let mut contents = TaskFileContents::default();
     for object in objects {
         add_json(&mut contents, object.get(), line(object))?;
     }
@@ -86,7 +86,7 @@ fn read_json(text: &str, lines: &Lines, is_list: bool) -> Result<Contents, Probl
 }
 
 /// Adds a task, or an object that has only keys for the whole file.
-fn add_json(contents: &mut Contents, text: &str, line: usize) -> Result<(), Problem> {
+fn add_json(contents: &mut TaskFileContents, text: &str, line: usize) -> Result<(), Problem> {
     let problem = |text| Problem { line, text };
     let Object(fields) = serde_json::from_str(text)
         .map_err(|error| problem(format!("this is not a task: {error}")))?;
@@ -110,13 +110,13 @@ fn add_json(contents: &mut Contents, text: &str, line: usize) -> Result<(), Prob
     Ok(())
 }
 
-fn read_toml(text: &str, lines: &Lines) -> Result<Contents, Problem> {
+fn read_toml(text: &str, lines: &Lines) -> Result<TaskFileContents, Problem> {
     let table = DeTable::parse(text).map_err(|error| {
         let line = lines.at(error.span().map_or(0, |span| span.start));
         let text = format!("this is not valid TOML: {}{}", error.message(), lookalike(text, line));
         Problem { line, text }
     })?;
-    let Contents { mut preamble, mut entries } = Contents::default();
+    let TaskFileContents { mut preamble, mut entries } = TaskFileContents::default();
     for (key, value) in table.get_ref() {
         let tasks = match value.get_ref() {
             DeValue::Table(tasks) if key.get_ref() == "task" => tasks,
@@ -140,7 +140,7 @@ fn read_toml(text: &str, lines: &Lines) -> Result<Contents, Problem> {
     }
     // The parser has sorted the tasks by name.
     entries.sort_by_key(|entry| entry.line);
-    Ok(Contents { preamble, entries })
+    Ok(TaskFileContents { preamble, entries })
 }
 
 type TomlEntry<'a> = (&'a Spanned<DeString<'a>>, &'a Spanned<DeValue<'a>>);

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 use tripod_machine::ledger;
-use tripod_machine::resources::{Request, Uses};
-use tripod_runner::{Limits, RESERVATION_BYTES_MIN};
+use tripod_machine::resources::{ResourceRequest, Uses};
+use tripod_runner::{RESERVATION_BYTES_MIN, RunnerLimits};
 use tripod_text::units::{parse_duration, parse_size};
 
 use super::command::{TaskCommand, export};
@@ -57,7 +57,7 @@ pub(super) struct FileContext<'a> {
     pub(super) preamble: &'a Preamble,
     /// The defaults of the command line.
     pub(super) options: CommandOptions,
-    pub(super) limits: Limits,
+    pub(super) limits: RunnerLimits,
     pub(super) ledger: &'a ledger::Settings,
 }
 
@@ -413,7 +413,7 @@ fn problem(entry: &TaskEntry, field: &Field, error: &FieldError) -> Problem {
 }
 
 /// Parses the field `use`: a text such as `"gpu=1"`, a list of such texts, or a table such as `{ gpu = 1 }`.
-fn requests(value: &Value) -> Result<Vec<Request>, FieldError> {
+fn requests(value: &Value) -> Result<Vec<ResourceRequest>, FieldError> {
     match value {
         Value::Object(counts) => counts
             .iter()
@@ -436,7 +436,7 @@ fn readiness(table: &Value) -> Result<Readiness, FieldError> {
     }
 }
 
-fn memory(value: &Value, limits: Limits) -> Result<u64, FieldError> {
+fn memory(value: &Value, limits: RunnerLimits) -> Result<u64, FieldError> {
     let budget_bytes = limits.budget_bytes;
     match parse_size(&text(value)?)? {
         bytes if bytes < RESERVATION_BYTES_MIN => Err(FieldError::MemoryTooSmall(bytes)),

@@ -17,11 +17,11 @@ use super::value::{Pairs, is_in_name};
 pub(super) type VariableValues = BTreeMap<String, String>;
 
 /// The entries of `vars` that contain a value from the environment, each with its pieces. Such a value may be secret.
-pub(super) type Borrowed = BTreeMap<String, Vec<Piece>>;
+pub(super) type Borrowed = BTreeMap<String, Vec<ValuePiece>>;
 
 /// A piece of the value of a variable.
 #[derive(Debug, Clone)]
-pub(super) struct Piece {
+pub(super) struct ValuePiece {
     pub(super) text: String,
     /// The variable of the environment that the text comes from, if any.
     pub(super) source: Option<String>,
@@ -115,7 +115,7 @@ impl<'a> Resolver<'a> {
                 }
                 source => (None, source.filter(|it| !NOT_INHERITED.contains(it))),
             };
-            let own = || vec![Piece { text: part.text, source: source.map(str::to_owned) }];
+            let own = || vec![ValuePiece { text: part.text, source: source.map(str::to_owned) }];
             var.and_then(|var| self.borrowed.get(var)).cloned().unwrap_or_else(own)
         };
         let pieces = Vec::from_iter(parts.into_iter().flat_map(pieces_of));
@@ -172,7 +172,7 @@ impl Scope<'_> {
     }
 
     /// The pieces of a variable of `vars`, if its value contains one from the environment.
-    pub(super) fn borrowed(&self, name: &str) -> Option<&[Piece]> {
+    pub(super) fn borrowed(&self, name: &str) -> Option<&[ValuePiece]> {
         let pieces = self.borrowed.get(name)?;
         self.of_matrix(name).is_none().then_some(pieces)
     }

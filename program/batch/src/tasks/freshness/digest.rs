@@ -19,7 +19,7 @@ const READ_BYTES: usize = 64 << 10;
 
 /// The digests of files, by the [name](name_of) of each file.
 pub(super) type Digests = BTreeMap<String, Digest>;
-pub(super) type Snapshot = BTreeMap<PathBuf, FileState>;
+pub(super) type FileStates = BTreeMap<PathBuf, FileState>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Digest {
@@ -102,7 +102,7 @@ pub(super) fn of_files<'a>(
     now: SystemTime,
     files: impl Iterator<Item = &'a PathBuf>,
     known: impl Fn(&str, &Path) -> Option<&'a Digest>,
-) -> Result<Snapshot, Unreadable> {
+) -> Result<FileStates, Unreadable> {
     let look = |path: &PathBuf| match of_file(now, path, known(&name_of(path), path)) {
         Ok(file) => Ok((path.clone(), file)),
         Err(error) => Err(Unreadable { path: path.clone(), error }),
@@ -110,7 +110,7 @@ pub(super) fn of_files<'a>(
     files.map(look).collect()
 }
 
-pub(super) fn by_name(files: &Snapshot) -> Digests {
+pub(super) fn by_name(files: &FileStates) -> Digests {
     files.iter().map(|(path, file)| (name_of(path), file.digest.clone())).collect()
 }
 

@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use super::digest::{self, Digests, Snapshot};
+use super::digest::{self, Digests, FileStates};
 use super::file_set::MatchedPaths;
 use super::record::{self, Hashes, TaskRecord};
 use super::{Fingerprinted, TaskSpec, TrackedNode};
@@ -18,8 +18,8 @@ pub(super) struct TaskScan {
     /// The patterns of outputs that match nothing.
     pub(super) missing_outputs: Vec<String>,
     /// The inputs of the task, and the outputs of its dependencies.
-    inputs: Snapshot,
-    outputs: Snapshot,
+    inputs: FileStates,
+    outputs: FileStates,
     /// The paths that the task's `inputs` match, even if they are also outputs.
     named: BTreeSet<PathBuf>,
     /// The names of the dependencies that have no fingerprint.
@@ -173,7 +173,7 @@ fn outputs_of(
     dependency: &TrackedNode,
     written: &MatchedPaths,
     known: &Digests,
-) -> Result<Snapshot, Change> {
+) -> Result<FileStates, Change> {
     let found = dependency.spec.outputs.find(&dependency.spec.directory)?;
     let seen = |path: &Path| Some(&dependency.state.get()?.outputs.get(path)?.digest);
     let files = found.files().filter(|path| !written.has(path));

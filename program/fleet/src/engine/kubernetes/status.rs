@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::engine::pool::{Grant, Obstacle, Resource, Status};
+use crate::engine::pool::{GrantedResources, RequestObstacle, RequestStatus, Resource};
 
 /// A container that waits for one of these reasons is starting normally.
 const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
@@ -13,11 +13,13 @@ const FINAL: [&str; 2] = ["InvalidImageName", "ErrImageNeverPull"];
 
 /// The status according to a Job and its pod. `None` if the events have to be read: the pod's events if there is a pod,
 /// and otherwise the Job's.
-pub(super) fn of_objects(job: Option<&Value>, pod: Option<&Value>) -> Option<Status> {
+pub(super) fn of_objects(job: Option<&Value>, pod: Option<&Value>) -> Option<RequestStatus> {
     if let Some(pod) = pod {
         return of_pod(pod);
     }
-    let Some(job) = job else { return Some(Status::Ended("the Job was deleted".to_owned())) };
+    let Some(job) = job else {
+        return Some(RequestStatus::Ended("the Job was deleted".to_owned()));
+    };
     let failure =
         conditions(job, "True").find(|it| it["type"] == "Failed" || it["type"] == "FailureTarget");
     if failure.is_some()
@@ -25,28 +27,33 @@ pub(super) fn of_objects(job: Option<&Value>, pod: Option<&Value>) -> Option<Sta
     {
         let reason =
             failure.map(|condition| format!(" ({})", in_words(condition))).unwrap_or_default();
-        return Some(Status::Ended(format!("the pod was removed before it ran{reason}")));
+        return Some(RequestStatus::Ended(format!("the pod was removed before it ran{reason}")));
     }
-    (job["spec"]["suspend"] == true)
-        .then(|| Status::Waiting("the Job is suspended, as by a queue of the cluster".to_owned()))
+    (job["spec"]["suspend"] == true).then(|| {
+        RequestStatus::Waiting("the Job is suspended, as by a queue of the cluster".to_owned())
+    })
 }
 
-fn of_pod(pod: &Value) -> Option<Status> {
+fn of_pod(pod: &Value) -> Option<RequestStatus> {
     if let Some(cause) = cause_of_end(pod) {
-        return Some(Status::Ended(cause));
+        return Some(RequestStatus::Ended(cause));
     }
     if pod["status"]["phase"] == "Running" {
-        return Some(Status::Running(grant_of(pod)));
+        return Some(RequestStatus::Running(grant_of(pod)));
     }
     let is_fault =
         |state: &&Value| state["reason"].as_str().is_some_and(|it| !STARTING.contains(&it));
     if let Some(fault) = container_states(pod, "waiting").find(is_fault) {
-        let obstacle = Obstacle::new(in_words(fault));
+        let obstacle = RequestObstacle::new(in_words(fault));
         let is_final = FINAL.iter().any(|reason| fault["reason"] == *reason);
-        return Some(if is_final { Status::Refused(obstacle) } else { Status::Doubtful(obstacle) });
+        return Some(if is_final {
+            RequestStatus::Refused(obstacle)
+        } else {
+            RequestStatus::Doubtful(obstacle)
+        });
     }
     if pod["status"]["phase"] == "Unknown" {
-        return Some(Status::Doubtful(Obstacle::new(
+        return Some(RequestStatus::Doubtful(RequestObstacle::new(
             "the node of the pod does not answer".to_owned(),
         )));
     }
@@ -56,7 +63,7 @@ fn of_pod(pod: &Value) -> Option<Status> {
 }
 
 /// The status according to the latest warning among the `events` of a Job or its `pod`.
-pub(super) fn of_events(events: &[Value], pod: Option<&Value>) -> Status {
+pub(super) fn of_events(events: &[Value], pod: Option<&Value>) -> RequestStatus {
     let time = |event: &&Value| {
         event["lastTimestamp"].as_str().or(event["eventTime"].as_str()).map(str::to_owned)
     };
@@ -67,7 +74,7 @@ pub(super) fn of_events(events: &[Value], pod: Option<&Value>) -> Status {
     match warnings.max_by_key(time) {
         Some(event) if event["reason"] == "FailedCreate" => of_refused_pod(in_words(event)),
         Some(event) => of_delay(in_words(event)),
-        None => Status::Waiting(
+        None => RequestStatus::Waiting(
             pod.into_iter()
                 .flat_map(|pod| container_states(pod, "waiting"))
                 .map(in_words)
@@ -79,20 +86,20 @@ pub(super) fn of_events(events: &[Value], pod: Option<&Value>) -> Status {
 
 /// The status of a delayed pod. It keeps waiting for room on a node or for a volume, but a missing claim or secret is
 /// unlikely to appear.
-fn of_delay(reason: String) -> Status {
+fn of_delay(reason: String) -> RequestStatus {
     if reason.contains("not found") {
-        Status::Doubtful(Obstacle::new(reason))
+        RequestStatus::Doubtful(RequestObstacle::new(reason))
     } else if reason.contains("Insufficient cpu") {
-        Status::Crowded(reason, Resource::Processors)
+        RequestStatus::Crowded(reason, Resource::Processors)
     } else if reason.contains("Insufficient memory") {
-        Status::Crowded(reason, Resource::Memory)
+        RequestStatus::Crowded(reason, Resource::Memory)
     } else {
-        Status::Waiting(reason)
+        RequestStatus::Waiting(reason)
     }
 }
 
 /// The status of a Job that the API server has accepted, but whose pod it refuses for `reason`.
-pub(super) fn of_refused_pod(reason: String) -> Status {
+pub(super) fn of_refused_pod(reason: String) -> RequestStatus {
     if let Some((_, quota)) = reason.split_once("exceeded quota") {
         // For example `: q, requested: limits.cpu=2, used: limits.cpu=0, limited: limits.cpu=1`.
         let used = quota
@@ -104,21 +111,23 @@ pub(super) fn of_refused_pod(reason: String) -> Status {
             .filter_map(|amount| amount.strip_suffix("=0"))
             .find_map(Resource::named_in);
         return match (is_too_large, Resource::named_in(used)) {
-            (Some(excess), _) => Status::Refused(Obstacle { reason, excess: Some(excess) }),
-            (None, Some(scarce)) => Status::Crowded(reason, scarce),
-            (None, None) => Status::Waiting(reason),
+            (Some(excess), _) => {
+                RequestStatus::Refused(RequestObstacle { reason, excess: Some(excess) })
+            }
+            (None, Some(scarce)) => RequestStatus::Crowded(reason, scarce),
+            (None, None) => RequestStatus::Waiting(reason),
         };
     }
     let is_final = ["forbidden", "denied", "invalid"].iter().any(|word| reason.contains(word));
     // The service account and the quota of a new namespace take a moment.
     if !is_final || reason.contains("not found") || reason.contains("status unknown for quota") {
-        return Status::Doubtful(Obstacle::new(reason));
+        return RequestStatus::Doubtful(RequestObstacle::new(reason));
     }
     // A LimitRange says `maximum cpu usage per Container is 1, but limit is 2`.
     let excess = reason
         .split_once("maximum ")
         .and_then(|(_, rest)| Resource::named_in(rest.split(' ').next()?));
-    Status::Refused(Obstacle { reason, excess })
+    RequestStatus::Refused(RequestObstacle { reason, excess })
 }
 
 /// Why a pod has ended or is being removed. `None` if it has not.
@@ -146,14 +155,14 @@ pub(super) fn cause_of_end(pod: &Value) -> Option<String> {
 }
 
 /// The limits of the pod as it runs, which the cluster may have changed.
-fn grant_of(pod: &Value) -> Grant {
+fn grant_of(pod: &Value) -> GrantedResources {
     let containers = pod["spec"]["containers"].as_array().into_iter().flatten();
     let own = containers.into_iter().find(|container| container["command"][2] == super::KEEPER);
     let cpu = own
         .and_then(|container| container["resources"]["limits"]["cpu"].as_str())
         .unwrap_or_default();
     let thousandths = || Some(cpu.strip_suffix('m')?.parse::<usize>().ok()?.div_ceil(1000));
-    Grant {
+    GrantedResources {
         place: pod["metadata"]["name"].as_str().map(str::to_owned),
         processors: cpu.parse().ok().or_else(thousandths),
         memory_bytes: None,
@@ -188,15 +197,15 @@ mod tests {
 
     use super::*;
 
-    fn kind(status: Option<Status>) -> String {
+    fn kind(status: Option<RequestStatus>) -> String {
         match status {
             None => "ask events".to_owned(),
-            Some(Status::Waiting(_)) => "waits".to_owned(),
-            Some(Status::Crowded(_, scarce)) => format!("no room {scarce:?}"),
-            Some(Status::Doubtful(_)) => "doubtful".to_owned(),
-            Some(Status::Refused(obstacle)) => format!("refused {:?}", obstacle.excess),
-            Some(Status::Ended(reason)) => reason,
-            Some(Status::Running(grant)) => format!("runs {:?}", grant.processors),
+            Some(RequestStatus::Waiting(_)) => "waits".to_owned(),
+            Some(RequestStatus::Crowded(_, scarce)) => format!("no room {scarce:?}"),
+            Some(RequestStatus::Doubtful(_)) => "doubtful".to_owned(),
+            Some(RequestStatus::Refused(obstacle)) => format!("refused {:?}", obstacle.excess),
+            Some(RequestStatus::Ended(reason)) => reason,
+            Some(RequestStatus::Running(grant)) => format!("runs {:?}", grant.processors),
         }
     }
 

@@ -4,8 +4,8 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use crate::engine::arguments::Taker;
-use crate::engine::{Options, PlanError};
+use crate::engine::arguments::ArgumentEngine;
+use crate::engine::{EngineOptions, PlanError};
 
 /// Options of `srun`, each with the name of its environment variable without the prefix `SBATCH_` or `SLURM_`.
 const VARIABLES: [(&str, &str); 11] = [
@@ -49,7 +49,7 @@ pub(super) struct Arguments(Vec<OsString>);
 impl Arguments {
     /// Collects the arguments. `--engine-arg` overrides `--worker-time` and `--worker-mem`, and these two options
     /// override the variables.
-    pub(super) fn new(options: &Options, variable: impl Fn(&str) -> Option<String>) -> Self {
+    pub(super) fn new(options: &EngineOptions, variable: impl Fn(&str) -> Option<String>) -> Self {
         let given = Self::given(options);
         let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
         // Within a job, a variable such as `SLURM_GPUS` describes that job.
@@ -70,8 +70,8 @@ impl Arguments {
     }
 
     /// Only the words of `--engine-arg`.
-    pub(super) fn given(options: &Options) -> Self {
-        Self(options.arguments_for(Taker::Slurm))
+    pub(super) fn given(options: &EngineOptions) -> Self {
+        Self(options.arguments_for(ArgumentEngine::Slurm))
     }
 
     /// # Errors
@@ -107,11 +107,11 @@ impl Arguments {
     }
 
     /// The `options`, with the sizes that these arguments ask for.
-    pub(super) fn applied_to(&self, options: &Options) -> Options {
+    pub(super) fn applied_to(&self, options: &EngineOptions) -> EngineOptions {
         let processors =
             self.value("--cpus-per-task", Some("-c")).and_then(|text| text.parse().ok());
         let time = self.value("--time", Some("-t")).and_then(parse_time).flatten();
-        Options {
+        EngineOptions {
             processors: processors.or(options.processors),
             memory_bytes: self.value("--mem", None).and_then(parse_memory).or(options.memory_bytes),
             time: time.or(options.time),
@@ -222,9 +222,10 @@ mod tests {
         let sizes = |words: &str, time| {
             let engine_args = words.split_whitespace().map(OsString::from).collect();
             let targets = vec![crate::engine::Target::Slurm];
-            let options = Options { targets, engine_args, time, ..Options::default() };
+            let options = EngineOptions { targets, engine_args, time, ..EngineOptions::default() };
             let arguments = Arguments::new(&options, variable);
-            let Options { processors, memory_bytes, time, .. } = arguments.applied_to(&options);
+            let EngineOptions { processors, memory_bytes, time, .. } =
+                arguments.applied_to(&options);
             let mebibytes = memory_bytes.map(|bytes| bytes >> 20);
             format!("{:?} {processors:?} {mebibytes:?} {time:?}", arguments.partitions())
         };

@@ -5,7 +5,7 @@
 //! `MaxCpuPerAccount`. Waits for a turn in the queue, a reservation, a hold or an outage end too. A limit on *one* job
 //! never goes away. An unknown reason is shown and waited for, since giving up would lose the job's place in the queue.
 
-use crate::engine::pool::{Grant, Obstacle, Resource, Status};
+use crate::engine::pool::{GrantedResources, RequestObstacle, RequestStatus, Resource};
 
 /// The reasons that mean that the request can never be granted. Slurm prints some of these reasons as sentences.
 const FINAL: [&str; 15] = [
@@ -42,21 +42,21 @@ pub(super) fn group_of(reason: &str, account: &str, qos: &str) -> Option<String>
 }
 
 /// The arguments are fields of `squeue`. `is_alone` says that no job of the reason's [group](group_of) is seen to run.
-pub(super) fn status_of(id: &str, state: &str, reason: &str, is_alone: bool) -> Status {
+pub(super) fn status_of(id: &str, state: &str, reason: &str, is_alone: bool) -> RequestStatus {
     match state {
         "PENDING" => status_of_pending(id, reason, is_alone),
-        "RUNNING" if reason == "None" => Status::Running(Grant::default()),
-        "RUNNING" => Status::Waiting(format!("job {id} is starting ({reason})")),
+        "RUNNING" if reason == "None" => RequestStatus::Running(GrantedResources::default()),
+        "RUNNING" => RequestStatus::Waiting(format!("job {id} is starting ({reason})")),
         // If the job has ended, its `srun` ends too.
-        _ => Status::Waiting(format!("job {id} has the state {state}")),
+        _ => RequestStatus::Waiting(format!("job {id} has the state {state}")),
     }
 }
 
-fn status_of_pending(id: &str, reason: &str, is_alone: bool) -> Status {
+fn status_of_pending(id: &str, reason: &str, is_alone: bool) -> RequestStatus {
     // A sentence may have the name of a partition, account or node after its first words.
     let code = reason.split([',', '(', ':']).next().unwrap_or_default();
     let starts_with_any = |starts: &[&str]| starts.iter().any(|start| code.starts_with(start));
-    let limit = || Obstacle {
+    let limit = || RequestObstacle {
         reason: format!("Slurm does not start the job ({reason})"),
         excess: match code {
             "PartitionConfig" => Some(Resource::Processors),
@@ -68,28 +68,28 @@ fn status_of_pending(id: &str, reason: &str, is_alone: bool) -> Status {
         && !code.contains("RunMinutes")
         && (code.contains("Minutes") || code.contains("Wall"));
     if code.contains("PerJob") || code.contains("PerNode") || starts_with_any(&FINAL) {
-        Status::Refused(limit())
+        RequestStatus::Refused(limit())
     } else if is_used_up {
-        Status::Refused(Obstacle::new(format!(
+        RequestStatus::Refused(RequestObstacle::new(format!(
             "the account or QOS has too little time left ({reason})"
         )))
     } else if code.contains("PerUser") && is_alone {
         // With no other job running, the job alone seems to exceed the user's limit. But the reason may also be left
         // over from a job that has just ended.
-        Status::Doubtful(limit())
+        RequestStatus::Doubtful(limit())
     } else if let Some(scarce) = Resource::named_in(code).filter(|_| is_alone) {
         // The site may hide the jobs of other users, so the limit may still be in use.
-        Status::Crowded(format!("job {id} is queued ({reason})"), scarce)
+        RequestStatus::Crowded(format!("job {id} is queued ({reason})"), scarce)
     } else if starts_with_any(&FAILED) {
-        Status::Ended(format!("job {id} could not start ({reason})"))
+        RequestStatus::Ended(format!("job {id} could not start ({reason})"))
     } else if reason == "None" {
-        Status::Waiting(String::new())
+        RequestStatus::Waiting(String::new())
     } else if reason.contains("maintenance") {
-        Status::Waiting(format!(
+        RequestStatus::Waiting(format!(
             "job {id} is queued ({reason}); a job with a shorter --worker-time may start sooner"
         ))
     } else {
-        Status::Waiting(format!("job {id} is queued ({reason})"))
+        RequestStatus::Waiting(format!("job {id} is queued ({reason})"))
     }
 }
 
@@ -101,12 +101,12 @@ mod tests {
     fn check(reasons: &str, is_alone: bool, expected: &str) {
         for reason in reasons.split(';').map(str::trim) {
             let (kind, text) = match status_of("7", "PENDING", reason, is_alone) {
-                Status::Waiting(text) => ("waits".to_owned(), text),
-                Status::Ended(text) => ("ended".to_owned(), text),
-                Status::Doubtful(it) => (format!("doubtful {:?}", it.excess), it.reason),
-                Status::Refused(it) => (format!("refused {:?}", it.excess), it.reason),
-                Status::Crowded(text, scarce) => (format!("no room {scarce:?}"), text),
-                Status::Running(_) => unreachable!(),
+                RequestStatus::Waiting(text) => ("waits".to_owned(), text),
+                RequestStatus::Ended(text) => ("ended".to_owned(), text),
+                RequestStatus::Doubtful(it) => (format!("doubtful {:?}", it.excess), it.reason),
+                RequestStatus::Refused(it) => (format!("refused {:?}", it.excess), it.reason),
+                RequestStatus::Crowded(text, scarce) => (format!("no room {scarce:?}"), text),
+                RequestStatus::Running(_) => unreachable!(),
             };
             assert_eq!(kind, expected, "{reason}");
             assert!(text.contains(reason), "{text}");

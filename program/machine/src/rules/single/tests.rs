@@ -24,7 +24,7 @@ fn a_large_command_does_not_starve_behind_unknown_ones() {
 
 #[test]
 fn a_server_is_not_paused_for_a_request() {
-    let mut server = Single::default();
+    let mut server = SingleCommand::default();
     let states = [(1, 10, 300), (9, 10, 300), (10, 1700, 300), (11, 1700, 350), (12, 1700, 450)]
         .map(|(seconds, build_mib, server_mib)| {
             let own = unknown(runs(2, 0, server_mib));
@@ -33,8 +33,8 @@ fn a_server_is_not_paused_for_a_request() {
                 .decide(&LedgerView::new(vec![runs(1, 100, build_mib), own], PLENTY), &own)
                 .state()
         });
-    assert_eq!(states[..4], [State::Running; 4]);
-    assert_eq!(states[4], State::Paused, "it has grown by more than its allowance");
+    assert_eq!(states[..4], [EntryState::Running; 4]);
+    assert_eq!(states[4], EntryState::Paused, "it has grown by more than its allowance");
 }
 
 #[test]
@@ -60,19 +60,19 @@ fn runaways(available_mib: u64, free_swap_bytes: u64) -> Vec<u64> {
 
 /// The most that so many unknown commands use together, if each grows to `size_mib` and they start `gap` rounds apart.
 fn peak_mib(count: u64, size_mib: u64, gap: u64) -> u64 {
-    let mut commands: Vec<(Entry, Single)> = Vec::new();
+    let mut commands: Vec<(Entry, SingleCommand)> = Vec::new();
     let mut coming = (0..count).peekable();
     let mut peak_bytes = 0;
     for round in 0.. {
         while let Some(member) = coming.next_if(|member| member * gap <= round) {
-            commands.push((unknown(runs(member, 0, 0)), Single::default()));
+            commands.push((unknown(runs(member, 0, 0)), SingleCommand::default()));
         }
         let ledger = LedgerView::new(commands.iter().map(|(entry, _)| *entry).collect(), PLENTY);
         peak_bytes = peak_bytes.max(ledger.used_bytes(MACHINE));
         commands.retain_mut(|(entry, single)| {
             single.observe(Observation::of_size(Duration::ZERO, entry.used_bytes));
             entry.state = single.decide(&ledger, entry).state();
-            entry.used_bytes += if entry.state == State::Running { 5 * MIB } else { 0 };
+            entry.used_bytes += if entry.state == EntryState::Running { 5 * MIB } else { 0 };
             entry.used_bytes <= size_mib * MIB
         });
         if commands.is_empty() && coming.peek().is_none() {
@@ -98,13 +98,13 @@ fn an_older_command_that_grows_late_lets_a_large_one_finish_but_never_waits_for_
         let entries = [unknown(runs(1, 0, 450)), Entry { state, ..unknown(runs(2, 0, 1150)) }];
         let ledger = LedgerView::new(entries.to_vec(), available(400));
         entries.map(|own| {
-            let mut single = Single::default();
+            let mut single = SingleCommand::default();
             single.observe(Observation::of_size(Duration::ZERO, own.used_bytes));
             single.decide(&ledger, &own).state()
         })
     };
-    assert_eq!(states(State::Running), [State::Paused, State::Running]);
-    assert_eq!(states(State::Paused), [State::Running; 2]);
+    assert_eq!(states(EntryState::Running), [EntryState::Paused, EntryState::Running]);
+    assert_eq!(states(EntryState::Paused), [EntryState::Running; 2]);
 }
 
 #[test]

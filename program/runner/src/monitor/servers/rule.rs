@@ -13,7 +13,7 @@ pub(crate) const DOUBT_LASTS: Duration = Duration::from_secs(10);
 
 /// What is known of the use of a server by other commands than its owner, which has started it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Usage {
+pub(crate) enum ServerUsage {
     /// The way in which the server was started shows that it is meant for its owner alone.
     Private,
     Unknown,
@@ -23,7 +23,7 @@ pub(crate) enum Usage {
 
 /// The other commands of the run. One that may never end, or waits for a lock that the server may hold, does not work.
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Others {
+pub(crate) struct OtherCommands {
     /// Whether one of them is connected to the server, or waits to be.
     pub(crate) is_connected: bool,
     pub(crate) any_works: bool,
@@ -33,12 +33,12 @@ pub(crate) struct Others {
     pub(crate) is_next_due: bool,
 }
 
-pub(crate) fn is_needed(usage: Usage, others: Others) -> bool {
+pub(crate) fn is_needed(usage: ServerUsage, others: OtherCommands) -> bool {
     others.is_connected
         || match usage {
-            Usage::Private => false,
-            Usage::Unknown => others.peer_lacks_one,
-            Usage::Seen => others.any_works || others.is_next_due,
+            ServerUsage::Private => false,
+            ServerUsage::Unknown => others.peer_lacks_one,
+            ServerUsage::Seen => others.any_works || others.is_next_due,
         }
 }
 
@@ -49,14 +49,15 @@ mod tests {
     #[test]
     fn the_better_the_evidence_the_longer_a_server_stays() {
         let kept = |others| {
-            [Usage::Private, Usage::Unknown, Usage::Seen].map(|usage| is_needed(usage, others))
+            [ServerUsage::Private, ServerUsage::Unknown, ServerUsage::Seen]
+                .map(|usage| is_needed(usage, others))
         };
-        let nobody = Others::default();
+        let nobody = OtherCommands::default();
         assert_eq!(kept(nobody), [false; 3]);
-        assert_eq!(kept(Others { any_works: true, ..nobody }), [false, false, true]);
-        assert_eq!(kept(Others { is_next_due: true, ..nobody }), [false, false, true]);
-        let peer = Others { any_works: true, peer_lacks_one: true, ..nobody };
+        assert_eq!(kept(OtherCommands { any_works: true, ..nobody }), [false, false, true]);
+        assert_eq!(kept(OtherCommands { is_next_due: true, ..nobody }), [false, false, true]);
+        let peer = OtherCommands { any_works: true, peer_lacks_one: true, ..nobody };
         assert_eq!(kept(peer), [false, true, true]);
-        assert_eq!(kept(Others { is_connected: true, ..nobody }), [true; 3]);
+        assert_eq!(kept(OtherCommands { is_connected: true, ..nobody }), [true; 3]);
     }
 }

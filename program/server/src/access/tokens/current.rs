@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::watch;
 use tripod::queue::cluster::Cluster;
 
-use super::sessions::{Sessions, Sponsor};
+use super::sessions::{SessionCreator, Sessions};
 use super::{Role, Token, TokenError, TokenSet, hash, is_same_hash, path, read};
 
 /// If the server's copy of the tokens is older than this when a request arrives, the file is checked for changes first.
@@ -133,8 +133,8 @@ impl Tokens {
     /// Whether a browser is still signed in, by the hash of its token.
     pub(crate) fn has_session(&self, hash: &str) -> bool {
         match self.sessions.sponsor(hash) {
-            Some(Sponsor::Owner) => true,
-            Some(Sponsor::Token(hash)) => {
+            Some(SessionCreator::Owner) => true,
+            Some(SessionCreator::Token(hash)) => {
                 self.find_hash(&hash).is_some_and(|token| token.roles.contains(&Role::Admin))
             }
             None => false,

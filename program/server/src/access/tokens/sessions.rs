@@ -17,7 +17,7 @@ const COUNT_MAX: usize = 1_000;
 
 /// The caller who created the code of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Sponsor {
+pub(crate) enum SessionCreator {
     /// The owner of the server, through the socket.
     Owner,
     /// The client whose token has this hash. Removing that token ends the session.
@@ -31,14 +31,14 @@ pub(crate) struct Sessions(Mutex<Vec<SessionEntry>>);
 #[derive(Debug)]
 struct SessionEntry {
     hash: String,
-    sponsor: Sponsor,
+    sponsor: SessionCreator,
     is_code: bool,
     until: Instant,
 }
 
 impl Sessions {
     /// Creates a code to sign in with.
-    pub(crate) fn new_code(&self, sponsor: Sponsor) -> Result<String, TokenError> {
+    pub(crate) fn new_code(&self, sponsor: SessionCreator) -> Result<String, TokenError> {
         self.add(sponsor, true, CODE_AGE)
     }
 
@@ -51,13 +51,18 @@ impl Sessions {
     }
 
     /// Returns the sponsor of the session token with this hash; `None` if it is not valid.
-    pub(crate) fn sponsor(&self, hash: &str) -> Option<Sponsor> {
+    pub(crate) fn sponsor(&self, hash: &str) -> Option<SessionCreator> {
         let entries = self.entries();
         let found = entries.iter().find(|entry| !entry.is_code && is_same_hash(&entry.hash, hash));
         found.map(|entry| entry.sponsor.clone())
     }
 
-    fn add(&self, sponsor: Sponsor, is_code: bool, age: Duration) -> Result<String, TokenError> {
+    fn add(
+        &self,
+        sponsor: SessionCreator,
+        is_code: bool,
+        age: Duration,
+    ) -> Result<String, TokenError> {
         let text = new_text()?;
         let mut entries = self.entries();
         if entries.len() == COUNT_MAX {
@@ -84,7 +89,7 @@ mod tests {
     #[test]
     fn a_code_works_once_and_is_not_a_token() {
         let sessions = Sessions::default();
-        let sponsor = Sponsor::Token("hash".into());
+        let sponsor = SessionCreator::Token("hash".into());
         let code = sessions.new_code(sponsor.clone()).unwrap();
         assert_eq!(sessions.sponsor(&hash(&code)), None);
         let token = sessions.redeem(&code).unwrap().unwrap();
@@ -97,16 +102,16 @@ mod tests {
     #[test]
     fn expired_codes_and_tokens_are_refused() {
         let sessions = Sessions::default();
-        let code = sessions.add(Sponsor::Owner, true, Duration::ZERO).unwrap();
+        let code = sessions.add(SessionCreator::Owner, true, Duration::ZERO).unwrap();
         assert_eq!(sessions.redeem(&code).unwrap(), None);
-        let token = sessions.add(Sponsor::Owner, false, Duration::ZERO).unwrap();
+        let token = sessions.add(SessionCreator::Owner, false, Duration::ZERO).unwrap();
         assert_eq!(sessions.sponsor(&hash(&token)), None);
     }
 
     #[test]
     fn many_codes_take_no_more_memory() {
         let sessions = Sessions::default();
-        (0..COUNT_MAX + 5).for_each(|_| _ = sessions.new_code(Sponsor::Owner).unwrap());
+        (0..COUNT_MAX + 5).for_each(|_| _ = sessions.new_code(SessionCreator::Owner).unwrap());
         assert_eq!(sessions.entries().len(), COUNT_MAX);
     }
 }

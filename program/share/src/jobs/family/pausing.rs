@@ -7,13 +7,14 @@ use tripod_machine::rules::jobs::Pausing;
 use tripod_os::process::daemons::sockets_of;
 use tripod_os::process::{table, timers};
 
-use super::{Family, Relative};
-use crate::jobs::program::Role;
+use super::{FamilyProcess, ProcessFamily};
+use crate::jobs::program::BuildRole;
 
-impl Family {
+impl ProcessFamily {
     /// Notes which processes have opened a socket. Coding agents give their commands sockets as standard streams.
     pub(in crate::jobs) fn find_sockets(&mut self) {
-        let may_talk = |it: &&mut Relative| matches!(it.program.role, Role::Other | Role::Test);
+        let may_talk =
+            |it: &&mut FamilyProcess| matches!(it.program.role, BuildRole::Other | BuildRole::Test);
         for it in self.relatives.values_mut().filter(may_talk) {
             let [own, inherited] =
                 [it.process.pid, it.process.parent()].map(|pid| sockets_of(&[pid], 3));
@@ -33,10 +34,11 @@ impl Family {
         }
     }
 
-    fn has_deadline(&self, relative: &Relative) -> Option<bool> {
+    fn has_deadline(&self, relative: &FamilyProcess) -> Option<bool> {
         // A shell has no timer of its own, but runs `sleep`.
-        let is_sleep = |it: &&Relative| !it.was_large && table::waits_for_timer(it.process.pid);
-        let is_shell = relative.program.role == Role::Shell;
+        let is_sleep =
+            |it: &&FamilyProcess| !it.was_large && table::waits_for_timer(it.process.pid);
+        let is_shell = relative.program.role == BuildRole::Shell;
         if is_shell && self.members(relative.process.pid).iter().skip(1).any(is_sleep) {
             return Some(true);
         }
@@ -44,7 +46,7 @@ impl Family {
     }
 
     /// The processes of the job of `head`, and its ancestors below the nearest build tool.
-    fn with_supervisors(&self, head: i32) -> impl Iterator<Item = &Relative> + Clone {
+    fn with_supervisors(&self, head: i32) -> impl Iterator<Item = &FamilyProcess> + Clone {
         self.line(head).skip(1).take_while(|it| !it.is_tool()).chain(self.members(head))
     }
 
@@ -62,22 +64,25 @@ impl Family {
         let is_above = |role| line.clone().any(|it| it.program.role == role);
         let starter = line.clone().skip(1).find(|it| it.is_tool() || it.has_run_several_jobs);
         // The command's own program is no job of a build, unless a build tool has started it.
-        let compiles =
-            is_above(Role::Compiler) || (is_above(Role::BuildScript) && starter.is_some());
-        let is_of_build = starter.is_some_and(Relative::is_tool)
-            && !is_above(Role::BuildTool { runs_tests: true })
-            && (is_near(Role::Compiler) || !members.iter().any(|it| self.may_time_out(it)));
+        let compiles = is_above(BuildRole::Compiler)
+            || (is_above(BuildRole::BuildScript) && starter.is_some());
+        let is_of_build = starter.is_some_and(FamilyProcess::is_tool)
+            && !is_above(BuildRole::BuildTool { runs_tests: true })
+            && (is_near(BuildRole::Compiler) || !members.iter().any(|it| self.may_time_out(it)));
         let largest = members.iter().max_by_key(|it| it.own_bytes);
-        let wraps_compiler = largest.is_some_and(|it| it.program.role == Role::Compiler);
+        let wraps_compiler = largest.is_some_and(|it| it.program.role == BuildRole::Compiler);
         if calls.any(|call| call.pauses_early) {
             Pausing::Early
-        } else if is_near(Role::Timeout) {
+        } else if is_near(BuildRole::Timeout) {
             Pausing::Late
-        } else if !is_near(Role::Test)
+        } else if !is_near(BuildRole::Test)
             && (compiles || is_of_build || self.nested_call(head).is_some())
         {
             Pausing::Early
-        } else if compiles || wraps_compiler || self.shows_no_timeout(head, is_near(Role::Test)) {
+        } else if compiles
+            || wraps_compiler
+            || self.shows_no_timeout(head, is_near(BuildRole::Test))
+        {
             Pausing::Halfway
         } else {
             Pausing::Late
@@ -85,22 +90,23 @@ impl Family {
     }
 
     /// A program that runs another may give it a time limit, and so may the peer of a socket.
-    fn may_time_out(&self, it: &Relative) -> bool {
+    fn may_time_out(&self, it: &FamilyProcess) -> bool {
         let is_supervisor = || self.members(it.process.pid).iter().skip(1).any(|it| it.was_large);
-        it.has_socket || (it.was_large && it.program.role == Role::Other && is_supervisor())
+        it.has_socket || (it.was_large && it.program.role == BuildRole::Other && is_supervisor())
     }
 
     /// Whether the kernel shows no sign of a timeout for the job of `head`. Tests limit the waits between their threads.
     fn shows_no_timeout(&self, head: i32, is_test: bool) -> bool {
-        let may_wait =
-            |it: &&Relative| self.is_worker(it) || (is_test && it.process.has_several_threads());
+        let may_wait = |it: &&FamilyProcess| {
+            self.is_worker(it) || (is_test && it.process.has_several_threads())
+        };
         self.with_supervisors(head).all(|it| it.has_deadline == Some(false))
             && !self.members(head).iter().any(may_wait)
     }
 
     /// Whether the process works together with others, which may wait for it with a timeout: it is a fork, shares memory,
     /// has a socket, or gets its input from its parent.
-    fn is_worker(&self, it: &Relative) -> bool {
+    fn is_worker(&self, it: &FamilyProcess) -> bool {
         let parent = self.get(it.process.parent());
         let is_fed = it.pipes[0].is_some()
             && !it.is_in_pipeline

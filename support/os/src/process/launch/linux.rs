@@ -15,7 +15,7 @@ use std::{env, io, ptr};
 use rustix::process::{Signal, chdir, getppid, set_parent_process_death_signal, setpgid};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 
-use super::{Call, Redirected};
+use super::{ProgramStart, Redirected};
 use crate::process::{cgroup, inherited};
 use crate::signal::{self, SignalSet};
 
@@ -39,7 +39,7 @@ struct ExecRequest<'a> {
 
 /// Starts a program that dies with this process, with the signal `mask`. The caller has blocked all signals.
 pub(crate) fn spawn(
-    call: Call<'_>,
+    call: ProgramStart<'_>,
     mask: SignalSet,
     group: Option<&File>,
     least_niceness: Option<i32>,
@@ -81,7 +81,7 @@ pub(super) fn spawn_redirected(child: Redirected) -> io::Result<i32> {
         mask.set_as_mask();
         Ok(())
     };
-    let call = Call { words: &words, name: Some(&name), variables };
+    let call = ProgramStart { words: &words, name: Some(&name), variables };
     // SAFETY: the closure only makes system calls, and the signals are blocked.
     let started = unsafe { start(&call, withheld, &prepare) };
     mask.set_as_mask();
@@ -93,7 +93,7 @@ pub(super) fn spawn_redirected(child: Redirected) -> io::Result<i32> {
 /// # Safety
 /// All signals are blocked. `prepare` neither allocates nor takes a lock, and unblocks no signal that has a handler.
 unsafe fn start(
-    Call { words, name, variables }: &Call<'_>,
+    ProgramStart { words, name, variables }: &ProgramStart<'_>,
     withheld: &[&str],
     prepare: &dyn Fn() -> io::Result<()>,
 ) -> io::Result<i32> {

@@ -3,18 +3,18 @@
 
 use std::io;
 
-use super::Policy;
+use super::SchedulingPolicy;
 
 /// The requested time slice: the shortest that the kernel grants.
 const SLICE_NANOS: u64 = 100_000;
 
-pub(super) fn raise() -> Policy {
+pub(super) fn raise() -> SchedulingPolicy {
     if set_real_time().is_ok() {
-        Policy::RealTime
+        SchedulingPolicy::RealTime
     } else if set_slice().is_ok() {
-        Policy::ShortSlice
+        SchedulingPolicy::ShortSlice
     } else {
-        Policy::Ordinary
+        SchedulingPolicy::Ordinary
     }
 }
 
@@ -65,7 +65,7 @@ mod tests {
     fn raising_the_priority_needs_no_privilege() {
         let policy = std::thread::spawn(raise).join().unwrap();
         // Only a system call filter could refuse a short slice.
-        assert_ne!(policy, Policy::Ordinary);
+        assert_ne!(policy, SchedulingPolicy::Ordinary);
         std::thread::spawn(|| assert!(set_slice().is_ok())).join().unwrap();
     }
 

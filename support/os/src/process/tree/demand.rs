@@ -10,14 +10,14 @@ const BUSY_IN_A_ROW_MIN: u8 = 3;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Demand {
+pub(super) struct ProcessorDemand {
     pub(super) time: Duration,
     processor_time: Duration,
     busy_in_a_row: u8,
     since_look: Duration,
 }
 
-impl Demand {
+impl ProcessorDemand {
     /// Adds a measurement. `is_busy` returns whether any thread runs or waits for a processor. It is slow, so it is
     /// called only when needed.
     pub(super) fn observe(
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn a_starved_command_wants_a_processor_and_one_that_polls_does_not() {
         let seconds_of_a_minute = |busy_every: u32| {
-            let mut demand = Demand::default();
+            let mut demand = ProcessorDemand::default();
             for tick in 0..600 {
                 let processor_time = tick * Duration::from_millis(1);
                 demand

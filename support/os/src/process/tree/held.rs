@@ -14,9 +14,9 @@ const READ_EVERY: Duration = Duration::from_millis(500);
 const WAITER_BYTES_MAX: u64 = 4 << 20;
 
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(super) struct HeldProcesses {
     pids: BTreeSet<i32>,
-    witnesses: BTreeSet<i32>,
+    watching_parents: BTreeSet<i32>,
     /// When the held processes were last measured; `None` if they may have changed since.
     read: Option<Instant>,
 }
@@ -25,11 +25,11 @@ impl Tree {
     /// Stops exactly these processes, and continues those that an earlier call has stopped. Repeat the call after each
     /// measurement.
     ///
-    /// `witnesses` are parents that would notice the stop of a child, as a shell with job control does. They stop before
+    /// `watching_parents` are parents that would notice the stop of a child, as a shell with job control does. They stop before
     /// their children, and continue after them.
-    pub fn hold(&mut self, pids: &BTreeSet<i32>, witnesses: BTreeSet<i32>) {
-        let earlier = std::mem::replace(&mut self.held.pids, pids | &witnesses);
-        self.held.witnesses = witnesses;
+    pub fn hold(&mut self, pids: &BTreeSet<i32>, watching_parents: BTreeSet<i32>) {
+        let earlier = std::mem::replace(&mut self.held.pids, pids | &watching_parents);
+        self.held.watching_parents = watching_parents;
         self.stop(|process| !process.is_stopped());
         let released = self.pids().iter().rev().filter(|pid| !self.is_held(**pid));
         released.filter(|pid| earlier.contains(pid)).for_each(|pid| signal::send(*pid, SIGCONT));
@@ -48,7 +48,7 @@ impl Tree {
     fn stop(&self, may_run: impl Fn(&Process) -> bool) {
         let deadline = Instant::now() + table::STOPPED_WITHIN;
         for process in self.processes.all.iter().filter(|it| self.is_held(it.pid) && may_run(it)) {
-            if self.held.witnesses.contains(&process.parent()) {
+            if self.held.watching_parents.contains(&process.parent()) {
                 table::wait_while_parent_runs(process.pid, deadline);
             }
             signal::send(process.pid, SIGSTOP);

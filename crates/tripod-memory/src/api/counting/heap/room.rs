@@ -27,7 +27,7 @@ pub enum Margin {
     /// Keep free an eighth of all that the control group and the machine can hold, by the kernel's current figure. This is for
     /// memory that the allocator does not count.
     Wide,
-    /// Keep free a sixteenth of all that the control group and the machine can hold, swap included. This is the *ceiling* for
+    /// Keep free a sixteenth of all that the control group and the machine can hold, swap included. This is the *safe limit* for
     /// the one task that grows beyond the budget.
     Narrow,
     /// Keep free only a sixty-fourth, for the kernel and the program's code. This is for a task that would otherwise fail.
@@ -134,21 +134,27 @@ impl GroupRoom {
     pub fn fits(&mut self, now_ns: u64, bytes: u64, allocated_bytes: u64, margin: Margin) -> bool {
         match margin {
             Margin::Usual => self.fits_mark(now_ns, bytes, allocated_bytes),
-            Margin::Wide => self.fits_ceiling(now_ns, bytes, allocated_bytes, 8),
-            Margin::Narrow => self.fits_ceiling(now_ns, bytes, allocated_bytes, 16),
-            Margin::Least => self.fits_ceiling(now_ns, bytes, allocated_bytes, 64),
+            Margin::Wide => self.fits_safe_limit(now_ns, bytes, allocated_bytes, 8),
+            Margin::Narrow => self.fits_safe_limit(now_ns, bytes, allocated_bytes, 16),
+            Margin::Least => self.fits_safe_limit(now_ns, bytes, allocated_bytes, 64),
         }
     }
 
-    /// A task can fail at the ceiling, so the kernel's figure counts here. Capacity that a program never touches is no
+    /// A task can fail at the safe limit, so the kernel's figure counts here. Capacity that a program never touches is no
     /// reason to fail. One of the capacity's `parts` stays free.
-    fn fits_ceiling(&mut self, now_ns: u64, bytes: u64, allocated_bytes: u64, parts: u64) -> bool {
+    fn fits_safe_limit(
+        &mut self,
+        now_ns: u64,
+        bytes: u64,
+        allocated_bytes: u64,
+        parts: u64,
+    ) -> bool {
         let resident_bytes = |room: &Self| room.system.own_bytes().unwrap_or(allocated_bytes);
         let Some(capacity_bytes) = self.capacity_bytes(now_ns, allocated_bytes) else {
             return true;
         };
-        let ceiling_bytes = capacity_bytes - capacity_bytes / parts;
-        let fits = |room: &Self| resident_bytes(room).saturating_add(bytes) <= ceiling_bytes;
+        let safe_limit_bytes = capacity_bytes - capacity_bytes / parts;
+        let fits = |room: &Self| resident_bytes(room).saturating_add(bytes) <= safe_limit_bytes;
         fits(self) || (self.trim(now_ns, LIMIT_EVERY_NS / 10, allocated_bytes) && fits(self))
     }
 

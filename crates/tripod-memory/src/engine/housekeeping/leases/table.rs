@@ -38,7 +38,7 @@ struct Lease<B> {
 
 /// Why a lease cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum LeaseRefusal {
     Over,
     InUse,
     OtherTable,
@@ -64,8 +64,8 @@ impl<B> LeaseTable<B> {
     }
 
     /// Removes the content to work on it; [`put_back`](Self::put_back) returns it.
-    pub(crate) fn take(&mut self, now: Instant, id: LeaseId) -> Result<B, Refusal> {
-        self.alive(now, id)?.content.take().ok_or(Refusal::InUse)
+    pub(crate) fn take(&mut self, now: Instant, id: LeaseId) -> Result<B, LeaseRefusal> {
+        self.alive(now, id)?.content.take().ok_or(LeaseRefusal::InUse)
     }
 
     /// Puts content back into its lease. If the lease has ended meanwhile, the content is returned to the caller.
@@ -91,7 +91,7 @@ impl<B> LeaseTable<B> {
         now: Instant,
         id: LeaseId,
         ttl: Duration,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), LeaseRefusal> {
         let ends = now.checked_add(ttl);
         let before = std::mem::replace(&mut self.alive(now, id)?.ends, ends);
         if let Some(before) = before {
@@ -102,7 +102,7 @@ impl<B> LeaseTable<B> {
     }
 
     /// Ends a lease early and returns its content.
-    pub(crate) fn end(&mut self, now: Instant, id: LeaseId) -> Result<B, Refusal> {
+    pub(crate) fn end(&mut self, now: Instant, id: LeaseId) -> Result<B, LeaseRefusal> {
         let content = self.take(now, id)?;
         self.remove(id.place);
         Ok(content)
@@ -137,12 +137,12 @@ impl<B> LeaseTable<B> {
         if place.generation == id.generation { place.lease.as_mut() } else { None }
     }
 
-    fn alive(&mut self, now: Instant, id: LeaseId) -> Result<&mut Lease<B>, Refusal> {
+    fn alive(&mut self, now: Instant, id: LeaseId) -> Result<&mut Lease<B>, LeaseRefusal> {
         if id.table != self.number {
-            return Err(Refusal::OtherTable);
+            return Err(LeaseRefusal::OtherTable);
         }
-        let lease = self.lease(id).ok_or(Refusal::Over)?;
-        if lease.ends.is_some_and(|ends| ends <= now) { Err(Refusal::Over) } else { Ok(lease) }
+        let lease = self.lease(id).ok_or(LeaseRefusal::Over)?;
+        if lease.ends.is_some_and(|ends| ends <= now) { Err(LeaseRefusal::Over) } else { Ok(lease) }
     }
 
     /// Frees the entry of a lease.
@@ -178,13 +178,13 @@ mod tests {
         assert_eq!(table.put_back(last, id, "a"), None);
         assert_eq!(table.expire(last), None);
         let end = start + SECOND;
-        assert_eq!(table.take(end, id), Err(Refusal::Over));
-        assert_eq!(table.renew(end, id, SECOND), Err(Refusal::Over));
-        assert_eq!(table.end(end, id), Err(Refusal::Over));
+        assert_eq!(table.take(end, id), Err(LeaseRefusal::Over));
+        assert_eq!(table.renew(end, id, SECOND), Err(LeaseRefusal::Over));
+        assert_eq!(table.end(end, id), Err(LeaseRefusal::Over));
         assert_eq!(table.expire(end), Some(Some("a")));
         assert_eq!(table.expire(end), None);
         // The lease stays expired even if the clock goes back.
-        assert_eq!(table.take(start, id), Err(Refusal::Over));
+        assert_eq!(table.take(start, id), Err(LeaseRefusal::Over));
         assert_eq!((table.count(), table.next_end()), (0, None));
     }
 
@@ -195,11 +195,11 @@ mod tests {
         assert_eq!(table.end(start, first), Ok("first"));
         let second = table.begin(start, SECOND, "second");
         assert_eq!(second.place, first.place);
-        assert_eq!(table.take(start, first), Err(Refusal::Over));
+        assert_eq!(table.take(start, first), Err(LeaseRefusal::Over));
         assert_eq!(table.take(start, second), Ok("second"));
         // Putting back the content of an ended lease does not overwrite the lease that now has its entry.
         assert_eq!(table.put_back(start, first, "stray"), Some("stray"));
-        assert_eq!(table.take(start, second), Err(Refusal::InUse));
+        assert_eq!(table.take(start, second), Err(LeaseRefusal::InUse));
     }
 
     #[test]
@@ -208,7 +208,7 @@ mod tests {
         let collected = table.begin(start, SECOND, "a");
         let found = table.begin(start, SECOND, "b");
         assert_eq!((table.take(start, collected), table.take(start, found)), (Ok("a"), Ok("b")));
-        assert_eq!(table.end(start, found), Err(Refusal::InUse));
+        assert_eq!(table.end(start, found), Err(LeaseRefusal::InUse));
         let end = start + SECOND;
         assert_eq!(table.expire(end), Some(None));
         assert_eq!(table.put_back(end, collected, "a"), Some("a"));
@@ -234,7 +234,7 @@ mod tests {
         let (mut table, start) = table();
         table.begin(start, SECOND, "mine");
         let other = LeaseTable::new(2).begin(start, SECOND, "other");
-        assert_eq!(table.take(start, other), Err(Refusal::OtherTable));
+        assert_eq!(table.take(start, other), Err(LeaseRefusal::OtherTable));
         assert_eq!(table.clear(), ["mine"]);
         assert_eq!(table.count(), 0);
     }
@@ -269,7 +269,7 @@ mod tests {
                         let (id, ends) = &mut all[index];
                         let expected = match ends.take_if(|ends| *ends > now) {
                             Some(_) => Ok(index),
-                            None => Err(Refusal::Over),
+                            None => Err(LeaseRefusal::Over),
                         };
                         proptest::prop_assert_eq!(table.end(now, *id), expected);
                     }

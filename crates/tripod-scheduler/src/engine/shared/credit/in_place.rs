@@ -5,11 +5,11 @@ use std::sync::Arc;
 use super::start_of;
 use crate::engine::cell::{HandleRef, NewTask, TaskPtr};
 use crate::engine::credit::{BATCH, Credit, Credits};
-use crate::engine::shared::Shared;
-use crate::queue::{CreditPermit, NEVER, Start, StartedOnCredit};
+use crate::engine::shared::SchedulerCore;
+use crate::queue::{CreditPermit, NEVER, StartedOnCredit, TaskStart};
 use crate::sync::Ordering;
 
-impl Shared {
+impl SchedulerCore {
     /// Starts a task on this thread, if no task has to go first. `permit` says whether it needs a permit. The caller must
     /// [`begin`](Self::begin) the task.
     pub(crate) fn start_in_place<T>(
@@ -17,7 +17,7 @@ impl Shared {
         now: u64,
         mut new_task: NewTask<T>,
         permit: CreditPermit,
-    ) -> Result<(HandleRef<T>, Start<TaskPtr>), NewTask<T>> {
+    ) -> Result<(HandleRef<T>, TaskStart<TaskPtr>), NewTask<T>> {
         let (shard, priority) = (Credits::own_shard(), new_task.priority());
         let needs_permit = permit == CreditPermit::Held;
         let is_enough = |credit: &Credit| {

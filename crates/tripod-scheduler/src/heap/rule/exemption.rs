@@ -1,14 +1,14 @@
-//! The *loan*: the right of one task, the *borrower*, to grow beyond the budget.
+//! The *exemption*: the right of one task, the *exempt task*, to grow beyond the budget.
 //!
-//! A waiter gets the loan when nothing else is expected to free memory: neither the tasks at work, nor a
+//! A waiter gets the exemption when nothing else is expected to free memory: neither the tasks at work, nor a
 //! [consumer](super::consumer). A task at a barrier looks like a task in a slow query. So evidence of work only delays the
-//! loan, and each wait that was in vain [shortens](shortened) the next wait for the same task.
+//! exemption, and each wait that was in vain [shortens](shortened) the next wait for the same task.
 
 use std::collections::BTreeSet;
 
 use tripod_memory::heap::Margin;
 
-use super::{Activity, Candidate, Claimant, Gate, Holder, Seniority, Situation};
+use super::{Candidate, Gate, GatedTask, HeapSituation, Holder, Seniority, WorkEvidence};
 
 /// A line of waiting tasks that has not moved for this long is at a *standstill*. Most queries take less time, and most
 /// clients wait longer.
@@ -17,7 +17,7 @@ pub(crate) const STALL_NS: u64 = 5_000_000_000;
 pub(crate) const SETTLE_NS: u64 = 1_000_000_000;
 /// A task that has not started holds nothing that others need, so it waits longer than a paused task.
 pub(super) const START_NS: u64 = 4 * STALL_NS;
-/// Tasks that wait for each other can borrow at least one budget in this time. No wait at the ceiling is longer.
+/// Tasks that wait for each other can exceed the budget by its own size in this time. No wait at the safe limit is longer.
 pub(super) const LONGEST_NS: u64 = 3600 * SETTLE_NS;
 
 /// The tasks that are known to await other tasks, and the tasks that they await.
@@ -29,12 +29,12 @@ pub(crate) struct Awaits {
     pub(crate) in_queue: BTreeSet<Seniority>,
 }
 
-/// Why a waiter does not get the loan now.
+/// Why a waiter does not get the exemption now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
     TasksAtWork,
     Consumer,
-    Ceiling,
+    SafeLimit,
 }
 
 /// How long a waiter waits for the tasks at work.
@@ -42,32 +42,36 @@ pub(super) enum Obstacle {
 struct Patience {
     /// The wait for a task that shows no sign of work.
     wait_ns: u64,
-    /// How many quarters of the budget were lent and have not come back. Each shortens the wait of a paused task, because
+    /// How many quarters of the budget were granted by exemptions and are not yet freed. Each shortens the wait of a paused task, because
     /// the program then really needs more than its budget.
     lost_quarters: u32,
 }
 
 /// Cuts a wait to a quarter for each earlier wait that was in vain. All these waits together then take only a third longer
 /// than the first.
-pub(super) fn shortened(wait_ns: u64, vain_waits: u32) -> u64 {
-    wait_ns.unbounded_shr(vain_waits.saturating_mul(2))
+pub(super) fn shortened(wait_ns: u64, expired_waits: u32) -> u64 {
+    wait_ns.unbounded_shr(expired_waits.saturating_mul(2))
 }
 
-impl<T: Claimant> Gate<T> {
-    pub(super) fn first_awaited(&self, awaits: &Awaits, at: &Situation<'_>) -> Option<Candidate> {
+impl<T: GatedTask> Gate<T> {
+    pub(super) fn first_awaited(
+        &self,
+        awaits: &Awaits,
+        at: &HeapSituation<'_>,
+    ) -> Option<Candidate> {
         let key = awaits.awaited.iter().find(|key| self.waiters.contains_key(key))?;
         Some(self.candidate(*key, at)).filter(|it| self.is_eligible(it, at))
     }
 
-    /// The waiter that gets the loan now. Paused tasks come before tasks that have not started, because they hold memory.
-    pub(super) fn next_borrower(
+    /// The waiter that gets the exemption now. Paused tasks come before tasks that have not started, because they hold memory.
+    pub(super) fn next_exempt_task(
         &self,
         heads: &[Candidate],
         awaits: &Awaits,
-        at: &Situation<'_>,
+        at: &HeapSituation<'_>,
     ) -> Option<Candidate> {
-        let may_borrow = |it: &Candidate| self.obstacle(it, awaits, at).is_none();
-        if let Some(awaited) = self.first_awaited(awaits, at).filter(may_borrow) {
+        let may_exceed = |it: &Candidate| self.obstacle(it, awaits, at).is_none();
+        if let Some(awaited) = self.first_awaited(awaits, at).filter(may_exceed) {
             return Some(awaited);
         }
         for it in self.eligible_paused(at) {
@@ -77,14 +81,17 @@ impl<T: Claimant> Gate<T> {
                 Some(_) => {}
             }
         }
-        heads.iter().copied().find(may_borrow)
+        heads.iter().copied().find(may_exceed)
     }
 
-    /// The paused tasks that the limits of their class let proceed: the borrower, the leaders, the
+    /// The paused tasks that the limits of their class let proceed: the exempt task, the leaders, the
     /// [furthest](Self::furthest_paused), and then all by seniority. If one is held back, so are those behind it in its line.
-    pub(super) fn eligible_paused(&self, at: &Situation<'_>) -> impl Iterator<Item = Candidate> {
+    pub(super) fn eligible_paused(
+        &self,
+        at: &HeapSituation<'_>,
+    ) -> impl Iterator<Item = Candidate> {
         let leaders = self.classes.values().filter_map(|class| Some(class.lead?.key));
-        let first = self.borrower.into_iter().chain(leaders).chain(self.furthest_paused());
+        let first = self.exempt_task.into_iter().chain(leaders).chain(self.furthest_paused());
         let first = first.filter(|key| self.paused.contains(key));
         let eligible =
             move |key| Some(self.candidate(key, at)).filter(|it| self.is_eligible(it, at));
@@ -100,7 +107,7 @@ impl<T: Claimant> Gate<T> {
     }
 
     /// The paused task that holds most in the line of the most senior one. The tasks of a line have the same forecast, so this
-    /// task needs the smallest loan, and frees the most when it ends.
+    /// task needs the smallest exemption, and frees the most when it ends.
     fn furthest_paused(&self) -> Option<Seniority> {
         let line = &self.lines[&self.waiters[self.paused.first()?].line];
         line.paused_by_hold.first().map(|&(priority, _, arrival)| (priority, arrival))
@@ -110,7 +117,7 @@ impl<T: Claimant> Gate<T> {
         &self,
         it: &Candidate,
         awaits: &Awaits,
-        at: &Situation<'_>,
+        at: &HeapSituation<'_>,
     ) -> Option<Obstacle> {
         if it.claim.is_ahead && at.now_ns < self.still_since_ns(it.key) + LONGEST_NS / 4 {
             Some(Obstacle::Consumer)
@@ -118,32 +125,32 @@ impl<T: Claimant> Gate<T> {
             Some(Obstacle::TasksAtWork)
         } else if self.waits_for_consumer(it, at) {
             Some(Obstacle::Consumer)
-        } else if !self.fits_ceiling(it, at) && !self.may_try(it, awaits, at) {
-            Some(Obstacle::Ceiling)
+        } else if !self.fits_safe_limit(it, at) && !self.may_try(it, awaits, at) {
+            Some(Obstacle::SafeLimit)
         } else {
             None
         }
     }
 
-    /// Whether the borrower, or tasks that together hold more than a little, are still expected to free memory.
-    fn waits_for_work(&self, it: &Candidate, awaits: &Awaits, at: &Situation<'_>) -> bool {
-        if self.borrower == Some(it.key) && !it.claim.may_refuse {
+    /// Whether the exempt task, or tasks that together hold more than a little, are still expected to free memory.
+    fn waits_for_work(&self, it: &Candidate, awaits: &Awaits, at: &HeapSituation<'_>) -> bool {
+        if self.exempt_task == Some(it.key) && !it.claim.may_refuse {
             return false;
         }
-        let waits_for_all = !self.is_modest_request(it, at);
+        let waits_for_all = !self.is_usually_small_request(it, at);
         let patience = self.patience(it, at);
         let mut held_bytes = 0;
         self.could_help(it, awaits)
             .filter(|(key, holder)| at.now_ns < self.due_ns(it, patience, *key, holder))
             .any(|(key, holder)| {
                 held_bytes += it.wanted_bytes(holder.hold);
-                self.borrower == Some(key) || (waits_for_all && held_bytes > at.little_bytes())
+                self.exempt_task == Some(key) || (waits_for_all && held_bytes > at.little_bytes())
             })
     }
 
     /// Whether a request probably needs little more, and fits into the headroom. It may have finished growing, or wait only
     /// because outliers have raised its forecast.
-    pub(super) fn is_modest_request(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+    pub(super) fn is_usually_small_request(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let has_grown_up = it.lacking_bytes == 0 && self.paused.contains(&it.key);
         let has_waited = at.now_ns >= self.waiters[&it.key].since_ns + SETTLE_NS;
         it.claim.is_request
@@ -175,16 +182,17 @@ impl<T: Claimant> Gate<T> {
         self.could_help(it, awaits).map(|(_, holder)| it.wanted_bytes(holder.hold)).sum()
     }
 
-    fn patience(&self, it: &Candidate, at: &Situation<'_>) -> Patience {
+    fn patience(&self, it: &Candidate, at: &HeapSituation<'_>) -> Patience {
         if !self.paused.contains(&it.key) && !it.claim.counts_as_paused {
             return Patience { wait_ns: self.wait_to_start_ns(at), lost_quarters: 0 };
         }
-        let idle =
-            self.at_work().filter(|(key, it)| it.vain_waits > 0 && self.borrower != Some(*key));
+        let idle = self
+            .at_work()
+            .filter(|(key, it)| it.expired_waits > 0 && self.exempt_task != Some(*key));
         let idle_bytes = self.left_bytes(at) + idle.map(|(_, it)| it.hold.bytes()).sum::<u64>();
-        let borrower = self.borrower.and_then(|key| self.holders.get(&key));
+        let exempt_task = self.exempt_task.and_then(|key| self.holders.get(&key));
         let beside_bytes =
-            self.used_bytes(it, at).saturating_sub(borrower.map_or(0, |it| it.hold.bytes()));
+            self.used_bytes(it, at).saturating_sub(exempt_task.map_or(0, |it| it.hold.bytes()));
         let lost_bytes = beside_bytes.saturating_sub(at.load.limit_bytes).min(idle_bytes);
         Patience {
             wait_ns: if it.lacking_bytes == 0 { SETTLE_NS } else { STALL_NS },
@@ -195,12 +203,12 @@ impl<T: Claimant> Gate<T> {
     }
 
     /// Each running task that stays beyond the budget makes this wait four times as long.
-    fn wait_to_start_ns(&self, at: &Situation<'_>) -> u64 {
+    fn wait_to_start_ns(&self, at: &HeapSituation<'_>) -> u64 {
         let mut held_bytes = 0;
         let mut wait_ns = START_NS;
         for (_, holder) in self.at_work() {
             held_bytes += holder.hold.bytes();
-            if held_bytes > at.load.limit_bytes && holder.has_borrowed {
+            if held_bytes > at.load.limit_bytes && holder.was_exempt {
                 let budgets = holder.hold.bytes() as f64 / at.load.limit_bytes as f64;
                 wait_ns = ((budgets * LONGEST_NS as f64) as u64)
                     .clamp(wait_ns, wait_ns.saturating_mul(4));
@@ -220,15 +228,17 @@ impl<T: Claimant> Gate<T> {
         if it.claim.may_refuse {
             return u64::MAX;
         }
-        let wait_ns =
-            shortened(patience.wait_ns, holder.vain_waits.saturating_add(patience.lost_quarters));
+        let wait_ns = shortened(
+            patience.wait_ns,
+            holder.expired_waits.saturating_add(patience.lost_quarters),
+        );
         let due_ns = self.still_since_ns(it.key).max(holder.borrowed_ns).saturating_add(wait_ns);
         // The work of later arrivals does not count, because they may never stop coming.
-        if key.1 > self.waiters[&it.key].last_arrival && self.borrower != Some(key) {
+        if key.1 > self.waiters[&it.key].last_arrival && self.exempt_task != Some(key) {
             return due_ns;
         }
         // A task may also grow for ever, so that evidence has an end.
-        let growth_ends_ns = due_ns.saturating_add(shortened(LONGEST_NS / 4, holder.vain_waits));
+        let growth_ends_ns = due_ns.saturating_add(shortened(LONGEST_NS / 4, holder.expired_waits));
         let latest_ns = growth_ends_ns.max(holder.task.activity().ends_ns);
         let busy_until_ns = self.busy_until_ns(holder, patience.lost_quarters).min(latest_ns);
         due_ns.max(busy_until_ns + wait_ns.min(STALL_NS))
@@ -236,7 +246,7 @@ impl<T: Claimant> Gate<T> {
 
     /// When a holder is expected to grow again or to end, whichever is later.
     fn busy_until_ns(&self, holder: &Holder<T>, lost_quarters: u32) -> u64 {
-        let Activity { moved_ns, gap_ns, ends_ns } = holder.task.activity();
+        let WorkEvidence { moved_ns, gap_ns, ends_ns } = holder.task.activity();
         if holder.has_stood_still || self.classes[&holder.task.class()].has_stood_still {
             return moved_ns;
         }
@@ -252,7 +262,7 @@ impl<T: Claimant> Gate<T> {
         idle.map(|holder| &holder.task)
     }
 
-    /// Notes that a holder has not moved when it was expected to. Its [`Activity`] predicts nothing from now on.
+    /// Notes that a holder has not moved when it was expected to. Its [`WorkEvidence`] predicts nothing from now on.
     pub(crate) fn note_false_activity(&mut self, key: Seniority) {
         if let Some(holder) = self.holders.get_mut(&key) {
             holder.has_stood_still = true;
@@ -260,17 +270,17 @@ impl<T: Claimant> Gate<T> {
         }
     }
 
-    /// Makes a waiter the borrower, and notes for whom it has waited in vain.
-    pub(super) fn lend(&mut self, it: &Candidate, awaits: &Awaits, at: &Situation<'_>) {
+    /// Makes a waiter the exempt task, and notes for whom it has waited in vain.
+    pub(super) fn exempt(&mut self, it: &Candidate, awaits: &Awaits, at: &HeapSituation<'_>) {
         if self.may_have_consumer(it, at) {
             self.consumer.give_up(self.foreign_bytes, at);
         }
-        if self.borrower == Some(it.key) {
+        if self.exempt_task == Some(it.key) {
             return;
         }
         let patience = self.patience(it, at);
         let has_stopped =
-            |it: Activity| patience.lost_quarters == 0 || at.now_ns > it.moved_ns + it.gap_ns;
+            |it: WorkEvidence| patience.lost_quarters == 0 || at.now_ns > it.moved_ns + it.gap_ns;
         let overdue = self.could_help(it, awaits).filter(|(key, holder)| {
             at.now_ns >= self.due_ns(it, patience, *key, holder)
                 && has_stopped(holder.task.activity())
@@ -279,10 +289,10 @@ impl<T: Claimant> Gate<T> {
             self.note_false_activity(key);
             self.holders
                 .entry(key)
-                .and_modify(|it| it.vain_waits = it.vain_waits.saturating_add(1));
+                .and_modify(|it| it.expired_waits = it.expired_waits.saturating_add(1));
         }
-        self.borrower = Some(it.key);
+        self.exempt_task = Some(it.key);
         let holder = self.join(it.key, &self.waiters[&it.key].task.clone());
-        (holder.has_borrowed, holder.borrowed_ns) = (true, at.now_ns);
+        (holder.was_exempt, holder.borrowed_ns) = (true, at.now_ns);
     }
 }

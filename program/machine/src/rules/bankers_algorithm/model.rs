@@ -10,7 +10,7 @@ use stateright::{Checker, Model, Property};
 use tripod_model::Priority;
 
 use super::tests::{cap, decide_in};
-use super::{Activity, Command, Verdict};
+use super::{CommandFacts, EndOutlook, Verdict};
 use crate::estimates::{Estimate, Prior};
 use crate::tuning::KILLS_BEFORE_RUNNING_ALONE;
 
@@ -55,23 +55,27 @@ impl Run {
         process.ends_last && process.used == process.program[0] && self.running.len() > 1
     }
 
-    fn command(&self, process: &Process) -> Command {
+    fn command(&self, process: &Process) -> CommandFacts {
         let [_, expected_bytes, claim_bytes] = process.program;
         let prior = Prior::Repeated(Estimate { expected_bytes, claim_bytes });
         let known = prior.after_kills(process.kills, process.killed_at).known().unwrap();
         let [expected_bytes, claim_bytes] =
             [known.expected_bytes, known.claim_bytes].map(|it| it.max(process.used).min(BUDGET));
-        Command {
+        CommandFacts {
             priority: process.priority,
             arrival: process.arrival,
             used_bytes: process.used,
             estimate: Estimate { expected_bytes, claim_bytes },
             has_guessed_claim: known.claim_bytes < process.used,
             is_growing: process.asks,
-            activity: if self.is_blocked(process) { Activity::Lasting } else { Activity::Working },
+            activity: if self.is_blocked(process) {
+                EndOutlook::Lasting
+            } else {
+                EndOutlook::Working
+            },
             may_pause: true,
             may_rerun: true,
-            ..Command::default()
+            ..CommandFacts::default()
         }
     }
 

@@ -8,9 +8,9 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use crate::estimates::{Features, Prior};
-use crate::rules::accounts::{Accounts, Request, RunLimits};
-use crate::rules::bank::Processors;
-use crate::rules::bank::tests::cap;
+use crate::rules::accounts::{Accounts, RunLimits, StartRequest};
+use crate::rules::bankers_algorithm::Processors;
+use crate::rules::bankers_algorithm::tests::cap;
 use crate::tuning;
 
 const STEP: Duration = Duration::from_millis(50);
@@ -120,12 +120,12 @@ impl Run {
         let (mut rest, mut left) = ((0..).zip(programs), programs.len());
         while left > 0 {
             for (number, program) in rest.by_ref().take(limits.jobs + 2 - accounts.all().count()) {
-                let request = Request {
+                let request = StartRequest {
                     features: Features { kind: program.kind, ..Features::default() },
                     prior: Prior::Given(COMMAND_BYTES),
                     threads: program.stated,
                     ready_commands: left,
-                    ..Request::default()
+                    ..StartRequest::default()
                 };
                 accounts.add(number, request);
             }

@@ -11,8 +11,12 @@ pub(super) fn cap(budget_bytes: u64) -> Pool {
     Pool { bound: Bound::Budget, scope: Scope::Run, budget_bytes, limit_bytes: budget_bytes }
 }
 
-pub(super) fn decide_in(pools: &[Pool], running: &[Command], waiting: &[Command]) -> Decision {
-    decide(&Situation {
+pub(super) fn decide_in(
+    pools: &[Pool],
+    running: &[CommandFacts],
+    waiting: &[CommandFacts],
+) -> Decision {
+    decide(&MemorySituation {
         pools,
         running,
         waiting,
@@ -22,27 +26,33 @@ pub(super) fn decide_in(pools: &[Pool], running: &[Command], waiting: &[Command]
     })
 }
 
-fn steady(used_bytes: u64, expected_bytes: u64, claim_bytes: u64) -> Command {
+fn steady(used_bytes: u64, expected_bytes: u64, claim_bytes: u64) -> CommandFacts {
     let estimate = Estimate { expected_bytes, claim_bytes };
-    Command { used_bytes, estimate, may_pause: true, may_rerun: true, ..Command::default() }
+    CommandFacts {
+        used_bytes,
+        estimate,
+        may_pause: true,
+        may_rerun: true,
+        ..CommandFacts::default()
+    }
 }
 
-fn growing(used_bytes: u64, expected_bytes: u64, claim_bytes: u64) -> Command {
-    Command { is_growing: true, ..steady(used_bytes, expected_bytes, claim_bytes) }
+fn growing(used_bytes: u64, expected_bytes: u64, claim_bytes: u64) -> CommandFacts {
+    CommandFacts { is_growing: true, ..steady(used_bytes, expected_bytes, claim_bytes) }
 }
 
 /// A command that is growing beyond its claim.
-fn outgrown(used_bytes: u64) -> Command {
+fn outgrown(used_bytes: u64) -> CommandFacts {
     growing(used_bytes, 1, 1)
 }
 
 /// The verdicts, without the room of those that run.
-fn verdicts(pool: Pool, running: &[Command]) -> Vec<Verdict> {
+fn verdicts(pool: Pool, running: &[CommandFacts]) -> Vec<Verdict> {
     let all = decide_in(&[pool], running, &[]).running.into_iter();
     all.map(|it| if matches!(it, Run { .. }) { RUN } else { it }).collect()
 }
 
-fn starts(running: &[Command], waiting: &[Command]) -> Vec<bool> {
+fn starts(running: &[CommandFacts], waiting: &[CommandFacts]) -> Vec<bool> {
     decide_in(&[cap(1000)], running, waiting).waiting.iter().map(Result::is_ok).collect()
 }
 
@@ -66,28 +76,28 @@ fn the_oldest_waits_for_a_steady_command_unless_that_may_never_end() {
     let beside = |activity, priority| {
         verdicts(
             cap(1000),
-            &[outgrown(600), Command { activity, priority, ..steady(400, 400, 400) }],
+            &[outgrown(600), CommandFacts { activity, priority, ..steady(400, 400, 400) }],
         )
     };
-    assert_eq!(beside(Activity::Working, Priority::Low), [PAUSE, RUN]);
-    assert_eq!(beside(Activity::Idle, Priority::Normal), [PAUSE, RUN]);
-    assert_eq!(beside(Activity::Idle, Priority::Low), [OVERRUN, KILL]);
-    assert_eq!(beside(Activity::Lasting, Priority::Normal), [OVERRUN, KILL]);
+    assert_eq!(beside(EndOutlook::Working, Priority::Low), [PAUSE, RUN]);
+    assert_eq!(beside(EndOutlook::Idle, Priority::Normal), [PAUSE, RUN]);
+    assert_eq!(beside(EndOutlook::Idle, Priority::Low), [OVERRUN, KILL]);
+    assert_eq!(beside(EndOutlook::Lasting, Priority::Normal), [OVERRUN, KILL]);
 }
 
 #[test]
 fn no_room_is_kept_for_an_idle_command() {
     let behind = |activity| {
-        verdicts(cap(1000), &[Command { activity, ..steady(10, 800, 900) }, outgrown(300)])
+        verdicts(cap(1000), &[CommandFacts { activity, ..steady(10, 800, 900) }, outgrown(300)])
     };
-    assert_eq!([Activity::Working, Activity::Idle].map(behind), [[RUN, PAUSE], [RUN, RUN]]);
+    assert_eq!([EndOutlook::Working, EndOutlook::Idle].map(behind), [[RUN, PAUSE], [RUN, RUN]]);
 }
 
 #[test]
 fn room_is_kept_for_an_idle_command_of_unknown_size_that_has_written_files() {
     let behind = |has_guessed_claim| {
-        let idle = Command { activity: Activity::Idle, ..steady(10, 800, 900) };
-        let writer = Command { has_written_files: true, has_guessed_claim, ..idle };
+        let idle = CommandFacts { activity: EndOutlook::Idle, ..steady(10, 800, 900) };
+        let writer = CommandFacts { has_written_files: true, has_guessed_claim, ..idle };
         verdicts(cap(1000), &[writer, outgrown(300)])
     };
     assert_eq!([true, false].map(behind), [[RUN, PAUSE], [RUN, RUN]]);
@@ -97,16 +107,16 @@ fn room_is_kept_for_an_idle_command_of_unknown_size_that_has_written_files() {
 fn the_victim_has_the_lowest_priority_then_no_promise_and_then_the_most_memory() {
     let [oldest, large, small] = [500, 400, 100].map(outgrown);
     assert_eq!(verdicts(cap(1000), &[oldest, large, small]), [OVERRUN, KILL, PAUSE]);
-    let low = Command { priority: Priority::Low, ..small };
+    let low = CommandFacts { priority: Priority::Low, ..small };
     assert_eq!(verdicts(cap(1000), &[oldest, large, low]), [OVERRUN, PAUSE, KILL]);
-    let promised = Command { keeps_given_size: true, ..growing(400, 450, 450) };
+    let promised = CommandFacts { keeps_given_size: true, ..growing(400, 450, 450) };
     assert_eq!(verdicts(cap(1000), &[oldest, promised, small]), [OVERRUN, PAUSE, KILL]);
 }
 
 #[test]
 fn a_command_that_has_written_files_is_killed_last() {
     let [oldest, large, small] = [500, 400, 100].map(outgrown);
-    let written = |command| Command { has_written_files: true, ..command };
+    let written = |command| CommandFacts { has_written_files: true, ..command };
     assert_eq!(verdicts(cap(1000), &[oldest, written(large), small]), [OVERRUN, PAUSE, KILL]);
     let both_younger = [oldest, written(large), written(small)];
     assert_eq!(verdicts(cap(1000), &both_younger), [KILL, PAUSE, PAUSE]);
@@ -139,7 +149,7 @@ fn a_lone_command_is_killed_only_beyond_a_given_cap() {
 #[test]
 fn a_machine_that_runs_out_loses_the_lowest_priority_before_the_largest() {
     let machine = Pool { bound: Bound::Machine, ..cap(1000) };
-    let low = Command { priority: Priority::Low, ..steady(100, 100, 100) };
+    let low = CommandFacts { priority: Priority::Low, ..steady(100, 100, 100) };
     let running = [steady(300, 300, 300), steady(700, 700, 700), low];
     assert_eq!(verdicts(machine, &running), [RUN, RUN, Kill(Bound::Machine)]);
 }
@@ -153,7 +163,7 @@ fn of_two_callers_that_fill_the_machine_the_older_goes_on() {
         limit_bytes: u64::MAX,
     };
     for may_pause in [false, true] {
-        let rival = Command { scope: Scope::Machine, may_pause, ..outgrown(500) };
+        let rival = CommandFacts { scope: Scope::Machine, may_pause, ..outgrown(500) };
         assert_eq!(verdicts(shared, &[outgrown(500), rival])[0], Overrun(Bound::Others));
         assert_eq!(verdicts(shared, &[rival, outgrown(500)])[1], Pause(Bound::Others));
     }
@@ -161,20 +171,21 @@ fn of_two_callers_that_fill_the_machine_the_older_goes_on() {
 
 #[test]
 fn later_commands_get_only_what_the_first_in_the_queue_can_do_without() {
-    let command = |arrival, bytes| Command { arrival, ..steady(0, bytes, bytes) };
+    let command = |arrival, bytes| CommandFacts { arrival, ..steady(0, bytes, bytes) };
     let waiting = [command(2, 800), command(4, 150), command(5, 100), command(6, 1)];
     assert_eq!(starts(&[command(1, 300), command(3, 100)], &waiting), [false, false, true, false]);
 }
 
 #[test]
 fn a_command_does_not_wait_for_a_service() {
-    let service = Command { is_service: true, activity: Activity::Lasting, ..steady(10, 900, 900) };
+    let service =
+        CommandFacts { is_service: true, activity: EndOutlook::Lasting, ..steady(10, 900, 900) };
     assert_eq!(starts(&[service], &[steady(0, 500, 500); 2]), [true, false]);
 }
 
 #[test]
 fn the_holder_of_a_wanted_lock_goes_first_and_is_paused_only_instead_of_a_kill() {
-    let holder = |used| Command { holds_wanted_lock: true, ..growing(used, 600, 600) };
+    let holder = |used| CommandFacts { holds_wanted_lock: true, ..growing(used, 600, 600) };
     assert_eq!(verdicts(cap(1000), &[growing(450, 800, 800), holder(300)]), [PAUSE, RUN]);
     let full = [steady(400, 400, 400), holder(600)];
     assert_eq!(verdicts(Pool { limit_bytes: 1200, ..cap(1000) }, &full), [RUN, OVERRUN]);
@@ -183,7 +194,7 @@ fn the_holder_of_a_wanted_lock_goes_first_and_is_paused_only_instead_of_a_kill()
 
 #[test]
 fn a_larger_command_goes_first_if_the_oldest_cannot_reach_its_guess() {
-    let unknown = |used| Command { has_guessed_claim: true, ..growing(used, 750, 750) };
+    let unknown = |used| CommandFacts { has_guessed_claim: true, ..growing(used, 750, 750) };
     assert_eq!(verdicts(cap(1000), &[unknown(200), unknown(260)]), [RUN, PAUSE]);
     assert_eq!(verdicts(cap(1000), &[unknown(250), unknown(500)]), [PAUSE, RUN]);
 }
@@ -193,7 +204,7 @@ fn a_container_that_dies_whole_spares_no_command_and_waits_for_none() {
     let container = Pool { bound: Bound::Container, budget_bytes: u64::MAX, ..cap(1000) };
     let kill = Kill(Bound::Container);
     assert_eq!([1000, 1001].map(|used| verdicts(container, &[outgrown(used)])), [[RUN], [kill]]);
-    let ending = Command { activity: Activity::Ending, ..steady(50, 50, 50) };
+    let ending = CommandFacts { activity: EndOutlook::Ending, ..steady(50, 50, 50) };
     assert_eq!(verdicts(container, &[outgrown(990), ending]), [RUN, RUN]);
     assert_eq!(verdicts(container, &[outgrown(1001), ending]), [kill, RUN]);
 }
@@ -202,7 +213,7 @@ fn a_container_that_dies_whole_spares_no_command_and_waits_for_none() {
 fn whatever_changes_the_order_some_command_goes_on() {
     for seed in 0..5000 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut running = [(); 4].map(|()| Command {
+        let mut running = [(); 4].map(|()| CommandFacts {
             has_guessed_claim: random.bool(),
             holds_wanted_lock: random.u8(..4) == 0,
             priority: if random.u8(..4) == 0 { Priority::High } else { Priority::Normal },
@@ -215,20 +226,22 @@ fn whatever_changes_the_order_some_command_goes_on() {
 
 #[test]
 fn going_first_does_not_make_the_oldest_the_victim() {
-    let oldest = Command { has_guessed_claim: true, ..growing(300, 750, 750) };
+    let oldest = CommandFacts { has_guessed_claim: true, ..growing(300, 750, 750) };
     assert_eq!(verdicts(cap(1000), &[oldest, outgrown(700)]), [PAUSE, KILL]);
 }
 
 #[test]
 fn the_larger_command_stays_first_when_the_size_of_both_is_learned() {
     use crate::estimates::{Features, Observation, Peak};
-    use crate::rules::accounts::{Accounts, Request, RunLimits};
+    use crate::rules::accounts::{Accounts, RunLimits, StartRequest};
     use std::time::Duration;
 
     let mut accounts = Accounts::default();
     for (number, mib) in [(1, 260), (2, 500)] {
-        accounts
-            .add(number, Request { may_pause: true, follows_peaks: true, ..Request::default() });
+        accounts.add(
+            number,
+            StartRequest { may_pause: true, follows_peaks: true, ..StartRequest::default() },
+        );
         accounts[number].start(Duration::ZERO);
         accounts[number].observe(Observation::of_size(Duration::from_secs(1), mib << 20));
     }
@@ -249,10 +262,10 @@ fn the_larger_command_stays_first_when_the_size_of_both_is_learned() {
 #[test]
 fn no_task_waits_for_the_end_of_a_template() {
     use crate::estimates::Observation;
-    use crate::rules::accounts::{Accounts, Request, RunLimits};
+    use crate::rules::accounts::{Accounts, RunLimits, StartRequest};
     let may_begin = [false, true].map(|is_service| {
         let mut accounts = Accounts::default();
-        accounts.add(1, Request { is_service, ..Request::default() });
+        accounts.add(1, StartRequest { is_service, ..StartRequest::default() });
         accounts[1].start(std::time::Duration::ZERO);
         accounts[1].observe(Observation { used_bytes: 600, ..Default::default() });
         let limits = RunLimits {
@@ -263,7 +276,7 @@ fn no_task_waits_for_the_end_of_a_template() {
             is_stalled: false,
             unseen_bytes: 0,
         };
-        let task = Command { estimate: Estimate::exactly(450), ..Command::default() };
+        let task = CommandFacts { estimate: Estimate::exactly(450), ..CommandFacts::default() };
         accounts.may_begin(2, task, &limits)
     });
     assert_eq!(may_begin, [false, true]);
@@ -272,11 +285,12 @@ fn no_task_waits_for_the_end_of_a_template() {
 #[test]
 fn a_command_that_would_fail_for_its_files_is_left_to_the_kernel() {
     use crate::estimates::Observation;
-    use crate::rules::accounts::{Accounts, Request, RunLimits};
+    use crate::rules::accounts::{Accounts, RunLimits, StartRequest};
     let kills = [false, true].map(|runs_once_after_writes| {
         let mut accounts = Accounts::default();
         for number in [1, 2] {
-            accounts.add(number, Request { runs_once_after_writes, ..Request::default() });
+            accounts
+                .add(number, StartRequest { runs_once_after_writes, ..StartRequest::default() });
             accounts[number].start(std::time::Duration::ZERO);
             let writer =
                 Observation { used_bytes: 600, has_written_files: true, ..Default::default() };

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use super::threads::Occupancy;
-use super::{Bound, Command, Pool, Scope, Situation, Verdict, Wait};
+use super::{Bound, CommandFacts, MemorySituation, Pool, Scope, StartObstacle, Verdict};
 use crate::estimates::Estimate;
 use crate::rules::overtaking;
 use crate::tuning;
@@ -17,7 +17,7 @@ struct Vacancy<'a> {
 }
 
 impl<'a> Vacancy<'a> {
-    fn of(pool: &'a Pool, running: &[Command]) -> Self {
+    fn of(pool: &'a Pool, running: &[CommandFacts]) -> Self {
         let reserved_bytes = pool.members(running).map(|(_, it)| it.reserved_bytes()).sum();
         Self {
             pool,
@@ -26,7 +26,7 @@ impl<'a> Vacancy<'a> {
         }
     }
 
-    fn admits(&self, new: &Command, running: &[Command]) -> bool {
+    fn admits(&self, new: &CommandFacts, running: &[CommandFacts]) -> bool {
         let Estimate { expected_bytes, claim_bytes } = new.estimate;
         // A new command goes before the running commands of lower priority from its start. So there must already be
         // room for the most that it may need.
@@ -39,23 +39,23 @@ impl<'a> Vacancy<'a> {
     }
 
     /// How many commands like `new` have room.
-    fn fitting(&self, new: &Command) -> usize {
+    fn fitting(&self, new: &CommandFacts) -> usize {
         let Estimate { expected_bytes, claim_bytes } = new.estimate;
         let needed_bytes = tuning::needed_to_start_bytes(expected_bytes, claim_bytes);
         let further = self.unreserved_bytes.saturating_sub(needed_bytes) / expected_bytes.max(1);
         usize::try_from(further).unwrap_or(usize::MAX).saturating_add(1)
     }
 
-    fn take(&mut self, new: &Command) {
+    fn take(&mut self, new: &CommandFacts) {
         self.unreserved_bytes = self.unreserved_bytes.saturating_sub(new.estimate.expected_bytes);
         self.beside_claims_bytes = self.beside_claims_bytes.saturating_sub(new.promised_bytes());
     }
 
     /// Keeps memory for `first`, the first command that has to wait. Later commands may take only the memory that
     /// `first` does not need.
-    fn keep_for(&mut self, first: &Command, running: &[Command]) {
+    fn keep_for(&mut self, first: &CommandFacts, running: &[CommandFacts]) {
         let overtakers = running.iter().filter(|it| it.arrival > first.arrival && !it.is_service);
-        let overtakers = overtakers.map(Command::reserved_bytes);
+        let overtakers = overtakers.map(CommandFacts::reserved_bytes);
         let spare_bytes =
             overtaking::spare_bytes(self.pool.budget_bytes, first.reserved_bytes(), overtakers);
         self.unreserved_bytes = self.unreserved_bytes.min(spare_bytes);
@@ -64,14 +64,17 @@ impl<'a> Vacancy<'a> {
 
 impl Pool {
     /// Whether this pool alone has room for `new` to start beside the `running` commands, which are in their order.
-    pub fn admits(&self, new: &Command, running: &[Command]) -> bool {
+    pub fn admits(&self, new: &CommandFacts, running: &[CommandFacts]) -> bool {
         Vacancy::of(self, running).admits(new, running)
     }
 }
 
-impl Situation<'_> {
+impl MemorySituation<'_> {
     /// For each waiting command, its share of threads if it starts, or else its reason to wait.
-    pub(super) fn starts(&self, verdicts: &[Verdict]) -> Vec<Result<Option<NonZeroU32>, Wait>> {
+    pub(super) fn starts(
+        &self,
+        verdicts: &[Verdict],
+    ) -> Vec<Result<Option<NonZeroU32>, StartObstacle>> {
         let own = || self.running.iter().zip(verdicts).filter(|(it, _)| it.scope == Scope::Run);
         let mut jobs = own().filter(|(command, _)| !command.is_service).count();
         let short_of_room = own().find_map(|(command, verdict)| match *verdict {
@@ -86,14 +89,14 @@ impl Situation<'_> {
         let mut occupancy = Occupancy::new(self.processors, self.jobs);
         own().filter(|(it, _)| !it.is_service).for_each(|(it, _)| occupancy.add(it.threads));
         let mut gathers_processors = false;
-        let answer = |(index, new): (usize, &Command)| {
+        let answer = |(index, new): (usize, &CommandFacts)| {
             if jobs >= self.jobs && !new.is_service {
-                return Err(Wait::Jobs);
+                return Err(StartObstacle::Jobs);
             }
             if !new.is_service && (gathers_processors || !occupancy.admits(new.threads)) {
                 // A command with stated threads would never start if others could take each processor that becomes free.
                 gathers_processors |= new.threads.stated.is_some();
-                return Err(Wait::Processors);
+                return Err(StartObstacle::Processors);
             }
             let full = vacancies.iter().find(|vacancy| !vacancy.admits(new, self.running));
             let obstacle = short_of_room
@@ -106,7 +109,7 @@ impl Situation<'_> {
                 if std::mem::take(&mut is_first) {
                     vacancies.iter_mut().for_each(|vacancy| vacancy.keep_for(new, self.running));
                 }
-                return Err(Wait::Memory(bound));
+                return Err(StartObstacle::Memory(bound));
             }
             let fitting = vacancies.iter().map(|it| it.fitting(new)).fold(usize::MAX, usize::min);
             vacancies.iter_mut().for_each(|vacancy| vacancy.take(new));

@@ -13,7 +13,7 @@ use crate::signal::SIGKILL;
 
 /// What has become of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum KillStatus {
     /// The process lives, or has ended in another way than by SIGKILL.
     Spared,
     Killed,
@@ -23,13 +23,13 @@ pub enum Fate {
 
 /// Follows one process until after its end.
 #[derive(Debug)]
-pub struct Witness {
+pub struct KillDetector {
     pid: i32,
     descriptor: Option<OwnedFd>,
 }
 
-impl Witness {
-    /// How many witnesses to keep at a time, so that most descriptors stay free for other uses.
+impl KillDetector {
+    /// How many detectors to keep at a time, so that most descriptors stay free for other uses.
     pub fn count_max() -> usize {
         getrlimit(Resource::Nofile).current.map_or(64, |limit| (limit / 16).clamp(1, 64) as usize)
     }
@@ -48,14 +48,14 @@ impl Witness {
         self.descriptor.as_ref().map(AsFd::as_fd)
     }
 
-    pub fn fate(&self) -> Fate {
+    pub fn kill_status(&self) -> KillStatus {
         // Ask the descriptor last, since the process may be reaped at any moment.
         let is_pending = has_pending_kill(self.pid);
         let status = self.descriptor.as_ref().and_then(exit_status);
         match status.map(|status| status == ExitStatus::Signal(SIGKILL)).or(is_pending) {
-            Some(true) => Fate::Killed,
-            Some(false) => Fate::Spared,
-            None => Fate::Unknown,
+            Some(true) => KillStatus::Killed,
+            Some(false) => KillStatus::Spared,
+            None => KillStatus::Unknown,
         }
     }
 }
@@ -102,11 +102,14 @@ mod tests {
         }
         let mut children =
             [(); 2].map(|()| Command::new("cat").stdin(Stdio::piped()).spawn().unwrap());
-        let witnesses = children.each_ref().map(|child| Witness::of(child.id().cast_signed()));
-        let fates = || witnesses.each_ref().map(Witness::fate);
+        let detectors = children.each_ref().map(|child| KillDetector::of(child.id().cast_signed()));
+        let statuses = || detectors.each_ref().map(KillDetector::kill_status);
         children[0].kill().unwrap();
-        assert_eq!(fates(), [Fate::Killed, Fate::Spared]);
+        assert_eq!(statuses(), [KillStatus::Killed, KillStatus::Spared]);
         children.iter_mut().for_each(|child| drop(child.wait()));
-        assert!([[Fate::Killed, Fate::Spared], [Fate::Unknown; 2]].contains(&fates()));
+        assert!(
+            [[KillStatus::Killed, KillStatus::Spared], [KillStatus::Unknown; 2]]
+                .contains(&statuses())
+        );
     }
 }

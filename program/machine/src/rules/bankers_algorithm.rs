@@ -12,7 +12,7 @@ use std::num::NonZeroU32;
 use serde::{Deserialize, Serialize};
 use tripod_model::Priority;
 
-use crate::estimates::{Activity, Estimate};
+use crate::estimates::{EndOutlook, Estimate};
 use crate::tuning;
 pub use threads::{Processors, Threads};
 
@@ -28,7 +28,7 @@ mod threads;
 
 /// A command, as the rule sees it.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Command {
+pub struct CommandFacts {
     pub scope: Scope,
     pub priority: Priority,
     /// The command's position in the order in which commands have asked to start.
@@ -43,7 +43,7 @@ pub struct Command {
     pub holds_wanted_lock: bool,
     /// Whether the command asks for more memory: it has just grown, or is paused.
     pub is_growing: bool,
-    pub activity: Activity,
+    pub activity: EndOutlook,
     /// Whether the command can be paused. Only its own caller can pause a command, so for another caller's command this
     /// field says whether it is paused now.
     pub may_pause: bool,
@@ -94,12 +94,12 @@ pub enum Bound {
 
 /// All that the rule needs to know.
 #[derive(Debug, Clone, Copy)]
-pub struct Situation<'a> {
+pub struct MemorySituation<'a> {
     pub pools: &'a [Pool],
     /// The running commands, by seniority: the highest priority first, and then the oldest.
-    pub running: &'a [Command],
+    pub running: &'a [CommandFacts],
     /// The waiting commands, ordered by priority and then by arrival.
-    pub waiting: &'a [Command],
+    pub waiting: &'a [CommandFacts],
     pub jobs: usize,
     pub processors: Processors,
     /// Whether the programs of the machine stall for memory, however much seems free.
@@ -121,25 +121,25 @@ pub enum Verdict {
 
 /// Why a command does not start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wait {
+pub enum StartObstacle {
     Jobs,
     Processors,
     Memory(Bound),
 }
 
-/// An answer for each command of a [`Situation`], in the same order.
+/// An answer for each command of a [`MemorySituation`], in the same order.
 #[derive(Debug)]
 pub struct Decision {
     pub running: Vec<Verdict>,
-    pub waiting: Vec<Result<(), Wait>>,
+    pub waiting: Vec<Result<(), StartObstacle>>,
     /// For each command that starts, the number of threads that it is told, if any.
     pub shares: Vec<Option<NonZeroU32>>,
 }
 
 /// Decides for each running command whether it continues, is paused or is killed, and for each waiting command whether
 /// it starts.
-pub fn decide(situation: &Situation<'_>) -> Decision {
-    let Situation { pools, running, .. } = *situation;
+pub fn decide(situation: &MemorySituation<'_>) -> Decision {
+    let MemorySituation { pools, running, .. } = *situation;
     let order = order::of_ends(pools, running);
     let ordered = Vec::from_iter(order.iter().map(|index| running[*index]));
     let mut placed = Vec::from_iter(order.iter().zip(verdicts_in_order(pools, &ordered)));
@@ -157,17 +157,17 @@ pub fn decide(situation: &Situation<'_>) -> Decision {
 }
 
 /// Decides which commands are paused, if they are meant to end in the order of `running`.
-fn verdicts_in_order(pools: &[Pool], running: &[Command]) -> Vec<Verdict> {
+fn verdicts_in_order(pools: &[Pool], running: &[CommandFacts]) -> Vec<Verdict> {
     // A pause of a lock's holder may make others fail, so it is risked only instead of a kill.
     let is_kill_near = pools.iter().any(|pool| {
-        pool.used_bytes(running) + tuning::cushion_bytes(pool.budget_bytes) > pool.limit_bytes
+        pool.used_bytes(running) + tuning::pause_margin_bytes(pool.budget_bytes) > pool.limit_bytes
     });
-    let may_pause = |it: &Command| it.may_pause && (!it.holds_wanted_lock || is_kill_near);
+    let may_pause = |it: &CommandFacts| it.may_pause && (!it.holds_wanted_lock || is_kill_near);
     let rooms: Vec<Vec<u64>> = pools.iter().map(|pool| pool.rooms(running)).collect();
     let full_pools = |index: usize| {
         pools.iter().zip(&rooms).filter(move |(_, rooms)| rooms[index] == 0).map(|(pool, _)| pool)
     };
-    let judge = |(index, command): (usize, &Command)| match full_pools(index).next() {
+    let judge = |(index, command): (usize, &CommandFacts)| match full_pools(index).next() {
         _ if command.scope > Scope::Run && command.may_pause => Verdict::Pause(Bound::Others),
         Some(pool) if command.is_growing && may_pause(command) => Verdict::Pause(pool.bound),
         Some(pool) if command.is_growing => Verdict::Overrun(pool.bound),
@@ -208,7 +208,7 @@ impl Bound {
     }
 }
 
-impl Command {
+impl CommandFacts {
     /// The memory that a new command cannot count on.
     pub fn reserved_bytes(&self) -> u64 {
         self.estimate.expected_bytes.max(self.used_bytes)
@@ -224,27 +224,30 @@ impl Command {
     /// its size is unknown and its kill would do harm.
     fn keeps_claim(&self) -> bool {
         match self.activity {
-            Activity::Working => true,
-            Activity::Idle => self.has_written_files && self.has_guessed_claim,
-            Activity::Lasting | Activity::Ending => false,
+            EndOutlook::Working => true,
+            EndOutlook::Idle => self.has_written_files && self.has_guessed_claim,
+            EndOutlook::Lasting | EndOutlook::Ending => false,
         }
     }
 }
 
 impl Pool {
     /// The commands that count in this pool, with their positions.
-    fn members<'a>(&self, all: &'a [Command]) -> impl Iterator<Item = (usize, &'a Command)> {
+    fn members<'a>(
+        &self,
+        all: &'a [CommandFacts],
+    ) -> impl Iterator<Item = (usize, &'a CommandFacts)> {
         all.iter().enumerate().filter(|(_, command)| command.scope <= self.scope)
     }
 
-    pub fn used_bytes(&self, running: &[Command]) -> u64 {
+    pub fn used_bytes(&self, running: &[CommandFacts]) -> u64 {
         self.members(running).map(|(_, command)| command.used_bytes).sum()
     }
 
     /// How much each running command may grow. One more element at the end says how much a new command may grow.
-    fn rooms(&self, running: &[Command]) -> Vec<u64> {
+    fn rooms(&self, running: &[CommandFacts]) -> Vec<u64> {
         let mut rooms = vec![u64::MAX; running.len()];
-        let cushion_bytes = tuning::cushion_bytes(self.budget_bytes);
+        let pause_margin_bytes = tuning::pause_margin_bytes(self.budget_bytes);
         // The memory that stays in use after the commands visited so far have ended.
         let mut staying_bytes = self.used_bytes(running);
         let free_bytes = self.budget_bytes.saturating_sub(staying_bytes);
@@ -254,12 +257,12 @@ impl Pool {
         let mut beside_claims_bytes = u64::MAX;
         for (index, command) in self.members(running) {
             let lacking_bytes = command.reserved_bytes() - command.used_bytes;
-            // The cushion is the last part of the budget. Only a command that is expected to stop growing within the
+            // The pause margin is the last part of the budget. Only a command that is expected to stop growing within the
             // free memory may use it.
             let planned_bytes = if lacking_bytes <= free_bytes { lacking_bytes } else { 0 };
-            let room_bytes = free_bytes.saturating_sub(cushion_bytes).max(planned_bytes);
+            let room_bytes = free_bytes.saturating_sub(pause_margin_bytes).max(planned_bytes);
             rooms[index] = room_bytes.min(beside_expected_bytes).min(beside_claims_bytes);
-            if command.activity != Activity::Lasting {
+            if command.activity != EndOutlook::Lasting {
                 staying_bytes -= command.used_bytes;
             }
             if command.keeps_claim() {
@@ -275,28 +278,33 @@ impl Pool {
     }
 
     /// Whether the paused command at index `paused` can expect another command of this pool to end and free memory.
-    fn will_free_memory_for(&self, paused: usize, all: &[Command], verdicts: &[Verdict]) -> bool {
+    fn will_free_memory_for(
+        &self,
+        paused: usize,
+        all: &[CommandFacts],
+        verdicts: &[Verdict],
+    ) -> bool {
         self.members(all).any(|(index, other)| {
             // Junior commands of other callers do not count, because new ones may keep arriving for ever.
             let runs = other.scope == Scope::Run && !matches!(verdicts[index], Verdict::Pause(_));
             let ends = match other.activity {
-                Activity::Working | Activity::Ending => true,
-                Activity::Idle => other.priority >= all[paused].priority,
-                Activity::Lasting => false,
+                EndOutlook::Working | EndOutlook::Ending => true,
+                EndOutlook::Idle => other.priority >= all[paused].priority,
+                EndOutlook::Lasting => false,
             };
             ends && (index < paused || runs)
         })
     }
 
     /// The position of the command to kill, if the pool is near or beyond its limit and pauses do not help.
-    fn victim(&self, running: &[Command], verdicts: &[Verdict]) -> Option<usize> {
+    fn victim(&self, running: &[CommandFacts], verdicts: &[Verdict]) -> Option<usize> {
         let members = || self.members(running).filter(|(_, command)| command.used_bytes > 0);
         let used_bytes = self.used_bytes(running);
         // The kernel may enforce the same limit, and it ignores priorities. So kill a command a little before the limit
         // is reached.
         let is_at_limit =
-            used_bytes + tuning::cushion_bytes(self.budget_bytes) / 2 > self.limit_bytes;
-        let ending = members().filter(|(_, command)| command.activity == Activity::Ending);
+            used_bytes + tuning::pause_margin_bytes(self.budget_bytes) / 2 > self.limit_bytes;
+        let ending = members().filter(|(_, command)| command.activity == EndOutlook::Ending);
         let ending_bytes: u64 = ending.map(|(_, command)| command.used_bytes).sum();
         // In a container that dies whole, there is no time to wait for an earlier victim or for another caller.
         let is_urgent = self.bound == Bound::Container;
@@ -310,17 +318,17 @@ impl Pool {
                 && it.used_bytes < it.estimate.claim_bytes;
             matches!(verdicts[index], Verdict::Overrun(_)) && !ends_in_time
         });
-        let oldest = members().find(|(_, it)| it.activity != Activity::Lasting).map(|(at, _)| at);
+        let oldest = members().find(|(_, it)| it.activity != EndOutlook::Lasting).map(|(at, _)| at);
         let oldest = oldest.or(members().next().map(|(index, _)| index));
-        let is_promised = |it: &Command| self.bound < Bound::Machine && it.keeps_given_size;
+        let is_promised = |it: &CommandFacts| self.bound < Bound::Machine && it.keeps_given_size;
         let candidates = || {
             members().filter(|(_, it)| {
-                it.activity != Activity::Ending && (it.scope == Scope::Run || !is_urgent)
+                it.activity != EndOutlook::Ending && (it.scope == Scope::Run || !is_urgent)
             })
         };
-        let standing = |it: &Command| (!it.may_rerun, it.priority, is_promised(it));
+        let standing = |it: &CommandFacts| (!it.may_rerun, it.priority, is_promised(it));
         // Among otherwise equal candidates, kill the largest. It frees the most memory, so fewer commands are killed.
-        let rank = |&(index, it): &(usize, &Command)| {
+        let rank = |&(index, it): &(usize, &CommandFacts)| {
             (standing(it), Some(index) == oldest, Reverse((it.used_bytes, index)))
         };
         let (index, victim) = candidates().min_by_key(rank)?;
@@ -330,8 +338,9 @@ impl Pool {
         let harmless = candidates().filter(|(_, it)| {
             it.scope == Scope::Run && !it.has_written_files && standing(it) == standing(victim)
         });
-        let helps =
-            |(_, it): &(_, &Command)| it.used_bytes > tuning::cushion_bytes(self.budget_bytes);
+        let helps = |(_, it): &(_, &CommandFacts)| {
+            it.used_bytes > tuning::pause_margin_bytes(self.budget_bytes)
+        };
         let stand_in = harmless.filter(helps).min_by_key(rank).filter(|_| victim.has_written_files);
         let index = stand_in.map_or(index, |(index, _)| index);
         match self.bound {

@@ -1,26 +1,26 @@
-//! The *ceiling*, at which loans wait: what the container and the machine can hold, or in strict mode the budget.
+//! The *safe limit*, at which exemptions wait: what the container and the machine can hold, or in strict mode the budget.
 //!
 //! Forecasts and margins are estimates, so they only delay a task. When the wait was in vain, the task gets a *last try*.
 //! It fails only if the memory is really full.
 
 use tripod_memory::heap::Margin;
 
-use super::loan::{Awaits, LONGEST_NS, Obstacle, STALL_NS};
-use super::{Candidate, Claimant, Gate, Situation};
+use super::exemption::{Awaits, LONGEST_NS, Obstacle, STALL_NS};
+use super::{Candidate, Gate, GatedTask, HeapSituation};
 
-impl<T: Claimant> Gate<T> {
-    pub(super) fn may_try(&self, it: &Candidate, awaits: &Awaits, at: &Situation<'_>) -> bool {
+impl<T: GatedTask> Gate<T> {
+    pub(super) fn may_try(&self, it: &Candidate, awaits: &Awaits, at: &HeapSituation<'_>) -> bool {
         let is_next = self.paused.is_empty() || self.paused.contains(&it.key);
-        let is_past = self.class_past_ceiling == Some(self.waiters[&it.key].line.0);
+        let is_past = self.class_past_safe_limit == Some(self.waiters[&it.key].line.0);
         is_next
             && !it.claim.may_refuse
-            && (is_past || self.has_waited_in_vain(it, awaits, at))
+            && (is_past || self.has_wait_expired(it, awaits, at))
             && (at.fits_group)(self.likely_bytes(it, at).min(at.small_bytes()), Margin::Least)
     }
 
-    /// Whether a wait at the ceiling is over. It is long if tasks are at work, or if the waiter would add to a backlog of
+    /// Whether a wait at the safe limit is over. It is long if tasks are at work, or if the waiter would add to a backlog of
     /// its own class.
-    fn has_waited_in_vain(&self, it: &Candidate, awaits: &Awaits, at: &Situation<'_>) -> bool {
+    fn has_wait_expired(&self, it: &Candidate, awaits: &Awaits, at: &HeapSituation<'_>) -> bool {
         let working_bytes = self.working_bytes(it, awaits);
         let left_bytes = it.claim.class_bytes.saturating_sub(it.class.held_bytes);
         let has_backlog = it.claim.is_producer
@@ -33,25 +33,30 @@ impl<T: Claimant> Gate<T> {
     }
 
     /// Notes whether a grant is a last try, so that the next steps of the class need not wait again.
-    pub(super) fn note_ceiling(&mut self, it: &Candidate, is_loan: bool, at: &Situation<'_>) {
+    pub(super) fn note_safe_limit(
+        &mut self,
+        it: &Candidate,
+        is_exempt: bool,
+        at: &HeapSituation<'_>,
+    ) {
         let class = self.waiters[&it.key].line.0;
-        if is_loan && !self.fits_ceiling(it, at) {
-            self.class_past_ceiling = Some(class);
+        if is_exempt && !self.fits_safe_limit(it, at) {
+            self.class_past_safe_limit = Some(class);
         } else if it.lacking_bytes + it.claim.step_bytes > 0 {
-            self.class_past_ceiling.take_if(|past| *past == class);
+            self.class_past_safe_limit.take_if(|past| *past == class);
         }
     }
 
-    pub(super) fn fits_ceiling(&self, it: &Candidate, at: &Situation<'_>) -> bool {
-        if self.exceeds_native_ceiling(it, at) {
+    pub(super) fn fits_safe_limit(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
+        if self.exceeds_native_safe_limit(it, at) {
             return false;
         }
         let bytes = it.usual_bytes().max(it.claim.step_bytes);
         if it.claim.may_refuse {
             let fits_if_unknown = || (at.fits_group)(bytes, Margin::Usual);
-            return (self.is_modest_request(it, at) || self.could_run_alone(it, at))
+            return (self.is_usually_small_request(it, at) || self.could_run_alone(it, at))
                 && (it.claim.need.is_known || fits_if_unknown())
-                && at.fits_ceiling(bytes);
+                && at.fits_safe_limit(bytes);
         }
         // A paused task that is not expected to grow can free its memory only by continuing.
         let only_frees = bytes == 0 && self.paused.contains(&it.key);
@@ -59,13 +64,13 @@ impl<T: Claimant> Gate<T> {
         let lasting_bytes = if at.is_strict { 0 } else { at.initial_bytes };
         let is_empty = at.allocated_bytes().saturating_sub(lasting_bytes) <= at.little_bytes();
         only_frees
-            || (is_empty && self.borrower.is_none())
-            || at.fits_ceiling(self.likely_bytes(it, at))
+            || (is_empty && self.exempt_task.is_none())
+            || at.fits_safe_limit(self.likely_bytes(it, at))
     }
 
     /// How much a waiter would add. That a task repeats its last step is only a guess, which may delay the task but must not
     /// fail it. So at a standstill, a large step counts only where waiting is known or chosen to be the remedy.
-    fn likely_bytes(&self, it: &Candidate, at: &Situation<'_>) -> u64 {
+    fn likely_bytes(&self, it: &Candidate, at: &HeapSituation<'_>) -> u64 {
         let counts_step = at.is_strict
             || it.claim.is_producer
             || at.now_ns < self.still_since_ns(it.key) + STALL_NS;
@@ -73,26 +78,26 @@ impl<T: Claimant> Gate<T> {
         it.usual_bytes().max(it.claim.step_bytes.min(step_bytes_max))
     }
 
-    /// The first waiter that cannot be refused, if its line is at a standstill that only the ceiling keeps from ending.
-    fn first_at_ceiling(&self, awaits: &Awaits, at: &Situation<'_>) -> Option<Candidate> {
+    /// The first waiter that cannot be refused, if its line is at a standstill that only the safe limit keeps from ending.
+    fn first_at_safe_limit(&self, awaits: &Awaits, at: &HeapSituation<'_>) -> Option<Candidate> {
         let mut all = self.eligible_paused(at).chain(self.heads(at));
         all.find(|it| !it.claim.may_refuse)
             .filter(|it| at.now_ns >= self.still_since_ns(it.key) + STALL_NS)
-            .filter(|it| self.obstacle(it, awaits, at) == Some(Obstacle::Ceiling))
+            .filter(|it| self.obstacle(it, awaits, at) == Some(Obstacle::SafeLimit))
     }
 
-    pub(crate) fn is_at_ceiling(&self, awaits: &Awaits, at: &Situation<'_>) -> bool {
-        self.first_at_ceiling(awaits, at).is_some()
+    pub(crate) fn is_at_safe_limit(&self, awaits: &Awaits, at: &HeapSituation<'_>) -> bool {
+        self.first_at_safe_limit(awaits, at).is_some()
     }
 
-    /// Chooses the task that has to fail, so that a wait at the ceiling ends.
+    /// Chooses the task that has to fail, so that a wait at the safe limit ends.
     /// Returns the task, and the bytes that it needs.
-    pub(crate) fn take_hopeless(
+    pub(crate) fn take_task_to_fail(
         &mut self,
         awaits: &Awaits,
-        at: &Situation<'_>,
+        at: &HeapSituation<'_>,
     ) -> Option<(T, u64)> {
-        self.first_at_ceiling(awaits, at).filter(|it| self.has_waited_in_vain(it, awaits, at))?;
+        self.first_at_safe_limit(awaits, at).filter(|it| self.has_wait_expired(it, awaits, at))?;
         // Failing a task that has not started would free nothing for a paused one, and one that has barely begun not enough.
         let holds_much = |key: &&_| {
             self.holders.get(key).is_some_and(|holder| holder.hold.bytes() > at.little_bytes())

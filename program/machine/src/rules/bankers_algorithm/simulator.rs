@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::tests::cap;
 use super::{Processors, Verdict};
 use crate::estimates::{Features, Observation, Peak, Prior};
-use crate::rules::accounts::{Accounts, Request, RunLimits};
+use crate::rules::accounts::{Accounts, RunLimits, StartRequest};
 use workload::{LARGEST_MIB, Program, Shape, Sizes};
 
 mod processors;
@@ -65,13 +65,13 @@ impl Simulation {
         let Process { features, kills, .. } = process;
         self.accounts.add(
             number,
-            Request {
+            StartRequest {
                 features,
                 prior,
                 follows_peaks: true,
                 is_rerun: kills > 0,
                 may_pause: true,
-                ..Request::default()
+                ..StartRequest::default()
             },
         );
         self.submitted.insert(number, process);

@@ -83,7 +83,7 @@ async fn a_very_slow_write_keeps_a_strict_budget() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_loan_passes_what_the_container_or_the_machine_can_hold_with_swap() {
+async fn no_exemption_passes_what_the_container_or_the_machine_can_hold_with_swap() {
     for (container_mib, machine_mib, swap_mib) in [(500, 9000, 0), (9000, 500, 0), (400, 9000, 100)]
     {
         for producer in PRODUCERS {
@@ -244,8 +244,9 @@ async fn a_barrier_beyond_the_budget_ends_soon_and_the_log_says_why() {
     let began = Instant::now();
     assert!(meet(&scheduler, 16, Duration::MAX).await.iter().all(Result::is_ok));
     assert!(began.elapsed() < 20 * SECOND, "{:?}", began.elapsed());
-    let loans = warnings.try_iter().filter(|it| it.contains("(meet) may grow beyond the budget"));
-    assert!((1..=3).contains(&loans.count()));
+    let exemptions =
+        warnings.try_iter().filter(|it| it.contains("(meet) may grow beyond the budget"));
+    assert!((1..=3).contains(&exemptions.count()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -331,7 +332,7 @@ async fn parse_after(peak: Peak, download: Duration, mib: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_loan_goes_to_the_paused_task_that_has_come_furthest() {
+async fn the_exemption_goes_to_the_paused_task_that_has_come_furthest() {
     let ((scheduler, _memory), peak) = (within(256), Peak::default());
     let task = |(download, mib)| Task::new(parse_after(peak.clone(), download, mib)).kind("parse");
     peak.of(&scheduler, [task((MS, 30))].into_iter()).await;

@@ -6,9 +6,9 @@ use crate::codec::{Decode, DecodeError, Encode};
 
 /// A set of the constants below.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Marks(u8);
+pub(crate) struct TaskFlags(u8);
 
-impl Marks {
+impl TaskFlags {
     /// The caller has chosen the default value of this option, so the value of a [function](crate::Function) does not
     /// replace it. Any other value shows by itself that it was chosen.
     pub(crate) const OWN_ATTEMPTS: Self = Self(1);
@@ -30,13 +30,13 @@ impl Marks {
     }
 }
 
-impl Encode for Marks {
+impl Encode for TaskFlags {
     fn encode(&self, out: &mut Vec<u8>) {
         self.0.encode(out);
     }
 }
 
-impl Decode for Marks {
+impl Decode for TaskFlags {
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         u8::decode(input).map(Self)
     }

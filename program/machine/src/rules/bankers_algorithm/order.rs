@@ -6,11 +6,11 @@
 //! - If the oldest command cannot reach its guessed claim, a larger command that lacks less goes first. Otherwise both
 //!   would become large, and neither could end without a kill.
 
-use super::{Activity, Command, Pool, Scope};
+use super::{CommandFacts, EndOutlook, Pool, Scope};
 use crate::tuning;
 
 /// The positions in `running`, in the order in which the commands get room.
-pub(super) fn of_ends(pools: &[Pool], running: &[Command]) -> Vec<usize> {
+pub(super) fn of_ends(pools: &[Pool], running: &[CommandFacts]) -> Vec<usize> {
     let mut order = Vec::from_iter(0..running.len());
     // Only the run's own commands change places, so all callers still agree whose turn it is.
     let places = Vec::from_iter((0..running.len()).filter(|at| running[*at].scope == Scope::Run));
@@ -24,9 +24,9 @@ pub(super) fn of_ends(pools: &[Pool], running: &[Command]) -> Vec<usize> {
 }
 
 /// The command among `places` that has a better chance to end than the oldest, if there is one.
-fn better_leader(pools: &[Pool], running: &[Command], places: &[usize]) -> Option<usize> {
+fn better_leader(pools: &[Pool], running: &[CommandFacts], places: &[usize]) -> Option<usize> {
     let mut working =
-        places.iter().copied().filter(|at| running[*at].activity == Activity::Working);
+        places.iter().copied().filter(|at| running[*at].activity == EndOutlook::Working);
     let oldest = &running[working.next()?];
     let largest = working.max_by_key(|at| running[*at].used_bytes)?;
     should_pass(&running[largest], oldest, pools, running).then_some(largest)
@@ -34,15 +34,16 @@ fn better_leader(pools: &[Pool], running: &[Command], places: &[usize]) -> Optio
 
 /// Whether a `younger` command should go first, because the `oldest` can no longer reach its guessed claim.
 pub(in crate::rules) fn should_pass(
-    younger: &Command,
-    oldest: &Command,
+    younger: &CommandFacts,
+    oldest: &CommandFacts,
     pools: &[Pool],
-    running: &[Command],
+    running: &[CommandFacts],
 ) -> bool {
-    let lacking = |it: &Command| it.estimate.claim_bytes.saturating_sub(it.used_bytes);
+    let lacking = |it: &CommandFacts| it.estimate.claim_bytes.saturating_sub(it.used_bytes);
     let is_blocked = pools.iter().any(|pool| {
         // Pauses come a little late, so younger commands often take slightly more than their room.
-        let bytes_max = pool.budget_bytes.saturating_add(tuning::cushion_bytes(pool.budget_bytes));
+        let bytes_max =
+            pool.budget_bytes.saturating_add(tuning::pause_margin_bytes(pool.budget_bytes));
         pool.used_bytes(running) + lacking(oldest) > bytes_max
     });
     let is_ahead = younger.used_bytes > oldest.used_bytes && lacking(younger) < lacking(oldest);
