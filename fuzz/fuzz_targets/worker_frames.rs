@@ -7,11 +7,11 @@
 use std::io::Read;
 
 use libfuzzer_sys::fuzz_target;
-use tripod_fleet::frame::{Decoder, FromWorker, Limits, encode};
+use tripod_fleet::frame::{Decoder, FromWorker, FrameLimits, encode};
 
 /// The frames up to the first error, written anew, and that error.
 fn decode(mut stream: &[u8], step: u64) -> (Vec<u8>, Option<String>) {
-    let mut decoder = Decoder::new(Limits::OF_WORKER);
+    let mut decoder = Decoder::new(FrameLimits::OF_WORKER);
     let mut written = Vec::new();
     while decoder.fill(|room| (&mut stream).take(step).read(room)).unwrap() > 0 {
         loop {

@@ -67,19 +67,11 @@ mod submission;
 mod summary;
 mod task;
 mod time;
+mod topics;
 mod why;
 pub mod work;
 mod worker;
 mod workload;
-
-// These modules sort the public items by topic, and contain only documentation and re-exports.
-pub mod adding_tasks;
-pub mod holding_tasks;
-pub mod many_tasks;
-pub mod queues_and_schedules;
-pub mod running_commands;
-pub mod server_state;
-pub mod task_details;
 
 pub use command::Command;
 pub use filter::Filter;
@@ -90,14 +82,15 @@ pub use submission::Added;
 pub use task::{NewTask, Priority, Task, TaskPage, TaskState};
 pub use time::Time;
 
+#[doc(inline)]
+pub use topics::*;
+
 // Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
-pub use adding_tasks::*;
-pub use holding_tasks::*;
-pub use many_tasks::*;
-pub use queues_and_schedules::*;
-pub use running_commands::*;
-pub use server_state::*;
-pub use task_details::*;
+#[doc(no_inline)]
+pub use topics::{
+    adding_tasks::*, holding_tasks::*, many_tasks::*, queues_and_schedules::*, running_commands::*,
+    server_state::*, task_details::*,
+};
 
 /// The default port of a server: `TRIP` on a phone keypad.
 pub const DEFAULT_PORT: u16 = 8747;

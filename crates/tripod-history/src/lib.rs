@@ -53,16 +53,16 @@ mod matcher;
 pub mod promql;
 mod source;
 mod store;
-
-// These modules sort the public items by topic, and contain only documentation and re-exports.
-pub mod maintenance;
-pub mod series_selection;
+mod topics;
 
 pub use labels::Labels;
 pub use matcher::Matcher;
 pub use source::{Point, SeriesPoints, Source};
 pub use store::{ColumnId, ColumnKind, Store, StoreConfig};
 
+#[doc(inline)]
+pub use topics::*;
+
 // Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
-pub use maintenance::*;
-pub use series_selection::*;
+#[doc(no_inline)]
+pub use topics::{maintenance::*, series_selection::*};

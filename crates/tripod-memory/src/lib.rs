@@ -73,14 +73,7 @@ pub mod protected;
 pub mod sealed;
 mod sync;
 mod sys;
-
-// These modules sort the public items by topic, and contain only documentation and re-exports.
-pub mod allocations;
-pub mod budgets;
-pub mod buffers;
-pub mod object_pools;
-pub mod shortage;
-pub mod usage_reports;
+mod topics;
 
 /// The crate whose `Allocator` trait [`PoolAllocator`] implements, and whose `Vec` and `Box` take it.
 #[cfg(feature = "allocator-api2")]
@@ -96,10 +89,11 @@ pub use api::stats::MemoryStats;
 #[doc(hidden)]
 pub use api::watch;
 
+#[doc(inline)]
+pub use topics::*;
+
 // Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
-pub use allocations::*;
-pub use budgets::*;
-pub use buffers::*;
-pub use object_pools::*;
-pub use shortage::*;
-pub use usage_reports::*;
+#[doc(no_inline)]
+pub use topics::{
+    allocations::*, budgets::*, buffers::*, object_pools::*, shortage::*, usage_reports::*,
+};

@@ -120,14 +120,9 @@ pub mod stream;
 mod summary;
 mod sync;
 mod timer;
+mod topics;
 mod typed;
 mod wire;
-
-// These modules sort the public items by topic, and contain only documentation and re-exports.
-pub mod recording;
-pub mod registration;
-pub mod sampling;
-pub mod typed_labels;
 
 pub use collector::MetricsCollector;
 #[doc(hidden)]
@@ -143,11 +138,12 @@ pub use timer::Timer;
 #[doc(hidden)]
 pub use typed::Interner;
 
+#[doc(inline)]
+pub use topics::*;
+
 // Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
-pub use recording::*;
-pub use registration::*;
-pub use sampling::*;
-pub use typed_labels::*;
+#[doc(no_inline)]
+pub use topics::{recording::*, registration::*, sampling::*, typed_labels::*};
 
 #[cfg(test)]
 #[cfg(not(loom))]

@@ -59,6 +59,7 @@ pub mod fuzzing;
 mod group_commit;
 mod holder;
 mod inbox;
+#[doc(hidden)]
 pub mod log;
 mod memory;
 mod numbered_key;
@@ -69,11 +70,13 @@ mod remark;
 mod renumber;
 mod room;
 mod shared;
+#[doc(hidden)]
 pub mod snapshot;
 mod snapshot_thread;
 mod step;
 mod sync;
 mod syncer;
+#[doc(hidden)]
 pub mod table;
 mod task;
 mod task_flags;
@@ -81,15 +84,9 @@ mod task_queue;
 mod telemetry;
 mod time;
 mod timekeeper;
+mod topics;
 mod typed;
 mod writer;
-
-// These modules sort the public items by topic, and contain only documentation and re-exports.
-pub mod configuring;
-pub mod handlers;
-pub mod manual_leases;
-pub mod querying;
-pub mod state_machine;
 
 pub use error::{OpenError, QueueError};
 pub use queue::{DurableQueue, Enqueued};
@@ -100,9 +97,11 @@ pub use task_queue::remote::Requests;
 pub use task_queue::{Attempt, Failure, TaskQueue};
 pub use tripod_scheduler::Priority;
 
+#[doc(inline)]
+pub use topics::*;
+
 // Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
-pub use configuring::*;
-pub use handlers::*;
-pub use manual_leases::*;
-pub use querying::*;
-pub use state_machine::*;
+#[doc(hidden)]
+pub use topics::state_machine::*;
+#[doc(no_inline)]
+pub use topics::{configuring::*, error_causes::*, handlers::*, manual_leases::*, querying::*};

@@ -17,7 +17,7 @@ pub(crate) struct Restored {
     pub(crate) applied: u64,
 }
 
-/// Makes the directory of a single queue usable again after damage to its log, as [`log::repair_truncate`] does. The
+/// Makes the directory of a single queue usable again after damage to its log. The
 /// IDs of the tasks that are lost are not given again: new tasks get IDs of 16 digits.
 ///
 /// # Errors

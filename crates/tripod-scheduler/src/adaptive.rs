@@ -10,6 +10,7 @@
 //! they are.
 
 mod limit;
+#[doc(hidden)]
 pub mod replay;
 
 pub use limit::{ConcurrencyLimit, Sample};

@@ -69,16 +69,7 @@ mod heap;
 mod queue;
 mod reports;
 mod sync;
-
-// These modules sort the public items by topic, and contain only documentation and re-exports.
-pub mod batches;
-pub mod inspection;
-pub mod limits_and_order;
-pub mod recurring;
-#[cfg(feature = "tower")]
-pub mod request_tasks;
-pub mod stopping;
-pub mod task_handles;
+mod topics;
 
 pub use api::builder::TaskSchedulerBuilder;
 pub use api::context::TaskContext;
@@ -91,12 +82,14 @@ pub use queue::drain::Drain;
 pub use reports::error::{SubmitError, TaskError};
 pub use tripod_model::Priority;
 
+#[doc(inline)]
+pub use topics::*;
+
 // Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
-pub use batches::*;
-pub use inspection::*;
-pub use limits_and_order::*;
-pub use recurring::*;
 #[cfg(feature = "tower")]
-pub use request_tasks::*;
-pub use stopping::*;
-pub use task_handles::*;
+#[doc(no_inline)]
+pub use topics::request_tasks::*;
+#[doc(no_inline)]
+pub use topics::{
+    batches::*, inspection::*, limits_and_order::*, recurring::*, stopping::*, task_handles::*,
+};

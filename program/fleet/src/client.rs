@@ -268,7 +268,7 @@ impl<O: Output> Fleet<O> {
             && client.attempts.len() < client.peak.jobs.saturating_add(BEYOND_JOBS_MAX)
     }
 
-    /// Submits a command. If its worker goes away, its outcome is a [shortage](tripod_runner::command::Outcome::is_shortage).
+    /// Submits a command. If its worker goes away, its outcome is a [shortage](tripod_runner::command::CommandOutcome::is_shortage).
     pub fn submit(
         &self,
         job: RemoteJob,

@@ -1,4 +1,4 @@
-//! Sends files in [pieces](Piece), and gives them their names only when all have arrived.
+//! Sends files in [pieces](TransferPiece), and gives them their names only when all have arrived.
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;

@@ -363,7 +363,7 @@ pub struct EndedFrame {
     pub times_us: [u64; 3],
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Paused>,
-    /// These five are as in [`Finished`](tripod_runner::command::Finished).
+    /// These five are as in [`Finished`](tripod_runner::command::FinishedCommand).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partial_files: Option<tripod_runner::partial_files::PartialFiles>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -152,7 +152,7 @@ pub struct Setup {
     pub delay: Duration,
     /// Whether commands start one after the other, so that they print in that order.
     pub starts_in_order: bool,
-    /// How many [services](Need::is_service) can run in addition to the limit on jobs.
+    /// How many [services](CommandNeed::is_service) can run in addition to the limit on jobs.
     pub services: usize,
 }
 

@@ -33,9 +33,9 @@ pub struct CommandNeed {
     told_duration: Option<Duration>,
     /// How often the command was killed for memory and granted another attempt.
     pub memory_stops: u32,
-    /// Whether one of these attempts [had written files](Finished::has_written_files).
+    /// Whether one of these attempts [had written files](FinishedCommand::has_written_files).
     pub repeats_writes: bool,
-    /// The largest size at which an attempt that [may have written files](Finished::may_have_written_files) was killed.
+    /// The largest size at which an attempt that [may have written files](FinishedCommand::may_have_written_files) was killed.
     pub(super) doubtful_kill_at_bytes: Option<u64>,
     /// How much memory the command used when it was last killed for memory.
     killed_at_bytes: u64,
@@ -46,7 +46,7 @@ pub struct CommandNeed {
     pub is_service: bool,
     /// Whether the command must never run a second time.
     pub runs_once: bool,
-    /// Whether that holds once it [has written files](Finished::has_written_files). The caller then refuses the rerun.
+    /// Whether that holds once it [has written files](FinishedCommand::has_written_files). The caller then refuses the rerun.
     pub runs_once_after_writes: bool,
     /// The files that killed attempts have left.
     pub partial_files: PartialFiles,

@@ -65,8 +65,10 @@ fn is_read_by_users(path: &str) -> bool {
         && (path.starts_with("docs/") || path == "README.md" || path == "ARCHITECTURE.md")
 }
 
+/// The words of a page or of comments, wherever their lines are broken.
 fn on_one_line(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
+    let words = text.split_whitespace().filter(|word| !["//", "///", "//!"].contains(word));
+    Vec::from_iter(words).join(" ")
 }
 
 /// The entries of `WORDS` that occur in `text` as whole words.

@@ -1,169 +1,82 @@
-//! A crate uses only what stands below it.
+//! Which crate may use which. The rules stand only here, in [`RULES`].
 //!
-//! Development dependencies obey the same order, so that a leg's tests never need the facade.
+//! Development dependencies obey the same rules, so that the tests of a part never need the facade.
 
 use toml::{Table, Value};
 
 use super::Finding;
-use super::manifests::{Crate, members, workspace};
+use super::manifests::{member_folder, members, workspace};
 use super::tree::Tree;
 
-/// The tests of every crate may use this one.
-const TESTING: &str = "tripod-testing";
-
-/// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
-const LAYERS: [(&str, &[&str]); 25] = [
-    (TESTING, &[]),
-    ("tripod-os", &[]),
-    ("tripod-history", &["tripod-os"]),
-    ("tripod-frames", &[]),
-    ("tripod-metrics", &["tripod-frames", "tripod-history", "tripod-os"]),
-    ("tripod-memory", &["tripod-metrics", "tripod-os"]),
-    ("tripod-model", &["tripod-os"]),
-    ("tripod-scheduler", &["tripod-os", "tripod-metrics", "tripod-memory", "tripod-model"]),
-    ("tripod-api", &[]),
-    ("tripod-headline", &[]),
-    (
-        "tripod-queue",
-        &["tripod-api", "tripod-headline", "tripod-metrics", "tripod-os", "tripod-scheduler"],
-    ),
-    ("tripod-dashboard", &["tripod-metrics"]),
-    (
-        "tripod",
-        &[
-            "tripod-metrics",
-            "tripod-memory",
-            "tripod-scheduler",
-            "tripod-queue",
-            "tripod-dashboard",
-        ],
-    ),
-    ("tripod-text", &["tripod-os"]),
-    ("tripod-machine", &["tripod-model", "tripod-os", "tripod-text"]),
-    (
-        "tripod-runner",
-        &[
-            "tripod-metrics",
-            "tripod-memory",
-            "tripod-scheduler",
-            "tripod-api",
-            "tripod-os",
-            "tripod-text",
-            "tripod-machine",
-        ],
-    ),
-    (
-        "tripod-fleet",
-        &[
-            "tripod-metrics",
-            "tripod-scheduler",
-            "tripod-os",
-            "tripod-text",
-            "tripod-machine",
-            "tripod-runner",
-        ],
-    ),
-    (
-        "tripod-batch",
-        &[
-            "tripod-metrics",
-            "tripod-memory",
-            "tripod-scheduler",
-            "tripod-api",
-            "tripod-dashboard",
-            "tripod-fleet",
-            "tripod-machine",
-            "tripod-os",
-            "tripod-runner",
-            "tripod-text",
-        ],
-    ),
-    ("tripod-share", &["tripod-model", "tripod-os", "tripod-text", "tripod-machine"]),
-    (
-        "tripod-server",
-        &[
-            "tripod",
-            "tripod-api",
-            "tripod-dashboard",
-            "tripod-os",
-            "tripod-text",
-            "tripod-machine",
-            "tripod-runner",
-        ],
-    ),
-    ("tripod-client", &["tripod", "tripod-api", "tripod-os", "tripod-text"]),
-    (
-        "tripod-work",
-        &[
-            "tripod",
-            "tripod-api",
-            "tripod-client",
-            "tripod-machine",
-            "tripod-os",
-            "tripod-runner",
-            "tripod-text",
-        ],
-    ),
-    (
-        "tripod-cli",
-        &[
-            "tripod-batch",
-            "tripod-client",
-            "tripod-work",
-            "tripod-server",
-            "tripod-share",
-            "tripod-fleet",
-            "tripod-runner",
-            "tripod-machine",
-            "tripod-text",
-            "tripod-os",
-            "tripod",
-            "tripod-scheduler",
-            "tripod-api",
-            "tripod-dashboard",
-        ],
-    ),
-    ("tripod-web", &["tripod-api", "tripod-frames", "tripod-headline"]),
-    ("xtask", &[]),
+/// The crates of the library that the facade joins, from the bottom up.
+const PARTS: [&str; 4] = [
+    "crates/tripod-metrics",
+    "crates/tripod-memory",
+    "crates/tripod-scheduler",
+    "crates/tripod-queue",
 ];
+const FACADE: &str = "crates/tripod";
+const BINARY: &str = "crates/tripod-cli";
+const WITHOUT_RUNTIME: [&str; 2] = ["program/machine", "program/share"];
+
+/// A rule in words, and whether a crate breaks it by using another. Each crate is given by its folder; a package from
+/// outside is given by its name.
+type Rule = (&'static str, fn(&str, &str) -> bool);
+
+const RULES: [Rule; 5] = [
+    ("`support/` uses only `support/`", |user, used| is_support(user) && is_above_support(used)),
+    ("only the binary and `program/` use `program/`", |user, used| {
+        is_program(used) && !is_program(user)
+    }),
+    (
+        "metrics, memory, scheduler, queue and facade each use only those before them",
+        |user, used| {
+            let rank = |folder| PARTS.iter().chain([&FACADE]).position(|it| *it == folder);
+            rank(user).zip(rank(used)).is_some_and(|(user, used)| used > user)
+        },
+    ),
+    ("`machine` and `share` start no async runtime, so they use no library", |user, used| {
+        WITHOUT_RUNTIME.contains(&user)
+            && !WITHOUT_RUNTIME.contains(&used)
+            && (is_above_support(used) || used == "tokio")
+    }),
+    ("the dashboard runs in a browser, so it shares only `support/` and the API", |user, used| {
+        used == "dashboard"
+            || (user == "dashboard" && is_above_support(used) && used != "crates/tripod-api")
+    }),
+];
+
+fn is_support(folder: &str) -> bool {
+    folder.starts_with("support/")
+}
+
+fn is_program(folder: &str) -> bool {
+    folder.starts_with("program/") || folder == BINARY
+}
+
+fn is_above_support(folder: &str) -> bool {
+    folder.starts_with("crates/") || is_program(folder)
+}
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let workspace = workspace(tree);
     let members = members(tree);
-    let is_ours = |name: &str| uses_of(name).is_some() || members.iter().any(|m| m.name == name);
-    members
-        .iter()
-        .flat_map(|member| {
-            let used = dependencies(&member.manifest, &workspace).into_iter();
-            let used = used.filter(|name| *name != member.name && is_ours(name));
-            check_member(member, used)
-        })
-        .collect()
-}
-
-fn check_member(member: &Crate, used: impl Iterator<Item = String>) -> Vec<Finding> {
-    let Crate { name, path, .. } = member;
-    let Some(allowed) = uses_of(name) else {
-        let problem = format!("crate `{name}` has no place among the layers");
-        let remedy = "give it one in xtask/src/tidy/layers.rs and ARCHITECTURE.md";
-        return vec![Finding::new(path, problem, remedy)];
+    let folder_of = |name: &str| {
+        members.iter().find(|it| it.name == name).and_then(|it| member_folder(&it.path))
     };
-    used.filter(|used| used != TESTING && !allowed.contains(&used.as_str()))
-        .map(|used| {
-            let may = match allowed {
-                [] => "nothing of ours".to_owned(),
-                some => some.join(", "),
-            };
-            let problem = format!("`{name}` depends on `{used}`, which is not below it");
-            let remedy = format!("remove it; `{name}` may use: {may}");
-            Finding::new(path, problem, remedy)
-        })
-        .collect()
-}
-
-fn uses_of(name: &str) -> Option<&'static [&'static str]> {
-    let layer = LAYERS.iter().find(|(layer, _)| *layer == name);
-    layer.map(|(_, uses)| *uses)
+    let mut findings = Vec::new();
+    for member in &members {
+        let user = member_folder(&member.path).unwrap_or_default();
+        for name in dependencies(&member.manifest, &workspace) {
+            let used = folder_of(&name).unwrap_or(&name);
+            if let Some((rule, _)) = RULES.iter().find(|(_, is_broken)| is_broken(user, used)) {
+                let problem = format!("`{}` depends on `{name}`, but {rule}", member.name);
+                let remedy = "remove the dependency, or move the code that needs it";
+                findings.push(Finding::new(&member.path, problem, remedy));
+            }
+        }
+    }
+    findings
 }
 
 /// Names of all packages that a manifest depends on, in any section and for any target.
@@ -194,63 +107,56 @@ fn package_name(key: &str, dependency: &Value, workspace: &Table) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::assert_places;
     use super::*;
 
-    const MEMORY: &str = "crates/tripod-memory/Cargo.toml";
-
-    #[track_caller]
-    fn assert_memory(dependencies: &str, is_allowed: bool) {
-        let manifest = format!("[package]\nname = \"tripod-memory\"\n{dependencies}");
-        let root = "[workspace.dependencies]\nlines = { package = \"tripod-queue\", path = \"q\" }";
-        let files = [("Cargo.toml", root), (MEMORY, &manifest)];
-        let places: &[&str] = if is_allowed { &[] } else { &[MEMORY] };
-        assert_places(check, &files, places);
+    /// Whether the crate in the folder `user` may have these `dependencies`.
+    fn is_allowed(user: &str, dependencies: &str) -> bool {
+        let root = "[workspace.dependencies]\nlines = { package = \"queue\", path = \"q\" }";
+        let others = [FACADE, BINARY, "crates/tripod-api", "program/runner", "support/os"];
+        let folders = [&PARTS[..], &WITHOUT_RUNTIME, &others, &["dashboard"]].concat();
+        let manifest = |folder: &&str| {
+            let name = folder.rsplit(['/', '-']).next().unwrap();
+            let own = if *folder == user { dependencies } else { "" };
+            (format!("{folder}/Cargo.toml"), format!("[package]\nname = \"{name}\"\n{own}"))
+        };
+        let manifests = Vec::from_iter(folders.iter().map(manifest));
+        let mut files = vec![("Cargo.toml", root)];
+        files.extend(manifests.iter().map(|(path, text)| (path.as_str(), text.as_str())));
+        check(&Tree::of(&files)).is_empty()
     }
 
     #[test]
-    fn a_crate_may_use_what_is_below_it_and_the_outside() {
-        assert_memory("[dependencies]\ntripod-metrics.workspace = true", true);
-        assert_memory("[dependencies]\nserde = \"1\"\ntripod-like = \"1\"", true);
-        assert_memory("[dev-dependencies]\ntripod-memory = { path = \".\" }", true);
-    }
-
-    #[test]
-    fn a_crate_above_or_beside_is_found_in_every_section() {
-        for section in [
-            "dependencies",
-            "build-dependencies",
-            "dev-dependencies",
-            "target.'cfg(unix)'.dependencies",
-            "target.'cfg(unix)'.dev-dependencies",
+    fn each_rule_allows_and_forbids() {
+        for (user, allowed, forbidden) in [
+            ("support/os", "serde", "api"),
+            (BINARY, "runner", "dashboard"),
+            (FACADE, "queue", "runner"),
+            ("crates/tripod-api", "os", "cli"),
+            ("crates/tripod-memory", "metrics", "scheduler"),
+            ("crates/tripod-queue", "queue", "tripod"),
+            ("program/share", "machine", "runner"),
+            ("program/machine", "os", "tokio"),
+            ("program/machine", "serde", "metrics"),
+            ("dashboard", "api", "metrics"),
         ] {
-            let manifest = format!("[{section}]\ntripod-queue.workspace = true");
-            assert_memory(&manifest, false);
+            let may_use = |name| is_allowed(user, &format!("[dependencies]\n{name} = \"1\""));
+            assert!(may_use(allowed), "{user} may use {allowed}");
+            assert!(!may_use(forbidden), "{user} must not use {forbidden}");
         }
-        assert_memory("[dependencies.tripod]\nworkspace = true", false);
     }
 
     #[test]
-    fn a_renamed_dependency_is_seen_through() {
-        assert_memory("[dependencies]\nfacade = { package = \"tripod\", path = \"..\" }", false);
-        assert_memory("[dependencies]\nlines.workspace = true", false);
-    }
-
-    #[test]
-    fn a_crate_without_a_place_is_found_and_cannot_be_used() {
-        let utils = "[package]\nname = \"utils\"";
-        let queue = "[package]\nname = \"tripod-queue\"\n[dependencies]\nutils.workspace = true";
-        let files = [("crates/tripod-queue/Cargo.toml", queue), ("crates/utils/Cargo.toml", utils)];
-        assert_places(check, &files, &[files[0].0, files[1].0]);
-    }
-
-    #[test]
-    fn the_layers_are_in_order() {
-        for (index, (name, uses)) in LAYERS.iter().enumerate() {
-            for used in *uses {
-                let below = LAYERS[..index].iter().any(|(layer, _)| layer == used);
-                assert!(below, "{used} does not stand before {name}");
-            }
+    fn a_dependency_is_found_in_every_section_and_under_another_name() {
+        for dependencies in [
+            "[build-dependencies]\nqueue.workspace = true",
+            "[dev-dependencies]\nqueue.workspace = true",
+            "[target.'cfg(unix)'.dependencies]\nqueue.workspace = true",
+            "[target.'cfg(unix)'.dev-dependencies]\nqueue.workspace = true",
+            "[dependencies.tripod]\nworkspace = true",
+            "[dependencies]\nfacade = { package = \"tripod\", path = \"..\" }",
+            "[dependencies]\nlines.workspace = true",
+        ] {
+            assert!(!is_allowed("crates/tripod-memory", dependencies), "{dependencies}");
         }
     }
 }

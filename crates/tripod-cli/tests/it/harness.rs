@@ -180,7 +180,7 @@ pub(crate) fn can_mount(mounts: &str) -> bool {
     false
 }
 
-/// `program`, run by [`OTHER_USER`]. The directory must be [open](Bench::open_to_others).
+/// `program`, run by [`OTHER_USER`]. The directory must be [open](TestDir::open_to_others).
 pub(crate) fn as_other_user(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(program);
     command.uid(OTHER_USER).gid(OTHER_USER);

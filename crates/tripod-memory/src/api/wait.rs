@@ -28,7 +28,7 @@ impl BudgetWait {
     }
 
     /// Puts `request` into the queue on the first call, and checks its progress on later calls. The result is ready
-    /// when the request [is next](Progress::Next).
+    /// when the request [is next](WaitProgress::Next).
     pub(super) fn poll(
         &mut self,
         request: MemoryRequest,

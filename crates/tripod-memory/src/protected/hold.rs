@@ -15,9 +15,9 @@
 //! long as they like. The repaired bytes are then only returned to the caller, and are stored at the next opportunity.
 //!
 //! # Orderings
-//! The `Release` of [`end_change`](Hold::end_change) pairs with the `Acquire` of [`share`](Hold::share): a reader
-//! sees a whole change. The `Release` of [`unshare`](Hold::unshare) pairs with the `Acquire` of
-//! [`begin_change`](Hold::begin_change): a change comes after all earlier reads.
+//! The `Release` of [`end_change`](BlockLock::end_change) pairs with the `Acquire` of [`share`](BlockLock::share): a reader
+//! sees a whole change. The `Release` of [`unshare`](BlockLock::unshare) pairs with the `Acquire` of
+//! [`begin_change`](BlockLock::begin_change): a change comes after all earlier reads.
 
 use crate::sync::{AtomicU32, Ordering};
 

@@ -17,7 +17,7 @@ const FAILURE_BYTES: usize = 160;
 /// The memory that a text takes beyond its length.
 pub(crate) const TEXT_BYTES: usize = 24;
 
-/// The memory of a `Family` without its steps. It includes a share of the box that holds a task's rarely used fields
+/// The memory of a `FlowFields` without its steps. It includes a share of the box that holds a task's rarely used fields
 /// (`ColdFields`).
 const FAMILY_BYTES: usize = 200;
 /// The memory of a step without its name and result.

@@ -5,7 +5,7 @@
 //! if enough room remains for the senior task.
 //!
 //! Waiting frees no memory by itself, and the holders may be waiting for a task in a line, on a channel or a lock. So in the
-//! end one task may grow beyond the budget, on a [exemption], and a request is refused.
+//! end one task may grow beyond the budget, by an [exemption], and a request is refused.
 //!
 //! This is a plain state machine without clock, lock or waker.
 

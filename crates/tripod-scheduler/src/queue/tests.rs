@@ -175,13 +175,9 @@ impl Bench {
             StartBlocking(room) => {
                 answers = start(queue, now, Executor::Blocking, room, &mut effects)
             }
-            Finish(name) => {
-                drop(queue.finish(now, id(name), LifecycleEvent::Returned, &mut effects))
-            }
-            Fail(name) => drop(queue.finish(now, id(name), LifecycleEvent::Failed, &mut effects)),
-            Stopped(name) => {
-                drop(queue.finish(now, id(name), LifecycleEvent::Stopped, &mut effects))
-            }
+            Finish(name) => _ = queue.finish(now, id(name), LifecycleEvent::Returned, &mut effects),
+            Fail(name) => _ = queue.finish(now, id(name), LifecycleEvent::Failed, &mut effects),
+            Stopped(name) => _ = queue.finish(now, id(name), LifecycleEvent::Stopped, &mut effects),
             Retry(name, due_ns) => answers.extend(no(queue.retry(now, id(name), due_ns).is_some())),
             Cancel(name) => {
                 let event = LifecycleEvent::CancelRequested;

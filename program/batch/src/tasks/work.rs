@@ -222,7 +222,7 @@ fn task(tasks: &[NamedTask], number: u64) -> &NamedTask {
     &tasks[index_of(number)]
 }
 
-/// The index of command `number` among the [tasks](Work::tasks).
+/// The index of command `number` among the [tasks](BatchWork::tasks).
 pub fn index_of(number: u64) -> usize {
     usize::try_from(number - 1).unwrap_or(usize::MAX)
 }

@@ -28,7 +28,7 @@ use crate::lease;
 /// A login that takes longer than this no longer counts towards the limit on simultaneous logins, so that the next
 /// login can begin. A login that reconnects to a worker also waits at most this long for its turn.
 const LOGIN_TURN: Duration = Duration::from_secs(3);
-/// The longest time for which a request for a worker may be [doubtful](Status::Doubtful), that is, held up by an
+/// The longest time for which a request for a worker may be [doubtful](RequestStatus::Doubtful), that is, held up by an
 /// obstacle that may not go away. The request is then given up. A request that finds no room in the cluster may be
 /// replaced by a smaller one after the same time. A quarter of `--silence` applies if that is shorter.
 const DOUBT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -97,7 +97,7 @@ pub struct RunLimits<'a> {
 pub struct Decision {
     pub verdicts: BTreeMap<u64, Verdict>,
     /// The answer for each waiting command, in the order of the queue. The commands that may start are already
-    /// [admitted](Stage::Admitted).
+    /// [admitted](AccountStage::Admitted).
     pub starts: Vec<(u64, Result<(), StartObstacle>)>,
 }
 

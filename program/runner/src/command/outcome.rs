@@ -23,7 +23,7 @@ pub enum CommandOutcome {
     Exited(ExitStatus),
     TimedOut,
     /// The rule for memory or the system has killed a process of the command for lack of memory. Or an earlier attempt
-    /// was killed, and has left an [obstacle](Finished::obstacle).
+    /// was killed, and has left an [obstacle](FinishedCommand::obstacle).
     OutOfMemory,
     /// The command was cancelled while it ran, alone or together with its run.
     Killed,

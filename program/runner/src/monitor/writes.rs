@@ -1,6 +1,6 @@
 //! Finds out whether a command has written files that its open files do not explain, so that a rerun may write them twice.
 //!
-//! A file that is open only for a moment escapes the [notes](super::files), but not the kernel's [counts](Counts). Each
+//! A file that is open only for a moment escapes the [notes](super::files), but not the kernel's [counts](WriteCounts). Each
 //! count alone says too much: one includes pipes, and the other the records of the file system. So a process has written
 //! files if both counts exceed what is explained: its output, the files that it still writes, and temporary files.
 //!

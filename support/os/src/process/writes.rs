@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use super::open_files::{self, DESCRIPTORS_MAX, is_deleted, is_of_user};
 use super::own_id;
-use super::table::{self, Mapping};
+use super::table::Mapping;
 use crate::kernel_file;
 pub use crate::mounts::is_in_tmpfs;
 
