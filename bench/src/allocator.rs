@@ -3,10 +3,10 @@
 //! The counters use no atomics, so threads do not slow each other down. Competitors that allocate
 //! while they record are slowed by about a nanosecond per allocation.
 //!
-//! An environment variable chooses a process's allocator from its first allocation to its last:
-//! the system's or mimalloc, each with or without Tripod's `CountingAllocator` over it. So Tripod
-//! can run as its README sets it up, while its rivals, in processes of their own, do not pay for
-//! that. The choice costs a fifth of a nanosecond per allocation and release, which take 8 to 15 ns.
+//! An environment variable chooses a process's allocator from its first allocation to its last: the
+//! system's or mimalloc, each with or without Tripod's `CountingAllocator` over it. So Tripod can
+//! run as its README sets it up, while its rivals, in processes of their own, do not pay for that.
+//! The choice costs a fifth of a nanosecond per allocation and release, which take 8 to 15 ns.
 #![allow(unsafe_code, reason = "a global allocator is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -177,7 +177,8 @@ struct Chosen;
 macro_rules! forward {
     ($method:ident($($argument:ident: $type:ty),*) -> $result:ty) => {
         unsafe fn $method(&self, $($argument: $type),*) -> $result {
-            // SAFETY: the caller fulfils the contract, which all allocators share, and the choice never changes.
+            // SAFETY: the caller fulfils the contract, which all allocators share, and the choice
+            // never changes.
             unsafe {
                 match choice() {
                     MIMALLOC => Summed(MiMalloc).$method($($argument),*),

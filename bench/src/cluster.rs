@@ -1,6 +1,8 @@
-//! Subject `cluster`: three members of `tripod serve` beside three of etcd, all on this machine and all syncing.
+//! Subject `cluster`: three members of `tripod serve` beside three of etcd, all on this machine and
+//! all syncing.
 //!
-//! Each turn has a new cluster. Callers ask the leader through its Unix socket. Only Tripod's members use TLS.
+//! Each turn has a new cluster. Callers ask the leader through its Unix socket. Only Tripod's
+//! members use TLS.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

@@ -35,7 +35,8 @@ pub(crate) struct DashboardArgs {
     #[arg(long)]
     quick: bool,
 
-    /// Measure only the parts with TEXT in their name: first visit, idle, ten pages, many tasks, service
+    /// Measure only the parts with TEXT in their name: first visit, idle, ten pages, many tasks,
+    /// service
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
 

@@ -1,7 +1,7 @@
 //! Subject `fleet`: compares `tripod map --on` with other ways to run commands on many machines.
 //!
-//! Each [case](cases) runs within a real engine that `xtask/engines` starts. Its network has no route, which matters since
-//! Ray and Dask probe outside addresses.
+//! Each [case](cases) runs within a real engine that `xtask/engines` starts. Its network has no
+//! route, which matters since Ray and Dask probe outside addresses.
 
 use std::io::Write;
 use std::num::NonZeroU32;
@@ -25,7 +25,8 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// Compare `tripod map --on` with GNU parallel, Slurm, Kubernetes, HyperQueue, Ray and Dask
 ///
-/// Needs root, what the scripts in xtask/engines name, and a python3 with the packages hyperqueue, ray and distributed.
+/// Needs root, what the scripts in xtask/engines name, and a python3 with the packages hyperqueue,
+/// ray and distributed.
 #[derive(Debug, Args)]
 pub(crate) struct FleetArgs {
     /// Rounds of each case; 6 or more are doubled while a target is undecided
@@ -149,7 +150,8 @@ fn numbers(name: &str, text: &str) -> Result<Vec<f64>, BenchError> {
     })
 }
 
-/// The processor time of all processes of the engine, which has a `/proc` of its own, and of those that they have reaped.
+/// The processor time of all processes of the engine, which has a `/proc` of its own, and of those
+/// that they have reaped.
 fn processor_seconds() -> f64 {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let processes =

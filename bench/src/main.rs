@@ -1,8 +1,8 @@
 //! `tripod-bench SUBJECT` compares Tripod with other projects.
 //!
-//! A comparison is a single run in which the competitors alternate. Ratios are taken round by round, and each
-//! performance target (a [`target::Target`]) is printed with its result: met, missed or undecided. `cargo xtask
-//! record SUBJECT` writes them to `bench/results`.
+//! A comparison is a single run in which the competitors alternate. Ratios are taken round by
+//! round, and each performance target (a [`target::Target`]) is printed with its result: met,
+//! missed or undecided. `cargo xtask record SUBJECT` writes them to `bench/results`.
 //!
 //! A subject is a module with a `run` function that prints its report and returns its targets; the
 //! other modules are independent of the subjects.

@@ -40,7 +40,8 @@ const WORK_OF_XARGS_MAX: f64 = 1.05;
 /// Compare `tripod map` with `xargs -P` and GNU parallel
 #[derive(Debug, Args)]
 pub(crate) struct MapArgs {
-    /// Rounds of each workload [default: 7 of `true`, 6 of `xz`]; 6 or more are doubled while a target is undecided
+    /// Rounds of each workload [default: 7 of `true`, 6 of `xz`]; 6 or more are doubled while a
+    /// target is undecided
     #[arg(long, value_name = "N")]
     pub(crate) rounds: Option<NonZeroU32>,
 

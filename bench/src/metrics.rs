@@ -189,7 +189,8 @@ fn histogram() -> Row {
     }
 }
 
-/// Only one competitor, `metrics`, has summaries. The `Distribution` of fast-telemetry has no quantiles.
+/// Only one competitor, `metrics`, has summaries. The `Distribution` of fast-telemetry has no
+/// quantiles.
 fn summary() -> Row {
     Row {
         title: "summary observe",

@@ -29,7 +29,8 @@ pub(crate) struct Row {
     pub(crate) threads: &'static [usize],
     pub(crate) contenders: Vec<Contender>,
     pub(crate) unit: Unit,
-    /// The most time that Tripod may take with each number of threads, relative to the best competitor.
+    /// The most time that Tripod may take with each number of threads, relative to the best
+    /// competitor.
     pub(crate) of_best_max: f64,
 }
 
@@ -204,7 +205,8 @@ mod tests {
         let samples = |nanos: [f64; 3]| {
             nanos.map(|ns| Sample { ns, drain_ns: None, is_disturbed: false }).to_vec()
         };
-        // The machine is five times as slow in the first round, and in the last one for two contenders.
+        // The machine is five times as slow in the first round, and in the last one for two
+        // contenders.
         let taken = [[50.0, 10.0, 50.0], [150.0, 30.0, 30.0], [100.0, 20.0, 100.0], [1.0; 3]];
         let column = Column::new(1, taken.map(samples).into(), Unit::CPU_NANOS);
         let expected = Target::at_most("inc, 1 thread: tripod / fast", Series::new([0.5]), 1.0);

@@ -8,7 +8,8 @@ use crate::target::Target;
 
 /// Fewer rounds have no interval.
 const ROUNDS_MIN: u32 = 6;
-/// How often the rounds are doubled. Each look at the intervals is another chance of a wrong verdict.
+/// How often the rounds are doubled. Each look at the intervals is another chance of a wrong
+/// verdict.
 const DOUBLINGS_MAX: u32 = 2;
 
 /// The times of a run.
@@ -51,8 +52,8 @@ impl Series {
         Self::new(self.by_round.iter().zip(&other.by_round).map(|(own, other)| own / other))
     }
 
-    /// Two samples between which the true median lies with a confidence of 95 % or more, for any distribution (the sign
-    /// test). Unbounded for fewer than [`ROUNDS_MIN`] samples.
+    /// Two samples between which the true median lies with a confidence of 95 % or more, for any
+    /// distribution (the sign test). Unbounded for fewer than [`ROUNDS_MIN`] samples.
     pub(crate) fn interval(&self) -> [f64; 2] {
         let count = self.sorted.len();
         // The chances that exactly and at most `below` samples are below the median.
@@ -104,8 +105,9 @@ impl Series {
 /// Each round starts with the second contender of the previous one, so that a drift of the machine
 /// and the position in a round affect all equally. Returns one list per contender.
 ///
-/// While a target of `judge` is undecided, it doubles the rounds of the contenders on which that target depends. A run with
-/// too few rounds for an interval is meant to be quick, and gets no more. Returns the targets too.
+/// While a target of `judge` is undecided, it doubles the rounds of the contenders on which that
+/// target depends. A run with too few rounds for an interval is meant to be quick, and gets no
+/// more. Returns the targets too.
 ///
 /// # Errors
 /// The first error of `measure`, which ends the measurement.

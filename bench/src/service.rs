@@ -1,12 +1,14 @@
-//! Subject `service`: a web service whose requests need more memory than there is, built with Tripod and glued together
-//! by hand.
+//! Subject `service`: a web service whose requests need more memory than there is, built with
+//! Tripod and glued together by hand.
 //!
-//! Each request takes a buffer, fills it, waits for something else and answers with a sum. Both services have the same
-//! budget, for about a quarter of the requests at a time, so that the others have to wait. The clients run in the same
-//! process. Tripod's services have `CountingAllocator`, as in the README, and the others have the bare allocator.
+//! Each request takes a buffer, fills it, waits for something else and answers with a sum. Both
+//! services have the same budget, for about a quarter of the requests at a time, so that the others
+//! have to wait. The clients run in the same process. Tripod's services have `CountingAllocator`,
+//! as in the README, and the others have the bare allocator.
 //!
-//! A buffer is as large as its size class, in a pool as in jemalloc. Tripod's budget counts those bytes. The usual
-//! semaphore counts only the bytes that were asked for, so it also runs counting what Tripod counts.
+//! A buffer is as large as its size class, in a pool as in jemalloc. Tripod's budget counts those
+//! bytes. The usual semaphore counts only the bytes that were asked for, so it also runs counting
+//! what Tripod counts.
 
 use std::io::Write;
 

@@ -70,7 +70,8 @@ impl fmt::Display for Limit {
 }
 
 impl Target {
-    /// A result that must not exceed `limit`, such as Tripod's time [over](Series::over) that of a competitor.
+    /// A result that must not exceed `limit`, such as Tripod's time [over](Series::over) that of a
+    /// competitor.
     pub(crate) fn at_most(
         what: impl Into<String>,
         result: impl Into<Estimate>,
@@ -98,8 +99,8 @@ impl Target {
         }
     }
 
-    /// Marks a fixed limit on a time, which has neither a peer nor a floor. A slower machine alone can exceed it, so it
-    /// is reported apart from the targets.
+    /// Marks a fixed limit on a time, which has neither a peer nor a floor. A slower machine alone
+    /// can exceed it, so it is reported apart from the targets.
     pub(crate) fn guideline(self) -> Self {
         Self { is_guideline: true, ..self }
     }

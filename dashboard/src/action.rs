@@ -32,7 +32,8 @@ pub(crate) enum Action {
     ShowMore,
     Select(u64),
     SelectAll,
-    /// Changes tasks. The user must confirm first if the change cannot be undone or may affect many tasks.
+    /// Changes tasks. The user must confirm first if the change cannot be undone or may affect many
+    /// tasks.
     Change(Change, Target),
     /// Confirms the open dialog.
     Confirm,
@@ -42,7 +43,8 @@ pub(crate) enum Action {
     /// Stops a change of many tasks after its current batch.
     StopBulk,
     CloseBulk,
-    /// Changes the state of the named queue. The second field is the last part of the route, such as `pause`.
+    /// Changes the state of the named queue. The second field is the last part of the route, such
+    /// as `pause`.
     SwitchQueue(String, &'static str),
     /// Pauses or resumes the named schedule. The second field is the last part of the route.
     SwitchSchedule(String, &'static str),
@@ -134,8 +136,9 @@ impl Change {
         }
     }
 
-    /// The states of the tasks that this change applies to, unless the user chooses other states. Retry applies only to
-    /// dead tasks by default: a user who has cancelled a task does not want it retried along with the failed tasks.
+    /// The states of the tasks that this change applies to, unless the user chooses other states.
+    /// Retry applies only to dead tasks by default: a user who has cancelled a task does not want
+    /// it retried along with the failed tasks.
     pub(crate) fn default_states(self) -> Vec<TaskState> {
         match self {
             Self::Retry => vec![TaskState::Dead],
@@ -143,9 +146,9 @@ impl Change {
         }
     }
 
-    /// The states that tasks must still have when the change is made. `shown` holds the states in which the user saw
-    /// them. A waiting task that has started meanwhile may still be cancelled. But a dead task that has succeeded
-    /// meanwhile must not be deleted.
+    /// The states that tasks must still have when the change is made. `shown` holds the states in
+    /// which the user saw them. A waiting task that has started meanwhile may still be cancelled.
+    /// But a dead task that has succeeded meanwhile must not be deleted.
     pub(crate) fn required_states(self, shown: &[TaskState]) -> Vec<TaskState> {
         let is_any = matches!(self, Self::Cancel | Self::StartNow);
         self.to_bulk_action()

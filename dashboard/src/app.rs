@@ -1,7 +1,7 @@
 //! The state of the page, and how events change it.
 //!
-//! Nothing here depends on the browser. Events arrive as method calls, and [`App::turn`] returns the requests to send
-//! and the changes to make to the page.
+//! Nothing here depends on the browser. Events arrive as method calls, and [`App::turn`] returns
+//! the requests to send and the changes to make to the page.
 
 mod act;
 pub(crate) mod ask;
@@ -35,7 +35,8 @@ const OUTPUT: u32 = 1;
 
 /// The prefix of an address that carries a sign-in code.
 const CODE: &str = "#code=";
-/// The prefix of an address that carries the token for the dashboard of a run, such as `tripod map`.
+/// The prefix of an address that carries the token for the dashboard of a run, such as
+/// `tripod map`.
 const TOKEN: &str = "#token=";
 
 /// How long a short message to the user, such as "Copied", stays on the page.
@@ -59,8 +60,8 @@ enum Effect {
         body: Option<String>,
         token: Option<String>,
     },
-    /// A `GET` request that is kept up across outages. All tabs with this token share its answer. It replaces the
-    /// previous `Wait` request.
+    /// A `GET` request that is kept up across outages. All tabs with this token share its answer.
+    /// It replaces the previous `Wait` request.
     Wait {
         request: u32,
         path: &'static str,
@@ -79,19 +80,20 @@ enum Effect {
     Close {
         stream: u32,
     },
-    /// Changes the address. If `is_new` is true, the browser adds an entry to its history, so that Back returns to the
-    /// current page.
+    /// Changes the address. If `is_new` is true, the browser adds an entry to its history, so that
+    /// Back returns to the current page.
     Go {
         place: String,
         is_new: bool,
     },
-    /// Stores the token for this tab. If `is_lasting` is true, the browser also remembers it after the tab is closed.
+    /// Stores the token for this tab. If `is_lasting` is true, the browser also remembers it after
+    /// the tab is closed.
     Keep {
         token: String,
         is_lasting: bool,
     },
-    /// Forgets this token. If another tab has stored a different token since, the browser keeps that token and passes
-    /// it to [`App::fall_back`].
+    /// Forgets this token. If another tab has stored a different token since, the browser keeps
+    /// that token and passes it to [`App::fall_back`].
     Forget {
         token: String,
     },
@@ -111,7 +113,8 @@ pub(crate) struct TokenForm {
     pub(crate) is_needed: bool,
     pub(crate) draft: String,
     pub(crate) is_lasting: bool,
-    /// The token to remember once the server has accepted it. A mistyped token must not replace a valid token.
+    /// The token to remember once the server has accepted it. A mistyped token must not replace a
+    /// valid token.
     on_trial: Option<String>,
 }
 
@@ -120,7 +123,8 @@ pub(crate) struct TokenForm {
 pub struct App {
     pub(crate) now_ms: f64,
     pub(crate) place: Place,
-    /// The last place that was not the page of a single task. The list of tasks keeps this place's filter.
+    /// The last place that was not the page of a single task. The list of tasks keeps this place's
+    /// filter.
     listed: Place,
     pub(crate) zone: Zone,
     pause: Option<Pause>,
@@ -129,8 +133,8 @@ pub struct App {
     pub(crate) data: Data,
     pub(crate) token: TokenForm,
     pub(crate) selected: Vec<u64>,
-    /// The change that the user has chosen, and the ID of the request that finds its tasks. The dialog opens when the
-    /// answer arrives.
+    /// The change that the user has chosen, and the ID of the request that finds its tasks. The
+    /// dialog opens when the answer arrives.
     pub(crate) intent: Option<(u32, Intent)>,
     pub(crate) dialog: Option<Dialog>,
     pub(crate) bulk: Option<Bulk>,
@@ -139,7 +143,8 @@ pub struct App {
     pub(crate) output: Option<CommandOutput>,
     /// The query that is being typed.
     pub(crate) draft: String,
-    /// Where the pointer is on a plot, in thousandths of its width. All plots of a page show that time.
+    /// Where the pointer is on a plot, in thousandths of its width. All plots of a page show that
+    /// time.
     pub(crate) pointer: Option<u32>,
     /// The ID of the request that exchanges the code in a link from `tripod dashboard` for a token.
     signing_in: Option<u32>,
@@ -154,8 +159,8 @@ pub struct App {
 }
 
 impl App {
-    /// Creates the page. `offset` returns the minutes between UTC and local time, for a time in milliseconds since
-    /// 1970.
+    /// Creates the page. `offset` returns the minutes between UTC and local time, for a time in
+    /// milliseconds since 1970.
     #[must_use]
     pub fn new(offset: fn(f64) -> i32) -> Self {
         Self {
@@ -211,7 +216,8 @@ impl App {
         self.refresh();
     }
 
-    /// Runs the action of the node that the user has clicked or typed into. `value` is the node's current value.
+    /// Runs the action of the node that the user has clicked or typed into. `value` is the node's
+    /// current value.
     pub fn act_on(&mut self, node: u32, value: String) {
         if let Some(action) = self.tree.action(node) {
             self.act(action.clone(), value);
@@ -223,15 +229,16 @@ impl App {
     pub fn sign_out(&mut self) {
         if self.outbox.replace_token(None).is_some() {
             self.restart();
-            // A running change of many tasks must not continue with the rights of the next user who signs in.
+            // A running change of many tasks must not continue with the rights of the next user who
+            // signs in.
             self.bulk.iter_mut().for_each(Bulk::stop);
             self.notify("You are signed out");
             self.refresh();
         }
     }
 
-    /// Continues with the token that the browser remembers, after the server has refused another token. A reload would
-    /// do the same.
+    /// Continues with the token that the browser remembers, after the server has refused another
+    /// token. A reload would do the same.
     pub fn fall_back(&mut self, token: String) {
         self.outbox.replace_token(Some(token));
         self.restart();
@@ -246,8 +253,8 @@ impl App {
         self.refresh();
     }
 
-    /// Notes where the pointer is on a plot, in thousandths of the plot's width. A negative `place` means that it is
-    /// not on any plot.
+    /// Notes where the pointer is on a plot, in thousandths of the plot's width. A negative `place`
+    /// means that it is not on any plot.
     pub fn point(&mut self, place: i32) {
         self.pointer = place.try_into().ok();
     }
@@ -313,7 +320,8 @@ impl App {
         self.refresh();
     }
 
-    /// Returns the work for the browser as JSON: the changes to the page, and other effects such as requests.
+    /// Returns the work for the browser as JSON: the changes to the page, and other effects such as
+    /// requests.
     #[must_use]
     pub fn turn(&mut self) -> Vec<u8> {
         let rows = pages::followed(self);
@@ -323,8 +331,8 @@ impl App {
         to_json(&output).into_bytes()
     }
 
-    /// The server's time as the page shows it, which stands still while updates are paused. Ages and estimates count
-    /// from this time.
+    /// The server's time as the page shows it, which stands still while updates are paused. Ages
+    /// and estimates count from this time.
     pub(crate) fn server_ms(&self) -> u64 {
         self.pause.map_or_else(|| self.server_now_ms(), |pause| pause.shown_ms)
     }
@@ -337,7 +345,8 @@ impl App {
         }
     }
 
-    /// The rights of the user. There are none while the rights are unknown, or while the server does not answer.
+    /// The rights of the user. There are none while the rights are unknown, or while the server
+    /// does not answer.
     pub(crate) fn access(&self) -> Access {
         self.data
             .access
@@ -371,7 +380,8 @@ impl App {
     }
 
     fn go(&mut self, place: Place) {
-        // Opening a single task leaves the list unchanged, so that the user finds it again on going back.
+        // Opening a single task leaves the list unchanged, so that the user finds it again on going
+        // back.
         if !matches!(place, Place::Task(_)) {
             if !place.has_same_tasks(&self.listed) {
                 self.selected.clear();
@@ -400,8 +410,8 @@ impl App {
         self.data.query = Fetched::default();
     }
 
-    /// Asks the browser to change the address. The browser reports the new address, which then leads to
-    /// [`go`](Self::go).
+    /// Asks the browser to change the address. The browser reports the new address, which then
+    /// leads to [`go`](Self::go).
     fn navigate_to(&mut self, place: &Place) {
         let is_new = !place.is_like(&self.place);
         self.outbox.effects.push(Effect::Go { place: place.address(), is_new });
@@ -409,14 +419,15 @@ impl App {
 
     fn sign_in(&mut self, code: &str) {
         let body = to_json(&SignIn { code: code.to_owned() });
-        // Send this request without the old token. The link is meant to replace that token, and a proxy may refuse
-        // every request that carries it.
+        // Send this request without the old token. The link is meant to replace that token, and a
+        // proxy may refuse every request that carries it.
         let token = self.outbox.token.take();
         self.signing_in = Some(self.outbox.send("POST", "v1/access/tokens", Some(body)));
         self.outbox.token = token;
     }
 
-    /// Replaces an address that contains a secret, so that the user does not bookmark or share the secret.
+    /// Replaces an address that contains a secret, so that the user does not bookmark or share the
+    /// secret.
     fn hide_address(&mut self) {
         let place = Place::default().address();
         self.outbox.effects.push(Effect::Go { place, is_new: false });
@@ -436,7 +447,8 @@ impl App {
         }
     }
 
-    /// Closes the dialog. If the tasks for a dialog are still being counted, that dialog will not open.
+    /// Closes the dialog. If the tasks for a dialog are still being counted, that dialog will not
+    /// open.
     fn drop_dialog(&mut self) {
         (self.intent, self.dialog) = (None, None);
     }
@@ -450,8 +462,8 @@ impl App {
         self.catch_up();
     }
 
-    /// Handles a request that the server refused as unauthorized. If the page has a token, it forgets the token and
-    /// tries again without one. Otherwise it asks the user for a token.
+    /// Handles a request that the server refused as unauthorized. If the page has a token, it
+    /// forgets the token and tries again without one. Otherwise it asks the user for a token.
     fn need_token(&mut self) {
         if let Some(token) = self.outbox.replace_token(None) {
             self.outbox.effects.push(Effect::Forget { token });
@@ -533,8 +545,8 @@ impl App {
         }
     }
 
-    /// Does the work that is due: sends requests, opens or closes streams, and sends the next batch of a change of many
-    /// tasks.
+    /// Does the work that is due: sends requests, opens or closes streams, and sends the next batch
+    /// of a change of many tasks.
     fn refresh(&mut self) {
         if self.token.is_needed || self.signing_in.is_some() {
             return;

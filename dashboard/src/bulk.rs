@@ -1,7 +1,7 @@
 //! A change of one or many tasks, sent in batches that the server can each handle quickly.
 //!
-//! The list of tasks is fixed before the user confirms the change. Each batch carries the query that selected them, so
-//! the server skips tasks that no longer match it.
+//! The list of tasks is fixed before the user confirms the change. Each batch carries the query
+//! that selected them, so the server skips tasks that no longer match it.
 
 use tripod_api::{TaskAnswers, TaskQuery};
 
@@ -51,7 +51,8 @@ impl Bulk {
         self.tasks.len() as u64
     }
 
-    /// The path and body of the next request. `None` if a request is under way, or if the change is over.
+    /// The path and body of the next request. `None` if a request is under way, or if the change is
+    /// over.
     pub(crate) fn next_request(&mut self, request: u32) -> Option<(String, String)> {
         if self.is_over || self.request.is_some() {
             return None;
@@ -99,7 +100,8 @@ impl Bulk {
         self.is_over && self.request.is_none()
     }
 
-    /// Whether the change is over and has changed every task that was sent, so that a short notice is enough.
+    /// Whether the change is over and has changed every task that was sent, so that a short notice
+    /// is enough.
     pub(crate) fn is_complete_success(&self) -> bool {
         self.is_over() && self.problem.is_none() && self.done == self.sent as u64
     }

@@ -1,4 +1,5 @@
-//! Dialogs that edit the limits of a queue, or confirm an action that cannot be undone or affects many tasks.
+//! Dialogs that edit the limits of a queue, or confirm an action that cannot be undone or affects
+//! many tasks.
 
 use tripod_api::{Filter, Preview, Queue, TaskQuery};
 
@@ -37,7 +38,8 @@ pub(crate) enum ConfirmedAction {
     RemoveSchedule(String),
 }
 
-/// A change that the user has chosen. It is kept here while the server finds the tasks that it would affect.
+/// A change that the user has chosen. It is kept here while the server finds the tasks that it
+/// would affect.
 #[derive(Debug)]
 pub(crate) struct Intent {
     pub(crate) change: Change,

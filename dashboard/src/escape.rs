@@ -1,6 +1,7 @@
 //! Shows the characters that could hide or reorder text as escapes, such as `\n` and `\u{202e}`.
 //!
-//! The escapes are the same as those of the command line. [`view`](crate::view) applies them to all text of the page.
+//! The escapes are the same as those of the command line. [`view`](crate::view) applies them to all
+//! text of the page.
 
 /// Escapes the hidden characters of `text`. If `is_block` is true, line breaks and tabs stay.
 pub(crate) fn escaped(text: String, is_block: bool) -> String {
@@ -20,8 +21,8 @@ pub(crate) fn escaped(text: String, is_block: bool) -> String {
     shown
 }
 
-/// Whether a character is a control character, separates lines, sets the direction of text, or may be invisible.
-/// Variation selectors are permitted, since emoji use them.
+/// Whether a character is a control character, separates lines, sets the direction of text, or may
+/// be invisible. Variation selectors are permitted, since emoji use them.
 pub(crate) fn is_hidden(letter: char) -> bool {
     letter.is_control()
         || matches!(

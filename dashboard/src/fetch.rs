@@ -6,23 +6,25 @@ use tripod_api::{Problem, ProblemKind};
 
 use crate::json::from_json;
 
-/// The shortest time between two requests for the same data, even while the numbers of tasks keep changing.
+/// The shortest time between two requests for the same data, even while the numbers of tasks keep
+/// changing.
 const PAUSE_MS: f64 = 2_000.0;
 /// After this time, data is requested again even if nothing seems to have changed.
 const AGE_MAX_MS: f64 = 30_000.0;
-/// The pause between requests, as a multiple of the time that the last answer took. So a page takes at most about a
-/// hundredth of the server's time with each kind of request.
+/// The pause between requests, as a multiple of the time that the last answer took. So a page takes
+/// at most about a hundredth of the server's time with each kind of request.
 const PAUSE_PER_ANSWER_TIME: f64 = 100.0;
 
-/// The last answer to a repeated request. A *question* is a text that identifies the requested data, usually the
-/// request's path.
+/// The last answer to a repeated request. A *question* is a text that identifies the requested
+/// data, usually the request's path.
 #[derive(Debug)]
 pub(crate) struct Fetched<T> {
     value: Option<T>,
     state: State,
 }
 
-/// Everything in a `Fetched` except the value. It is not generic, so its code is compiled once for all types of values.
+/// Everything in a `Fetched` except the value. It is not generic, so its code is compiled once for
+/// all types of values.
 #[derive(Debug, Default)]
 struct State {
     /// The question that the stored value answers.
@@ -57,8 +59,8 @@ impl State {
             && (self.stamp != stamp || age_ms >= AGE_MAX_MS || self.problem.is_some())
     }
 
-    /// Notes an answer. Returns true if it answers the request under way and is still wanted. A mere refresh is not
-    /// wanted while updates are paused.
+    /// Notes an answer. Returns true if it answers the request under way and is still wanted. A
+    /// mere refresh is not wanted while updates are paused.
     fn take(&mut self, answer: &Answer) -> bool {
         if self.request != Some(answer.request) {
             return false;
@@ -82,7 +84,8 @@ impl<T: DeserializeOwned> Fetched<T> {
         self.state.question != question
     }
 
-    /// Whether to send the request now. The caller changes `stamp` whenever the answer may have changed.
+    /// Whether to send the request now. The caller changes `stamp` whenever the answer may have
+    /// changed.
     pub(crate) fn is_due(&self, question: &str, now_ms: f64, stamp: u64) -> bool {
         self.state.is_due(question, now_ms, stamp)
     }
@@ -100,14 +103,15 @@ impl<T: DeserializeOwned> Fetched<T> {
             (Some(request), now_ms, stamp);
     }
 
-    /// Whether there is no need to repeat the request: it has been sent, and has not failed in a way that a retry could
-    /// mend.
+    /// Whether there is no need to repeat the request: it has been sent, and has not failed in a
+    /// way that a retry could mend.
     pub(crate) fn is_settled(&self) -> bool {
         !self.state.question.is_empty()
             && self.problem().is_none_or(|problem| (400..500).contains(&problem.status))
     }
 
-    /// Stores the answer if it is for the request under way and is still wanted; returns whether it did.
+    /// Stores the answer if it is for the request under way and is still wanted; returns whether it
+    /// did.
     pub(crate) fn take(&mut self, answer: &Answer) -> bool {
         if !self.state.take(answer) {
             return false;
@@ -157,8 +161,8 @@ impl<T: DeserializeOwned> Fetched<T> {
         self.value.take()
     }
 
-    /// Makes the request due now, and ignores an answer that is under way. The old value stays until the new value
-    /// arrives.
+    /// Makes the request due now, and ignores an answer that is under way. The old value stays
+    /// until the new value arrives.
     pub(crate) fn expire(&mut self) {
         self.state.question.clear();
         self.state.request = None;
@@ -205,7 +209,8 @@ impl Answer {
         from_json(&self.body).unwrap_or_else(|_| {
             match from_json(&self.body) {
                 Ok(QueryError { error }) => other(self.status, &error),
-                // The body is in neither of our formats, so it probably comes from a proxy in front of the server.
+                // The body is in neither of our formats, so it probably comes from a proxy in front
+                // of the server.
                 Err(_) => {
                     other(self.status, &format!("the server answers with status {}", self.status))
                 }

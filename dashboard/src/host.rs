@@ -1,4 +1,5 @@
-//! The functions that the browser calls. The page is one thread, and its state is in a static variable.
+//! The functions that the browser calls. The page is one thread, and its state is in a static
+//! variable.
 #![allow(unsafe_code, reason = "the browser reads and writes the memory of the program")]
 
 use std::cell::RefCell;
@@ -19,7 +20,8 @@ struct Page {
 }
 
 impl Page {
-    /// Splits the buffer into two texts: the first `length` bytes, and the rest. The browser encodes them as UTF-8.
+    /// Splits the buffer into two texts: the first `length` bytes, and the rest. The browser
+    /// encodes them as UTF-8.
     fn texts(&mut self, length: usize) -> (String, String) {
         let rest = self.buffer.split_off(length);
         let text = |bytes| String::from_utf8(bytes).expect("TextEncoder writes UTF-8");
@@ -48,8 +50,8 @@ macro_rules! exports {
 }
 
 exports! {
-    /// Resizes the buffer to `length` bytes, and returns its address. The browser writes the input of its next call
-    /// there.
+    /// Resizes the buffer to `length` bytes, and returns its address. The browser writes the input
+    /// of its next call there.
     fn buffer(page, length: usize) -> *mut u8 {
         page.buffer.clear();
         page.buffer.resize(length, 0);
@@ -73,7 +75,8 @@ exports! {
         page.app.go_to(&address);
     }
 
-    /// Runs the action of the node that the user has clicked or typed into. The buffer holds the node's value.
+    /// Runs the action of the node that the user has clicked or typed into. The buffer holds the
+    /// node's value.
     fn act_on(page, node: u32) {
         let (value, _) = page.texts(page.buffer.len());
         page.app.act_on(node, value);

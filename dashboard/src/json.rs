@@ -21,8 +21,8 @@ pub(crate) fn from_json<'a, T: Deserialize<'a>>(json: &'a str) -> serde_json::Re
     reader.end().map(|()| value)
 }
 
-/// Indents JSON, with each value on a line of its own. `json` must be valid. Numbers and strings stay as they were
-/// written, except that `\u` escapes of visible characters are decoded.
+/// Indents JSON, with each value on a line of its own. `json` must be valid. Numbers and strings
+/// stay as they were written, except that `\u` escapes of visible characters are decoded.
 pub(crate) fn indented(json: &str) -> String {
     let mut text = String::new();
     let mut depth = 0_usize;
@@ -80,8 +80,8 @@ pub(crate) fn indented(json: &str) -> String {
     text
 }
 
-/// Shortens the beginning of a payload for a list: `{"to":"ann","n":2}` becomes `to: "ann", n: 2`. Text that is no JSON
-/// object stays as it is.
+/// Shortens the beginning of a payload for a list: `{"to":"ann","n":2}` becomes `to: "ann", n: 2`.
+/// Text that is no JSON object stays as it is.
 pub(crate) fn brief(json: &str) -> String {
     let lines = indented(json);
     let Some(lines) = lines.strip_prefix("{\n  \"") else { return json.to_owned() };
@@ -101,8 +101,8 @@ pub(crate) fn brief(json: &str) -> String {
     text
 }
 
-/// Returns the value that a result stands for, or the reason why the result could not be saved. The Python package
-/// wraps both in objects of its own.
+/// Returns the value that a result stands for, or the reason why the result could not be saved. The
+/// Python package wraps both in objects of its own.
 pub(crate) fn result(json: &str) -> Result<&str, String> {
     let Some((name, rest)) = member(json.strip_prefix('{').unwrap_or_default()) else {
         return Ok(json);
@@ -129,8 +129,8 @@ fn first_value(json: &str) -> Option<(&str, &str)> {
     Some((value, json.get(value.len()..)?.trim_ascii_start()))
 }
 
-/// Decodes an escape such as `u00fc` if it stands for a visible character. Returns that character and the text after
-/// the escape.
+/// Decodes an escape such as `u00fc` if it stands for a visible character. Returns that character
+/// and the text after the escape.
 fn visible(text: &str) -> Option<(char, &str)> {
     let unit =
         |from: usize| u16::from_str_radix(text.get(from..from + 5)?.strip_prefix('u')?, 16).ok();

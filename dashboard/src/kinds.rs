@@ -1,7 +1,7 @@
 //! Rate, failures, duration and memory by kind, from one query to the history of the server.
 //!
-//! The page asks for totals and subtracts them itself. `increase` would miss the first count of a series, and so the
-//! one failure of a nightly task.
+//! The page asks for totals and subtracts them itself. `increase` would miss the first count of a
+//! series, and so the one failure of a nightly task.
 
 use serde::Deserialize;
 
@@ -23,15 +23,15 @@ const PERIODS: f64 = 60.0;
 /// Returns the path of the query, and a number that changes whenever the query is worth repeating.
 pub(crate) fn request(live: &Live, minutes: u32) -> (String, u64) {
     let now = (live.time_ms() as f64 / 1000.0).ceil();
-    // With the default range, begin at the server's start. Otherwise the data of a server that has just started would
-    // fill only a sliver at the right edge.
+    // With the default range, begin at the server's start. Otherwise the data of a server that has
+    // just started would fill only a sliver at the right edge.
     let start = live.series().find(|series| minutes == MINUTES && series.family.name == START);
     let age = now - start.map_or(0.0, |series| series.value.as_f64());
     let span = age.clamp(60.0, f64::from(minutes) * 60.0);
     let step = query::step(span, PERIODS);
     let [first, last] = [(now - span) / step, now / step + 1.0].map(|steps| steps.floor() * step);
-    // The last step ends in the future. The query adds a series with `outcome="time"`: its points mark the steps, and
-    // its value is the current time.
+    // The last step ends in the future. The query adds a series with `outcome="time"`: its points
+    // mark the steps, and its value is the current time.
     let query = format!(
         "last_over_time({{__name__=~\"{LEASES}|{SECONDS}|{START}\"}}[{}s]) \
          or label_replace(max_over_time({MEMORY}[{step}s]), \"outcome\", \"memory\", \"\", \"\") \
@@ -67,7 +67,8 @@ pub(crate) struct Work {
     minutes: f64,
     pub(crate) succeeded: f64,
     pub(crate) failed: f64,
-    /// The number of all leases that ended, including the leases of tasks that now wait or were cancelled.
+    /// The number of all leases that ended, including the leases of tasks that now wait or were
+    /// cancelled.
     pub(crate) leases: f64,
     seconds: f64,
     /// The highest memory that a task reported. NaN if no task reported any.
@@ -82,14 +83,15 @@ impl From<QueryResult> for Kinds {
         };
         let times = points("outcome", "time");
         let [(first, now), (second, _), ..] = times[..] else { return Self::default() };
-        // If the history begins with the server's start, totals count from 0. Otherwise the first values of the history
-        // serve only as the base for later increases.
+        // If the history begins with the server's start, totals count from 0. Otherwise the first
+        // values of the history serve only as the base for later increases.
         let since = points("__name__", START).first().map_or(first, |&(ms, start)| {
             let start = (start * 1000.0) as i64;
             if ms - start <= second - first + 10_000 { start.max(first) } else { ms }
         });
         let now = (now * 1000.0) as i64;
-        // A short period at the end would show as a false peak, so it is merged into the previous period.
+        // A short period at the end would show as a false peak, so it is merged into the previous
+        // period.
         let ends = times.iter().map(|(ms, _)| *ms);
         let ends = ends.filter(|ms| since < *ms && *ms < now - (second - first) / 2).chain([now]);
         let periods =

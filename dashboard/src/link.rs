@@ -1,12 +1,14 @@
-//! The connection to the live stream: when to open it, when it counts as lost, and when to try again.
+//! The connection to the live stream: when to open it, when it counts as lost, and when to try
+//! again.
 
-/// A connection that delivers no byte for this long counts as lost, even if the cause is that the machine was asleep.
+/// A connection that delivers no byte for this long counts as lost, even if the cause is that the
+/// machine was asleep.
 const SILENCE_MAX_MS: f64 = 5_000.0;
 /// The shown values count as outdated if no frame has arrived for this long.
 const FRESH_MS: f64 = 3_000.0;
 const RETRY_MS: f64 = 1_000.0;
-/// The longest pause between attempts to connect. It is short because a refused connection costs next to nothing, and a
-/// user who starts a server wants to see it soon.
+/// The longest pause between attempts to connect. It is short because a refused connection costs
+/// next to nothing, and a user who starts a server wants to see it soon.
 const RETRY_MAX_MS: f64 = 3_000.0;
 
 #[derive(Debug, Default)]
@@ -15,11 +17,11 @@ pub(crate) struct Link {
     /// How many attempts in a row have failed.
     failures: u32,
     last_frame_ms: Option<f64>,
-    /// Whether the page is hidden. A hidden page closes its connection, since a browser allows only six connections for
-    /// all pages of a server.
+    /// Whether the page is hidden. A hidden page closes its connection, since a browser allows only
+    /// six connections for all pages of a server.
     is_hidden: bool,
-    /// Whether other windows have used up the browser's connections. The page then has no connection, even if it is
-    /// visible.
+    /// Whether other windows have used up the browser's connections. The page then has no
+    /// connection, even if it is visible.
     pub(crate) is_crowded_out: bool,
 }
 
@@ -34,7 +36,8 @@ enum State {
     Lost {
         retry_ms: f64,
     },
-    /// No connection is wanted: the server has no stream, a token is needed first, or the run has ended.
+    /// No connection is wanted: the server has no stream, a token is needed first, or the run has
+    /// ended.
     Closed,
 }
 
@@ -84,13 +87,15 @@ impl Link {
     /// Notes that the connection has ended, or could not be opened.
     pub(crate) fn lose(&mut self, now_ms: f64) {
         let pause_ms = (RETRY_MS * f64::from(1 << self.failures.min(5))).min(RETRY_MAX_MS);
-        // Vary the pause, so that pages that lost the same server do not all reconnect at the same moment.
+        // Vary the pause, so that pages that lost the same server do not all reconnect at the same
+        // moment.
         let jitter = 0.75 + 0.5 * (now_ms / 997.0).fract();
         self.state = State::Lost { retry_ms: now_ms + pause_ms * jitter };
         self.failures += 1;
     }
 
-    /// Stops trying to connect: the server has no stream, a token is needed first, or the run has ended.
+    /// Stops trying to connect: the server has no stream, a token is needed first, or the run has
+    /// ended.
     pub(crate) fn close(&mut self) {
         (self.state, self.failures) = (State::Closed, 0);
     }
@@ -100,7 +105,8 @@ impl Link {
         self.state = State::New;
     }
 
-    /// Whether the page must not keep streams open, because it is hidden or other windows need the connections.
+    /// Whether the page must not keep streams open, because it is hidden or other windows need the
+    /// connections.
     pub(crate) fn is_suspended(&self) -> bool {
         self.is_hidden || self.is_crowded_out
     }
@@ -109,7 +115,8 @@ impl Link {
         self.is_hidden = !is_visible;
     }
 
-    /// Whether the page shows current values: a frame has arrived recently, and no connection has failed since.
+    /// Whether the page shows current values: a frame has arrived recently, and no connection has
+    /// failed since.
     pub(crate) fn is_live(&self, now_ms: f64) -> bool {
         self.failures == 0 && self.last_frame_ms.is_some_and(|last| now_ms - last < FRESH_MS)
     }

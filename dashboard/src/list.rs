@@ -1,4 +1,5 @@
-//! The rows of the list of tasks. They change in place and never move, so a click hits what the user saw.
+//! The rows of the list of tasks. They change in place and never move, so a click hits what the
+//! user saw.
 
 use tripod_api::{Task, TaskList, is_command_queue};
 
@@ -30,8 +31,8 @@ impl List {
         self.has_more
     }
 
-    /// The cursor with which a request returns tasks from the first shown row on. `None` if the next answer will
-    /// replace the rows.
+    /// The cursor with which a request returns tasks from the first shown row on. `None` if the
+    /// next answer will replace the rows.
     pub(crate) fn cursor(&self) -> Option<u64> {
         self.rows()?.first().filter(|_| self.is_pinned).map(|row| row.task.id + 1)
     }
@@ -41,12 +42,12 @@ impl List {
         self.is_pinned = false;
     }
 
-    /// Updates the rows from `page`, which holds the tasks from the cursor on. Rows are added at the end, up to
-    /// `rows_max` in all.
+    /// Updates the rows from `page`, which holds the tasks from the cursor on. Rows are added at
+    /// the end, up to `rows_max` in all.
     pub(crate) fn take(&mut self, mut page: TaskList, rows_max: usize) {
         let mut rows = self.rows.take().filter(|_| self.is_pinned).unwrap_or_default();
-        // Mark each row that the answer covers as gone, until its task is found below. Rows beyond the end of the
-        // answer stay as they are.
+        // Mark each row that the answer covers as gone, until its task is found below. Rows beyond
+        // the end of the answer stay as they are.
         let end = page.next.unwrap_or(0);
         rows.iter_mut().for_each(|row| row.is_gone |= row.task.id >= end);
         self.has_more = page.next.is_some();
@@ -62,7 +63,8 @@ impl List {
         (self.is_pinned, self.rows) = (!rows.is_empty(), Some(rows));
     }
 
-    /// How many of the `newest` tasks are missing from the list and would be inserted above an existing row.
+    /// How many of the `newest` tasks are missing from the list and would be inserted above an
+    /// existing row.
     pub(crate) fn count_new(&self, newest: &[Task]) -> usize {
         let rows = self.rows().unwrap_or_default();
         newest

@@ -13,7 +13,8 @@ const POINTS_MAX: usize = 900;
 /// The shortest time span over which a rate is computed.
 const SPAN_MIN_MS: i64 = 900;
 
-/// The maximum number of series on the metrics page whose past values are kept for their trend curves.
+/// The maximum number of series on the metrics page whose past values are kept for their trend
+/// curves.
 pub(crate) const FOLLOWED_MAX: usize = 40;
 
 /// The name of the metric with the heap of all tasks. Only a program that counts its heap has it.
@@ -27,16 +28,18 @@ pub(crate) struct Live {
     decoder: Decoder,
     past: VecDeque<Moment>,
     followed: Vec<(u32, VecDeque<f64>)>,
-    /// The IDs of Tripod's own series from which the totals are computed, so that a sum need not look at all other
-    /// series.
+    /// The IDs of Tripod's own series from which the totals are computed, so that a sum need not
+    /// look at all other series.
     own: Vec<u32>,
     /// Whether the next frame is the first of a connection.
     is_new: bool,
-    /// A counter that increases when the queues' counts or paused states change, and with each new connection.
+    /// A counter that increases when the queues' counts or paused states change, and with each new
+    /// connection.
     stamp: u64,
 }
 
-/// The values that the overview draws as curves, at one time. `finished` and `failed` are running totals, not rates.
+/// The values that the overview draws as curves, at one time. `finished` and `failed` are running
+/// totals, not rates.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Moment {
     pub(crate) ms: i64,
@@ -72,7 +75,8 @@ impl Live {
         Ok(has_frame)
     }
 
-    /// Prepares for a new connection, whose first frame has all values. The old values stay until that frame arrives.
+    /// Prepares for a new connection, whose first frame has all values. The old values stay until
+    /// that frame arrives.
     pub(crate) fn restart(&mut self) {
         self.bytes.clear();
         self.is_new = true;
@@ -129,8 +133,8 @@ impl Live {
         &self.past
     }
 
-    /// Replaces the past moments with `earlier`, as far as `earlier` reaches. These moments come from the server's
-    /// history, which has no gaps where the page was not connected.
+    /// Replaces the past moments with `earlier`, as far as `earlier` reaches. These moments come
+    /// from the server's history, which has no gaps where the page was not connected.
     pub(crate) fn add_earlier(&mut self, earlier: Vec<Moment>) {
         let Some(last) = earlier.last() else { return };
         while self.past.front().is_some_and(|moment| moment.ms <= last.ms) {
@@ -160,13 +164,15 @@ impl Live {
         self.followed.iter().find(|(own, _)| *own == id).map(|(_, values)| values)
     }
 
-    /// The series with this name, which must begin with `tripod_`. Finds none for `tripod_queue_tasks`.
+    /// The series with this name, which must begin with `tripod_`. Finds none for
+    /// `tripod_queue_tasks`.
     pub(crate) fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = SeriesView<'a>> {
         let own = self.own.iter().filter_map(|id| self.decoder.get(*id));
         own.filter(move |series| series.family.name == name)
     }
 
-    /// The sum of the series with this name for which `fits` accepts every label. `None` if there is no such series.
+    /// The sum of the series with this name for which `fits` accepts every label. `None` if there
+    /// is no such series.
     fn sum(&self, name: &str, fits: &dyn Fn(&str, &str) -> bool) -> Option<f64> {
         let fitting = self
             .named(name)
@@ -183,8 +189,8 @@ impl Live {
         self.total(name).unwrap_or_default()
     }
 
-    /// The total of finished tasks in the queues. In a process without queues, it is the total of the scheduler's
-    /// finished tasks.
+    /// The total of finished tasks in the queues. In a process without queues, it is the total of
+    /// the scheduler's finished tasks.
     fn finished(&self) -> f64 {
         self.total("tripod_queue_tasks_finished_total")
             .unwrap_or_else(|| self.all("tripod_scheduler_tasks_finished_total"))
@@ -202,8 +208,8 @@ impl Live {
         let of = |name, label: &'static str, wanted: &'static str| {
             self.sum(name, &|own, value| own != label || value == wanted).unwrap_or_default()
         };
-        // Commands and the heap of tasks use memory that the budget counts as reserved. Show that memory as used
-        // instead.
+        // Commands and the heap of tasks use memory that the budget counts as reserved. Show that
+        // memory as used instead.
         let within = ["tripod_serve_memory_used_bytes", "tripod_map_memory_used_bytes", HEAP];
         let within_bytes: f64 = within.map(|name| self.all(name)).into_iter().sum();
         Memory {
@@ -245,16 +251,16 @@ fn push<T>(past: &mut VecDeque<T>, value: T) {
     past.push_back(value);
 }
 
-/// The increase of `total` per second between successive moments, each with the time of the later moment. A total that
-/// falls has restarted from 0.
+/// The increase of `total` per second between successive moments, each with the time of the later
+/// moment. A total that falls has restarted from 0.
 pub(crate) fn rates(past: &VecDeque<Moment>, total: fn(&Moment) -> f64) -> Vec<(i64, f64)> {
     let mut moments = past.iter();
     let Some(mut before) = moments.next() else { return Vec::new() };
     let mut rates = Vec::with_capacity(past.len());
     for after in moments {
         let span_ms = after.ms - before.ms;
-        // A page gets its first frame between two ticks, so the next frame follows after less than a second. A rate
-        // over such a short span would show a false peak.
+        // A page gets its first frame between two ticks, so the next frame follows after less than
+        // a second. A rate over such a short span would show a false peak.
         if span_ms < SPAN_MIN_MS {
             continue;
         }

@@ -34,7 +34,8 @@ impl OutputText {
             match letter {
                 '\u{1b}' => skip_sequence(&mut letters),
                 '\r' if letters.peek() == Some(&'\n') => {}
-                // A carriage return discards the current line, because a progress bar is about to write it again.
+                // A carriage return discards the current line, because a progress bar is about to
+                // write it again.
                 '\r' => self.text.truncate(self.text.rfind('\n').map_or(0, |end| end + 1)),
                 letter => self.text.push(letter),
             }
@@ -68,8 +69,8 @@ fn skip_sequence(letters: &mut std::iter::Peekable<std::str::Chars<'_>>) {
     }
 }
 
-/// The number of leading bytes that can be processed without the next chunk. An incomplete character, control sequence
-/// or line end is left out.
+/// The number of leading bytes that can be processed without the next chunk. An incomplete
+/// character, control sequence or line end is left out.
 fn complete(bytes: &[u8]) -> usize {
     let tail = bytes.len().saturating_sub(32);
     if let Some(start) = bytes[tail..].iter().rposition(|byte| *byte == 0x1b) {

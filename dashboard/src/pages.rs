@@ -1,4 +1,5 @@
-//! Builds the visible page: the header, messages and dialogs around the content of the current place.
+//! Builds the visible page: the header, messages and dialogs around the content of the current
+//! place.
 
 mod curves;
 mod family;
@@ -144,8 +145,8 @@ fn header(app: &App) -> Element {
 }
 
 fn sign_out(app: &App) -> Option<Element> {
-    // Also offer to sign out if the page cannot load. The token may be the cause, for example if it is too long for a
-    // proxy.
+    // Also offer to sign out if the page cannot load. The token may be the cause, for example if it
+    // is too long for a proxy.
     let cannot_load = app.data.host.value().is_none() && app.data.host.problem().is_some();
     (app.has_token() && (app.has_tasks() || cannot_load))
         .then(|| button("Sign out", Action::SignOut))

@@ -1,6 +1,7 @@
 //! The place that the page shows, as given by the part of the address after `#`.
 //!
-//! Filters, queries and time ranges are part of the address, so that a user can share a link to exactly this view.
+//! Filters, queries and time ranges are part of the address, so that a user can share a link to
+//! exactly this view.
 
 use tripod_api::{Filter, TaskQuery, TaskState};
 
@@ -10,8 +11,8 @@ pub(crate) enum Place {
     /// The overview, with the number of minutes that its curves show.
     Overview(u32),
     Tasks(TaskQuery),
-    /// A link to tasks whose filter or ID cannot be parsed. It must not fall back to the list of all tasks, because the
-    /// buttons there would change all tasks.
+    /// A link to tasks whose filter or ID cannot be parsed. It must not fall back to the list of
+    /// all tasks, because the buttons there would change all tasks.
     Unreadable {
         address: String,
         problem: String,
@@ -53,8 +54,8 @@ impl Default for PageParameters {
 }
 
 impl Place {
-    /// Parses an address. An unknown address leads to the overview, since a saved link may name a page that no longer
-    /// exists.
+    /// Parses an address. An unknown address leads to the overview, since a saved link may name a
+    /// page that no longer exists.
     pub(crate) fn parse(address: &str) -> Self {
         let address = address.trim_start_matches('#').trim_start_matches('/');
         let (path, query) = address.split_once('?').unwrap_or((address, ""));
@@ -132,7 +133,8 @@ impl Place {
     }
 }
 
-/// Removes the limit and the cursor from a query, so that it selects all matching tasks instead of one page.
+/// Removes the limit and the cursor from a query, so that it selects all matching tasks instead of
+/// one page.
 pub(crate) fn all_of(search: &TaskQuery) -> TaskQuery {
     let mut all = search.clone();
     (all.filter.limit, all.filter.cursor) = (None, None);

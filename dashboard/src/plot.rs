@@ -1,4 +1,5 @@
-//! Draws curves as SVG. Their labels are ordinary text outside of the SVG, so that they are not stretched with it.
+//! Draws curves as SVG. Their labels are ordinary text outside of the SVG, so that they are not
+//! stretched with it.
 
 use crate::format::{NONE, Zone, bytes, duration, number};
 use crate::view::{Element, block, element, text};
@@ -7,7 +8,8 @@ use crate::view::{Element, block, element, text};
 const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 100.0;
 
-/// A curve of 30 or more points has a gap where two are further apart than this share of the time range.
+/// A curve of 30 or more points has a gap where two are further apart than this share of the time
+/// range.
 const GAP: f64 = 0.05;
 
 /// The SVG path of a dot. It marks a point without neighbours, which no line would show.
@@ -56,8 +58,8 @@ impl Unit {
         }
     }
 
-    /// The top of the vertical axis: a level at or above `value` that is a round number when it is written in this
-    /// unit.
+    /// The top of the vertical axis: a level at or above `value` that is a round number when it is
+    /// written in this unit.
     fn level_above(self, value: f64) -> f64 {
         let factor = if matches!(self, Self::Bytes) { 1024.0 } else { 60.0 };
         let mut unit = 1.0;
@@ -111,7 +113,8 @@ pub(crate) fn plot(lines: &[Line], timeline: Timeline, unit: Unit) -> Element {
         .with(legend(element("figcaption"), lines, unit, None))
 }
 
-/// The time of the point that is nearest to the pointer. If no point is near, it is the time under the pointer itself.
+/// The time of the point that is nearest to the pointer. If no point is near, it is the time under
+/// the pointer itself.
 fn pointed_time(lines: &[Line], (from, to): (i64, i64), place: u32) -> i64 {
     let wanted = from + (to - from) * i64::from(place) / 1000;
     let times = lines.iter().flat_map(|line| &line.points).map(|(ms, _)| *ms);
@@ -120,8 +123,8 @@ fn pointed_time(lines: &[Line], (from, to): (i64, i64), place: u32) -> i64 {
     near.min_by_key(|ms| (ms - wanted).abs()).unwrap_or(wanted)
 }
 
-/// Adds an entry for each line to `list`, with the line's value at the time `at`. Without a time, the line's last value
-/// is shown.
+/// Adds an entry for each line to `list`, with the line's value at the time `at`. Without a time,
+/// the line's last value is shown.
 fn legend(list: Element, lines: &[Line], unit: Unit, at: Option<i64>) -> Element {
     list.all(lines.iter().zip(colors(lines)).map(|(line, color)| {
         let point = line.points.iter().rfind(|(ms, _)| at.is_none_or(|at| at == *ms));
@@ -130,8 +133,8 @@ fn legend(list: Element, lines: &[Line], unit: Unit, at: Option<i64>) -> Element
     }))
 }
 
-/// The CSS class that gives each line its color. Only the first good line is green and only the first bad line is red,
-/// so that all lines differ.
+/// The CSS class that gives each line its color. Only the first good line is green and only the
+/// first bad line is red, so that all lines differ.
 fn colors(lines: &[Line]) -> impl Iterator<Item = &'static str> {
     const NEUTRAL: [&str; 12] = [
         "line1",

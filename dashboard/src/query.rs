@@ -9,8 +9,8 @@ use crate::live::Moment;
 /// How many steps to ask for, roughly.
 pub(crate) const STEPS: f64 = 300.0;
 
-/// The query for the past values of a [`Moment`], from the server's history. The filter on `state` affects only memory,
-/// since no other of these metrics has that label.
+/// The query for the past values of a [`Moment`], from the server's history. The filter on `state`
+/// affects only memory, since no other of these metrics has that label.
 const EARLIER: &str = "sum by (__name__, outcome) ({__name__=~\"tripod_queue_tasks_finished_total|\
                        tripod_queue_attempts_failed_total|tripod_scheduler_tasks_finished_total|\
                        tripod_memory_bytes|tripod_(serve|map)_memory_used_bytes|\
@@ -76,7 +76,8 @@ fn parse(value: &str) -> f64 {
     }
 }
 
-/// Returns the path of a range query over the last `minutes`, and the number of its last step, counted from 1970.
+/// Returns the path of a range query over the last `minutes`, and the number of its last step,
+/// counted from 1970.
 pub(crate) fn range(query: &str, minutes: u32, now_ms: f64) -> (String, u64) {
     let span = f64::from(minutes) * 60.0;
     let step = step(span, STEPS);
@@ -84,9 +85,10 @@ pub(crate) fn range(query: &str, minutes: u32, now_ms: f64) -> (String, u64) {
     (path(query, last * step, span, step), last as u64)
 }
 
-/// The length of a step in seconds, chosen so that `span` has about `steps` steps. For a long span it is a multiple of
-/// 15 s or 5 min, the intervals at which the history keeps older points. Otherwise steps would contain varying numbers
-/// of points, and a steady rate would look like a sawtooth.
+/// The length of a step in seconds, chosen so that `span` has about `steps` steps. For a long span
+/// it is a multiple of 15 s or 5 min, the intervals at which the history keeps older points.
+/// Otherwise steps would contain varying numbers of points, and a steady rate would look like a
+/// sawtooth.
 pub(crate) fn step(span: f64, steps: f64) -> f64 {
     let unit = match span / steps {
         _ if span <= 900.0 => 1.0,
@@ -129,7 +131,8 @@ pub(crate) fn moments(result: &QueryResult) -> Vec<Moment> {
             match name {
                 "tripod_queue_tasks_finished_total" => moment.finished += value,
                 "tripod_queue_attempts_failed_total" => moment.failed += value,
-                // The commands of a server are also tasks of its scheduler, and must not be counted twice.
+                // The commands of a server are also tasks of its scheduler, and must not be counted
+                // twice.
                 "tripod_scheduler_tasks_finished_total" if has_queues => {}
                 "tripod_scheduler_tasks_finished_total" => {
                     moment.finished += value;

@@ -12,7 +12,8 @@ pub(crate) struct Edit {
     pub(crate) queue: String,
     /// The settings whose values the labels of the fields show as "now".
     pub(crate) shown: QueueSettings,
-    /// The ID of the request that reads the current settings. It is sent when the user confirms the dialog.
+    /// The ID of the request that reads the current settings. It is sent when the user confirms the
+    /// dialog.
     pub(crate) reading: Option<u32>,
     /// Why nothing was saved.
     pub(crate) refusal: Option<String>,
@@ -23,8 +24,8 @@ impl Edit {
         Self { queue: queue.name.clone(), shown: queue.settings, reading: None, refusal: None }
     }
 
-    /// Updates the form to the `current` settings, but keeps the text of the fields that the user has edited. Returns
-    /// whether a limit has changed since the form showed it.
+    /// Updates the form to the `current` settings, but keeps the text of the fields that the user
+    /// has edited. Returns whether a limit has changed since the form showed it.
     pub(crate) fn catch_up(&mut self, form: &mut [Field], current: QueueSettings) -> bool {
         let mut has_changed = false;
         for ((field, old), new) in form.iter_mut().zip(fields(&self.shown)).zip(fields(&current)) {
@@ -53,8 +54,8 @@ pub(crate) fn fields(rules: &QueueSettings) -> Vec<Field> {
     ]
 }
 
-/// Returns `old` with the limits that were typed into its [`fields`]. If a field is invalid, returns a hint on how to
-/// correct it.
+/// Returns `old` with the limits that were typed into its [`fields`]. If a field is invalid,
+/// returns a hint on how to correct it.
 pub(crate) fn read(old: &QueueSettings, fields: &[Field]) -> Result<QueueSettings, &'static str> {
     const COUNT: &str = "Write the number of tasks in digits, such as 8.";
     const RATE: &str = "Write a rate as tasks and a period, such as 10/s or 500/15min.";
@@ -67,8 +68,8 @@ pub(crate) fn read(old: &QueueSettings, fields: &[Field]) -> Result<QueueSetting
     })
 }
 
-/// Parses the limit in a field. Returns `Some(None)` for an empty field, which means no limit, and `None` for invalid
-/// text.
+/// Parses the limit in a field. Returns `Some(None)` for an empty field, which means no limit, and
+/// `None` for invalid text.
 fn limit<T: FromStr>(field: &Field) -> Option<Option<T>> {
     Some(field.typed.trim()).filter(|typed| !typed.is_empty()).map(str::parse).transpose().ok()
 }

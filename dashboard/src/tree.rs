@@ -1,7 +1,8 @@
-//! Keeps a copy of the nodes that the browser shows, and computes the changes that turn them into the next version of
-//! the page.
+//! Keeps a copy of the nodes that the browser shows, and computes the changes that turn them into
+//! the next version of the page.
 //!
-//! Elements that stay are changed in place, so they keep their focus, selection and scroll position.
+//! Elements that stay are changed in place, so they keep their focus, selection and scroll
+//! position.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -48,8 +49,8 @@ pub(crate) enum Change {
     },
 }
 
-/// Serializes a change as a JSON array that begins with one letter for its type. The form is compact because there are
-/// many changes.
+/// Serializes a change as a JSON array that begins with one letter for its type. The form is
+/// compact because there are many changes.
 impl Serialize for Change {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
@@ -112,8 +113,8 @@ impl Tree {
 }
 
 impl Changes {
-    /// Updates the children of `parent`. Old and new children are matched by their keys, and children without a key by
-    /// their order.
+    /// Updates the children of `parent`. Old and new children are matched by their keys, and
+    /// children without a key by their order.
     fn update_children(&mut self, parent: u32, old: Vec<Shown>, new: Vec<Node>) -> Vec<Shown> {
         let mut keyed = HashMap::new();
         let mut others = VecDeque::new();
@@ -123,7 +124,8 @@ impl Changes {
                 None => others.push_back((place, child)),
             }
         }
-        // Children whose old places ascend stay where they are, and the others are put between them.
+        // Children whose old places ascend stay where they are, and the others are put between
+        // them.
         let mut latest = None;
         let mut after = 0;
         let mut shown = Vec::with_capacity(new.len());

@@ -1,7 +1,7 @@
 //! The content of the page as plain data: elements with attributes, and text.
 //!
-//! Text from tasks only ever becomes text or the value of an attribute, so it cannot add elements. All text
-//! is [escaped] here, so no page can forget that. Only a `pre` keeps line breaks.
+//! Text from tasks only ever becomes text or the value of an attribute, so it cannot add elements.
+//! All text is [escaped] here, so no page can forget that. Only a `pre` keeps line breaks.
 
 use crate::action::Action;
 use crate::escape::escaped;
@@ -13,8 +13,8 @@ pub(crate) enum Node {
     Text(String),
 }
 
-/// An element. It is boxed to keep the program small: otherwise a tenth of the program would be code that moves this
-/// large value at each call.
+/// An element. It is boxed to keep the program small: otherwise a tenth of the program would be
+/// code that moves this large value at each call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Element(pub(crate) Box<Parts>);
 
@@ -22,7 +22,8 @@ pub(crate) struct Element(pub(crate) Box<Parts>);
 pub(crate) struct Parts {
     /// The tag name. A name that begins with `svg:` is an SVG element.
     pub(crate) tag: &'static str,
-    /// Identifies the element among its siblings, so that it keeps its focus and its place when siblings come and go.
+    /// Identifies the element among its siblings, so that it keeps its focus and its place when
+    /// siblings come and go.
     pub(crate) key: Option<String>,
     pub(crate) attributes: Vec<(&'static str, String)>,
     pub(crate) action: Option<Box<Action>>,
@@ -74,8 +75,8 @@ impl Element {
         if is_set { self.set(name, "") } else { self }
     }
 
-    /// Triggers `action` when an event happens. `event` is the event's name with the prefix `data-`, such as
-    /// `data-click`.
+    /// Triggers `action` when an event happens. `event` is the event's name with the prefix
+    /// `data-`, such as `data-click`.
     pub(crate) fn on(mut self, event: &'static str, action: Action) -> Self {
         self.0.action = Some(Box::new(action));
         self.set(event, "")

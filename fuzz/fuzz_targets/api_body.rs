@@ -1,8 +1,9 @@
-//! Any bytes as the body of a request to `tripod serve`. A body that can be read is the same after it was written and read
-//! again. The server refuses a body exactly if a string, list or map in it is longer than the schema allows.
+//! Any bytes as the body of a request to `tripod serve`. A body that can be read is the same after
+//! it was written and read again. The server refuses a body exactly if a string, list or map in it
+//! is longer than the schema allows.
 //!
-//! The target lowers all limits, so that short inputs can exceed them, and compares the server's check of the text with a
-//! check of the built value.
+//! The target lowers all limits, so that short inputs can exceed them, and compares the server's
+//! check of the text with a check of the built value.
 //!
 //! Run by `cargo +nightly fuzz run api_body`; the inputs to begin with are in `fuzz/seeds`.
 #![no_main]
@@ -106,15 +107,16 @@ fn read<T: DeserializeOwned + Serialize>(body: &[u8], known: &Known) {
     {
         assert!(fits(&built, schema, definitions, false), "{built}");
     }
-    // The length of a JSON text depends on how it is written, and of two equal names a map has only the last.
+    // The length of a JSON text depends on how it is written, and of two equal names a map has only
+    // the last.
     let Ok(built) = serde_json::from_slice::<Value>(body) else { return };
     if built.to_string().as_bytes() == body {
         assert_eq!(fits(&built, schema, definitions, true), checked.is_ok(), "{built}");
     }
 }
 
-/// Whether a value of the right form is within the limits of `schema`; those for the length of JSON texts count if
-/// `has_text` says so.
+/// Whether a value of the right form is within the limits of `schema`; those for the length of JSON
+/// texts count if `has_text` says so.
 fn fits(value: &Value, schema: &Value, definitions: &Value, has_text: bool) -> bool {
     let within =
         |len: usize, name: &str| schema[name].as_u64().is_none_or(|most| len as u64 <= most);

@@ -1,5 +1,6 @@
-//! Any bytes as the headers `Host` and `Origin` of a request to `tripod serve`. If the server takes them for this machine,
-//! browsers do too; otherwise a page of another site could use a server without tokens.
+//! Any bytes as the headers `Host` and `Origin` of a request to `tripod serve`. If the server takes
+//! them for this machine, browsers do too; otherwise a page of another site could use a server
+//! without tokens.
 //!
 //! Run by `cargo +nightly fuzz run api_head`; the inputs to begin with are in `fuzz/seeds`.
 #![no_main]

@@ -1,5 +1,5 @@
-//! Any text as the query of a request to `tripod serve`. A query that can be read is the same after it was written and read
-//! again, and a time is the one that `jiff` reads.
+//! Any text as the query of a request to `tripod serve`. A query that can be read is the same after
+//! it was written and read again, and a time is the one that `jiff` reads.
 //!
 //! Run by `cargo +nightly fuzz run api_query`; the inputs to begin with are in `fuzz/seeds`.
 #![no_main]

@@ -1,5 +1,6 @@
-//! Any bytes as the input of `tripod map`, `parallel` or `xargs`. However the bytes arrive, the splitter finds the same
-//! records, fields and errors as a plain reference. The first three bytes choose the format, the limit and the pieces.
+//! Any bytes as the input of `tripod map`, `parallel` or `xargs`. However the bytes arrive, the
+//! splitter finds the same records, fields and errors as a plain reference. The first three bytes
+//! choose the format, the limit and the pieces.
 //!
 //! Run by `cargo +nightly fuzz run arguments`.
 #![no_main]

@@ -1,5 +1,6 @@
-//! Changed envelopes of `tripod-memory`: refused, as a buffer and as a stream, unless nothing has changed. The
-//! first byte says whether the others are changes to one, or bytes to be read as an envelope and as keys.
+//! Changed envelopes of `tripod-memory`: refused, as a buffer and as a stream, unless nothing has
+//! changed. The first byte says whether the others are changes to one, or bytes to be read as an
+//! envelope and as keys.
 //!
 //! Run by `cargo +nightly fuzz run --features sealed envelope`.
 #![no_main]

@@ -1,6 +1,6 @@
-//! Any bytes as a snapshot of `tripod-queue`: refused, or a table that carries out any command without a
-//! panic and can read its own snapshot. The first byte says whether the others are its blocks, or
-//! commands that make one and changes to it.
+//! Any bytes as a snapshot of `tripod-queue`: refused, or a table that carries out any command
+//! without a panic and can read its own snapshot. The first byte says whether the others are its
+//! blocks, or commands that make one and changes to it.
 //!
 //! Run by `cargo +nightly fuzz run queue_snapshot`.
 #![no_main]

@@ -1,5 +1,5 @@
-//! Any bytes as the output of a worker of `tripod map --on`. The client finds the same frames however the bytes arrive,
-//! and a frame that it has read can be written and read again.
+//! Any bytes as the output of a worker of `tripod map --on`. The client finds the same frames
+//! however the bytes arrive, and a frame that it has read can be written and read again.
 //!
 //! Run by `cargo +nightly fuzz run worker_frames`; the inputs to begin with are in `fuzz/seeds`.
 #![no_main]

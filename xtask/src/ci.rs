@@ -1,10 +1,12 @@
 //! `cargo xtask ci`: the steps that have to hold, up to the first that does not.
 //!
-//! The cheap steps come first. The tests spend much of their time waiting for commands and servers, so the lints run
-//! beside them, at the lowest priority. Cargo allows that: it unlocks the build folder before it runs tests.
+//! The cheap steps come first. The tests spend much of their time waiting for commands and servers,
+//! so the lints run beside them, at the lowest priority. Cargo allows that: it unlocks the build
+//! folder before it runs tests.
 //!
-//! Every cargo step that resolves dependencies is `--locked`, so that a stale `Cargo.lock` fails instead of being
-//! rewritten. The alias `xtask` has to be so as well: it resolves before the first step does.
+//! Every cargo step that resolves dependencies is `--locked`, so that a stale `Cargo.lock` fails
+//! instead of being rewritten. The alias `xtask` has to be so as well: it resolves before the first
+//! step does.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
@@ -38,9 +40,11 @@ const BESIDE_TEST: [Step; 4] = [
     // It has a build folder of its own, so it does not keep `TESTS` from starting.
     step("web", "cargo xtask web --check"),
     step("clippy", "cargo clippy --workspace --all-targets --all-features --locked -- -D warnings"),
-    // In the workspace, the program turns on features of the crates below the three parts. A user's program does not.
+    // In the workspace, the program turns on features of the crates below the three parts. A user's
+    // program does not.
     step("parts-alone", "cargo clippy --package=tripod-scheduler --locked -- -D warnings"),
-    // The tests leave time on the processors, and the step `real-crates` then finds its programs built.
+    // The tests leave time on the processors, and the step `real-crates` then finds its programs
+    // built.
     step("real-crates-build", "xtask/verify/real_crates/compare.py --quick --build-only"),
 ];
 
@@ -58,11 +62,13 @@ impl fmt::Display for Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lane {
     Foreground,
-    /// At the lowest priority, and with output only after a failure, so that it does not mix with that of the tests.
+    /// At the lowest priority, and with output only after a failure, so that it does not mix with
+    /// that of the tests.
     Background,
 }
 
-/// Runs all steps, and lists the skipped tests. The exit code is 1 if a step failed, or a skip is forbidden.
+/// Runs all steps, and lists the skipped tests. The exit code is 1 if a step failed, or a skip is
+/// forbidden.
 ///
 /// # Errors
 /// If a step could not be started, or the skips cannot be recorded.
@@ -123,7 +129,8 @@ fn perform(step: &Step, lane: Lane, root: &Path, skips_file: &Path) -> Result<bo
     let not_started = |source| TaskError::Start { command: step.to_string(), source };
     let words: Vec<&str> = step.command.split(' ').collect();
     let (program, arguments) = match words.as_slice() {
-        // `cargo xtask` would wait for the lock on the build folder, only to start this program again.
+        // `cargo xtask` would wait for the lock on the build folder, only to start this program
+        // again.
         ["cargo", "xtask", arguments @ ..] => (env::current_exe().map_err(not_started)?, arguments),
         ["cargo", arguments @ ..] => (cargo_program().into(), arguments),
         _ => (root.join(words[0]), &words[1..]),
@@ -178,7 +185,8 @@ mod tests {
         FIRST.iter().chain(&TESTS).chain(&BESIDE_TEST)
     }
 
-    /// Runs the steps, of which the one called `failing` fails; returns those that ran, and the one that is reported.
+    /// Runs the steps, of which the one called `failing` fails; returns those that ran, and the one
+    /// that is reported.
     fn run_with(failing: &str) -> (Vec<&'static str>, Option<&'static str>) {
         let ran = Mutex::new(Vec::new());
         let failed = run_until_failure(|step, _| {

@@ -1,8 +1,10 @@
-//! `cargo xtask claims`: verifies that the checks behind the claims of the docs pass, and that they are able to fail.
+//! `cargo xtask claims`: verifies that the checks behind the claims of the docs pass, and that they
+//! are able to fail.
 //!
-//! A check that never fails proves nothing. So the bugs that [`claims.toml`](ClaimsFile) lists are first planted, one
-//! at a time, in a [copy](Scratch) of the source. The test that is named for each bug has to catch it. The check then
-//! runs on the unchanged source. `tidy` verifies that the docs still contain the claims.
+//! A check that never fails proves nothing. So the bugs that [`claims.toml`](ClaimsFile) lists are
+//! first planted, one at a time, in a [copy](Scratch) of the source. The test that is named for
+//! each bug has to catch it. The check then runs on the unchanged source. `tidy` verifies that the
+//! docs still contain the claims.
 //!
 //! `cargo xtask models` runs only the model checks, on the unchanged source.
 
@@ -30,8 +32,9 @@ const RUN_SECONDS_MAX: &str = "3600";
 
 type Named<'a, T> = (&'a String, &'a T);
 
-/// Runs the claims and checks that `words` names, or all of them if it names none. Returns false if a check fails or
-/// misses a bug. With `--short`, a check that runs with all its claims gets only one planted bug.
+/// Runs the claims and checks that `words` names, or all of them if it names none. Returns false if
+/// a check fails or misses a bug. With `--short`, a check that runs with all its claims gets only
+/// one planted bug.
 ///
 /// # Errors
 /// If `claims.toml` cannot be read or has no such claim or check, or a check cannot be started.
@@ -74,7 +77,8 @@ pub(crate) fn read(root: &Path) -> Result<ClaimsFile, TaskError> {
     ClaimsFile::parse(&text).map_err(|problem| TaskError::Claims { problem })
 }
 
-/// Runs the model checks. Returns whether they all pass, and include every model that a claim depends on.
+/// Runs the model checks. Returns whether they all pass, and include every model that a claim
+/// depends on.
 ///
 /// # Errors
 /// If `claims.toml` cannot be read, or the command cannot be started.
@@ -100,7 +104,8 @@ pub(crate) fn models_hold(root: &Path) -> Result<bool, TaskError> {
 struct Session {
     scratch: Scratch,
     is_short: bool,
-    /// The problems that were found, by the name of the claim. The list is empty for a claim that holds.
+    /// The problems that were found, by the name of the claim. The list is empty for a claim that
+    /// holds.
     problems: BTreeMap<String, Vec<String>>,
 }
 
@@ -121,8 +126,9 @@ impl Session {
         is_there
     }
 
-    /// Runs a check with each planted bug of `claims`, and then without bugs, so that the last build is of the
-    /// unchanged source. Unless `is_whole` is set, only the tests of these claims are run.
+    /// Runs a check with each planted bug of `claims`, and then without bugs, so that the last
+    /// build is of the unchanged source. Unless `is_whole` is set, only the tests of these claims
+    /// are run.
     fn check(
         &mut self,
         (name, check): Named<'_, Check>,
@@ -169,9 +175,9 @@ impl Session {
         is_short: bool,
     ) -> Result<TestRun, TaskError> {
         let Check { command: line, variables, long, .. } = check;
-        // `timeout` also ends the child processes, which a killed cargo does not. Ctrl-C does not reach `timeout`, so
-        // `setpriv` signals it when this process ends. Otherwise the tests would keep running in a copy that the next
-        // run changes.
+        // `timeout` also ends the child processes, which a killed cargo does not. Ctrl-C does not
+        // reach `timeout`, so `setpriv` signals it when this process ends. Otherwise the tests
+        // would keep running in a copy that the next run changes.
         let limited =
             format!("setpriv --pdeathsig=TERM timeout --kill-after=10 {RUN_SECONDS_MAX} {line}");
         let mut command = command(&limited, &self.scratch.tree);
@@ -179,7 +185,8 @@ impl Session {
         if !is_short {
             command.envs(&long.variables);
         }
-        // A bug changes only one file, so incremental builds pay off even where they are otherwise turned off.
+        // A bug changes only one file, so incremental builds pay off even where they are otherwise
+        // turned off.
         command.env("CARGO_INCREMENTAL", "1").env("CARGO_TARGET_DIR", &self.scratch.build);
         command.env("CARGO_TERM_COLOR", "never").env("RUST_BACKTRACE", "0");
         let output = command.output();
@@ -225,8 +232,8 @@ fn explain(problem: &str, run: &TestRun) -> String {
     format!("{problem}\n{}", run.tail())
 }
 
-/// Turns a command line into a command that runs in `folder`. The word `cargo` is replaced by the cargo that started
-/// this program, unless rustup chooses another.
+/// Turns a command line into a command that runs in `folder`. The word `cargo` is replaced by the
+/// cargo that started this program, unless rustup chooses another.
 fn command(line: &str, folder: &Path) -> Command {
     let own = if line.contains("rustup run") { "cargo".to_owned() } else { cargo_program() };
     let mut words = line.split_whitespace().map(|word| if word == "cargo" { &own } else { word });

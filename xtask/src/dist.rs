@@ -1,7 +1,8 @@
 //! `cargo xtask dist`: the packages of the program for all platforms, in `target/dist`.
 //!
-//! The packages are reproducible: the same commit and binaries give the same bytes. To that end, files are sorted,
-//! belong to root, and have the time of the commit. Nothing is installed or published.
+//! The packages are reproducible: the same commit and binaries give the same bytes. To that end,
+//! files are sorted, belong to root, and have the time of the commit. Nothing is installed or
+//! published.
 
 mod archive;
 mod debian;
@@ -32,8 +33,8 @@ const SUMMARY: &str = "Runs work within a memory budget";
 struct Release {
     /// The root of the source tree, which has the licences and the systemd unit.
     root: PathBuf,
-    /// The builds, one per platform. The first is for this machine, and its binary writes the man pages and completions
-    /// for all packages.
+    /// The builds, one per platform. The first is for this machine, and its binary writes the man
+    /// pages and completions for all packages.
     builds: Vec<Build>,
     repository: Option<String>,
     /// The modification time of all packaged files, in seconds since 1970.
@@ -45,11 +46,13 @@ struct Build {
     platform: Platform,
     /// The path of the `tripod` binary. `tripod-share` is in the same folder.
     binary: PathBuf,
-    /// Whether the binary was passed with `--binary`. Such a binary may depend on the shared libraries of this machine.
+    /// Whether the binary was passed with `--binary`. Such a binary may depend on the shared
+    /// libraries of this machine.
     is_given: bool,
 }
 
-/// Makes the packages for the platforms that `words` names, or for the binary that is given with `--binary`.
+/// Makes the packages for the platforms that `words` names, or for the binary that is given with
+/// `--binary`.
 ///
 /// # Errors
 /// If the tree has changes that are not committed, or a command fails.
@@ -129,7 +132,8 @@ impl Release {
     }
 }
 
-/// Checks that the packaging tools are installed, so that a missing tool is reported before the slow builds.
+/// Checks that the packaging tools are installed, so that a missing tool is reported before the
+/// slow builds.
 fn find_tools() -> Result<(), TaskError> {
     let python = "the tools of `pip install -r xtask/requirements.txt`";
     for (program, what) in
@@ -140,7 +144,8 @@ fn find_tools() -> Result<(), TaskError> {
     Ok(())
 }
 
-/// Builds `tripod` and `tripod-share` with the profile `dist`, and keeps the paths of this machine out of the binaries.
+/// Builds `tripod` and `tripod-share` with the profile `dist`, and keeps the paths of this machine
+/// out of the binaries.
 fn build(root: &Path, platform: Platform) -> Result<Build, TaskError> {
     let home = cargo_home();
     let target = platform.rust_target();

@@ -1,4 +1,5 @@
-//! The errors that keep an xtask command from running. A problem that a check finds is a result, and not such an error.
+//! The errors that keep an xtask command from running. A problem that a check finds is a result,
+//! and not such an error.
 
 use std::path::PathBuf;
 use std::{error, fmt, io};

@@ -1,6 +1,7 @@
 //! Finds filters of tests that select nothing. Cargo accepts such a filter, and reports success.
 
-/// The filters in a command that runs `cargo test`. Its options must have their values after `=`, except `--skip`.
+/// The filters in a command that runs `cargo test`. Its options must have their values after `=`,
+/// except `--skip`.
 pub(crate) fn of_command(words: &[String]) -> Vec<&str> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let from_verb =
@@ -9,8 +10,8 @@ pub(crate) fn of_command(words: &[String]) -> Vec<&str> {
     from_verb.windows(2).filter(is_filter).map(|pair| pair[1]).collect()
 }
 
-/// Checks the output of a command: each of `filters` has selected a test that ran. If the command has started a test
-/// harness at all, some test has to have run.
+/// Checks the output of a command: each of `filters` has selected a test that ran. If the command
+/// has started a test harness at all, some test has to have run.
 ///
 /// # Errors
 /// A sentence that names the filter.

@@ -10,7 +10,8 @@ use crate::{manifest, process};
 const PARTS: [&str; 8] =
     ["os", "history", "frames", "metrics", "memory", "model", "scheduler", "queue"];
 
-/// Runs the tests of the libraries with all features of the crate `tripod`. `arguments` are passed to `cargo test`.
+/// Runs the tests of the libraries with all features of the crate `tripod`. `arguments` are passed
+/// to `cargo test`.
 ///
 /// # Errors
 /// If a test fails.

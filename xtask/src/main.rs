@@ -1,10 +1,11 @@
 //! The project's own checks, run as `cargo xtask <task>`.
 //!
-//! `ci` runs all checks that must pass before a change is merged. `tidy` is the part of `ci` that checks rules which
-//! the compiler cannot see. `claims` runs the checks behind the claims of the docs, and `verify` runs the slow tools.
-//! `man` writes the man pages, `web` builds the dashboard, `dist` makes packages, and `release` publishes them.
-//! `record` writes the results of benchmarks to `bench/results`. This crate knows the other crates only through
-//! their files, and no check edits those files.
+//! `ci` runs all checks that must pass before a change is merged. `tidy` is the part of `ci` that
+//! checks rules which the compiler cannot see. `claims` runs the checks behind the claims of the
+//! docs, and `verify` runs the slow tools. `man` writes the man pages, `web` builds the dashboard,
+//! `dist` makes packages, and `release` publishes them. `record` writes the results of benchmarks
+//! to `bench/results`. This crate knows the other crates only through their files, and no check
+//! edits those files.
 #![allow(clippy::print_stdout, reason = "a program for the terminal, not a library")]
 
 mod ci;
@@ -92,8 +93,8 @@ fn exit_code(holds: bool) -> ExitCode {
     if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// The parent folder of this crate. It comes from `CARGO_MANIFEST_DIR` at run time, or else from that variable at
-/// compile time.
+/// The parent folder of this crate. It comes from `CARGO_MANIFEST_DIR` at run time, or else from
+/// that variable at compile time.
 fn workspace_root() -> PathBuf {
     let own = env::var("CARGO_MANIFEST_DIR").unwrap_or_else(|_| env!("CARGO_MANIFEST_DIR").into());
     Path::new(&own).parent().expect("the crate lies one folder below the root").to_path_buf()

@@ -1,4 +1,5 @@
-//! `cargo xtask man`: writes the man pages, which the binary generates from the definition of its command line.
+//! `cargo xtask man`: writes the man pages, which the binary generates from the definition of its
+//! command line.
 
 use std::path::Path;
 use std::process::{Command, ExitCode};

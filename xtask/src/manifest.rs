@@ -14,7 +14,8 @@ pub(crate) fn of_crate(root: &Path, name: &str) -> Result<toml::Table, TaskError
     table.map_err(|source| TaskError::Read { path, source })
 }
 
-/// The URL of the repository whose releases have the packages. `cargo binstall` reads the same field.
+/// The URL of the repository whose releases have the packages. `cargo binstall` reads the same
+/// field.
 pub(crate) fn repository(root: &Path) -> Result<Option<String>, TaskError> {
     let manifest = of_crate(root, "tripod-cli")?;
     Ok(manifest

@@ -10,7 +10,8 @@ pub(crate) fn run(command: &mut Command) -> Result<(), TaskError> {
     output(command.stdout(Stdio::inherit())).map(drop)
 }
 
-/// Runs a command to its end and returns its standard output. Its standard error goes to the terminal.
+/// Runs a command to its end and returns its standard output. Its standard error goes to the
+/// terminal.
 pub(crate) fn output(command: &mut Command) -> Result<Vec<u8>, TaskError> {
     let words: Vec<OsString> =
         [command.get_program()].into_iter().chain(command.get_args()).map(Into::into).collect();

@@ -1,7 +1,8 @@
-//! `cargo xtask record NAME...`: runs benchmarks, and writes all that each prints to `bench/results/NAME.txt`.
+//! `cargo xtask record NAME...`: runs benchmarks, and writes all that each prints to
+//! `bench/results/NAME.txt`.
 //!
-//! `bench/benchmarks.toml` has the commands of each benchmark. A file of results begins with what the benchmark
-//! measures, the date, the commit and the machine. Nobody edits these files by hand.
+//! `bench/benchmarks.toml` has the commands of each benchmark. A file of results begins with what
+//! the benchmark measures, the date, the commit and the machine. Nobody edits these files by hand.
 
 mod facts;
 
@@ -28,14 +29,15 @@ const RESULTS: &str = "bench/results";
 struct Benchmark {
     /// What is measured, and what a reader must know to understand the output.
     about: String,
-    /// Lines for `sh`, which run in the root of the repository. `$TRIPOD` is the path of a release build.
+    /// Lines for `sh`, which run in the root of the repository. `$TRIPOD` is the path of a release
+    /// build.
     commands: Vec<String>,
 }
 
 /// Runs the benchmarks of these names, and rewrites their results.
 ///
-/// A command that fails is recorded with its exit code, since a missed bar is a result too. The task then fails, after
-/// the other commands have run.
+/// A command that fails is recorded with its exit code, since a missed bar is a result too. The
+/// task then fails, after the other commands have run.
 ///
 /// # Errors
 /// If a name is unknown, the program cannot be built, or a file cannot be read or written.
@@ -80,8 +82,8 @@ fn choose<'a>(
     names.iter().map(find).collect()
 }
 
-/// Runs the commands of a benchmark, and shows their output on `out`. Returns the text of its results, and whether all
-/// commands have succeeded.
+/// Runs the commands of a benchmark, and shows their output on `out`. Returns the text of its
+/// results, and whether all commands have succeeded.
 fn measure(
     root: &Path,
     benchmark: &Benchmark,

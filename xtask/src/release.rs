@@ -1,7 +1,7 @@
 //! `cargo xtask release`: checks a tag, and publishes what `dist` has made of it.
 //!
-//! Each step can be repeated, so a release that broke off is finished by running it again. The crates come last, since
-//! `cargo binstall` looks for the archives as soon as it sees them.
+//! Each step can be repeated, so a release that broke off is finished by running it again. The
+//! crates come last, since `cargo binstall` looks for the archives as soon as it sees them.
 
 mod crates;
 
@@ -87,7 +87,8 @@ fn checked_packages(folder: &Path) -> Result<Vec<PathBuf>, TaskError> {
     Ok(names.into_iter().chain([dist::CHECKSUMS]).map(|name| folder.join(name)).collect())
 }
 
-/// The release is a draft until it has all files. After that they stay as they are, since users have their checksums.
+/// The release is a draft until it has all files. After that they stay as they are, since users
+/// have their checksums.
 fn publish_on_github(project: &str, tag: &str, packages: &[PathBuf]) -> Result<(), TaskError> {
     let release = |verb| {
         let mut command = Command::new("gh");

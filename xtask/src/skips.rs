@@ -1,7 +1,7 @@
 //! The tests that have left something unchecked, because the machine lacks what they need.
 //!
-//! Cargo counts such a test as passed. So the test appends a line `NAME lacks WHAT` to the file that [`VARIABLE`] names
-//! (`support/testing`), and `ci` and `verify` read that file.
+//! Cargo counts such a test as passed. So the test appends a line `NAME lacks WHAT` to the file
+//! that [`VARIABLE`] names (`support/testing`), and `ci` and `verify` read that file.
 
 use std::path::Path;
 use std::{env, fs, io};
@@ -47,7 +47,8 @@ impl Skips {
     }
 }
 
-/// Whether an unexpected skip is a failure. CI installs every tool, which a contributor need not do.
+/// Whether an unexpected skip is a failure. CI installs every tool, which a contributor need not
+/// do.
 pub(crate) fn are_forbidden() -> bool {
     env::var_os("CI").is_some()
 }

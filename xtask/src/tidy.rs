@@ -1,7 +1,7 @@
 //! `cargo xtask tidy`: rules of the tree that the compiler cannot see.
 //!
-//! Each check is a pure function from a [`Tree`] to its [`Finding`]s, and most checks have their own file. All checks
-//! always run, so that one run shows all problems.
+//! Each check is a pure function from a [`Tree`] to its [`Finding`]s, and most checks have their
+//! own file. All checks always run, so that one run shows all problems.
 
 mod claims;
 mod cycles;

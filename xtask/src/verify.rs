@@ -1,9 +1,11 @@
-//! `cargo xtask verify`: the checks that are too slow, or need too many tools, to run before every change.
+//! `cargo xtask verify`: the checks that are too slow, or need too many tools, to run before every
+//! change.
 //!
-//! The remaining checks still run after a failure, so that one run shows all problems. A check that has already passed
-//! on the same commit is not repeated, so that an interrupted run can be resumed. A check is skipped if its tool is
-//! missing, or if one of its tests lacks a tool. That is a failure only in CI, because most tools come with a nightly
-//! compiler, which this project does not pin.
+//! The remaining checks still run after a failure, so that one run shows all problems. A check that
+//! has already passed on the same commit is not repeated, so that an interrupted run can be
+//! resumed. A check is skipped if its tool is missing, or if one of its tests lacks a tool. That is
+//! a failure only in CI, because most tools come with a nightly compiler, which this project does
+//! not pin.
 //!
 //! [`checks`] lists the checks, and [`turns`] decides which of them run at the same time.
 
@@ -52,7 +54,8 @@ enum Outcome {
 /// Runs the checks that are asked for, or lists them; the exit code is 1 if one of them failed.
 ///
 /// # Errors
-/// If the lists of checks cannot be read, a name matches no check, or the folder for the logs cannot be created.
+/// If the lists of checks cannot be read, a name matches no check, or the folder for the logs
+/// cannot be created.
 pub(crate) fn run(root: &Path, words: &[&str]) -> Result<ExitCode, TaskError> {
     let request = Request::of(words).ok_or(TaskError::Usage)?;
     let checks = request.choose(checks::all(root, request.fuzz_seconds)?)?;
@@ -105,8 +108,8 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Runs the checks in the order that [turns] decides, each from its own thread. Returns the name and outcome of each
-/// check.
+/// Runs the checks in the order that [turns] decides, each from its own thread. Returns the name
+/// and outcome of each check.
 fn run_all(
     root: &Path,
     records: &Records,
@@ -154,7 +157,8 @@ fn perform(root: &Path, records: &Records, check: &Check) -> Outcome {
     let run = || -> io::Result<Outcome> {
         let state = git::clean_tree(root);
         let outcome = run_logged(root, records, check)?;
-        // If the tree changed while the check ran, it is unclear which state has passed, so none is recorded.
+        // If the tree changed while the check ran, it is unclear which state has passed, so none is
+        // recorded.
         let state = state.filter(|state| {
             outcome == Outcome::Holds && git::clean_tree(root).as_ref() == Some(state)
         });
@@ -164,7 +168,8 @@ fn perform(root: &Path, records: &Records, check: &Check) -> Outcome {
     run().unwrap_or_else(|error| Outcome::Failed { why: format!("cannot run `{check}`: {error}") })
 }
 
-/// Runs the command of a check. It holds if it succeeds, each filter selects a test, and no test lacks a tool.
+/// Runs the command of a check. It holds if it succeeds, each filter selects a test, and no test
+/// lacks a tool.
 fn run_logged(root: &Path, records: &Records, check: &Check) -> io::Result<Outcome> {
     let (log, skips_file) = (records.log(check), records.skips(check));
     Skips::clear(&skips_file)?;

@@ -1,8 +1,9 @@
-//! `cargo xtask web`: compiles the program of the dashboard, and stores the page in `crates/tripod-dashboard/dist`.
+//! `cargo xtask web`: compiles the program of the dashboard, and stores the page in
+//! `crates/tripod-dashboard/dist`.
 //!
-//! The result is committed to the repository, so that users need no compiler for WebAssembly. `--check` verifies that
-//! the stored result matches the source. The build must therefore give the same bytes on every machine, so no local
-//! path may get into the program.
+//! The result is committed to the repository, so that users need no compiler for WebAssembly.
+//! `--check` verifies that the stored result matches the source. The build must therefore give the
+//! same bytes on every machine, so no local path may get into the program.
 
 use std::env;
 use std::ffi::OsString;
@@ -22,8 +23,8 @@ const DIST: &str = "crates/tripod-dashboard/dist";
 const STATIC: &str = "dashboard/static";
 const PROGRAM: &str = "tripod.wasm";
 
-/// Builds the page and stores it. With `is_check`, only compares it with the stored page. Returns whether the stored
-/// page is up to date.
+/// Builds the page and stores it. With `is_check`, only compares it with the stored page. Returns
+/// whether the stored page is up to date.
 ///
 /// # Errors
 /// If the program cannot be built, or files cannot be read or written.
@@ -41,8 +42,8 @@ pub(crate) fn run(root: &Path, is_check: bool) -> Result<bool, TaskError> {
     for (name, content) in files {
         let path = root.join(DIST).join(format!("{name}.gz"));
         let stored = fs::read(&path).unwrap_or_default();
-        // Compare the uncompressed contents. Compression is slow, and its output may differ between machines because it
-        // uses floating-point numbers.
+        // Compare the uncompressed contents. Compression is slow, and its output may differ between
+        // machines because it uses floating-point numbers.
         if unpack(&stored).as_ref() == Some(&content) {
             total += stored.len();
             continue;
@@ -77,7 +78,8 @@ fn build(root: &Path) -> Result<Vec<u8>, TaskError> {
         "--",
         // Otherwise each call and each address takes five bytes.
         "-Clink-arg=--compress-relocations",
-        // Constants follow the stack. With 896 KiB instead of 1 MiB, their addresses take three bytes instead of four.
+        // Constants follow the stack. With 896 KiB instead of 1 MiB, their addresses take three
+        // bytes instead of four.
         "-Clink-arg=-zstack-size=917504",
     ];
     let command = format!("cargo {}", arguments.join(" "));
@@ -93,10 +95,11 @@ fn build(root: &Path) -> Result<Vec<u8>, TaskError> {
     read(&build_folder(root).join(TARGET).join("web/tripod_web.wasm"))
 }
 
-/// Returns the compiler flags that replace local paths, which would otherwise appear in panic messages.
+/// Returns the compiler flags that replace local paths, which would otherwise appear in panic
+/// messages.
 ///
-/// If the component `rust-src` is installed, the compiler uses the local path of the standard library. Otherwise it
-/// uses a path with the compiler's commit. The flags make both cases equal.
+/// If the component `rust-src` is installed, the compiler uses the local path of the standard
+/// library. Otherwise it uses a path with the compiler's commit. The flags make both cases equal.
 fn flags(root: &Path) -> Result<OsString, TaskError> {
     let library =
         Path::new(ask_compiler(root, &["--print", "sysroot"])?.trim()).join("lib/rustlib/src/rust");
@@ -130,7 +133,8 @@ fn ask_compiler(root: &Path, arguments: &[&str]) -> Result<String, TaskError> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Removes indentation and the comments that fill a line. Line numbers stay right. No string may span lines.
+/// Removes indentation and the comments that fill a line. Line numbers stay right. No string may
+/// span lines.
 fn minify(script: &[u8]) -> Vec<u8> {
     let is_comment =
         |line: &[u8]| line.starts_with(b"//") || (line.starts_with(b"/*") && line.ends_with(b"*/"));

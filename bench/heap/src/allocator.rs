@@ -1,4 +1,5 @@
-//! The global allocator, which a variable chooses for the whole life of a process. All choices pay for that alike.
+//! The global allocator, which a variable chooses for the whole life of a process. All choices pay
+//! for that alike.
 #![allow(unsafe_code, reason = "a global allocator is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -42,7 +43,8 @@ macro_rules! forward {
         #[inline]
         unsafe fn $method(&self, $($argument: $type),*) -> $result {
             let choice = CHOICE.load(Ordering::Relaxed);
-            // SAFETY: the caller fulfils the contract that all allocators share, and the choice never changes.
+            // SAFETY: the caller fulfils the contract that all allocators share, and the choice
+            // never changes.
             unsafe {
                 match if choice == 0 { choose() } else { choice } {
                     b'1' => CountingAllocator::over(System).$method($($argument),*),
@@ -57,7 +59,8 @@ macro_rules! forward {
     };
 }
 
-// SAFETY: each call goes unchanged to one allocator, which is the same for the whole life of the process.
+// SAFETY: each call goes unchanged to one allocator, which is the same for the whole life of the
+// process.
 unsafe impl GlobalAlloc for Chosen {
     forward!(alloc(layout: Layout) -> *mut u8);
     forward!(alloc_zeroed(layout: Layout) -> *mut u8);

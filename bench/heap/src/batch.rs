@@ -1,4 +1,5 @@
-//! Runs the [batch job](crate::convert) in a control group that has a fifth of the memory that all files need at once.
+//! Runs the [batch job](crate::convert) in a control group that has a fifth of the memory that all
+//! files need at once.
 
 use std::cell::{Cell, OnceCell};
 use std::hash::{DefaultHasher, Hasher};

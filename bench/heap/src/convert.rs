@@ -1,4 +1,5 @@
-//! The batch job: it reads JSON files, adds a price in another currency to each order, and writes the files again.
+//! The batch job: it reads JSON files, adds a price in another currency to each order, and writes
+//! the files again.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -11,7 +12,8 @@ use tripod_scheduler::{BatchExt, Task, TaskScheduler};
 
 use crate::Result;
 
-/// How long it takes to ask a service for the exchange rate of a file. `TRIPOD_BENCH_LOOKUP_MS` overrides it.
+/// How long it takes to ask a service for the exchange rate of a file. `TRIPOD_BENCH_LOOKUP_MS`
+/// overrides it.
 const LOOKUP_MS: u64 = 100;
 /// With a lookup of this length, all files are in memory at once.
 const ALL_AT_ONCE: Duration = Duration::from_secs(5);
@@ -59,8 +61,8 @@ fn watch_heap(scheduler: TaskScheduler) {
     });
 }
 
-/// Prints the highest resident memory and the highest counted heap, in MiB. `number` is Tripod's budget in MiB, or else the
-/// `n` of `buffer_unordered`.
+/// Prints the highest resident memory and the highest counted heap, in MiB. `number` is Tripod's
+/// budget in MiB, or else the `n` of `buffer_unordered`.
 pub fn run(directory: &Path, limit: &str, number: u32) -> Result<()> {
     // The caller first moves this process into its control group.
     std::io::stdin().read_line(&mut String::new())?;

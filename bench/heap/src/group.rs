@@ -10,7 +10,8 @@ use std::process::{Child, Command, Stdio};
 
 use crate::{Result, allocator};
 
-/// The part of the control group that Tripod gets as its budget, whatever the load and the allocator.
+/// The part of the control group that Tripod gets as its budget, whatever the load and the
+/// allocator.
 const BUDGET_PERCENT: f64 = 80.0;
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../xtask/verify/control_groups.py");
 
@@ -39,7 +40,8 @@ impl Group {
         Ok((limit_mib * BUDGET_PERCENT / 100.0) as u32)
     }
 
-    /// Starts this program in the group. It must wait for the end of its standard input before it allocates.
+    /// Starts this program in the group. It must wait for the end of its standard input before it
+    /// allocates.
     pub fn spawn(&self, is_counted: bool, arguments: &[&str]) -> Result<Child> {
         let mut command = allocator::command(self.inner, is_counted)?;
         let mut process =

@@ -1,4 +1,5 @@
-//! The service: it parses uploaded JSON, and keeps it while a database would store it. Its handler names no memory.
+//! The service: it parses uploaded JSON, and keeps it while a database would store it. Its handler
+//! names no memory.
 
 use std::sync::Arc;
 use std::time::Duration;

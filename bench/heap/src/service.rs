@@ -1,4 +1,5 @@
-//! Loads the [server](crate::server) in a control group that has a fifth of the memory that the load wants.
+//! Loads the [server](crate::server) in a control group that has a fifth of the memory that the
+//! load wants.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,5 @@
-//! Puts the [shop](crate::shop) under the load of its [crowd](crate::crowd), with a fifth of the memory that the load wants.
+//! Puts the [shop](crate::shop) under the load of its [crowd](crate::crowd), with a fifth of the
+//! memory that the load wants.
 
 use std::time::Duration;
 

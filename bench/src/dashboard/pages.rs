@@ -1,6 +1,7 @@
 //! What open pages cost a busy server, without the work of their browsers.
 //!
-//! A real page shows which requests it makes, and when. Plain clients then repeat those, and follow the live stream.
+//! A real page shows which requests it makes, and when. Plain clients then repeat those, and follow
+//! the live stream.
 
 use std::io::{self, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -53,7 +54,8 @@ pub(super) fn throughput(tripod: &Path, rounds: u32) -> Result<Vec<Target>, Benc
     until_decided(2, rounds, measure, judge).map(|(_, targets)| targets)
 }
 
-/// Starts a server with a dead task, as most have. Without one, the overview needs no search for them.
+/// Starts a server with a dead task, as most have. Without one, the overview needs no search for
+/// them.
 fn start(tripod: &Path, runtime: &Runtime) -> Result<(Server, SocketAddr), BenchError> {
     let (server, address) = http::start(tripod)?;
     runtime.block_on(async { http::Callers::connect(&server).await?.add_dead_job().await })?;

@@ -1,4 +1,5 @@
-//! The dashboard of a service with 10,000 series, of which a tenth change at each tick. It runs in this process.
+//! The dashboard of a service with 10,000 series, of which a tenth change at each tick. It runs in
+//! this process.
 
 use std::io;
 use std::net::SocketAddr;

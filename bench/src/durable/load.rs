@@ -152,7 +152,8 @@ impl Load {
         let mut jobs = 0;
         while turns.next().await {
             let mut missing = u64::from(self.taken);
-            // A worker that got a short batch takes a whole one next, so none may be left for the last.
+            // A worker that got a short batch takes a whole one next, so none may be left for the
+            // last.
             while missing > 0 && turns.waiting.load(Ordering::SeqCst) > 0 {
                 let finished = queue.work(caller).await?;
                 turns.waiting.fetch_sub(finished.cast_signed(), Ordering::SeqCst);
@@ -184,7 +185,8 @@ struct Turns {
     ready: Semaphore,
     room: Semaphore,
     taken: AtomicU64,
-    /// Jobs that were added and not taken; negative if a worker was faster than the answer to the producer.
+    /// Jobs that were added and not taken; negative if a worker was faster than the answer to the
+    /// producer.
     waiting: AtomicI64,
     /// The total number of turns; known once the producers have finished.
     all: AtomicU64,

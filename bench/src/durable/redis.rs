@@ -103,7 +103,8 @@ impl List {
         commands
     }
 
-    /// Finishes the last job, and moves the oldest one to the list of running ones, in one round trip.
+    /// Finishes the last job, and moves the oldest one to the list of running ones, in one round
+    /// trip.
     async fn take(&self, worker: usize) -> Result<u64, RedisError> {
         let mut commands = self.removal(worker);
         commands.cmd("LMOVE").arg("waiting").arg("running").arg("RIGHT").arg("LEFT");

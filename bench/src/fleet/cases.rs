@@ -63,7 +63,8 @@ impl Case {
 const LOCAL: Line =
     line("tripod map", Figure::ProcessorMsEach(2000), "seq 2000 | $TRIPOD map -q -j 6 true");
 
-/// Tripod's figure includes its logins. Those of HyperQueue, Ray and Dask leave out the start of their clusters.
+/// Tripod's figure includes its logins. Those of HyperQueue, Ray and Dask leave out the start of
+/// their clusters.
 const SSH: Plan = Plan {
     title: "2,000 x `true` on three hosts (parallel: 200): ms of processor time per command",
     engine: "with-sshd",
@@ -161,7 +162,8 @@ const INDEXED: Plan = Plan {
     targets: |it| vec![Target::at_most("elapsed time of an Indexed Job", it[0].over(&it[1]), 1.0)],
 };
 
-/// A command holds 200 times the size of its file for a second. Three large ones exceed a host's 500 MiB.
+/// A command holds 200 times the size of its file for a second. Three large ones exceed a host's
+/// 500 MiB.
 const MIXED: Plan = Plan {
     title: "90 sleeping commands of 20 MiB, every tenth of 200 MiB, on three hosts of 500 MiB; second run: s",
     engine: "with-sshd",

@@ -1,4 +1,5 @@
-//! The least that it takes to run commands and to collect their output: each thread starts one and waits for it.
+//! The least that it takes to run commands and to collect their output: each thread starts one and
+//! waits for it.
 
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;

@@ -66,7 +66,8 @@ impl Tools {
         self.jobs
     }
 
-    /// Runs `word ARGUMENT` for each line. The rows with a shell use the `true` and `echo` that are built into it.
+    /// Runs `word ARGUMENT` for each line. The rows with a shell use the `true` and `echo` that are
+    /// built into it.
     pub(super) fn each_argument(&self, word: &str) -> [Contender; 5] {
         let jobs = self.jobs.to_string();
         let script = format!("{word} \"$1\"");
@@ -186,7 +187,8 @@ fn first_line(program: &Path, argument: &str) -> Result<String, BenchError> {
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 
-/// The absolute path of the `given` binary, since some tools run in another directory, or that of a new build.
+/// The absolute path of the `given` binary, since some tools run in another directory, or that of a
+/// new build.
 pub(crate) fn find_tripod(given: Option<&Path>) -> Result<PathBuf, BenchError> {
     given.map_or_else(build_tripod, |path| Ok(path.canonicalize().unwrap_or_else(|_| path.into())))
 }

@@ -86,8 +86,8 @@ fn targets(rounds: &[[f64; FIGURES]]) -> Vec<Target> {
 
 const FIGURES: usize = 6;
 
-/// Returns the longest step and its floor in milliseconds, the number of steps, their total in milliseconds,
-/// and the nanoseconds of an acquire and release before and during the collection.
+/// Returns the longest step and its floor in milliseconds, the number of steps, their total in
+/// milliseconds, and the nanoseconds of an acquire and release before and during the collection.
 ///
 /// # Errors
 /// If not all idle buffers were collected.

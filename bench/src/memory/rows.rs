@@ -123,7 +123,8 @@ fn own_1m(memory: &MemoryManager) -> Row {
     own(memory, "1 MiB", MIB)
 }
 
-/// For operations that take milliseconds if memory is returned to the system each time, and so are few.
+/// For operations that take milliseconds if memory is returned to the system each time, and so are
+/// few.
 fn nanos_per_buffer(count: usize) -> Unit {
     Unit { name: "ns of CPU time per buffer", ns: count as f64, operations_min: 3, warm_up: 2 }
 }

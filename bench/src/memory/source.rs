@@ -32,8 +32,9 @@ pub(crate) trait Held {
     /// Writes one byte at an index below the capacity.
     fn put(&mut self, at: usize, byte: u8);
 
-    /// Writes one byte per page, each in another cache line of its page. Otherwise all writes to buffers that begin at a
-    /// page would compete for one set of the processor's cache, which no program that fills its buffers does.
+    /// Writes one byte per page, each in another cache line of its page. Otherwise all writes to
+    /// buffers that begin at a page would compete for one set of the processor's cache, which no
+    /// program that fills its buffers does.
     #[inline(always)]
     fn touch(&mut self, len: usize) {
         let skew = self.start().addr() % PAGE;

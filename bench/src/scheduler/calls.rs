@@ -1,7 +1,9 @@
-//! Small requests and tasks, far below every limit: what the scheduler costs while nothing is scarce.
+//! Small requests and tasks, far below every limit: what the scheduler costs while nothing is
+//! scarce.
 //!
-//! Each client is a task of the runtime, and awaits one call before it makes the next. A call allocates 2 KB and is woken
-//! three times. Requests go straight to a tower service, because a socket would hide the scheduler's cost.
+//! Each client is a task of the runtime, and awaits one call before it makes the next. A call
+//! allocates 2 KB and is woken three times. Requests go straight to a tower service, because a
+//! socket would hide the scheduler's cost.
 
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};

@@ -62,7 +62,8 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     Ok((text, targets))
 }
 
-/// Returns the microseconds per task: for the call, and until the scheduler has forgotten the tasks.
+/// Returns the microseconds per task: for the call, and until the scheduler has forgotten the
+/// tasks.
 ///
 /// # Errors
 /// If a task could not be cancelled, or ran.

@@ -1,7 +1,7 @@
 //! All uses of Tripod's scheduler in the benchmarks.
 //!
-//! Unless a function says otherwise, each task has one of five priorities and a timeout of a second.
-//! The number of running tasks is limited, and status and metrics are enabled.
+//! Unless a function says otherwise, each task has one of five priorities and a timeout of a
+//! second. The number of running tasks is limited, and status and metrics are enabled.
 //!
 //! In a process with `CountingAllocator`, the scheduler is set up as in the README, with a memory
 //! budget. Only the rows "without counting" run in other processes, and have no budget.
@@ -58,7 +58,8 @@ impl Tripod {
     }
 }
 
-/// Builds a scheduler on `runtime`, with metrics, and with a budget if this process counts its heap.
+/// Builds a scheduler on `runtime`, with metrics, and with a budget if this process counts its
+/// heap.
 ///
 /// # Errors
 /// If the scheduler or its memory manager cannot be created.

@@ -209,7 +209,8 @@ fn open_aegis(name: &'static str, side: Side, len: usize) -> Contender {
 }
 
 /// Only the destruction of a buffer, timed individually: each is sealed before the measurement.
-/// Reading the clock is included. A program without sealed buffers has to overwrite the contents instead.
+/// Reading the clock is included. A program without sealed buffers has to overwrite the contents
+/// instead.
 fn shred() -> Row {
     let of = |name, side, len| {
         let (memory, vault) = vault(Suite::default());

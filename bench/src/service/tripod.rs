@@ -17,7 +17,8 @@ const PROCESS_BYTES: u64 = 1 << 30;
 /// The service: a task for each request.
 pub(super) struct Built {
     tripod: Tripod,
-    /// The part of the budget for the buffers of requests, which is all that the rival's semaphore counts.
+    /// The part of the budget for the buffers of requests, which is all that the rival's semaphore
+    /// counts.
     buffers: Budget,
     /// Whether buffers come from its pools, and not from the allocator.
     is_pooled: bool,

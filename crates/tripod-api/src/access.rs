@@ -25,7 +25,8 @@ pub struct Access {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SignInCode {
-    /// The code, which is good once, for 30 seconds. The page takes it from its address: `/#code=...`.
+    /// The code, which is good once, for 30 seconds. The page takes it from its address:
+    /// `/#code=...`.
     pub code: String,
     /// The address of the server for a browser on its machine.
     pub url: String,
@@ -41,7 +42,8 @@ pub struct SignIn {
     pub code: String,
 }
 
-/// A token that a browser got for a code. It allows what the owner of the server may do, until the server stops.
+/// A token that a browser got for a code. It allows what the owner of the server may do, until the
+/// server stops.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Session {

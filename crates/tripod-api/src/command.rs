@@ -10,27 +10,30 @@ use crate::limits;
 /// The queue of tasks with a [`Command`]. Workers cannot lease from it.
 pub const COMMAND_QUEUE: &str = "commands";
 
-/// A placeholder for the name of a member. It selects the first member of the cluster that has room for the command.
+/// A placeholder for the name of a member. It selects the first member of the cluster that has room
+/// for the command.
 pub const ANY_MEMBER: &str = "any";
 
-/// The server never starts a command a second time by itself if its task has this label, with the value `true`.
+/// The server never starts a command a second time by itself if its task has this label, with the
+/// value `true`.
 pub const NO_RERUN_LABEL: &str = "tripod.no_rerun";
 
-/// Returns the name of the queue for commands that must run on one member of a cluster. On that member,
-/// [`COMMAND_QUEUE`] is an alias for this queue.
+/// Returns the name of the queue for commands that must run on one member of a cluster. On that
+/// member, [`COMMAND_QUEUE`] is an alias for this queue.
 #[must_use]
 pub fn command_queue_of(member: &str) -> String {
     format!("{COMMAND_QUEUE}@{member}")
 }
 
-/// Returns whether a queue is [`COMMAND_QUEUE`], or [the command queue of a member](command_queue_of).
+/// Returns whether a queue is [`COMMAND_QUEUE`], or [the command queue of a
+/// member](command_queue_of).
 #[must_use]
 pub fn is_command_queue(queue: &str) -> bool {
     queue.strip_prefix(COMMAND_QUEUE).is_some_and(|rest| rest.is_empty() || rest.starts_with('@'))
 }
 
-/// The progress text of a command that the server has taken but not started, because the command is waiting for memory
-/// or a processor.
+/// The progress text of a command that the server has taken but not started, because the command is
+/// waiting for memory or a processor.
 pub const WAITS_IN_LINE: &str = "waits in line";
 
 /// A command to run on the server's machine, within its memory budget. A task has either a command
@@ -73,7 +76,8 @@ pub struct Command {
 }
 
 impl Command {
-    /// Returns the script and its arguments as a user would type them in a shell. The result is meant for display.
+    /// Returns the script and its arguments as a user would type them in a shell. The result is
+    /// meant for display.
     ///
     /// # Examples
     /// ```

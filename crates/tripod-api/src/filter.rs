@@ -126,8 +126,8 @@ impl Filter {
         Self::parse(query, PARAMETERS.trim_end_matches(", search, error"), &mut |_, _| false)
     }
 
-    /// Parses a query string. Each parameter that is not part of a filter is passed to `take`, which returns whether it
-    /// accepts the parameter.
+    /// Parses a query string. Each parameter that is not part of a filter is passed to `take`,
+    /// which returns whether it accepts the parameter.
     fn parse(
         query: &str,
         known: &'static str,
@@ -170,8 +170,8 @@ impl Filter {
     }
 }
 
-/// Selects tasks by a filter, a search text and an error. This is the query of `GET /v1/tasks`, of its `summary` and
-/// `preview` routes, and of requests that change many tasks.
+/// Selects tasks by a filter, a search text and an error. This is the query of `GET /v1/tasks`, of
+/// its `summary` and `preview` routes, and of requests that change many tasks.
 ///
 /// # Examples
 /// ```
@@ -187,10 +187,12 @@ impl Filter {
 pub struct TaskQuery {
     /// The filter.
     pub filter: Filter,
-    /// Only tasks with this text in their kind, keys, labels, command, payload, progress, result, or the worker or error
-    /// of an attempt. Letter case and the escapes and spacing of JSON do not matter.
+    /// Only tasks with this text in their kind, keys, labels, command, payload, progress, result,
+    /// or the worker or error of an attempt. Letter case and the escapes and spacing of JSON do not
+    /// matter.
     pub text: String,
-    /// Only tasks whose last error belongs to the same group as this error text; see [`ErrorCount`](crate::ErrorCount).
+    /// Only tasks whose last error belongs to the same group as this error text; see
+    /// [`ErrorCount`](crate::ErrorCount).
     pub error: Option<String>,
 }
 
@@ -326,8 +328,8 @@ impl BulkAction {
         }
     }
 
-    /// Returns the states in which the action can change a task. If a filter names no states, it selects tasks in these
-    /// states.
+    /// Returns the states in which the action can change a task. If a filter names no states, it
+    /// selects tasks in these states.
     #[must_use]
     pub fn states(self) -> Vec<TaskState> {
         TaskState::ALL.into_iter().filter(|state| self.can_change(*state)).collect()
@@ -346,8 +348,8 @@ impl BulkAction {
     }
 }
 
-/// Makes a schema require either `tasks` or `filter`. It avoids `oneOf`, because client generators would turn each
-/// alternative into a separate type that lacks the other fields.
+/// Makes a schema require either `tasks` or `filter`. It avoids `oneOf`, because client generators
+/// would turn each alternative into a separate type that lacks the other fields.
 #[cfg(feature = "schema")]
 fn one_of_two(schema: &mut schemars::Schema) {
     use serde_json::json;

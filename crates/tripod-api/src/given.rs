@@ -1,7 +1,8 @@
 //! New tasks that remember which defaults their caller has spelled out.
 //!
-//! An option that a caller gives wins over that of the task's [function](crate::work::Function), even if it has the
-//! default value. A [`NewTask`] alone cannot tell that for its priority and its delay.
+//! An option that a caller gives wins over that of the task's [function](crate::work::Function),
+//! even if it has the default value. A [`NewTask`] alone cannot tell that for its priority and its
+//! delay.
 
 use std::fmt;
 

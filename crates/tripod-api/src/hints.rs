@@ -1,31 +1,32 @@
-//! Reads the labels in which a task says how much memory it needs, and when it expires. Each label includes the name of
-//! the task's kind, because children inherit the labels of their parent.
+//! Reads the labels in which a task says how much memory it needs, and when it expires. Each label
+//! includes the name of the task's kind, because children inherit the labels of their parent.
 
 use std::collections::BTreeMap;
 
-/// The prefix of the name of a step which records that a task has outgrown a memory budget. The rest of the name is
-/// that budget in bytes.
+/// The prefix of the name of a step which records that a task has outgrown a memory budget. The
+/// rest of the name is that budget in bytes.
 pub const OUTGREW_STEP: &str = "(tripod) outgrew ";
 
-/// The beginning of the label that says when a task is cancelled unless it has started. The kind follows.
+/// The beginning of the label that says when a task is cancelled unless it has started. The kind
+/// follows.
 pub const EXPIRES_LABEL: &str = "tripod.expires.";
 
-/// Returns the value of the label `tripod.expires.KIND`: a duration after the task's earliest start, such as `10min`, or
-/// a time of RFC 3339.
+/// Returns the value of the label `tripod.expires.KIND`: a duration after the task's earliest
+/// start, such as `10min`, or a time of RFC 3339.
 #[must_use]
 pub fn expires<'a>(labels: &'a BTreeMap<String, String>, kind: &str) -> Option<&'a str> {
     find(labels, EXPIRES_LABEL, kind)
 }
 
-/// Returns the size in the label `tripod.memory.KIND`, such as `2G`. This is the memory that the task adds to its
-/// process.
+/// Returns the size in the label `tripod.memory.KIND`, such as `2G`. This is the memory that the
+/// task adds to its process.
 #[must_use]
 pub fn memory<'a>(labels: &'a BTreeMap<String, String>, kind: &str) -> Option<&'a str> {
     find(labels, "tripod.memory.", kind)
 }
 
-/// Returns the name in the label `tripod.model.KIND`. It identifies the model that the task loads and leaves in its
-/// process.
+/// Returns the name in the label `tripod.model.KIND`. It identifies the model that the task loads
+/// and leaves in its process.
 #[must_use]
 pub fn model<'a>(labels: &'a BTreeMap<String, String>, kind: &str) -> Option<&'a str> {
     find(labels, "tripod.model.", kind)

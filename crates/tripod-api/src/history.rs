@@ -31,8 +31,8 @@ pub struct History {
     /// When the task is cancelled unless it has started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,
-    /// Whether the retention of the task is over. Its payload, result and starts are gone, and only its unique key is
-    /// left.
+    /// Whether the retention of the task is over. Its payload, result and starts are gone, and only
+    /// its unique key is left.
     pub is_forgotten: bool,
 }
 

@@ -46,7 +46,8 @@ pub enum Severity {
     Warning,
 }
 
-/// A problem that needs someone's attention, such as a full disk or a stalled queue. `Display` writes it as one sentence.
+/// A problem that needs someone's attention, such as a full disk or a stalled queue. `Display`
+/// writes it as one sentence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Incident {

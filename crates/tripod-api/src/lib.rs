@@ -85,7 +85,8 @@ pub use time::Time;
 #[doc(inline)]
 pub use topics::*;
 
-// Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
+// Every item of a topic can also be imported from the root. A glob keeps the items off the first
+// page.
 #[doc(no_inline)]
 pub use topics::{
     adding_tasks::*, holding_tasks::*, many_tasks::*, queues_and_schedules::*, running_commands::*,

@@ -1,17 +1,18 @@
 //! The limits for the strings, lists and maps of a request.
 //!
-//! The schemas state the limits as `maxLength`, `maxItems` and `maxProperties`, and the server enforces the schemas.
-//! The OpenAPI document has `x-maxItems` in place of `maxItems`. The server refuses a longer string with the status
-//! 413, and a longer list or map with 422. Responses have no limits, because a data directory that an earlier version
-//! wrote may contain longer texts.
+//! The schemas state the limits as `maxLength`, `maxItems` and `maxProperties`, and the server
+//! enforces the schemas. The OpenAPI document has `x-maxItems` in place of `maxItems`. The server
+//! refuses a longer string with the status 413, and a longer list or map with 422. Responses have
+//! no limits, because a data directory that an earlier version wrote may contain longer texts.
 //!
-//! The server does not parse payloads, results and progress. Their schemas limit the length of the JSON text as
-//! `x-maxBytes`, and the nesting of its lists and objects as `x-maxDepth`.
+//! The server does not parse payloads, results and progress. Their schemas limit the length of the
+//! JSON text as `x-maxBytes`, and the nesting of its lists and objects as `x-maxDepth`.
 
 /// The maximum length of the name of a queue or schedule.
 pub const QUEUE_CHARS_MAX: usize = 100;
 
-/// The maximum length of the name of a worker, a step, a kind, a key, and the name or value of a label.
+/// The maximum length of the name of a worker, a step, a kind, a key, and the name or value of a
+/// label.
 pub const NAME_CHARS_MAX: usize = 1_024;
 
 /// The maximum number of labels of a task or filter.
@@ -41,15 +42,16 @@ pub const STATES_MAX: usize = 100;
 /// The maximum length of a payload, result or progress, as JSON text.
 pub const JSON_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum nesting of lists and objects in a payload, result or progress. Common parsers refuse deeper nesting.
+/// The maximum nesting of lists and objects in a payload, result or progress. Common parsers refuse
+/// deeper nesting.
 pub const JSON_DEPTH_MAX: usize = 1_000;
 
-/// The maximum length of a word of a command, or of the name of an environment variable. A whole command is limited to
-/// the size of a payload, so no stored command can exceed this limit.
+/// The maximum length of a word of a command, or of the name of an environment variable. A whole
+/// command is limited to the size of a payload, so no stored command can exceed this limit.
 pub const WORD_CHARS_MAX: usize = JSON_BYTES_MAX;
 
-/// The maximum number of words, and of environment variables, of a command. Each word or variable takes at least three
-/// bytes of JSON.
+/// The maximum number of words, and of environment variables, of a command. Each word or variable
+/// takes at least three bytes of JSON.
 pub const WORDS_MAX: usize = JSON_BYTES_MAX / 3;
 
 /// The maximum length of a cron expression.

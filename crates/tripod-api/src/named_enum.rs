@@ -1,7 +1,7 @@
 //! Enums that JSON and options represent by the names of their variants.
 
-/// Declares an enum together with the JSON name of each variant. The list of variants and the conversions from and to
-/// names are generated, so no variant can be forgotten.
+/// Declares an enum together with the JSON name of each variant. The list of variants and the
+/// conversions from and to names are generated, so no variant can be forgotten.
 macro_rules! named_enum {
     (
         $(#[$attribute:meta])*

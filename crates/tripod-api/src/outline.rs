@@ -25,8 +25,8 @@ pub struct TaskOutline {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Family {
-    /// The task, its three nearest ancestors, and the children that their steps list, down to two generations below the
-    /// task. By ID, so the first is the top of the tree.
+    /// The task, its three nearest ancestors, and the children that their steps list, down to two
+    /// generations below the task. By ID, so the first is the top of the tree.
     pub relatives: Vec<Relative>,
 }
 

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use crate::limits;
 use crate::{Command, Queue};
 
-/// The rules of a queue beyond its limits: `PUT /v1/queues/{name}/policy`. Omitted fields are reset to their defaults.
+/// The rules of a queue beyond its limits: `PUT /v1/queues/{name}/policy`. Omitted fields are reset
+/// to their defaults.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]

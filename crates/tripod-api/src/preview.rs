@@ -17,9 +17,11 @@ pub struct PreviewRequest {
     pub tasks: Option<Vec<u64>>,
 }
 
-/// The tasks that match now, and what else it would change to cancel or delete them: `POST /v1/tasks/preview`.
+/// The tasks that match now, and what else it would change to cancel or delete them:
+/// `POST /v1/tasks/preview`.
 ///
-/// A change with these IDs and the same query touches no task that has come or stopped matching since.
+/// A change with these IDs and the same query touches no task that has come or stopped matching
+/// since.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Preview {
@@ -48,8 +50,8 @@ pub struct Overflow {
 }
 
 impl Preview {
-    /// Returns sentences that describe the effects of `action`, including effects that cannot be undone. `count`
-    /// formats a number of tasks, such as "3 tasks".
+    /// Returns sentences that describe the effects of `action`, including effects that cannot be
+    /// undone. `count` formats a number of tasks, such as "3 tasks".
     #[must_use]
     pub fn warnings(&self, action: BulkAction, count: fn(u32) -> String) -> Vec<String> {
         let effect = match action {

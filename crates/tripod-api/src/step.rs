@@ -67,7 +67,8 @@ pub struct Outcome {
     pub error: Option<String>,
 }
 
-/// A page of the outcomes that a task can read: `GET /v1/tasks/{id}/outcomes`. Its lists continue those of the page before.
+/// A page of the outcomes that a task can read: `GET /v1/tasks/{id}/outcomes`. Its lists continue
+/// those of the page before.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Outcomes {

@@ -30,8 +30,9 @@ pub struct ReasonCount {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ErrorCount {
-    /// The line that tells the error, such as the exception of a traceback, in at most 200 characters. `…` stands for
-    /// numbers and IDs that differ. As the parameter `error`, it selects these tasks.
+    /// The line that tells the error, such as the exception of a traceback, in at most 200
+    /// characters. `…` stands for numbers and IDs that differ. As the parameter `error`, it selects
+    /// these tasks.
     pub error: String,
     /// The number of tasks.
     pub tasks: u32,

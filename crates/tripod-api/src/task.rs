@@ -307,7 +307,8 @@ pub struct TaskList {
     /// The `cursor` of the next page; omitted on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
-    /// The beginning of each task's payload or command line, by the ID of the task. It has up to 200 bytes.
+    /// The beginning of each task's payload or command line, by the ID of the task. It has up to
+    /// 200 bytes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub arguments: BTreeMap<String, String>,
 }

@@ -3,8 +3,9 @@
 pub mod adding_tasks {
     //! Adds tasks: `POST /v1/tasks`.
     //!
-    //! The body is a [`Submission`]: one [`NewTask`](crate::NewTask), or several as [`NewTasks`]. The server answers with
-    //! [`Added`](crate::Added) or [`AddedTasks`]. [`Backoff`] and [`Unique`] are options of a task.
+    //! The body is a [`Submission`]: one [`NewTask`](crate::NewTask), or several as [`NewTasks`].
+    //! The server answers with [`Added`](crate::Added) or [`AddedTasks`]. [`Backoff`] and
+    //! [`Unique`] are options of a task.
 
     pub use crate::given::{GivenSchedule, GivenTask};
     pub use crate::submission::GivenSubmission;
@@ -16,8 +17,9 @@ pub mod adding_tasks {
 pub mod holding_tasks {
     //! The proof of a lease, and the earlier forms of the requests of workers.
     //!
-    //! A worker proves with a [`Claim`] that a task is its own, and says with [`Retry`] what follows a failure. The requests
-    //! that carry them are in [`work`](crate::work). The deprecated types of this module stay for released programs.
+    //! A worker proves with a [`Claim`] that a task is its own, and says with [`Retry`] what
+    //! follows a failure. The requests that carry them are in [`work`](crate::work). The deprecated
+    //! types of this module stay for released programs.
 
     #[expect(deprecated, reason = "they stay for released programs")]
     pub use crate::claim::replaced::{
@@ -30,10 +32,11 @@ pub mod holding_tasks {
 pub mod many_tasks {
     //! Finds, counts, changes and follows many tasks at once.
     //!
-    //! A [`TaskQuery`] selects tasks. `GET /v1/tasks` lists them, and `GET /v1/tasks/summary` counts them in a [`Summary`].
+    //! A [`TaskQuery`] selects tasks. `GET /v1/tasks` lists them, and `GET /v1/tasks/summary`
+    //! counts them in a [`Summary`].
     //!
-    //! A [`BulkAction`] changes the tasks of a [`Selection`]. A [`Preview`] shows beforehand what cancelling or deleting them
-    //! would change.
+    //! A [`BulkAction`] changes the tasks of a [`Selection`]. A [`Preview`] shows beforehand what
+    //! cancelling or deleting them would change.
     //!
     //! `GET /v1/events` sends a [`TaskEvent`] for each change that matches an [`EventFilter`].
 
@@ -50,10 +53,11 @@ pub mod many_tasks {
 pub mod queues_and_schedules {
     //! Configures queues and schedules: `/v1/queues` and `/v1/schedules`.
     //!
-    //! A queue has [`QueueSettings`], such as a [`Rate`] of starts, and a [`Policy`]. [`QueueStates`] lists all queues.
+    //! A queue has [`QueueSettings`], such as a [`Rate`] of starts, and a [`Policy`].
+    //! [`QueueStates`] lists all queues.
     //!
-    //! A [`NewSchedule`] adds a task repeatedly. [`ScheduleStates`] lists all schedules, and [`LastRuns`] has the newest task
-    //! of each.
+    //! A [`NewSchedule`] adds a task repeatedly. [`ScheduleStates`] lists all schedules, and
+    //! [`LastRuns`] has the newest task of each.
 
     pub use crate::outline::{LastRun, LastRuns};
     pub use crate::policy::{Policy, QueueState, QueueStates, Recipient};
@@ -67,9 +71,10 @@ pub mod queues_and_schedules {
 pub mod running_commands {
     //! Shows the commands that a server or a run executes.
     //!
-    //! A task with a [`Command`](crate::Command) waits in [`COMMAND_QUEUE`], and the server runs it. [`OutputRange`] selects a
-    //! part of its output. [`Workload`] lists the commands that run now, and estimates when all will be done. [`Run`] describes a
-    //! run of `tripod map` or `tripod run`.
+    //! A task with a [`Command`](crate::Command) waits in [`COMMAND_QUEUE`], and the server runs
+    //! it. [`OutputRange`] selects a part of its output. [`Workload`] lists the commands that run
+    //! now, and estimates when all will be done. [`Run`] describes a run of `tripod map` or
+    //! `tripod run`.
 
     pub use crate::command::{
         ANY_MEMBER, COMMAND_QUEUE, NO_RERUN_LABEL, OutputRange, Stream, WAITS_IN_LINE, Word,

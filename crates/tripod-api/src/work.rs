@@ -105,7 +105,8 @@ pub struct Lease {
     /// The results of the tasks in `after`, then of those in `after_earlier`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<Outcome>,
-    /// Whether `children` and `inputs` are left out for their length. `GET /v1/tasks/{id}/outcomes` has them.
+    /// Whether `children` and `inputs` are left out for their length. `GET /v1/tasks/{id}/outcomes`
+    /// has them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub omits_outcomes: bool,
 }
@@ -178,7 +179,8 @@ pub struct Completion {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(transform = limits::json))]
     pub result: Option<Box<RawValue>>,
-    /// The most memory that the task has used under this lease. It goes into its history, and the metrics of its kind.
+    /// The most memory that the task has used under this lease. It goes into its history, and the
+    /// metrics of its kind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_peak_bytes: Option<u64>,
 }
@@ -224,7 +226,8 @@ pub struct Failure {
     pub task: u64,
     /// The token of the lease.
     pub token: u64,
-    /// Why the attempt failed. A text longer than 64 KiB loses its middle, and gets a note at its end.
+    /// Why the attempt failed. A text longer than 64 KiB loses its middle, and gets a note at its
+    /// end.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schemars(length(max = limits::BODY_BYTES_MAX)))]
     pub error: String,
@@ -235,7 +238,8 @@ pub struct Failure {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[cfg_attr(feature = "schema", schemars(transform = limits::steps))]
     pub steps: BTreeMap<String, Box<RawValue>>,
-    /// The most memory that the task has used under this lease. It goes into its history, and the metrics of its kind.
+    /// The most memory that the task has used under this lease. It goes into its history, and the
+    /// metrics of its kind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_peak_bytes: Option<u64>,
 }
@@ -250,7 +254,8 @@ pub struct Releases {
     pub claims: Vec<Release>,
 }
 
-/// Returns a task to its queue. It starts again once the delay is over and all its children have ended.
+/// Returns a task to its queue. It starts again once the delay is over and all its children have
+/// ended.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 // Generated clients know it by this name.
@@ -265,8 +270,9 @@ pub struct Release {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[cfg_attr(feature = "schema", schemars(transform = limits::steps))]
     pub steps: BTreeMap<String, Box<RawValue>>,
-    /// No code of the task has run under this lease. Its key keeps its turn, and rate limits get the start back, less the
-    /// time that has passed. It has no effect beside steps, a delay or children.
+    /// No code of the task has run under this lease. Its key keeps its turn, and rate limits get
+    /// the start back, less the time that has passed. It has no effect beside steps, a delay or
+    /// children.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unstarted: bool,
     /// How long the task sleeps; default: 0.
@@ -276,7 +282,8 @@ pub struct Release {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[cfg_attr(feature = "schema", schemars(transform = limits::children))]
     pub children: BTreeMap<String, Vec<Child>>,
-    /// The most memory that the task has used under this lease. It goes into its history, and the metrics of its kind.
+    /// The most memory that the task has used under this lease. It goes into its history, and the
+    /// metrics of its kind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_peak_bytes: Option<u64>,
 }

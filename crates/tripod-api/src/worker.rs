@@ -25,7 +25,8 @@ pub struct Functions {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Function {
-    /// The queue and the kind. Each task of that kind gets the other options of this one, unless its caller gives them.
+    /// The queue and the kind. Each task of that kind gets the other options of this one, unless
+    /// its caller gives them.
     pub options: NewTask,
     /// A text that changes with the code, such as a hash.
     #[cfg_attr(feature = "schema", schemars(length(max = limits::NAME_CHARS_MAX)))]
@@ -44,7 +45,8 @@ pub struct Function {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Declared {
-    /// A phrase for each function whose options or schedules do not apply. The worker should log them.
+    /// A phrase for each function whose options or schedules do not apply. The worker should log
+    /// them.
     pub warnings: Vec<String>,
 }
 
@@ -68,7 +70,8 @@ pub struct WorkerStatus {
     pub memory_budget_bytes: Option<u64>,
 }
 
-/// The workers that were heard of in the last minute, or that hold a lease: `GET /v1/workers/status`.
+/// The workers that were heard of in the last minute, or that hold a lease:
+/// `GET /v1/workers/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]

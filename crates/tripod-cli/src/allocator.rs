@@ -1,9 +1,10 @@
 //! The allocator of the process: mimalloc, except for `tripod share` and `map`.
 //!
-//! A server frees most of its memory on another thread than the one that allocated it, which costs a quarter of the time
-//! with the system's allocator. But mimalloc takes up to 11 MiB at its start, and a thousand callers of `tripod share`
-//! may be waiting for memory at once, through shims that were written before `tripod-share` existed. A short run of `map`
-//! would spend more time on the first pages of each thread than mimalloc saves.
+//! A server frees most of its memory on another thread than the one that allocated it, which costs
+//! a quarter of the time with the system's allocator. But mimalloc takes up to 11 MiB at its start,
+//! and a thousand callers of `tripod share` may be waiting for memory at once, through shims that
+//! were written before `tripod-share` existed. A short run of `map` would spend more time on the
+//! first pages of each thread than mimalloc saves.
 #![allow(unsafe_code, reason = "an allocator is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -14,7 +15,8 @@ use mimalloc::MiMalloc;
 #[derive(Debug)]
 pub(crate) struct Allocator;
 
-/// Whether this process uses the system's allocator. This is decided at the first allocation, which comes before `main`.
+/// Whether this process uses the system's allocator. This is decided at the first allocation, which
+/// comes before `main`.
 #[inline]
 fn is_system() -> bool {
     static IS_SYSTEM: OnceLock<bool> = OnceLock::new();
@@ -25,7 +27,8 @@ fn is_system() -> bool {
 /// Calls a method of the chosen allocator.
 macro_rules! delegate {
     ($method:ident($($argument:expr),*)) => {
-        // SAFETY: the caller keeps the contract of the method, and all calls of a process go to the same allocator.
+        // SAFETY: the caller keeps the contract of the method, and all calls of a process go to the
+        // same allocator.
         unsafe { if is_system() { System.$method($($argument),*) } else { MiMalloc.$method($($argument),*) } }
     };
 }
@@ -36,7 +39,8 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // `MiMalloc` always asks for an alignment, which is slow for large blocks.
         if layout.align() <= align_of::<usize>() && !is_system() {
-            // SAFETY: every block of mimalloc is aligned to a word, and all are freed in the same way.
+            // SAFETY: every block of mimalloc is aligned to a word, and all are freed in the same
+            // way.
             return unsafe { libmimalloc_sys::mi_malloc(layout.size()).cast() };
         }
         delegate!(alloc(layout))

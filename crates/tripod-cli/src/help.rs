@@ -2,8 +2,8 @@
 
 use clap::Command;
 
-/// The first verb of each group, and its heading. The verbs that follow it in [`Verb`](crate::verbs::Verb) belong to
-/// the same group.
+/// The first verb of each group, and its heading. The verbs that follow it in
+/// [`Verb`](crate::verbs::Verb) belong to the same group.
 const GROUPS: [(&str, &str); 6] = [
     ("map", "Run commands"),
     ("why", "Look at runs"),

@@ -40,7 +40,8 @@ struct Lacking {
     feature: &'static str,
 }
 
-/// The failure to report instead of `error`, if the user has asked for a verb that only other installations have.
+/// The failure to report instead of `error`, if the user has asked for a verb that only other
+/// installations have.
 pub(crate) fn failure(error: &clap::Error, definition: &Command) -> Option<Failure> {
     let Some(ContextValue::String(verb)) = error.get(ContextKind::InvalidSubcommand) else {
         return None;

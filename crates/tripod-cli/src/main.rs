@@ -1,6 +1,7 @@
 //! The binary `tripod`: runs commands in parallel within a memory budget, and serves durable tasks.
 //!
-//! This file parses the command line, calls the verb and reports its failure. Each verb has a module in [`verbs`].
+//! This file parses the command line, calls the verb and reports its failure. Each verb has a
+//! module in [`verbs`].
 
 #![cfg_attr(
     not(all(feature = "seal", feature = "serve")),
@@ -46,7 +47,8 @@ impl Cli {
     /// The definition of the command line, in which options can override settings.
     fn definition() -> Command {
         let all = Self::command();
-        // These two are not in `Verb`, because they parse their own options. The help lists them after `share`.
+        // These two are not in `Verb`, because they parse their own options. The help lists them
+        // after `share`.
         let position = all.find_subcommand("share").map_or(0, Command::get_display_order);
         let front_ends = [parallel::definition(), xargs::definition()];
         help::with_groups(all.subcommands(front_ends.map(|verb| verb.display_order(position))))
@@ -54,8 +56,8 @@ impl Cli {
             .mut_subcommand(RUN, settings::can_be_overridden)
     }
 
-    /// Parses `words`. For a valid call of `map` or `run`, the definitions of the other verbs are not built, which saves
-    /// time.
+    /// Parses `words`. For a valid call of `map` or `run`, the definitions of the other verbs are
+    /// not built, which saves time.
     fn matches(words: &[OsString]) -> ArgMatches {
         let verb = match words.get(1).and_then(|verb| verb.to_str()) {
             Some(MAP) => Some(map::args::MapArgs::augment_args(Command::new(MAP))),
@@ -76,7 +78,8 @@ impl Cli {
             .unwrap_or_else(|error| exit_with_usage_error(error, words))
     }
 
-    /// Reads the command line. For `map` and `run`, the user's settings are inserted before its options.
+    /// Reads the command line. For `map` and `run`, the user's settings are inserted before its
+    /// options.
     ///
     /// Ends the process after `--help` and after usage errors, even if the settings are invalid.
     fn read() -> Result<Self, SettingsError> {
@@ -90,8 +93,8 @@ impl Cli {
             }
             let typed = matches.clone();
             if !flags.is_empty() {
-                // Insert the settings right after the names of the program and the verb, so that the options that the
-                // user has typed override them.
+                // Insert the settings right after the names of the program and the verb, so that
+                // the options that the user has typed override them.
                 words.splice(2..2, flags);
                 matches = Self::matches(&words);
             }

@@ -1,8 +1,9 @@
 //! The user's own defaults: from the environment, from `tripod.toml`, and from the user's settings
 //! file.
 //!
-//! Each setting is converted to its flag and inserted before the flags of the command line. If a flag occurs twice, the
-//! last one counts. So names, values and defaults are defined once, in `map`. Options under [`HEADING`] can be set.
+//! Each setting is converted to its flag and inserted before the flags of the command line. If a
+//! flag occurs twice, the last one counts. So names, values and defaults are defined once, in
+//! `map`. Options under [`HEADING`] can be set.
 
 use std::env;
 use std::ffi::OsString;
@@ -96,7 +97,8 @@ pub(crate) enum SettingProblem {
     Value(String),
 }
 
-/// Adds a `--no-...` flag to each switch that can be a setting, and lets a later flag override an earlier one.
+/// Adds a `--no-...` flag to each switch that can be a setting, and lets a later flag override an
+/// earlier one.
 pub(crate) fn can_be_overridden(options: Command) -> Command {
     let opposite = |switch: &Arg| {
         let name = format!("no-{}", name_of(switch));

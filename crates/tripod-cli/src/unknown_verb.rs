@@ -1,14 +1,15 @@
 //! Suggests the verb that the user probably meant by an unknown word.
 //!
-//! clap's own measure of similarity misses swapped letters in short words, and finds unrelated words alike.
+//! clap's own measure of similarity misses swapped letters in short words, and finds unrelated
+//! words alike.
 
 use std::ffi::OsString;
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue};
 
-/// The verbs of other programs, and Tripod's verbs for the same purpose. A verb is suggested only if it exists at that
-/// place in the command line.
+/// The verbs of other programs, and Tripod's verbs for the same purpose. A verb is suggested only
+/// if it exists at that place in the command line.
 const SYNONYMS: [(&[&str], &[&str]); 17] = [
     (&["status", "stat", "stats", "state"], &["top", "ls", "why", "check"]),
     (&["list", "ls", "ps", "jobs", "tasks"], &["ls", "show"]),
@@ -45,7 +46,8 @@ pub(crate) fn suggest(error: &mut clap::Error, definition: &Command, words: &[Os
     }
 }
 
-/// The synonyms of `typed` among `verbs`. If there are none, the verbs that `typed` misspells or abbreviates.
+/// The synonyms of `typed` among `verbs`. If there are none, the verbs that `typed` misspells or
+/// abbreviates.
 fn meant<'a>(typed: &str, verbs: &[&'a str]) -> Vec<&'a str> {
     let synonyms = SYNONYMS.iter().filter(|(theirs, _)| theirs.contains(&typed));
     let synonyms = synonyms.flat_map(|(_, ours)| ours.iter().copied());

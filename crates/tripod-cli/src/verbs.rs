@@ -1,10 +1,12 @@
 //! The verbs of the program, each in a module with its options and its output.
 //!
-//! To add a verb, copy a small module such as `completions.rs`: a type that derives [`clap::Args`], and a function `run`
-//! that prints with [`output`] and returns a [`VerbResult`]. Name both in [`Verb`], at the place where the help should
-//! list the verb. A verb for the tasks of a server, such as `wait.rs`, is `async` and goes in `TaskVerb` instead.
+//! To add a verb, copy a small module such as `completions.rs`: a type that derives [`clap::Args`],
+//! and a function `run` that prints with [`output`] and returns a [`VerbResult`]. Name both in
+//! [`Verb`], at the place where the help should list the verb. A verb for the tasks of a server,
+//! such as `wait.rs`, is `async` and goes in `TaskVerb` instead.
 //!
-//! The snapshot `it__usage__help.snap` then changes: run the tests of `usage` with `INSTA_UPDATE=always`.
+//! The snapshot `it__usage__help.snap` then changes: run the tests of `usage` with
+//! `INSTA_UPDATE=always`.
 
 use std::env;
 use std::path::Path;
@@ -206,8 +208,9 @@ pub(crate) fn settable_options() -> Command {
     launch::BatchArgs::augment_args(Command::new("map"))
 }
 
-/// Runs the verb if it parses its options itself: `share`, the hidden `worker`, `parallel` or `xargs`. A link to the
-/// program with one of the last two names also selects that verb. Returns `None` for all other verbs.
+/// Runs the verb if it parses its options itself: `share`, the hidden `worker`, `parallel` or
+/// `xargs`. A link to the program with one of the last two names also selects that verb. Returns
+/// `None` for all other verbs.
 pub(crate) fn run_with_own_parser() -> Option<VerbResult> {
     let mut words = env::args_os();
     let program = words.next()?;
@@ -216,7 +219,8 @@ pub(crate) fn run_with_own_parser() -> Option<VerbResult> {
         _ => words.next()?,
     };
     let run: fn(_) -> VerbResult = match verb.to_str()? {
-        // `share` wraps other commands, so it must start fast: skip building clap's definition of all verbs.
+        // `share` wraps other commands, so it must start fast: skip building clap's definition of
+        // all verbs.
         "share" => |words| Ok(tripod_share::main(Command::new("tripod share"), words)),
         tripod_fleet::worker::VERB => tripod_fleet::worker::main,
         parallel::NAME => parallel::main,

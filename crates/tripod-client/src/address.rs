@@ -50,7 +50,8 @@ fn parse(text: &str) -> Option<Address> {
 }
 
 impl Address {
-    /// Parses one or more addresses. A path may contain commas, so only a comma before a scheme is a separator.
+    /// Parses one or more addresses. A path may contain commas, so only a comma before a scheme is
+    /// a separator.
     pub fn parse_list(text: &str) -> Result<Vec<Address>, InvalidAddress> {
         if let Some(Address::Socket(path)) = parse(text)
             && path.exists()
@@ -93,8 +94,8 @@ impl Address {
         }
     }
 
-    /// Whether this is a Unix socket. Only then is the server known to run on this machine, so that commands can use
-    /// the client's working directory.
+    /// Whether this is a Unix socket. Only then is the server known to run on this machine, so that
+    /// commands can use the client's working directory.
     pub const fn is_local(&self) -> bool {
         matches!(self, Self::Socket(_))
     }

@@ -1,7 +1,8 @@
 //! Sends requests to one server, or to any of several members.
 //!
-//! The client tries the next member if one refuses the connection, reaches no majority, or stops answering. It resends
-//! a change only if the first request certainly had no effect, so no change is made twice.
+//! The client tries the next member if one refuses the connection, reaches no majority, or stops
+//! answering. It resends a change only if the first request certainly had no effect, so no change
+//! is made twice.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -179,7 +180,8 @@ impl Client {
         self.with_failover(method != Method::GET, send).await
     }
 
-    /// Sends a request without a body. Returns the index of the endpoint that answered, and its unread response.
+    /// Sends a request without a body. Returns the index of the endpoint that answered, and its
+    /// unread response.
     async fn request_unread(
         &self,
         method: Method,
@@ -230,8 +232,8 @@ impl Client {
         is_change: bool,
         answer: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, MemberFailure> {
-        // Probe before sending a change. A frozen member would accept the request, and make the change whenever it
-        // resumes.
+        // Probe before sending a change. A frozen member would accept the request, and make the
+        // change whenever it resumes.
         if is_change {
             endpoint.probe().await.map_err(MemberFailure::NoEffect)?;
         }
@@ -242,7 +244,8 @@ impl Client {
         }
     }
 
-    /// Completes when a member no longer answers probes. Never completes if there is no other member to try.
+    /// Completes when a member no longer answers probes. Never completes if there is no other
+    /// member to try.
     async fn until_unresponsive(&self, endpoint: &Endpoint) -> ClientError {
         while self.has_failover() {
             tokio::time::sleep(PROBE_INTERVAL).await;

@@ -27,19 +27,21 @@ use tripod_text::pem::{self, PemError};
 use crate::ClientError;
 use crate::address::Address;
 
-/// A server counts as unreachable if it does not answer a health check within this time, including the time to connect.
+/// A server counts as unreachable if it does not answer a health check within this time, including
+/// the time to connect.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An idle connection is reused only within this time. Servers and proxies close idle connections much later, so a
-/// request is never sent on a connection that they are just closing.
+/// An idle connection is reused only within this time. Servers and proxies close idle connections
+/// much later, so a request is never sent on a connection that they are just closing.
 const REUSED_WITHIN: Duration = Duration::from_millis(500);
 
-/// Open connections, and when each was last used. A busy worker would run out of ports with a new one for each request.
+/// Open connections, and when each was last used. A busy worker would run out of ports with a new
+/// one for each request.
 ///
-/// A connection is used only by the runtime that drives it, since that runtime may be blocked while another one sends a
-/// request.
+/// A connection is used only by the runtime that drives it, since that runtime may be blocked while
+/// another one sends a request.
 type Open = Vec<(http1::SendRequest<Body>, Instant, runtime::Id)>;
 
 /// A single server, or one member of a cluster.
@@ -213,7 +215,8 @@ impl Endpoint {
 #[error("the socket may belong to another user")]
 struct ForeignSocket;
 
-/// Resolves a host name on a thread of its own. Tokio would use a thread too, but panics if the system has none left.
+/// Resolves a host name on a thread of its own. Tokio would use a thread too, but panics if the
+/// system has none left.
 async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = host.parse() {
         return Ok(vec![SocketAddr::new(address, port)]);
@@ -225,14 +228,16 @@ async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     found.await.map_err(io::Error::other)?
 }
 
-/// Connects to a socket. At the default path, which the user has not chosen, the server must belong to a trusted user.
+/// Connects to a socket. At the default path, which the user has not chosen, the server must belong
+/// to a trusted user.
 async fn connect_socket(path: &Path) -> io::Result<UnixStream> {
     if path != socket::client_path() {
         return UnixStream::connect(path).await;
     }
     let owner = socket::trusted_owner()?.ok_or_else(|| io::Error::other(ForeignSocket))?;
     let stream = UnixStream::connect(path).await?;
-    // Check the user of the server too, since the directory may have been replaced since the first check.
+    // Check the user of the server too, since the directory may have been replaced since the first
+    // check.
     if stream.peer_cred()?.uid() == owner {
         Ok(stream)
     } else {
@@ -252,8 +257,8 @@ fn has_expired(error: &io::Error) -> bool {
 
 /// Trusts the certificates of the system, or those in `SSL_CERT_FILE`.
 ///
-/// `rustls-native-certs` would find no certificates in a file with a byte-order mark or indented lines, which [`pem`]
-/// accepts.
+/// `rustls-native-certs` would find no certificates in a file with a byte-order mark or indented
+/// lines, which [`pem`] accepts.
 pub(crate) fn tls_config(address: &Address) -> Result<ClientConfig, ClientError> {
     let chosen = env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()).map(PathBuf::from);
     let path =

@@ -40,8 +40,8 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Whether the error may pass in a moment: no server was reached, the cluster has no majority, or a change was not
-    /// confirmed. The request may still have had an effect.
+    /// Whether the error may pass in a moment: no server was reached, the cluster has no majority,
+    /// or a change was not confirmed. The request may still have had an effect.
     pub const fn is_outage(&self) -> bool {
         matches!(
             self,

@@ -1,10 +1,11 @@
 //! The client of a task server, or of the members of a cluster.
 //!
-//! A [`Client`] sends each request to one of its [`Address`]es, and tries the next when a member fails. The crate
-//! prints nothing, and knows neither options nor exit codes.
+//! A [`Client`] sends each request to one of its [`Address`]es, and tries the next when a member
+//! fails. The crate prints nothing, and knows neither options nor exit codes.
 //!
-//! The module `client` does the fail-over, and `endpoint` sends a request to one address. On top of them, `tasks` has
-//! the common requests, `events` decodes the stream of events, and `download` reads a long response.
+//! The module `client` does the fail-over, and `endpoint` sends a request to one address. On top of
+//! them, `tasks` has the common requests, `events` decodes the stream of events, and `download`
+//! reads a long response.
 //!
 //! With the feature `queue`, a client is the transport of `tripod::queue::RemoteQueue`.
 #![allow(

@@ -11,8 +11,8 @@ use crate::{Client, ClientError, path_segment};
 /// The maximum number of tasks in a response.
 const PAGE_TASKS_MAX: usize = 1_000;
 
-/// How long a request is repeated while the server is unreachable, for example during a restart. After that, the
-/// request fails.
+/// How long a request is repeated while the server is unreachable, for example during a restart.
+/// After that, the request fails.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
 /// How long to wait before repeating a request to an unreachable server.
@@ -31,8 +31,8 @@ impl Client {
 
     /// Waits until a task has ended, even across a server restart.
     pub async fn wait(&self, id: u64) -> Result<Task, ClientError> {
-        // With several members, use a short wait, so that a new request soon reveals a member that has lost contact
-        // with the others.
+        // With several members, use a short wait, so that a new request soon reveals a member that
+        // has lost contact with the others.
         let timeout_ms = if self.has_failover() { 5_000 } else { 60_000 };
         let path = format!("/v1/tasks/{id}/wait?timeout_ms={timeout_ms}");
         loop {
@@ -43,8 +43,8 @@ impl Client {
         }
     }
 
-    /// Applies an action to each task in `ids` that still matches `search`. The response has a result for each such
-    /// task.
+    /// Applies an action to each task in `ids` that still matches `search`. The response has a
+    /// result for each such task.
     pub async fn apply(
         &self,
         action: BulkAction,
@@ -67,8 +67,8 @@ impl Client {
     }
 }
 
-/// Repeats a request for up to a minute while its error is an outage ([`ClientError::is_outage`]). The request must be
-/// safe to repeat, since a failed attempt may have had an effect.
+/// Repeats a request for up to a minute while its error is an outage ([`ClientError::is_outage`]).
+/// The request must be safe to repeat, since a failed attempt may have had an effect.
 pub async fn retry_during_outage<T, F: Future<Output = Result<T, ClientError>>>(
     send: impl Fn() -> F,
 ) -> Result<T, ClientError> {

@@ -1,4 +1,5 @@
-//! Carries the requests of a [`RemoteQueue`](tripod::queue::RemoteQueue), which does its own retries.
+//! Carries the requests of a [`RemoteQueue`](tripod::queue::RemoteQueue), which does its own
+//! retries.
 
 use std::pin::Pin;
 
@@ -31,10 +32,11 @@ fn to_queue_error(error: ClientError) -> QueueError {
     let status = match error {
         ClientError::Refused(problem) => problem.status,
         ClientError::NoToken => 401,
-        // The token is not a valid header value. No server would accept it, so this is not an outage.
+        // The token is not a valid header value. No server would accept it, so this is not an
+        // outage.
         ClientError::InvalidHead(_) => 400,
-        // A proxy has refused the request as too large. Other refusals by a proxy count as outages, since they end when
-        // its server is back.
+        // A proxy has refused the request as too large. Other refusals by a proxy count as outages,
+        // since they end when its server is back.
         ClientError::Unexpected { problem, .. } if problem.starts_with("413") => 413,
         _ => return QueueError::Unreachable(detail),
     };

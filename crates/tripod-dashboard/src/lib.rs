@@ -1,11 +1,11 @@
 //! The dashboard of Tripod: a web page that shows the activity of a process.
 //!
-//! [`router`] serves the page's files. The page requests its data from the server that it came from, by relative
-//! addresses, so it works below any path. It leaves out the features that the server does not have. For a service
-//! without a task server, it shows only the metrics.
+//! [`router`] serves the page's files. The page requests its data from the server that it came
+//! from, by relative addresses, so it works below any path. It leaves out the features that the
+//! server does not have. For a service without a task server, it shows only the metrics.
 //!
-//! The files in `dist` are made by `cargo xtask web` from `dashboard`. They are stored compressed, and contain
-//! no reference to another site.
+//! The files in `dist` are made by `cargo xtask web` from `dashboard`. They are stored compressed,
+//! and contain no reference to another site.
 //!
 //! `docs/design/dashboard.md` explains the design, and lists the limits.
 //!
@@ -73,12 +73,13 @@ const FILES: [File; 5] = [
     },
 ];
 
-/// The content security policy. The page may load files and data only from its own server, and no other page may embed
-/// it.
+/// The content security policy. The page may load files and data only from its own server, and no
+/// other page may embed it.
 const POLICY: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// The features that a process offers besides live metrics. The page sends requests only for these features.
+/// The features that a process offers besides live metrics. The page sends requests only for these
+/// features.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Host {
     /// Whether the process serves the API of a task server, below `/v1`.
@@ -90,8 +91,8 @@ pub struct Host {
 }
 
 impl Host {
-    /// Describes the host to the page, as JSON. The field `page` is a checksum of the page's files, by which an open
-    /// page notices that it is outdated after an upgrade.
+    /// Describes the host to the page, as JSON. The field `page` is a checksum of the page's files,
+    /// by which an open page notices that it is outdated after an upgrade.
     fn to_json(self) -> String {
         let Self { has_tasks, has_run, has_queries } = self;
         let page = FILES.iter().fold(0, |all, file| all ^ file.checksum());
@@ -139,8 +140,8 @@ impl File {
         response
     }
 
-    /// A number that identifies the file's content: the last 8 bytes of the gzip data, which hold its checksum and
-    /// length.
+    /// A number that identifies the file's content: the last 8 bytes of the gzip data, which hold
+    /// its checksum and length.
     fn checksum(&self) -> u64 {
         let end = self.gzip.last_chunk::<8>().expect("a gzip file has a trailer");
         u64::from_le_bytes(*end)

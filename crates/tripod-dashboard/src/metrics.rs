@@ -8,7 +8,8 @@ use tripod_metrics::{MetricsCollector, http};
 
 use crate::Host;
 
-/// Whether the router of [`with_metrics`] answers queries over the last hours. The feature `promql` turns them on.
+/// Whether the router of [`with_metrics`] answers queries over the last hours. The feature `promql`
+/// turns them on.
 pub const HAS_QUERIES: bool = cfg!(feature = "promql");
 
 /// Creates a router with the page at `/`, the metrics at `/metrics`, and their live stream.

@@ -1,8 +1,8 @@
 //! Encodes points as bytes: columns of values, and blocks of columns.
 //!
-//! Decoding returns exactly the encoded values. Other input is refused. Damage that only a checksum could reveal
-//! decodes to wrong values within the given sizes. No input causes a panic or a larger allocation. The functions for
-//! columns are public for benchmarks.
+//! Decoding returns exactly the encoded values. Other input is refused. Damage that only a checksum
+//! could reveal decodes to wrong values within the given sizes. No input causes a panic or a larger
+//! allocation. The functions for columns are public for benchmarks.
 
 pub(crate) mod block;
 mod column;

@@ -12,8 +12,9 @@
 //! | `/api/v1/rules`, `/api/v1/alerts` | GET, POST | always empty: there are none |
 //! | `/api/v1/status/buildinfo` | GET | the compatible version of Prometheus |
 //!
-//! JSON, errors and status codes are the same as in Prometheus 2.42 (a test compares them). Queries run on blocking
-//! threads, with limits on their number and duration. If the client disconnects, its query is cancelled.
+//! JSON, errors and status codes are the same as in Prometheus 2.42 (a test compares them). Queries
+//! run on blocking threads, with limits on their number and duration. If the client disconnects,
+//! its query is cancelled.
 //!
 //! There is no authentication. Anyone who can connect can query everything in the source, so bind
 //! it to a loopback address or add a layer that authenticates.
@@ -100,7 +101,8 @@ pub struct Exemplar {
     pub time_ms: i64,
 }
 
-/// The state that the routes share: the source of series, the query engine and its limits. Cheap to clone.
+/// The state that the routes share: the source of series, the query engine and its limits. Cheap to
+/// clone.
 #[derive(Clone)]
 pub struct Api {
     source: Arc<dyn Source>,

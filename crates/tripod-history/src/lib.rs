@@ -1,8 +1,8 @@
 //! A compressed store of time series, with PromQL queries.
 //!
-//! A [`Store`] keeps series of numbers in memory or in a directory. A program appends the current values at each tick,
-//! and later selects a range of time. The crate is independent of metric collectors and reads no clock: callers pass
-//! points and times, in milliseconds.
+//! A [`Store`] keeps series of numbers in memory or in a directory. A program appends the current
+//! values at each tick, and later selects a range of time. The crate is independent of metric
+//! collectors and reads no clock: callers pass points and times, in milliseconds.
 //!
 //! # Examples
 //! ```
@@ -63,6 +63,7 @@ pub use store::{ColumnId, ColumnKind, Store, StoreConfig};
 #[doc(inline)]
 pub use topics::*;
 
-// Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
+// Every item of a topic can also be imported from the root. A glob keeps the items off the first
+// page.
 #[doc(no_inline)]
 pub use topics::{maintenance::*, series_selection::*};

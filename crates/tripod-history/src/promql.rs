@@ -1,23 +1,26 @@
 //! PromQL, the query language of Prometheus, over any [`Source`].
 //!
-//! For float series, the results are the same as in Prometheus 2.42, up to rounding in the last digits. The same
-//! queries fail, too. A test compares the two engines on thousands of generated queries. A query only depends on its
-//! text, the source and the given times. No query, however long or nested, overflows a stack of 2 MiB or exceeds the
-//! limits.
+//! For float series, the results are the same as in Prometheus 2.42, up to rounding in the last
+//! digits. The same queries fail, too. A test compares the two engines on thousands of generated
+//! queries. A query only depends on its text, the source and the given times. No query, however
+//! long or nested, overflows a stack of 2 MiB or exceeds the limits.
 //!
-//! The evaluator is our own, because each existing evaluator in Rust depends on the storage of its own database.
+//! The evaluator is our own, because each existing evaluator in Rust depends on the storage of its
+//! own database.
 //!
 //! # Differences from Prometheus
-//! Native histograms, and syntax and functions newer than 2.42, are not supported. Regular expressions use the syntax
-//! of the crate `regex`: `\d`, `\w` and `\s` match Unicode, and `.` matches a line feed, as in Prometheus 3. Date
-//! functions return NaN for NaN and for times beyond 290 million years.
+//! Native histograms, and syntax and functions newer than 2.42, are not supported. Regular
+//! expressions use the syntax of the crate `regex`: `\d`, `\w` and `\s` match Unicode, and `.`
+//! matches a line feed, as in Prometheus 3. Date functions return NaN for NaN and for times beyond
+//! 290 million years.
 //!
 //! In four cases Prometheus 2.42 departs from its documentation, and this engine does not:
 //! 1. For `predict_linear(x[5m] @ t, s)` in a range query, Prometheus moves the window.
 //! 2. For `timestamp(x offset 1m @ t)`, Prometheus ignores the offset.
-//! 3. In the parameter of an aggregation, Prometheus overlooks `@`, and computes the parameter once if only the
-//!    argument is constant.
-//! 4. For `x @ t` in a subquery that starts exactly when the query does, Prometheus computes the wrong moment.
+//! 3. In the parameter of an aggregation, Prometheus overlooks `@`, and computes the parameter once
+//!    if only the argument is constant.
+//! 4. For `x @ t` in a subquery that starts exactly when the query does, Prometheus computes the
+//!    wrong moment.
 //!
 //! # Limits
 //! A query has at most 64 KiB, 64 open brackets and 128 operators. Syntax errors that the parser

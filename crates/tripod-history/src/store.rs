@@ -10,17 +10,17 @@
 //!
 //! The store has no thread and no clock. Its owner appends ticks and calls [`Store::maintain`].
 //!
-//! A tick appends a row of plain values. At every flush, the rows become a compressed block that never changes, and
-//! small blocks are merged later. Coarser tiers keep real points instead of averages, so increases stay exact. Values
-//! are read with `read`, since truncating a mapped file would raise a signal. A block file is called
-//! `STEP-FIRST-LAST.block`, but the store relies only on the header, not on the name. The writing process locks the
-//! file `lock`.
+//! A tick appends a row of plain values. At every flush, the rows become a compressed block that
+//! never changes, and small blocks are merged later. Coarser tiers keep real points instead of
+//! averages, so increases stay exact. Values are read with `read`, since truncating a mapped file
+//! would raise a signal. A block file is called `STEP-FIRST-LAST.block`, but the store relies only
+//! on the header, not on the name. The writing process locks the file `lock`.
 //!
 //! # Limits
 //! - Points in a damaged block are lost unless another tier has them.
-//! - When the clock is set back by more than a minute, the new recording hides everything that was recorded for the
-//!   same times before, even series that the new recording lacks. If the clock then jumps ahead again, old points
-//!   follow new points, and counters seem to restart there.
+//! - When the clock is set back by more than a minute, the new recording hides everything that was
+//!   recorded for the same times before, even series that the new recording lacks. If the clock
+//!   then jumps ahead again, old points follow new points, and counters seem to restart there.
 //! - When the clock jumps ahead, everything looks old and expires.
 //! - A counter that resets at every tick keeps every point in every tier.
 //! - A gauge that ends and restarts within one interval of a coarser tier shows no gap there.
@@ -118,11 +118,11 @@ impl Store {
         Ok(Self::new(config, None, Arc::new(RealDisk), opened, None))
     }
 
-    /// Opens the history in a directory, which is created if missing, and reports problems with its files. Reads and
-    /// verifies every file once.
+    /// Opens the history in a directory, which is created if missing, and reports problems with its
+    /// files. Reads and verifies every file once.
     ///
-    /// Series that the previous process did not end, because it was killed, get a stale marker 1 ms after its last
-    /// flushed tick.
+    /// Series that the previous process did not end, because it was killed, get a stale marker 1 ms
+    /// after its last flushed tick.
     ///
     /// If the directory is not writable, that is reported as a finding, not an error: its history
     /// can be queried, and new ticks stay in memory. A damaged file is also a finding; it is
@@ -193,8 +193,8 @@ impl Store {
     /// Appends a tick: values of some or all series at the same time. If a series occurs more than
     /// once, the last value applies; omitted series have no point at that time.
     ///
-    /// Takes a few nanoseconds per value, under a lock that all other users also hold only briefly. Values for retired
-    /// series are ignored and counted.
+    /// Takes a few nanoseconds per value, under a lock that all other users also hold only briefly.
+    /// Values for retired series are ignored and counted.
     ///
     /// Times must increase. A tick that is up to a minute too early is refused and counted. After a
     /// larger jump back, recording continues at the new time, and replaces earlier points with the

@@ -1,4 +1,5 @@
-//! The types that users hold: the manager and its builder, budgets, buffers, reservations, pools, reports and errors.
+//! The types that users hold: the manager and its builder, budgets, buffers, reservations, pools,
+//! reports and errors.
 
 pub(crate) mod acquire_when_free;
 #[cfg(feature = "allocator-api2")]

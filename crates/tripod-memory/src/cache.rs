@@ -1,16 +1,17 @@
-//! The cache of one thread for one manager: idle buffers, credit (bytes that stay charged to a budget for reuse), and
-//! counters.
+//! The cache of one thread for one manager: idle buffers, credit (bytes that stay charged to a
+//! budget for reuse), and counters.
 //!
 //! # Access rules
-//! The [`Guard`] decides whether the buffers and credits belong to the thread or to a reclaimer. They are relaxed
-//! atomics, which cost as much as plain memory and need no unsafe code. Only the thread writes the counters; any
-//! thread reads them. The thread writes `low`, and the collector resets it without synchronisation: at worst a buffer
-//! is returned to the system early.
+//! The [`Guard`] decides whether the buffers and credits belong to the thread or to a reclaimer.
+//! They are relaxed atomics, which cost as much as plain memory and need no unsafe code. Only the
+//! thread writes the counters; any thread reads them. The thread writes `low`, and the collector
+//! resets it without synchronisation: at worst a buffer is returned to the system early.
 //!
 //! # Fast path
-//! The newest buffer of each class, and the bytes of the last released reservation of each budget, are in *places*
-//! that the thread accesses without marking itself busy; see [`guard`]. Acquiring and releasing
-//! a buffer then takes about 45 instructions. A reclaimer empties a place with a swap, and records that.
+//! The newest buffer of each class, and the bytes of the last released reservation of each budget,
+//! are in *places* that the thread accesses without marking itself busy; see [`guard`]. Acquiring
+//! and releasing a buffer then takes about 45 instructions. A reclaimer empties a place with a
+//! swap, and records that.
 
 pub(crate) mod depot;
 pub(crate) mod guard;
@@ -26,36 +27,38 @@ use crate::cache::guard::{CREDITS, Guard, MAGAZINES, Revoked};
 use crate::sync::{AtomicPtr, AtomicU32, AtomicU64, Ordering};
 use crate::sys::heap::{self, FallibleArc};
 
-/// The newest buffer in a thread's cache for one size class at the collector's last sample, and how many buffers had
-/// been acquired by then.
+/// The newest buffer in a thread's cache for one size class at the collector's last sample, and how
+/// many buffers had been acquired by then.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SeenNewest {
     address: usize,
     acquires: u64,
 }
 
-/// For how many budgets a thread can hold credit (released bytes that stay charged, for reuse) at the same time.
-/// Budgets that find no free entry use the engine's lock instead.
+/// For how many budgets a thread can hold credit (released bytes that stay charged, for reuse) at
+/// the same time. Budgets that find no free entry use the engine's lock instead.
 #[cfg(not(loom))]
 const CREDITS_MAX: usize = 16;
 #[cfg(loom)]
 const CREDITS_MAX: usize = 2;
 
-/// How many bytes of one size class a thread may cache at first, not counting the newest buffer. Further buffers go to
-/// the shared depot or the arena.
+/// How many bytes of one size class a thread may cache at first, not counting the newest buffer.
+/// Further buffers go to the shared depot or the arena.
 const FIRST_BYTES: usize = 128 << 10;
 
-/// If a magazine exchanges this many batches with the depot or the arena between two samples of the collector, its
-/// limit doubles. With fewer exchanges their cost does not matter, but the memory held does.
+/// If a magazine exchanges this many batches with the depot or the arena between two samples of the
+/// collector, its limit doubles. With fewer exchanges their cost does not matter, but the memory
+/// held does.
 const GROWTH_EXCHANGES: u32 = 128;
 
-/// How many bytes the depot, through which threads exchange buffers, may hold of a class with few exchanges. Further
-/// batches go back to the arena.
+/// How many bytes the depot, through which threads exchange buffers, may hold of a class with few
+/// exchanges. Further batches go back to the arena.
 const DEPOT_BYTES: usize = 256 << 10;
 
-/// The highest limit of a magazine (a thread's cache for one size class) for buffers of `size` bytes. It is enough to
-/// make exchanges rare when buffers constantly move from one thread to another. It is a power of two, like the number
-/// of buffers that programs take at once, so that such a burst does not overflow the magazine by one or two.
+/// The highest limit of a magazine (a thread's cache for one size class) for buffers of `size`
+/// bytes. It is enough to make exchanges rare when buffers constantly move from one thread to
+/// another. It is a power of two, like the number of buffers that programs take at once, so that
+/// such a burst does not overflow the magazine by one or two.
 fn limit_max(size: usize) -> usize {
     const BATCH: usize = BATCH_MAX.next_power_of_two();
     match size {
@@ -67,8 +70,8 @@ fn limit_max(size: usize) -> usize {
     }
 }
 
-/// The initial limit of a magazine (a thread's cache for one size class): 0 for large buffers, so that a thread keeps
-/// little.
+/// The initial limit of a magazine (a thread's cache for one size class): 0 for large buffers, so
+/// that a thread keeps little.
 fn limit_first(size: usize) -> usize {
     (FIRST_BYTES / size.max(1)).min(limit_max(size))
 }
@@ -80,8 +83,8 @@ pub(crate) struct Cache {
     pub(crate) guard: Guard,
     /// A copy of the manager's table from lengths to size classes, which saves an indirection.
     sure: SureClasses,
-    /// One bit for each place of the fast path. A bit is set if a reclaimer has emptied that place since the thread
-    /// last opened the fast path.
+    /// One bit for each place of the fast path. A bit is set if a reclaimer has emptied that place
+    /// since the thread last opened the fast path.
     taken: [AtomicU64; FastSlot::COUNT.div_ceil(64)],
     /// How many magazines belong to a size class. The others stay empty.
     classes: usize,
@@ -91,10 +94,10 @@ pub(crate) struct Cache {
 
 /// A thread's idle buffers of one size class.
 ///
-/// The latest returned buffer is in `newest`, the others are in `slots`, the newest last. Taking and returning a
-/// buffer is then one load and one store of the same place. In a plain stack each operation would also wait for the
-/// count that the previous one has just stored: 6 ns for a pair instead of 3, on a processor that forwards a store to
-/// a load in 8 cycles.
+/// The latest returned buffer is in `newest`, the others are in `slots`, the newest last. Taking
+/// and returning a buffer is then one load and one store of the same place. In a plain stack each
+/// operation would also wait for the count that the previous one has just stored: 6 ns for a pair
+/// instead of 3, on a processor that forwards a store to a load in 8 cycles.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Magazine {
@@ -109,25 +112,26 @@ struct Magazine {
     size: usize,
     /// The lowest value of `held` since the collector's last sample, including that one.
     low: AtomicU32,
-    /// Exchanges with the depot and the arena since the collector's last sample, or since `limit` last doubled.
+    /// Exchanges with the depot and the arena since the collector's last sample, or since `limit`
+    /// last doubled.
     exchanges: AtomicU32,
 }
 
-/// Bytes that stay charged to one budget although nothing uses them, so that the thread can reuse them without a lock.
-/// Credit comes only from bytes that the thread has released, and is never charged in advance. So credit does not raise
-/// the peak of a budget.
+/// Bytes that stay charged to one budget although nothing uses them, so that the thread can reuse
+/// them without a lock. Credit comes only from bytes that the thread has released, and is never
+/// charged in advance. So credit does not raise the peak of a budget.
 #[derive(Debug)]
 #[repr(align(32))]
 struct Credit {
     node: AtomicU32,
-    /// The most credit that may be held for buffers, and separately for reservations. It is 0 until the budget has an
-    /// entry here.
+    /// The most credit that may be held for buffers, and separately for reservations. It is 0 until
+    /// the budget has an entry here.
     max: AtomicU32,
     used: AtomicU64,
     /// The credit for reservations, without the bytes in `last`.
     reserved: AtomicU64,
-    /// The last released reservation, to be reused by one of the same size. Adding it to `reserved` each time would
-    /// make each pair of operations wait for the previous one.
+    /// The last released reservation, to be reused by one of the same size. Adding it to `reserved`
+    /// each time would make each pair of operations wait for the previous one.
     last: AtomicU64,
 }
 
@@ -204,8 +208,8 @@ impl Cache {
         &self.magazines[class & NO_CLASS]
     }
 
-    /// Takes the newest buffer for `len` bytes, with its class. This is the fast path of [`acquire`](Self::acquire),
-    /// for buffers that need no credit.
+    /// Takes the newest buffer for `len` bytes, with its class. This is the fast path of
+    /// [`acquire`](Self::acquire), for buffers that need no credit.
     ///
     /// `is_taken` is called if the fast path is closed; see [`open`](Self::open).
     #[inline(always)]
@@ -224,8 +228,8 @@ impl Cache {
         Some((slot, class))
     }
 
-    /// Stores a buffer as the newest. This is the fast path of [`release`](Self::release), for buffers that add no
-    /// credit. False if the place is occupied or the fast path is closed.
+    /// Stores a buffer as the newest. This is the fast path of [`release`](Self::release), for
+    /// buffers that add no credit. False if the place is occupied or the fast path is closed.
     #[inline(always)]
     pub(crate) fn release_newest(&self, class: usize, slot: NonNull<u8>) -> bool {
         let newest = &self.magazine(class).newest;
@@ -236,14 +240,15 @@ impl Cache {
         self.guard.is_open(MAGAZINES) || take_back(newest)
     }
 
-    /// The size class of `len`, as the fast path finds it; [`NO_CLASS`] if finding it takes a search.
+    /// The size class of `len`, as the fast path finds it; [`NO_CLASS`] if finding it takes a
+    /// search.
     #[inline(always)]
     pub(crate) fn sure_class(&self, len: usize) -> usize {
         self.sure.of(len).unwrap_or(NO_CLASS)
     }
 
-    /// Opens the fast path, and returns whether a reclaimer has taken the item in `place` that the thread tried to
-    /// take. Only for the cache's thread, with the engine's lock held.
+    /// Opens the fast path, and returns whether a reclaimer has taken the item in `place` that the
+    /// thread tried to take. Only for the cache's thread, with the engine's lock held.
     pub(crate) fn open(&self, place: Option<FastSlot>) -> bool {
         let taken = place.is_some_and(|FastSlot(index)| {
             self.taken[index / 64].load(Ordering::Relaxed) >> (index % 64) & 1 != 0
@@ -253,15 +258,15 @@ impl Cache {
         taken
     }
 
-    /// Records that a reclaimer has emptied this place of the fast path, so that the cache's thread learns of it later.
-    /// Call this with the engine's lock held.
+    /// Records that a reclaimer has emptied this place of the fast path, so that the cache's thread
+    /// learns of it later. Call this with the engine's lock held.
     fn note_taken(&self, FastSlot(index): FastSlot) {
         let notes = &self.taken[index / 64];
         notes.store(notes.load(Ordering::Relaxed) | 1 << (index % 64), Ordering::Relaxed);
     }
 
-    /// Takes a cached buffer of `class` for `len` bytes, and pays for it with the credit of `node`. The root needs no
-    /// credit.
+    /// Takes a cached buffer of `class` for `len` bytes, and pays for it with the credit of `node`.
+    /// The root needs no credit.
     #[inline(always)]
     pub(crate) fn acquire(
         &self,
@@ -302,7 +307,8 @@ impl Cache {
         self.acquire(class, len, ROOT)
     }
 
-    /// Returns a buffer, whose bytes become credit of `node`; false if there is no room for the buffer or its bytes.
+    /// Returns a buffer, whose bytes become credit of `node`; false if there is no room for the
+    /// buffer or its bytes.
     #[inline(always)]
     pub(crate) fn release(
         &self,
@@ -323,7 +329,8 @@ impl Cache {
             !magazine.is_full()
                 && self.earn(CreditKind::Buffers, node, magazine.size as u64)
                 && (magazine.push(slot) || {
-                    // The collector has lowered the limit in the meantime; the slow path releases the charge.
+                    // The collector has lowered the limit in the meantime; the slow path releases
+                    // the charge.
                     self.spend(CreditKind::Buffers, node, magazine.size as u64);
                     false
                 })
@@ -331,8 +338,9 @@ impl Cache {
         CacheResult { outcome, must_yield: self.guard.leave() }
     }
 
-    /// Takes the last released reservation if it had the same, nonzero size. This is the fast path of
-    /// [`reserve`](Self::reserve). `is_taken` is used as in [`acquire_newest`](Self::acquire_newest).
+    /// Takes the last released reservation if it had the same, nonzero size. This is the fast path
+    /// of [`reserve`](Self::reserve). `is_taken` is used as in
+    /// [`acquire_newest`](Self::acquire_newest).
     #[inline(always)]
     pub(crate) fn reserve_last(
         &self,
@@ -369,8 +377,8 @@ impl Cache {
         self.guard.is_open(CREDITS) || take_bytes_back(&credit.last)
     }
 
-    /// Takes `bytes` from the credit for reservations. False if there are too few, or if `bytes` is 0: the engine
-    /// counts empty reservations itself.
+    /// Takes `bytes` from the credit for reservations. False if there are too few, or if `bytes` is
+    /// 0: the engine counts empty reservations itself.
     #[inline(always)]
     pub(crate) fn reserve(&self, node: NodeId, bytes: u64) -> CacheResult<bool> {
         if bytes == 0 {
@@ -383,7 +391,8 @@ impl Cache {
         CacheResult { outcome, must_yield: self.guard.leave() }
     }
 
-    /// Adds `bytes` to the credit for reservations. False if there is no room for them, or if `bytes` is 0.
+    /// Adds `bytes` to the credit for reservations. False if there is no room for them, or if
+    /// `bytes` is 0.
     #[inline(always)]
     pub(crate) fn unreserve(&self, node: NodeId, bytes: u64) -> CacheResult<bool> {
         if bytes == 0 {
@@ -438,7 +447,8 @@ impl Cache {
         has_place
     }
 
-    /// Creates an entry for `node` with up to `max` bytes of credit, unless another budget has credit there.
+    /// Creates an entry for `node` with up to `max` bytes of credit, unless another budget has
+    /// credit there.
     pub(crate) fn open_credit(&self, node: NodeId, max: u32) -> CacheResult<()> {
         if let Err(Revoked { must_yield }) = self.guard.enter(CREDITS) {
             return CacheResult { outcome: (), must_yield };
@@ -453,13 +463,14 @@ impl Cache {
         CacheResult { outcome: (), must_yield: self.guard.leave() }
     }
 
-    /// Closes all credit entries, because a budget was removed or its limit has changed. Call this only while credits
-    /// are revoked.
+    /// Closes all credit entries, because a budget was removed or its limit has changed. Call this
+    /// only while credits are revoked.
     pub(crate) fn close_credits(&self) {
         self.credits.iter().for_each(|credit| credit.max.store(0, Ordering::Relaxed));
     }
 
-    /// Adds `bytes` back to the buffer credit of `node`, after [`spend`](Self::spend) has taken them.
+    /// Adds `bytes` back to the buffer credit of `node`, after [`spend`](Self::spend) has taken
+    /// them.
     fn refund(&self, node: NodeId, bytes: u64) {
         let own = self.credits[node % CREDITS_MAX].of(CreditKind::Buffers);
         own.store(own.load(Ordering::Relaxed) + bytes, Ordering::Relaxed);
@@ -479,8 +490,8 @@ impl Cache {
     pub(crate) fn drain_credits(&self, mut take: impl FnMut(CreditKind, NodeId, u64)) {
         for credit in self.credits.iter() {
             let node = credit.node.load(Ordering::Relaxed) as NodeId;
-            // Pairs with the Release store of a thread that drops a reservation. That thread has finished reading the
-            // budget's record before the store.
+            // Pairs with the Release store of a thread that drops a reservation. That thread has
+            // finished reading the budget's record before the store.
             let last = credit.last.swap(0, Ordering::Acquire);
             if last > 0 {
                 self.note_taken(FastSlot::last(node));
@@ -497,8 +508,8 @@ impl Cache {
         }
     }
 
-    /// Calls `visit` for every credit with the node, the bytes for buffers and those for reservations. Any thread may
-    /// call this.
+    /// Calls `visit` for every credit with the node, the bytes for buffers and those for
+    /// reservations. Any thread may call this.
     pub(crate) fn each_credit(&self, mut visit: impl FnMut(NodeId, u64, u64)) {
         for credit in self.credits.iter() {
             let bytes = |of| credit.of(of).load(Ordering::Relaxed);
@@ -533,8 +544,8 @@ impl Cache {
         self.magazine(class).batch()
     }
 
-    /// Returns the lowest number of cached buffers of `class` since the last call. `seen` carries state from one call
-    /// to the next. Only the collector calls this.
+    /// Returns the lowest number of cached buffers of `class` since the last call. `seen` carries
+    /// state from one call to the next. Only the collector calls this.
     pub(crate) fn take_low(&self, class: usize, seen: &mut SeenNewest) -> usize {
         let Magazine { newest, held, low, acquires, .. } = &self.magazines[class];
         let held = held.load(Ordering::Relaxed);
@@ -550,14 +561,14 @@ impl Cache {
         lowest as usize + usize::from(is_rested)
     }
 
-    /// Ends the collector's sample of `class`: resets its count of exchanges, and lowers its limit if `is_unneeded`.
-    /// Only for the collector.
+    /// Ends the collector's sample of `class`: resets its count of exchanges, and lowers its limit
+    /// if `is_unneeded`. Only for the collector.
     pub(crate) fn end_sample(&self, class: usize, is_unneeded: bool) {
         self.magazines[class].end_sample(is_unneeded);
     }
 
-    /// Removes the `count` oldest buffers of `class`. Only for the current owner of the cache, with the engine's lock
-    /// held.
+    /// Removes the `count` oldest buffers of `class`. Only for the current owner of the cache, with
+    /// the engine's lock held.
     pub(crate) fn take_oldest(
         &self,
         class: usize,
@@ -570,8 +581,8 @@ impl Cache {
         }
     }
 
-    /// Removes the newest buffer, which its thread may be taking at the same moment. Only for the current owner of
-    /// the cache, with the engine's lock held.
+    /// Removes the newest buffer, which its thread may be taking at the same moment. Only for the
+    /// current owner of the cache, with the engine's lock held.
     fn take_newest(&self, class: usize) -> Option<NonNull<u8>> {
         let newest = &self.magazines[class].newest;
         let slot = NonNull::new(newest.swap(std::ptr::null_mut(), Ordering::Acquire))?;
@@ -580,8 +591,8 @@ impl Cache {
     }
 }
 
-/// The parts of the cache that an operation on `node` needs, and that therefore must not be revoked. Buffers of the
-/// root need no credit.
+/// The parts of the cache that an operation on `node` needs, and that therefore must not be
+/// revoked. Buffers of the root need no credit.
 #[inline(always)]
 fn needed(node: NodeId) -> u32 {
     if node == ROOT { MAGAZINES } else { MAGAZINES | CREDITS }
@@ -615,13 +626,14 @@ impl MagazineAccess<'_> {
         (batch.len() > 0).then_some(batch)
     }
 
-    /// Counts the refill of the magazine as an exchange with the depot or the arena. Frequent exchanges double the
-    /// magazine's limit.
+    /// Counts the refill of the magazine as an exchange with the depot or the arena. Frequent
+    /// exchanges double the magazine's limit.
     pub(crate) fn refilled(&self) {
         self.magazine.exchanged();
     }
 
-    /// How many batches of this class the depot may hold: few for large buffers, unless they are exchanged often.
+    /// How many batches of this class the depot may hold: few for large buffers, unless they are
+    /// exchanged often.
     pub(crate) fn depot_cells(&self) -> usize {
         if self.magazine.has_grown() {
             return usize::MAX;
@@ -699,8 +711,9 @@ impl Magazine {
         Some(newest)
     }
 
-    /// Adds a buffer; false if the magazine is full. If `newest` is occupied, both buffers move to `slots`. When many
-    /// buffers are returned in a row, every second one then finds `newest` empty and can use the fast path.
+    /// Adds a buffer; false if the magazine is full. If `newest` is occupied, both buffers move to
+    /// `slots`. When many buffers are returned in a row, every second one then finds `newest` empty
+    /// and can use the fast path.
     #[inline(always)]
     fn push(&self, slot: NonNull<u8>) -> bool {
         let newest = self.newest.load(Ordering::Relaxed);
@@ -810,27 +823,27 @@ impl Credit {
     }
 }
 
-/// Takes back the buffer that the thread has stored while the fast path was closed. Returns true if a reclaimer has
-/// already taken the buffer.
+/// Takes back the buffer that the thread has stored while the fast path was closed. Returns true if
+/// a reclaimer has already taken the buffer.
 #[cold]
 #[inline(never)]
 fn take_back(newest: &AtomicPtr<u8>) -> bool {
     newest.swap(std::ptr::null_mut(), Ordering::Relaxed).is_null()
 }
 
-/// Takes back the reserved bytes that the thread has stored while the fast path was closed. Returns true if a reclaimer
-/// has already taken them.
+/// Takes back the reserved bytes that the thread has stored while the fast path was closed. Returns
+/// true if a reclaimer has already taken them.
 #[cold]
 #[inline(never)]
 fn take_bytes_back(last: &AtomicU64) -> bool {
     last.swap(0, Ordering::Relaxed) == 0
 }
 
-/// Stores into a place that a reclaimer swaps. It is a release store, because the swap may come before the fence that
-/// otherwise publishes the thread's writes.
+/// Stores into a place that a reclaimer swaps. It is a release store, because the swap may come
+/// before the fence that otherwise publishes the thread's writes.
 ///
-/// Under loom this is a swap instead of a store, because loom assumes that a store after a swap may have come before
-/// the swap.
+/// Under loom this is a swap instead of a store, because loom assumes that a store after a swap may
+/// have come before the swap.
 #[inline(always)]
 fn set(place: &AtomicPtr<u8>, slot: *mut u8) {
     if cfg!(loom) {

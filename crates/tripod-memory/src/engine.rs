@@ -1,21 +1,23 @@
-//! The engine: the ledger, the arenas and the registry of thread caches behind one lock, with the slow paths of all
-//! operations.
+//! The engine: the ledger, the arenas and the registry of thread caches behind one lock, with the
+//! slow paths of all operations.
 //!
 //! # Layers
-//! A thread takes and returns buffers of its own [`Cache`] without this lock. It exchanges whole batches through the
-//! [`Depot`] of a size class, also without it. The arenas are behind both. Only the arenas, the ledger and the queue
-//! of waiters need the lock.
+//! A thread takes and returns buffers of its own [`Cache`] without this lock. It exchanges whole
+//! batches through the [`Depot`] of a size class, also without it. The arenas are behind both. Only
+//! the arenas, the ledger and the queue of waiters need the lock.
 //!
 //! # Under the lock
-//! No memory is mapped and no waker is cloned, woken or dropped with the lock held: wakers are user code. Memory that
-//! returns to the system is discarded without the lock, and counts as *leaving*, and so as committed, until that is
-//! done. The exception is the last attempt before a refusal, which other threads must not overtake. Every change ends
-//! in [`Engine::finish`]. It revokes or restores caches as the waiters require, returns idle memory that blocks a
-//! waiter, and wakes the waiters whose requests were granted.
+//! No memory is mapped and no waker is cloned, woken or dropped with the lock held: wakers are user
+//! code. Memory that returns to the system is discarded without the lock, and counts as *leaving*,
+//! and so as committed, until that is done. The exception is the last attempt before a refusal,
+//! which other threads must not overtake. Every change ends in [`Engine::finish`]. It revokes or
+//! restores caches as the waiters require, returns idle memory that blocks a waiter, and wakes the
+//! waiters whose requests were granted.
 //!
 //! # Refusals
-//! Before a request is refused, the buffers and credits that threads have cached are reclaimed, and the caller waits
-//! for memory that is being returned to the system. See [`Engine::retry_after_reclaim`].
+//! Before a request is refused, the buffers and credits that threads have cached are reclaimed, and
+//! the caller waits for memory that is being returned to the system. See
+//! [`Engine::retry_after_reclaim`].
 
 use std::collections::BTreeMap;
 use std::ptr::NonNull;
@@ -73,7 +75,8 @@ pub(crate) use sums::{ClassSums, EngineTotals};
 
 /// The state that a manager shares with its budgets, reservations and buffers.
 ///
-/// Aligned, so that a change of its reference count writes to no cache line that other threads read.
+/// Aligned, so that a change of its reference count writes to no cache line that other threads
+/// read.
 #[derive(Debug)]
 #[repr(align(128))]
 pub(crate) struct Engine {
@@ -83,8 +86,8 @@ pub(crate) struct Engine {
     layouts: Box<[ClassLayout]>,
     depots: Box<[OnceLock<Box<Depot>>]>,
     state: Mutex<State>,
-    /// Signalled when bytes that were being discarded are back with the system, and when a thread has handed its cached
-    /// memory back.
+    /// Signalled when bytes that were being discarded are back with the system, and when a thread
+    /// has handed its cached memory back.
     changed: Condvar,
     pub(crate) meter: EngineMetrics,
     pub(crate) ttl: collect::Ttl,
@@ -113,23 +116,26 @@ struct State {
     slots: Vec<Slot>,
     waiting: waiters::Waiting,
     reviews: reviews::Reviews,
-    /// The budgets that were overdrawn at the last update, so that their published overdraft may have to be reset.
+    /// The budgets that were overdrawn at the last update, so that their published overdraft may
+    /// have to be reset.
     overdrawn: Vec<NodeId>,
     /// The budgets, indexed by node.
     records: Vec<Arc<BudgetRecord>>,
     children: BTreeMap<(NodeId, Arc<str>), NodeId>,
     caches: Vec<Registered>,
-    /// The parts that are revoked on every thread's cache, so that the threads may not use them. These are flags of
-    /// [`guard`](crate::cache::guard).
+    /// The parts that are revoked on every thread's cache, so that the threads may not use them.
+    /// These are flags of [`guard`](crate::cache::guard).
     level: u32,
     /// How many running operations need all caches to stay revoked.
     holds: u32,
     /// Bytes that are being returned to the system.
     leaving_bytes: u64,
-    /// The bytes committed since `evict_for_new_commit` last returned idle memory to make up for new commits.
+    /// The bytes committed since `evict_for_new_commit` last returned idle memory to make up for
+    /// new commits.
     debt_bytes: u64,
-    /// The counters of each class that no thread's cache holds: those of ended threads, and of buffers that were handed
-    /// out without a cache. The last entry is for buffers with their own mapping.
+    /// The counters of each class that no thread's cache holds: those of ended threads, and of
+    /// buffers that were handed out without a cache. The last entry is for buffers with their own
+    /// mapping.
     retired: Box<[ClassCounters]>,
     /// How many buffers needed new memory, by class.
     misses: Box<[u64]>,
@@ -144,7 +150,8 @@ struct State {
 pub(crate) enum ReclaimMode {
     /// Reclaim nothing, so that the result is immediate.
     Nothing,
-    /// All cached and idle memory; the caller also waits for memory that is being returned to the system.
+    /// All cached and idle memory; the caller also waits for memory that is being returned to the
+    /// system.
     Everything,
 }
 
@@ -231,8 +238,9 @@ impl Engine {
         self.number.get()
     }
 
-    /// Returns a strong reference to the engine. A caller holds it while it releases memory, because releasing the last
-    /// charge ends the engine, and an engine must not be dropped while a method borrows it.
+    /// Returns a strong reference to the engine. A caller holds it while it releases memory,
+    /// because releasing the last charge ends the engine, and an engine must not be dropped while a
+    /// method borrows it.
     pub(crate) fn hold(&self) -> Option<Arc<Self>> {
         self.own.upgrade()
     }
@@ -256,7 +264,8 @@ impl Engine {
         self.lock().records[node].clone()
     }
 
-    /// Finds the child of `parent` called `name`, or creates it. A child without a limit follows its parent's limit.
+    /// Finds the child of `parent` called `name`, or creates it. A child without a limit follows
+    /// its parent's limit.
     pub(crate) fn child(
         &self,
         parent: &BudgetRecord,
@@ -304,8 +313,8 @@ impl Engine {
         Ok(record)
     }
 
-    /// Removes the budget of `record` if it has no children, only one handle refers to it, and nothing is charged to
-    /// it. Returns whether the budget was removed.
+    /// Removes the budget of `record` if it has no children, only one handle refers to it, and
+    /// nothing is charged to it. Returns whether the budget was removed.
     pub(crate) fn remove_child(&self, record: &Arc<BudgetRecord>) -> bool {
         let Some(parent) = record.parent else { return false };
         let mut state = self.lock();
@@ -318,8 +327,8 @@ impl Engine {
         let is_removed = !state.is_needed(record) && state.ledger.remove_node(node);
         if is_removed {
             state.caches.iter().for_each(|registered| registered.cache.close_credits());
-            // Remove the metrics under the lock. Otherwise this could remove the metrics of a new budget with the same
-            // name.
+            // Remove the metrics under the lock. Otherwise this could remove the metrics of a new
+            // budget with the same name.
             self.meter.forget_budget(record);
             state.children.remove(&(parent, record.name.clone()));
             // The root's record is a placeholder until another budget reuses the node.
@@ -366,8 +375,8 @@ impl Engine {
         }
     }
 
-    /// Finds a slot for a buffer that is already charged to its budget. It looks in the magazine, then in the depot,
-    /// then in the arena.
+    /// Finds a slot for a buffer that is already charged to its budget. It looks in the magazine,
+    /// then in the depot, then in the arena.
     fn find_slot(
         &self,
         cache: Option<&Cache>,
@@ -411,16 +420,17 @@ impl Engine {
         }
     }
 
-    /// Returns a batch to the arena; the caller finishes the change. This happens while the thread is busy in its
-    /// cache, as with a depot: a reclaimer waits for busy threads, so it misses no buffer in transit.
+    /// Returns a batch to the arena; the caller finishes the change. This happens while the thread
+    /// is busy in its cache, as with a depot: a reclaimer waits for busy threads, so it misses no
+    /// buffer in transit.
     fn put_batch(&self, class: usize, batch: &Batch) -> MutexGuard<'_, State> {
         let mut state = self.lock();
         batch.iter().for_each(|slot| state.put(class, slot));
         state
     }
 
-    /// Takes a slot from the arena, which commits a span if it has no free slot. Takes up to `wanted` slots in all;
-    /// the cache keeps the others.
+    /// Takes a slot from the arena, which commits a span if it has no free slot. Takes up to
+    /// `wanted` slots in all; the cache keeps the others.
     fn obtain(
         &self,
         cache: Option<&Cache>,
@@ -473,15 +483,15 @@ impl Engine {
         }
     }
 
-    /// Commits a span that is already charged, in a new region if necessary. Releases the charge if the system has no
-    /// memory.
+    /// Commits a span that is already charged, in a new region if necessary. Releases the charge if
+    /// the system has no memory.
     fn commit_charged<'a>(
         &'a self,
         mut state: MutexGuard<'a, State>,
         class: usize,
     ) -> Result<MutexGuard<'a, State>, MutexGuard<'a, State>> {
-        // Return idle memory before the new span is added, because the new span would look idle until a slot is taken
-        // from it.
+        // Return idle memory before the new span is added, because the new span would look idle
+        // until a slot is taken from it.
         state = self.evict_for_new_commit(state, self.layouts[class].span_bytes as u64);
         if !state.arenas[class].has_vacant_span() {
             drop(state);
@@ -506,8 +516,8 @@ impl Engine {
         Ok(state)
     }
 
-    /// Releases a buffer that the thread's cache did not take. The caller must keep the engine alive with
-    /// [`hold`](Self::hold).
+    /// Releases a buffer that the thread's cache did not take. The caller must keep the engine
+    /// alive with [`hold`](Self::hold).
     #[cold]
     pub(crate) fn release_slowly(&self, slot: NonNull<u8>, class: usize, node: NodeId) {
         if class == NO_CLASS {
@@ -568,8 +578,9 @@ impl Engine {
         self.finish(state);
     }
 
-    /// Releases the charge of a buffer or a reservation, like [`discharge`](Self::discharge). It also opens a credit
-    /// entry, so that the thread can keep the next bytes that it releases and reuse them without the lock.
+    /// Releases the charge of a buffer or a reservation, like [`discharge`](Self::discharge). It
+    /// also opens a credit entry, so that the thread can keep the next bytes that it releases and
+    /// reuse them without the lock.
     fn discharge_and_open_credit(
         &self,
         cache: Option<&Cache>,
@@ -597,8 +608,8 @@ impl Engine {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // No user code runs under the lock, so only a failed assertion of this crate can poison it. Destructors use
-        // this lock too, and a second panic in one would abort the process.
+        // No user code runs under the lock, so only a failed assertion of this crate can poison it.
+        // Destructors use this lock too, and a second panic in one would abort the process.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -607,8 +618,8 @@ impl Engine {
     }
 }
 
-/// Depots are created on first use. In a loom model they exist from the start, because loom does not see that finding
-/// one happens after creating it.
+/// Depots are created on first use. In a loom model they exist from the start, because loom does
+/// not see that finding one happens after creating it.
 fn new_depot() -> OnceLock<Box<Depot>> {
     let depot = OnceLock::new();
     if cfg!(loom) {
@@ -618,23 +629,26 @@ fn new_depot() -> OnceLock<Box<Depot>> {
 }
 
 impl State {
-    /// Whether a budget has child budgets, another handle, a spiller, or a reservation without bytes.
+    /// Whether a budget has child budgets, another handle, a spiller, or a reservation without
+    /// bytes.
     fn is_needed(&self, record: &Arc<BudgetRecord>) -> bool {
         let mut below = self.children.range((record.node, Arc::from(""))..);
         let has_children = below.next().is_some_and(|((above, _), _)| *above == record.node);
-        // A reference count of 2 is expected: for the caller's handle and for the engine's list of records.
+        // A reference count of 2 is expected: for the caller's handle and for the engine's list of
+        // records.
         has_children || Arc::strong_count(record) > 2 || record.empties.load(Ordering::Relaxed) > 0
     }
 
-    /// Releases the charge of a buffer at `node` and above. Does nothing for the root, which counts committed memory
-    /// instead of buffers.
+    /// Releases the charge of a buffer at `node` and above. Does nothing for the root, which counts
+    /// committed memory instead of buffers.
     fn release_buffer(&mut self, node: NodeId, bytes: u64) {
         if node != ROOT {
             self.ledger.release(Charge::Used, node, bytes);
         }
     }
 
-    /// Whether `class` has a free slot that may be handed out. None may while the manager is over its budget.
+    /// Whether `class` has a free slot that may be handed out. None may while the manager is over
+    /// its budget.
     fn has_slot(&self, class: usize) -> bool {
         self.arenas[class].sums().free_slots > 0 && self.ledger.excess(ROOT) == 0
     }
@@ -653,8 +667,8 @@ impl State {
         mapping::slot(arena.base(slot.region), arena.layout().slot_offset(slot.index))
     }
 
-    /// Stores a batch in the cache, and returns the rest to the arena. Returns whether the thread has to yield cached
-    /// memory.
+    /// Stores a batch in the cache, and returns the rest to the arena. Returns whether the thread
+    /// has to yield cached memory.
     ///
     /// The lock is held, so a reclaimer finds each slot either in the cache or in the arena.
     fn stash(&mut self, cache: Option<&Cache>, class: usize, mut batch: Batch) -> bool {

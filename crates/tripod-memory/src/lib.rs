@@ -1,8 +1,9 @@
 //! Pooled buffers and reservations under hard, hierarchical byte budgets.
 //!
-//! A [`MemoryManager`] has a budget in bytes. A program asks it for a [`Buffer`], or for a [`Reservation`] of bytes that
-//! the program allocates itself. If the budget is full, the request fails or waits, as the caller chooses. Dropping the
-//! buffer or the reservation gives the bytes back. The crate knows nothing of tasks and runtimes.
+//! A [`MemoryManager`] has a budget in bytes. A program asks it for a [`Buffer`], or for a
+//! [`Reservation`] of bytes that the program allocates itself. If the budget is full, the request
+//! fails or waits, as the caller chooses. Dropping the buffer or the reservation gives the bytes
+//! back. The crate knows nothing of tasks and runtimes.
 //!
 //! # Examples
 //! ```
@@ -34,34 +35,37 @@
 //! The [modules](#modules) have the rest, by topic. [`budgets`] explains what is counted.
 //!
 //! # Features
-//! `allocator-api2` (off by default) adds `Budget::allocator`, which places collections in pooled memory if they
-//! accept an allocator of that crate, such as those of `hashbrown`.
+//! `allocator-api2` (off by default) adds `Budget::allocator`, which places collections in pooled
+//! memory if they accept an allocator of that crate, such as those of `hashbrown`.
 //!
-//! `sealed` (off by default; builds C code) adds the module `sealed`: buffers that are encrypted while they are not
-//! in use, with keys in memory that is hidden from the rest of the system.
+//! `sealed` (off by default; builds C code) adds the module `sealed`: buffers that are encrypted
+//! while they are not in use, with keys in memory that is hidden from the rest of the system.
 //!
-//! `protected` (off by default) adds the module `protected`: blocks with checksums and parity that detect and repair
-//! corrupted memory.
+//! `protected` (off by default) adds the module `protected`: blocks with checksums and parity that
+//! detect and repair corrupted memory.
 //!
 //! # Limits
-//! - A manager counts the memory that is requested from it. It counts other allocations of the process only if you
-//!   [ask for that](allocations).
-//! - Metadata is not counted: a page for each region, and some tens of KiB for each thread and manager.
+//! - A manager counts the memory that is requested from it. It counts other allocations of the
+//!   process only if you [ask for that](allocations).
+//! - Metadata is not counted: a page for each region, and some tens of KiB for each thread and
+//!   manager.
 //! - Managers beyond the first 254 of a process are slower.
-//! - If the heap is exhausted, `acquire` returns an error, but a wait, a lease, a new budget or an object pool ends the
-//!   process.
+//! - If the heap is exhausted, `acquire` returns an error, but a wait, a lease, a new budget or an
+//!   object pool ends the process.
 //!
 //! [`budgets`] and [`buffers`] list their own limits.
 
-// - `accounting` decides which request may have how many bytes, and which pages and slots are free. It is pure.
+// - `accounting` decides which request may have how many bytes, and which pages and slots are free.
+//   It is pure.
 // - `cache` holds idle buffers and budget bytes of each thread.
 // - `pressure` classifies how short memory is.
-// - `engine` joins these three modules. It has the accounting behind one lock, and returns idle memory in the
-//   background.
+// - `engine` joins these three modules. It has the accounting behind one lock, and returns idle
+//   memory in the background.
 // - `api` contains the types that users hold. They call the engine.
 //
-// Lower modules come first: `sync` and `sys`, `accounting`, `cache` and `pressure`, `engine`, `api`, then `sealed` and
-// `protected`. Each may import only lower ones, and `engine` also a few types of `api`; `cargo xtask tidy` checks this.
+// Lower modules come first: `sync` and `sys`, `accounting`, `cache` and `pressure`, `engine`,
+// `api`, then `sealed` and `protected`. Each may import only lower ones, and `engine` also a few
+// types of `api`; `cargo xtask tidy` checks this.
 mod accounting;
 mod api;
 mod cache;
@@ -75,7 +79,8 @@ mod sync;
 mod sys;
 mod topics;
 
-/// The crate whose `Allocator` trait [`PoolAllocator`] implements, and whose `Vec` and `Box` take it.
+/// The crate whose `Allocator` trait [`PoolAllocator`] implements, and whose `Vec` and `Box` take
+/// it.
 #[cfg(feature = "allocator-api2")]
 pub use allocator_api2;
 pub use api::budget::Budget;
@@ -92,7 +97,8 @@ pub use api::watch;
 #[doc(inline)]
 pub use topics::*;
 
-// Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
+// Every item of a topic can also be imported from the root. A glob keeps the items off the first
+// page.
 #[doc(no_inline)]
 pub use topics::{
     allocations::*, budgets::*, buffers::*, object_pools::*, shortage::*, usage_reports::*,

@@ -1,8 +1,9 @@
 //! Memory that detects and repairs changed bits.
 //!
-//! A [`ProtectedPool`] hands out blocks of 4 KiB, whose bytes are checked on every read, and periodically by a
-//! scrubber. Damage is repaired from parity, from a mirror or from a copy that the user provides. If that is not
-//! possible, it is reported: a read returns either the committed bytes or an error that names the block.
+//! A [`ProtectedPool`] hands out blocks of 4 KiB, whose bytes are checked on every read, and
+//! periodically by a scrubber. Damage is repaired from parity, from a mirror or from a copy that
+//! the user provides. If that is not possible, it is reported: a read returns either the committed
+//! bytes or an error that names the block.
 //!
 //! ```
 //! use tripod_memory::MemoryManager;
@@ -19,8 +20,9 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! A pool is meant for long-lived data that is read often and changed rarely, such as caches, indices and model
-//! weights. A *stripe* is a group of blocks that share parity; by default that takes 16 % more memory.
+//! A pool is meant for long-lived data that is read often and changed rarely, such as caches,
+//! indices and model weights. A *stripe* is a group of blocks that share parity; by default that
+//! takes 16 % more memory.
 //!
 //! # Faults
 //! | fault | detected | repaired, with 16 + 2 blocks a stripe |
@@ -34,26 +36,29 @@
 //! | three or more whole blocks of a stripe | yes | from a replica or by the owner |
 //! | a page lost by the hardware (SIGBUS) | with `survive_poison` | yes |
 //!
-//! A repair tries the parity, then a single flipped bit that the checksum locates, then a replica, then the owner. A
-//! page that is repaired three times within 24 hours is replaced, up to a tenth of the pool. The old page stays locked
-//! and unused, although the kernel may in rare cases still move its contents.
+//! A repair tries the parity, then a single flipped bit that the checksum locates, then a replica,
+//! then the owner. A page that is repaired three times within 24 hours is replaced, up to a tenth
+//! of the pool. The old page stays locked and unused, although the kernel may in rare cases still
+//! move its contents.
 //!
 //! # Limits
-//! - A bit that flips before the [commit](WriteWindow::commit) is stored as correct data, and so are wrong results of
-//!   a faulty processor.
+//! - A bit that flips before the [commit](WriteWindow::commit) is stored as correct data, and so
+//!   are wrong results of a faulty processor.
 //! - Bytes are not protected between the check and their use.
 //! - Checksums do not protect against deliberate changes by an attacker who can compute them.
 //! - Pointers, locks and this crate's metadata are in ordinary memory.
-//! - A block that has fallen back to its state of exactly 2,097,152 commits earlier is not detected.
-//! - Writing single blocks costs several times as much per block as writing whole stripes, and commits to one stripe
-//!   wait for each other.
-//! - A block that stays lost counts as zeros in the parity. If one of three lost blocks is written again, parity cannot
-//!   restore the other two.
+//! - A block that has fallen back to its state of exactly 2,097,152 commits earlier is not
+//!   detected.
+//! - Writing single blocks costs several times as much per block as writing whole stripes, and
+//!   commits to one stripe wait for each other.
+//! - A block that stays lost counts as zeros in the parity. If one of three lost blocks is written
+//!   again, parity cannot restore the other two.
 //!
 //! # Structure
-//! `parity`, `checksum` and `repair` are pure computations on the memory that is passed to them. `store` holds the
-//! stripes in the memory of `pages`, which `lanes` lays out; `hold` coordinates readers and repairs. `pool` and `block` are the handles.
-//! `repair_history` counts repairs, and `scrubber` is the thread that checks blocks in the background.
+//! `parity`, `checksum` and `repair` are pure computations on the memory that is passed to them.
+//! `store` holds the stripes in the memory of `pages`, which `lanes` lays out; `hold` coordinates
+//! readers and repairs. `pool` and `block` are the handles. `repair_history` counts repairs, and
+//! `scrubber` is the thread that checks blocks in the background.
 
 mod block;
 mod checksum;
@@ -152,8 +157,8 @@ impl Protection {
     }
 }
 
-/// The number of data and parity blocks in a stripe. Without parity, a stripe has a single member. A mirror is a stripe
-/// with one data block, whose parity blocks P and Q are copies of it.
+/// The number of data and parity blocks in a stripe. Without parity, a stripe has a single member.
+/// A mirror is a stripe with one data block, whose parity blocks P and Q are copies of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Shape {
     data: usize,

@@ -1,11 +1,13 @@
 //! Buffers that are encrypted while they are not in use, and memory for keys.
 //!
-//! A [`Vault`] holds the keys, in pages that are hidden from the rest of the system. A [`SealedPool`] uses them to
-//! seal buffers. A [`SealedBuffer`] is ciphertext in ordinary pooled memory, so a dump, a swap file or a stray
-//! pointer reveals nothing. [`open`](SealedBuffer::open) decrypts it into secret pages while it is in use.
-//! [`shred`](SealedBuffer::shred) wipes the key, after which no copy of the ciphertext can be decrypted.
+//! A [`Vault`] holds the keys, in pages that are hidden from the rest of the system. A
+//! [`SealedPool`] uses them to seal buffers. A [`SealedBuffer`] is ciphertext in ordinary pooled
+//! memory, so a dump, a swap file or a stray pointer reveals nothing. [`open`](SealedBuffer::open)
+//! decrypts it into secret pages while it is in use. [`shred`](SealedBuffer::shred) wipes the key,
+//! after which no copy of the ciphertext can be decrypted.
 //!
-//! Data that leaves the process goes into an envelope, which a [`Sealer`] creates and an [`Opener`] opens.
+//! Data that leaves the process goes into an envelope, which a [`Sealer`] creates and an [`Opener`]
+//! opens.
 //!
 //! ```
 //! # use tripod_memory::MemoryManager;
@@ -24,26 +26,28 @@
 //! ```
 //!
 //! # Guarantees
-//! - Each buffer has a random key of 256 bits, which resists quantum computers. No keys are exchanged within a
-//!   process, so a post-quantum key exchange would add nothing.
-//! - A nonce is never used twice with the same key: not by another thread, not by a forked child, not after a
-//!   rotation.
-//! - A ciphertext is valid only where it was written: not in another buffer or pool, with another length, or after
-//!   the buffer has changed.
-//! - [`Vault::posture`] reports how the pages are protected, and everything that the system refused.
+//! - Each buffer has a random key of 256 bits, which resists quantum computers. No keys are
+//!   exchanged within a process, so a post-quantum key exchange would add nothing.
+//! - A nonce is never used twice with the same key: not by another thread, not by a forked child,
+//!   not after a rotation.
+//! - A ciphertext is valid only where it was written: not in another buffer or pool, with another
+//!   length, or after the buffer has changed.
+//! - [`Vault::posture`] reports how the pages are protected, and everything that the system
+//!   refused.
 //!
 //! # Limits
-//! Code in this process, or injected with `ptrace`, can do everything that the process can, including opening buffers.
-//! Data that was in an ordinary buffer before it was sealed may already have been swapped out or dumped;
-//! [`SealedPool::write`] avoids that. A guard that is leaked with [`mem::forget`](std::mem::forget) keeps its contents
-//! until the process ends. Lengths and access times of buffers are visible, and so is everything that a program copies
-//! out of an open buffer. The system's limit on locked memory covers the keys and open buffers of all vaults together.
+//! Code in this process, or injected with `ptrace`, can do everything that the process can,
+//! including opening buffers. Data that was in an ordinary buffer before it was sealed may already
+//! have been swapped out or dumped; [`SealedPool::write`] avoids that. A guard that is leaked with
+//! [`mem::forget`](std::mem::forget) keeps its contents until the process ends. Lengths and access
+//! times of buffers are visible, and so is everything that a program copies out of an open buffer.
+//! The system's limit on locked memory covers the keys and open buffers of all vaults together.
 //! Direct I/O from an open buffer fails, but an ordinary `write` works.
 //!
 //! # Threats
-//! "Yes" means that the data is protected, provided that the system has `memfd_secret`. With locked pages instead, the
-//! threats marked † reach keys and open buffers. On macOS and Windows, core dumps reach them too; [`Vault::posture`]
-//! reports both.
+//! "Yes" means that the data is protected, provided that the system has `memfd_secret`. With locked
+//! pages instead, the threats marked † reach keys and open buffers. On macOS and Windows, core
+//! dumps reach them too; [`Vault::posture`] reports both.
 //!
 //! | threat | sealed | open | protection |
 //! |---|---|---|---|

@@ -1,8 +1,9 @@
 //! The locks, atomics and fences of this crate.
 //!
-//! These types come from the standard library, or from loom under `--cfg loom`, so that a model can try every
-//! interleaving of the same code. `Arc` always comes from the standard library: loom's has no `Weak`, which the
-//! observed gauges need, and no ordering here depends on a reference count.
+//! These types come from the standard library, or from loom under `--cfg loom`, so that a model can
+//! try every interleaving of the same code. `Arc` always comes from the standard library: loom's
+//! has no `Weak`, which the observed gauges need, and no ordering here depends on a reference
+//! count.
 
 #[cfg(loom)]
 pub(crate) use loom::sync::{

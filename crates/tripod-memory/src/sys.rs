@@ -19,11 +19,13 @@ pub(crate) fn heavy_barrier() {}
 
 /// The start of a mapping, for tables that threads share.
 ///
-/// A `Base` is only an address. Code that reads or writes through it must ensure exclusive or shared access.
+/// A `Base` is only an address. Code that reads or writes through it must ensure exclusive or
+/// shared access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Base(NonNull<u8>);
 
-// SAFETY: the value gives no access by itself; each dereference is an unsafe block that states why it has access.
+// SAFETY: the value gives no access by itself; each dereference is an unsafe block that states why
+// it has access.
 unsafe impl Send for Base {}
 // SAFETY: as above; the value has no interior mutability.
 unsafe impl Sync for Base {}

@@ -3,12 +3,13 @@
 pub mod allocations {
     //! Counts ordinary allocations, such as those of a `Vec` or a `String`.
     //!
-    //! By itself, a manager counts only the memory that is requested from it. To count the heap too, install
-    //! [`CountingAllocator`] as the global allocator; its page has a complete program. A scheduler can then count the heap
-    //! of each task.
+    //! By itself, a manager counts only the memory that is requested from it. To count the heap
+    //! too, install [`CountingAllocator`] as the global allocator; its page has a complete program.
+    //! A scheduler can then count the heap of each task.
     //!
-    //! To count a part of the program that is not a task, such as a parser or a cache, give that part an
-    //! [`AllocationAccount`]. [`Budget::follow`](crate::Budget::follow) charges the bytes of an account to a budget.
+    //! To count a part of the program that is not a task, such as a parser or a cache, give that
+    //! part an [`AllocationAccount`]. [`Budget::follow`](crate::Budget::follow) charges the bytes
+    //! of an account to a budget.
 
     pub use crate::api::counting::{
         AccountCharge, AllocationAccount, AllocationScope, CountingAllocator,
@@ -18,9 +19,11 @@ pub mod allocations {
 pub mod budgets {
     //! Divides memory into budgets, and reserves bytes in them.
     //!
-    //! The budgets of a manager form a tree, and a request must fit every limit on its path to the root. For example, a
-    //! service with 1 GiB can give its uploads a [`Budget`](crate::Budget) of 256 MiB, so that uploads never take the memory
-    //! of the other parts. [`MemoryManager::budget`](crate::MemoryManager::budget) returns a [`BudgetBuilder`] for that.
+    //! The budgets of a manager form a tree, and a request must fit every limit on its path to the
+    //! root. For example, a service with 1 GiB can give its uploads a [`Budget`](crate::Budget) of
+    //! 256 MiB, so that uploads never take the memory of the other parts.
+    //! [`MemoryManager::budget`](crate::MemoryManager::budget) returns a [`BudgetBuilder`] for
+    //! that.
     //!
     //! A manager counts three kinds of memory against its limit:
     //!
@@ -30,16 +33,18 @@ pub mod budgets {
     //! | used | bytes of the [`Buffer`](crate::Buffer)s that are handed out |
     //! | idle | bytes in pools, ready for the next request |
     //!
-    //! Their sum exceeds the limit only by an [overdraft](crate::Budget::overdraft_bytes). Idle memory blocks no request: it
-    //! is returned to the system before a request is refused or has to wait.
+    //! Their sum exceeds the limit only by an [overdraft](crate::Budget::overdraft_bytes). Idle
+    //! memory blocks no request: it is returned to the system before a request is refused or has to
+    //! wait.
     //!
     //! # Limits
-    //! - A manager has at most 4095 budgets below the root. Budgets exist as long as their manager's memory, unless they are
-    //!   removed.
-    //! - A refusal empties all caches of the manager. While a request waits for the root, or the root is overdrawn, every
-    //!   acquire and release takes a lock.
-    //! - A steady stream of requests of a higher priority can starve requests of a lower priority. So can a steady stream
-    //!   of calls that do not queue: `acquire`, `lease`, `try_grow` and `grow`, and the pools and allocators that use them.
+    //! - A manager has at most 4095 budgets below the root. Budgets exist as long as their
+    //!   manager's memory, unless they are removed.
+    //! - A refusal empties all caches of the manager. While a request waits for the root, or the
+    //!   root is overdrawn, every acquire and release takes a lock.
+    //! - A steady stream of requests of a higher priority can starve requests of a lower priority.
+    //!   So can a steady stream of calls that do not queue: `acquire`, `lease`, `try_grow` and
+    //!   `grow`, and the pools and allocators that use them.
 
     pub use crate::api::budget::{BudgetBuilder, BudgetError};
     pub use crate::api::reserve::Reserve;
@@ -48,8 +53,9 @@ pub mod budgets {
 pub mod buffers {
     //! More ways to get a buffer: by waiting, for a limited time, from a file, or for a collection.
     //!
-    //! [`MemoryManager::acquire`](crate::MemoryManager::acquire) returns a [`Buffer`](crate::Buffer) at once, or an error if
-    //! the budget is full. The types of this module belong to the other ways:
+    //! [`MemoryManager::acquire`](crate::MemoryManager::acquire) returns a
+    //! [`Buffer`](crate::Buffer) at once, or an error if the budget is full. The types of this
+    //! module belong to the other ways:
     //!
     //! | to | call | types |
     //! |---|---|---|
@@ -60,8 +66,9 @@ pub mod buffers {
     //!
     //! # Limits
     //! - A manager has at most 127 size classes, and a buffer has less than 128 GiB.
-    //! - A small buffer holds its page until its neighbours are free, so a request can be refused although few bytes are in
-    //!   use. Even with pages of 16 or 64 KiB, no buffer in use shares a page with memory that is returned.
+    //! - A small buffer holds its page until its neighbours are free, so a request can be refused
+    //!   although few bytes are in use. Even with pages of 16 or 64 KiB, no buffer in use shares a
+    //!   page with memory that is returned.
 
     pub use crate::accounting::classes::SizeClassError;
     pub use crate::api::acquire_when_free::AcquireWhenFree;
@@ -76,8 +83,9 @@ pub mod buffers {
 pub mod object_pools {
     //! Reuses objects that are expensive to create.
     //!
-    //! An [`ObjectPool`](crate::ObjectPool) hands out each object as a [`Pooled`]. Dropping that resets the object and
-    //! returns it to the pool. [`MemoryManager::object_pool`](crate::MemoryManager::object_pool) returns an
+    //! An [`ObjectPool`](crate::ObjectPool) hands out each object as a [`Pooled`]. Dropping that
+    //! resets the object and returns it to the pool.
+    //! [`MemoryManager::object_pool`](crate::MemoryManager::object_pool) returns an
     //! [`ObjectPoolBuilder`], which configures the pool.
 
     pub use crate::api::object_pool::{
@@ -90,13 +98,16 @@ pub mod shortage {
     //!
     //! A program can react to a shortage in two ways:
     //!
-    //! - It can watch. [`MemoryManager::subscribe`](crate::MemoryManager::subscribe) returns a [`PressureSubscription`],
-    //!   which reports each change of the [`PressureLevel`]. For example, the level becomes `Moderate` when 80 % of the budget
-    //!   is used, and a service may then stop prefetching.
-    //! - It can offer memory. A cache that implements [`Spill`] is asked to free some bytes while a request waits.
+    //! - It can watch. [`MemoryManager::subscribe`](crate::MemoryManager::subscribe) returns a
+    //!   [`PressureSubscription`], which reports each change of the [`PressureLevel`]. For example,
+    //!   the level becomes `Moderate` when 80 % of the budget is used, and a service may then stop
+    //!   prefetching.
+    //! - It can offer memory. A cache that implements [`Spill`] is asked to free some bytes while a
+    //!   request waits.
     //!
-    //! The manager itself returns memory that has been idle for too long to the system, in the background.
-    //! [`MemoryManager::collect`](crate::MemoryManager::collect) does that work on demand, and returns [`CollectStats`].
+    //! The manager itself returns memory that has been idle for too long to the system, in the
+    //! background. [`MemoryManager::collect`](crate::MemoryManager::collect) does that work on
+    //! demand, and returns [`CollectStats`].
 
     pub use crate::engine::CollectStats;
     pub use crate::engine::housekeeping::spillers::{Spill, SpillRegistration};
@@ -113,9 +124,10 @@ pub mod shortage {
 pub mod usage_reports {
     //! Shows where the memory is.
     //!
-    //! [`MemoryStats`](crate::MemoryStats) has the totals of a manager. [`BudgetStats`] has the figures of one budget, and
-    //! [`ClassStats`] those of one buffer size. If memory does not come back, a [`LeakReport`] says how much is held, and
-    //! in debug builds which lines of code requested it.
+    //! [`MemoryStats`](crate::MemoryStats) has the totals of a manager. [`BudgetStats`] has the
+    //! figures of one budget, and [`ClassStats`] those of one buffer size. If memory does not come
+    //! back, a [`LeakReport`] says how much is held, and in debug builds which lines of code
+    //! requested it.
 
     pub use crate::api::stats::{BudgetStats, ClassStats};
     pub use crate::engine::leaks::{LeakReport, LeakSite};

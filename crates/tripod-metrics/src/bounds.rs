@@ -1,13 +1,14 @@
 //! The bounds of classic buckets, and the search for the bucket of a value.
 //!
-//! Positive floats have the same order as their bits. So the highest bits of a value select a *slice* of the range.
-//! Slices are so narrow that each contains at most one bound. A table has one number for each slice. Adding that number
-//! to a value replaces the value's highest bits by the count of bounds below the slice. The lower bits carry over
-//! exactly if the value is above the slice's own bound. So a search takes one load and no branch. If bounds are too
-//! close to each other for a small table, binary search is used.
+//! Positive floats have the same order as their bits. So the highest bits of a value select a
+//! *slice* of the range. Slices are so narrow that each contains at most one bound. A table has one
+//! number for each slice. Adding that number to a value replaces the value's highest bits by the
+//! count of bounds below the slice. The lower bits carry over exactly if the value is above the
+//! slice's own bound. So a search takes one load and no branch. If bounds are too close to each
+//! other for a small table, binary search is used.
 
-/// The most entries in the search table, which takes eight bytes for each, per family. Bounds that would need more use
-/// binary search instead.
+/// The most entries in the search table, which takes eight bytes for each, per family. Bounds that
+/// would need more use binary search instead.
 const SLICES_MAX: u64 = 4096;
 
 /// Upper bounds, finite and strictly ascending; the bucket up to +Inf is implied.
@@ -19,14 +20,15 @@ pub(crate) struct Bounds {
 
 #[derive(Debug, Clone, Default)]
 struct Slices {
-    /// The highest value of the first bucket, and the lowest value of the last bucket. A search clamps its value to
-    /// this range.
+    /// The highest value of the first bucket, and the lowest value of the last bucket. A search
+    /// clamps its value to this range.
     range: (f64, f64),
     /// The number of low bits of a value that do not take part in selecting its slice.
     shift: u32,
     /// The highest bits of the first slice.
     first: u64,
-    /// For each slice, the number that a search adds to the bits of a value. Empty if binary search is used instead.
+    /// For each slice, the number that a search adds to the bits of a value. Empty if binary search
+    /// is used instead.
     addends: Box<[u64]>,
 }
 
@@ -70,7 +72,8 @@ impl Bounds {
 }
 
 impl Slices {
-    /// Builds the search table. Returns `None` if a bound is not positive, or the table would be too long.
+    /// Builds the search table. Returns `None` if a bound is not positive, or the table would be
+    /// too long.
     fn new(bounds: &[f64]) -> Option<Self> {
         const MANTISSA_BITS: u32 = 52;
         let range = (*bounds.first().filter(|first| **first > 0.0)?, bounds.last()?.next_up());

@@ -176,8 +176,8 @@ impl Cells {
         }
     }
 
-    /// Adds to the integer at `slot`, after [`try_add`] has failed because the calling thread has no chunk of cells
-    /// there yet.
+    /// Adds to the integer at `slot`, after [`try_add`] has failed because the calling thread has
+    /// no chunk of cells there yet.
     #[cold]
     pub(crate) fn add_slowly(&self, slot: Slot, amount: u64) {
         self.with_new(slot, |chunk| chunk.add(slot.cell(), amount));

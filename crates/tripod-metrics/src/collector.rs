@@ -117,10 +117,11 @@ impl MetricsCollectorBuilder {
         self
     }
 
-    /// Sets whether OpenMetrics pages contain a `_created` line for each series that is not a gauge; default: no.
+    /// Sets whether OpenMetrics pages contain a `_created` line for each series that is not a
+    /// gauge; default: no.
     ///
-    /// Prometheus stores each of these lines as a series of its own, and uses them only if it was started with
-    /// `--enable-feature=created-timestamp-zero-ingestion`.
+    /// Prometheus stores each of these lines as a series of its own, and uses them only if it was
+    /// started with `--enable-feature=created-timestamp-zero-ingestion`.
     pub fn created_lines(mut self, are_wanted: bool) -> Self {
         self.shows_created = are_wanted;
         self
@@ -129,8 +130,8 @@ impl MetricsCollectorBuilder {
     /// Builds the collector.
     ///
     /// # Errors
-    /// [`RegisterError::InvalidLabelName`] and [`RegisterError::DuplicateLabel`] if a constant label
-    /// breaks the rules for labels.
+    /// [`RegisterError::InvalidLabelName`] and [`RegisterError::DuplicateLabel`] if a constant
+    /// label breaks the rules for labels.
     pub fn build(self) -> Result<MetricsCollector, RegisterError> {
         check_labels(self.constant_labels.iter().map(|(name, _)| name.as_str()))?;
         Ok(MetricsCollector::with_checked(self, None))
@@ -562,8 +563,8 @@ impl MetricsCollector {
         Ok(set)
     }
 
-    /// Exports how many look-ups went beyond the series limit of this family. The count appears after the first
-    /// overflow.
+    /// Exports how many look-ups went beyond the series limit of this family. The count appears
+    /// after the first overflow.
     fn watch_overflow(&self, set: &Arc<SeriesSet>) {
         let Some(overflowed) = self.inner.overflowed.get() else { return };
         let Definition { label_names, has_free_labels, series_max, .. } = &set.definition;
@@ -596,14 +597,15 @@ impl std::fmt::Debug for MetricsCollector {
 #[derive(Default)]
 struct Registry {
     families: BTreeMap<String, Arc<SeriesSet>>,
-    /// Maps each line name that an export may contain, in any format, to the family that exports it.
+    /// Maps each line name that an export may contain, in any format, to the family that exports
+    /// it.
     lines: BTreeMap<String, Arc<SeriesSet>>,
     guests: IncludedFamilies,
 }
 
 impl Registry {
-    /// Returns the existing family that equals `set`, or inserts `set` and returns it. The flag is true if `set` was
-    /// inserted.
+    /// Returns the existing family that equals `set`, or inserts `set` and returns it. The flag is
+    /// true if `set` was inserted.
     fn find_or_insert(
         &mut self,
         set: Arc<SeriesSet>,

@@ -41,7 +41,8 @@ impl Counter {
 
     /// Adds one.
     ///
-    /// It does not return the new total, because the total would have to be added up over all threads.
+    /// It does not return the new total, because the total would have to be added up over all
+    /// threads.
     #[inline]
     pub fn inc(&self) {
         self.add(1);

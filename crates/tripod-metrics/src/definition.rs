@@ -30,10 +30,11 @@ pub(crate) enum SeriesType {
     FloatCounter,
     /// See [`Gauge`](crate::Gauge).
     Gauge,
-    /// A histogram with fixed bounds; see [`Histogram`](crate::Histogram). After validation, the bounds are finite and
-    /// strictly ascending.
+    /// A histogram with fixed bounds; see [`Histogram`](crate::Histogram). After validation, the
+    /// bounds are finite and strictly ascending.
     Classic(Arc<Bounds>),
-    /// A histogram with exponential buckets, of a schema from 0 to 5; see [`Histogram`](crate::Histogram).
+    /// A histogram with exponential buckets, of a schema from 0 to 5; see
+    /// [`Histogram`](crate::Histogram).
     Exponential(u8),
     /// See [`Summary`](crate::Summary).
     Summary(Arc<SummaryShape>),
@@ -44,7 +45,8 @@ pub(crate) enum SeriesType {
 pub(crate) struct SummaryShape {
     /// The quantiles to export, each from 0 to 1, in ascending order.
     pub(crate) quantiles: Vec<f64>,
-    /// The lengths of the sliding windows, in ascending order. The page shows the quantiles of the longest window.
+    /// The lengths of the sliding windows, in ascending order. The page shows the quantiles of the
+    /// longest window.
     pub(crate) windows: Vec<Duration>,
 }
 
@@ -216,16 +218,16 @@ pub(crate) fn check_labels<'a>(labels: impl Iterator<Item = &'a str>) -> Result<
     Ok(())
 }
 
-/// Whether `label` is allowed as a label name. `le` and `quantile` are refused in every family, because promtool also
-/// reports them outside of histograms and summaries.
+/// Whether `label` is allowed as a label name. `le` and `quantile` are refused in every family,
+/// because promtool also reports them outside of histograms and summaries.
 pub(crate) fn is_label_name(label: &str) -> bool {
     let is_reserved =
         label.starts_with("__") || ["le", "quantile", OVERFLOW_LABEL].contains(&label);
     is_name(label) && !is_reserved
 }
 
-/// Whether `name` has only ASCII letters, digits and `_`, and does not begin with a digit. Colons are legal in metric
-/// names but reserved for recording rules, so they are refused.
+/// Whether `name` has only ASCII letters, digits and `_`, and does not begin with a digit. Colons
+/// are legal in metric names but reserved for recording rules, so they are refused.
 pub(crate) fn is_name(name: &str) -> bool {
     let mut bytes = name.bytes();
     bytes.next().is_some_and(|first| first == b'_' || first.is_ascii_alphabetic())
@@ -236,7 +238,8 @@ fn is_counter_name(name: &str) -> bool {
     name.strip_suffix("_total").is_some_and(|subject| !subject.is_empty())
 }
 
-/// Returns the finite bounds, without the implied +Inf at the end. Returns `None` if the bounds are invalid.
+/// Returns the finite bounds, without the implied +Inf at the end. Returns `None` if the bounds are
+/// invalid.
 fn checked_bounds(bounds: &[f64]) -> Option<&[f64]> {
     let finite = match bounds {
         [finite @ .., f64::INFINITY] => finite,

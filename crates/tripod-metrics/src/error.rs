@@ -1,7 +1,7 @@
 //! Errors of registering a family and of looking up a series.
 //!
-//! This crate implements `Display` and `Error` by hand. A derive macro would account for a fifth of the build time of a
-//! program that uses only this crate.
+//! This crate implements `Display` and `Error` by hand. A derive macro would account for a fifth of
+//! the build time of a program that uses only this crate.
 
 use std::error::Error;
 use std::fmt;
@@ -156,8 +156,8 @@ pub enum ConflictKind {
     Help,
     /// Their units differ.
     Unit,
-    /// Both families would export a line of the same name: a histogram `x` has lines `x_bucket`, `x_sum` and `x_count`,
-    /// and a counter `x_total` is called `x` in OpenMetrics.
+    /// Both families would export a line of the same name: a histogram `x` has lines `x_bucket`,
+    /// `x_sum` and `x_count`, and a counter `x_total` is called `x` in OpenMetrics.
     Lines,
 }
 

@@ -66,8 +66,8 @@ impl Exemplars {
     }
 }
 
-/// The maximum length of an exemplar's labels in characters, as OpenMetrics 1.0 requires. An exemplar with longer
-/// labels is refused.
+/// The maximum length of an exemplar's labels in characters, as OpenMetrics 1.0 requires. An
+/// exemplar with longer labels is refused.
 pub(crate) const LABELS_CHARACTERS_MAX: usize = 128;
 
 /// Why an exemplar was not stored. The observation itself was recorded.

@@ -35,8 +35,8 @@ pub(crate) struct Exponential {
     negative: OnceLock<Pages>,
     /// The block that counts zeros. It is laid out like a page with one bucket.
     zero: OnceLock<Slot>,
-    /// The link to the files from which the next process resumes. It is set before the series is shared, and only if
-    /// the collector stores its values in files.
+    /// The link to the files from which the next process resumes. It is set before the series is
+    /// shared, and only if the collector stores its values in files.
     kept: OnceLock<Box<PersistentPart>>,
 }
 
@@ -128,7 +128,8 @@ impl Exponential {
         }
         let made = self.make_block(self.scale.page_buckets());
         let entry = &pages.0[page];
-        // Pairs with the load of `count` on other threads, which may write to the new page immediately.
+        // Pairs with the load of `count` on other threads, which may write to the new page
+        // immediately.
         match entry.compare_exchange(0, made.to_raw() + 1, Ordering::AcqRel, Ordering::Acquire) {
             Ok(_) => made,
             Err(other) => {
@@ -138,8 +139,9 @@ impl Exponential {
         }
     }
 
-    /// Creates a page of a series that is stored in a file. Unlike in [`make_page`](Self::make_page), only one thread
-    /// at a time does so. The page is thus recorded in the file before it is used, and no unused duplicate is recorded.
+    /// Creates a page of a series that is stored in a file. Unlike in
+    /// [`make_page`](Self::make_page), only one thread at a time does so. The page is thus recorded
+    /// in the file before it is used, and no unused duplicate is recorded.
     fn make_kept_page(&self, kept: &KeptSeries, pages: &Pages, side: Side, page: usize) -> Slot {
         let _making = kept.making();
         if let Some(made) = pages.get(page) {
@@ -178,7 +180,8 @@ impl Exponential {
         blocks.iter().map(place).collect()
     }
 
-    /// Makes the series record in the file where its later blocks are. The series must not be shared yet.
+    /// Makes the series record in the file where its later blocks are. The series must not be
+    /// shared yet.
     pub(crate) fn keep(&self, series: KeptSeries) {
         self.kept
             .get_or_init(|| Box::new(PersistentPart { series, is_gone: AtomicBool::new(false) }));

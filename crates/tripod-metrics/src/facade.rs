@@ -22,7 +22,8 @@
 //! - two facade metrics never share a series. If two metric or label names map to the same one, or
 //!   a name is used with two types, the second is refused: its handle does nothing, and
 //!   `tripod_metrics_facade_refused_total` counts it with the reason;
-//! - a handle stays valid: values recorded through the handle are exported, however long it was idle;
+//! - a handle stays valid: values recorded through the handle are exported, however long it was
+//!   idle;
 //! - `counter!("x", "a" => "b").increment(1)` takes no lock and allocates nothing once the calling
 //!   thread has used `x{a="b"}` (the macro itself allocates for label values that are not
 //!   literals).
@@ -174,8 +175,9 @@ impl FacadeRecorderBuilder {
     /// [`FamilyBuilder::idle_timeout`](crate::FamilyBuilder::idle_timeout).
     ///
     /// A series stays while a handle to it exists. Threads also cache handles. A thread drops
-    /// handles that it has not used between two scrapes or ticks of a [`Sampler`](crate::Sampler), but
-    /// only when it next records something: a sleeping thread keeps the series that it used last.
+    /// handles that it has not used between two scrapes or ticks of a [`Sampler`](crate::Sampler),
+    /// but only when it next records something: a sleeping thread keeps the series that it used
+    /// last.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
         self.options.idle_timeout = Some(timeout);
         self
@@ -204,8 +206,8 @@ impl FacadeRecorderBuilder {
             registry: Mutex::default(),
             raising: Arc::default(),
         };
-        // Start each counter at 0. If a counter first appears with a count above 0, queries show no increase for that
-        // count.
+        // Start each counter at 0. If a counter first appears with a count above 0, queries show no
+        // increase for that count.
         FacadeRefusal::ALL.into_iter().for_each(|refusal| recorder.count(refusal, 0));
         Ok(recorder)
     }
@@ -227,7 +229,8 @@ impl Error for InstallError {}
 impl FacadeRecorder {
     /// Returns a builder of a recorder that writes to `collector`.
     ///
-    /// A [`RegisterError::Conflict`] with a family of the facade gives the source location of this call.
+    /// A [`RegisterError::Conflict`] with a family of the facade gives the source location of this
+    /// call.
     #[track_caller]
     pub fn builder(collector: &MetricsCollector) -> FacadeRecorderBuilder {
         let options = Options {

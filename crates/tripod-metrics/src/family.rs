@@ -17,7 +17,8 @@ use crate::sync::{Arc, Ordering};
 use crate::timer::{OUTCOME_LABEL, Timer};
 use crate::typed::{LabelSet, TypedFamily};
 
-/// The default limit on the number of series in a family. Further label values share one overflow series.
+/// The default limit on the number of series in a family. Further label values share one overflow
+/// series.
 pub const DEFAULT_SERIES_MAX: usize = 2000;
 
 /// Declares a family before it is registered.
@@ -87,12 +88,13 @@ impl<M: Metric> FamilyBuilder<M> {
 
     /// Removes series that have not changed for this long; default: never.
     ///
-    /// A series is not removed while a handle to it exists, nor if it is observed. If gauges of the family are counted
-    /// up and down, they are removed only at 0. A removed series that is used again starts at 0, with a new creation
-    /// time. Each page, snapshot, tick of a [`Sampler`](crate::Sampler) and [`MetricsCollector::maintain`] removes idle
-    /// series; the time counts from the first of these events that saw the last change. Look-ups by values take a few
-    /// nanoseconds longer in such a family. The timeout is not part of a family's identity: the first registration sets
-    /// it.
+    /// A series is not removed while a handle to it exists, nor if it is observed. If gauges of the
+    /// family are counted up and down, they are removed only at 0. A removed series that is used
+    /// again starts at 0, with a new creation time. Each page, snapshot, tick of a
+    /// [`Sampler`](crate::Sampler) and [`MetricsCollector::maintain`] removes idle series; the time
+    /// counts from the first of these events that saw the last change. Look-ups by values take a
+    /// few nanoseconds longer in such a family. The timeout is not part of a family's identity: the
+    /// first registration sets it.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
         self.definition.idle_timeout = Some(timeout);
         self
@@ -143,8 +145,8 @@ impl FamilyBuilder<Histogram> {
     /// `schema` is 0 to 5; 3 is a good choice, with buckets 9 % wide. In the protobuf format such a
     /// histogram is a Prometheus native histogram.
     ///
-    /// In the text formats, every series has a bound at 0 and at the same powers of two, so that queries can add up
-    /// series. The end of the name decides which powers:
+    /// In the text formats, every series has a bound at 0 and at the same powers of two, so that
+    /// queries can add up series. The end of the name decides which powers:
     ///
     /// | the name ends in | bounds | lines for each series |
     /// |---|---|---|
@@ -152,8 +154,8 @@ impl FamilyBuilder<Histogram> {
     /// | `_bytes` | 1 to 2^44: up to 16 TiB | 47 |
     /// | anything else | 2^-16 to 2^47 | 66 |
     ///
-    /// A series with values outside this range gets further bounds, which other series may lack. For fewer lines, choose
-    /// your own [`buckets`](Self::buckets).
+    /// A series with values outside this range gets further bounds, which other series may lack.
+    /// For fewer lines, choose your own [`buckets`](Self::buckets).
     pub fn exponential(mut self, schema: u8) -> Self {
         self.definition.shape = SeriesType::Exponential(schema);
         self
@@ -161,8 +163,9 @@ impl FamilyBuilder<Histogram> {
 }
 
 impl FamilyBuilder<Timer> {
-    /// Sets the upper bounds of the buckets in seconds; default: [`DEFAULT_BUCKETS`](crate::DEFAULT_BUCKETS). The
-    /// bounds follow the same rules as the bounds of a histogram.
+    /// Sets the upper bounds of the buckets in seconds; default:
+    /// [`DEFAULT_BUCKETS`](crate::DEFAULT_BUCKETS). The bounds follow the same rules as the bounds
+    /// of a histogram.
     pub fn buckets(mut self, upper_bounds: impl Into<Vec<f64>>) -> Self {
         self.definition.shape = SeriesType::classic(upper_bounds.into());
         self
@@ -260,8 +263,8 @@ impl<M: Metric> Family<M> {
     /// Removes the series with these label values if it is observed; returns whether it was.
     ///
     /// Use this when the observed thing is gone, such as a closed connection. Any gauge can be
-    /// [removed](Family::remove). Other series end with [`idle_timeout`](FamilyBuilder::idle_timeout), since a thread
-    /// may still write to them.
+    /// [removed](Family::remove). Other series end with
+    /// [`idle_timeout`](FamilyBuilder::idle_timeout), since a thread may still write to them.
     ///
     /// # Examples
     /// ```
@@ -429,7 +432,8 @@ impl Family<Gauge> {
 
     /// Removes the series with these label values, observed or not; returns whether there was one.
     ///
-    /// Its handles then change nothing on the page. If the values are used again, a new series starts at 0.
+    /// Its handles then change nothing on the page. If the values are used again, a new series
+    /// starts at 0.
     ///
     /// # Examples
     /// ```

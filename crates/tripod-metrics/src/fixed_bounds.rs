@@ -1,12 +1,14 @@
-//! The bounds with which an exponential histogram appears in formats that have only classic buckets.
+//! The bounds with which an exponential histogram appears in formats that have only classic
+//! buckets.
 //!
-//! Queries add up buckets with equal bounds, over many series, processes and scrapes. Such a sum is right only if every
-//! series has the same bounds from its first scrape on. So the bounds depend on the name of the family alone: 0, and
-//! each power of two in a range that suits the name's unit.
+//! Queries add up buckets with equal bounds, over many series, processes and scrapes. Such a sum is
+//! right only if every series has the same bounds from its first scrape on. So the bounds depend on
+//! the name of the family alone: 0, and each power of two in a range that suits the name's unit.
 //!
-//! A series with values outside that range gets further powers of two. They only divide the lowest and the highest of
-//! the fixed buckets, so sums at the fixed bounds stay exact. A series with negative values gets the same bounds with a
-//! minus sign. The other series have no values below these bounds, so sums do not miss them.
+//! A series with values outside that range gets further powers of two. They only divide the lowest
+//! and the highest of the fixed buckets, so sums at the fixed bounds stay exact. A series with
+//! negative values gets the same bounds with a minus sign. The other series have no values below
+//! these bounds, so sums do not miss them.
 
 use std::ops::RangeInclusive;
 
@@ -58,7 +60,8 @@ pub(crate) fn of_distribution(
     HistogramSnapshot { buckets, ..own }
 }
 
-/// The bounds with this `sign`, from 0 outwards: the fixed ones, and both ends of each bucket of `own`.
+/// The bounds with this `sign`, from 0 outwards: the fixed ones, and both ends of each bucket of
+/// `own`.
 fn powers(
     name: &str,
     own: &HistogramSnapshot,

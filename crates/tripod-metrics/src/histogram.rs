@@ -29,9 +29,9 @@ pub const DEFAULT_BUCKETS: [f64; 11] =
 /// An observation never waits. It allocates only when a thread first updates a group of series, or
 /// when a value needs new exponential buckets.
 ///
-/// NaN is dropped and counted in `tripod_metrics_observations_dropped_total` of the same collector. An infinite value
-/// is counted but left out of the sum, because the sum would otherwise stay infinite for ever. Negative values are
-/// counted and lower the sum.
+/// NaN is dropped and counted in `tripod_metrics_observations_dropped_total` of the same collector.
+/// An infinite value is counted but left out of the sum, because the sum would otherwise stay
+/// infinite for ever. Negative values are counted and lower the sum.
 ///
 /// # Examples
 /// ```
@@ -83,7 +83,8 @@ impl Histogram {
 
     /// Records one value and stores `labels` as the exemplar of its bucket, such as a trace ID.
     ///
-    /// The OpenMetrics and protobuf formats include the newest exemplar of each bucket. This takes a lock.
+    /// The OpenMetrics and protobuf formats include the newest exemplar of each bucket. This takes
+    /// a lock.
     ///
     /// # Errors
     /// [`ExemplarError`] if the labels are invalid; the value is recorded anyway.
@@ -162,8 +163,8 @@ pub(crate) fn observe_exponential(shared: &CollectorState, series: &Exponential,
     series.observe(value, summand);
 }
 
-/// Returns the amount that `value` adds to the sum, which is 0 for an infinite value. Returns `None` for NaN, and
-/// counts it as dropped.
+/// Returns the amount that `value` adds to the sum, which is 0 for an infinite value. Returns
+/// `None` for NaN, and counts it as dropped.
 #[inline]
 fn summand(shared: &CollectorState, value: f64) -> Option<f64> {
     if value.is_finite() {
@@ -213,8 +214,8 @@ pub(crate) fn exponential_snapshot(series: &Exponential) -> ExponentialSnapshot 
     snapshot
 }
 
-/// Converts exponential buckets to classic buckets, with a bound at each power of two that the values need. Pages have
-/// [more bounds](crate::fixed_bounds).
+/// Converts exponential buckets to classic buckets, with a bound at each power of two that the
+/// values need. Pages have [more bounds](crate::fixed_bounds).
 pub(crate) fn by_powers_of_two(distribution: &Distribution, schema: i8) -> HistogramSnapshot {
     let exponent = |index: i32| match u32::try_from(schema) {
         Ok(schema) => (index + (1 << schema) - 1) >> schema,
@@ -222,8 +223,8 @@ pub(crate) fn by_powers_of_two(distribution: &Distribution, schema: i8) -> Histo
     };
     let mut buckets: Vec<(f64, u64)> = Vec::new();
     let mut count = 0;
-    // A negative bucket includes its lower end, -2^e, but not its upper end. The upper end is used as the classic
-    // bound, because all values of the bucket are below it.
+    // A negative bucket includes its lower end, -2^e, but not its upper end. The upper end is used
+    // as the classic bound, because all values of the bucket are below it.
     for (index, own) in distribution.negative.iter().rev() {
         count += own;
         push(&mut buckets, -f64::from(exponent(*index) - 1).exp2(), count);

@@ -127,7 +127,8 @@ pub(crate) struct Recorder {
     store: Arc<Store>,
     constant_labels: Vec<(String, String)>,
     columns: Columns<ColumnId>,
-    /// The column of the series `up`. `None` before the first tick, and if the program has a family of that name.
+    /// The column of the series `up`. `None` before the first tick, and if the program has a family
+    /// of that name.
     up: Option<ColumnId>,
     logged: Option<SystemTime>,
     // Reused for its capacity.
@@ -142,7 +143,8 @@ struct NextRow<'a> {
 }
 
 impl Recorder {
-    /// Creates a recorder that writes to `store`. Also exports the store's own metrics in `collector`.
+    /// Creates a recorder that writes to `store`. Also exports the store's own metrics in
+    /// `collector`.
     pub(crate) fn new(collector: &MetricsCollector, store: Arc<Store>) -> Self {
         if let Err(error) = show_stats(collector, &store) {
             tracing::warn!(%error, "cannot register the metrics of the history");
@@ -159,7 +161,8 @@ impl Recorder {
         self.row.clear();
         self.columns
             .follow(scan, &mut NextRow { store: &self.store, values: &mut self.row, now_ms });
-        // Record the series `up`, as Prometheus does for each target, unless the program has a family of this name.
+        // Record the series `up`, as Prometheus does for each target, unless the program has a
+        // family of this name.
         let has_own = scan.families.iter().any(|family| family.set.definition.name == UP);
         if has_own {
             self.retire_up(now_ms);

@@ -143,8 +143,9 @@ impl Choice {
             write_page(self.format, collector, &mut page)?;
             return Ok(page);
         }
-        // Use the fastest level. It compresses a page of 100,000 counters (5.3 MB) to 22 % in 19 ms. Level 3 takes 32
-        // ms for 14 %; higher levels take twice as long without shrinking them further.
+        // Use the fastest level. It compresses a page of 100,000 counters (5.3 MB) to 22 % in
+        // 19 ms. Level 3 takes 32 ms for 14 %; higher levels take twice as long without shrinking
+        // them further.
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         write_page(self.format, collector, &mut encoder)?;
         encoder.finish()

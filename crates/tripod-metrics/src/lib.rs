@@ -51,8 +51,8 @@
 //! - every page is valid, whatever help texts and label values contain;
 //! - no lock is held while user code runs.
 //!
-//! A page is not one moment: each counter and each histogram is consistent, but not all of them together.
-//! [`recording`] lists the other limits.
+//! A page is not one moment: each counter and each histogram is consistent, but not all of them
+//! together. [`recording`] lists the other limits.
 //!
 //! # Features
 //! All are off by default:
@@ -141,7 +141,8 @@ pub use typed::Interner;
 #[doc(inline)]
 pub use topics::*;
 
-// Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
+// Every item of a topic can also be imported from the root. A glob keeps the items off the first
+// page.
 #[doc(no_inline)]
 pub use topics::{recording::*, registration::*, sampling::*, typed_labels::*};
 

@@ -14,8 +14,8 @@ use crate::scan::{ColumnReader, Columns, Scan};
 use crate::stream::{Encoder, FamilyInfo, Frame, Number, Subscription, Take};
 use crate::wire::unix_ms;
 
-/// How long a new subscriber waits for the sampler to make the first frame. After this time, subscribing returns
-/// anyway, and the frame arrives later.
+/// How long a new subscriber waits for the sampler to make the first frame. After this time,
+/// subscribing returns anyway, and the frame arrives later.
 const READY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The feed and its subscribers.
@@ -29,8 +29,8 @@ pub(crate) struct Live {
 struct Source {
     columns: Columns<u32>,
     next: NextFrame,
-    /// The key frame of the last tick, once a subscriber has needed it. It is cached because many subscribers arrive at
-    /// once after a restart.
+    /// The key frame of the last tick, once a subscriber has needed it. It is cached because many
+    /// subscribers arrive at once after a restart.
     key_frame: Option<Arc<[u8]>>,
 }
 
@@ -57,8 +57,8 @@ struct Mailbox {
 #[derive(Debug)]
 struct State {
     subscription: Subscription<Arc<[u8]>>,
-    /// Whether the encoder is up to date, so that this subscriber may take frames. The encoder is not updated while
-    /// there are no subscribers.
+    /// Whether the encoder is up to date, so that this subscriber may take frames. The encoder is
+    /// not updated while there are no subscribers.
     is_ready: bool,
     waker: Option<Waker>,
     is_over: bool,
@@ -126,8 +126,8 @@ impl Live {
         }
     }
 
-    /// Adds a subscriber. The returned flag is true if the subscriber must wait for a tick, because the encoder has not
-    /// been kept up to date.
+    /// Adds a subscriber. The returned flag is true if the subscriber must wait for a tick, because
+    /// the encoder has not been kept up to date.
     pub(crate) fn subscribe(self: &Arc<Self>) -> (Subscriber, bool) {
         let mut subscribers = locked(&self.subscribers);
         let others: Vec<_> = subscribers.mailboxes.iter().filter_map(Weak::upgrade).collect();
@@ -137,8 +137,8 @@ impl Live {
         let state = State { subscription, is_ready, waker: None, is_over };
         let mailbox = Arc::new(Mailbox { state: Mutex::new(state), arrived: Condvar::new() });
         subscribers.mailboxes.push(Arc::downgrade(&mailbox));
-        // Release the lock before `others` is dropped. Dropping the last reference to a mailbox drops its waker, which
-        // is user code.
+        // Release the lock before `others` is dropped. Dropping the last reference to a mailbox
+        // drops its waker, which is user code.
         drop(subscribers);
         (Subscriber { live: Arc::clone(self), mailbox }, !is_ready && !is_over)
     }
@@ -193,8 +193,8 @@ impl State {
 }
 
 impl Subscriber {
-    /// Waits until the first frame is ready. The wait has a short timeout, because an observer may need a lock that the
-    /// caller holds.
+    /// Waits until the first frame is ready. The wait has a short timeout, because an observer may
+    /// need a lock that the caller holds.
     pub(crate) fn wait_until_ready(&self) {
         let state = locked(&self.mailbox.state);
         let is_early = |state: &mut State| !state.is_ready && !state.is_over;

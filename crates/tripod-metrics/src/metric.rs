@@ -22,8 +22,8 @@ impl Metric for Histogram {}
 impl Metric for Summary {}
 impl Metric for Timer {}
 
-/// The family in which a metric is looked up. This wrapper keeps the private type `SeriesSet` out of the trait's
-/// signature.
+/// The family in which a metric is looked up. This wrapper keeps the private type `SeriesSet` out
+/// of the trait's signature.
 #[derive(Debug, Clone, Copy)]
 pub struct Access<'a>(pub(crate) &'a Arc<SeriesSet>);
 
@@ -38,8 +38,8 @@ pub trait Sealed: Clone + Send + Sync + 'static {
         Self: Sized;
 }
 
-/// Finds or creates a metric that consists of one series. `make` wraps the series in a handle, or returns `None` if the
-/// series has the wrong type.
+/// Finds or creates a metric that consists of one series. `make` wraps the series in a handle, or
+/// returns `None` if the series has the wrong type.
 fn find_one<M>(
     family: Access<'_>,
     values: &[&str],

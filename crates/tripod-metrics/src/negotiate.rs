@@ -107,8 +107,8 @@ pub fn accepts_gzip(accept_encoding: Option<&str>) -> bool {
     quality.is_some_and(|quality| quality > 0)
 }
 
-/// The quality of the most specific matching element, in thousandths. If several are equally specific, the highest
-/// quality applies.
+/// The quality of the most specific matching element, in thousandths. If several are equally
+/// specific, the highest quality applies.
 fn quality_of(
     elements: &[Element<'_>],
     closeness: impl Fn(&Element<'_>) -> Option<u8>,
@@ -162,7 +162,8 @@ fn element(text: &str) -> Option<Element<'_>> {
     Some(element)
 }
 
-/// Splits at a separator outside of quotes. The separator and the quotes are ASCII, so the parts are valid UTF-8.
+/// Splits at a separator outside of quotes. The separator and the quotes are ASCII, so the parts
+/// are valid UTF-8.
 fn split_unquoted(text: &str, separator: u8) -> impl Iterator<Item = &str> {
     let mut rest = Some(text);
     std::iter::from_fn(move || {

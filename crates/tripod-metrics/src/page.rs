@@ -1,8 +1,8 @@
 //! The code that both text formats share, and the iteration over the series of a family.
 //!
-//! Names and labels are validated at registration, because one invalid line would make a scraper reject the whole page.
-//! The label text of a series is written once and copied to each page, so a line costs one copy, one sum and a few
-//! digits.
+//! Names and labels are validated at registration, because one invalid line would make a scraper
+//! reject the whole page. The label text of a series is written once and copied to each page, so a
+//! line costs one copy, one sum and a few digits.
 
 mod openmetrics;
 mod text;
@@ -33,7 +33,8 @@ pub(crate) const OPENMETRICS_END: &str = "# EOF\n";
 /// The number of series written before the lock of their family is briefly released.
 const SERIES_PER_LOCK: usize = 1024;
 
-/// The bytes that a counter's line needs after its labels: a brace and a space, up to 20 digits, and a line feed.
+/// The bytes that a counter's line needs after its labels: a brace and a space, up to 20 digits,
+/// and a line feed.
 const LINE_END_BYTES: usize = 2 + 20 + 1;
 
 /// The differences between the text formats.

@@ -18,9 +18,9 @@
 //! An export asks the system once and reuses the values for [`AGE_MAX`]. Values that cannot be read
 //! are omitted.
 //!
-//! Only Linux has `process_threads`. Windows also lacks the limits and the page faults; there, handles
-//! count as file descriptors, and committed memory as address space. Context switches are omitted,
-//! since Linux reports them per thread only.
+//! Only Linux has `process_threads`. Windows also lacks the limits and the page faults; there,
+//! handles count as file descriptors, and committed memory as address space. Context switches are
+//! omitted, since Linux reports them per thread only.
 
 use std::error::Error;
 use std::fmt;
@@ -34,7 +34,8 @@ use crate::collector::MetricsCollector;
 use crate::error::{LabelError, RegisterError};
 use crate::sync::{Mutex, lock};
 
-/// How long a reading is reused: longer than an export takes, but shorter than the time between two exports.
+/// How long a reading is reused: longer than an export takes, but shorter than the time between two
+/// exports.
 pub const AGE_MAX: Duration = Duration::from_millis(100);
 
 /// Why the process metrics could not be registered.

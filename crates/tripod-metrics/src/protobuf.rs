@@ -3,9 +3,9 @@
 //!
 //! It is the only format with native histograms: exponential ones are written with their schema and
 //! at most [`NATIVE_BUCKETS_MAX`] buckets. They also have the classic buckets of the text formats,
-//! for a scraper that stores no native histograms. Counters are doubles, so values above 2^53 are rounded;
-//! the text formats are exact. Prometheus before 2.50 ignores creation times, and takes an empty
-//! native histogram for a classic one.
+//! for a scraper that stores no native histograms. Counters are doubles, so values above 2^53 are
+//! rounded; the text formats are exact. Prometheus before 2.50 ignores creation times, and takes an
+//! empty native histogram for a classic one.
 
 use crate::fixed_bounds;
 use crate::snapshot::spans;
@@ -20,7 +20,8 @@ pub const PROTOBUF_CONTENT_TYPE: &str = "application/vnd.google.protobuf; \
                                          proto=io.prometheus.client.MetricFamily; \
                                          encoding=delimited";
 
-/// The maximum number of buckets of a native histogram. A histogram with more buckets is written at a lower resolution.
+/// The maximum number of buckets of a native histogram. A histogram with more buckets is written at
+/// a lower resolution.
 pub const NATIVE_BUCKETS_MAX: usize = 160;
 
 /// Writes all families of a snapshot.

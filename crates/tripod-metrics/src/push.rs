@@ -1,4 +1,5 @@
-//! The parts that OTLP and remote-write share: a bounded queue of request bodies with retries, and a transport.
+//! The parts that OTLP and remote-write share: a bounded queue of request bodies with retries, and
+//! a transport.
 //!
 //! Snapshots are encoded and queued, so a push does not wait for the network. [`Pusher::step`]
 //! sends one body, on any thread. Undelivered bodies stay in the queue; when it is full, the oldest
@@ -74,19 +75,22 @@ pub trait Transport {
     ) -> Result<Response, TransportError>;
 }
 
-/// Splits `url` around its user name and password, as in `("http://", "me:secret", "host/path")`, if it has them.
+/// Splits `url` around its user name and password, as in `("http://", "me:secret", "host/path")`,
+/// if it has them.
 fn split_at_credentials(url: &str) -> Option<(&str, &str, &str)> {
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
     let at = rest.split(['/', '?']).next()?.rfind('@')?;
     Some((scheme, &rest[..at], &rest[at + 1..]))
 }
 
-/// The value of the header `Authorization` for `credentials` in the form `USER:PASSWORD` (RFC 7617).
+/// The value of the header `Authorization` for `credentials` in the form `USER:PASSWORD` (RFC
+/// 7617).
 fn basic_authorization(credentials: impl AsRef<[u8]>) -> String {
     format!("Basic {}", STANDARD.encode(credentials))
 }
 
-/// The address `url` for a message, with `***` instead of a user name and password, and instead of a query.
+/// The address `url` for a message, with `***` instead of a user name and password, and instead of
+/// a query.
 fn without_password(url: &str) -> String {
     let (url, query) = url.split_once('?').map_or((url, ""), |(url, _)| (url, "?***"));
     match split_at_credentials(url) {

@@ -12,7 +12,8 @@ use crate::sync::Arc;
 
 /// The increase of each counter between two ticks.
 ///
-/// The rates include the counts and sums of histograms and summaries, named with `_count` and `_sum`.
+/// The rates include the counts and sums of histograms and summaries, named with `_count` and
+/// `_sum`.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Rates {
@@ -20,7 +21,8 @@ pub struct Rates {
     pub time: SystemTime,
     /// The time between the two ticks; zero for the first tick, which has no rates.
     pub span: Duration,
-    /// The series that existed at both ticks and have not been removed since, in the order of the families.
+    /// The series that existed at both ticks and have not been removed since, in the order of the
+    /// families.
     pub series: Vec<SeriesRate>,
 }
 
@@ -39,8 +41,8 @@ pub struct SeriesRate {
     pub per_second: f64,
 }
 
-/// Keeps the numbers of the last two ticks. The rates are computed, and their names looked up, only when a caller asks
-/// for them.
+/// Keeps the numbers of the last two ticks. The rates are computed, and their names looked up, only
+/// when a caller asks for them.
 #[derive(Debug, Default)]
 pub(crate) struct RateMeter {
     before: Option<Scan>,
@@ -55,7 +57,8 @@ impl RateMeter {
         self.rates = None;
     }
 
-    /// The increases between the last two ticks. `constant_labels` are the collector's constant labels.
+    /// The increases between the last two ticks. `constant_labels` are the collector's constant
+    /// labels.
     pub(crate) fn rates(&mut self, constant_labels: &[(String, String)]) -> Arc<Rates> {
         let Self { before, latest, rates } = self;
         let compare = || compare(before.as_ref(), latest.as_ref(), constant_labels);
@@ -115,8 +118,8 @@ fn compare_family(
     }
 }
 
-/// The increase from `last` to `now`, or `now` itself if the series restarted. Two integers are subtracted exactly,
-/// even above 2^53.
+/// The increase from `last` to `now`, or `now` itself if the series restarted. Two integers are
+/// subtracted exactly, even above 2^53.
 fn delta(last: Number, now: Number) -> f64 {
     match (last, now) {
         (Number::Whole(last), Number::Whole(now)) => now.checked_sub(last).unwrap_or(now) as f64,

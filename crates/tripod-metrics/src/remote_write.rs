@@ -42,13 +42,15 @@ pub const HEADERS: [(&str, &str); 3] = [
     ("X-Prometheus-Remote-Write-Version", "0.1.0"),
 ];
 
-/// The bits of the NaN that is sent when a value really is NaN. They differ from the bits of the stale marker.
+/// The bits of the NaN that is sent when a value really is NaN. They differ from the bits of the
+/// stale marker.
 const NAN_BITS: u64 = 0x7ff8_0000_0000_0001;
 
 /// The NaN that marks a series as stale.
 const STALE_BITS: u64 = 0x7ff0_0000_0000_0002;
 
-/// What Prometheus answers to a request with a native histogram, unless it was started with that feature.
+/// What Prometheus answers to a request with a native histogram, unless it was started with that
+/// feature.
 const NATIVE_REFUSAL: &str = "native histograms are disabled";
 
 /// Sends snapshots to a remote-write receiver.
@@ -94,19 +96,22 @@ impl<T: Transport> RemoteWriter<T> {
 
     /// Adds a label to all series that have no label of this name.
     ///
-    /// A scrape gives each series the labels `job` and `instance`, and a push does not. So give each process its own
-    /// `instance`, here or as a constant label of its collector. Otherwise the processes write into the same series.
+    /// A scrape gives each series the labels `job` and `instance`, and a push does not. So give
+    /// each process its own `instance`, here or as a constant label of its collector. Otherwise the
+    /// processes write into the same series.
     #[must_use]
     pub fn label(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.labels.push((name.into(), value.into()));
         self
     }
 
-    /// Sends exponential histograms with the `_bucket` series of the text format, instead of as native histograms.
+    /// Sends exponential histograms with the `_bucket` series of the text format, instead of as
+    /// native histograms.
     ///
-    /// Call this if your queries use `_bucket`, or if the receiver drops native histograms in silence. A Prometheus
-    /// without native histograms says so in its first response. The writer then returns [`Step::Rejected`], queues the
-    /// latest snapshot again, and sends classic buckets from then on.
+    /// Call this if your queries use `_bucket`, or if the receiver drops native histograms in
+    /// silence. A Prometheus without native histograms says so in its first response. The writer
+    /// then returns [`Step::Rejected`], queues the latest snapshot again, and sends classic buckets
+    /// from then on.
     #[must_use]
     pub fn classic_histograms(mut self) -> Self {
         self.histograms = Histograms::Classic;
@@ -215,7 +220,8 @@ pub fn encode(snapshot: &Snapshot) -> Vec<Vec<u8>> {
 /// The series of the last snapshot, by their encoded labels.
 #[derive(Debug, Default)]
 struct Sent {
-    /// Maps the encoded labels of each series to the last round that included it. Each snapshot is one round.
+    /// Maps the encoded labels of each series to the last round that included it. Each snapshot is
+    /// one round.
     rounds: HashMap<Box<[u8]>, u64>,
     round: u64,
 }
@@ -380,8 +386,8 @@ fn sorted<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<(&'a str,
     labels
 }
 
-/// Writes the labels that have a value. An empty value means that there is no such label, and the specification forbids
-/// sending it.
+/// Writes the labels that have a value. An empty value means that there is no such label, and the
+/// specification forbids sending it.
 fn write_labels(message: &mut MessageWriter<'_>, labels: &[(&str, &str)]) {
     for (name, value) in labels.iter().filter(|(_, value)| !value.is_empty()) {
         message.message(1, |message| {
@@ -431,7 +437,8 @@ fn write_native(message: &mut MessageWriter<'_>, histogram: &ExponentialSnapshot
     message.int(15, time_ms);
 }
 
-/// Replaces any NaN by the ordinary NaN, so that the receiver cannot mistake a value for the stale marker.
+/// Replaces any NaN by the ordinary NaN, so that the receiver cannot mistake a value for the stale
+/// marker.
 fn with_ordinary_nan(value: f64) -> f64 {
     if value.is_nan() { f64::from_bits(NAN_BITS) } else { value }
 }

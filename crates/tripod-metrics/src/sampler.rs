@@ -1,8 +1,8 @@
 //! The thread that samples a collector.
 //!
-//! Each tick, it maintains the collector, reads its numbers and passes them on: to the rates and, if enabled, the
-//! history. Subscribers of the live stream get frames, which need a snapshot. This thread is the only part that waits;
-//! everything that it calls receives the time as an argument.
+//! Each tick, it maintains the collector, reads its numbers and passes them on: to the rates and,
+//! if enabled, the history. Subscribers of the live stream get frames, which need a snapshot. This
+//! thread is the only part that waits; everything that it calls receives the time as an argument.
 
 use std::io;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -54,7 +54,8 @@ pub struct SamplerBuilder {
 #[derive(Debug)]
 pub struct Sampler {
     followers: Arc<TickConsumers>,
-    /// A message on this channel asks the thread to make a frame at once. Dropping the sender ends the thread.
+    /// A message on this channel asks the thread to make a frame at once. Dropping the sender ends
+    /// the thread.
     orders: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -163,8 +164,8 @@ impl Sampler {
         subscriber
     }
 
-    /// Subscribes without waiting for the first frame. The returned flag is true if the sampler's thread has yet to
-    /// make that frame.
+    /// Subscribes without waiting for the first frame. The returned flag is true if the sampler's
+    /// thread has yet to make that frame.
     pub(crate) fn subscribe_soon(&self) -> (Subscriber, bool) {
         let (subscriber, needs_tick) = self.followers.live.subscribe();
         let orders = self.orders.as_ref().filter(|_| needs_tick);
@@ -225,7 +226,8 @@ impl TickConsumers {
         ScanExtent::Cumulative
     }
 
-    /// Ends all series in the history, if there is one, and ends the subscriptions of the live stream.
+    /// Ends all series in the history, if there is one, and ends the subscriptions of the live
+    /// stream.
     fn end(&self) {
         #[cfg(feature = "history")]
         if let Some(recorder) = &self.recorder {

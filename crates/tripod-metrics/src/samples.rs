@@ -1,7 +1,8 @@
 //! Splits a snapshot into single numbers, as in the text format: a histogram into `_bucket`, `_sum`
 //! and `_count`, a summary into quantiles, `_sum` and `_count`.
 //!
-//! The live stream and remote-write use it. Remote-write also has messages for exponential histograms.
+//! The live stream and remote-write use it. Remote-write also has messages for exponential
+//! histograms.
 
 use crate::fixed_bounds;
 use crate::number::write_float;
@@ -47,8 +48,8 @@ impl SamplePart {
         }
     }
 
-    /// The name of the label that this part adds to the series, and the label's value as text. `text` is the buffer for
-    /// the value.
+    /// The name of the label that this part adds to the series, and the label's value as text.
+    /// `text` is the buffer for the value.
     pub(crate) fn label_text(self, text: &mut String) -> Option<(&'static str, &str)> {
         let (name, value) = self.label()?;
         text.clear();

@@ -1,7 +1,7 @@
 //! The numbers of all series at one moment, without their names.
 //!
-//! A [`Sampler`](crate::Sampler) reads them at every tick, so this has to be cheap. Names are looked up for new series
-//! only, or when a caller asks for rates.
+//! A [`Sampler`](crate::Sampler) reads them at every tick, so this has to be cheap. Names are
+//! looked up for new series only, or when a caller asks for rates.
 
 mod columns;
 

@@ -49,8 +49,8 @@ pub(crate) struct SeriesSet {
     generation: AtomicU64,
     /// The number of look-ups that returned the overflow series.
     overflowed: AtomicU64,
-    /// Whether a gauge of this family was ever counted up or down, rather than only set. The flag is set a whole idle
-    /// timeout before it matters, so `Relaxed` is enough.
+    /// Whether a gauge of this family was ever counted up or down, rather than only set. The flag
+    /// is set a whole idle timeout before it matters, so `Relaxed` is enough.
     is_summed: AtomicBool,
     /// Held while idle series are removed.
     expiring: Mutex<()>,
@@ -61,7 +61,8 @@ pub(crate) struct SeriesSet {
 pub(crate) struct SeriesRef {
     pub(crate) set: Arc<SeriesSet>,
     pub(crate) position: u32,
-    /// Distinguishes the held series from a later series at the same position. A gauge can be removed while it is held.
+    /// Distinguishes the held series from a later series at the same position. A gauge can be
+    /// removed while it is held.
     birth: u32,
 }
 
@@ -165,8 +166,8 @@ impl SeriesSet {
         self.hold_text(&self.text(values), || self.observed(values))
     }
 
-    /// Returns a reference to the series with these label pairs, creating it if necessary. Unlike [`hold`](Self::hold),
-    /// it accepts any label names.
+    /// Returns a reference to the series with these label pairs, creating it if necessary. Unlike
+    /// [`hold`](Self::hold), it accepts any label names.
     #[cfg(feature = "facade")]
     pub(crate) fn hold_pairs(
         self: &Arc<Self>,
@@ -190,8 +191,8 @@ impl SeriesSet {
         })
     }
 
-    /// Finds or creates the series with the labels `text`, and runs `action` on it under the lock. If the series was
-    /// marked for removal, the mark is cleared first.
+    /// Finds or creates the series with the labels `text`, and runs `action` on it under the lock.
+    /// If the series was marked for removal, the mark is cleared first.
     fn with_series<R>(&self, text: &str, action: impl FnOnce(&SeriesTable, u32, bool) -> R) -> R {
         {
             let table = read(&self.table);
@@ -256,12 +257,13 @@ impl SeriesSet {
         }
         let text = self.text(values);
         let removed = write(&self.table).remove_observed(&text);
-        // The observer is dropped only now, after the lock was released, since its destructor is user code.
+        // The observer is dropped only now, after the lock was released, since its destructor is
+        // user code.
         removed.is_some()
     }
 
-    /// Removes a gauge that is not observed, and returns whether there was one. Handles and caches share ownership of
-    /// its cell, so a late write does no harm.
+    /// Removes a gauge that is not observed, and returns whether there was one. Handles and caches
+    /// share ownership of its cell, so a late write does no harm.
     pub(crate) fn remove_gauge(&self, values: &[&str]) -> bool {
         if self.check_count(values).is_err() {
             return false;
@@ -337,8 +339,8 @@ impl SeriesSet {
         Some(parse_pairs(row.text))
     }
 
-    /// Calls `show` for each series that has exemplars, with the series' labels and exemplars. Constant labels are left
-    /// out.
+    /// Calls `show` for each series that has exemplars, with the series' labels and exemplars.
+    /// Constant labels are left out.
     #[cfg(feature = "promql")]
     pub(crate) fn for_each_exemplars(
         &self,

@@ -12,7 +12,8 @@ pub(crate) struct CollectorState {
     pub(crate) cells: Arc<Cells>,
     /// Counts NaN values that histograms and summaries dropped.
     pub(crate) dropped: Slot,
-    /// How often idle series were looked for. It only indicates that time passes, so `Relaxed` is enough.
+    /// How often idle series were looked for. It only indicates that time passes, so `Relaxed` is
+    /// enough.
     pub(crate) maintenances: AtomicU64,
     /// Stores the cells for the next process, if the collector resumes.
     pub(crate) persistent: Option<Arc<PersistentCells>>,

@@ -92,9 +92,10 @@ pub struct HistogramSnapshot {
 
 /// The state of a histogram with exponential buckets.
 ///
-/// The buckets are the same as in a Prometheus native histogram. With the base `b` = 2^(2^-`schema`), the positive
-/// bucket `i` counts values in (b^(i-1), b^i], and the negative bucket `i` counts values in [-b^i, -b^(i-1)). The
-/// snapshot is as consistent as a [`HistogramSnapshot`].
+/// The buckets are the same as in a Prometheus native histogram. With the base `b` =
+/// 2^(2^-`schema`), the positive bucket `i` counts values in (b^(i-1), b^i], and the negative
+/// bucket `i` counts values in [-b^i, -b^(i-1)). The snapshot is as consistent as a
+/// [`HistogramSnapshot`].
 #[derive(Debug, Clone, PartialEq, Default)]
 #[non_exhaustive]
 pub struct ExponentialSnapshot {
@@ -104,10 +105,11 @@ pub struct ExponentialSnapshot {
     pub zero_threshold: f64,
     /// The number of values that count as zero.
     pub zero_count: u64,
-    /// The buckets of positive values: the index of each bucket and its count, in ascending order of index. The counts
-    /// are not cumulative, and empty buckets are left out.
+    /// The buckets of positive values: the index of each bucket and its count, in ascending order
+    /// of index. The counts are not cumulative, and empty buckets are left out.
     pub positive: Vec<(i32, u64)>,
-    /// The buckets of negative values, in the same form as `positive`. The index is computed from the absolute value.
+    /// The buckets of negative values, in the same form as `positive`. The index is computed from
+    /// the absolute value.
     pub negative: Vec<(i32, u64)>,
     /// The number of values.
     pub count: u64,

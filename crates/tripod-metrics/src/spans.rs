@@ -127,8 +127,8 @@ impl SpanTimesBuilder {
     /// Stores the value of this field, such as `trace_id`, as the exemplar of its bucket; default:
     /// none.
     ///
-    /// Only fields of the span itself are used, not the fields of its parents. A value that is too long for an exemplar
-    /// is ignored.
+    /// Only fields of the span itself are used, not the fields of its parents. A value that is too
+    /// long for an exemplar is ignored.
     pub fn exemplar_field(mut self, field: impl Into<String>) -> Self {
         self.exemplar_field = Some(field.into());
         self

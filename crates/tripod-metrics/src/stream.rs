@@ -16,10 +16,11 @@
 //! uses no clock, threads or I/O, so the decoder compiles to WebAssembly.
 //!
 //! # Format, version 1
-//! A frame begins with `TS`, the version (1 byte), its kind (1 byte: 0 key, 1 delta), the epoch and the sequence number
-//! of the tick (varints), and its time (signed varint). A delta frame applies only to the state of the same epoch after
-//! the tick before. Over HTTP, each frame is preceded by its length (`u32`, little-endian). `docs/formats.md` defines
-//! varints; a *list* is a varint count and its items, and a *symbol* is a list of bytes in UTF-8.
+//! A frame begins with `TS`, the version (1 byte), its kind (1 byte: 0 key, 1 delta), the epoch and
+//! the sequence number of the tick (varints), and its time (signed varint). A delta frame applies
+//! only to the state of the same epoch after the tick before. Over HTTP, each frame is preceded by
+//! its length (`u32`, little-endian). `docs/formats.md` defines varints; a *list* is a varint count
+//! and its items, and a *symbol* is a list of bytes in UTF-8.
 //!
 //! A key frame continues with lists of symbols, of *families*, and of slots by series ID from 0:
 //! each is a *series*, or a 0 byte for a hole. A delta frame continues with five lists: the *gaps*

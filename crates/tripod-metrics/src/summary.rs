@@ -25,8 +25,9 @@ pub const DEFAULT_WINDOWS: [Duration; 3] =
 /// [`Sampler`](crate::Sampler); without a sampler, everything recorded since the last reading
 /// counts as recent.
 ///
-/// An observation costs as much as an observation of a [`Histogram`](crate::Histogram). NaN is dropped and counted in
-/// `tripod_metrics_observations_dropped_total`. An infinite value is left out of the sum.
+/// An observation costs as much as an observation of a [`Histogram`](crate::Histogram). NaN is
+/// dropped and counted in `tripod_metrics_observations_dropped_total`. An infinite value is left
+/// out of the sum.
 ///
 /// # Examples
 /// ```

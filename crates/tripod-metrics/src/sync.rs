@@ -5,7 +5,8 @@
 //! The helpers ignore poisoning: no user code runs under a lock of this crate, and the data behind
 //! each lock is consistent after every statement.
 
-/// Always the standard `Arc`, even under loom, since nothing here depends on the order of reference counting.
+/// Always the standard `Arc`, even under loom, since nothing here depends on the order of reference
+/// counting.
 pub(crate) use std::sync::Arc;
 use std::sync::PoisonError;
 

@@ -144,7 +144,8 @@ impl Drop for TimerGuard<'_> {
 pin_project_lite::pin_project! {
     /// A future whose duration is recorded. Created by [`Timer::timed`].
     ///
-    /// It may be dropped at any time; a drop between the first poll and completion is recorded as cancelled.
+    /// It may be dropped at any time; a drop between the first poll and completion is recorded as
+    /// cancelled.
     #[must_use = "futures do nothing unless polled"]
     pub struct Timed<F> {
         #[pin]
@@ -184,7 +185,8 @@ impl<F> std::fmt::Debug for Timed<F> {
     }
 }
 
-/// The nanoseconds since `started`. Returns 0 if the clock went back when the thread moved to another processor.
+/// The nanoseconds since `started`. Returns 0 if the clock went back when the thread moved to
+/// another processor.
 #[inline]
 fn nanoseconds_since(started: u64) -> u64 {
     now_ns().saturating_sub(started)

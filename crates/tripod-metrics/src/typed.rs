@@ -176,7 +176,8 @@ macro_rules! label_strings {
         $visibility struct $name(u16);
 
         impl $name {
-            /// The value that stands for every string that was interned after all places were taken.
+            /// The value that stands for every string that was interned after all places were
+            /// taken.
             $visibility const OTHER: Self = Self(0);
 
             /// Returns the value of this text, or [`OTHER`](Self::OTHER) if all places are taken.

@@ -1,4 +1,5 @@
-//! Applies logged commands to the table, and collects the answers for callers and the changes for subscribers.
+//! Applies logged commands to the table, and collects the answers for callers and the changes for
+//! subscribers.
 
 use std::sync::Arc;
 
@@ -16,8 +17,9 @@ pub(crate) struct Applier {
 }
 
 impl Applier {
-    /// Applies the next commands. `are_here` says whether they were requested in this process. Only then do new leases
-    /// get a `LeasesInFlight`, which delivers them, or releases them when it is dropped.
+    /// Applies the next commands. `are_here` says whether they were requested in this process. Only
+    /// then do new leases get a `LeasesInFlight`, which delivers them, or releases them when it is
+    /// dropped.
     pub(crate) fn apply(
         &mut self,
         now: Timestamp,
@@ -44,7 +46,8 @@ impl Applier {
         answers
     }
 
-    /// Collects the leases that log entry `index` has granted, for delivery to their worker; `None` if it granted none.
+    /// Collects the leases that log entry `index` has granted, for delivery to their worker; `None`
+    /// if it granted none.
     fn grant(&self, state: &TableState, index: u64, effects: &[Effect]) -> Option<LeasesInFlight> {
         if !matches!(effects.first(), Some(Effect::Leased(_))) {
             return None;
@@ -57,8 +60,8 @@ impl Applier {
         Some(LeasesInFlight { leases: leases.collect(), engine: Arc::clone(&self.engine) })
     }
 
-    /// Adds the changes for subscribers to `news`, and also the callers to wake because the task that they wait for has
-    /// ended or is gone.
+    /// Adds the changes for subscribers to `news`, and also the callers to wake because the task
+    /// that they wait for has ended or is gone.
     fn notice(
         &self,
         state: &mut TableState,

@@ -1,8 +1,9 @@
 //! Backups: the whole state of a queue at one moment, as one stream of bytes with checksums.
 //!
-//! A backup has the blocks of a [snapshot] and one more in front, under another magic. So backups and snapshots share
-//! one format version. The magic is `TRPDBACK`, and the first block has the number of tasks and the notes, in which a
-//! server keeps its `tokens.json`. A restore writes the other blocks as a snapshot with a far higher index and last ID.
+//! A backup has the blocks of a [snapshot] and one more in front, under another magic. So backups
+//! and snapshots share one format version. The magic is `TRPDBACK`, and the first block has the
+//! number of tasks and the notes, in which a server keeps its `tokens.json`. A restore writes the
+//! other blocks as a snapshot with a far higher index and last ID.
 //!
 //! # Examples
 //! ```
@@ -70,14 +71,16 @@ pub enum BackupError {
     /// The backup is intact, but this version cannot decode it.
     #[error("a block {0}; it was probably written by another version of tripod")]
     Foreign(#[from] DecodeError),
-    /// The queue has failed. Or, in a cluster, this member's table was replaced by a snapshot from another member.
+    /// The queue has failed. Or, in a cluster, this member's table was replaced by a snapshot from
+    /// another member.
     #[error("the queue has failed or was replaced meanwhile; try again")]
     Interrupted,
 }
 
 /// A backup that is being made: yields its bytes in parts of some 256 KiB.
 ///
-/// Until the backup is read to its end or dropped, the queue keeps the old state of each task that changes.
+/// Until the backup is read to its end or dropped, the queue keeps the old state of each task that
+/// changes.
 pub struct Backup {
     engine: Arc<Engine>,
     reader: u64,
@@ -106,8 +109,9 @@ impl Backup {
         backup
     }
 
-    /// Returns how much memory the queue spends on the old states of tasks, for all backups and snapshots under way. A
-    /// caller that cannot pass the parts on should drop the backup when this number grows too large.
+    /// Returns how much memory the queue spends on the old states of tasks, for all backups and
+    /// snapshots under way. A caller that cannot pass the parts on should drop the backup when this
+    /// number grows too large.
     #[must_use]
     pub fn kept_bytes(&self) -> u64 {
         self.engine.state().table.kept_bytes()
@@ -210,16 +214,17 @@ impl Contents {
         &self.notes
     }
 
-    /// Pauses all queues, so that the restored copy starts no task. Returns the names of the queues that were not
-    /// paused before.
+    /// Pauses all queues, so that the restored copy starts no task. Returns the names of the queues
+    /// that were not paused before.
     pub fn pause(&mut self) -> Vec<Arc<str>> {
         self.table.pause_all()
     }
 
-    /// Writes these contents to `directory` in one atomic step, so that a single queue (not a cluster) can open it.
+    /// Writes these contents to `directory` in one atomic step, so that a single queue (not a
+    /// cluster) can open it.
     ///
-    /// New tasks of the restored queue get IDs of 16 digits, so they cannot repeat an ID that was issued after the
-    /// backup was made.
+    /// New tasks of the restored queue get IDs of 16 digits, so they cannot repeat an ID that was
+    /// issued after the backup was made.
     ///
     /// # Errors
     /// If the directory cannot be written, or a queue has already used it.
@@ -283,8 +288,8 @@ impl<R: Read> Blocks<R> {
         Ok(Some(block))
     }
 
-    /// Reads `len` bytes, or fewer at the end of the input. `len` may come from a damaged header, so memory is
-    /// allocated only for bytes that really arrive.
+    /// Reads `len` bytes, or fewer at the end of the input. `len` may come from a damaged header,
+    /// so memory is allocated only for bytes that really arrive.
     fn read(&mut self, len: usize) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.input.by_ref().take(len as u64).read_to_end(&mut bytes)?;

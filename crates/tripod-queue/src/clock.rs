@@ -4,7 +4,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::time::Timestamp;
 
-/// The wall clock counts as adjusted if it gains or loses at least this much against the monotonic clock.
+/// The wall clock counts as adjusted if it gains or loses at least this much against the monotonic
+/// clock.
 pub(crate) const JUMP_MIN: Duration = Duration::from_secs(2);
 
 /// A reading of both clocks.

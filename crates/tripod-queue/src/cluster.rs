@@ -1,11 +1,11 @@
 //! One queue on three or five machines, which agree on its commands by Raft (the crate `openraft`).
 //!
-//! Each member has the whole table and a [`DurableQueue`]. A change returns when a majority has it on disk and this
-//! member has applied it. Methods that only read answer from this member's copy of the table. After
-//! [`Cluster::catch_up`], the copy has every change that was acknowledged before.
+//! Each member has the whole table and a [`DurableQueue`]. A change returns when a majority has it
+//! on disk and this member has applied it. Methods that only read answer from this member's copy of
+//! the table. After [`Cluster::catch_up`], the copy has every change that was acknowledged before.
 //!
-//! The program provides the network, as a [`Transport`], and the keys by which members authenticate each other.
-//! `docs/design/cluster.md` explains the rest.
+//! The program provides the network, as a [`Transport`], and the keys by which members authenticate
+//! each other. `docs/design/cluster.md` explains the rest.
 
 mod confirmed;
 mod contacts;
@@ -69,8 +69,8 @@ pub struct Member {
     pub name: Arc<str>,
     /// The address at which the [`Transport`] reaches the member.
     pub address: Arc<str>,
-    /// The member's public key. Its last 8 bytes are the member's ID, so they must be random. A key that was removed
-    /// cannot join again.
+    /// The member's public key. Its last 8 bytes are the member's ID, so they must be random. A key
+    /// that was removed cannot join again.
     pub key: Arc<[u8]>,
 }
 
@@ -91,18 +91,20 @@ pub type Call<'a> = Pin<Box<dyn Future<Output = io::Result<Vec<u8>>> + Send + 'a
 
 /// Carries messages between members. It may lose, delay and repeat them.
 pub trait Transport: Debug + Send + Sync + 'static {
-    /// Passes `message` to [`Cluster::answer`] on the server that owns the key of `to`, and returns the result. The
-    /// future is dropped if the call takes too long.
+    /// Passes `message` to [`Cluster::answer`] on the server that owns the key of `to`, and returns
+    /// the result. The future is dropped if the call takes too long.
     fn call<'a>(&'a self, to: &'a Member, message: Vec<u8>) -> Call<'a>;
 
-    /// Returns the time since a part of a long message has last moved to or from a member. Calls are not dropped while
-    /// bytes flow. Without this method, timeouts assume that the network carries 1 MB/s.
+    /// Returns the time since a part of a long message has last moved to or from a member. Calls
+    /// are not dropped while bytes flow. Without this method, timeouts assume that the network
+    /// carries 1 MB/s.
     fn since_flow(&self, _member: &Member) -> Option<Duration> {
         None
     }
 }
 
-/// The cluster, as one member sees it. Cheap to clone; the member runs until its queue is closed or dropped.
+/// The cluster, as one member sees it. Cheap to clone; the member runs until its queue is closed or
+/// dropped.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     node: Arc<Node>,
@@ -110,8 +112,9 @@ pub struct Cluster {
 }
 
 impl DurableQueueBuilder {
-    /// Sets how long a member waits for a silent leader, from 200 ms to a minute; default: 1 s. A longer setting also
-    /// makes requests wait longer for a majority. All timeouts grow with the time that syncs and messages take.
+    /// Sets how long a member waits for a silent leader, from 200 ms to a minute; default: 1 s. A
+    /// longer setting also makes requests wait longer for a majority. All timeouts grow with the
+    /// time that syncs and messages take.
     pub fn election_timeout(mut self, timeout: Duration) -> Self {
         self.election_timeout = timeout.clamp(Duration::from_millis(200), Duration::from_secs(60));
         self
@@ -119,7 +122,8 @@ impl DurableQueueBuilder {
 
     /// Opens a directory that a [`Seed`] has prepared, as the member `own`.
     ///
-    /// A new member accepts messages from `peers`, which [`Cluster::admit`] has returned, until it has caught up.
+    /// A new member accepts messages from `peers`, which [`Cluster::admit`] has returned, until it
+    /// has caught up.
     ///
     /// # Errors
     /// [`OpenError`], for example if another process uses the directory.
@@ -157,8 +161,8 @@ impl DurableQueueBuilder {
     }
 }
 
-/// Tokio panics if the system refuses its first thread for blocking work, but can do without further ones. So a member
-/// gets that thread at its start, and keeps it.
+/// Tokio panics if the system refuses its first thread for blocking work, but can do without
+/// further ones. So a member gets that thread at its start, and keeps it.
 fn start_runtime() -> io::Result<Runtime> {
     let runtime =
         Builder::new_current_thread().enable_all().thread_keep_alive(Duration::MAX).build()?;
@@ -189,13 +193,14 @@ impl Cluster {
     /// Answers a message. The transport must have verified that its sender owns `key`.
     ///
     /// # Errors
-    /// If the sender is not a member, or this member cannot carry out the request. The transport should pass the
-    /// error's text to the sender.
+    /// If the sender is not a member, or this member cannot carry out the request. The transport
+    /// should pass the error's text to the sender.
     pub async fn answer(&self, key: &[u8], message: &[u8]) -> io::Result<Vec<u8>> {
         message::answer(&self.node, key, message).await
     }
 
-    /// Waits until this member has every change that was acknowledged before the call, by any member.
+    /// Waits until this member has every change that was acknowledged before the call, by any
+    /// member.
     ///
     /// # Errors
     /// [`QueueError::NoMajority`] after 5 s, or sooner if the majority has been gone for that long.
@@ -203,15 +208,16 @@ impl Cluster {
         self.node.reads.catch_up(&self.node).await
     }
 
-    /// Returns the time since this member was last known to be up to date, which it checks every second. Returns `None`
-    /// if no check has succeeded since its start.
+    /// Returns the time since this member was last known to be up to date, which it checks every
+    /// second. Returns `None` if no check has succeeded since its start.
     #[must_use]
     pub fn staleness(&self) -> Option<Duration> {
         self.node.reads.staleness()
     }
 
-    /// Waits until this member has been out of touch with the majority for 5 s, and returns why. The member then
-    /// receives no changes, so a caller that waits for a change should ask another member.
+    /// Waits until this member has been out of touch with the majority for 5 s, and returns why.
+    /// The member then receives no changes, so a caller that waits for a change should ask another
+    /// member.
     pub async fn cut_off(&self) -> QueueError {
         self.node.reads.cut_off().await;
         contacts::outage(&self.node)
@@ -249,7 +255,8 @@ impl Cluster {
         locked(&self.node.replica.machine).roster.contains(self.own())
     }
 
-    /// Returns whether the cluster has only grown so far: no member was removed, and it was not just recovered.
+    /// Returns whether the cluster has only grown so far: no member was removed, and it was not
+    /// just recovered.
     #[must_use]
     pub fn has_only_grown(&self) -> bool {
         let machine = locked(&self.node.replica.machine);
@@ -274,8 +281,9 @@ impl Cluster {
         engine.has_failed().then(|| engine.stopped())
     }
 
-    /// Returns a channel that signals whenever this member was so far behind that a snapshot replaced its table.
-    /// [`DurableQueue::changes`] does not report the changes that were skipped in this way.
+    /// Returns a channel that signals whenever this member was so far behind that a snapshot
+    /// replaced its table. [`DurableQueue::changes`] does not report the changes that were skipped
+    /// in this way.
     #[must_use]
     pub fn gaps(&self) -> watch::Receiver<()> {
         self.node.replica.gaps.subscribe()
@@ -290,13 +298,14 @@ impl Cluster {
     /// Replaces the settings, if they are still `old`.
     ///
     /// # Errors
-    /// [`QueueError::Refused`] if the settings are no longer `old`. Like every change, the call can also fail with
-    /// [`QueueError::NoMajority`] or [`QueueError::Unconfirmed`].
+    /// [`QueueError::Refused`] if the settings are no longer `old`. Like every change, the call can
+    /// also fail with [`QueueError::NoMajority`] or [`QueueError::Unconfirmed`].
     pub async fn change_settings(&self, old: &[u8], new: &[u8]) -> Result<(), QueueError> {
         self.node.operate(Operation::Settle { old: old.into(), new: new.into() }).await
     }
 
-    /// Creates a queue unless it exists. Its name may have characters that [`DurableQueue::configure`] refuses.
+    /// Creates a queue unless it exists. Its name may have characters that
+    /// [`DurableQueue::configure`] refuses.
     ///
     /// # Errors
     /// If no majority is reached, or the change is not confirmed in time.
@@ -317,12 +326,12 @@ impl Cluster {
         self.node.operate(Operation::Invite { secret: secret.into() }).await
     }
 
-    /// Adds a member, and returns the list of all members. The new member votes once it has caught up and all others
-    /// know it. Repeating the call has no effect.
+    /// Adds a member, and returns the list of all members. The new member votes once it has caught
+    /// up and all others know it. Repeating the call has no effect.
     ///
     /// # Errors
-    /// [`QueueError::Refused`] if the secret is unknown or the name is taken. The call also fails if no majority is
-    /// reached, or the change is not confirmed in time.
+    /// [`QueueError::Refused`] if the secret is unknown or the name is taken. The call also fails
+    /// if no majority is reached, or the change is not confirmed in time.
     pub async fn admit(&self, secret: &[u8], member: Member) -> Result<Vec<Member>, QueueError> {
         roster::admit(&self.node, secret, member).await
     }
@@ -330,14 +339,14 @@ impl Cluster {
     /// Removes a member for good.
     ///
     /// # Errors
-    /// [`QueueError::Refused`] if no member has this name, or no majority would be left. The call also fails if no
-    /// majority is reached, or the change is not confirmed in time.
+    /// [`QueueError::Refused`] if no member has this name, or no majority would be left. The call
+    /// also fails if no majority is reached, or the change is not confirmed in time.
     pub async fn remove(&self, name: &str) -> Result<(), QueueError> {
         self.remove_member(roster::named(&self.node, name).await?).await
     }
 
-    /// Removes the member with the key of `member`. This call never removes another member that has joined later under
-    /// the same name.
+    /// Removes the member with the key of `member`. This call never removes another member that has
+    /// joined later under the same name.
     ///
     /// # Errors
     /// As [`remove`](Self::remove).
@@ -356,8 +365,8 @@ impl Cluster {
         self.on_own_runtime(async move { roster::lead(&node, &name).await }).await?
     }
 
-    /// Runs `work` on the member's own runtime. Work that uses the transport needs this, because connections belong to
-    /// the runtime that opened them.
+    /// Runs `work` on the member's own runtime. Work that uses the transport needs this, because
+    /// connections belong to the runtime that opened them.
     async fn on_own_runtime<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,

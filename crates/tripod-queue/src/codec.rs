@@ -45,7 +45,8 @@ pub(crate) trait Decode: Sized {
     }
 }
 
-/// Encodes and decodes a struct, field by field. A field after `without` is left out, and is decoded as its default.
+/// Encodes and decodes a struct, field by field. A field after `without` is left out, and is
+/// decoded as its default.
 macro_rules! record {
     ($type:ident { $($field:ident),* $(,)? } $(without $omitted:ident)?) => {
         impl $crate::codec::Encode for $type {
@@ -69,8 +70,8 @@ pub(crate) trait Variants: Sized {
 
 /// Encodes and decodes an enum as its [`Variants`].
 ///
-/// With `only`, the type implements `Encode` and `Decode` itself. It may then have a variant without
-/// a number, which is written as the value `inside` it.
+/// With `only`, the type implements `Encode` and `Decode` itself. It may then have a variant
+/// without a number, which is written as the value `inside` it.
 macro_rules! variants {
     ($type:ident $numbers:tt) => {
         $crate::codec::variants!(only $type $numbers);
@@ -208,8 +209,8 @@ impl Decode for Timestamp {
     }
 }
 
-/// The byte that stands for a priority in files. These bytes must not change, even if a priority is added between two
-/// others.
+/// The byte that stands for a priority in files. These bytes must not change, even if a priority is
+/// added between two others.
 fn priority_byte(priority: Priority) -> u8 {
     match priority {
         Priority::Low => 0,

@@ -29,8 +29,8 @@ record!(Command { now, action });
 pub struct Claim {
     /// The task.
     pub task: TaskId,
-    /// The token of the lease. It is larger than the tokens of all earlier leases. Tasks that were leased by one
-    /// request share a token.
+    /// The token of the lease. It is larger than the tokens of all earlier leases. Tasks that were
+    /// leased by one request share a token.
     pub token: u64,
 }
 
@@ -66,8 +66,8 @@ pub(crate) enum Action {
     Release {
         held: Vec<Claim>,
     },
-    /// Releases tasks that have not begun, and undoes what their start was charged: the rate limits, and the time
-    /// counted against their keys.
+    /// Releases tasks that have not begun, and undoes what their start was charged: the rate
+    /// limits, and the time counted against their keys.
     Decline {
         held: Vec<Claim>,
     },
@@ -101,8 +101,8 @@ pub(crate) enum Action {
     },
     /// Ends expired leases, and removes tasks whose retention is over.
     Tick {},
-    /// Moves all leases forward by a time that must not count against them: the clock was set forward, the disk was
-    /// full, or a cluster had no working leader.
+    /// Moves all leases forward by a time that must not count against them: the clock was set
+    /// forward, the disk was full, or a cluster had no working leader.
     ClockSet {
         forward_ms: u64,
     },
@@ -122,10 +122,11 @@ pub(crate) enum Action {
     ClockSetBack {
         by_ms: u64,
     },
-    /// Ends expired leases, but removes no task for its age. Also logged just to record the time, or to test whether a
-    /// full disk has room again.
+    /// Ends expired leases, but removes no task for its age. Also logged just to record the time,
+    /// or to test whether a full disk has room again.
     EndLeases {},
-    /// The `DurableQueue` was closed for `after_ms` while workers kept running, so they could not renew their leases.
+    /// The `DurableQueue` was closed for `after_ms` while workers kept running, so they could not
+    /// renew their leases.
     Resumed {
         after_ms: u64,
     },
@@ -139,8 +140,8 @@ pub(crate) enum Action {
         at: Timestamp,
         next: Timestamp,
     },
-    /// Removes tasks that succeeded or were cancelled, because memory or disk space is short or the retention was
-    /// lowered. The command lists only tasks that no other task needs.
+    /// Removes tasks that succeeded or were cancelled, because memory or disk space is short or the
+    /// retention was lowered. The command lists only tasks that no other task needs.
     Shed {
         tasks: Vec<TaskId>,
     },
@@ -177,12 +178,13 @@ pub(crate) enum Action {
     Remarked {
         remarked: Box<Remarked>,
     },
-    /// Offers the options and schedules of functions. Each replaces the function's present ones if it is newer.
+    /// Offers the options and schedules of functions. Each replaces the function's present ones if
+    /// it is newer.
     Declare {
         declarations: Vec<Declaration>,
     },
-    /// As [`ClockSetBack`](Self::ClockSetBack), but the tasks that are known to wait for a delay keep the rest of that
-    /// delay. The clock has last jumped forward at `jumped_at`, by `jump_ms`.
+    /// As [`ClockSetBack`](Self::ClockSetBack), but the tasks that are known to wait for a delay
+    /// keep the rest of that delay. The clock has last jumped forward at `jumped_at`, by `jump_ms`.
     ClockCorrected {
         by_ms: u64,
         jumped_at: Timestamp,
@@ -192,7 +194,8 @@ pub(crate) enum Action {
     Raising {
         raised: Box<Raised>,
     },
-    /// An action of level 2 that is applied by the rules of level 1. Only [`Action::lowered`] makes one.
+    /// An action of level 2 that is applied by the rules of level 1. Only [`Action::lowered`] makes
+    /// one.
     Lowered(Box<Action>),
 }
 
@@ -256,16 +259,18 @@ const REMARKED: u8 = 31;
 const RAISING: u8 = 34;
 
 impl Action {
-    /// The level that a table must support to apply this action. A *level* is a version of the rules by which a table
-    /// applies commands.
+    /// The level that a table must support to apply this action. A *level* is a version of the
+    /// rules by which a table applies commands.
     ///
-    /// A log must always give the same table, so the rules of a level never change. Level 2 keeps the tasks that others
-    /// need, and does not retry a task whose dependency is lost. It concerns all actions that can end a task, since
-    /// each end applies the retention. Level 3 has steps, children and leases by kind. It changes nothing for tasks
-    /// without steps or a parent. Level 4 has fair queues and notices of dead and late tasks, and changes nothing while
-    /// no queue has a policy. Level 5 can decline a lease. Level 6 records every start, and has functions,
-    /// tentative leases, expiry and exact delays. Level 7 gives a timed-out attempt time to stop, holds a rate in every
-    /// period, and has numbered calls and hooks. Once an entry has level 7, its rules apply to all later entries.
+    /// A log must always give the same table, so the rules of a level never change. Level 2 keeps
+    /// the tasks that others need, and does not retry a task whose dependency is lost. It concerns
+    /// all actions that can end a task, since each end applies the retention. Level 3 has steps,
+    /// children and leases by kind. It changes nothing for tasks without steps or a parent. Level 4
+    /// has fair queues and notices of dead and late tasks, and changes nothing while no queue has a
+    /// policy. Level 5 can decline a lease. Level 6 records every start, and has functions,
+    /// tentative leases, expiry and exact delays. Level 7 gives a timed-out attempt time to stop,
+    /// holds a rate in every period, and has numbered calls and hooks. Once an entry has level 7,
+    /// its rules apply to all later entries.
     pub(crate) fn level(&self) -> u8 {
         match self {
             Self::Raising { .. } => 7,
@@ -302,7 +307,8 @@ impl Action {
         tasks.iter().chain(groups.iter().flat_map(|(_, tasks)| tasks))
     }
 
-    /// Removes the marks of the new tasks. They matter only to functions, which a table below level 6 does not have.
+    /// Removes the marks of the new tasks. They matter only to functions, which a table below level
+    /// 6 does not have.
     #[cfg(feature = "cluster")]
     fn remove_marks(&mut self) {
         let remove = |task: &mut NewTask| task.extension.marks = Default::default();
@@ -326,14 +332,14 @@ impl Action {
         Self::Raising { raised: Box::new(Raised(self)) }
     }
 
-    /// The same request at level 1, which every version can read. Actions above level 2 have no such form, and are
-    /// returned unchanged.
+    /// The same request at level 1, which every version can read. Actions above level 2 have no
+    /// such form, and are returned unchanged.
     pub(crate) fn lowered(self) -> Self {
         if self.level() == 2 { Self::Lowered(Box::new(self)) } else { self }
     }
 
-    /// The closest equivalent of this action that a table of `level` supports. Returns the action unchanged if there is
-    /// none.
+    /// The closest equivalent of this action that a table of `level` supports. Returns the action
+    /// unchanged if there is none.
     #[cfg(feature = "cluster")]
     pub(crate) fn at_level(self, level: u8) -> Self {
         match self {
@@ -453,7 +459,8 @@ variants!(AfterFailure { 0 => Backoff {}, 1 => After { delay_ms }, 2 => Never {}
 
 /// A maximum number of starts in any period of this length.
 ///
-/// After a pause, that many can start at once. Further tasks wait until the period is over, and then start evenly spaced.
+/// After a pause, that many can start at once. Further tasks wait until the period is over, and
+/// then start evenly spaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
     pub(crate) tasks: u32,
@@ -484,8 +491,8 @@ impl Rate {
 
 /// How long ended tasks are kept: at most `tasks_max` of them, and none longer than `age_ms`.
 ///
-/// A task stays, and is not counted, while an unfinished or dead task comes [after](crate::NewTask::after) it or is its
-/// parent.
+/// A task stays, and is not counted, while an unfinished or dead task comes
+/// [after](crate::NewTask::after) it or is its parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// The maximum number of tasks; the oldest are removed first.

@@ -40,13 +40,14 @@ pub(crate) trait Disk: Debug + Send + Sync {
     /// Locks a file against other processes, and creates it if necessary.
     fn lock(&self, path: &Path) -> Result<FileLock, LockError>;
 
-    /// The size of the file system that has `directory`, and its free space; `None` if the system does not report them.
+    /// The size of the file system that has `directory`, and its free space; `None` if the system
+    /// does not report them.
     fn capacity(&self, _directory: &Path) -> Option<DiskCapacity> {
         None
     }
 
-    /// A number that identifies `file` and differs in any copy of it, if the file system can provide one. A symbolic
-    /// link may be created at `link`.
+    /// A number that identifies `file` and differs in any copy of it, if the file system can
+    /// provide one. A symbolic link may be created at `link`.
     #[cfg(feature = "cluster")]
     fn born(&self, _file: &Path, _link: &Path) -> Option<u64> {
         None
@@ -130,8 +131,8 @@ pub(crate) enum LockError {
 pub(crate) struct RealDisk;
 
 impl Disk for RealDisk {
-    /// Adds the creation times of the file and of the link. `cp` overwrites an existing file in place, which keeps its
-    /// creation time, but it creates a symbolic link again.
+    /// Adds the creation times of the file and of the link. `cp` overwrites an existing file in
+    /// place, which keeps its creation time, but it creates a symbolic link again.
     #[cfg(feature = "cluster")]
     fn born(&self, file: &Path, link: &Path) -> Option<u64> {
         let time = |path: &Path| {

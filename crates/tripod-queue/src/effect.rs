@@ -6,8 +6,8 @@ use crate::task::{TaskId, TaskState};
 
 /// A change made by a command, or the reason why nothing changed.
 ///
-/// The effects begin with one for each item of the command, in the same order; further changes follow. A command that
-/// is refused as a whole has only the refusal.
+/// The effects begin with one for each item of the command, in the same order; further changes
+/// follow. A command that is refused as a whole has only the refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Effect {
@@ -208,7 +208,8 @@ pub enum Refusal {
         /// Its parent.
         parent: TaskId,
     },
-    /// The unique key of the task numbers a call, and its client has since said that this call has had its answer.
+    /// The unique key of the task numbers a call, and its client has since said that this call has
+    /// had its answer.
     #[error("this call is outdated: its client has said that it has had its answer")]
     OutdatedCall,
     /// A function cannot be declared.

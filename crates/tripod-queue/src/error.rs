@@ -18,11 +18,12 @@ pub enum QueueError {
     /// The action is not possible in the current state; nothing has changed.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The disk has no room for this change; nothing has changed. New tasks are refused first, so that others can end.
+    /// The disk has no room for this change; nothing has changed. New tasks are refused first, so
+    /// that others can end.
     #[error("the disk is full, and nothing was saved: {0}")]
     DiskFull(String),
-    /// The queue has failed, usually because of its disk. Whether the change was saved is known after the queue is
-    /// reopened.
+    /// The queue has failed, usually because of its disk. Whether the change was saved is known
+    /// after the queue is reopened.
     #[error(
         "the queue has failed and must be reopened; this change may or may not have been saved: {0}"
     )]
@@ -69,13 +70,15 @@ pub enum QueueError {
     /// The whole `DurableQueue` is closed, or the queue that runs handlers has shut down.
     #[error("the queue is closed")]
     Closed,
-    /// This member reaches no majority of its cluster; nothing has changed. The text names the missing members.
+    /// This member reaches no majority of its cluster; nothing has changed. The text names the
+    /// missing members.
     #[error("{0}")]
     NoMajority(String),
     /// The cluster has not confirmed the change in time.
     #[error("the cluster has not confirmed this change, so it may or may not have been saved")]
     Unconfirmed,
-    /// Not all members of the cluster have reported that they know this request; nothing has changed.
+    /// Not all members of the cluster have reported that they know this request; nothing has
+    /// changed.
     #[error(
         "steps, children, sleeping, expiry, leases by kind, the policies of queues and the options of functions work once \
          every member of the cluster has been up with a version that has them; start, upgrade or remove the others"
@@ -129,7 +132,8 @@ pub enum OpenError {
     /// A thread could not be created.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
-    /// The directory cannot be used for a member of a cluster, or belongs to a member and was opened as a single queue.
+    /// The directory cannot be used for a member of a cluster, or belongs to a member and was
+    /// opened as a single queue.
     #[error("{0}")]
     Member(std::io::Error),
 }

@@ -10,7 +10,8 @@ use crate::table::next_time;
 use crate::task::NewTask;
 use crate::time::Timestamp;
 
-/// The options and the schedules of a kind of task; see [`DurableQueue::declare`](crate::DurableQueue::declare).
+/// The options and the schedules of a kind of task; see
+/// [`DurableQueue::declare`](crate::DurableQueue::declare).
 ///
 /// # Examples
 /// ```
@@ -30,8 +31,9 @@ pub struct Function {
 }
 
 impl Function {
-    /// Describes the tasks with the queue and the kind of `options`. They get each of its options that they lack: the
-    /// priority, delay, attempts, backoff, timeout, expiry, key, unique key and labels.
+    /// Describes the tasks with the queue and the kind of `options`. They get each of its options
+    /// that they lack: the priority, delay, attempts, backoff, timeout, expiry, key, unique key and
+    /// labels.
     pub fn new(options: NewTask) -> Self {
         Self { options, code: "".into(), changed_at: Timestamp::default(), schedules: Vec::new() }
     }
@@ -42,7 +44,8 @@ impl Function {
         self
     }
 
-    /// Adds a schedule, with the arguments of [`DurableQueue::schedule`](crate::DurableQueue::schedule).
+    /// Adds a schedule, with the arguments of
+    /// [`DurableQueue::schedule`](crate::DurableQueue::schedule).
     pub fn schedule(
         mut self,
         name: impl Into<Arc<str>>,

@@ -1,17 +1,18 @@
 //! Decides how long a sync waits for more callers.
 //!
-//! A caller that got a response often sends its next request at once. A sync that begins earlier misses it; then each
-//! sync covers half of the callers, and everyone waits for two. Waiting pays off if the others arrive sooner than a
-//! sync takes. If they do not, waiting is tried less and less often. In a cluster, the commit of a member's proposal
-//! takes the place of the sync.
+//! A caller that got a response often sends its next request at once. A sync that begins earlier
+//! misses it; then each sync covers half of the callers, and everyone waits for two. Waiting pays
+//! off if the others arrive sooner than a sync takes. If they do not, waiting is tried less and
+//! less often. In a cluster, the commit of a member's proposal takes the place of the sync.
 
 use std::time::{Duration, Instant};
 
-/// The longest time for which a sync is delayed so that more callers can share it, even if the disk is slow.
+/// The longest time for which a sync is delayed so that more callers can share it, even if the disk
+/// is slow.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// After a wait in which too few callers arrived, some syncs start without waiting. Their number doubles with each such
-/// wait, up to this maximum.
+/// After a wait in which too few callers arrived, some syncs start without waiting. Their number
+/// doubles with each such wait, up to this maximum.
 const REST_MAX: u32 = 128;
 
 /// Statistics about recent syncs and their callers.
@@ -23,7 +24,8 @@ pub(crate) struct GroupCommit {
     sync: Duration,
     /// The time until which to wait for the callers that the last sync has answered.
     until: Option<Instant>,
-    /// The number of syncs left before the next attempt to wait. `rested` is the full length of this pause.
+    /// The number of syncs left before the next attempt to wait. `rested` is the full length of
+    /// this pause.
     rest: u32,
     rested: u32,
 }
@@ -37,8 +39,8 @@ impl GroupCommit {
         self.until?.checked_duration_since(now).filter(|left| !left.is_zero())
     }
 
-    /// Records that a sync begins for `present` callers. If it has waited and too few callers arrived, the next few
-    /// syncs will not wait.
+    /// Records that a sync begins for `present` callers. If it has waited and too few callers
+    /// arrived, the next few syncs will not wait.
     pub(crate) fn begin(&mut self, present: usize, have_waited: bool) {
         if self.rest > 0 {
             self.rest -= 1;
@@ -50,8 +52,8 @@ impl GroupCommit {
         }
     }
 
-    /// Records that a sync ended after `took`, and sets how long the next sync may wait for the same callers to return.
-    /// `callers` includes the callers that arrived during the sync.
+    /// Records that a sync ended after `took`, and sets how long the next sync may wait for the
+    /// same callers to return. `callers` includes the callers that arrived during the sync.
     pub(crate) fn end(&mut self, now: Instant, took: Duration, callers: usize) {
         // A periodic sync has no callers.
         if callers > 0 {
@@ -60,7 +62,8 @@ impl GroupCommit {
         }
     }
 
-    /// The number of callers that must still arrive to end the wait. An eighth of the expected callers may stay away.
+    /// The number of callers that must still arrive to end the wait. An eighth of the expected
+    /// callers may stay away.
     pub(crate) fn missing(&self, present: usize) -> usize {
         (self.callers - self.callers / 8).saturating_sub(present)
     }

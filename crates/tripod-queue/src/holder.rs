@@ -1,12 +1,14 @@
 //! Encodes the holder of a lease in the log and in snapshots: the worker's name and the owner, as
 //! one text.
 //!
-//! The owner follows the name as U+001F and 16 hexadecimal digits. Both formats stay at version 1 that way: a lease
-//! without an owner has only the name, and an older version reads the whole text as a name.
+//! The owner follows the name as U+001F and 16 hexadecimal digits. Both formats stay at version 1
+//! that way: a lease without an owner has only the name, and an older version reads the whole text
+//! as a name.
 
 use std::sync::Arc;
 
-/// Separates the owner from the name: a control character, which names of workers do not contain in practice.
+/// Separates the owner from the name: a control character, which names of workers do not contain in
+/// practice.
 const MARK: char = '\u{1f}';
 
 /// The number of digits of an owner.

@@ -1,4 +1,5 @@
-//! The input queue of the writer or the syncer: any thread may add items, and one thread takes all of them.
+//! The input queue of the writer or the syncer: any thread may add items, and one thread takes all
+//! of them.
 //!
 //! Before the receiver sleeps, it marks itself as idle under the lock. The thread that clears the
 //! mark must wake it. So no item is added without an active receiver, and the receiver is never
@@ -24,8 +25,8 @@ struct State<T> {
     waiting: Vec<T>,
     /// The receiver must take the waiting items before it sleeps.
     is_announced: bool,
-    /// The threads that have added items quietly since the last announcement. Each arranges its own announcement, since
-    /// another thread may be busy.
+    /// The threads that have added items quietly since the last announcement. Each arranges its own
+    /// announcement, since another thread may be busy.
     announcers: Vec<ThreadId>,
     is_closed: bool,
     /// The receiver has ended.
@@ -66,8 +67,9 @@ impl<T> Inbox<T> {
         }
     }
 
-    /// As [`post`](Self::post), but does not wake the receiver. Returns whether the caller has to arrange a call of
-    /// [`announce`](Self::announce); otherwise the thread `sender` has one under way.
+    /// As [`post`](Self::post), but does not wake the receiver. Returns whether the caller has to
+    /// arrange a call of [`announce`](Self::announce); otherwise the thread `sender` has one under
+    /// way.
     #[must_use]
     pub(crate) fn post_quietly(&self, item: T, sender: ThreadId) -> bool {
         let mut state = self.state();

@@ -1,8 +1,8 @@
 //! Durable tasks: they are stored in a directory, and survive a crash of the process.
 //!
-//! A [`DurableQueue`] stores tasks in named queues. A [`TaskQueue`] runs them in this process, with one handler for
-//! each queue or kind of task. If an attempt fails or the process dies, the task runs again. A handler should therefore
-//! be safe to repeat, or save its [steps](Attempt::step).
+//! A [`DurableQueue`] stores tasks in named queues. A [`TaskQueue`] runs them in this process, with
+//! one handler for each queue or kind of task. If an attempt fails or the process dies, the task
+//! runs again. A handler should therefore be safe to repeat, or save its [steps](Attempt::step).
 //!
 //! # Examples
 //! ```
@@ -100,7 +100,8 @@ pub use tripod_scheduler::Priority;
 #[doc(inline)]
 pub use topics::*;
 
-// Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
+// Every item of a topic can also be imported from the root. A glob keeps the items off the first
+// page.
 #[doc(hidden)]
 pub use topics::state_machine::*;
 #[doc(no_inline)]

@@ -8,9 +8,9 @@
 //! - an entry is read as it was appended or not at all, and a truncated entry never comes back;
 //! - a durable entry that is damaged is an error, never the end of the log.
 //!
-//! After a power failure or `kill -9`, damage to the entries of the last [`sync`](Log::sync) looks like an incomplete
-//! write, since no later record proves that they were durable. A log that is dropped normally writes an end mark as
-//! that proof.
+//! After a power failure or `kill -9`, damage to the entries of the last [`sync`](Log::sync) looks
+//! like an incomplete write, since no later record proves that they were durable. A log that is
+//! dropped normally writes an end mark as that proof.
 //!
 //! Besides the segments, the directory has `log.lock`, which the process with the open log locks
 //! (`flock`) and fills with its ID; `spare-N.tql`, which is space for a later segment; and
@@ -45,8 +45,8 @@ pub(crate) use {
     repair::repair_truncate_on, salvage::salvage_file, segment::member_mark, segmented::is_full,
 };
 
-/// The maximum index and epoch. A header with a higher value counts as damaged. The limit is low enough that adding two
-/// such values cannot overflow.
+/// The maximum index and epoch. A header with a higher value counts as damaged. The limit is low
+/// enough that adding two such values cannot overflow.
 const INDEX_MAX: u64 = u64::MAX / 4;
 
 /// The memory that an emptied batch keeps; the rest is freed.
@@ -55,7 +55,8 @@ const BATCH_BYTES_KEPT: usize = 1 << 20;
 /// Entries that are appended together.
 #[derive(Debug, Default, Clone)]
 pub struct Batch {
-    /// A record for each entry. Until the batch is appended, each header has only the entry's length and checksum.
+    /// A record for each entry. Until the batch is appended, each header has only the entry's
+    /// length and checksum.
     records: Vec<u8>,
     len: usize,
 }
@@ -122,8 +123,8 @@ fn record_bytes(records: &[u8]) -> Option<usize> {
     (!records.is_empty()).then(|| record::HEADER_BYTES + record::described_bytes(records))
 }
 
-/// The number of entries before `index` that are not yet durable. It fits in 32 bits, because all entries are synced
-/// before the next segment begins.
+/// The number of entries before `index` that are not yet durable. It fits in 32 bits, because all
+/// entries are synced before the next segment begins.
 fn pending(index: u64, durable: u64) -> u32 {
     u32::try_from(index - durable).unwrap_or(u32::MAX)
 }
@@ -143,7 +144,8 @@ pub trait Log: Send {
     /// immediately, and a power failure after the next [`sync`](Self::sync).
     ///
     /// # Errors
-    /// [`LogError::Full`] if nothing was appended; the log and the batch are unchanged. Other errors are as for `sync`.
+    /// [`LogError::Full`] if nothing was appended; the log and the batch are unchanged. Other
+    /// errors are as for `sync`.
     fn append(&mut self, batch: &mut Batch) -> Result<(), LogError>;
 
     /// Makes all appended entries durable.
@@ -153,9 +155,9 @@ pub trait Log: Send {
     /// reopened to find out what is on disk.
     fn sync(&mut self) -> Result<(), LogError>;
 
-    /// Begins to make appended entries durable. [`Syncing::finish`] completes the sync, on any thread, while more
-    /// entries are appended. The sync must complete before the log is truncated. The default implementation syncs
-    /// immediately.
+    /// Begins to make appended entries durable. [`Syncing::finish`] completes the sync, on any
+    /// thread, while more entries are appended. The sync must complete before the log is truncated.
+    /// The default implementation syncs immediately.
     ///
     /// # Errors
     /// As [`sync`](Self::sync).
@@ -176,8 +178,9 @@ pub trait Log: Send {
     /// As [`append`](Self::append).
     fn truncate(&mut self, from: u64) -> Result<(), LogError>;
 
-    /// Removes all entries, and continues with index `next`, at least 1. This is for a log that ends before its
-    /// snapshot, because the log was repaired, or the snapshot came from a backup or another member of a cluster.
+    /// Removes all entries, and continues with index `next`, at least 1. This is for a log that
+    /// ends before its snapshot, because the log was repaired, or the snapshot came from a backup
+    /// or another member of a cluster.
     ///
     /// # Errors
     /// As [`append`](Self::append). The default implementation always fails as unsupported.
@@ -186,8 +189,8 @@ pub trait Log: Send {
         Err(LogError::Io(io::Error::new(io::ErrorKind::Unsupported, text)))
     }
 
-    /// Frees the space of entries before index `before`. Some of these entries may stay, if removing them would free
-    /// nothing.
+    /// Frees the space of entries before index `before`. Some of these entries may stay, if
+    /// removing them would free nothing.
     ///
     /// # Errors
     /// As [`sync`](Self::sync).

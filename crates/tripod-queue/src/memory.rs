@@ -1,8 +1,9 @@
 //! The memory limit for tasks.
 //!
-//! The table knows the memory of its tasks, and the writer publishes that number after each change. Callers compare the
-//! number with the limit before they send a new task to the writer. So a refusal for lack of memory never enters the
-//! log, and replaying the log gives the same table under any limit.
+//! The table knows the memory of its tasks, and the writer publishes that number after each change.
+//! Callers compare the number with the limit before they send a new task to the writer. So a
+//! refusal for lack of memory never enters the log, and replaying the log gives the same table
+//! under any limit.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,12 +20,14 @@ const RESULT_BYTES_MAX_IF_FULL: usize = 1 << 10;
 #[derive(Debug)]
 pub(crate) struct TableMemory {
     bytes_max: u64,
-    /// The memory of all tasks. Only the writer changes it. It orders no other memory: all accesses are Relaxed.
+    /// The memory of all tasks. Only the writer changes it. It orders no other memory: all accesses
+    /// are Relaxed.
     bytes: AtomicU64,
-    /// The size of the last batch of tasks that was refused; 0 once there is room for it. All accesses are Relaxed.
+    /// The size of the last batch of tasks that was refused; 0 once there is room for it. All
+    /// accesses are Relaxed.
     refused_bytes: AtomicU64,
-    /// The ID of the root task of the one family (a task with all its descendants) that may exceed the limit by half.
-    /// Only accessed under the lock of the table.
+    /// The ID of the root task of the one family (a task with all its descendants) that may exceed
+    /// the limit by half. Only accessed under the lock of the table.
     favoured: AtomicU64,
 }
 
@@ -51,13 +54,13 @@ impl TableMemory {
         self.bytes().saturating_add(new_bytes) <= self.bytes_max
     }
 
-    /// Returns `Trouble::MemoryFull` if less than a sixteenth of the limit is free, or too little for the last tasks
-    /// that were refused.
+    /// Returns `Trouble::MemoryFull` if less than a sixteenth of the limit is free, or too little
+    /// for the last tasks that were refused.
     pub(crate) fn trouble(&self) -> Option<Trouble> {
         let bytes = self.bytes();
         let bytes_max = self.bytes_max;
-        // A refused request counts with at most half the limit. If it was larger, the request is at fault, not the
-        // memory.
+        // A refused request counts with at most half the limit. If it was larger, the request is at
+        // fault, not the memory.
         let refused_bytes = self.refused_bytes.load(Ordering::Relaxed).min(bytes_max / 2);
         let is_full = !self.has_room(refused_bytes.max(bytes_max / 16));
         is_full.then_some(Trouble::MemoryFull { bytes, bytes_max })
@@ -82,8 +85,8 @@ impl TableMemory {
         Err(QueueError::MemoryFull { bytes: self.bytes(), bytes_max: self.bytes_max })
     }
 
-    /// Refuses a long result that another task needs, once the tasks that cannot be forgotten exceed the limit by a
-    /// quarter. Nothing else bounds such results.
+    /// Refuses a long result that another task needs, once the tasks that cannot be forgotten
+    /// exceed the limit by a quarter. Nothing else bounds such results.
     pub(crate) fn admit_result(
         &self,
         table: &Table,
@@ -99,8 +102,8 @@ impl TableMemory {
         }
     }
 
-    /// Refuses long results of steps once the tasks that cannot be forgotten exceed the limit by a quarter. One family
-    /// at a time may go further: see `admit_one_family`.
+    /// Refuses long results of steps once the tasks that cannot be forgotten exceed the limit by a
+    /// quarter. One family at a time may go further: see `admit_one_family`.
     pub(crate) fn admit_steps(
         &self,
         table: &Table,
@@ -113,7 +116,8 @@ impl TableMemory {
         self.admit_beyond(table, 0, 4).or_else(|full| self.admit_one_family(table, task, 0, full))
     }
 
-    /// Children may exceed the limit by an eighth, so that parents can end while producers keep the queue full.
+    /// Children may exceed the limit by an eighth, so that parents can end while producers keep the
+    /// queue full.
     pub(crate) fn admit_children(
         &self,
         table: &Table,
@@ -132,8 +136,8 @@ impl TableMemory {
             .or_else(|full| self.admit_one_family(table, task, bytes, full))
     }
 
-    /// Lets one family at a time exceed the limit by half. Otherwise, many families could each hold a part of the
-    /// memory that they need, and wait for the rest.
+    /// Lets one family at a time exceed the limit by half. Otherwise, many families could each hold
+    /// a part of the memory that they need, and wait for the rest.
     fn admit_one_family(
         &self,
         table: &Table,
@@ -150,7 +154,8 @@ impl TableMemory {
             .map(|()| self.favoured.store(root.get(), Ordering::Relaxed))
     }
 
-    /// Refuses if the tasks that cannot be forgotten would exceed the limit by more than the fraction `1 / parts`.
+    /// Refuses if the tasks that cannot be forgotten would exceed the limit by more than the
+    /// fraction `1 / parts`.
     fn admit_beyond(&self, table: &Table, new_bytes: u64, parts: u64) -> Result<(), QueueError> {
         let bytes = table.bytes();
         let bytes_max = self.bytes_max;
@@ -161,11 +166,11 @@ impl TableMemory {
         }
     }
 
-    /// Returns the action that frees memory if memory is short. It removes the oldest tasks that succeeded or were
-    /// cancelled, and that no other task needs.
+    /// Returns the action that frees memory if memory is short. It removes the oldest tasks that
+    /// succeeded or were cancelled, and that no other task needs.
     ///
-    /// The aim is to keep an eighth of the limit free for new tasks. But ended tasks may always keep an eighth of the
-    /// limit, so that clients have time to fetch results.
+    /// The aim is to keep an eighth of the limit free for new tasks. But ended tasks may always
+    /// keep an eighth of the limit, so that clients have time to fetch results.
     pub(crate) fn shed_action(&self, table: &Table) -> Option<Action> {
         let share = self.bytes_max / 8;
         let over = table.bytes().saturating_sub(self.bytes_max - share);

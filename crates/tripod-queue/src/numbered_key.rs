@@ -1,8 +1,9 @@
 //! The unique keys with which Tripod's own clients make it safe to send a task twice.
 //!
-//! A client numbers its calls. Each key says which call has added the task, and which earlier calls the client will never
-//! send again. So the table can forget those, and needs memory only for the calls in flight. A table below level 7 takes
-//! the same text for an ordinary unique key, so a client need not know the version of its server.
+//! A client numbers its calls. Each key says which call has added the task, and which earlier calls
+//! the client will never send again. So the table can forget those, and needs memory only for the
+//! calls in flight. A table below level 7 takes the same text for an ordinary unique key, so a
+//! client need not know the version of its server.
 
 use std::fmt;
 
@@ -16,7 +17,8 @@ pub(crate) struct NumberedKey {
     /// The number of the client's oldest call that had no answer when this call began.
     pub(crate) oldest: u64,
     pub(crate) call: u64,
-    /// A random number for the call. It keeps apart the calls of two copies of one process, as after a fork.
+    /// A random number for the call. It keeps apart the calls of two copies of one process, as
+    /// after a fork.
     pub(crate) salt: u64,
     /// The position of the task among those of its call.
     pub(crate) index: u64,

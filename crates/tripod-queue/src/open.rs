@@ -26,7 +26,8 @@ pub fn repair(directory: impl AsRef<Path>) -> Result<Option<Repaired>, LogError>
     let directory = directory.as_ref();
     let lock = log::lock(&RealDisk, directory)?;
     let report = log::check(directory)?;
-    // The IDs are skipped before the log is truncated, since the queue can be opened as soon as that is done.
+    // The IDs are skipped before the log is truncated, since the queue can be opened as soon as
+    // that is done.
     if report.damage.is_some() {
         match read_intact(directory, &report) {
             Ok(Restored { table, applied }) => renumber::save(table, applied, directory)?,
@@ -78,7 +79,8 @@ fn read_snapshot(directory: &Path, log_first: u64) -> Result<Restored, OpenError
 
 pub(crate) fn restore(directory: &Path, log: &mut dyn Log) -> Result<Restored, OpenError> {
     let Restored { mut table, mut applied } = read_snapshot(directory, log.first())?;
-    // The log was truncated after damage, or a backup was restored; the snapshot contains the missing entries.
+    // The log was truncated after damage, or a backup was restored; the snapshot contains the
+    // missing entries.
     if log.next() <= applied {
         log.restart(applied + 1)?;
     }

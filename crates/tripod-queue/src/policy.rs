@@ -1,5 +1,5 @@
-//! The rules of a queue beyond its limits: whether keys take turns, and which queues get notices of dead and late
-//! tasks.
+//! The rules of a queue beyond its limits: whether keys take turns, and which queues get notices of
+//! dead and late tasks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use crate::task::whole_ms;
 
 /// Whether the keys of a queue take turns, and which queues get notices of its dead and late tasks.
 ///
-/// A *notice* is a task of the highest priority, with the kind `on_dead` or `on_late`. Its payload is a JSON object:
+/// A *notice* is a task of the highest priority, with the kind `on_dead` or `on_late`. Its payload
+/// is a JSON object:
 ///
 /// | field | |
 /// |---|---|
@@ -21,9 +22,9 @@ use crate::task::whole_ms;
 /// | `errors` | the five most frequent errors of those, each as `error` and `count` |
 /// | `text` | a sentence for people |
 ///
-/// The next notice of the same kind follows after a minute at the earliest, and not before a worker has taken this one.
-/// It covers all tasks that died in between. Notices and their children have the label `tripod.notice`, and cause no
-/// notices.
+/// The next notice of the same kind follows after a minute at the earliest, and not before a worker
+/// has taken this one. It covers all tasks that died in between. Notices and their children have
+/// the label `tripod.notice`, and cause no notices.
 ///
 /// # Examples
 /// ```
@@ -56,8 +57,8 @@ impl Default for Policy {
 impl Policy {
     /// Lets [keys](crate::NewTask::key) take turns; default: the oldest task starts first.
     ///
-    /// Within a priority, the key with the fewest running tasks goes first, and among equals the one whose tasks have
-    /// held workers for the least time. Tasks without a key share one turn.
+    /// Within a priority, the key with the fewest running tasks goes first, and among equals the
+    /// one whose tasks have held workers for the least time. Tasks without a key share one turn.
     #[must_use]
     pub fn fair(self, fair: bool) -> Self {
         Self { fair, ..self }
@@ -110,8 +111,8 @@ impl Recipient {
         Self::with_fields(queue, Map::new())
     }
 
-    /// Sends notices to `queue`, and adds `fields` to the payload of each. They cannot replace the standard fields of a
-    /// notice.
+    /// Sends notices to `queue`, and adds `fields` to the payload of each. They cannot replace the
+    /// standard fields of a notice.
     pub fn with_fields(queue: impl Into<Arc<str>>, fields: Map<String, Value>) -> Self {
         Self { queue: queue.into(), fields: Value::Object(fields).to_string().into() }
     }

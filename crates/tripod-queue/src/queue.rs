@@ -41,18 +41,19 @@ use crate::time::Timestamp;
 use crate::writer::{QueueLog, Writer};
 pub use inspect::Reach;
 
-/// The maximum size in bytes of the tasks that one call adds, or of the steps and children that it saves. A larger
-/// batch is refused.
+/// The maximum size in bytes of the tasks that one call adds, or of the steps and children that it
+/// saves. A larger batch is refused.
 const BATCH_BYTES_MAX: usize = 64 << 20;
 
-/// The maximum size of a name, key or label: 1024 characters in any script. A task or step with a longer one is
-/// refused.
+/// The maximum size of a name, key or label: 1024 characters in any script. A task or step with a
+/// longer one is refused.
 const NAME_BYTES_MAX: usize = 4 * 1024;
 
 /// The maximum size of a stored error message. A longer message has its middle cut out.
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
-/// While memory or disk space is short, error messages are shortened to this size before they are stored.
+/// While memory or disk space is short, error messages are shortened to this size before they are
+/// stored.
 const ERROR_BYTES_MAX_IF_FULL: usize = 1 << 10;
 
 /// The number of tasks to check before releasing the table's lock for others.
@@ -74,15 +75,16 @@ pub struct DurableQueueBuilder {
 }
 
 impl DurableQueueBuilder {
-    /// Sets the size of the log files; default: 32 MiB. One or two more files are preallocated, so a queue takes at
-    /// least about three times this size on disk.
+    /// Sets the size of the log files; default: 32 MiB. One or two more files are preallocated, so
+    /// a queue takes at least about three times this size on disk.
     pub fn segment_bytes(mut self, bytes: u64) -> Self {
         self.log.segment_bytes = bytes;
         self
     }
 
-    /// Sets the minimum amount of log data between snapshots; default: 64 MiB. The queue also waits until the log has
-    /// twice the size of the last snapshot. The next start reads up to this much of the log.
+    /// Sets the minimum amount of log data between snapshots; default: 64 MiB. The queue also waits
+    /// until the log has twice the size of the last snapshot. The next start reads up to this much
+    /// of the log.
     pub fn snapshot_after_bytes(mut self, bytes: u64) -> Self {
         self.snapshot_after_bytes = bytes;
         self
@@ -96,28 +98,32 @@ impl DurableQueueBuilder {
 
     /// Sets the approximate memory limit for tasks; default: none.
     ///
-    /// New tasks beyond the limit are refused with [`QueueError::MemoryFull`]. Workers can still end their tasks. To
-    /// make room for the results, the queue forgets the oldest tasks that succeeded or were cancelled before their
-    /// retention ends. It begins to do so when tasks take seven eighths of the limit, and stops when those ended tasks
-    /// take only an eighth. Unfinished and dead tasks stay. Beyond the limit, errors are cut to 1 KiB, and new progress
-    /// of a task is not stored.
+    /// New tasks beyond the limit are refused with [`QueueError::MemoryFull`]. Workers can still
+    /// end their tasks. To make room for the results, the queue forgets the oldest tasks that
+    /// succeeded or were cancelled before their retention ends. It begins to do so when tasks take
+    /// seven eighths of the limit, and stops when those ended tasks take only an eighth. Unfinished
+    /// and dead tasks stay. Beyond the limit, errors are cut to 1 KiB, and new progress of a task
+    /// is not stored.
     pub fn memory_bytes_max(mut self, bytes: u64) -> Self {
         self.memory_bytes_max = bytes;
         self
     }
 
-    /// Sets whether a call waits until the other ready tokio tasks on its thread have made their calls; default: no.
+    /// Sets whether a call waits until the other ready tokio tasks on its thread have made their
+    /// calls; default: no.
     ///
-    /// The calls then share one write, which saves processor time if each task has other work too, as in a server. A
-    /// task must not block its thread until its call has taken effect, except within `block_in_place`: it would wait
-    /// for itself. The setting has no effect on a member of a cluster.
+    /// The calls then share one write, which saves processor time if each task has other work too,
+    /// as in a server. A task must not block its thread until its call has taken effect, except
+    /// within `block_in_place`: it would wait for itself. The setting has no effect on a member of
+    /// a cluster.
     pub fn gather_calls(mut self, gathers: bool) -> Self {
         self.gathers_calls = gathers;
         self
     }
 
-    /// Reports to `metrics`; default: the collector that the scheduler of its [`TaskQueue`](crate::TaskQueue) or that
-    /// scheduler's memory manager was given. If those two have none, they appear in `metrics` too.
+    /// Reports to `metrics`; default: the collector that the scheduler of its
+    /// [`TaskQueue`](crate::TaskQueue) or that scheduler's memory manager was given. If those two
+    /// have none, they appear in `metrics` too.
     ///
     /// The metrics are, per queue: the number of tasks in each state, how long the next one has
     /// been ready, and the number of added, ended and failed tasks; and overall, the duration of
@@ -183,7 +189,8 @@ impl DurableQueueBuilder {
             let inbox = Arc::clone(&syncs);
             move || syncer::run(&engine, &inbox, &seconds)
         })?;
-        // The writer closes the syncer's inbox when it ends. Without a writer, the syncer would wait for ever.
+        // The writer closes the syncer's inbox when it ends. Without a writer, the syncer would
+        // wait for ever.
         let writer = spawn("queue-writer", move || writer.run()).inspect_err(|_| syncs.close())?;
         let snapshots = spawn("queue-snapshots", {
             let engine = Arc::clone(&engine);
@@ -222,23 +229,24 @@ pub(crate) fn spawn(
 /// Cheap to clone; clones share the queue. When the last one is dropped, all earlier requests are
 /// completed, and the directory can be opened again.
 ///
-/// Every call that changes something is an entry of the log. It takes effect completely or not at all, even if its
-/// future is dropped after the first poll.
+/// Every call that changes something is an entry of the log. It takes effect completely or not at
+/// all, even if its future is dropped after the first poll.
 ///
-/// All tasks are in memory, with about 400 bytes each plus their payload and other texts. One thread applies all
-/// changes.
+/// All tasks are in memory, with about 400 bytes each plus their payload and other texts. One
+/// thread applies all changes.
 ///
 /// # Failures
-/// - When the disk fills up, new tasks are refused first: the queue keeps room for its next snapshot and four segments
-///   of the log. Tasks can still be leased, ended and pruned. If the queue's own files take most of the disk, ended
-///   tasks are forgotten early. If another program takes the reserved room, the log still has one spare segment, which
-///   accepts no results above 1 KiB. Once that segment is full too, each change fails as a whole, and the time until
-///   there is room does not count against leases.
-/// - A failed `fdatasync` is not retried, since the kernel may have dropped the pages and marked them clean. Callers
-///   learn that the result is unknown, and the queue must be reopened.
-/// - Changes of the clock below 2 s are smoothed. After a jump forward, leases move with the clock, and no task is
-///   removed for its age for up to an hour. A clock that is set back is followed at once if the tasks show that the
-///   earlier time was wrong, and otherwise after an hour.
+/// - When the disk fills up, new tasks are refused first: the queue keeps room for its next
+///   snapshot and four segments of the log. Tasks can still be leased, ended and pruned. If the
+///   queue's own files take most of the disk, ended tasks are forgotten early. If another program
+///   takes the reserved room, the log still has one spare segment, which accepts no results above
+///   1 KiB. Once that segment is full too, each change fails as a whole, and the time until there
+///   is room does not count against leases.
+/// - A failed `fdatasync` is not retried, since the kernel may have dropped the pages and marked
+///   them clean. Callers learn that the result is unknown, and the queue must be reopened.
+/// - Changes of the clock below 2 s are smoothed. After a jump forward, leases move with the clock,
+///   and no task is removed for its age for up to an hour. A clock that is set back is followed at
+///   once if the tasks show that the earlier time was wrong, and otherwise after an hour.
 ///
 /// # Examples
 /// ```
@@ -309,8 +317,8 @@ impl Inner {
         is_first.then(last)
     }
 
-    /// Stops, and writes a snapshot, unless the table may contain more than is on disk. A member of a cluster writes no
-    /// snapshot here, since its snapshots have another layout.
+    /// Stops, and writes a snapshot, unless the table may contain more than is on disk. A member of
+    /// a cluster writes no snapshot here, since its snapshots have another layout.
     fn close(&self) -> Result<(), SnapshotError> {
         let snapshot = || {
             if self.engine.has_failed() || self.engine.front.get().is_some() {
@@ -377,8 +385,9 @@ impl LeaseRequest {
         }
     }
 
-    /// Promises to call [`begin`](DurableQueue::begin) before running a task that has a single attempt. If the lease of
-    /// such a task is lost before that call, the task returns to its queue instead of dying.
+    /// Promises to call [`begin`](DurableQueue::begin) before running a task that has a single
+    /// attempt. If the lease of such a task is lost before that call, the task returns to its queue
+    /// instead of dying.
     #[must_use]
     pub fn tentative(mut self) -> Self {
         self.is_tentative = true;
@@ -394,15 +403,17 @@ impl LeaseRequest {
 
     /// Sets the owner of the leases, any number; default: none.
     ///
-    /// The queue stores the owner with each lease, even across restarts, but does not check it: anyone who has the
-    /// claim can end the task. A server with several clients can check the owner first; see [`Table::lease_of`].
+    /// The queue stores the owner with each lease, even across restarts, but does not check it:
+    /// anyone who has the claim can end the task. A server with several clients can check the owner
+    /// first; see [`Table::lease_of`].
     #[must_use]
     pub fn owner(mut self, owner: u64) -> Self {
         self.owner = Some(owner);
         self
     }
 
-    /// Requests only tasks of these kinds; default: all. Tasks of other kinds stay in line for other workers.
+    /// Requests only tasks of these kinds; default: all. Tasks of other kinds stay in line for
+    /// other workers.
     #[must_use]
     pub fn kinds(mut self, kinds: impl IntoIterator<Item = impl Into<Arc<str>>>) -> Self {
         let kinds: BTreeSet<_> = kinds.into_iter().map(Into::into).collect();
@@ -460,7 +471,8 @@ impl DurableQueue {
         Self { durability, ..self.clone() }
     }
 
-    /// Returns a handle that adds remarks to the [history](Table::history) of these tasks when it ends their leases.
+    /// Returns a handle that adds remarks to the [history](Table::history) of these tasks when it
+    /// ends their leases.
     #[must_use]
     pub fn remarking(&self, remarks: impl IntoIterator<Item = (TaskId, Remark)>) -> Self {
         let remarks = remarks.into_iter().filter(|(_, remark)| *remark != Remark::default());
@@ -477,8 +489,8 @@ impl DurableQueue {
         self.inner.engine.member.get().is_some()
     }
 
-    /// The worker name of the tasks that handlers in this process lease. The next process finds the tasks of its
-    /// predecessor by this name, so each member of a cluster has its own.
+    /// The worker name of the tasks that handlers in this process lease. The next process finds the
+    /// tasks of its predecessor by this name, so each member of a cluster has its own.
     pub(crate) fn own_worker(&self) -> String {
         const NAME: &str = "in-process";
         self.inner
@@ -508,7 +520,8 @@ impl DurableQueue {
             return Ok(Vec::new());
         }
         match self.check(&tasks).await {
-            // A call that is sent again must learn that its tasks were added, even if they have filled the queue.
+            // A call that is sent again must learn that its tasks were added, even if they have
+            // filled the queue.
             Err(_) if self.look(|table| tasks.iter().all(|task| table.has_answered(task))) => {}
             checked => checked?,
         }
@@ -559,8 +572,8 @@ impl DurableQueue {
     /// [`TaskState::Stopping`] asks the worker to stop: the task was cancelled.
     ///
     /// # Errors
-    /// The errors of every call. A lease that is no longer valid does not fail the call; the result for its task has
-    /// the refusal.
+    /// The errors of every call. A lease that is no longer valid does not fail the call; the result
+    /// for its task has the refusal.
     pub async fn heartbeat(
         &self,
         claims: &[Claim],
@@ -571,9 +584,10 @@ impl DurableQueue {
         self.each(action, claims.len()).await
     }
 
-    /// Says that the worker is about to run these tasks, and renews their leases like [`heartbeat`](Self::heartbeat).
-    /// After a [tentative](LeaseRequest::tentative) lease, run a task with a single attempt only if the answer is
-    /// [`Running`](TaskState::Running). It is safe to repeat the call.
+    /// Says that the worker is about to run these tasks, and renews their leases like
+    /// [`heartbeat`](Self::heartbeat). After a [tentative](LeaseRequest::tentative) lease, run a
+    /// task with a single attempt only if the answer is [`Running`](TaskState::Running). It is safe
+    /// to repeat the call.
     ///
     /// # Errors
     /// The errors of every call.
@@ -600,8 +614,8 @@ impl DurableQueue {
         self.one(Action::Heartbeat { held, duration_ms: whole_ms(duration) }).await
     }
 
-    /// Ends a task as succeeded. Repeating the call has no effect and returns the same result. After the task's timeout,
-    /// the attempt fails instead, and the call is refused.
+    /// Ends a task as succeeded. Repeating the call has no effect and returns the same result.
+    /// After the task's timeout, the attempt fails instead, and the call is refused.
     ///
     /// # Errors
     /// [`QueueError::Refused`] if the lease is no longer valid; [`QueueError::TooLarge`];
@@ -657,9 +671,9 @@ impl DurableQueue {
         self.each(Action::Release { held: claims.to_vec() }, claims.len()).await
     }
 
-    /// [Releases](Self::release) leased tasks that the worker has not begun to run. Their keys keep their turn. Rate
-    /// limits get the starts back, less the part that they have regained since. Until all members of a cluster are
-    /// upgraded, this is a plain release.
+    /// [Releases](Self::release) leased tasks that the worker has not begun to run. Their keys keep
+    /// their turn. Rate limits get the starts back, less the part that they have regained since.
+    /// Until all members of a cluster are upgraded, this is a plain release.
     ///
     /// # Errors
     /// As [`heartbeat`](Self::heartbeat).
@@ -676,8 +690,8 @@ impl DurableQueue {
         self.act(Action::Abandon { worker: worker.into() }).await.map(drop)
     }
 
-    /// Cancels tasks. A leased task is cancelled when its worker has stopped, any other task at once. Unfinished
-    /// children are cancelled with their parent. Returns a result for each task.
+    /// Cancels tasks. A leased task is cancelled when its worker has stopped, any other task at
+    /// once. Unfinished children are cancelled with their parent. Returns a result for each task.
     ///
     /// # Errors
     /// As [`heartbeat`](Self::heartbeat).
@@ -687,9 +701,9 @@ impl DurableQueue {
 
     /// Requeues dead and cancelled tasks with a fresh set of attempts; returns a result for each.
     ///
-    /// Each task waits again for its dependencies. The retry is refused if a dependency had not succeeded and is no
-    /// longer kept. Saved steps stay, and so does the rest of a sleep. Dead and cancelled children are retried too,
-    /// unless the task has saved a step after them.
+    /// Each task waits again for its dependencies. The retry is refused if a dependency had not
+    /// succeeded and is no longer kept. Saved steps stay, and so does the rest of a sleep. Dead and
+    /// cancelled children are retried too, unless the task has saved a step after them.
     ///
     /// # Errors
     /// As [`heartbeat`](Self::heartbeat).
@@ -712,9 +726,9 @@ impl DurableQueue {
 
     /// Removes ended tasks before their retention ends; returns a result for each.
     ///
-    /// A child cannot be removed while its parent is unfinished or dead, nor a succeeded task while such a task depends
-    /// on it. A dead task that is removed in the same call does not count. Removing a task that has not succeeded
-    /// cancels the tasks that wait for it.
+    /// A child cannot be removed while its parent is unfinished or dead, nor a succeeded task while
+    /// such a task depends on it. A dead task that is removed in the same call does not count.
+    /// Removing a task that has not succeeded cancels the tasks that wait for it.
     ///
     /// # Errors
     /// As [`heartbeat`](Self::heartbeat).
@@ -733,8 +747,8 @@ impl DurableQueue {
         settings: QueueSettings,
     ) -> Result<(), QueueError> {
         let queue = queue.into();
-        // An existing queue may have an invalid name: a cluster reserves such names, so that no caller can create these
-        // queues.
+        // An existing queue may have an invalid name: a cluster reserves such names, so that no
+        // caller can create these queues.
         if !is_queue_name(&queue) && self.look(|table| table.queue(&queue).is_none()) {
             return Err(QueueError::BadName { name: queue });
         }
@@ -743,11 +757,12 @@ impl DurableQueue {
         self.remove_surplus(&queue).await
     }
 
-    /// Removes the ended tasks beyond the limits of a queue. The removals are separate log entries, so that each
-    /// version replays the log to the same table.
+    /// Removes the ended tasks beyond the limits of a queue. The removals are separate log entries,
+    /// so that each version replays the log to the same table.
     async fn remove_surplus(&self, queue: &str) -> Result<(), QueueError> {
         let mut last = None;
-        // Stop if the same action comes twice: its tasks cannot be removed, and the loop would never end.
+        // Stop if the same action comes twice: its tasks cannot be removed, and the loop would
+        // never end.
         while let Some(action) = self.look(|table| table.surplus(queue))
             && last.replace(action.clone()).as_ref() != Some(&action)
         {
@@ -759,8 +774,8 @@ impl DurableQueue {
     /// Replaces the policy of a queue. [`configure`](Self::configure) leaves it alone.
     ///
     /// # Errors
-    /// [`QueueError::Refused`] if the queue or a recipient does not exist; [`QueueError::TooLarge`];
-    /// [`QueueError::NotUpgraded`]; and the errors of every call.
+    /// [`QueueError::Refused`] if the queue or a recipient does not exist;
+    /// [`QueueError::TooLarge`]; [`QueueError::NotUpgraded`]; and the errors of every call.
     pub async fn set_policy(
         &self,
         queue: impl Into<Arc<str>>,
@@ -794,11 +809,12 @@ impl DurableQueue {
         self.act(Action::Close { queue: queue.into(), closed }).await.map(drop)
     }
 
-    /// Removes a queue that has no schedule and no tasks, not even ended ones, and that no other queue's [`Policy`]
-    /// names as a recipient.
+    /// Removes a queue that has no schedule and no tasks, not even ended ones, and that no other
+    /// queue's [`Policy`] names as a recipient.
     ///
     /// # Errors
-    /// [`QueueError::Refused`] if the queue is in use or does not exist, and the errors of every call.
+    /// [`QueueError::Refused`] if the queue is in use or does not exist, and the errors of every
+    /// call.
     pub async fn remove_queue(&self, queue: impl Into<Arc<str>>) -> Result<(), QueueError> {
         self.act(Action::RemoveQueue { queue: queue.into() }).await.map(drop)
     }
@@ -806,7 +822,8 @@ impl DurableQueue {
     /// Adds `task` at each time of a cron expression in the time zone `zone`. Replaces a schedule
     /// of the same name. Returns the first time.
     ///
-    /// If several scheduled times pass while this `DurableQueue` is not open, the task is added once for all of them.
+    /// If several scheduled times pass while this `DurableQueue` is not open, the task is added
+    /// once for all of them.
     ///
     /// # Errors
     /// [`QueueError::Recurrence`] if the expression or the zone is invalid, and as
@@ -839,7 +856,8 @@ impl DurableQueue {
         self.enqueue(task).await
     }
 
-    /// Pauses or resumes a schedule. A paused schedule skips its times, and stays paused if it is replaced.
+    /// Pauses or resumes a schedule. A paused schedule skips its times, and stays paused if it is
+    /// replaced.
     ///
     /// # Errors
     /// [`QueueError::Refused`] if the schedule does not exist, and the errors of every call.
@@ -904,11 +922,12 @@ impl DurableQueue {
         }
     }
 
-    /// Returns how many tasks match, by state and by what they wait for, and the `errors_max` most frequent errors of
-    /// their last attempts.
+    /// Returns how many tasks match, by state and by what they wait for, and the `errors_max` most
+    /// frequent errors of their last attempts.
     ///
-    /// Checks all tasks, which takes about 30 ms per million, and longer for those with errors. Other calls can use the
-    /// table in between, so tasks that change meanwhile may be counted in either state.
+    /// Checks all tasks, which takes about 30 ms per million, and longer for those with errors.
+    /// Other calls can use the table in between, so tasks that change meanwhile may be counted in
+    /// either state.
     ///
     /// # Errors
     /// [`QueueError::Refused`] if the filter names a queue that does not exist.
@@ -937,7 +956,8 @@ impl DurableQueue {
         self.look(|table| table.schedules().collect())
     }
 
-    /// Calls `look` with the table and returns its result. The table is locked meanwhile, so `look` should be quick.
+    /// Calls `look` with the table and returns its result. The table is locked meanwhile, so `look`
+    /// should be quick.
     pub fn look<T>(&self, look: impl FnOnce(&Table) -> T) -> T {
         look(&self.inner.engine.state().table)
     }
@@ -965,8 +985,9 @@ impl DurableQueue {
         self.task(id)
     }
 
-    /// Begins a backup with every change that was acknowledged so far, while the queue keeps running. A member of a
-    /// cluster should catch up first. `notes` are bytes of the program's choice, which the backup keeps.
+    /// Begins a backup with every change that was acknowledged so far, while the queue keeps
+    /// running. A member of a cluster should catch up first. `notes` are bytes of the program's
+    /// choice, which the backup keeps.
     #[must_use]
     pub fn backup(&self, notes: &[u8]) -> Backup {
         Backup::begin(Arc::clone(&self.inner.engine), notes)
@@ -980,8 +1001,8 @@ impl DurableQueue {
         self.inner.engine.changes.subscribe()
     }
 
-    /// Refuses new requests, completes queued ones, and writes a snapshot to speed up the next start. A member of a
-    /// cluster writes no snapshot. This closes all clones.
+    /// Refuses new requests, completes queued ones, and writes a snapshot to speed up the next
+    /// start. A member of a cluster writes no snapshot. This closes all clones.
     pub async fn close(&self) {
         let inner = Arc::clone(&self.inner);
         match tokio::task::spawn_blocking(move || inner.close()).await {
@@ -1060,8 +1081,8 @@ impl DurableQueue {
         self.ask_disk(|| disk.admit_tasks(memory.bytes(), new_bytes)).await
     }
 
-    /// Runs a check against the last measurement of the disk. If it fails, measures the disk again and repeats the
-    /// check, since space may have been freed.
+    /// Runs a check against the last measurement of the disk. If it fails, measures the disk again
+    /// and repeats the check, since space may have been freed.
     async fn ask_disk(&self, ask: impl Fn() -> Result<(), QueueError>) -> Result<(), QueueError> {
         if ask().is_ok() {
             return Ok(());
@@ -1077,7 +1098,8 @@ impl DurableQueue {
         self.inner.engine.memory.is_over() || !self.inner.engine.disk.takes_large_results()
     }
 
-    /// Returns the total length of all payloads and names. Fails if any of them, or the total, exceeds its limit.
+    /// Returns the total length of all payloads and names. Fails if any of them, or the total,
+    /// exceeds its limit.
     fn text_bytes(&self, tasks: &[NewTask]) -> Result<usize, QueueError> {
         let mut all_bytes = 0;
         for task in tasks {

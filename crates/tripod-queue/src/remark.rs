@@ -1,4 +1,5 @@
-//! What a worker tells the queue beside a request, mostly for the [history](crate::Table::history) of a task.
+//! What a worker tells the queue beside a request, mostly for the [history](crate::Table::history)
+//! of a task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +35,8 @@ impl Remark {
         self
     }
 
-    /// Says whether the task is released before any of its code has run. The history leaves such a lease out.
+    /// Says whether the task is released before any of its code has run. The history leaves such a
+    /// lease out.
     pub fn unstarted(mut self, is_unstarted: bool) -> Self {
         self.is_unstarted = is_unstarted;
         self

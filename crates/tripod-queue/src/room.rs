@@ -1,7 +1,8 @@
 //! How the queue keeps room on its disk, so that work can always end.
 //!
-//! The queue frees space by writing a snapshot and dropping the log before it, and that takes space too. As the disk
-//! fills, it takes these steps. The example has 100 MiB of tasks, and segments of 32 MiB.
+//! The queue frees space by writing a snapshot and dropping the log before it, and that takes space
+//! too. As the disk fills, it takes these steps. The example has 100 MiB of tasks, and segments of
+//! 32 MiB.
 //!
 //! | free space | example | the queue |
 //! |---|---|---|
@@ -9,14 +10,15 @@
 //! | below the tasks and four segments | 228 MiB | refuses new tasks |
 //! | below the tasks and a segment and a quarter | 140 MiB | refuses large results, so that the next snapshot still fits |
 //!
-//! If the queue's own files take most of the disk, the queue also forgets ended tasks early. A backlog can then drain,
-//! however large its results are.
+//! If the queue's own files take most of the disk, the queue also forgets ended tasks early. A
+//! backlog can then drain, however large its results are.
 //!
-//! Another program can take the free space at any time. To guard against that, the log owns a spare segment. Large
-//! results are accepted until the log begins this last segment, which is then kept for small changes.
+//! Another program can take the free space at any time. To guard against that, the log owns a spare
+//! segment. Large results are accepted until the log begins this last segment, which is then kept
+//! for small changes.
 //!
-//! As with [memory](crate::memory), callers check the room before they send a change, so a refusal never enters the
-//! log.
+//! As with [memory](crate::memory), callers check the room before they send a change, so a refusal
+//! never enters the log.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -39,8 +41,8 @@ const STORED_TASK_BYTES: u64 = 64;
 /// The disk space that the tasks need.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DiskNeed {
-    /// The memory of all tasks. It is roughly the size of a snapshot plus the log entries that will lease and end the
-    /// tasks.
+    /// The memory of all tasks. It is roughly the size of a snapshot plus the log entries that will
+    /// lease and end the tasks.
     pub(crate) tasks_bytes: u64,
     pub(crate) snapshot_bytes: u64,
 }
@@ -76,8 +78,8 @@ pub(crate) struct Files {
 pub(crate) struct Room {
     /// New tasks are accepted as long as the memory of all tasks stays within this limit.
     pub(crate) tasks_bytes_max: u64,
-    /// Ended tasks are forgotten early while the memory of all tasks exceeds this size, but `history_bytes_min` of them
-    /// stay.
+    /// Ended tasks are forgotten early while the memory of all tasks exceeds this size, but
+    /// `history_bytes_min` of them stay.
     pub(crate) forgets_above_bytes: u64,
     pub(crate) history_bytes_min: u64,
     pub(crate) free_bytes: u64,
@@ -116,17 +118,18 @@ impl Room {
             Some(left_bytes) if has_spare => need.tasks_bytes + left_bytes / 2,
             _ => 0,
         };
-        // The log itself leaves half a segment free, so less means that another program has taken the rest.
+        // The log itself leaves half a segment free, so less means that another program has taken
+        // the rest.
         let is_taken_by_others = free_bytes < segment_bytes / 2;
         let leaves_snapshot = free_bytes >= need.tasks_bytes + segment_bytes + segment_bytes / 4;
-        // A new snapshot frees nothing below this size, since the snapshot itself, the last segment and a spare segment
-        // stay.
+        // A new snapshot frees nothing below this size, since the snapshot itself, the last segment
+        // and a spare segment stay.
         let files_bytes_max = need.tasks_bytes + 2 * segment_bytes + segment_bytes / 2;
         let is_own_disk = is_tight
             && disk
                 .is_some_and(|it| 2 * files.bytes >= it.total_bytes.saturating_sub(it.free_bytes));
-        // The largest size of all tasks at which two snapshots and seven segments fit. An eighth of that size is left
-        // to new tasks.
+        // The largest size of all tasks at which two snapshots and seven segments fit. An eighth of
+        // that size is left to new tasks.
         let fitting_bytes =
             free_bytes.saturating_add(files.bytes).saturating_sub(7 * segment_bytes) / 2;
         Self {
@@ -190,8 +193,8 @@ impl DiskLimit {
         self.takes_large_results.load(Relaxed)
     }
 
-    /// Returns the action that makes the next snapshot smaller, if the disk requires that. The action removes the
-    /// oldest tasks that succeeded or were cancelled.
+    /// Returns the action that makes the next snapshot smaller, if the disk requires that. The
+    /// action removes the oldest tasks that succeeded or were cancelled.
     pub(crate) fn shed_action(&self, table: &Table) -> Option<Action> {
         let over_bytes = table.bytes().saturating_sub(self.forgets_above_bytes.load(Relaxed));
         let spare_bytes =
@@ -200,8 +203,8 @@ impl DiskLimit {
         (!tasks.is_empty()).then_some(Action::Shed { tasks })
     }
 
-    /// Refuses new tasks of `new_bytes` if the disk has no room for them, given that the existing tasks take
-    /// `tasks_bytes`.
+    /// Refuses new tasks of `new_bytes` if the disk has no room for them, given that the existing
+    /// tasks take `tasks_bytes`.
     pub(crate) fn admit_tasks(&self, tasks_bytes: u64, new_bytes: u64) -> Result<(), QueueError> {
         if tasks_bytes + new_bytes <= self.tasks_bytes_max.load(Relaxed) {
             return Ok(());
@@ -217,7 +220,8 @@ impl DiskLimit {
         self.admit_tasks(tasks_bytes, LARGE_TASK_BYTES)
     }
 
-    /// Refuses a large result, step or group of children that would take the room for a snapshot or for small changes.
+    /// Refuses a large result, step or group of children that would take the room for a snapshot or
+    /// for small changes.
     pub(crate) fn admit_result(&self, bytes: usize) -> Result<(), QueueError> {
         if bytes as u64 <= SMALL_CHANGE_BYTES || self.takes_large_results() {
             return Ok(());

@@ -1,7 +1,8 @@
-//! The state that callers, the writer and the snapshot thread share: the request queue and the table.
+//! The state that callers, the writer and the snapshot thread share: the request queue and the
+//! table.
 //!
-//! Any thread may submit requests and read the table; only the writer changes it, or in a cluster the code that applies
-//! committed entries.
+//! Any thread may submit requests and read the table; only the writer changes it, or in a cluster
+//! the code that applies committed entries.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -32,8 +33,9 @@ pub(crate) const PANICKED: &str = "its writer has panicked, which is a defect of
 
 /// What the response to a call guarantees.
 ///
-/// All calls go through the same log, so an `Fsync` response also covers all earlier calls. A member of a cluster
-/// ignores this setting: it always responds after a majority has the change on disk.
+/// All calls go through the same log, so an `Fsync` response also covers all earlier calls. A
+/// member of a cluster ignores this setting: it always responds after a majority has the change on
+/// disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
     /// The change survives a power failure. The default.
@@ -89,7 +91,8 @@ pub struct Lease {
     pub claim: Claim,
     /// The task.
     pub task: TaskInfo,
-    /// The steps that earlier attempts have saved, in the order of saving. All their children have ended.
+    /// The steps that earlier attempts have saved, in the order of saving. All their children have
+    /// ended.
     pub steps: Vec<Step>,
 }
 
@@ -145,8 +148,9 @@ pub(crate) struct Engine {
     pub(crate) snapshot_bytes: AtomicU64,
     pub(crate) memory: TableMemory,
     pub(crate) disk: DiskLimit,
-    /// Only set in a member of a cluster, where an async task takes the requests in place of the writer thread. Each
-    /// request or applied entry adds a permit, so that task can sleep until several have arrived.
+    /// Only set in a member of a cluster, where an async task takes the requests in place of the
+    /// writer thread. Each request or applied entry adds a permit, so that task can sleep until
+    /// several have arrived.
     pub(crate) front: OnceLock<Semaphore>,
     /// The name of the member, in a cluster.
     pub(crate) member: OnceLock<Arc<str>>,
@@ -164,12 +168,14 @@ pub(crate) struct TableState {
     pub(crate) is_over: bool,
 }
 
-/// When dropped, makes the writer take the gathered requests. Doing this on drop also covers a runtime that shuts down.
+/// When dropped, makes the writer take the gathered requests. Doing this on drop also covers a
+/// runtime that shuts down.
 struct Announcement(Arc<Engine>);
 
 impl Announcement {
-    /// Lets the async tasks that are ready now run first, and then drops the announcement. Tokio may start a new task
-    /// before them, and `yield_now` would also wait for up to 61 polls of tasks that become ready later.
+    /// Lets the async tasks that are ready now run first, and then drops the announcement. Tokio
+    /// may start a new task before them, and `yield_now` would also wait for up to 61 polls of
+    /// tasks that become ready later.
     async fn after_ready_tasks(self) {
         let mut has_queued = false;
         poll_fn(|context| {
@@ -219,8 +225,9 @@ impl Engine {
         self.wake_front();
     }
 
-    /// Queues a request for the writer, which takes it together with those of the other tasks that are ready on this
-    /// thread. A separate task wakes the writer, so the request does not depend on another poll of its caller.
+    /// Queues a request for the writer, which takes it together with those of the other tasks that
+    /// are ready on this thread. A separate task wakes the writer, so the request does not depend
+    /// on another poll of its caller.
     pub(crate) fn post_with_others(self: &Arc<Self>, request: WriterRequest) {
         if self.inbox.post_quietly(request, thread::current().id()) {
             let announcement = Announcement(Arc::clone(self));
@@ -257,7 +264,8 @@ impl Engine {
         self.inbox.is_closed()
     }
 
-    /// Marks the queue as permanently failed for the reason `why`, and drops all queued and future requests.
+    /// Marks the queue as permanently failed for the reason `why`, and drops all queued and future
+    /// requests.
     pub(crate) fn fail(&self, why: String) {
         let _ = self.failure.set(why);
         self.inbox.leave();

@@ -8,8 +8,8 @@
 //!
 //! A snapshot consists of blocks of bytes; this module does not interpret them.
 //!
-//! The file is `snapshot-INDEX.tqs`, with the index of its last log entry in 20 digits. Its name ends in `.tmp` while
-//! it is written, and gets the suffix `.damaged` if it cannot be read.
+//! The file is `snapshot-INDEX.tqs`, with the index of its last log entry in 20 digits. Its name
+//! ends in `.tmp` while it is written, and gets the suffix `.damaged` if it cannot be read.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,8 +28,8 @@ use format::{BLOCK_HEADER_BYTES, BlockHeader, FileHeader, NoHeader};
 /// The number of snapshots to keep.
 const KEPT: usize = 2;
 
-/// The number of bytes written between two syncs of a snapshot. It bounds the data that a sync of the log may have to
-/// wait for.
+/// The number of bytes written between two syncs of a snapshot. It bounds the data that a sync of
+/// the log may have to wait for.
 const SYNCED_BYTES: u64 = 8 << 20;
 
 /// Why a snapshot could not be written or read.
@@ -113,7 +113,8 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Starts a snapshot of the state after entry `index`, in an existing directory, usually the log's directory.
+    /// Starts a snapshot of the state after entry `index`, in an existing directory, usually the
+    /// log's directory.
     ///
     /// The entry must be durable before [`finish`](Self::finish) is called. Only one snapshot can
     /// be written at a time; unfinished ones are removed.
@@ -198,8 +199,8 @@ impl SnapshotWriter {
 
 impl Drop for SnapshotWriter {
     fn drop(&mut self) {
-        // An error can be ignored: after `finish` the temporary file is gone, and a leftover is removed before the next
-        // snapshot.
+        // An error can be ignored: after `finish` the temporary file is gone, and a leftover is
+        // removed before the next snapshot.
         let _ = self.disk.remove(&self.unfinished);
     }
 }
@@ -219,8 +220,9 @@ fn begin(disk: &dyn Disk, directory: &Path, path: &Path) -> io::Result<Box<dyn D
 /// returned, so a damaged one is never partly used.
 ///
 /// # Errors
-/// [`SnapshotError::Damaged`] or [`SnapshotError::Missing`] if entries would be lost, [`SnapshotError::Newer`] if a
-/// snapshot has the format of a newer version, and [`SnapshotError::Io`] if a snapshot cannot be read.
+/// [`SnapshotError::Damaged`] or [`SnapshotError::Missing`] if entries would be lost,
+/// [`SnapshotError::Newer`] if a snapshot has the format of a newer version, and
+/// [`SnapshotError::Io`] if a snapshot cannot be read.
 pub fn newest(
     directory: impl AsRef<Path>,
     log_first: u64,
@@ -319,7 +321,8 @@ impl SnapshotReader {
     /// Reads the next block; `None` after the last.
     ///
     /// # Errors
-    /// [`SnapshotError::Io`] if the block cannot be read, or the file has changed since the snapshot was opened.
+    /// [`SnapshotError::Io`] if the block cannot be read, or the file has changed since the
+    /// snapshot was opened.
     pub fn next_block(&mut self) -> Result<Option<&[u8]>, SnapshotError> {
         match self.read_block().map_err(at(&self.path))? {
             Read::Block => Ok(Some(&self.block)),
@@ -356,7 +359,8 @@ impl SnapshotReader {
     }
 }
 
-/// Reads the blocks of a damaged snapshot. `None` stands for a damaged block, or for the unreadable rest of the file.
+/// Reads the blocks of a damaged snapshot. `None` stands for a damaged block, or for the unreadable
+/// rest of the file.
 #[cfg(feature = "cluster")]
 pub(crate) fn salvage(disk: &dyn Disk, path: &Path) -> Vec<Option<Vec<u8>>> {
     let Ok(file) = disk.open_to_read(path) else { return vec![None] };
@@ -366,7 +370,8 @@ pub(crate) fn salvage(disk: &dyn Disk, path: &Path) -> Vec<Option<Vec<u8>>> {
     };
     let mut blocks = Vec::new();
     let mut offset = format::FILE_HEADER_BYTES as u64;
-    // Stop after two damaged blocks in a row: a length field is probably damaged, so the later blocks cannot be found.
+    // Stop after two damaged blocks in a row: a length field is probably damaged, so the later
+    // blocks cannot be found.
     while !blocks.ends_with(&[None, None]) {
         let header = read(offset, BLOCK_HEADER_BYTES).and_then(|bytes| bytes.try_into().ok());
         let header = header.map(BlockHeader::decode);

@@ -9,7 +9,8 @@ use tokio::sync::oneshot;
 use crate::shared::{Engine, WriterRequest};
 use crate::snapshot::{SnapshotError, SnapshotWriter};
 
-/// The number of bytes to copy from the table at a time. Each copy holds up the writer for about 100 µs.
+/// The number of bytes to copy from the table at a time. Each copy holds up the writer for about
+/// 100 µs.
 pub(crate) const BLOCK_BYTES: usize = 256 << 10;
 
 /// Writes a snapshot for each request, until all senders are gone.

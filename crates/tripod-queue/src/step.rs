@@ -51,7 +51,8 @@ impl Step {
     /// The beginning of the name of a [note](Self::is_note).
     pub const NOTE_PREFIX: &str = "(tripod) ";
 
-    /// Returns whether Tripod has saved this step for its own use, such as the digests of the items of a `map`.
+    /// Returns whether Tripod has saved this step for its own use, such as the digests of the items
+    /// of a `map`.
     #[must_use]
     pub fn is_note(&self) -> bool {
         self.name.starts_with(Self::NOTE_PREFIX)
@@ -88,7 +89,8 @@ impl Step {
 pub enum AfterSave {
     /// The attempt continues, and its lease is renewed.
     Renew {
-        /// The lease is extended to at least this many milliseconds from now, but not beyond the attempt's timeout.
+        /// The lease is extended to at least this many milliseconds from now, but not beyond the
+        /// attempt's timeout.
         duration_ms: u64,
         /// New progress, if there is any.
         progress: Option<Arc<[u8]>>,
@@ -100,13 +102,14 @@ pub enum AfterSave {
         /// Whether and when the task is retried.
         retry: AfterFailure,
     },
-    /// The attempt ends, and does not count against the task's attempts. The task starts again once the delay is over
-    /// and all its children have ended, however they end.
+    /// The attempt ends, and does not count against the task's attempts. The task starts again once
+    /// the delay is over and all its children have ended, however they end.
     Release {
         /// The delay in milliseconds.
         delay_ms: u64,
-        /// The children to add, in groups that each have the name of a step. They get the key and labels of their
-        /// parent, except where they have their own. They can have no unique key and no dependencies.
+        /// The children to add, in groups that each have the name of a step. They get the key and
+        /// labels of their parent, except where they have their own. They can have no unique key
+        /// and no dependencies.
         children: Vec<(Arc<str>, Vec<NewTask>)>,
     },
 }

@@ -1,5 +1,5 @@
-//! The locks of the inbox. They come from the standard library, or under `--cfg loom` from loom, which tests every
-//! interleaving of the same code.
+//! The locks of the inbox. They come from the standard library, or under `--cfg loom` from loom,
+//! which tests every interleaving of the same code.
 
 #[cfg(loom)]
 pub(crate) use loom::sync::{Condvar, Mutex, MutexGuard};

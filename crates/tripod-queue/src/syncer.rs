@@ -1,7 +1,8 @@
 //! The thread that syncs the log and then sends responses, while the writer continues.
 //!
-//! One sync covers everything that the writer has done since the last one, so the number of commands per sync grows
-//! with the load. A sync may [wait](crate::group_commit) briefly for the callers who just got a response.
+//! One sync covers everything that the writer has done since the last one, so the number of
+//! commands per sync grows with the load. A sync may [wait](crate::group_commit) briefly for the
+//! callers who just got a response.
 
 use std::time::{Duration, Instant};
 
@@ -89,7 +90,8 @@ pub(crate) fn run(engine: &Engine, inbox: &SyncInbox, seconds: &Histogram) {
         };
         let took = begun.elapsed();
         seconds.observe(took.as_secs_f64());
-        // Count the callers before answering, so that a caller who returns at once is not counted twice.
+        // Count the callers before answering, so that a caller who returns at once is not counted
+        // twice.
         groups = inbox.take(Duration::ZERO);
         let callers =
             covered.iter().map(PendingResponses::callers).sum::<usize>() + callers(&groups);

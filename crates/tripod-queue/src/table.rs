@@ -91,8 +91,8 @@ pub const DEFAULT_QUEUE: &str = "default";
 /// The maximum number of queues. A request to create another is refused.
 pub(crate) const QUEUES_MAX: usize = 10_000;
 
-/// The maximum number of tasks that one command expires or removes, so that the command stays short. The remaining
-/// tasks are left to later commands.
+/// The maximum number of tasks that one command expires or removes, so that the command stays
+/// short. The remaining tasks are left to later commands.
 const TICK_TASKS_MAX: usize = 1_000;
 
 /// The durable tasks of a directory: a state machine whose only inputs are [`Command`]s.
@@ -109,9 +109,11 @@ pub struct Table {
     watched: Vec<usize>,
     /// The leased tasks, ordered by the end of their leases.
     leases: BTreeSet<(Timestamp, TaskId)>,
-    /// Ended tasks that are kept only for their unique key, ordered by the time at which the key expires.
+    /// Ended tasks that are kept only for their unique key, ordered by the time at which the key
+    /// expires.
     stubs: BTreeSet<(Timestamp, TaskId)>,
-    /// The tasks without a lease that are cancelled unless they start in time, ordered by that time.
+    /// The tasks without a lease that are cancelled unless they start in time, ordered by that
+    /// time.
     expiries: BTreeSet<(Timestamp, TaskId)>,
     /// Whether an entry of level 7 has been applied. The rules of that level hold from then on.
     has_level_7: bool,
@@ -121,10 +123,11 @@ pub struct Table {
     /// The remarks of the current command, if it has the rules of level 6. Not part of the state.
     remarks: Option<Remarks>,
     need_index: NeedIndex,
-    /// Whether the current command keeps tasks that others need; see `Action::level`. Not part of the state.
+    /// Whether the current command keeps tasks that others need; see `Action::level`. Not part of
+    /// the state.
     needs: Needs,
-    /// The earliest time at which the retention of an ended task may run out. Tasks that others need are not
-    /// considered.
+    /// The earliest time at which the retention of an ended task may run out. Tasks that others
+    /// need are not considered.
     prune_at: Timestamp,
     schedules: BTreeMap<Arc<str>, Schedule>,
     paused_schedules: BTreeSet<Arc<str>>,
@@ -136,8 +139,8 @@ pub struct Table {
     unkept: BTreeMap<TaskId, (u32, bool)>,
     /// The leases that the last command has ended. For the metrics; not part of the state.
     ended_leases: Vec<EndedLease>,
-    /// For each leased task, the time from the start of its lease to its last report of new progress. Used to detect
-    /// hung tasks; not part of the state.
+    /// For each leased task, the time from the start of its lease to its last report of new
+    /// progress. Used to detect hung tasks; not part of the state.
     progressed_after: BTreeMap<TaskId, Duration>,
     /// Interned kinds of tasks, so that each text is in memory once. Not part of the state.
     kinds: BTreeSet<Arc<str>>,
@@ -145,7 +148,8 @@ pub struct Table {
     /// The same for the names of workers.
     workers: BTreeSet<WorkerName>,
     workers_max: usize,
-    /// An empty text, shared to avoid allocations. `no_bytes` is the same for empty payloads and results.
+    /// An empty text, shared to avoid allocations. `no_bytes` is the same for empty payloads and
+    /// results.
     no_text: Arc<str>,
     no_bytes: Arc<[u8]>,
 }
@@ -200,8 +204,8 @@ impl Table {
         self.now = self.now.max(command.now);
         self.unkept.clear();
         self.ended_leases.clear();
-        // Once there are children, even a command of level 1 keeps needed tasks. A member may still propose at level 1
-        // just after another member has added children.
+        // Once there are children, even a command of level 1 keeps needed tasks. A member may still
+        // propose at level 1 just after another member has added children.
         let is_old = command.action.level() == 1 && !self.need_index.has_children();
         self.needs = if is_old { Needs::Ignored } else { Needs::Kept };
         let effects = self.carry_out(index, command.action);
@@ -257,8 +261,8 @@ impl Table {
                 effects
             }
             Action::ClockSet { forward_ms } => {
-                // Move the start of each lease as well as its end, so that an attempt has the same time left until its
-                // timeout.
+                // Move the start of each lease as well as its end, so that an attempt has the same
+                // time left until its timeout.
                 self.move_leases(|started_at, until| {
                     (started_at.plus_ms(forward_ms), until.plus_ms(forward_ms))
                 });

@@ -62,7 +62,8 @@ pub enum TaskState {
     Stopping,
     /// A worker has completed the task.
     Succeeded,
-    /// The task has failed, and has no attempts left or must not be retried automatically; also known as a dead letter.
+    /// The task has failed, and has no attempts left or must not be retried automatically; also
+    /// known as a dead letter.
     Dead,
     /// The task was cancelled, or one of its dependencies was.
     Cancelled,
@@ -117,7 +118,8 @@ impl fmt::Display for TaskState {
     }
 }
 
-/// The byte that stands for a state in files. These bytes must not change, even if a state is added between two others.
+/// The byte that stands for a state in files. These bytes must not change, even if a state is added
+/// between two others.
 fn state_byte(state: TaskState) -> u8 {
     match state {
         TaskState::Blocked => 0,
@@ -213,7 +215,8 @@ pub struct NewTask {
     pub(crate) run_at: Timestamp,
     pub(crate) delay_ms: u64,
     pub(crate) attempts: Attempts,
-    /// The time limit of an attempt. With 0 there is no limit, and the attempt lasts as long as its lease is renewed.
+    /// The time limit of an attempt. With 0 there is no limit, and the attempt lasts as long as its
+    /// lease is renewed.
     pub(crate) timeout_ms: u64,
     pub(crate) key: Option<Arc<str>>,
     pub(crate) unique: Option<Unique>,
@@ -310,8 +313,8 @@ impl NewTask {
         }
     }
 
-    /// Sets the kind of task, by which workers and handlers can select tasks, and for searches and statistics; default:
-    /// the name of the queue.
+    /// Sets the kind of task, by which workers and handlers can select tasks, and for searches and
+    /// statistics; default: the name of the queue.
     pub fn kind(mut self, kind: impl Into<Arc<str>>) -> Self {
         self.kind = kind.into();
         self
@@ -337,7 +340,8 @@ impl NewTask {
         self
     }
 
-    /// Cancels the task if it has not started within `time` after its earliest start; default: it waits for ever.
+    /// Cancels the task if it has not started within `time` after its earliest start; default: it
+    /// waits for ever.
     pub fn expires(mut self, time: Duration) -> Self {
         self.extension.expiry = Some(Expiry::After { ms: whole_ms(time).max(1) });
         self
@@ -357,8 +361,9 @@ impl NewTask {
         self
     }
 
-    /// Sets the maximum delay before a retry: `initial` after the first failure, doubled with each further failure, up
-    /// to `cap`; default: 1 s and 1 h. The actual delay is a random part of that maximum.
+    /// Sets the maximum delay before a retry: `initial` after the first failure, doubled with each
+    /// further failure, up to `cap`; default: 1 s and 1 h. The actual delay is a random part of
+    /// that maximum.
     pub fn backoff(mut self, initial: Duration, cap: Duration) -> Self {
         let short = |duration| u32::try_from(whole_ms(duration)).unwrap_or(u32::MAX);
         self.attempts.initial_ms = short(initial);
@@ -367,32 +372,35 @@ impl NewTask {
         self
     }
 
-    /// Sets the time limit of an attempt, at least 1 ms; default: none while its worker renews the lease.
+    /// Sets the time limit of an attempt, at least 1 ms; default: none while its worker renews the
+    /// lease.
     ///
-    /// Once the time is over, renewals are refused, which tells the worker to stop. The attempt fails when the worker ends
-    /// its lease in any way, or after 5 s more. Until then, the task keeps its place in all limits.
+    /// Once the time is over, renewals are refused, which tells the worker to stop. The attempt
+    /// fails when the worker ends its lease in any way, or after 5 s more. Until then, the task
+    /// keeps its place in all limits.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout_ms = whole_ms(timeout).max(1);
         self
     }
 
-    /// Leaves the attempts without a time limit, even if the task's [function](crate::Function) has one.
+    /// Leaves the attempts without a time limit, even if the task's [function](crate::Function) has
+    /// one.
     pub fn without_timeout(mut self) -> Self {
         self.timeout_ms = 0;
         self.extension.marks.set(TaskFlags::OWN_TIMEOUT, true);
         self
     }
 
-    /// Sets a concurrency key, such as a customer ID. A queue can limit the running tasks and the rate of starts per
-    /// key, and let keys take turns.
+    /// Sets a concurrency key, such as a customer ID. A queue can limit the running tasks and the
+    /// rate of starts per key, and let keys take turns.
     pub fn key(mut self, key: impl Into<Arc<str>>) -> Self {
         self.key = Some(key.into());
         self
     }
 
     /// Adds the task only if its queue has no unfinished task with the same `key`, and none added
-    /// less than `window` ago. With a window, a call can safely be repeated after a lost response. A cancelled task counts
-    /// as finished while its worker is still stopping.
+    /// less than `window` ago. With a window, a call can safely be repeated after a lost response.
+    /// A cancelled task counts as finished while its worker is still stopping.
     pub fn unique(mut self, key: impl Into<Arc<str>>, window: Duration) -> Self {
         self.unique = Some(Unique { key: key.into(), window_ms: whole_ms(window) });
         self
@@ -468,14 +476,15 @@ pub struct TaskInfo {
     pub state: TaskState,
     /// Its priority.
     pub priority: Priority,
-    /// The data for its worker; empty if the task's retention is over, and it is kept only for its unique key.
+    /// The data for its worker; empty if the task's retention is over, and it is kept only for its
+    /// unique key.
     pub payload: Arc<[u8]>,
     /// When it was added.
     pub added_at: Timestamp,
     /// The earliest start.
     pub run_at: Timestamp,
-    /// The number of attempts started, not counting those that were released. Saving a step resets it to one, and a
-    /// retry by hand to zero.
+    /// The number of attempts started, not counting those that were released. Saving a step resets
+    /// it to one, and a retry by hand to zero.
     pub attempts: u32,
     /// The maximum number of attempts.
     pub attempts_max: u32,
@@ -521,14 +530,15 @@ pub struct LeaseInfo {
 pub struct EndInfo {
     /// The time of the end.
     pub at: Timestamp,
-    /// The token of the attempt's lease; 0 if the task ended outside an attempt, as when it is cancelled while it
-    /// waits.
+    /// The token of the attempt's lease; 0 if the task ended outside an attempt, as when it is
+    /// cancelled while it waits.
     pub token: u64,
     /// The result; empty if the attempt failed.
     pub result: Arc<[u8]>,
     /// The error; empty if the attempt succeeded.
     pub error: Arc<str>,
-    /// The start with which the task has succeeded. It is encoded with the task's other fields of level 6.
+    /// The start with which the task has succeeded. It is encoded with the task's other fields of
+    /// level 6.
     pub(crate) run: Option<SuccessfulStart>,
 }
 

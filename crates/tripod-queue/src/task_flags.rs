@@ -9,8 +9,9 @@ use crate::codec::{Decode, DecodeError, Encode};
 pub(crate) struct TaskFlags(u8);
 
 impl TaskFlags {
-    /// The caller has chosen the default value of this option, so the value of a [function](crate::Function) does not
-    /// replace it. Any other value shows by itself that it was chosen.
+    /// The caller has chosen the default value of this option, so the value of a
+    /// [function](crate::Function) does not replace it. Any other value shows by itself that it was
+    /// chosen.
     pub(crate) const OWN_ATTEMPTS: Self = Self(1);
     pub(crate) const OWN_BACKOFF: Self = Self(2);
     pub(crate) const OWN_TIMEOUT: Self = Self(4);
@@ -45,8 +46,8 @@ impl Decode for TaskFlags {
 /// The byte before a priority that is followed by fields of level 6. No priority has this number.
 const EXTENDED: u8 = 0x80;
 
-/// Writes the priority of a task, and its fields of level 6 unless they have their defaults. So earlier versions can
-/// read a task without such fields.
+/// Writes the priority of a task, and its fields of level 6 unless they have their defaults. So
+/// earlier versions can read a task without such fields.
 pub(crate) fn encode_extended<T: Encode + Default + PartialEq>(
     priority: Priority,
     extension: &T,

@@ -3,7 +3,8 @@
 //! A [`TaskQueue`] connects a [`DurableQueue`] with a [`TaskScheduler`]. Leased tasks run in the
 //! scheduler, with their own priority and timeout, and with the memory that their handler needs.
 //!
-//! This module is part of this crate because it manages leases; the crate `tripod` only connects components.
+//! This module is part of this crate because it manages leases; the crate `tripod` only connects
+//! components.
 
 mod attempt;
 mod failure;
@@ -50,8 +51,9 @@ use source::TaskSource;
 /// Each handler serves the queue of its name. A task runs again if the process dies or the attempt
 /// fails, so handlers should be idempotent, or save their [steps](Attempt::step).
 ///
-/// - Tasks start by priority, as many as the limits of their handler and the scheduler allow. Tasks that should start
-///   within 20 ms are leased ahead, and so start before an urgent task that is added later.
+/// - Tasks start by priority, as many as the limits of their handler and the scheduler allow. Tasks
+///   that should start within 20 ms are leased ahead, and so start before an urgent task that is
+///   added later.
 /// - A handler keeps its task as long as the process lives, even if it blocks its thread.
 /// - After a crash, the next `TaskQueue` for the directory immediately retries the tasks that were
 ///   running. That counts as an attempt, so a task that crashes its process is eventually
@@ -184,16 +186,16 @@ impl TaskQueue {
     /// Registers `handler` for the tasks of queue `name`, once the returned registration is
     /// awaited.
     ///
-    /// Creates the queue if necessary; an existing one keeps its settings. A second handler for the same name and kind
-    /// replaces the first for tasks that start later.
+    /// Creates the queue if necessary; an existing one keeps its settings. A second handler for the
+    /// same name and kind replaces the first for tasks that start later.
     ///
     /// The payload is deserialized for the handler; a task with an invalid payload is dead at once.
     /// The handler's result is stored as JSON. After an error, a panic or a timeout, the attempt
     /// has failed; see [`Failure`].
     ///
     /// # Errors
-    /// [`QueueError::BadName`] if the name is invalid, [`QueueError::Refused`] if there are too many queues, and the
-    /// errors of every call.
+    /// [`QueueError::BadName`] if the name is invalid, [`QueueError::Refused`] if there are too
+    /// many queues, and the errors of every call.
     pub fn register<A, R, W>(
         &self,
         name: impl Into<Arc<str>>,
@@ -235,8 +237,9 @@ impl TaskQueue {
     ///
     /// Queued tasks stay in the queue for the next process. [`Drain::Finish`] and
     /// [`Drain::FinishRunning`] wait for running ones; [`Drain::Now`] cancels them and returns them
-    /// to the queue without using up an attempt, except that a task with a single attempt is dead. Other tasks of the scheduler end as in
-    /// [`TaskScheduler::shutdown`], which also describes the report.
+    /// to the queue without using up an attempt, except that a task with a single attempt is dead.
+    /// Other tasks of the scheduler end as in [`TaskScheduler::shutdown`], which also describes the
+    /// report.
     ///
     /// # Examples
     /// ```
@@ -325,11 +328,12 @@ impl<'a> Registration<'a> {
         Self { owner, handler }
     }
 
-    /// Gives the handler only the tasks of this [kind](NewTask::kind); default: all tasks of its queue.
+    /// Gives the handler only the tasks of this [kind](NewTask::kind); default: all tasks of its
+    /// queue.
     ///
-    /// A queue can have a handler for each kind, and other kinds are left to other workers. In the scheduler, the tasks
-    /// have the kind `QUEUE/KIND`. The registration fails with [`QueueError::MixedHandlers`] if the queue would have
-    /// handlers both with and without a kind.
+    /// A queue can have a handler for each kind, and other kinds are left to other workers. In the
+    /// scheduler, the tasks have the kind `QUEUE/KIND`. The registration fails with
+    /// [`QueueError::MixedHandlers`] if the queue would have handlers both with and without a kind.
     pub fn kind(mut self, kind: impl Into<Arc<str>>) -> Self {
         let kind = kind.into();
         self.handler.name = format!("{}/{kind}", self.handler.queue).into();
@@ -340,7 +344,8 @@ impl<'a> Registration<'a> {
     /// Sets the maximum number of concurrent tasks of the handler; default: the available
     /// parallelism, and 0 counts as 1.
     ///
-    /// This replaces the concurrency limit of the handler's kind in the scheduler, which is `QUEUE` or `QUEUE/KIND`.
+    /// This replaces the concurrency limit of the handler's kind in the scheduler, which is `QUEUE`
+    /// or `QUEUE/KIND`.
     pub fn concurrency(mut self, tasks: u32) -> Self {
         self.handler.concurrency = tasks.max(1);
         self

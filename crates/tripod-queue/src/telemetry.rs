@@ -122,7 +122,8 @@ impl Telemetry {
         for action in actions {
             match action {
                 Action::Configure { queue, .. } => note(self.show(queue)),
-                // The removed queue's series disappear automatically. Forget its name, since a new queue may get it.
+                // The removed queue's series disappear automatically. Forget its name, since a new
+                // queue may get it.
                 Action::RemoveQueue { queue } => drop(self.shown.remove(queue)),
                 _ => {}
             }
@@ -134,7 +135,8 @@ impl Telemetry {
         if !self.shown.insert(Arc::clone(name)) {
             return Ok(());
         }
-        // Start the counters at 0. If a counter first appears with a higher value, queries do not see that increase.
+        // Start the counters at 0. If a counter first appears with a higher value, queries do not
+        // see that increase.
         self.added.add(&[name], 0)?;
         self.failed.add(&[name], 0)?;
         outcomes().try_for_each(|state| self.finished.add(&[name, state.as_str()], 0))?;
@@ -183,8 +185,8 @@ impl Telemetry {
         }
     }
 
-    /// Counts the end of an attempt or task if it has happened just now, so that a report that is repeated later does
-    /// not count twice.
+    /// Counts the end of an attempt or task if it has happened just now, so that a report that is
+    /// repeated later does not count twice.
     fn count_end(&self, table: &Table, id: TaskId, state: TaskState) {
         let Some((queue, is_attempt)) = table.ended_now(id) else { return };
         if is_attempt && matches!(state, TaskState::Queued | TaskState::Dead) {
@@ -201,8 +203,8 @@ fn outcomes() -> impl Iterator<Item = TaskState> {
     TaskState::ALL.into_iter().filter(|state| state.is_final())
 }
 
-/// Checks the result of a metric update in debug builds. Only wrong labels cause errors here, and any test would find
-/// those.
+/// Checks the result of a metric update in debug builds. Only wrong labels cause errors here, and
+/// any test would find those.
 fn note(counted: Result<(), LabelError>) {
     debug_assert!(counted.is_ok(), "{counted:?}");
 }

@@ -1,7 +1,8 @@
-//! Decides which actions time has made due in a table: adjustments after the clock was set, ends of leases, removals of
-//! old tasks, schedules, and notices of dead and late tasks.
+//! Decides which actions time has made due in a table: adjustments after the clock was set, ends of
+//! leases, removals of old tasks, schedules, and notices of dead and late tasks.
 //!
-//! The timekeeper changes nothing itself. The writer of a single queue, or the leader of a cluster, logs the actions.
+//! The timekeeper changes nothing itself. The writer of a single queue, or the leader of a cluster,
+//! logs the actions.
 
 use std::time::Duration;
 
@@ -16,8 +17,8 @@ use crate::time::Timestamp;
 /// often corrected soon.
 const DISTRUST_MAX: Duration = Duration::from_secs(3_600);
 
-/// How long the wall clock must stay behind before the table follows it, if tasks were added or ended after the time
-/// that it shows.
+/// How long the wall clock must stay behind before the table follows it, if tasks were added or
+/// ended after the time that it shows.
 const BELIEVE_AFTER: Duration = Duration::from_secs(3_600);
 
 /// If the clock is set back by more than this, it was wrong before, so schedules are recomputed; as
@@ -31,12 +32,14 @@ pub(crate) struct Timekeeper {
     before: Clock,
     /// Whether the clock was read before.
     has_looked: bool,
-    /// Since when, in monotonic time, the wall clock has been behind without the table following it.
+    /// Since when, in monotonic time, the wall clock has been behind without the table following
+    /// it.
     behind_since: Option<Duration>,
     /// When removal by age resumes, in monotonic time.
     distrusted_until: Duration,
-    /// When the clock last jumped forward, and how much of that jump it has not gone back since. What the clock did
-    /// before this timekeeper began is unknown, so that moment counts as a jump too.
+    /// When the clock last jumped forward, and how much of that jump it has not gone back since.
+    /// What the clock did before this timekeeper began is unknown, so that moment counts as a jump
+    /// too.
     last_jump: (Timestamp, Duration),
 }
 
@@ -51,8 +54,8 @@ pub(crate) struct ClockAdvance {
 
 impl Timekeeper {
     pub(crate) fn new(table: &Table, steady: Duration) -> Self {
-        // If removals are overdue, the previous writer had suspended them after a jump of the clock, and ended before
-        // resuming them. Keep them suspended.
+        // If removals are overdue, the previous writer had suspended them after a jump of the
+        // clock, and ended before resuming them. Keep them suspended.
         let distrusted_until =
             if table.overdue() >= JUMP_MIN { steady + DISTRUST_MAX } else { Duration::ZERO };
         let clock = Clock::new(table.now(), steady);
@@ -88,8 +91,8 @@ impl Timekeeper {
             }
             Jump::Back(by) => {
                 tracing::warn!(?by, "the clock was set back; adjusting the times of tasks");
-                // After a smaller jump back, schedules are not recomputed, so a time that the clock shows twice adds
-                // its task only once.
+                // After a smaller jump back, schedules are not recomputed, so a time that the clock
+                // shows twice adds its task only once.
                 if by > REPEATED_MAX {
                     adjustments = table.recomputed_schedules(now);
                 }
@@ -105,14 +108,14 @@ impl Timekeeper {
         ClockAdvance { now, adjusted_at, adjustments }
     }
 
-    /// Undoes the last reading, so that its jump is detected again. For a jump whose adjustments could not be logged,
-    /// or that is not believed yet.
+    /// Undoes the last reading, so that its jump is detected again. For a jump whose adjustments
+    /// could not be logged, or that is not believed yet.
     pub(crate) fn take_back(&mut self) {
         self.clock = self.before.clone();
     }
 
-    /// Returns the current time. This is the wall clock's time, unless that clock has gone back and is not believed
-    /// yet.
+    /// Returns the current time. This is the wall clock's time, unless that clock has gone back and
+    /// is not believed yet.
     fn tell(&mut self, reading: BothClocks, table: &Table) -> ClockReading {
         let tell = self.clock.tell(reading);
         let Jump::Back(by) = tell.jump else {
@@ -156,8 +159,8 @@ impl Timekeeper {
         if self.is_distrusted(steady) { table.next_lease_end() } else { table.next_tick() }
     }
 
-    /// Whether removal by age is suspended, because the time has recently jumped forward. The time for which the queue
-    /// was not open counts as such a jump.
+    /// Whether removal by age is suspended, because the time has recently jumped forward. The time
+    /// for which the queue was not open counts as such a jump.
     pub(crate) fn is_distrusted(&self, steady: Duration) -> bool {
         steady < self.distrusted_until
     }

@@ -86,7 +86,8 @@ pub enum ResultError {
         /// The deserialization error.
         error: String,
     },
-    /// The task has succeeded, but its result could not be stored, for example because it was too large.
+    /// The task has succeeded, but its result could not be stored, for example because it was too
+    /// large.
     #[error("task {task} has succeeded without a result: {error}")]
     NotKept {
         /// The task.
@@ -100,7 +101,8 @@ impl TaskInfo {
     /// Deserializes the JSON result of the task.
     ///
     /// # Errors
-    /// [`ResultError`] if the task has not succeeded, or its result has another type or could not be stored.
+    /// [`ResultError`] if the task has not succeeded, or its result has another type or could not
+    /// be stored.
     pub fn result<R: DeserializeOwned>(&self) -> Result<R, ResultError> {
         let task = self.id;
         let state = self.state;

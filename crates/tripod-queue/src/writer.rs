@@ -36,8 +36,8 @@ const PATIENCE_MIN: Duration = Duration::from_millis(1);
 /// The maximum sleep if something is scheduled, since the clock may be adjusted meanwhile.
 const CLOCK_PATIENCE: Duration = Duration::from_secs(10);
 
-/// A round measures the free disk space if this much time has passed since the last measurement. Also the maximum sleep
-/// while the disk is full or nearly so.
+/// A round measures the free disk space if this much time has passed since the last measurement.
+/// Also the maximum sleep while the disk is full or nearly so.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// A round also measures the free disk space if this much was logged since the last measurement.
 const LOOK_EVERY_BYTES: u64 = 256 << 10;
@@ -63,14 +63,16 @@ pub(crate) struct Writer {
     timekeeper: Timekeeper,
     batch: Batch,
     waiting: BTreeMap<LeaseFilter, Workers>,
-    /// The responses to send immediately. `late` has the responses to send when everything is durable.
+    /// The responses to send immediately. `late` has the responses to send when everything is
+    /// durable.
     early: Vec<(ReplySender, CommandResult)>,
     late: PendingResponses,
     syncer: Arc<SyncInbox>,
     unsynced_since: Option<Instant>,
     /// The bytes logged since the last snapshot began.
     logged_bytes: u64,
-    /// When the free disk space was last measured. `unseen_bytes` counts the bytes that were logged since.
+    /// When the free disk space was last measured. `unseen_bytes` counts the bytes that were logged
+    /// since.
     looked_at: Instant,
     unseen_bytes: u64,
     /// Since when the log has refused entries because the disk is full, in monotonic time.
@@ -134,8 +136,8 @@ impl Writer {
 
     /// Runs until the queue is closed or the disk fails.
     pub(crate) fn run(mut self) {
-        // The guard is dropped before the writer and its reply channels, because callers ask for the reason as soon as
-        // their channel closes.
+        // The guard is dropped before the writer and its reply channels, because callers ask for
+        // the reason as soon as their channel closes.
         let guard = StopGuard(Arc::clone(&self.engine), Arc::clone(&self.syncer));
         if let Err(error) = self.work() {
             tracing::error!(%error, "the queue has stopped");
@@ -157,8 +159,8 @@ impl Writer {
         }
     }
 
-    /// Waits until everything is durable and all responses are sent. By then, a request to release each lease whose
-    /// worker is gone has been queued.
+    /// Waits until everything is durable and all responses are sent. By then, a request to release
+    /// each lease whose worker is gone has been queued.
     fn flush(&mut self) -> Result<(), LogError> {
         let (reply, told) = oneshot::channel();
         self.late.syncs.push(reply);
@@ -204,7 +206,8 @@ impl Writer {
         Ok(now)
     }
 
-    /// Measures the disk and publishes what it has room for. Asks for a snapshot if that would free space.
+    /// Measures the disk and publishes what it has room for. Asks for a snapshot if that would free
+    /// space.
     fn look_at_disk(&mut self) {
         let need = DiskNeed::of(&self.engine.state().table);
         let room = self.log.room(need);
@@ -228,8 +231,8 @@ impl Writer {
         let mut actions = self.timekeeper.duties(now, steady, &state.table);
         actions.extend(self.engine.shed_action(&state.table));
         drop(state);
-        // While the disk is full, keep trying to log something, so that the outage ends as soon as there is room, and
-        // not only at the next request.
+        // While the disk is full, keep trying to log something, so that the outage ends as soon as
+        // there is room, and not only at the next request.
         if self.full_since.is_some() && actions.is_empty() {
             actions.push(Action::EndLeases {});
         }
@@ -264,8 +267,9 @@ impl Writer {
         }
     }
 
-    /// Logs actions and applies them. If the disk is full, it applies none. No worker can then renew its lease, so the
-    /// next entry extends all leases by the time for which the disk was full.
+    /// Logs actions and applies them. If the disk is full, it applies none. No worker can then
+    /// renew its lease, so the next entry extends all leases by the time for which the disk was
+    /// full.
     fn apply(
         &mut self,
         now: Timestamp,
@@ -294,8 +298,8 @@ impl Writer {
                 Ok(Err(QueueError::DiskFull(error.to_string())))
             }
             Err(error) => {
-                // Record the failure before the reply channels are dropped, because the callers then ask for the
-                // reason.
+                // Record the failure before the reply channels are dropped, because the callers
+                // then ask for the reason.
                 self.engine.fail(error.to_string());
                 Err(error)
             }
@@ -379,7 +383,8 @@ impl Writer {
             }
         };
         let mut is_all_served = true;
-        // Go through the workers in reverse, so that those who got no task return to the front in their original order.
+        // Go through the workers in reverse, so that those who got no task return to the front in
+        // their original order.
         for ((ask, waits), answer) in served.into_iter().zip(answers).rev() {
             if answer.grant.is_some() {
                 self.keep(ask.durability, ask.reply, answer);
@@ -391,8 +396,8 @@ impl Writer {
         Ok(is_all_served && !workers.is_empty())
     }
 
-    /// Starts a sync if one is needed, and sends the responses that need none. Also asks for a snapshot if the log has
-    /// grown enough.
+    /// Starts a sync if one is needed, and sends the responses that need none. Also asks for a
+    /// snapshot if the log has grown enough.
     fn settle(&mut self) -> Result<(), LogError> {
         self.early.drain(..).for_each(|(reply, answer)| give(reply, answer));
         let is_old = self.unsynced_since.is_some_and(|since| since.elapsed() >= SYNC_AFTER);
@@ -403,8 +408,8 @@ impl Writer {
                 self.log.begin_sync().inspect_err(|error| self.engine.fail(error.to_string()))?;
             self.syncer.post((sync, late));
         } else {
-            // Keep the changes for the next sync, since they must not overtake changes that the syncer has not sent
-            // yet.
+            // Keep the changes for the next sync, since they must not overtake changes that the
+            // syncer has not sent yet.
             self.late.changes = std::mem::take(&mut late.changes);
             late.tell(&self.engine);
         }

@@ -1,13 +1,15 @@
-//! Forecasts of duration and memory, and adaptive concurrency limits, learned from tasks that have ended.
+//! Forecasts of duration and memory, and adaptive concurrency limits, learned from tasks that have
+//! ended.
 //!
-//! A [`Learner`] forecasts how long a task will run and how much memory it will need, based on similar tasks. A
-//! scheduler whose [`Discipline`](crate::Discipline) learns has a learner. Programs that start other programs can use
-//! it directly.
+//! A [`Learner`] forecasts how long a task will run and how much memory it will need, based on
+//! similar tasks. A scheduler whose [`Discipline`](crate::Discipline) learns has a learner.
+//! Programs that start other programs can use it directly.
 //!
-//! A [`ConcurrencyLimit`] finds how many tasks that wait for an external service should run at once.
+//! A [`ConcurrencyLimit`] finds how many tasks that wait for an external service should run at
+//! once.
 //!
-//! Both work in constant space, and the same events lead to the same results. `bench/results` shows how good
-//! they are.
+//! Both work in constant space, and the same events lead to the same results. `bench/results` shows
+//! how good they are.
 
 mod limit;
 #[doc(hidden)]

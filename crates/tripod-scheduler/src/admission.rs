@@ -1,8 +1,10 @@
-//! Gives a task its memory: first the reservation that it has asked for, then room for its [heap](crate::heap).
+//! Gives a task its memory: first the reservation that it has asked for, then room for its
+//! [heap](crate::heap).
 //!
-//! The engine calls [`Admission::admit`] before a start, [`Admission::poll`] for each poll, and [`Admission::end_attempt`].
-//! A task that has to wait goes back to the queue, and the [`requester`] makes it ready again once its memory is free.
-//! [`deadlocks`] handles running code that waits for buffers and reservations.
+//! The engine calls [`Admission::admit`] before a start, [`Admission::poll`] for each poll, and
+//! [`Admission::end_attempt`]. A task that has to wait goes back to the queue, and the
+//! [`requester`] makes it ready again once its memory is free. [`deadlocks`] handles running code
+//! that waits for buffers and reservations.
 //!
 //! This module knows the engine only through the trait [`AdmissionHost`].
 
@@ -37,7 +39,8 @@ pub(crate) use task_heap::TaskHeap;
 
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
-    /// The accounting of the tasks' memory. Without a counting allocator, it covers only batches and extra requests.
+    /// The accounting of the tasks' memory. Without a counting allocator, it covers only batches
+    /// and extra requests.
     pub(crate) heap: Option<Heap>,
     pub(crate) budget: Option<Budget>,
     requester: MemoryRequester,
@@ -60,7 +63,8 @@ impl Admission {
         self.heap.as_ref().filter(|heap| heap.is_limited())
     }
 
-    /// Whether the heap is counted against a budget with a limit, so that tasks may have to wait for room.
+    /// Whether the heap is counted against a budget with a limit, so that tasks may have to wait
+    /// for room.
     #[inline]
     pub(crate) fn limits_heap(&self) -> bool {
         self.counted_heap().is_some_and(Heap::is_limited)
@@ -81,9 +85,9 @@ impl Admission {
         Ok(())
     }
 
-    /// Gets the memory of a task that is about to start, and returns true. If the memory is not free, puts the task
-    /// back into the queue and returns false. A task that was told to stop in the meantime starts anyway, and reacts
-    /// when it is polled.
+    /// Gets the memory of a task that is about to start, and returns true. If the memory is not
+    /// free, puts the task back into the queue and returns false. A task that was told to stop in
+    /// the meantime starts anyway, and reacts when it is polled.
     #[inline]
     pub(crate) fn admit<E: AdmissionHost>(
         &self,
@@ -110,8 +114,8 @@ impl Admission {
             return true;
         }
         let waiting = uncounted(|| {
-            // If the task's priority was raised while it waited, it has an old attempt. Close that attempt and open a new
-            // one.
+            // If the task's priority was raised while it waited, it has an old attempt. Close that
+            // attempt and open a new one.
             self.close_heap(engine, holdings, false);
             let given_bytes = holdings.reserved_bytes();
             let attempt =
@@ -129,8 +133,8 @@ impl Admission {
             if !start.may_overtake {
                 return Err(refused);
             }
-            // A direct reservation is refused while others wait for memory. This task may overtake them, so grow an empty
-            // reservation instead.
+            // A direct reservation is refused while others wait for memory. This task may overtake
+            // them, so grow an empty reservation instead.
             let reservation = budget.try_reserve(0)?;
             reservation.try_grow(start.memory_bytes)?;
             Ok(reservation)
@@ -192,7 +196,8 @@ impl Admission {
         }
     }
 
-    /// Releases the memory of a task that has left the queue without starting, and cancels its request for memory.
+    /// Releases the memory of a task that has left the queue without starting, and cancels its
+    /// request for memory.
     pub(crate) fn withdraw<E: AdmissionHost>(&self, engine: &E, task: &E::Task) {
         if let (Some(holdings), Some(_)) = (task.holdings(), &self.budget) {
             self.requester.cancel(task.id());
@@ -210,7 +215,8 @@ impl Admission {
         }
     }
 
-    /// Starts or resumes the tasks whose heap now has room. Returns the time by which this must be called again.
+    /// Starts or resumes the tasks whose heap now has room. Returns the time by which this must be
+    /// called again.
     fn review_heap(&self, engine: &impl AdmissionHost) -> u64 {
         let Some(heap) = &self.heap else { return NEVER };
         self.recall_credit(engine);

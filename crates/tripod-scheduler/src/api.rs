@@ -1,5 +1,5 @@
-//! The types that users hold: the scheduler and its builder, tasks and their handles, and settings. They call the
-//! [`engine`](crate::engine), and return its [`reports`](crate::reports).
+//! The types that users hold: the scheduler and its builder, tasks and their handles, and settings.
+//! They call the [`engine`](crate::engine), and return its [`reports`](crate::reports).
 
 pub(crate) mod batch;
 pub(crate) mod builder;

@@ -1,18 +1,22 @@
-//! The engine: polls tasks on the user's tokio runtime, in the order that the [`queue`](crate::queue) decides.
+//! The engine: polls tasks on the user's tokio runtime, in the order that the
+//! [`queue`](crate::queue) decides.
 //!
 //! It has three layers, and `cargo xtask tidy` checks that imports run only downward:
 //!
-//! 1. **Loops** run the scheduler. A [`driver`] polls tasks, the [`alarm`] fires timers, and the [`patrol`] looks after
-//!    blocked threads.
+//! 1. **Loops** run the scheduler. A [`driver`] polls tasks, the [`alarm`] fires timers, and the
+//!    [`patrol`] looks after blocked threads.
 //! 2. **[`shared`]** holds the queue behind one lock, carries out what the queue decides, and asks
 //!    [`admission`](crate::admission) for the memory of tasks.
 //! 3. **Parts** know neither the loops nor the shared state.
-//!    - A [`cell`] is a task in memory. Until its first poll it is in the queue, or in the [`inbox`] on its way there. Later
-//!      it waits in [`woken_tasks`]. Its waker needs the scheduler, so the cell is the only part that refers to [`shared`].
-//!    - While no task waits, threads start tasks with the permits of their [`credit`], and the queue learns of them later.
-//!    - The [`driver_pool`] wakes drivers. Each has a [`run_queue`], from which others can steal, and a [`completion_ring`].
-//!    - [`blocking_pool`] and `compute_pool` have threads for code that would block a driver. If a task blocks a driver
-//!      anyway, the [`watchdog`] reports the task.
+//!    - A [`cell`] is a task in memory. Until its first poll it is in the queue, or in the
+//!      [`inbox`] on its way there. Later it waits in [`woken_tasks`]. Its waker needs the
+//!      scheduler, so the cell is the only part that refers to [`shared`].
+//!    - While no task waits, threads start tasks with the permits of their [`credit`], and the
+//!      queue learns of them later.
+//!    - The [`driver_pool`] wakes drivers. Each has a [`run_queue`], from which others can steal,
+//!      and a [`completion_ring`].
+//!    - [`blocking_pool`] and `compute_pool` have threads for code that would block a driver. If a
+//!      task blocks a driver anyway, the [`watchdog`] reports the task.
 //!
 //! From the [`api`](crate::api) the engine uses only errors and reports, which are plain values.
 

@@ -1,12 +1,15 @@
 //! Counts the heap of each task, and keeps the heap of the whole process within the budget.
 //!
-//! The heap is counted only if the global allocator is a [`CountingAllocator`](tripod_memory::CountingAllocator). The [`meter`]
-//! measures all other memory, and so also serves batches and requests in a program without that allocator. Before
-//! a task starts or is polled, its [`attempt`] asks for as much memory as the [`forecast`] of its [`class`] predicts, and
-//! the [`rule`] decides whether it may proceed. While the heap is [`calm`], small tasks skip all that as [`light`] attempts. This
-//! module knows nothing of the engine, which reaches it through [`admission`](crate::admission).
+//! The heap is counted only if the global allocator is a
+//! [`CountingAllocator`](tripod_memory::CountingAllocator). The [`meter`] measures all other
+//! memory, and so also serves batches and requests in a program without that allocator. Before a
+//! task starts or is polled, its [`attempt`] asks for as much memory as the [`forecast`] of its
+//! [`class`] predicts, and the [`rule`] decides whether it may proceed. While the heap is [`calm`],
+//! small tasks skip all that as [`light`] attempts. This module knows nothing of the engine, which
+//! reaches it through [`admission`](crate::admission).
 //!
-//! No loom model uses such an allocator, so this module uses the locks and atomics of the standard library.
+//! No loom model uses such an allocator, so this module uses the locks and atomics of the standard
+//! library.
 
 mod attempt;
 mod calm;
@@ -54,7 +57,8 @@ pub(crate) use light::Light;
 pub(crate) use rule::{Awaits, SETTLE_NS, STALL_NS, Seniority};
 use rule::{Gate, HeapSituation, RunPermission};
 
-/// How many threads can poll tasks without sharing a cache line. Within these bounds, there are two shards for each processor.
+/// How many threads can poll tasks without sharing a cache line. Within these bounds, there are two
+/// shards for each processor.
 const SHARDS: RangeInclusive<usize> = 8..=128;
 
 /// The user's choices about the heap.
@@ -158,7 +162,8 @@ impl Heap {
         Arc::clone(places.entry((location, priority)).or_insert_with(|| self.new_class()))
     }
 
-    /// Opens an attempt that is about to [start](Self::may_start), or to [take over](Self::take_over) the `account` of a light one.
+    /// Opens an attempt that is about to [start](Self::may_start), or to [take
+    /// over](Self::take_over) the `account` of a light one.
     pub(crate) fn open(
         &self,
         task: TaskFacts,
@@ -197,7 +202,8 @@ impl Heap {
         }
     }
 
-    /// Returns true if an attempt may start now. Otherwise queues the attempt until a [review](Self::review) starts it.
+    /// Returns true if an attempt may start now. Otherwise queues the attempt until a
+    /// [review](Self::review) starts it.
     pub(crate) fn may_start(&self, attempt: &Arc<Attempt>, given_bytes: u64, now_ns: u64) -> bool {
         let mut state = attempt.state();
         attempt.set_given(&mut state, given_bytes);
@@ -211,8 +217,9 @@ impl Heap {
         true
     }
 
-    /// Polls a future as a part of `attempt`, or returns `None` if the attempt is paused. After a poll, the caller must
-    /// call [`measure`](Self::measure). A task that `is_stopping` is not paused, because it frees its memory only by continuing.
+    /// Polls a future as a part of `attempt`, or returns `None` if the attempt is paused. After a
+    /// poll, the caller must call [`measure`](Self::measure). A task that `is_stopping` is not
+    /// paused, because it frees its memory only by continuing.
     pub(crate) fn poll<R>(
         &self,
         attempt: &Arc<Attempt>,
@@ -233,8 +240,8 @@ impl Heap {
             && need.is_some_and(|need| attempt.must_ask(&state, need));
         if (asks || state.is_paused()) && !is_stopping {
             drop(state);
-            // Ask only if the task itself was woken. Its caller may be polling it for the sake of another future, and asking
-            // then could make two tasks wake each other for ever.
+            // Ask only if the task itself was woken. Its caller may be polling it for the sake of
+            // another future, and asking then could make two tasks wake each other for ever.
             if !asks || !attempt.probe.is_due() || !uncounted(|| self.ask(attempt, None, now_ns)) {
                 return None;
             }
@@ -279,8 +286,8 @@ impl Heap {
         Some(result)
     }
 
-    /// Records how much an attempt has allocated. `given_bytes` is the current size of its reservation in the budget, which
-    /// the task may have changed.
+    /// Records how much an attempt has allocated. `given_bytes` is the current size of its
+    /// reservation in the budget, which the task may have changed.
     pub(crate) fn measure(
         &self,
         attempt: &Arc<Attempt>,
@@ -297,7 +304,8 @@ impl Heap {
             state.status = GateStatus::Running;
             attempt.set_given(&mut state, given_bytes);
             attempt.measure(&mut state, is_pending, now_ns);
-            // After its last poll, a task stays in the gate until it is closed, so that its end counts as progress.
+            // After its last poll, a task stays in the gate until it is closed, so that its end
+            // counts as progress.
             if is_pending || attempt.task.sort == Sort::Request {
                 self.report(attempt, state, None);
             }
@@ -354,13 +362,15 @@ impl Heap {
         self.budget.as_ref().map_or(0, |(_, room)| lock(room).touched_bytes())
     }
 
-    /// Returns `bytes` if an attempt has really left them in use, and 0 if they were free pages of the allocator.
+    /// Returns `bytes` if an attempt has really left them in use, and 0 if they were free pages of
+    /// the allocator.
     fn lasting(&self, bytes: u64) -> u64 {
         let returned_bytes = self.budget.as_ref().map(|(_, room)| lock(room).return_free_pages());
         if returned_bytes < Some(bytes / 2) { bytes } else { 0 }
     }
 
-    /// How many bytes the first waiting task lacks, and since when its line has not moved; `None` if no task waits.
+    /// How many bytes the first waiting task lacks, and since when its line has not moved; `None`
+    /// if no task waits.
     fn first_wait(&self, now_ns: u64) -> Option<(u64, u64)> {
         let gate = self.gate();
         gate.has_waiters().then(|| self.decide(now_ns, |at| gate.first_wait(at))).flatten()
@@ -370,7 +380,8 @@ impl Heap {
         let mut gate = self.gate();
         let mut state = attempt.state();
         match state.status {
-            // The task of a request can end on another thread, so the attempt may have ended meanwhile.
+            // The task of a request can end on another thread, so the attempt may have ended
+            // meanwhile.
             GateStatus::Ended => return true,
             GateStatus::Unstarted => {}
             _ => (state.status, state.paused_ns) = (GateStatus::Paused, now_ns),
@@ -379,8 +390,8 @@ impl Heap {
         let Some(grant) =
             self.decide(now_ns, |at| gate.ask(attempt.seniority, attempt, given_bytes, at))
         else {
-            // A task that only waits for trials keeps its permits. Otherwise the whole queue would move into this line, and
-            // lose the order of its tenants and forecasts.
+            // A task that only waits for trials keeps its permits. Otherwise the whole queue would
+            // move into this line, and lose the order of its tenants and forecasts.
             let keeps_permits = given_bytes.is_some()
                 && attempt.task.sort == Sort::Async
                 && attempt.task.batch.is_none()
@@ -448,8 +459,8 @@ impl Heap {
         gate.update(task.seniority, task, hold);
     }
 
-    /// Tells the gate, which decides which tasks may run, how much memory an attempt holds, if that has changed.
-    /// `done_ns` is the current time if the attempt has finished its work.
+    /// Tells the gate, which decides which tasks may run, how much memory an attempt holds, if that
+    /// has changed. `done_ns` is the current time if the attempt has finished its work.
     fn report(
         &self,
         attempt: &Arc<Attempt>,
@@ -507,8 +518,9 @@ impl Heap {
             .is_none_or(|(load, _)| self.allocated_bytes(&load.now()) <= load.limit_bytes())
     }
 
-    /// Whether the budget, the container and the machine all have room for as much again as is in use. Without a counting
-    /// allocator, the budget holds the growth of the process beyond `initial_resident_bytes`.
+    /// Whether the budget, the container and the machine all have room for as much again as is in
+    /// use. Without a counting allocator, the budget holds the growth of the process beyond
+    /// `initial_resident_bytes`.
     pub(crate) fn is_half_empty(&self, initial_resident_bytes: u64, now_ns: u64) -> bool {
         let Some((load, _)) = &self.budget else { return true };
         let resident_bytes = self.resident_bytes(now_ns);
@@ -519,7 +531,8 @@ impl Heap {
         used_bytes <= load.limit_bytes() / 2 && resident_bytes <= self.meter.capacity_bytes() / 2
     }
 
-    /// Whether there is a budget with a limit, so that tasks may have to wait for room for their heap.
+    /// Whether there is a budget with a limit, so that tasks may have to wait for room for their
+    /// heap.
     pub(crate) fn is_limited(&self) -> bool {
         self.limit_bytes() < u64::MAX
     }
@@ -529,7 +542,8 @@ impl Heap {
         self.budget.as_ref().map_or(0, |_| self.total.excess_bytes())
     }
 
-    /// The bytes that an attempt needs, if the budget's limit is 0 and the attempt needs any memory at all.
+    /// The bytes that an attempt needs, if the budget's limit is 0 and the attempt needs any memory
+    /// at all.
     pub(crate) fn need_in_closed_budget(&self, attempt: &Attempt) -> Option<u64> {
         (self.limit_bytes() == 0)
             .then(|| attempt.need(&attempt.state()).bytes())
@@ -559,8 +573,8 @@ impl Heap {
         self.gate().paused()
     }
 
-    /// The attempts that the gate tracks: all that block a thread, have a reservation, or have at least `STEP_BYTES` of
-    /// heap.
+    /// The attempts that the gate tracks: all that block a thread, have a reservation, or have at
+    /// least `STEP_BYTES` of heap.
     pub(crate) fn holders(&self) -> Vec<Arc<Attempt>> {
         self.gate().holders().cloned().collect()
     }

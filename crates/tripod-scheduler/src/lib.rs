@@ -1,8 +1,9 @@
 //! Priority tasks on tokio, with limits and memory budgets.
 //!
-//! A [`TaskScheduler`] runs [`Task`]s in a tokio runtime: futures or blocking code, with a [`Priority`] and other
-//! options. More urgent tasks are polled first, and a task that declares its memory starts only when that memory is
-//! reserved. A [`TaskHandle`] awaits the result and cancels the task.
+//! A [`TaskScheduler`] runs [`Task`]s in a tokio runtime: futures or blocking code, with a
+//! [`Priority`] and other options. More urgent tasks are polled first, and a task that declares its
+//! memory starts only when that memory is reserved. A [`TaskHandle`] awaits the result and cancels
+//! the task.
 //!
 //! # Examples
 //! ```
@@ -38,29 +39,33 @@
 //!
 //! # Guarantees
 //! The scheduler guarantees that
-//! - an urgent task with a permit waits for the current polls, not for all tasks that have started. An urgent task without a
-//!   permit gets the next free one. There is one permit for each task that may [run](TaskSchedulerBuilder::concurrency);
+//! - an urgent task with a permit waits for the current polls, not for all tasks that have started.
+//!   An urgent task without a permit gets the next free one. There is one permit for each task that
+//!   may [run](TaskSchedulerBuilder::concurrency);
 //! - a task can await its children whatever the limits are: it lends them its permits;
 //! - no task starves;
 //! - permits and memory of a task are free before its handle resolves, whatever its outcome;
 //! - a future that timed out or was cancelled is dropped, not left running;
 //! - a panic in a future, a destructor or a callback affects only its own task;
 //! - a shutdown waits for the callbacks of all ended tasks, and reports any that it leaves behind;
-//! - a shutdown that [allows subtasks](Shutdown::allow_subtasks) accepts tasks only from running tasks, and waits for them;
+//! - a shutdown that [allows subtasks](Shutdown::allow_subtasks) accepts tasks only from running
+//!   tasks, and waits for them;
 //! - every accepted task is in exactly one count of the [`ShutdownReport`].
 //!
-//! The scheduler can also [count the heap](TaskSchedulerBuilder::count_heap) of each task against the budget. A future that
-//! blocks its thread is [reported](TaskSchedulerBuilder::report_blocking_after) but cannot be interrupted, and no task
-//! survives the process. [`TaskStatus`] shows the life of a task, and `docs/design/library.md` explains the design.
+//! The scheduler can also [count the heap](TaskSchedulerBuilder::count_heap) of each task against
+//! the budget. A future that blocks its thread is
+//! [reported](TaskSchedulerBuilder::report_blocking_after) but cannot be interrupted, and no task
+//! survives the process. [`TaskStatus`] shows the life of a task, and `docs/design/library.md`
+//! explains the design.
 //!
 //! # Features
 //! - `rayon`: `Task::compute` runs code on a rayon pool.
 //! - `serde`: [`Why`] can be serialised.
 //! - `tower`: the module `request_tasks` runs the requests of a service as tasks.
 
-// `queue` and `heap` decide, `reports` has errors and other plain values, `admission` gives tasks their memory, `engine`
-// runs them, and `api` has the types that users hold. Each module may import only the modules before it in this list;
-// `cargo xtask tidy` checks this.
+// `queue` and `heap` decide, `reports` has errors and other plain values, `admission` gives tasks
+// their memory, `engine` runs them, and `api` has the types that users hold. Each module may import
+// only the modules before it in this list; `cargo xtask tidy` checks this.
 pub mod adaptive;
 mod admission;
 mod api;
@@ -85,7 +90,8 @@ pub use tripod_model::Priority;
 #[doc(inline)]
 pub use topics::*;
 
-// Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
+// Every item of a topic can also be imported from the root. A glob keeps the items off the first
+// page.
 #[cfg(feature = "tower")]
 #[doc(no_inline)]
 pub use topics::request_tasks::*;

@@ -1,25 +1,28 @@
-//! The scheduler's state machine: which tasks wait and for what, which run, and which one starts next.
+//! The scheduler's state machine: which tasks wait and for what, which run, and which one starts
+//! next.
 //!
-//! The queue is pure: it has no clock, lock, waker, future or randomness. Time is passed in as nanoseconds since an
-//! epoch of the caller. Each method changes the state and returns what the caller has to do, so tests can compare
-//! decisions exactly. It guarantees that
+//! The queue is pure: it has no clock, lock, waker, future or randomness. Time is passed in as
+//! nanoseconds since an epoch of the caller. Each method changes the state and returns what the
+//! caller has to do, so tests can compare decisions exactly. It guarantees that
 //!
 //! - a task is in exactly one place: in one list, running, or ended. None is lost or started twice;
-//! - no more tasks run than their executor, kind and key allow, and each permit is returned exactly once. A task that
-//!   awaits another task does not count while the awaited task runs with its permits, see [`loans`];
-//! - the next task to start is the one that is due first in the highest priority that has any, except that every
-//!   [`OVERDUE_EVERY`](priority_queue::OVERDUE_EVERY)th start may be an overdue task;
+//! - no more tasks run than their executor, kind and key allow, and each permit is returned exactly
+//!   once. A task that awaits another task does not count while the awaited task runs with its
+//!   permits, see [`loans`];
+//! - the next task to start is the one that is due first in the highest priority that has any,
+//!   except that every [`OVERDUE_EVERY`](priority_queue::OVERDUE_EVERY)th start may be an overdue
+//!   task;
 //! - while a permit is free and a task is queued, [`Queue::startable`] says so;
-//! - submitting, starting, finishing and cancelling cost O(1), apart from deadlines (see [`level`]) and related
-//!   tasks.
+//! - submitting, starting, finishing and cancelling cost O(1), apart from deadlines (see [`level`])
+//!   and related tasks.
 //!
-//! A submitted task gets an entry in [`slots`]. [`related`] links it to others, and [`admission`] adds it to the
-//! [`priority_queue`] of its executor, or lets it wait at a [`limiter`] or for memory. [`stopping`] ends it early, by
-//! request or by a timer of the [`wheel`]. While no task waits, threads draw permits as [`credit`], and the queue learns of
-//! their tasks later.
+//! A submitted task gets an entry in [`slots`]. [`related`] links it to others, and [`admission`]
+//! adds it to the [`priority_queue`] of its executor, or lets it wait at a [`limiter`] or for
+//! memory. [`stopping`] ends it early, by request or by a timer of the [`wheel`]. While no task
+//! waits, threads draw permits as [`credit`], and the queue learns of their tasks later.
 //!
-//! The queue knows how much memory each task needs and which ones wait for it. The caller reserves the memory. `P` is
-//! the caller's data for each task, of which the queue returns copies.
+//! The queue knows how much memory each task needs and which ones wait for it. The caller reserves
+//! the memory. `P` is the caller's data for each task, of which the queue returns copies.
 
 mod adaptive;
 mod admission;
@@ -81,8 +84,8 @@ pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(NEVER)
 }
 
-/// One call of `dispatch` looks at no more than this many tasks beyond the number that it was asked to start. It then
-/// returns even if it has started fewer, so that the lock is released soon.
+/// One call of `dispatch` looks at no more than this many tasks beyond the number that it was asked
+/// to start. It then returns even if it has started fewer, so that the lock is released soon.
 const CHECKS_MAX: usize = 64;
 
 /// The settings of a queue.
@@ -122,7 +125,8 @@ pub(crate) struct TaskStart<P> {
     pub(crate) payload: P,
     pub(crate) priority: Priority,
     pub(crate) waited_ns: u64,
-    /// Memory that the caller must reserve. If that fails, the caller calls [`Queue::return_for_memory`].
+    /// Memory that the caller must reserve. If that fails, the caller calls
+    /// [`Queue::return_for_memory`].
     pub(crate) memory_bytes: u64,
     /// Whether the task may take that memory before tasks that already wait for memory.
     pub(crate) may_overtake: bool,
@@ -135,7 +139,8 @@ pub(crate) struct TaskStart<P> {
 pub(crate) enum Cause {
     /// The given task, on which the ended task depends, did not succeed.
     Dependency(TaskId),
-    /// The task needs this many bytes, and cannot get them because the tasks that await it hold too much memory.
+    /// The task needs this many bytes, and cannot get them because the tasks that await it hold too
+    /// much memory.
     Memory(u64),
     /// The task needs this many bytes, and the queue for memory has not moved for too long.
     Stalled(u64),
@@ -146,7 +151,8 @@ pub(crate) enum Cause {
 /// Something that the caller has to do for a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TaskEffect<P> {
-    /// The task has ended while it waited for its first or next attempt. Drop its future and resolve its handle.
+    /// The task has ended while it waited for its first or next attempt. Drop its future and
+    /// resolve its handle.
     Discard { id: TaskId, payload: P, outcome: LifecycleEnd, cause: Option<Cause> },
     /// The task is running and has to stop.
     Stop { payload: P, outcome: LifecycleEnd },
@@ -171,7 +177,8 @@ pub(crate) struct FinishResult {
 pub(crate) struct EndedAttempt {
     pub(crate) ended_ns: u64,
     pub(crate) ran_ns: u64,
-    /// How many tasks of the task's kind were running, including the task itself; 0 if it has no kind.
+    /// How many tasks of the task's kind were running, including the task itself; 0 if it has no
+    /// kind.
     pub(crate) of_kind: u32,
 }
 
@@ -220,8 +227,8 @@ impl ExecutorQueue {
         self.enter(priority);
     }
 
-    /// Whether a permit is free for any task. Urgent tasks use the reserved permits first, so that they leave as many
-    /// ordinary permits as possible to normal tasks.
+    /// Whether a permit is free for any task. Urgent tasks use the reserved permits first, so that
+    /// they leave as many ordinary permits as possible to normal tasks.
     #[inline]
     fn has_permit(&self) -> bool {
         self.running - self.urgent.min(self.reserve) < self.permits
@@ -247,14 +254,15 @@ pub(crate) struct Queue<P> {
     overtakes: u32,
     /// Queued and throttled tasks by priority and age, if new tasks may replace them.
     oldest: BTreeSet<(Priority, u64, u32)>,
-    /// The requests that may start as [`extra`] ones, in the order in which they were queued. Some may have left since.
+    /// The requests that may start as [`extra`] ones, in the order in which they were queued. Some
+    /// may have left since.
     requests: [VecDeque<TaskId>; Priority::COUNT],
     /// The running extra requests that would still hold a permit if they had started with one.
     extras: BTreeSet<TaskId>,
     /// When the latest task was queued.
     arrived_ns: u64,
-    /// Counts the arrivals of tasks that have `ColdFields` (rarely used options), to order tasks that arrive at the
-    /// same time; may wrap.
+    /// Counts the arrivals of tasks that have `ColdFields` (rarely used options), to order tasks
+    /// that arrive at the same time; may wrap.
     arrivals: u32,
     /// How many tasks of each priority or a higher one have started; may wrap.
     started: [u32; Priority::COUNT],
@@ -389,10 +397,12 @@ impl<P: Copy> Queue<P> {
         self.arrive(now, slot)
     }
 
-    /// Records that a task has become ready to start, apart from its limits. Returns the time of its arrival.
+    /// Records that a task has become ready to start, apart from its limits. Returns the time of
+    /// its arrival.
     #[inline]
     fn arrive(&mut self, now: u64, slot: u32) -> u64 {
-        // Callers read the clock before they have the lock, so a time may be earlier than the previous one.
+        // Callers read the clock before they have the lock, so a time may be earlier than the
+        // previous one.
         self.arrived_ns = self.arrived_ns.max(now);
         let entry = &mut self.slots[slot];
         entry.queued_at = self.arrived_ns;
@@ -404,8 +414,8 @@ impl<P: Copy> Queue<P> {
         self.arrived_ns
     }
 
-    /// Finds the task to drop from a full queue: the oldest task of the lowest priority, unless that priority is
-    /// above `priority`.
+    /// Finds the task to drop from a full queue: the oldest task of the lowest priority, unless
+    /// that priority is above `priority`.
     fn find_victim(&self, priority: Priority) -> Option<u32> {
         self.oldest.first().filter(|oldest| oldest.0 <= priority).map(|oldest| oldest.2)
     }
@@ -452,10 +462,11 @@ impl<P: Copy> Queue<P> {
             || self.executors.iter().any(|s| s.ready.occupied() != 0 && !s.has_permit())
     }
 
-    /// Starts tasks of one priority until `starts` has `room` entries. Overdue tasks of any priority may be among them.
+    /// Starts tasks of one priority until `starts` has `room` entries. Overdue tasks of any
+    /// priority may be among them.
     ///
-    /// Fewer than `room` does not mean that no more can start: check [`Queue::startable`]. `effects` contains tasks
-    /// whose time limit had passed when it was their turn.
+    /// Fewer than `room` does not mean that no more can start: check [`Queue::startable`].
+    /// `effects` contains tasks whose time limit had passed when it was their turn.
     pub(crate) fn dispatch(
         &mut self,
         now: u64,
@@ -485,8 +496,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Whether a task that has `ColdFields` (options such as limits and expiry) may start now. If not, this also
-    /// throttles or ends the task.
+    /// Whether a task that has `ColdFields` (options such as limits and expiry) may start now. If
+    /// not, this also throttles or ends the task.
     fn may_start(&mut self, now: u64, slot: u32, effects: &mut Vec<TaskEffect<P>>) -> bool {
         self.note_dequeued(slot);
         if self.waiting_ns(slot) <= now {
@@ -505,13 +516,15 @@ impl<P: Copy> Queue<P> {
         hold.is_none()
     }
 
-    /// Tells the adaptive order, if there is one, that a task was taken out of the ready queue without starting.
+    /// Tells the adaptive order, if there is one, that a task was taken out of the ready queue
+    /// without starting.
     fn withdraw(&mut self, slot: u32) {
         let ready = &mut self.executors[self.slots[slot].executor as usize].ready;
         ready.withdraw(&mut self.slots, slot);
     }
 
-    /// Tells the adaptive order, if there is one, that a task has stopped running. `note` is the method to call on it.
+    /// Tells the adaptive order, if there is one, that a task has stopped running. `note` is the
+    /// method to call on it.
     fn note_stop(&mut self, now: u64, slot: u32, note: fn(&mut Adaptive, u64, u32)) {
         let entry = &self.slots[slot];
         if let Some(cold) = entry.cold.as_deref()
@@ -547,8 +560,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Updates limiters, timer and memory for a task that starts. Returns how many bytes the caller must reserve, and
-    /// whether the task may take them before tasks that already wait for memory.
+    /// Updates limiters, timer and memory for a task that starts. Returns how many bytes the caller
+    /// must reserve, and whether the task may take them before tasks that already wait for memory.
     fn apply_start(&mut self, now: u64, slot: u32) -> (u64, bool) {
         let limiter_ids = self.slots[slot].limiter_ids();
         self.limiters.for_each(limiter_ids, |limit| limit.enter(now));
@@ -575,10 +588,11 @@ impl<P: Copy> Queue<P> {
         (bytes, is_any_short)
     }
 
-    /// Ends a running task and takes its permits back. Tasks that waited for its kind or key may then be queued, and
-    /// tasks that depend on it are unblocked or cancelled.
+    /// Ends a running task and takes its permits back. Tasks that waited for its kind or key may
+    /// then be queued, and tasks that depend on it are unblocked or cancelled.
     ///
-    /// `event` is [`LifecycleEvent::Returned`], [`LifecycleEvent::Failed`] or [`LifecycleEvent::Stopped`].
+    /// `event` is [`LifecycleEvent::Returned`], [`LifecycleEvent::Failed`] or
+    /// [`LifecycleEvent::Stopped`].
     ///
     /// # Panics
     /// If the task is not running, because its permit would be returned twice.
@@ -667,7 +681,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Adds an ended task to the history, and drops the tasks that exceed the history's size or age limit.
+    /// Adds an ended task to the history, and drops the tasks that exceed the history's size or age
+    /// limit.
     #[inline]
     fn remember(&mut self, now: u64, slot: u32) {
         self.forget_awaits(slot);

@@ -1,4 +1,5 @@
-//! The plain values that the scheduler returns: errors, statistics, the status of a task, and why a task waits.
+//! The plain values that the scheduler returns: errors, statistics, the status of a task, and why a
+//! task waits.
 
 pub(crate) mod error;
 pub(crate) mod stats;

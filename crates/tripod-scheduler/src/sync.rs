@@ -1,7 +1,8 @@
 //! The locks, atomics, fences and cells of this crate.
 //!
-//! They come from the standard library, or from loom under `--cfg loom`, so that a model can try every interleaving
-//! of the same code. `Arc` and tokio's types stay the same in both; for loom, a call to them is one step.
+//! They come from the standard library, or from loom under `--cfg loom`, so that a model can try
+//! every interleaving of the same code. `Arc` and tokio's types stay the same in both; for loom, a
+//! call to them is one step.
 
 #[cfg(loom)]
 mod model;
@@ -19,12 +20,14 @@ pub(crate) fn lock<V>(mutex: &Mutex<V>) -> MutexGuard<'_, V> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// A value with cache lines of its own, so that writing it does not slow down readers of its neighbours.
+/// A value with cache lines of its own, so that writing it does not slow down readers of its
+/// neighbours.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct CachePadded<V>(pub(crate) V);
 
-/// Like the cell of the standard library, but with methods for reading and writing, which loom tracks.
+/// Like the cell of the standard library, but with methods for reading and writing, which loom
+/// tracks.
 #[cfg(not(loom))]
 #[derive(Debug)]
 #[repr(transparent)]

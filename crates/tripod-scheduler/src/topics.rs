@@ -3,8 +3,9 @@
 pub mod batches {
     //! Runs a stream of work within the memory budget, instead of `buffer_unordered(n)`.
     //!
-    //! Import [`BatchExt`], and call [`buffer_within`](BatchExt::buffer_within) on a stream of futures or tasks. A program without
-    //! tokio imports [`ParallelExt`], and calls [`map_within`](ParallelExt::map_within) on an iterator.
+    //! Import [`BatchExt`], and call [`buffer_within`](BatchExt::buffer_within) on a stream of
+    //! futures or tasks. A program without tokio imports [`ParallelExt`], and calls
+    //! [`map_within`](ParallelExt::map_within) on an iterator.
 
     pub use crate::api::batch::{BatchError, BatchExt, BufferWithin, IntoTask, WithIndex};
     pub use crate::api::parallel::ParallelExt;
@@ -59,8 +60,9 @@ pub mod recurring {
     //! Runs a task again and again, at an interval or by a cron expression.
     //!
     //! A [`Recurrence`] says when: for example, every 30 seconds, or at nine on weekdays in Berlin.
-    //! [`TaskScheduler::repeat`](crate::TaskScheduler::repeat) takes it and returns a [`RecurringTask`], which runs until it
-    //! is cancelled. [`MissedRuns`] says what happens to the times that passed while the task could not start.
+    //! [`TaskScheduler::repeat`](crate::TaskScheduler::repeat) takes it and returns a
+    //! [`RecurringTask`], which runs until it is cancelled. [`MissedRuns`] says what happens to the
+    //! times that passed while the task could not start.
 
     #[allow(deprecated, reason = "the previous name of `MissedRuns`")]
     pub use crate::api::recurrence::Missed;
@@ -72,9 +74,10 @@ pub mod recurring {
 pub mod request_tasks {
     //! Runs the requests of a `tower` service as tasks. Requires the feature `tower`.
     //!
-    //! Wrap a service in a [`SchedulerLayer`], and each request waits for its turn like any other task, so urgent requests go
-    //! first. For an HTTP service, such as a router of `axum`, call [`SchedulerLayer::http`]. The other types are the
-    //! services and bodies that these layers make.
+    //! Wrap a service in a [`SchedulerLayer`], and each request waits for its turn like any other
+    //! task, so urgent requests go first. For an HTTP service, such as a router of `axum`, call
+    //! [`SchedulerLayer::http`]. The other types are the services and bodies that these layers
+    //! make.
 
     pub use crate::api::tower::{
         CountedBody, HttpSchedulerLayer, Scheduled, ScheduledBody, ScheduledHttp, SchedulerLayer,
@@ -84,9 +87,10 @@ pub mod request_tasks {
 pub mod stopping {
     //! Shuts a scheduler down, and tells tasks why they must stop.
     //!
-    //! [`TaskScheduler::shutdown`](crate::TaskScheduler::shutdown) takes a [`Drain`](crate::Drain), which says what happens
-    //! to the tasks that have not ended. It returns a [`Shutdown`], which does nothing until it is awaited. The result is a
-    //! [`ShutdownReport`], which counts every accepted task exactly once.
+    //! [`TaskScheduler::shutdown`](crate::TaskScheduler::shutdown) takes a [`Drain`](crate::Drain),
+    //! which says what happens to the tasks that have not ended. It returns a [`Shutdown`], which
+    //! does nothing until it is awaited. The result is a [`ShutdownReport`], which counts every
+    //! accepted task exactly once.
     //!
     //! A running task that is told to stop, by a shutdown or otherwise, gets a [`StopReason`].
 

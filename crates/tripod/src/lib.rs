@@ -36,8 +36,8 @@
 //! | [`MetricsCollector`] | add metrics of your own, and write the page for Prometheus |
 //!
 //! # Where the rest is
-//! Each component is a crate of its own, re-exported as a module. This crate adds no behaviour, so the first page of each
-//! component says what it guarantees.
+//! Each component is a crate of its own, re-exported as a module. This crate adds no behaviour, so
+//! the first page of each component says what it guarantees.
 //!
 //! | module | content |
 //! |---|---|
@@ -46,16 +46,20 @@
 //! | [`metrics`] | counters, gauges, histograms, and ways to export them |
 //! | [`queue`] | durable tasks, which are stored in a directory and survive the process |
 //!
-//! Durable tasks run in this process, under the same limits as all other tasks. [`TripodBuilder::durable`] has an example.
+//! Durable tasks run in this process, under the same limits as all other tasks.
+//! [`TripodBuilder::durable`] has an example.
 //!
 //! # Features
-//! All are off by default. Each enables the feature of the same name in one component, unless said otherwise:
+//! All are off by default. Each enables the feature of the same name in one component, unless said
+//! otherwise:
 //! - `allocator-api2`: adds `Budget::allocator` to [`memory`], for collections in pooled
 //!   memory, such as those of `hashbrown`.
 //! - `cluster`: adds `cluster` to [`queue`], for one durable queue on several machines.
-//! - `dashboard`: adds `dashboard`, a page that shows what goes on in this process, live in a browser.
+//! - `dashboard`: adds `dashboard`, a page that shows what goes on in this process, live in a
+//!   browser.
 //! - `protected`: adds `protected` to [`memory`], for blocks that detect and repair changed bits.
-//! - `remote`: adds `RemoteQueue` to [`queue`], which runs the tasks of `tripod serve` in this process.
+//! - `remote`: adds `RemoteQueue` to [`queue`], which runs the tasks of `tripod serve` in this
+//!   process.
 //! - `sealed`: adds `sealed` to [`memory`], for buffers that are encrypted while not in use, such
 //!   as tokens and keys.
 //! - `rayon` and `tower`: see [`scheduler`]; compute-bound tasks, and requests as tasks.
@@ -83,7 +87,8 @@ pub use metrics::MetricsCollector;
 pub use scheduler::{BatchExt, Drain, ParallelExt, Priority, Task, TaskHandle, TaskScheduler};
 pub use shutdown::Shutdown;
 
-// These can be imported from the root too, but only their own crates document them, which keeps the first page short.
+// These can be imported from the root too, but only their own crates document them, which keeps the
+// first page short.
 #[doc(hidden)]
 pub use memory::{Budget, Buffer, MemoryStats, Reservation};
 #[doc(hidden)]
@@ -116,11 +121,11 @@ impl TripodBuilder {
         self
     }
 
-    /// Sets the budget to [80 % of the container's memory](memory::SystemMemory::budget_bytes), or of the machine's available
-    /// memory if that is less.
+    /// Sets the budget to [80 % of the container's memory](memory::SystemMemory::budget_bytes), or
+    /// of the machine's available memory if that is less.
     ///
-    /// Only Linux reports these figures. On other systems, a budget that you have set before stays. Without one, the log
-    /// warns that the budget is unlimited.
+    /// Only Linux reports these figures. On other systems, a budget that you have set before stays.
+    /// Without one, the log warns that the budget is unlimited.
     pub fn memory_budget_from_container(mut self) -> Self {
         self.memory_budget_bytes =
             memory::SystemMemory::new().budget_bytes().or(self.memory_budget_bytes);
@@ -132,11 +137,11 @@ impl TripodBuilder {
         self
     }
 
-    /// Sets the memory manager; default: a new manager. [`memory_budget_bytes`](Self::memory_budget_bytes) changes its
-    /// limit.
+    /// Sets the memory manager; default: a new manager.
+    /// [`memory_budget_bytes`](Self::memory_budget_bytes) changes its limit.
     ///
-    /// Unless [another collector](Self::metrics) is set, the `Tripod` reports to the manager's, so one page shows all
-    /// components.
+    /// Unless [another collector](Self::metrics) is set, the `Tripod` reports to the manager's, so
+    /// one page shows all components.
     ///
     /// # Examples
     /// ```
@@ -170,8 +175,9 @@ impl TripodBuilder {
     }
 
     /// Sets all other settings of the scheduler. An earlier [`concurrency`](Self::concurrency) or
-    /// [`queue_limit`](Self::queue_limit) stays unless `scheduler` has its own. The `Tripod` always supplies the scheduler's
-    /// memory manager. A collector of `scheduler` is the collector of all components, unless [another](Self::metrics) is set.
+    /// [`queue_limit`](Self::queue_limit) stays unless `scheduler` has its own. The `Tripod` always
+    /// supplies the scheduler's memory manager. A collector of `scheduler` is the collector of all
+    /// components, unless [another](Self::metrics) is set.
     ///
     /// # Examples
     /// ```
@@ -190,12 +196,13 @@ impl TripodBuilder {
         self
     }
 
-    /// Sets the collector that all components report to; default: the collector of the [scheduler](Self::scheduler), or
-    /// else that of the [memory manager](Self::memory), or else a new one. A manager that was given a different collector
-    /// keeps reporting only to that one.
+    /// Sets the collector that all components report to; default: the collector of the
+    /// [scheduler](Self::scheduler), or else that of the [memory manager](Self::memory), or else a
+    /// new one. A manager that was given a different collector keeps reporting only to that one.
     ///
-    /// Each `Tripod` needs a collector of its own: if two shared a collector, their figures would add up. So a collector
-    /// that was given to a component is passed over, with a warning, if it is already in such use.
+    /// Each `Tripod` needs a collector of its own: if two shared a collector, their figures would
+    /// add up. So a collector that was given to a component is passed over, with a warning, if it
+    /// is already in such use.
     pub fn metrics(mut self, metrics: MetricsCollector) -> Self {
         self.metrics = Some(metrics);
         self
@@ -296,8 +303,8 @@ impl TripodBuilder {
             .unwrap_or_default()
     }
 
-    /// Whether `metrics` has none of the components that `build` creates. Warns if it has, since their counters would add
-    /// up, also in their statistics.
+    /// Whether `metrics` has none of the components that `build` creates. Warns if it has, since
+    /// their counters would add up, also in their statistics.
     fn may_take_over(&self, metrics: &MetricsCollector) -> bool {
         let is_in_use = metrics.has_family("tripod_scheduler_running")
             || (self.memory.is_none() && metrics.has_family("tripod_memory_bytes"))
@@ -314,8 +321,8 @@ impl TripodBuilder {
 
 /// A memory manager, a task scheduler and a metrics collector that work together.
 ///
-/// Cheap to clone; clones share the same components. When the last clone is dropped without a [`shutdown`](Self::shutdown),
-/// every task is cancelled.
+/// Cheap to clone; clones share the same components. When the last clone is dropped without a
+/// [`shutdown`](Self::shutdown), every task is cancelled.
 ///
 /// A program that daemonizes must fork first and build this in the child, as with a tokio runtime.
 ///
@@ -430,8 +437,9 @@ assert_eq!(index.used_bytes(), 8192);
         self.scheduler.submit(task)
     }
 
-    /// Ends the tasks as `drain` says and waits until they have ended and their callbacks have returned; see
-    /// [`TaskScheduler::shutdown`]. If tasks submit other tasks, [allow subtasks](Shutdown::allow_subtasks).
+    /// Ends the tasks as `drain` says and waits until they have ended and their callbacks have
+    /// returned; see [`TaskScheduler::shutdown`]. If tasks submit other tasks, [allow
+    /// subtasks](Shutdown::allow_subtasks).
     ///
     /// Durable tasks that have not started, or that [`Drain::Now`] cancels, stay in their directory
     /// for the next process.

@@ -36,8 +36,8 @@ enum ComponentShutdown {
 }
 
 impl Shutdown {
-    /// Lets running tasks submit further tasks during [`Drain::Finish`](crate::Drain::Finish); default: every submission is
-    /// refused. See [`scheduler::Shutdown::allow_subtasks`].
+    /// Lets running tasks submit further tasks during [`Drain::Finish`](crate::Drain::Finish);
+    /// default: every submission is refused. See [`scheduler::Shutdown::allow_subtasks`].
     pub fn allow_subtasks(self) -> Self {
         match self.0 {
             ComponentShutdown::Scheduler(shutdown) => shutdown.allow_subtasks().into(),
@@ -45,7 +45,8 @@ impl Shutdown {
         }
     }
 
-    /// Limits the time to wait for tasks and their callbacks; default: no limit. See [`scheduler::Shutdown::within`].
+    /// Limits the time to wait for tasks and their callbacks; default: no limit. See
+    /// [`scheduler::Shutdown::within`].
     pub fn within(self, time: Duration) -> Self {
         Self(match self.0 {
             ComponentShutdown::Scheduler(shutdown) => {

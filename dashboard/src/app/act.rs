@@ -126,8 +126,8 @@ impl App {
         shown.map(|row| &row.task).filter(|task| self.selected.contains(&task.id)).collect()
     }
 
-    /// Starts a harmless change of one task at once. For any other change, asks the server which tasks it would affect,
-    /// so that the user can confirm it.
+    /// Starts a harmless change of one task at once. For any other change, asks the server which
+    /// tasks it would affect, so that the user can confirm it.
     fn ask_to_change(&mut self, change: Change, target: Target) {
         if self.bulk.as_ref().is_some_and(|bulk| !bulk.is_over()) {
             return self.notify("Another change is still under way; stop it, or wait for its end");
@@ -149,7 +149,8 @@ impl App {
         self.intent = Some((request, Intent { change, target, query, shown }));
     }
 
-    /// Returns the query that the tasks of `target` must match, and their IDs if the user has chosen them one by one.
+    /// Returns the query that the tasks of `target` must match, and their IDs if the user has
+    /// chosen them one by one.
     fn tasks_of(&self, change: Change, target: &Target) -> (TaskQuery, Option<Vec<u64>>) {
         let (mut query, tasks) = match (target, &self.place) {
             (Target::Matching(query, _), _) => return (TaskQuery::clone(query), None),
@@ -163,8 +164,8 @@ impl App {
         (query, Some(tasks.iter().map(|task| task.id).collect()))
     }
 
-    /// If `answer` lists the tasks for the change that the user has chosen, opens the dialog that asks for
-    /// confirmation.
+    /// If `answer` lists the tasks for the change that the user has chosen, opens the dialog that
+    /// asks for confirmation.
     pub(super) fn take_preview(&mut self, answer: &Answer) {
         let Some((_, intent)) = self.intent.take_if(|(request, _)| *request == answer.request)
         else {
@@ -218,7 +219,8 @@ impl App {
         }
     }
 
-    /// If `answer` has the current settings of the queue that is being edited, saves the edited limits.
+    /// If `answer` has the current settings of the queue that is being edited, saves the edited
+    /// limits.
     pub(super) fn save_rules(&mut self, answer: &Answer) {
         const CHANGED: &str = "the limits were changed elsewhere. Check them, and save again.";
         let Some(Dialog { order: ConfirmedAction::EditRules(edit), fields, .. }) = &mut self.dialog
@@ -244,8 +246,8 @@ impl App {
         }
     }
 
-    /// Sends a request for an action of the user. The page then shows the notice `done` if the request succeeds, and
-    /// otherwise the reason for its failure.
+    /// Sends a request for an action of the user. The page then shows the notice `done` if the
+    /// request succeeds, and otherwise the reason for its failure.
     fn send(&mut self, method: &'static str, path: &str, body: Option<String>, done: String) {
         self.asked = Some((self.outbox.send(method, path, body), done));
     }

@@ -34,7 +34,8 @@ pub(crate) struct Host {
 pub(crate) struct Data {
     pub(crate) host: Fetched<Host>,
     pub(crate) run: Fetched<Run>,
-    /// The answer to the request that waits for the end of the run. It is moved to `run` once updates are not paused.
+    /// The answer to the request that waits for the end of the run. It is moved to `run` once
+    /// updates are not paused.
     pub(super) run_end: Fetched<Run>,
     pub(crate) workload: Fetched<Workload>,
     pub(crate) workers: Fetched<Workers>,
@@ -103,7 +104,8 @@ impl Data {
             || self.query.take(answer);
     }
 
-    /// Marks all data that a change of tasks or queues may affect as outdated, so that it is requested again at once.
+    /// Marks all data that a change of tasks or queues may affect as outdated, so that it is
+    /// requested again at once.
     pub(super) fn expire(&mut self) {
         self.queues.expire();
         self.incidents.expire();
@@ -153,7 +155,8 @@ impl Data {
         self.failures.answer_to(&format!("{}/failures", task_path(id)))
     }
 
-    /// The summary of the tasks that match `filter`. `None` while only the summary for another filter is known.
+    /// The summary of the tasks that match `filter`. `None` while only the summary for another
+    /// filter is known.
     pub(crate) fn summary(&self, filter: &TaskQuery) -> Option<&Summary> {
         self.summary.answer_to(&summary_path(filter))
     }
@@ -213,8 +216,8 @@ impl Outbox {
         request > self.last_of_other_token
     }
 
-    /// Whether the effect that reopens `stream` has yet to reach the browser. Until it does, the browser's events
-    /// belong to the old connection.
+    /// Whether the effect that reopens `stream` has yet to reach the browser. Until it does, the
+    /// browser's events belong to the old connection.
     pub(super) fn replaces(&self, stream: u32) -> bool {
         let opens =
             |effect: &Effect| matches!(effect, Effect::Open { stream: new, .. } if *new == stream);
@@ -247,8 +250,8 @@ struct RequestSender<'a> {
     outbox: &'a mut Outbox,
     now_ms: f64,
     stamp: u64,
-    /// Whether to request only data that the page has not requested yet. This is set while the page is paused, hidden
-    /// or disconnected.
+    /// Whether to request only data that the page has not requested yet. This is set while the page
+    /// is paused, hidden or disconnected.
     only_new: bool,
 }
 
@@ -257,8 +260,8 @@ impl RequestSender<'_> {
         self.ask_at(fetched, path, path, self.stamp);
     }
 
-    /// Requests `path` if the answer is due. `question` identifies the data, because the path itself may change with
-    /// the time.
+    /// Requests `path` if the answer is due. `question` identifies the data, because the path
+    /// itself may change with the time.
     fn ask_at<T: DeserializeOwned>(
         &mut self,
         fetched: &mut Fetched<T>,
@@ -274,8 +277,8 @@ impl RequestSender<'_> {
         }
     }
 
-    /// Requests `path` every `period_ms`, and also when the numbers of tasks change. This is for data that can change
-    /// while those numbers stay the same.
+    /// Requests `path` every `period_ms`, and also when the numbers of tasks change. This is for
+    /// data that can change while those numbers stay the same.
     fn every<T: DeserializeOwned>(&mut self, period_ms: f64, fetched: &mut Fetched<T>, path: &str) {
         self.ask_at(fetched, path, path, (self.now_ms / period_ms) as u64 ^ self.stamp << 40);
     }
@@ -328,7 +331,8 @@ impl RequestSender<'_> {
             Place::Kinds(_) | Place::Metrics(_) | Place::Unreadable { .. } => return,
         }
         match place {
-            // These pages show the limits of queues, and the metrics do not reveal a change of a limit.
+            // These pages show the limits of queues, and the metrics do not reveal a change of a
+            // limit.
             Place::Queues | Place::Queue(_) => self.every(5_000.0, &mut data.queues, "v1/queues"),
             _ => self.ask(&mut data.queues, "v1/queues"),
         }
@@ -358,8 +362,8 @@ impl RequestSender<'_> {
     fn ask_run(&mut self, data: &mut Data) {
         const STATE: &str = "v1/run";
         const END: &str = "v1/run/end";
-        // A run answers requests only for a moment after its end, and a hidden or busy page would miss that moment. So
-        // one request waits for the end.
+        // A run answers requests only for a moment after its end, and a hidden or busy page would
+        // miss that moment. So one request waits for the end.
         let end = &mut data.run_end;
         if !end.is_settled()
             && end.is_due(END, self.now_ms, 0)

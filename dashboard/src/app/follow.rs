@@ -13,8 +13,8 @@ const REOPEN_MS: f64 = 2_000.0;
 struct AttemptId {
     task: u64,
     number: u32,
-    /// When the task was due to run. A manual retry counts attempts from 1 again but changes this time, which tells its
-    /// attempts from the earlier ones.
+    /// When the task was due to run. A manual retry counts attempts from 1 again but changes this
+    /// time, which tells its attempts from the earlier ones.
     run_at: Time,
 }
 
@@ -36,7 +36,8 @@ pub(crate) struct CommandOutput {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flow {
-    /// The stream is being opened. The text of the previous stream stays until the new stream sends its first bytes.
+    /// The stream is being opened. The text of the previous stream stays until the new stream sends
+    /// its first bytes.
     Opening,
     Open,
     /// No stream is open, and there may be more output than the page has read.
@@ -65,7 +66,8 @@ impl CommandOutput {
 }
 
 impl App {
-    /// Opens the output stream of the shown task if it is a command. Closes the stream of any other task or attempt.
+    /// Opens the output stream of the shown task if it is a command. Closes the stream of any other
+    /// task or attempt.
     pub(super) fn follow_output(&mut self) {
         let task = match self.place {
             Place::Task(id) => self.data.task(id),
@@ -77,7 +79,8 @@ impl App {
             self.outbox.effects.push(Effect::Close { stream: OUTPUT });
         }
         let Some(task) = task else { return };
-        // A paused page reads the output that a running command has written so far, and does not follow it.
+        // A paused page reads the output that a running command has written so far, and does not
+        // follow it.
         let follows = !self.is_paused() || task.state.is_final();
         let output = self.output.get_or_insert_with(|| CommandOutput {
             attempt: AttemptId::of(task),

@@ -6,7 +6,8 @@ use super::{App, Effect, METRICS};
 pub(super) struct Pause {
     /// The time at the server that the page shows.
     pub(super) shown_ms: u64,
-    /// Whether the page waits for one more frame, and will then show the moment of that frame instead.
+    /// Whether the page waits for one more frame, and will then show the moment of that frame
+    /// instead.
     wants_frame: bool,
 }
 
@@ -35,7 +36,8 @@ impl App {
     pub(super) fn note_caught_up(&mut self) {
         if self.is_paused() {
             self.pause_at(self.server_now_ms());
-            // Only this data needs to be expired here. All other data is requested again after any new connection.
+            // Only this data needs to be expired here. All other data is requested again after any
+            // new connection.
             self.data.cluster.expire();
             self.data.kinds.expire();
             self.data.longer.expire();

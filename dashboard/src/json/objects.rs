@@ -1,7 +1,7 @@
 //! Reads structs from JSON objects only.
 //!
-//! `serde_json` also accepts a struct as an array of its fields. No server sends that, and the code for it would add
-//! kilobytes to the page.
+//! `serde_json` also accepts a struct as an array of its fields. No server sends that, and the code
+//! for it would add kilobytes to the page.
 
 use std::fmt;
 

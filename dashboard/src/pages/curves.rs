@@ -15,8 +15,8 @@ pub(super) fn section(app: &App) -> Element {
     let minutes = app.place.minutes();
     let mut span_ms = i64::from(minutes) * 60_000;
     if minutes == MINUTES {
-        // With the default range, begin at the first known moment. Otherwise the curves of a process that has just
-        // started would fill only a sliver at the right edge.
+        // With the default range, begin at the first known moment. Otherwise the curves of a
+        // process that has just started would fill only a sliver at the right edge.
         span_ms = app.live.past().front().map_or(0, |first| now - first.ms).clamp(60_000, span_ms);
     }
     let past = past(app, span_ms);
@@ -26,7 +26,8 @@ pub(super) fn section(app: &App) -> Element {
         line("Finished a second", Meaning::Neutral, rates(&past, |moment| moment.finished)),
         line("Failed attempts a second", Meaning::Bad, rates(&past, |moment| moment.failed)),
     ];
-    // A run gets no curve of failures, because its scheduler counts a failed command as a task that has completed.
+    // A run gets no curve of failures, because its scheduler counts a failed command as a task that
+    // has completed.
     let tasks = if app.data.run.value().is_some() { &tasks[..1] } else { &tasks };
     let memory = has_memory(app, &past).then(|| {
         let used = past.iter().map(|moment| (moment.ms, moment.memory_bytes)).collect();
@@ -40,16 +41,16 @@ pub(super) fn section(app: &App) -> Element {
         .all(app.data.longer.problem().filter(|_| minutes > MINUTES).map(problem))
 }
 
-/// Whether to show memory. A task server's budget is only for its commands, so memory is left out if the server has had
-/// no commands.
+/// Whether to show memory. A task server's budget is only for its commands, so memory is left out
+/// if the server has had no commands.
 pub(super) fn has_memory(app: &App, past: &VecDeque<Moment>) -> bool {
     !app.has_tasks()
         || app.live.running() + app.live.waiting() > 0.0
         || past.iter().any(|moment| moment.memory_bytes > 0.0)
 }
 
-/// The moments to draw: first the server's history for a long range, then the moments that the page has received. Of
-/// the received moments, only the first of each step is used.
+/// The moments to draw: first the server's history for a long range, then the moments that the page
+/// has received. Of the received moments, only the first of each step is used.
 fn past(app: &App, span_ms: i64) -> VecDeque<Moment> {
     let longer = app.data.longer.answer_to(&app.place.minutes().to_string());
     let mut past = VecDeque::from(longer.map(query::moments).unwrap_or_default());

@@ -1,4 +1,5 @@
-//! The timeline of a task: each start, with its worker, its duration, its memory and how it has ended.
+//! The timeline of a task: each start, with its worker, its duration, its memory and how it has
+//! ended.
 
 use tripod_api::{History, Start, StartOutcome, Task, Time};
 use tripod_headline::{LEFT_OUT, headline};
@@ -51,7 +52,8 @@ pub(super) fn section(app: &App, task: &Task, history: &History) -> Option<Eleme
     let columns =
         ["#No.", "Outcome", "Worker", "Started", "#Wait before", "#Ran", "#Peak memory", &span];
     let mut table = table(&columns);
-    // When the task began to wait for the next start; `None` if the starts before that one are no longer kept.
+    // When the task began to wait for the next start; `None` if the starts before that one are no
+    // longer kept.
     let mut since_ms = Some(from_ms);
     for (place, start) in history.starts.iter().enumerate() {
         // Count the starts, since the count of attempts begins again with each saved step.
@@ -141,7 +143,8 @@ fn measure(name: &'static str, value: Option<String>) -> Element {
     }
 }
 
-/// Shows the time of day, which tells starts apart that are all "3 h ago". The date appears as a tooltip.
+/// Shows the time of day, which tells starts apart that are all "3 h ago". The date appears as a
+/// tooltip.
 fn clock(app: &App, time: Time) -> Element {
     text("time", app.zone.time_of_day(time.as_ms())).set("title", app.zone.exact(time.as_ms()))
 }

@@ -46,8 +46,8 @@ fn content(app: &App, kinds: &Kinds, search: &str) -> Element {
         .with(plots(app, kinds, &top_kinds(&matching, CURVES_MAX)))
 }
 
-/// Chooses up to `most` kinds: the kinds with the most failures, then with the most leases. They stay in their original
-/// order, so that they keep their places and colors.
+/// Chooses up to `most` kinds: the kinds with the most failures, then with the most leases. They
+/// stay in their original order, so that they keep their places and colors.
 fn top_kinds<'a>(kinds: &[&'a Kind], most: usize) -> Vec<&'a Kind> {
     let mut chosen = Vec::<&Kind>::new();
     for kind in kinds {

@@ -88,7 +88,8 @@ fn matching<'a>(
 ) -> impl Iterator<Item = SeriesView<'a>> {
     let search = parameters.search.trim().as_bytes();
     app.live.series().filter(move |series| {
-        // A single bucket of a histogram says little, so buckets are listed only when the user searches.
+        // A single bucket of a histogram says little, so buckets are listed only when the user
+        // searches.
         if search.is_empty() {
             return !series.family.name.ends_with("_bucket");
         }

@@ -14,7 +14,8 @@ use crate::view::{Element, Node, block, element, text};
 /// How many queues to list, and how many incidents.
 const QUEUES_MAX: usize = 20;
 
-/// A figure on the overview is the mean of this many rates, since the rate of a single second fluctuates too much.
+/// A figure on the overview is the mean of this many rates, since the rate of a single second
+/// fluctuates too much.
 const RATE_POINTS: usize = 10;
 
 pub(super) fn page(app: &App) -> Vec<Node> {
@@ -46,8 +47,8 @@ pub(super) fn page(app: &App) -> Vec<Node> {
 }
 
 fn attention(app: &App) -> Option<Element> {
-    // If a request has failed, show its error. The page must not claim that nothing needs attention when it does not
-    // know.
+    // If a request has failed, show its error. The page must not claim that nothing needs attention
+    // when it does not know.
     if let Some(error) = app.data.queues.problem().or(app.data.incidents.problem()) {
         return Some(problem(error));
     }
@@ -112,8 +113,8 @@ fn named(queue: &Queue) -> Element {
     element("li").key(&queue.name).with(element("b").with(queues::queue_link(&queue.name)))
 }
 
-/// A reminder of the paused queues that have waiting tasks. A user has paused them on purpose, so this is not shown as
-/// a problem.
+/// A reminder of the paused queues that have waiting tasks. A user has paused them on purpose, so
+/// this is not shown as a problem.
 fn paused(app: &App) -> Option<Element> {
     let held =
         app.data.all_queues().iter().filter(|queue| queue.is_paused && queue.counts.queued > 0);
@@ -159,8 +160,8 @@ fn figures(app: &App) -> Element {
         queues.map(|queues| queues.iter().map(|queue| f64::from(count(queue))).sum::<f64>())
     };
     let taken = sum(|queue| queue.counts.running + queue.counts.stopping);
-    // A command that the server has leased still waits until there is memory and a processor for it. It counts as
-    // waiting, not as running.
+    // A command that the server has leased still waits until there is memory and a processor for
+    // it. It counts as waiting, not as running.
     let running = taken.map(|taken| (taken - app.live.waiting()).max(0.0));
     let waiting = sum(|queue| queue.counts.queued + queue.counts.blocked);
     let waiting = waiting.map(|waiting| waiting + app.live.waiting());
@@ -179,8 +180,8 @@ fn figures(app: &App) -> Element {
         .all(left)
 }
 
-/// Draws the budget as a bar with three parts: used memory, memory that is only reserved, and free memory. An overdraft
-/// extends the bar.
+/// Draws the budget as a bar with three parts: used memory, memory that is only reserved, and free
+/// memory. An overdraft extends the bar.
 pub(super) fn memory(memory: Memory) -> Element {
     let Memory { used_bytes, reserved_bytes, budget_bytes } = memory;
     let taken = used_bytes + reserved_bytes;

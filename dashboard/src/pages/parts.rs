@@ -88,7 +88,8 @@ pub(super) fn task_link(id: u64) -> Element {
     link(&id.to_string(), &Place::Task(id))
 }
 
-/// The badge of a task's state. It has a symbol, so that states can be told apart without their colors.
+/// The badge of a task's state. It has a symbol, so that states can be told apart without their
+/// colors.
 pub(super) fn state(state: TaskState) -> Element {
     let (class, mark) = match state {
         TaskState::Blocked | TaskState::Queued => ("badge waiting", "○"),

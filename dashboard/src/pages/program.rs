@@ -1,5 +1,5 @@
-//! Shows the scheduler's tasks in a program, which the page knows only from metrics: the tasks that block their
-//! threads, and the heap of tasks.
+//! Shows the scheduler's tasks in a program, which the page knows only from metrics: the tasks that
+//! block their threads, and the heap of tasks.
 
 use tripod_frames::SeriesView;
 
@@ -11,7 +11,8 @@ use crate::view::{Element, block, element, text};
 /// How many tasks or kinds to list.
 const LINES_MAX: usize = 10;
 
-/// Lists the tasks that are blocking their threads now. The task that has blocked for longest comes first.
+/// Lists the tasks that are blocking their threads now. The task that has blocked for longest comes
+/// first.
 pub(super) fn attention(live: &Live) -> Option<Element> {
     let (tasks, more) = largest(live, "tripod_scheduler_task_blocking_seconds");
     let lines = tasks.iter().map(|task| {
@@ -83,8 +84,8 @@ fn cell(series: &SeriesView<'_>, name: &str) -> Element {
     element("td").with(text("code", value.unwrap_or(NONE)))
 }
 
-/// The series with this name that have the highest values, in descending order, and the number of series that are left
-/// out.
+/// The series with this name that have the highest values, in descending order, and the number of
+/// series that are left out.
 fn largest<'a>(live: &'a Live, name: &'a str) -> (Vec<SeriesView<'a>>, u64) {
     let mut largest = Vec::<SeriesView<'_>>::new();
     let mut more = 0;

@@ -102,7 +102,8 @@ fn workers(app: &App, queue: &str) -> Element {
         0 => format!("Last request: {}.", distance(demand.asked_at.as_ms(), app.server_ms())),
         waiting => format!("{} waiting for a task now.", many(waiting.into(), "request")),
     };
-    // Sort the workers by name. The server lists the most recent worker first, so its order would keep changing.
+    // Sort the workers by name. The server lists the most recent worker first, so its order would
+    // keep changing.
     let mut names = Vec::<&str>::new();
     for name in &demand.workers {
         names.insert(names.partition_point(|other| *other < name.as_str()), name);

@@ -19,8 +19,8 @@ pub(super) fn page(app: &App) -> Vec<Node> {
     vec![text("h1", "Queues").into(), content.into()]
 }
 
-/// Lists the queues in their order, so that rows stay in place. If there are too many to list, queues with dead tasks
-/// come first, then queues with waiting tasks.
+/// Lists the queues in their order, so that rows stay in place. If there are too many to list,
+/// queues with dead tasks come first, then queues with waiting tasks.
 pub(super) fn table(app: &App, rows_max: usize) -> Element {
     let all = app.data.all_queues();
     let rank = |queue: &Queue| match (queue.counts.dead, queue.counts.queued) {
@@ -78,8 +78,8 @@ fn oldest_ready_ms(app: &App, queue: &Queue) -> Option<u64> {
     app.server_ms().checked_sub(queue.ready_at?.as_ms())
 }
 
-/// For how many milliseconds no worker has asked for the tasks of a queue. Returns `None` for a queue of commands,
-/// since the server runs commands itself.
+/// For how many milliseconds no worker has asked for the tasks of a queue. Returns `None` for a
+/// queue of commands, since the server runs commands itself.
 pub(super) fn silence(app: &App, queue: &str) -> Option<u64> {
     let since =
         app.data.workers.value()?.silent_since(queue).filter(|_| !is_command_queue(queue))?;

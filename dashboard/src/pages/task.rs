@@ -27,8 +27,8 @@ pub(super) fn page(app: &App, id: u64) -> Vec<Node> {
     if may_change(app, task) {
         let is_later = task.run_at.as_ms() > app.server_ms();
         let changes = Change::ALL.into_iter().filter(|change| change.applies_to(task.state));
-        // Offer "Start now" only if the task waits for its start time. It would not help a task that waits for anything
-        // else.
+        // Offer "Start now" only if the task waits for its start time. It would not help a task
+        // that waits for anything else.
         let changes = changes.filter(|change| *change != Change::StartNow || is_later);
         let buttons = changes.map(|change| {
             button(&change.label(""), Action::Change(change, Target::One(id))).key(change.done())
@@ -54,7 +54,8 @@ pub(super) fn page(app: &App, id: u64) -> Vec<Node> {
     page.extend(task.command.as_ref().map(|command| section("Command", command.line()).into()));
     page.extend(app.output.as_ref().map(|output| shown_output(output.flow, &output.text).into()));
     page.extend(failures(app, id).filter(|_| history.is_none()).map(Into::into));
-    // A command gets no section for its progress, since the list of facts already shows how it is doing.
+    // A command gets no section for its progress, since the list of facts already shows how it is
+    // doing.
     let lease = task
         .lease
         .as_ref()

@@ -42,7 +42,8 @@ pub(super) fn page(app: &App, search: &TaskQuery) -> Vec<Node> {
     ]
 }
 
-/// The page for a link whose filter or task ID cannot be parsed. It says what is wrong with the link.
+/// The page for a link whose filter or task ID cannot be parsed. It says what is wrong with the
+/// link.
 pub(super) fn unreadable(problem: &str) -> Vec<Node> {
     let says = block("p", "problem")
         .set("role", "alert")
@@ -167,14 +168,16 @@ pub(super) fn states(search: &TaskQuery, counts: Option<&StateCounts>) -> Elemen
         .all(all)
 }
 
-/// The buttons that change the selected tasks. If no task is selected, they change all tasks that match.
+/// The buttons that change the selected tasks. If no task is selected, they change all tasks that
+/// match.
 fn actions(app: &App, search: &TaskQuery, summary: &Summary) -> Element {
     let filter = &search.filter;
     let selected = app.selected.len() as u64;
     let buttons = Change::ALL.into_iter().filter_map(|change| {
         let (total, target) = match selected {
             0 => {
-                // The query must name states. Without them, the server would change every task that it can.
+                // The query must name states. Without them, the server would change every task that
+                // it can.
                 let states = match filter.states.is_empty() {
                     true => change.default_states(),
                     false => change.to_bulk_action().states(),
@@ -224,7 +227,8 @@ fn row(app: &App, Row { task, arguments: brief, is_gone }: &Row, has_arguments: 
         .with(note(task))
 }
 
-/// The last cell of a task's row: the headline of the task's error, or its labels if it has no error.
+/// The last cell of a task's row: the headline of the task's error, or its labels if it has no
+/// error.
 fn note(task: &Task) -> Element {
     match task.end.as_ref().and_then(|end| end.error.as_deref()) {
         Some(error) => {
@@ -238,8 +242,8 @@ fn note(task: &Task) -> Element {
     }
 }
 
-/// The state to show for a task. A command that the server has leased but not yet started is shown as queued, not as
-/// running.
+/// The state to show for a task. A command that the server has leased but not yet started is shown
+/// as queued, not as running.
 pub(super) fn shown_state(task: &Task) -> TaskState {
     let progress = task.lease.as_ref().and_then(|lease| lease.progress.as_ref());
     let waits = progress.is_some_and(|progress| progress.get().trim_matches('"') == WAITS_IN_LINE);

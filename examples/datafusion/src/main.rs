@@ -1,6 +1,7 @@
 //! A DataFusion sort of 32 MiB in a Tripod budget of 8 MiB: `cargo run` in this folder.
 //!
-//! [`BudgetPool`] is the part to copy. The rest builds the plan by hand, which needs fewer crates than SQL.
+//! [`BudgetPool`] is the part to copy. The rest builds the plan by hand, which needs fewer crates
+//! than SQL.
 
 use std::error::Error;
 use std::fmt;
@@ -29,7 +30,8 @@ const OTHER_BYTES: u64 = 2 << 20;
 const ROWS: u64 = 4 << 20;
 const BATCH_ROWS: u64 = 8192;
 
-/// DataFusion's memory as one reservation of a budget, which it shares with the rest of the program.
+/// DataFusion's memory as one reservation of a budget, which it shares with the rest of the
+/// program.
 #[derive(Debug)]
 struct BudgetPool {
     budget: Budget,
@@ -114,7 +116,8 @@ fn plan() -> Result<SortExec> {
 async fn main() -> Result<(), Box<dyn Error>> {
     let memory = MemoryManager::builder().budget_bytes(BUDGET_BYTES).build()?;
     let other = memory.acquire(OTHER_BYTES as usize)?;
-    // When a sort is refused, it overdraws by the batch that it is about to spill, so its limit leaves room for one.
+    // When a sort is refused, it overdraws by the batch that it is about to spill, so its limit
+    // leaves room for one.
     let limit_bytes = BUDGET_BYTES - OTHER_BYTES - BATCH_ROWS * size_of::<u64>() as u64;
     let queries = memory.budget("queries").limit_bytes(limit_bytes).create()?;
 

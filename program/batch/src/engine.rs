@@ -1,10 +1,12 @@
 //! The event loop of a run. It moves each job from its argument to its final result.
 //!
-//! A job is created from the [intake], waits in the [task graph](TaskGraph) and then in the [backlog], and is
-//! submitted as one or more [attempts]. The [reporter] prints its result, and [stopping] decides whether the run ends
-//! early. These parts do not call each other: [`Engine`] connects them.
+//! A job is created from the [intake], waits in the [task graph](TaskGraph) and then in the
+//! [backlog], and is submitted as one or more [attempts]. The [reporter] prints its result, and
+//! [stopping] decides whether the run ends early. These parts do not call each other: [`Engine`]
+//! connects them.
 //!
-//! All of this happens on one thread. Other threads read the input, wait for children, measure memory and write.
+//! All of this happens on one thread. Other threads read the input, wait for children, measure
+//! memory and write.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -65,15 +67,17 @@ const QUEUED_MAX: usize = 32;
 const UNWRITTEN_MAX: usize = 256;
 /// More arguments are read while the backlog has fewer jobs than this.
 const BACKLOG_MIN: usize = 1024;
-/// How long a resumed run waits for the end of its input, so that it can say exactly how many commands are left. After this
-/// time, it assumes that the rest of the input matches the log.
+/// How long a resumed run waits for the end of its input, so that it can say exactly how many
+/// commands are left. After this time, it assumes that the rest of the input matches the log.
 const COUNTING_TIME: Duration = Duration::from_millis(500);
-/// How long a run with `-j auto` waits to learn whether its list is short, so that each command gets several threads.
+/// How long a run with `-j auto` waits to learn whether its list is short, so that each command
+/// gets several threads.
 const SHORT_LIST_TIME: Duration = Duration::from_millis(100);
-/// How long to wait before checking again whether a service that is being terminated has released its port.
+/// How long to wait before checking again whether a service that is being terminated has released
+/// its port.
 const PORT_PAUSE: Duration = Duration::from_millis(20);
-/// After the run was stopped by force, it gives up its unwritten output once writing has stalled for this long. A
-/// resumed run also waits at most this long for its first message to be written.
+/// After the run was stopped by force, it gives up its unwritten output once writing has stalled
+/// for this long. A resumed run also waits at most this long for its first message to be written.
 const WRITE_GRACE: Duration = Duration::from_secs(1);
 
 /// Why no command was started.
@@ -103,7 +107,8 @@ enum JobError {
     NoRoom,
 }
 
-/// Runs `work`, and returns how the process has to end. The supervisor forwards signals through `signals`.
+/// Runs `work`, and returns how the process has to end. The supervisor forwards signals through
+/// `signals`.
 pub fn run(
     work: &BatchWork,
     reporting: &Reporting,
@@ -170,7 +175,8 @@ impl<'a> Engine<'a> {
             name: "map",
             limits,
             ledger,
-            // Under `parallel` and `xargs`, the result of one command can cancel the rest, so none is submitted ahead.
+            // Under `parallel` and `xargs`, the result of one command can cancel the rest, so none
+            // is submitted ahead.
             queued_max: if is_composed { 0 } else { QUEUED_MAX },
             learns: options.learns,
             metrics: MetricsCollector::new(),
@@ -246,8 +252,8 @@ impl<'a> Engine<'a> {
 
     /// Handles events until every job has its final result.
     async fn run_jobs(&mut self) {
-        // Register all named tasks before the first one starts, because the end of a task releases or blocks the tasks that
-        // depend on it.
+        // Register all named tasks before the first one starts, because the end of a task releases
+        // or blocks the tasks that depend on it.
         while self.work.is_task_file() && self.intake.is_open() {
             let arguments = self.intake.read().await;
             self.on_input(arguments);
@@ -404,7 +410,8 @@ impl<'a> Engine<'a> {
         ProgressSnapshot { total, is_total_final, eta, ..snapshot }
     }
 
-    /// The state of the run for the dashboard. The failures are missing, because the dashboard keeps them itself.
+    /// The state of the run for the dashboard. The failures are missing, because the dashboard
+    /// keeps them itself.
     fn dashboard_state(&self) -> tripod_api::Run {
         let ProgressSnapshot { total, is_total_final, done, failed, elapsed, eta, .. } =
             self.snapshot();
@@ -429,8 +436,8 @@ impl Engine<'_> {
         let mut arguments = match arguments {
             Ok(arguments) => arguments,
             Err(mut error) => {
-                // A front end (`tripod parallel` or `xargs`) reports the error only after the output of the commands before
-                // it.
+                // A front end (`tripod parallel` or `xargs`) reports the error only after the
+                // output of the commands before it.
                 if self.front_end.is_none() {
                     error = io::Error::other(format!("cannot read more arguments: {error}"));
                     self.stderr.line(format!("tripod: {error}"));
@@ -550,8 +557,8 @@ impl Engine<'_> {
         }
     }
 
-    /// Returns a hook that closes the gate as soon as this attempt fails or is interrupted, so that no command starts
-    /// before the loop sees the result.
+    /// Returns a hook that closes the gate as soon as this attempt fails or is interrupted, so that
+    /// no command starts before the loop sees the result.
     fn gate_closer(&self, job: &Job) -> Option<GateCloser> {
         if job.need.is_service || self.graph.is_in_cleanup() || self.reporter.is_passed_through(job)
         {
@@ -608,8 +615,9 @@ impl Engine<'_> {
         self.conclude_job(job, finished);
     }
 
-    /// Says that a command was killed for memory. Returns whether it may run again. Under `tripod parallel` and `xargs`, a
-    /// command must neither print anything twice nor write files twice unasked, since it would not under the GNU programs.
+    /// Says that a command was killed for memory. Returns whether it may run again. Under
+    /// `tripod parallel` and `xargs`, a command must neither print anything twice nor write files
+    /// twice unasked, since it would not under the GNU programs.
     fn announce_rerun(&self, job: &Job, finished: &FinishedJob) -> bool {
         let has_printed = job.composed.as_ref().is_some_and(|composed| {
             composed.may_have_printed()
@@ -648,7 +656,8 @@ impl Engine<'_> {
         }
     }
 
-    /// Returns whether `job` runs again, and counts the rerun. `reason` is the runner's own reason for a rerun.
+    /// Returns whether `job` runs again, and counts the rerun. `reason` is the runner's own reason
+    /// for a rerun.
     fn prepare_retry(
         &mut self,
         job: &mut Job,
@@ -680,19 +689,21 @@ impl Engine<'_> {
         self.conclude_job(job, self.reporter.failure(reason.to_string()));
     }
 
-    /// Logs, counts and prints the final result of a job, and releases or blocks its dependents. Stops the run if the
-    /// result calls for that, as with `--halt`.
+    /// Logs, counts and prints the final result of a job, and releases or blocks its dependents.
+    /// Stops the run if the result calls for that, as with `--halt`.
     fn conclude_job(&mut self, job: Job, finished: FinishedJob) {
         let attempt = job.attempt();
         let is_service = job.need.is_service;
-        // Ctrl-C reaches only the command that has the terminal, so the run learns of it from that command's outcome.
+        // Ctrl-C reaches only the command that has the terminal, so the run learns of it from that
+        // command's outcome.
         let is_ctrl_c = self.attempts.terminal.is_some() && finished.outcome.is_interrupt();
         if is_ctrl_c {
             self.stopping.has_taken_ctrl_c |= finished.outcome.signal().is_some();
             self.on_signal(Some(SIGINT));
         }
         if self.stopping.has_enough_results() && finished.outcome == CommandOutcome::Killed {
-            // The run has reached the goal of `--halt`, so this killed command does not count as a failure.
+            // The run has reached the goal of `--halt`, so this killed command does not count as a
+            // failure.
             self.journal.ended(attempt, &finished);
             let report = self.reporter.report(&job, finished);
             self.add_rows(job.entry, &report);
@@ -745,7 +756,8 @@ impl Engine<'_> {
         }
     }
 
-    /// Counts a final result, releases or blocks the jobs that depend on it, and prints it in its turn.
+    /// Counts a final result, releases or blocks the jobs that depend on it, and prints it in its
+    /// turn.
     fn show(&mut self, report: CommandReport) {
         self.statistics.counts.count(report.is_success());
         self.interventions.add_result(&report);
@@ -769,8 +781,8 @@ impl Engine<'_> {
         }
     }
 
-    /// Ends a job that does not run, and reports it. A skipped task releases its dependents; any other omitted job blocks
-    /// them.
+    /// Ends a job that does not run, and reports it. A skipped task releases its dependents; any
+    /// other omitted job blocks them.
     fn omit(&mut self, job: Job, cause: OmissionCause) {
         let effect = if let OmissionCause::Skipped(skip) = cause {
             self.statistics.counts.skipped += 1;
@@ -820,8 +832,8 @@ impl Engine<'_> {
         }
     }
 
-    /// Stops the run because of an error that is not the failure of a command, such as an unreadable run log or a lack
-    /// of usable workers.
+    /// Stops the run because of an error that is not the failure of a command, such as an
+    /// unreadable run log or a lack of usable workers.
     fn abort(&mut self, error: io::Error, stop: Stop) {
         self.stopping.error = Some(error);
         self.stop(stop);
@@ -839,7 +851,8 @@ impl Engine<'_> {
             self.executor.close(stop == Stop::Running);
             for number in self.submitted.numbers() {
                 self.executor.runner.withdraw(number);
-                // Services are not cancelled here: each is stopped after the tasks that use it have ended.
+                // Services are not cancelled here: each is stopped after the tasks that use it have
+                // ended.
                 if stop == Stop::Running && !self.submitted.is_service(number) {
                     self.executor.runner.cancel(number);
                 }
@@ -858,8 +871,8 @@ impl Engine<'_> {
         }
     }
 
-    /// Prints the summary and any error of the run. Returns the summary and the exit code. If printing has failed, this
-    /// exit code may be worse than the one in the summary.
+    /// Prints the summary and any error of the run. Returns the summary and the exit code. If
+    /// printing has failed, this exit code may be worse than the one in the summary.
     fn print_summary(&self) -> (Summary, u8) {
         let mut exit_code = self.stopping.exit_code(&self.statistics.counts);
         let summary =
@@ -917,7 +930,8 @@ impl Engine<'_> {
     }
 }
 
-/// Whether a command with this `outcome` would have been rerun or completed if the run had not been stopped.
+/// Whether a command with this `outcome` would have been rerun or completed if the run had not been
+/// stopped.
 fn would_continue(job: &Job, outcome: &CommandOutcome) -> bool {
     match outcome {
         CommandOutcome::Killed | CommandOutcome::Starved(_) => true,
@@ -926,7 +940,8 @@ fn would_continue(job: &Job, outcome: &CommandOutcome) -> bool {
     }
 }
 
-/// Waits for a signal. Returns `None` once if the supervisor has died, and then never again. Cancel-safe.
+/// Waits for a signal. Returns `None` once if the supervisor has died, and then never again.
+/// Cancel-safe.
 async fn next_signal(signals: &mut Option<Signals>) -> Option<i32> {
     let Some(listener) = signals else { return std::future::pending().await };
     let signal = listener.next().await;

@@ -40,16 +40,17 @@ mod text;
 mod utf16;
 mod words;
 
-/// The limits on reading ahead of the commands: the number of batches in flight, the arguments in one batch, and the
-/// memory of all batches.
+/// The limits on reading ahead of the commands: the number of batches in flight, the arguments in
+/// one batch, and the memory of all batches.
 const BATCHES_AHEAD_MAX: usize = 128;
 const BATCH_LEN_MAX: usize = 1024;
 pub(crate) const READ_AHEAD_BYTES_MAX: usize = 32 << 20;
-/// To choose the run to resume, at most this many batches of the input are read ahead and compared with earlier runs.
+/// To choose the run to resume, at most this many batches of the input are read ahead and compared
+/// with earlier runs.
 const BATCHES_COMPARED_MAX: usize = 8;
 
-/// The most memory that a batch takes, unless it has a long row: 256 KiB, or enough for two arguments of the greatest
-/// length on a system with large pages.
+/// The most memory that a batch takes, unless it has a long row: 256 KiB, or enough for two
+/// arguments of the greatest length on a system with large pages.
 fn batch_bytes_max() -> usize {
     (256 << 10).max(2 * (argument_bytes_max() + 1))
 }
@@ -81,7 +82,8 @@ pub struct Input {
 #[derive(Debug)]
 pub struct BlockInput {
     pub records: RecordFormat,
-    /// The maximum number of blocks in memory. At this limit, reading waits until a command has finished with its block.
+    /// The maximum number of blocks in memory. At this limit, reading waits until a command has
+    /// finished with its block.
     pub count_max: NonZeroUsize,
 }
 
@@ -117,7 +119,8 @@ pub struct ListSpec {
 pub enum ArgumentSource {
     /// Arguments from lists, which are read far ahead and sent in batches.
     Lists(Box<ArgumentReader>),
-    /// Blocks of data, or the commands that `tripod parallel` or `xargs` has composed. They are sent one at a time.
+    /// Blocks of data, or the commands that `tripod parallel` or `xargs` has composed. They are
+    /// sent one at a time.
     Stream(Box<dyn Iterator<Item = io::Result<Argument>> + Send>),
 }
 
@@ -138,7 +141,8 @@ pub struct Argument {
     pub has_words: bool,
     /// The standard input of the command, if it has one.
     pub stdin: Option<Arc<Block>>,
-    /// The checksum of the header at the start of `stdin`. `values` identify the rest of that input.
+    /// The checksum of the header at the start of `stdin`. `values` identify the rest of that
+    /// input.
     pub header_checksum: Option<u32>,
     /// The complete command, if `tripod parallel` or `xargs` has composed it.
     pub composed: Option<Arc<dyn ComposedCommand>>,
@@ -162,7 +166,8 @@ impl ArgumentSource {
 
     /// Opens all lists, and reads the names of the columns if there is a header.
     ///
-    /// `need` says what the command lacks if it has this header and this number of values for each row.
+    /// `need` says what the command lacks if it has this header and this number of values for each
+    /// row.
     pub fn open(
         mut input: Input,
         need: impl Fn(&Header, usize) -> Option<Lack>,
@@ -196,8 +201,8 @@ impl ArgumentSource {
         matches!(self, Self::Lists(reader) if reader.is_terminal)
     }
 
-    /// Reads ahead, and returns the texts of the first arguments. There are fewer than `wanted` only at the end of the
-    /// input, or if no more may be kept in memory.
+    /// Reads ahead, and returns the texts of the first arguments. There are fewer than `wanted`
+    /// only at the end of the input, or if no more may be kept in memory.
     pub fn read_ahead(&mut self, wanted: usize) -> Vec<OsString> {
         let text = |argument: &Argument| argument.values.text().into_owned();
         match self {
@@ -213,7 +218,8 @@ impl ArgumentSource {
         }
     }
 
-    /// Starts to read on a separate thread. The channel closes after the last argument, or after an error.
+    /// Starts to read on a separate thread. The channel closes after the last argument, or after an
+    /// error.
     pub fn start(self) -> io::Result<ArgumentChannel> {
         let (batches, ahead): (Box<dyn Iterator<Item = io::Result<_>> + Send>, _) = match self {
             Self::Lists(reader) => {
@@ -225,7 +231,8 @@ impl ArgumentSource {
         std::thread::Builder::new().name("input".to_owned()).spawn(move || {
             for batch in batches {
                 let has_failed = batch.is_err();
-                // A batch with a long row takes several places in the channel, which empty batches fill.
+                // A batch with a long row takes several places in the channel, which empty batches
+                // fill.
                 let bytes: usize = batch.iter().flatten().map(|it| it.values.bytes()).sum();
                 let filling = (0..bytes / batch_bytes_max()).map(|_| Ok(Vec::new()));
                 let sent =
@@ -256,13 +263,15 @@ pub struct ArgumentReader {
 }
 
 impl ArgumentReader {
-    /// Creates a reader of `lists`. The flag beside each list says whether it is linked to the previous list.
+    /// Creates a reader of `lists`. The flag beside each list says whether it is linked to the
+    /// previous list.
     fn new(lists: Vec<(List, bool)>, input: Input) -> Self {
         Self {
             is_terminal: lists.iter().any(|(list, _)| list.is_terminal()),
             is_streamed: lists.iter().any(|(list, _)| matches!(list, List::Streamed(_))),
             rows: Combinations::new(lists, input.links_all),
-            // A group may be as long as a single argument, which is far below the limit for all arguments.
+            // A group may be as long as a single argument, which is far below the limit for all
+            // arguments.
             groups: Groups::new(input.grouping, argument_bytes_max()),
             check: Box::new(|_| Ok(())),
             input,
@@ -297,7 +306,8 @@ impl ArgumentReader {
         (!batch.is_empty()).then(|| batch.into_iter().map(argument).collect())
     }
 
-    /// Reads one row, and adds the values of the commands that it completes to `batch`. Returns false at the end.
+    /// Reads one row, and adds the values of the commands that it completes to `batch`. Returns
+    /// false at the end.
     fn read_row(&mut self, batch: &mut Vec<Values>) -> io::Result<bool> {
         self.rows.read_inner_lists()?;
         let Some(row) = self.rows.next_row()? else {
@@ -313,7 +323,8 @@ impl ArgumentReader {
         Ok(true)
     }
 
-    /// Reads the arguments that are available without waiting, and at least one; for shuffling, all of them.
+    /// Reads the arguments that are available without waiting, and at least one; for shuffling, all
+    /// of them.
     fn next_batch(&mut self) -> Vec<Values> {
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
@@ -329,7 +340,8 @@ impl ArgumentReader {
                 end => self.end = Some(end.map(drop)),
             }
             let is_full = batch.len() == BATCH_LEN_MAX || batch_bytes >= batch_bytes_enough;
-            // The buffer may end within a row, and reading that would wait; send the complete groups first.
+            // The buffer may end within a row, and reading that would wait; send the complete
+            // groups first.
             let may_wait = !batch.is_empty() && self.rows.may_wait(List::may_wait);
             if (is_full || may_wait) && !self.input.shuffles {
                 break;

@@ -1,7 +1,8 @@
 //! Runs a batch of commands: the engine behind `tripod map`, `run`, `parallel` and `xargs`.
 //!
-//! A verb describes the batch in a plan, and [`engine`] runs it; begin reading there. This crate knows no verb and no
-//! command line. Each of its folders imports only those above it in this table:
+//! A verb describes the batch in a plan, and [`engine`] runs it; begin reading there. This crate
+//! knows no verb and no command line. Each of its folders imports only those above it in this
+//! table:
 //!
 //! | folder | content |
 //! |---|---|

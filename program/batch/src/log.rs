@@ -1,7 +1,7 @@
 //! The log of a run: its format, its location, and how it is written and read.
 //!
-//! The engine writes it and resumes from it through the [`journal`]. `tripod why`, `report` and `replay` read it as
-//! a [`RunLog`]. The format is described in `docs/formats/runs.md`.
+//! The engine writes it and resumes from it through the [`journal`]. `tripod why`, `report` and
+//! `replay` read it as a [`RunLog`]. The format is described in `docs/formats/runs.md`.
 
 pub mod change;
 pub mod event;

@@ -25,8 +25,8 @@ impl FileStamps {
         Self(paths.into_iter().filter_map(stamped).collect())
     }
 
-    /// Makes a file count as changed if it was modified after the command's `start`, although the command `only_reads`
-    /// it. The stamp of such a file is set back to `start`.
+    /// Makes a file count as changed if it was modified after the command's `start`, although the
+    /// command `only_reads` it. The stamp of such a file is set back to `start`.
     pub(crate) fn mark_changed_inputs(
         &mut self,
         start: SystemTime,
@@ -67,7 +67,8 @@ fn stamp(path: &Path) -> Option<(u64, i64, i64)> {
     Some((file.len(), file.mtime(), file.mtime_nsec()))
 }
 
-/// Gives each path a single spelling: relative to the working directory if the path is below it, and otherwise absolute.
+/// Gives each path a single spelling: relative to the working directory if the path is below it,
+/// and otherwise absolute.
 pub(crate) fn from_here(path: &Path) -> String {
     let absolute = path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let relative = absolute.strip_prefix(env::current_dir().unwrap_or_default());
@@ -75,8 +76,8 @@ pub(crate) fn from_here(path: &Path) -> String {
     if plain.as_os_str().is_empty() { ".".to_owned() } else { plain.display().to_string() }
 }
 
-/// The words of a shell `command` as paths, given that the command starts in `directory`. Files that the command appends
-/// to are left out, since other commands append to them too.
+/// The words of a shell `command` as paths, given that the command starts in `directory`. Files
+/// that the command appends to are left out, since other commands append to them too.
 pub fn paths_in(command: &OsStr, directory: &Path) -> Vec<PathBuf> {
     let mut directory = directory.to_owned();
     let mut paths = Vec::new();
@@ -97,7 +98,8 @@ pub fn paths_in(command: &OsStr, directory: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// The first pipe that `command` has from a process substitution of the calling shell, such as `/dev/fd/63`.
+/// The first pipe that `command` has from a process substitution of the calling shell, such as
+/// `/dev/fd/63`.
 pub(crate) fn substitution_in(command: &OsStr) -> Option<PathBuf> {
     // Scripts use the descriptors below 10 themselves, mostly for their logs.
     let is_of_shell = |path: &PathBuf| {

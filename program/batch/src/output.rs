@@ -1,8 +1,9 @@
 //! Captures the output of commands, and prints results and progress.
 //!
-//! A [`Capture`] collects what one attempt writes. When the job has its final result, the [`ReorderBuffer`] puts it in
-//! order, and the [`Printer`] writes it on a thread of its own. Messages go through the [`ConsoleWriter`], which keeps
-//! them from disturbing the progress bar. That bar is one of the [`Displays`].
+//! A [`Capture`] collects what one attempt writes. When the job has its final result, the
+//! [`ReorderBuffer`] puts it in order, and the [`Printer`] writes it on a thread of its own.
+//! Messages go through the [`ConsoleWriter`], which keeps them from disturbing the progress bar.
+//! That bar is one of the [`Displays`].
 
 pub use capture::{Capture, CapturedStream, FinishedJob, GateCloser};
 pub use composed::{ComposedCommand, RemoteSetup};

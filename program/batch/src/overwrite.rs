@@ -1,8 +1,9 @@
 //! Keeps a verb from writing to a file that it reads, or to secret keys.
 //!
-//! Files are compared by device and inode, so links and redirections make no difference. Only regular files count:
-//! a terminal, a pipe or `/dev/null` can be input and output at once. After `> FILE`, the shell has already emptied
-//! the file, and the refusal only keeps the verb from reporting success.
+//! Files are compared by device and inode, so links and redirections make no difference. Only
+//! regular files count: a terminal, a pipe or `/dev/null` can be input and output at once. After
+//! `> FILE`, the shell has already emptied the file, and the refusal only keeps the verb from
+//! reporting success.
 
 use std::collections::HashMap;
 use std::fs::{self, File, Metadata};
@@ -81,8 +82,8 @@ impl ProtectedFiles {
         self.add_all("the run log", paths)
     }
 
-    /// Refuses the output file at `path` if it is protected or contains secret keys. `option` is the option that names
-    /// the file.
+    /// Refuses the output file at `path` if it is protected or contains secret keys. `option` is
+    /// the option that names the file.
     pub fn check(&self, option: &str, path: &Path) -> Result<(), OverwriteError> {
         let Some(id) = FileId::at(path) else { return Ok(()) };
         match self.0.get(&id) {

@@ -1,8 +1,9 @@
 //! Jobs, and the conditions that they wait for before they can start.
 //!
-//! [`BatchWork`] says what a batch runs: one template for many arguments, or the named tasks that [`file`](mod@file)
-//! reads. Each command becomes a [`Job`] and passes through the [`TaskGraph`], where it waits for its dependencies,
-//! its up-to-date check and its services. A job of `tripod map` has none of these, and passes at once.
+//! [`BatchWork`] says what a batch runs: one template for many arguments, or the named tasks that
+//! [`file`](mod@file) reads. Each command becomes a [`Job`] and passes through the [`TaskGraph`],
+//! where it waits for its dependencies, its up-to-date check and its services. A job of
+//! `tripod map` has none of these, and passes at once.
 
 pub use freshness::RecordStore;
 pub use graph::{Decision, PortConflict, TaskGraph};

@@ -1,13 +1,15 @@
 //! The COMMAND of `tripod map`: a shell program with placeholders.
 //!
-//! An argument never becomes part of the text of COMMAND. Each placeholder is replaced by a reference to a positional
-//! parameter (`${1}`, `${2}` ...) with the quoting that its context needs, and the values are passed to `sh -c` as
-//! parameters. A shell does not evaluate the result of an expansion again, so any file name (with quotes, `$(...)` or
-//! newlines) stays data. Even if the scanner misjudges the context, the worst result is a wrongly split word.
+//! An argument never becomes part of the text of COMMAND. Each placeholder is replaced by a
+//! reference to a positional parameter (`${1}`, `${2}` ...) with the quoting that its context
+//! needs, and the values are passed to `sh -c` as parameters. A shell does not evaluate the result
+//! of an expansion again, so any file name (with quotes, `$(...)` or newlines) stays data. Even if
+//! the scanner misjudges the context, the worst result is a wrongly split word.
 //!
 //! Placeholders that cannot be made safe are refused: inside the program text of a second
 //! interpreter (`bash -c "... {}"`, `eval`, `awk`), inside backquotes, inside `$((...))`, and in a
-//! here-document without expansion. For other interpreters, such as `Rscript -e`, a [`guard`] checks each value.
+//! here-document without expansion. For other interpreters, such as `Rscript -e`, a [`guard`]
+//! checks each value.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -41,8 +43,8 @@ mod shell;
 mod syntax;
 mod values;
 
-/// The prefix of the variables that hold copies of a script's parameters. The copies are used if the script may change
-/// its parameters.
+/// The prefix of the variables that hold copies of a script's parameters. The copies are used if
+/// the script may change its parameters.
 const COPY: &str = "tripod_value_";
 
 /// A parsed COMMAND.
@@ -59,8 +61,8 @@ pub struct Template {
 enum Body {
     /// A program for a shell.
     Script(Script),
-    /// A program and its arguments, each with its placeholders. It is started without a shell, from the path
-    /// `found` if that is known.
+    /// A program and its arguments, each with its placeholders. It is started without a shell, from
+    /// the path `found` if that is known.
     Words { found: Option<Arc<Path>>, words: Vec<Vec<Segment>> },
     /// The arguments themselves are programs for the shell.
     Lines,
@@ -120,7 +122,8 @@ pub enum TemplateError {
     NulByte,
 }
 
-/// The message that explains why `text` is not replaced. `count` is the number of values that each command has.
+/// The message that explains why `text` is not replaced. `count` is the number of values that each
+/// command has.
 fn unsupported(text: &str, count: Option<usize>) -> String {
     let is_numbered = text.trim_start_matches(['{', '-']).starts_with(|c: char| c.is_ascii_digit());
     match count.filter(|_| is_numbered) {
@@ -203,7 +206,8 @@ impl NameTemplate {
         Ok(Self(scan::literal_word(text.as_bytes(), syntax)?))
     }
 
-    /// Like `parse`, for the name of a file that is needed before the command has a job slot. `{%}` is therefore refused.
+    /// Like `parse`, for the name of a file that is needed before the command has a job slot. `{%}`
+    /// is therefore refused.
     pub fn parse_name(text: &OsStr, syntax: &Syntax) -> Result<Self, TemplateError> {
         let name = Self::parse(text, syntax)?;
         if name.has_job_slot() { Err(TemplateError::SlotInName) } else { Ok(name) }
@@ -217,13 +221,14 @@ impl NameTemplate {
         self.0.iter().any(Segment::is_slot)
     }
 
-    /// Fills in the placeholders. `{%}` becomes a [`SLOT_MARK`], because the slot is known only when the command starts.
+    /// Fills in the placeholders. `{%}` becomes a [`SLOT_MARK`], because the slot is known only
+    /// when the command starts.
     pub fn fill(&self, values: &Values, number: u64) -> OsString {
         expand(&self.0, values, number, None).join(OsStr::new(" "))
     }
 
-    /// Fills in the placeholders. Returns one text for each value if a placeholder stands for all values, and otherwise a
-    /// single text.
+    /// Fills in the placeholders. Returns one text for each value if a placeholder stands for all
+    /// values, and otherwise a single text.
     pub fn fill_each(&self, values: &Values, number: u64) -> Vec<OsString> {
         let is_repeated =
             self.0.iter().flat_map(Segment::placeholders).any(Placeholder::stands_for_all_values);
@@ -236,8 +241,9 @@ impl NameTemplate {
 impl Template {
     /// Parses COMMAND.
     ///
-    /// One word is a shell program, unless it is just the name of a program. Several words are a program and its
-    /// arguments, each passed on unchanged, as by `xargs`. Without a placeholder the argument is appended.
+    /// One word is a shell program, unless it is just the name of a program. Several words are a
+    /// program and its arguments, each passed on unchanged, as by `xargs`. Without a placeholder
+    /// the argument is appended.
     ///
     /// # Errors
     /// If the template is empty, or a placeholder in it is unknown or unsafe.
@@ -296,8 +302,8 @@ impl Template {
         }
     }
 
-    /// The offset in the script of `program` from which `sh` can run it on a machine without bash; `None` if the script
-    /// needs its own shell.
+    /// The offset in the script of `program` from which `sh` can run it on a machine without bash;
+    /// `None` if the script needs its own shell.
     pub(crate) fn start_for_sh(&self, program: &Program) -> Option<usize> {
         self.shell.start_for_sh(program)
     }
@@ -320,10 +326,10 @@ impl Template {
         }
     }
 
-    /// Whether a run that resumes an old log without a `context` must compare the text of a command, and not only its
-    /// arguments. It must if the text contains the number of the command, or if several arguments can be divided in
-    /// several ways. A command with a repeated word is an exception, because the run logs of version 0.1.0 show it
-    /// without the repetition.
+    /// Whether a run that resumes an old log without a `context` must compare the text of a
+    /// command, and not only its arguments. It must if the text contains the number of the command,
+    /// or if several arguments can be divided in several ways. A command with a repeated word is an
+    /// exception, because the run logs of version 0.1.0 show it without the repetition.
     pub(crate) fn is_known_by_text(&self) -> bool {
         let is_number = |segment: &Segment| segment.is(Placeholder::Number);
         let is_repeated = |segment: &Segment| matches!(segment, Segment::Each(_));
@@ -360,7 +366,8 @@ impl Body {
         guards: &mut Vec<Guard>,
     ) -> Result<(Self, Shell), TemplateError> {
         let without_appending = Syntax { appends: false, ..syntax.clone() };
-        // Treat `sh -c TEXT` like a template of the single word TEXT, in which a placeholder is safe.
+        // Treat `sh -c TEXT` like a template of the single word TEXT, in which a placeholder is
+        // safe.
         if let [program, option, text] = words
             && option == "-c"
             && let Some(shell) = Shell::named(program)
@@ -372,7 +379,8 @@ impl Body {
                 return Ok((Self::script(segments), shell));
             }
         }
-        // GNU parallel joins the words into one script, so `"gzip -9" {}` runs gzip there. Do the same.
+        // GNU parallel joins the words into one script, so `"gzip -9" {}` runs gzip there. Do the
+        // same.
         if shell::has_blank(&words[0]) && shell::find_program(&words[0]).is_none() {
             let mut segments = scan::program(words[0].as_bytes(), &without_appending, guards)?;
             let appends = syntax.appends && !segments.iter().any(Segment::is_slot);
@@ -395,11 +403,12 @@ impl Body {
             _ => None,
         };
         let has_slot = |it: &Segment| it.is(Placeholder::JobSlot) || it.is(Placeholder::Threads);
-        // Use a shell if the program is not found, since it may be a builtin or a function. A shell is also needed to
-        // fill in the job slot or the threads.
+        // Use a shell if the program is not found, since it may be a builtin or a function. A shell
+        // is also needed to fill in the job slot or the threads.
         let body = match program.filter(|_| !words.iter().flatten().any(has_slot)) {
             Some(path) => {
-                // Keep only an absolute path: a relative path would name another file in another working directory.
+                // Keep only an absolute path: a relative path would name another file in another
+                // working directory.
                 let found = Some(path).filter(|path| path.is_absolute()).map(Arc::from);
                 Self::Words { found, words }
             }
@@ -431,7 +440,8 @@ impl Script {
         if total == 0 || !dialect::may_change_parameters(text.as_bytes()) {
             return text;
         }
-        // An exported function needs the copies of the parameters in another shell, so export them too.
+        // An exported function needs the copies of the parameters in another shell, so export them
+        // too.
         let export =
             if text.as_bytes().windows(9).any(|at| at == b"export -f") { "export " } else { "" };
         let copies = (1..=total).map(|position| format!("{COPY}{position}=\"${{{position}}}\" "));
@@ -451,8 +461,8 @@ impl Script {
     }
 }
 
-/// If repeated words have made a script too long for one argument, passes the script in several arguments, which come
-/// before the values.
+/// If repeated words have made a script too long for one argument, passes the script in several
+/// arguments, which come before the values.
 fn divide_long_script(program: &mut Program) {
     let Program::Script { text, parameters, .. } = program else { return };
     if text.len() < argument_bytes_max() {
@@ -467,8 +477,8 @@ fn divide_long_script(program: &mut Program) {
 
 /// Makes the text of a script for command `number`, which has `count` values.
 ///
-/// `write` returns the text for a placeholder that stands for values. Within a repeated word, `index` is the index of the
-/// current value.
+/// `write` returns the text for a placeholder that stands for values. Within a repeated word,
+/// `index` is the index of the current value.
 fn render(
     segments: &[Segment],
     (count, number): (usize, u64),
@@ -518,10 +528,11 @@ fn quoted(segment: &Segment) -> Vec<Segment> {
     }
 }
 
-/// Expands `word` into the words that it stands for. Within a repeated word, `index` is the index of the current value.
+/// Expands `word` into the words that it stands for. Within a repeated word, `index` is the index
+/// of the current value.
 ///
-/// An unquoted placeholder for several values makes one word for each value. Text before it joins the first word, and
-/// text after it joins the last.
+/// An unquoted placeholder for several values makes one word for each value. Text before it joins
+/// the first word, and text after it joins the last.
 fn expand(word: &[Segment], values: &Values, number: u64, index: Option<usize>) -> Vec<OsString> {
     let mut words: Vec<OsString> = word.is_empty().then(OsString::new).into_iter().collect();
     for segment in word {

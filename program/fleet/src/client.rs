@@ -1,8 +1,9 @@
-//! The client's side: it sends commands to workers as the [rules](crate::rules) decide, and asks engines for workers.
+//! The client's side: it sends commands to workers as the [rules](crate::rules) decide, and asks
+//! engines for workers.
 //!
-//! The client runs on one thread, in a [`LocalSet`](tokio::task::LocalSet). One task for each worker reads that
-//! worker's frames ([`session`], [`link`]), and another task drives the timers. The tasks share a [`Client`], which has
-//! the [`attempts`] and the [`sources`] of workers.
+//! The client runs on one thread, in a [`LocalSet`](tokio::task::LocalSet). One task for each
+//! worker reads that worker's frames ([`session`], [`link`]), and another task drives the timers.
+//! The tasks share a [`Client`], which has the [`attempts`] and the [`sources`] of workers.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -45,23 +46,25 @@ mod sources;
 mod view;
 
 const TICK: Duration = Duration::from_millis(50);
-/// If the client's timer fires only after this long, the client itself was suspended, as by Ctrl-Z. The silence of
-/// workers during that time does not count against them.
+/// If the client's timer fires only after this long, the client itself was suspended, as by Ctrl-Z.
+/// The silence of workers during that time does not count against them.
 const STOPPED_AFTER: Duration = Duration::from_millis(500);
-/// How many commands may wait for a worker before no more are submitted. The first limit is for commands without a
-/// forecast, which may get one soon. The second is for commands with a forecast.
+/// How many commands may wait for a worker before no more are submitted. The first limit is for
+/// commands without a forecast, which may get one soon. The second is for commands with a forecast.
 const WAITING_MAX: [usize; 2] = [2, 16];
-/// No more commands are submitted while this many are under way beyond the workers' job slots. They wait here or on
-/// workers, and each takes memory.
+/// No more commands are submitted while this many are under way beyond the workers' job slots. They
+/// wait here or on workers, and each takes memory.
 const BEYOND_JOBS_MAX: usize = 4096;
-/// The most logins that are in progress at once, so that a jump host is not overloaded. Further logins wait.
+/// The most logins that are in progress at once, so that a jump host is not overloaded. Further
+/// logins wait.
 const LOGINS_MAX: usize = 8;
-/// At the end of a run, how long workers may take to confirm that they have ended. The client then hangs up, and waits
-/// up to `END_TIMEOUT` for the carriers (the processes such as `ssh` that lead to the workers) to end.
+/// At the end of a run, how long workers may take to confirm that they have ended. The client then
+/// hangs up, and waits up to `END_TIMEOUT` for the carriers (the processes such as `ssh` that lead
+/// to the workers) to end.
 const BYE_TIMEOUT: Duration = Duration::from_secs(3);
 const END_TIMEOUT: Duration = Duration::from_secs(20);
-/// If the client is killed, how long the supervisor must let the commands that remove jobs and pods, and the carriers
-/// (the processes such as `ssh` that lead to the workers), keep running.
+/// If the client is killed, how long the supervisor must let the commands that remove jobs and
+/// pods, and the carriers (the processes such as `ssh` that lead to the workers), keep running.
 pub const CLEANUP_TIME: Duration = Duration::from_secs(15);
 
 /// How a run uses other machines.
@@ -71,13 +74,15 @@ pub struct Config {
     pub setup: Setup,
     /// The files that are sent to each worker once, for all commands.
     pub common_files: Vec<PathBuf>,
-    /// The directory on the worker for `common_files`, if they do not belong in the worker's own directory.
+    /// The directory on the worker for `common_files`, if they do not belong in the worker's own
+    /// directory.
     pub common_root: Option<Bytes>,
     /// `--delay`: the least time between sending two commands to workers.
     pub delay: Duration,
     /// Whether a failure may end the run.
     pub halts: bool,
-    /// The files that a failed command has left go to `TAG/NUMBER` in here, so that no other run replaces them.
+    /// The files that a failed command has left go to `TAG/NUMBER` in here, so that no other run
+    /// replaces them.
     pub failed_root: PathBuf,
 }
 
@@ -105,8 +110,8 @@ pub struct RemoteJob {
     pub input: Option<OpenInput>,
 }
 
-/// A callback for the start of a command. It receives the name of the worker, the command's reservation, and how long
-/// the command has waited for that machine's ledger.
+/// A callback for the start of a command. It receives the name of the worker, the command's
+/// reservation, and how long the command has waited for that machine's ledger.
 pub type OnStart = Box<dyn FnOnce(&str, u64, Duration)>;
 
 #[derive(Debug)]
@@ -118,8 +123,8 @@ pub enum FleetEvent {
         number: u64,
         paused_for: Option<Bound>,
     },
-    /// The run cannot continue: no worker is left and none can come, or the files for all commands cannot be sent.
-    /// `lacks_directory` says that no machine shares the directory.
+    /// The run cannot continue: no worker is left and none can come, or the files for all commands
+    /// cannot be sent. `lacks_directory` says that no machine shares the directory.
     NoUsableWorkers {
         reasons: String,
         lacks_directory: bool,
@@ -155,7 +160,8 @@ struct Client<O> {
     tag: String,
     program: Rc<OwnProgram>,
     logins: Rc<Semaphore>,
-    /// How many bytes of output and returned files each worker may send before it has to wait for new credit.
+    /// How many bytes of output and returned files each worker may send before it has to wait for
+    /// new credit.
     window_bytes: u64,
     surroundings: RunServices,
     sources: Vec<WorkerSource>,
@@ -167,10 +173,12 @@ struct Client<O> {
     /// How many commands the run has not submitted yet.
     backlog: usize,
     next_start: Duration,
-    /// When the connected workers were last asked whether lost workers on the same machine have ended.
+    /// When the connected workers were last asked whether lost workers on the same machine have
+    /// ended.
     asked: Duration,
     is_closed: bool,
-    /// Whether the user has been warned that commands are expected to take longer than a worker lives.
+    /// Whether the user has been warned that commands are expected to take longer than a worker
+    /// lives.
     is_short_lifetime_told: bool,
     exit_cleanups: Vec<ExitCleanup>,
     events: Vec<FleetEvent>,
@@ -178,8 +186,8 @@ struct Client<O> {
     changed: Rc<Notify>,
     /// The highest value that each total has had so far.
     peak: FleetTotals,
-    /// The hashes of the names of returned files, to detect a name that is returned twice. `None` after the user was
-    /// warned of one.
+    /// The hashes of the names of returned files, to detect a name that is returned twice. `None`
+    /// after the user was warned of one.
     returned: Option<HashSet<u64>>,
 }
 
@@ -195,8 +203,9 @@ macro_rules! opaque_debug {
 opaque_debug!(RunServices, RemoteJob, Fleet<O>);
 
 impl<O: Output> Fleet<O> {
-    /// Starts the client, which begins to ask for workers. First removes the jobs that earlier runs have left in Slurm or
-    /// Kubernetes, and arranges for this run's jobs to be removed when the process ends.
+    /// Starts the client, which begins to ask for workers. First removes the jobs that earlier runs
+    /// have left in Slurm or Kubernetes, and arranges for this run's jobs to be removed when the
+    /// process ends.
     pub async fn start(config: Config, surroundings: RunServices) -> io::Result<Self> {
         let Config { plan, setup, common_files, common_root, delay, halts, failed_root } = config;
         tripod_os::files::raise_open_limit(descriptors_for(plan.workers()));
@@ -268,7 +277,8 @@ impl<O: Output> Fleet<O> {
             && client.attempts.len() < client.peak.jobs.saturating_add(BEYOND_JOBS_MAX)
     }
 
-    /// Submits a command. If its worker goes away, its outcome is a [shortage](tripod_runner::command::CommandOutcome::is_shortage).
+    /// Submits a command. If its worker goes away, its outcome is a
+    /// [shortage](tripod_runner::command::CommandOutcome::is_shortage).
     pub fn submit(
         &self,
         job: RemoteJob,
@@ -338,8 +348,9 @@ impl<O: Output> Fleet<O> {
     }
 }
 
-/// How many file descriptors the client needs for `workers`. Each carrier (a process such as `ssh` that leads to a worker)
-/// has four pipes, and a worker has two carriers while its connection is replaced.
+/// How many file descriptors the client needs for `workers`. Each carrier (a process such as `ssh`
+/// that leads to a worker) has four pipes, and a worker has two carriers while its connection is
+/// replaced.
 fn descriptors_for(workers: usize) -> u64 {
     10 * workers as u64 + 1024
 }
@@ -382,8 +393,8 @@ impl<O: Output> Client<O> {
         self.publish_totals();
     }
 
-    /// Assigns waiting commands to workers if commands may start now, and carries out the actions that the rules have
-    /// queued.
+    /// Assigns waiting commands to workers if commands may start now, and carries out the actions
+    /// that the rules have queued.
     fn settle(&mut self) {
         self.apply_actions();
         let now = self.now();

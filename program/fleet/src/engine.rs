@@ -1,7 +1,8 @@
-//! The engines that start workers. Each builds command lines, and explains why a worker has not come.
+//! The engines that start workers. Each builds command lines, and explains why a worker has not
+//! come.
 //!
-//! Text from the user is always passed as a word of its own or as a JSON string. A shell interprets only text that the
-//! user has written as a command.
+//! Text from the user is always passed as a word of its own or as a JSON string. A shell interprets
+//! only text that the user has written as a command.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -85,12 +86,13 @@ pub enum PlanError {
     OwnProgram(#[from] io::Error),
 }
 
-/// The engines of a run. Those that request jobs or pods have accepted a trial request; no host has been contacted.
+/// The engines of a run. Those that request jobs or pods have accepted a trial request; no host has
+/// been contacted.
 #[derive(Debug)]
 pub struct EnginePlan {
     pub(crate) engines: Vec<Engine>,
-    /// A random text that marks this run's jobs in Slurm or Kubernetes, and names its directory for the files of failed
-    /// commands.
+    /// A random text that marks this run's jobs in Slurm or Kubernetes, and names its directory for
+    /// the files of failed commands.
     pub(crate) tag: String,
     pub(crate) program: start::OwnProgram,
     /// The hosts, if their list can change during the run.
@@ -109,8 +111,8 @@ pub(crate) enum Engine {
 pub(crate) struct Carrier {
     /// The name of the machine; `None` if the worker has to report its own name.
     name: Option<String>,
-    /// The command line of the carrier, the local process such as `ssh` that leads to the worker. It runs the word that is
-    /// appended to it on the other machine.
+    /// The command line of the carrier, the local process such as `ssh` that leads to the worker.
+    /// It runs the word that is appended to it on the other machine.
     words: Vec<OsString>,
     processors: Option<usize>,
     kind: CarrierKind,
@@ -169,7 +171,8 @@ impl EngineOptions {
 }
 
 impl EnginePlan {
-    /// Creates the engines, and asks Slurm and Kubernetes whether they would accept jobs with these `options`.
+    /// Creates the engines, and asks Slurm and Kubernetes whether they would accept jobs with these
+    /// `options`.
     pub fn new(options: &EngineOptions) -> Result<Self, PlanError> {
         options.check_arguments()?;
         let tag = start::random_tag()?;
@@ -299,8 +302,9 @@ impl Engine {
         if let Self::Fixed(carrier) = self { carrier.kind } else { CarrierKind::Other }
     }
 
-    /// Creates the Kubernetes Job for a worker. Other engines need no such step: for Slurm, `srun` makes the request.
-    /// Do not cancel this future, or [`release`](Self::release) could overtake the request.
+    /// Creates the Kubernetes Job for a worker. Other engines need no such step: for Slurm, `srun`
+    /// makes the request. Do not cancel this future, or [`release`](Self::release) could overtake
+    /// the request.
     pub(crate) async fn request(
         &self,
         reaper: &Reaper,
@@ -313,8 +317,8 @@ impl Engine {
         }
     }
 
-    /// The state of a request for a worker. `carrier_words` are the messages that its carrier process, such as `srun`, has
-    /// printed so far.
+    /// The state of a request for a worker. `carrier_words` are the messages that its carrier
+    /// process, such as `srun`, has printed so far.
     pub(crate) async fn status(
         &self,
         reaper: &Reaper,
@@ -328,8 +332,8 @@ impl Engine {
         }
     }
 
-    /// Gives up a request that cannot get past `obstacle`, and returns the error. If a default size of Tripod was too
-    /// large, later requests are smaller.
+    /// Gives up a request that cannot get past `obstacle`, and returns the error. If a default size
+    /// of Tripod was too large, later requests are smaller.
     pub(crate) fn give_up(
         &self,
         order: &WorkerRequest,
@@ -361,8 +365,8 @@ impl Engine {
         }
     }
 
-    /// Makes later requests smaller than `order`, which finds no room, if the user and a command of `needed_bytes` allow
-    /// that. Returns the new amount in words.
+    /// Makes later requests smaller than `order`, which finds no room, if the user and a command of
+    /// `needed_bytes` allow that. Returns the new amount in words.
     pub(crate) fn shrink(
         &self,
         order: &WorkerRequest,
@@ -390,7 +394,8 @@ impl Engine {
         }
     }
 
-    /// The command of a carrier that runs `sh` on the worker's machine, or in the job or pod of `grant`.
+    /// The command of a carrier that runs `sh` on the worker's machine, or in the job or pod of
+    /// `grant`.
     pub(crate) fn carrier(&self, order: &WorkerRequest, grant: &GrantedResources) -> Command {
         let words = match self {
             Self::Fixed(carrier) => carrier.words.clone(),
@@ -404,8 +409,8 @@ impl Engine {
         let shell = if is_srun { "/bin/sh" } else { "sh" };
         let mut command = tool::command(words.into_iter().chain([shell.into()]));
         if self.kind() != CarrierKind::Local {
-            // Slurm passes variables on. With this variable, the worker would consider itself a part of a shared
-            // command on the client's machine.
+            // Slurm passes variables on. With this variable, the worker would consider itself a
+            // part of a shared command on the client's machine.
             command.env_remove("TRIPOD_SHARED");
         }
         command
@@ -420,8 +425,8 @@ impl Engine {
         }
     }
 
-    /// Whether a worker can outlive its carrier process, such as `ssh`, so that the client can connect to it again. Slurm
-    /// ends a step together with its `srun`.
+    /// Whether a worker can outlive its carrier process, such as `ssh`, so that the client can
+    /// connect to it again. Slurm ends a step together with its `srun`.
     pub(crate) fn can_attach_again(&self) -> bool {
         match self {
             Self::Fixed(carrier) => {

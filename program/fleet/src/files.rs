@@ -18,8 +18,8 @@ use crate::frame::{Outbox, PAYLOAD_BYTES_MAX, TransferPiece};
 
 pub(crate) mod wildcards;
 
-/// The most files and directories that are transferred for one command; more are an error. A limit is needed because links
-/// are followed, and may form a cycle.
+/// The most files and directories that are transferred for one command; more are an error. A limit
+/// is needed because links are followed, and may form a cycle.
 const ENTRIES_MAX: usize = 100_000;
 const TEMPORARY: &str = ".tripod-";
 
@@ -32,8 +32,8 @@ pub(crate) struct FileToSend {
     pub(crate) is_directory: bool,
     pub(crate) stamp: Stamp,
     pub(crate) is_unchanged: bool,
-    /// Whether a returned file also remains on the worker: it is not in the attempt's private directory, and
-    /// `--cleanup` does not remove it.
+    /// Whether a returned file also remains on the worker: it is not in the attempt's private
+    /// directory, and `--cleanup` does not remove it.
     pub(crate) stays: bool,
 }
 
@@ -44,8 +44,8 @@ pub(crate) struct Stamp {
     bytes: u64,
     mode: u32,
     modified: (i64, i64),
-    /// The change time (ctime); `None` for a file with several hard links. Commands share such a file, and each new
-    /// link changes that time.
+    /// The change time (ctime); `None` for a file with several hard links. Commands share such a
+    /// file, and each new link changes that time.
     changed: Option<(i64, i64)>,
 }
 
@@ -65,7 +65,8 @@ fn about(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", one_line(path)))
 }
 
-/// The path that a file gets on the other machine: the part after `/./` as for rsync, or else the whole path.
+/// The path that a file gets on the other machine: the part after `/./` as for rsync, or else the
+/// whole path.
 pub(crate) fn name_of(path: &Path) -> &Path {
     let bytes = path.as_os_str().as_bytes();
     memchr::memmem::find(bytes, b"/./")
@@ -77,13 +78,14 @@ pub(crate) fn is_below(name: &Path) -> bool {
     name.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
 }
 
-/// Whether `name` belongs to Tripod: the directory of the run logs, or a temporary file of a transfer.
+/// Whether `name` belongs to Tripod: the directory of the run logs, or a temporary file of a
+/// transfer.
 fn is_own(name: &OsStr) -> bool {
     name == ".tripod" || name.as_bytes().starts_with(TEMPORARY.as_bytes())
 }
 
-/// Adds `asked`, which is relative to `root`, and everything below it to `entries`. After most errors it continues, and
-/// returns the first error at the end.
+/// Adds `asked`, which is relative to `root`, and everything below it to `entries`. After most
+/// errors it continues, and returns the first error at the end.
 pub(crate) fn list(root: &Path, asked: &Path, entries: &mut Vec<FileToSend>) -> io::Result<()> {
     let mut unvisited = vec![(root.join(asked), name_of(asked).to_owned())];
     let mut result = Ok(());
@@ -113,7 +115,8 @@ pub(crate) fn list(root: &Path, asked: &Path, entries: &mut Vec<FileToSend>) -> 
     result
 }
 
-/// Returns the metadata of `path`. If it is a directory, adds the paths and names of its entries to `unvisited`.
+/// Returns the metadata of `path`. If it is a directory, adds the paths and names of its entries to
+/// `unvisited`.
 fn visit(
     path: &Path,
     name: &Path,
@@ -188,11 +191,11 @@ pub(crate) async fn stream(
     }
 }
 
-/// Whether `path` is the very file that a worker is sending, as on a shared file system. Other commands may still write
-/// to it, so it must not be replaced.
+/// Whether `path` is the very file that a worker is sending, as on a shared file system. Other
+/// commands may still write to it, so it must not be replaced.
 ///
-/// Machines that were made from one image have equal inodes too, but then the worker's file is newer than this one. The
-/// file is opened so that NFS fetches its current modification time.
+/// Machines that were made from one image have equal inodes too, but then the worker's file is
+/// newer than this one. The file is opened so that NFS fetches its current modification time.
 fn is_original(path: &Path, inode: Option<u64>, modified: Duration) -> bool {
     let is_it = |file: fs::Metadata| {
         Some(file.ino()) == inode && file.modified().ok() >= UNIX_EPOCH.checked_add(modified)
@@ -202,7 +205,8 @@ fn is_original(path: &Path, inode: Option<u64>, modified: Duration) -> bool {
         && File::open(path).and_then(|it| it.metadata()).is_ok_and(is_it)
 }
 
-/// Whether sending `outer` would put a different file at the name that `inner` gets on the other machine.
+/// Whether sending `outer` would put a different file at the name that `inner` gets on the other
+/// machine.
 pub(crate) fn hides(outer: &Path, inner: &Path) -> bool {
     let name =
         |path| PathBuf::from_iter(name_of(path).components().filter(|it| *it != Component::CurDir));
@@ -228,12 +232,13 @@ pub(crate) fn check_names<'a>(entries: impl IntoIterator<Item = &'a FileToSend>)
     Ok(())
 }
 
-/// The files of one command, or those for all commands, while they arrive. They are removed unless they are
-/// [committed](Self::commit).
+/// The files of one command, or those for all commands, while they arrive. They are removed unless
+/// they are [committed](Self::commit).
 #[derive(Debug, Default)]
 pub(crate) struct Arrival {
-    /// Whether the files are copies for a worker. Copies keep their modification times. A file that is already there
-    /// with the same size and time is left alone, since on a shared file system it is the original.
+    /// Whether the files are copies for a worker. Copies keep their modification times. A file that
+    /// is already there with the same size and time is left alone, since on a shared file system it
+    /// is the original.
     are_copies: bool,
     /// The directories to create, with their modes.
     directories: Vec<(PathBuf, u32)>,
@@ -255,7 +260,8 @@ impl Arrival {
         Self { are_copies: true, ..Self::default() }
     }
 
-    /// Writes the next piece of an arriving file below `root`. After an error, all further pieces are dropped.
+    /// Writes the next piece of an arriving file below `root`. After an error, all further pieces
+    /// are dropped.
     pub(crate) fn take(&mut self, root: &Path, piece: &TransferPiece, payload: &[u8]) {
         if self.error.is_none()
             && let Err(error) = self.write(root, piece, payload)
@@ -319,8 +325,8 @@ impl Arrival {
         // A returned file gets no wider permissions than the file that it replaces.
         let replaced = path.metadata().ok().filter(|_| !self.are_copies);
         let mode = mode & replaced.map_or(0o777, |file| file.mode() | 0o700);
-        // Create the temporary file in the nearest existing directory above `path`, since a rename works only within
-        // one file system.
+        // Create the temporary file in the nearest existing directory above `path`, since a rename
+        // works only within one file system.
         let folder =
             path.ancestors().skip(1).find(|folder| folder.is_dir()).unwrap_or(".".as_ref());
         let mut builder = tempfile::Builder::new();
@@ -352,8 +358,8 @@ impl Arrival {
         for folder in self.files.iter().filter_map(|(_, path)| path.parent()) {
             fs::create_dir_all(folder).map_err(about(folder))?;
         }
-        // Check for a directory in the way before any file is replaced, since a retry would send the replaced file as
-        // input.
+        // Check for a directory in the way before any file is replaced, since a retry would send
+        // the replaced file as input.
         if let Some((_, path)) =
             self.files.iter().find(|(_, path)| path.symlink_metadata().is_ok_and(|it| it.is_dir()))
         {

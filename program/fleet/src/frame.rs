@@ -1,7 +1,8 @@
 //! The frames between a client and a worker.
 //!
-//! A frame is the length of its payload, a blank, a line of JSON, the payload, and a line feed. The final line feed
-//! makes `srun` pass the frame on at once. Both sides are the same program or have the same [`PROTOCOL`].
+//! A frame is the length of its payload, a blank, a line of JSON, the payload, and a line feed. The
+//! final line feed makes `srun` pass the frame on at once. Both sides are the same program or have
+//! the same [`PROTOCOL`].
 //!
 //! The client trusts no frame: see [`FrameLimits::OF_WORKER`], and `client::link` for the values.
 
@@ -26,13 +27,15 @@ mod backlog;
 mod decoder;
 mod outbox;
 
-/// The version of the protocol. It rises when one side could no longer work with an older other side. A new kind of
-/// frame is sent only to a side that has announced support for it.
+/// The version of the protocol. It rises when one side could no longer work with an older other
+/// side. A new kind of frame is sent only to a side that has announced support for it.
 pub const PROTOCOL: u32 = 1;
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 64 << 10;
-/// A side confirms the frames that it has read with each ping, and whenever the unconfirmed frames exceed this size.
+/// A side confirms the frames that it has read with each ping, and whenever the unconfirmed frames
+/// exceed this size.
 pub(crate) const CONFIRM_EVERY_BYTES: u64 = 1 << 20;
-/// The last bytes to a worker whose client has ended or was killed. Without them, the worker waits for a new connection.
+/// The last bytes to a worker whose client has ended or was killed. Without them, the worker waits
+/// for a new connection.
 pub(crate) const FAREWELL: &str = "\n@tripod farewell\n";
 /// The variables that commands get from the client, and never from the worker.
 pub const LOCALE: [&str; 10] = [
@@ -48,7 +51,8 @@ pub const LOCALE: [&str; 10] = [
     "TZ",
 ];
 
-/// Identifies one delivery of a command to a worker, so that a late frame is never attributed to another delivery.
+/// Identifies one delivery of a command to a worker, so that a late frame is never attributed to
+/// another delivery.
 pub type DeliveryId = u64;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -63,20 +67,22 @@ pub enum FromWorker {
         jobs: usize,
         budget_bytes: u64,
         round_trip: Duration,
-        /// Whether the worker outlives its connection, and accepts a new one through [`Attach`](FromClient::Attach).
+        /// Whether the worker outlives its connection, and accepts a new one through
+        /// [`Attach`](FromClient::Attach).
         #[serde(default)]
         is_attachable: bool,
         /// Whether the worker knows wildcards, `--worker-tmp` and the files of failed commands.
         #[serde(default)]
         knows_file_options: bool,
-        /// The most that [`Jobs`](Self::Jobs) can say. A worker of an earlier release knows neither `-j auto` nor
-        /// `--threads`, and lacks this field.
+        /// The most that [`Jobs`](Self::Jobs) can say. A worker of an earlier release knows neither
+        /// `-j auto` nor `--threads`, and lacks this field.
         #[serde(default)]
         jobs_max: Option<usize>,
     },
     /// Under `-j auto`: this many commands now keep the worker's processors busy.
     Jobs(usize),
-    /// Answers [`Attach`](FromClient::Attach). The worker has read the client's frames up to this position.
+    /// Answers [`Attach`](FromClient::Attach). The worker has read the client's frames up to this
+    /// position.
     Attached {
         position: u64,
     },
@@ -84,13 +90,15 @@ pub enum FromWorker {
     Received {
         position: u64,
     },
-    /// The worker cannot run commands with the client's setup, for example because it lacks the client's directory. As
-    /// the answer to `Attach`, it means that the existing worker cannot be reached.
+    /// The worker cannot run commands with the client's setup, for example because it lacks the
+    /// client's directory. As the answer to `Attach`, it means that the existing worker cannot be
+    /// reached.
     Unfit {
         reason: String,
         lacks_directory: bool,
     },
-    /// Asks to renew the lease. `usage` has the used and the reserved bytes of the largest commands.
+    /// Asks to renew the lease. `usage` has the used and the reserved bytes of the largest
+    /// commands.
     Ping {
         sent: Duration,
         usage: Vec<(DeliveryId, u64, u64)>,
@@ -138,8 +146,9 @@ pub enum FromWorker {
 #[serde(rename_all = "snake_case")]
 pub enum FromClient {
     Setup(Box<Setup>),
-    /// Sent instead of `Setup`: asks the new process to connect the client with an existing `worker` on its machine.
-    /// The client has read that worker's frames up to `position`, which is a count of bytes.
+    /// Sent instead of `Setup`: asks the new process to connect the client with an existing
+    /// `worker` on its machine. The client has read that worker's frames up to `position`, which is
+    /// a count of bytes.
     Attach {
         worker: WorkerIdentity,
         position: u64,
@@ -159,8 +168,9 @@ pub enum FromClient {
     Credit {
         bytes: u64,
     },
-    /// A piece of a file. It comes before the [`Run`](Self::Run) of its ticket. A file without a ticket is for all
-    /// commands. `root` is the directory of the command, if the file belongs there.
+    /// A piece of a file. It comes before the [`Run`](Self::Run) of its ticket. A file without a
+    /// ticket is for all commands. `root` is the directory of the command, if the file belongs
+    /// there.
     File {
         ticket: Option<DeliveryId>,
         root: Option<Bytes>,
@@ -183,12 +193,14 @@ pub enum FromClient {
     Withdraw {
         ticket: DeliveryId,
     },
-    /// Terminates a command, and ends the transfer of its files. A command that has not started is given back.
+    /// Terminates a command, and ends the transfer of its files. A command that has not started is
+    /// given back.
     Cancel {
         ticket: DeliveryId,
     },
-    /// Asks whether a lost worker on the same machine, or one of an earlier run, is [gone](FromWorker::Gone). The
-    /// receiver also tells that worker to end, and kills any commands that have outlived it.
+    /// Asks whether a lost worker on the same machine, or one of an earlier run, is
+    /// [gone](FromWorker::Gone). The receiver also tells that worker to end, and kills any commands
+    /// that have outlived it.
     Ask(WorkerIdentity),
     Suspend,
     Resume,
@@ -207,16 +219,17 @@ pub struct WorkerIdentity {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Setup {
     pub silence: Duration,
-    /// The text of `--jobs`. It is sent unparsed, like `--mem` and `--use` in the next fields, because its meaning
-    /// depends on the machine.
+    /// The text of `--jobs`. It is sent unparsed, like `--mem` and `--use` in the next fields,
+    /// because its meaning depends on the machine.
     pub jobs: Option<String>,
     pub memory: Option<String>,
     pub uses: Vec<String>,
-    /// The processors that the engine has given to the worker, if the client has requested a number. `memory_bytes` is
-    /// the same for memory.
+    /// The processors that the engine has given to the worker, if the client has requested a
+    /// number. `memory_bytes` is the same for memory.
     pub processors: Option<usize>,
     pub memory_bytes: Option<u64>,
-    /// Environment variables for all commands. They include the client's locale, which replaces the worker's.
+    /// Environment variables for all commands. They include the client's locale, which replaces the
+    /// worker's.
     pub variables: Vec<(Bytes, Bytes)>,
     pub directory: Option<Directory>,
     pub files: FilePlace,
@@ -244,12 +257,12 @@ pub struct Setup {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Directory {
-    /// The client's directory, if the worker's machine shares it. If it does not and `is_required` is set, the worker
-    /// is unfit.
+    /// The client's directory, if the worker's machine shares it. If it does not and `is_required`
+    /// is set, the worker is unfit.
     Shared {
         path: Bytes,
-        /// The proof that the directory is shared: a file with a random name in it, or the directory's inode number if
-        /// the client cannot write there.
+        /// The proof that the directory is shared: a file with a random name in it, or the
+        /// directory's inode number if the client cannot write there.
         marker: Result<Bytes, u64>,
         is_required: bool,
         /// Whether commands have a directory that is relative to this one.
@@ -263,13 +276,14 @@ pub enum Directory {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FilePlace {
-    /// Each attempt runs in a new directory, which has only the files that were sent. After a success, all files to
-    /// return must be there.
+    /// Each attempt runs in a new directory, which has only the files that were sent. After a
+    /// success, all files to return must be there.
     Private,
-    /// In the working directory, as for GNU parallel. The requested files that exist are returned, whatever the exit
-    /// code.
+    /// In the working directory, as for GNU parallel. The requested files that exist are returned,
+    /// whatever the exit code.
     InPlace { cleans_up: bool },
-    /// For `parallel --wd ...`: in a new directory as with `Private`, but files return as with `InPlace`.
+    /// For `parallel --wd ...`: in a new directory as with `Private`, but files return as with
+    /// `InPlace`.
     Temporary,
 }
 
@@ -313,7 +327,8 @@ pub struct CommandFrame {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProgramCall {
-    /// `for_sh` is set if Tripod has chosen the shell, and `sh` could run the text from that index on.
+    /// `for_sh` is set if Tripod has chosen the shell, and `sh` could run the text from that index
+    /// on.
     Script {
         shell: Bytes,
         text: Bytes,
@@ -339,12 +354,12 @@ pub enum TransferPiece {
         bytes: u64,
         mode: u32,
         modified: Duration,
-        /// Whether the command has left the file as it was sent. Such a file replaces no existing file, which may be
-        /// newer by now.
+        /// Whether the command has left the file as it was sent. Such a file replaces no existing
+        /// file, which may be newer by now.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_unchanged: bool,
-        /// The inode of a file that stays on the worker. The client uses it to recognise its own file on a shared file
-        /// system.
+        /// The inode of a file that stays on the worker. The client uses it to recognise its own
+        /// file on a shared file system.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         inode: Option<u64>,
     },
@@ -382,8 +397,8 @@ pub enum ExitFrame {
     Code(u8),
     Signal(i32),
     TimedOut,
-    /// `evicted_at_bytes` is set if the command was killed because the machine was short of memory, and not because of
-    /// the worker's budget.
+    /// `evicted_at_bytes` is set if the command was killed because the machine was short of memory,
+    /// and not because of the worker's budget.
     OutOfMemory {
         by_system: bool,
         evicted_at_bytes: Option<u64>,
@@ -391,7 +406,8 @@ pub enum ExitFrame {
     Killed,
     /// The machine lacks processes or descriptors for now.
     Starved(String),
-    /// The command could not start on this machine, which may lack its program or room for its files.
+    /// The command could not start on this machine, which may lack its program or room for its
+    /// files.
     Refused(String),
     Error(String),
 }

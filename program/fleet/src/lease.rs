@@ -1,8 +1,9 @@
 //! The lease, by which a command never runs twice at the same time.
 //!
-//! A carrier can end while its worker lives on. So a worker may run commands only until `silence` after it has *sent*
-//! the latest ping that was answered. The client gives the commands to another worker only `silence` and a margin after
-//! its latest *answer*. An answer comes after its ping, so the clocks need not agree.
+//! A carrier can end while its worker lives on. So a worker may run commands only until `silence`
+//! after it has *sent* the latest ping that was answered. The client gives the commands to another
+//! worker only `silence` and a margin after its latest *answer*. An answer comes after its ping, so
+//! the clocks need not agree.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ pub(crate) fn ping_interval(silence: Duration) -> Duration {
     (silence / 4).min(Duration::from_secs(1))
 }
 
-/// How long after its last answer the client waits before it gives a worker's commands to another worker. The margin
-/// beyond `silence` is the time for killing the commands.
+/// How long after its last answer the client waits before it gives a worker's commands to another
+/// worker. The margin beyond `silence` is the time for killing the commands.
 pub(crate) fn longest_wait(silence: Duration) -> Duration {
     silence.saturating_add((silence / 2).clamp(Duration::from_secs(1), Duration::from_secs(10)))
 }
@@ -31,21 +32,21 @@ enum Phase {
     Running,
     /// The commands are paused with the client, for however long.
     Suspended,
-    /// At this time, the suspended client was resumed or its connection was lost. The client may have given up on the
-    /// worker, so the commands stay paused until a new ping is answered.
+    /// At this time, the suspended client was resumed or its connection was lost. The client may
+    /// have given up on the worker, so the commands stay paused until a new ping is answered.
     Resuming(Duration),
     Over,
 }
 
 impl Lease {
-    /// Starts the lease at `now`, when the worker reports that it is ready. Any command from the client counts as an
-    /// answer to that report.
+    /// Starts the lease at `now`, when the worker reports that it is ready. Any command from the
+    /// client counts as an answer to that report.
     pub(crate) fn new(silence: Duration, now: Duration) -> Self {
         Self { silence, renewed: now, phase: Phase::Running }
     }
 
-    /// Renews the lease with the answer to the ping that was sent at time `sent`. Returns true if paused commands may
-    /// be resumed.
+    /// Renews the lease with the answer to the ping that was sent at time `sent`. Returns true if
+    /// paused commands may be resumed.
     pub(crate) fn renew(&mut self, now: Duration, sent: Duration) -> bool {
         let resumes = !self.is_over(now) && matches!(self.phase, Phase::Resuming(at) if sent >= at);
         self.renewed = self.renewed.max(sent);
@@ -67,7 +68,8 @@ impl Lease {
         }
     }
 
-    /// Whether the lease has expired, so that the worker has to kill its commands. An expired lease cannot be renewed.
+    /// Whether the lease has expired, so that the worker has to kill its commands. An expired lease
+    /// cannot be renewed.
     pub(crate) fn is_over(&mut self, now: Duration) -> bool {
         let since = match self.phase {
             Phase::Running => self.renewed,

@@ -1,9 +1,10 @@
 //! Runs the commands of `tripod map --on` and `tripod parallel --sshlogin` on other machines.
 //!
-//! An *engine* (ssh, Slurm, Kubernetes) starts *workers*, and Tripod packs commands into them. The engine's own program
-//! is the *carrier*: a worker talks through its standard input and output, so there is no port, token or installation.
-//! The *client*, the process that the user has started, places the commands and learns their needs. A worker enforces
-//! its memory budget, and keeps no state.
+//! An *engine* (ssh, Slurm, Kubernetes) starts *workers*, and Tripod packs commands into them. The
+//! engine's own program is the *carrier*: a worker talks through its standard input and output, so
+//! there is no port, token or installation. The *client*, the process that the user has started,
+//! places the commands and learns their needs. A worker enforces its memory budget, and keeps no
+//! state.
 //!
 //! | module | job |
 //! |---|---|

@@ -1,9 +1,10 @@
-//! Which command runs on which worker, and which result counts. This is a plain state machine: its decisions are
-//! [`FleetAction`]s.
+//! Which command runs on which worker, and which result counts. This is a plain state machine: its
+//! decisions are [`FleetAction`]s.
 //!
-//! A command is in one place: in the queue, with one worker under one ticket, or held as a failure that may be the
-//! fault of its machine. It leaves a worker only when the worker reports it, is known to be gone, or has outlived its
-//! [lease]. [`placement`] chooses workers, and [`health`] finds the workers on which every command fails.
+//! A command is in one place: in the queue, with one worker under one ticket, or held as a failure
+//! that may be the fault of its machine. It leaves a worker only when the worker reports it, is
+//! known to be gone, or has outlived its [lease]. [`placement`] chooses workers, and [`health`]
+//! finds the workers on which every command fails.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -22,11 +23,12 @@ mod tests;
 
 pub(crate) type WorkerId = u64;
 
-/// A command fails once this many workers were lost while it ran. It also fails once `DEPARTURES_MAX` workers have
-/// ended in an orderly way while it ran.
+/// A command fails once this many workers were lost while it ran. It also fails once
+/// `DEPARTURES_MAX` workers have ended in an orderly way while it ran.
 const LOSSES_MAX: u8 = 3;
 const DEPARTURES_MAX: u8 = 20;
-/// Once all commands are to be killed, a worker that is silent for this long counts as lost, even if `--silence` is longer.
+/// Once all commands are to be killed, a worker that is silent for this long counts as lost, even
+/// if `--silence` is longer.
 const HURRIED_SILENCE: Duration = Duration::from_secs(3);
 
 /// The expected memory and duration of a command.
@@ -85,7 +87,8 @@ pub(crate) enum FleetAction {
 pub(crate) enum ResultVerdict {
     /// The result that its worker has sent counts.
     Counts,
-    /// The worker's result does not count, because the machine may be at fault. The command is to be submitted again.
+    /// The worker's result does not count, because the machine may be at fault. The command is to
+    /// be submitted again.
     Doubted,
     /// The command's worker is gone. The command is to be submitted again.
     Displaced,
@@ -102,11 +105,13 @@ pub(crate) enum ResultVerdict {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum HealthFinding {
-    /// Commands keep failing on the worker. The failures are held until another worker has a result.
+    /// Commands keep failing on the worker. The failures are held until another worker has a
+    /// result.
     Suspected,
     /// A command that has failed on the worker has succeeded elsewhere.
     Faulty,
-    /// A command that has failed on the worker has failed elsewhere too, so the worker is not at fault.
+    /// A command that has failed on the worker has failed elsewhere too, so the worker is not at
+    /// fault.
     Cleared,
     TooSmall {
         wanted_bytes: u64,
@@ -116,14 +121,16 @@ pub(crate) enum HealthFinding {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Rules {
     silence: Duration,
-    /// Whether a failure may end the run, or starts are spaced by a delay. If so, a worker gets a command only for a free
-    /// job slot, and a failure is not held back to see whether more failures follow.
+    /// Whether a failure may end the run, or starts are spaced by a delay. If so, a worker gets a
+    /// command only for a free job slot, and a failure is not held back to see whether more
+    /// failures follow.
     is_careful: bool,
     is_closed: bool,
     is_hurried: bool,
     pub(crate) coming_workers: ComingWorkers,
     workers: BTreeMap<WorkerId, Worker>,
-    /// The workers that take commands, ordered by load: the share of their job slots that is taken, in thousandths.
+    /// The workers that take commands, ordered by load: the share of their job slots that is taken,
+    /// in thousandths.
     by_load: BTreeSet<(usize, WorkerId)>,
     largest_budget_bytes: u64,
     /// The workers with failures that are held and do not count yet.
@@ -139,19 +146,21 @@ pub(crate) struct Rules {
 pub(crate) struct Worker {
     pub(crate) offer: Offer,
     pub(crate) phase: WorkerPhase,
-    /// Whether the worker's connection has closed and may be replaced. The worker keeps its commands meanwhile, and
-    /// gets no new ones.
+    /// Whether the worker's connection has closed and may be replaced. The worker keeps its
+    /// commands meanwhile, and gets no new ones.
     pub(crate) is_detached: bool,
     arrived: Duration,
     heard: Duration,
     answered: Duration,
-    /// When a command last ended on this worker, or was given back by it. At first, when the worker arrived.
+    /// When a command last ended on this worker, or was given back by it. At first, when the worker
+    /// arrived.
     pub(crate) active: Duration,
     commands: BTreeMap<DeliveryId, Placed>,
     pub(crate) reserved_bytes: u64,
     health: Health,
     is_named_too_small: bool,
-    /// How many jobs were taken from the offer because commands could not start. Each command that ends gives one back.
+    /// How many jobs were taken from the offer because commands could not start. Each command that
+    /// ends gives one back.
     withheld_jobs: usize,
     /// Whether the worker has been sent a command since its last command ended.
     is_being_refilled: bool,
@@ -191,14 +200,16 @@ enum Progress {
 
 #[derive(Debug, Default, Clone, PartialEq, Eq, Hash)]
 struct History {
-    /// The workers that the command should not go to again: it could not start there, was stuck there, or has failed
-    /// there while the machine seemed faulty.
+    /// The workers that the command should not go to again: it could not start there, was stuck
+    /// there, or has failed there while the machine seemed faulty.
     avoided: Vec<WorkerId>,
     /// The last worker that has refused the command, or on which it has failed.
     blamed: Option<WorkerId>,
-    /// Whether the command has failed on a worker that was then set aside as faulty, so that its next failure counts.
+    /// Whether the command has failed on a worker that was then set aside as faulty, so that its
+    /// next failure counts.
     has_failed: bool,
-    /// How many workers have refused the command although they have run other commands successfully.
+    /// How many workers have refused the command although they have run other commands
+    /// successfully.
     refusals: u8,
     withdrawals: u8,
     losses: u8,
@@ -266,8 +277,8 @@ impl Rules {
         }
     }
 
-    /// Notes that a worker's connection has closed, or has been replaced. Its silence and its lease keep counting as
-    /// before.
+    /// Notes that a worker's connection has closed, or has been replaced. Its silence and its lease
+    /// keep counting as before.
     pub(crate) fn set_detached(&mut self, id: WorkerId, is_detached: bool) {
         self.change(id, |worker| worker.is_detached = is_detached);
     }
@@ -305,14 +316,14 @@ impl Rules {
         worker.map(|worker| worker.answered = now).is_some()
     }
 
-    /// Restarts the silence timers of all workers. Call it after the client itself was suspended, since it could not
-    /// hear them meanwhile.
+    /// Restarts the silence timers of all workers. Call it after the client itself was suspended,
+    /// since it could not hear them meanwhile.
     pub(crate) fn excuse_silence(&mut self, now: Duration) {
         self.workers.values_mut().for_each(|worker| worker.heard = now);
     }
 
-    /// Marks a worker as lost, disconnects it, and lets its held failures count. The worker may live on, so it keeps its
-    /// commands, unless the run starts no more commands.
+    /// Marks a worker as lost, disconnects it, and lets its held failures count. The worker may
+    /// live on, so it keeps its commands, unless the run starts no more commands.
     pub(crate) fn lose(&mut self, id: WorkerId) {
         if self.is_connected(id) {
             self.set_phase(id, WorkerPhase::Lost);
@@ -330,9 +341,10 @@ impl Rules {
         worker.answered.saturating_add(lease::longest_wait(self.silence))
     }
 
-    /// Removes a worker that has ended together with its commands. Commands that had not started go back to the queue.
-    /// Started commands are to be submitted again, or fail if they have lost too many workers or are too long for a
-    /// worker's lifetime. `is_orderly` is false if the worker was lost.
+    /// Removes a worker that has ended together with its commands. Commands that had not started go
+    /// back to the queue. Started commands are to be submitted again, or fail if they have lost too
+    /// many workers or are too long for a worker's lifetime. `is_orderly` is false if the worker
+    /// was lost.
     pub(crate) fn remove_worker(&mut self, now: Duration, id: WorkerId, is_orderly: bool) {
         self.lose(id);
         let commands = self.take_commands(id);
@@ -383,8 +395,8 @@ impl Rules {
         );
     }
 
-    /// Applies the time limits: loses silent workers, removes workers whose lease has ended, judges held failures, and
-    /// withdraws stuck commands.
+    /// Applies the time limits: loses silent workers, removes workers whose lease has ended, judges
+    /// held failures, and withdraws stuck commands.
     pub(crate) fn review(&mut self, now: Duration) {
         let silence =
             if self.is_hurried { self.silence.min(HURRIED_SILENCE) } else { self.silence };
@@ -434,8 +446,8 @@ impl Rules {
         self.progress(id, ticket).into_iter().for_each(|it| *it = Progress::Started(now));
     }
 
-    /// Handles a command that a worker gives back unstarted: puts it at the front of the queue, unless the run starts no
-    /// more commands.
+    /// Handles a command that a worker gives back unstarted: puts it at the front of the queue,
+    /// unless the run starts no more commands.
     pub(crate) fn returned(&mut self, now: Duration, id: WorkerId, ticket: DeliveryId) {
         let Some(placed) = self.take(now, id, ticket) else { return };
         if self.is_closed || matches!(placed.progress, Progress::Started(_)) {
@@ -467,8 +479,8 @@ impl Rules {
         self.actions.push_back(FleetAction::Conclude(number, verdict));
     }
 
-    /// Starts no more commands: the waiting commands end as not run, and workers are asked to give back the commands that
-    /// they have not started.
+    /// Starts no more commands: the waiting commands end as not run, and workers are asked to give
+    /// back the commands that they have not started.
     pub(crate) fn close(&mut self) {
         self.is_closed = true;
         while let Some(waiting) = self.queue.pop_front() {
@@ -485,7 +497,8 @@ impl Rules {
         self.is_hurried = true;
     }
 
-    /// Asks a worker to give back the commands that have not started, and for whose tickets `is_wanted` returns true.
+    /// Asks a worker to give back the commands that have not started, and for whose tickets
+    /// `is_wanted` returns true.
     fn withdraw(&mut self, id: WorkerId, is_wanted: impl Fn(DeliveryId) -> bool) {
         let commands =
             self.workers.get_mut(&id).into_iter().flat_map(|it| it.commands.iter_mut().rev());

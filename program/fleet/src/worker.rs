@@ -1,8 +1,9 @@
-//! `tripod worker`: runs the commands that a client sends on standard input, and answers on standard output.
+//! `tripod worker`: runs the commands that a client sends on standard input, and answers on
+//! standard output.
 //!
-//! Like `tripod map` it is a supervisor and a runner process, and a member of its machine's ledger. It ends with all its
-//! commands when the client says so or has ended, when its [lease](crate::lease) ends, or at a signal. It outlives a lost
-//! [`connection`].
+//! Like `tripod map` it is a supervisor and a runner process, and a member of its machine's ledger.
+//! It ends with all its commands when the client says so or has ended, when its
+//! [lease](crate::lease) ends, or at a signal. It outlives a lost [`connection`].
 
 use std::ffi::OsString;
 use std::io;
@@ -40,8 +41,8 @@ pub const VERB: &str = "worker";
 /// With this option, the verb only prints the ID of the program.
 pub(crate) const PRINTS_ID: &str = "--id";
 
-/// A worker exits if the client's setup has not arrived within this time. At its end, it waits up to `FLUSH_TIMEOUT` for
-/// its last frames to be written.
+/// A worker exits if the client's setup has not arrived within this time. At its end, it waits up
+/// to `FLUSH_TIMEOUT` for its last frames to be written.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -143,11 +144,11 @@ fn own_space() -> String {
     format!("{}/{}", process::id_space(), process::own_user())
 }
 
-/// Whether another worker has ended. If both its processes were killed at once, its commands may still run, so this
-/// kills them and waits for their end.
+/// Whether another worker has ended. If both its processes were killed at once, its commands may
+/// still run, so this kills them and waits for their end.
 fn is_gone(other: &WorkerIdentity) -> bool {
-    // Run one search at a time. The client repeats its question, and a second search would not recognise the commands
-    // that are exiting.
+    // Run one search at a time. The client repeats its question, and a second search would not
+    // recognise the commands that are exiting.
     static SEARCH: Mutex<()> = Mutex::new(());
     let _search = SEARCH.lock().unwrap_or_else(PoisonError::into_inner);
     let has_ended = other.space == own_space()

@@ -1,8 +1,8 @@
-//! Reads options as getopt_long(3) and Perl's Getopt::Long do: letters in bundles, unique prefixes of long names,
-//! optional values, and no option after the first other word.
+//! Reads options as getopt_long(3) and Perl's Getopt::Long do: letters in bundles, unique prefixes
+//! of long names, optional values, and no option after the first other word.
 //!
-//! clap reads some command lines differently, such as `-d=` and `-i{}`. So clap is used only to show the help, which is
-//! built from the same table of options.
+//! clap reads some command lines differently, such as `-d=` and `-i{}`. So clap is used only to
+//! show the help, which is built from the same table of options.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -19,7 +19,8 @@ use crate::OWN;
 pub(crate) enum OptionSpec {
     /// An option of the original program. If its help is empty, `--help` does not list it.
     Gnu(&'static str, Takes, &'static str),
-    /// An option of Tripod. It cannot be abbreviated, so that the abbreviations of the original keep working.
+    /// An option of Tripod. It cannot be abbreviated, so that the abbreviations of the original
+    /// keep working.
     Own(&'static str, Takes, &'static str),
     /// Options of the original that are missing here, and a hint at an alternative.
     Unsupported(&'static str, &'static str),
@@ -214,7 +215,8 @@ fn is_option(word: &[u8]) -> bool {
     word.len() > 1 && word.starts_with(b"-")
 }
 
-/// A long name in normal form. GNU parallel accepts most names with and without hyphens, in any letter case.
+/// A long name in normal form. GNU parallel accepts most names with and without hyphens, in any
+/// letter case.
 fn normalize(name: &str) -> String {
     name.replace(['-', '_'], "").to_ascii_lowercase()
 }
@@ -265,7 +267,8 @@ impl GivenOptions {
         self.all(name).next().is_some()
     }
 
-    /// Parses the value of the last use of an option. `wanted` describes a valid value, for the error.
+    /// Parses the value of the last use of an option. `wanted` describes a valid value, for the
+    /// error.
     pub(crate) fn read<T>(
         &self,
         name: &'static str,

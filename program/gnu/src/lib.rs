@@ -1,7 +1,9 @@
-//! Reads the command lines of GNU parallel and of xargs, and composes the commands that those programs would run.
+//! Reads the command lines of GNU parallel and of xargs, and composes the commands that those
+//! programs would run.
 //!
-//! [`parallel`] and [`xargs`] each turn the words of a command line into a [`Batch`]. Both read their options with
-//! [`getopt`]. The verbs `tripod parallel` and `tripod xargs` then hand the batch to the engine of `tripod map`.
+//! [`parallel`] and [`xargs`] each turn the words of a command line into a [`Batch`]. Both read
+//! their options with [`getopt`]. The verbs `tripod parallel` and `tripod xargs` then hand the
+//! batch to the engine of `tripod map`.
 #![allow(
     missing_docs,
     missing_debug_implementations,
@@ -58,8 +60,8 @@ const OWN: &[OptionSpec] = &[
 
 const METRICS_RULE: Rule = (&["allow-insecure"], Condition::Without(&["metrics-addr"]));
 
-/// Only this many of a command's first arguments name it in messages. For a command with more arguments, the size of its
-/// input is not measured.
+/// Only this many of a command's first arguments name it in messages. For a command with more
+/// arguments, the size of its input is not measured.
 const VALUES_MAX: usize = 16;
 
 /// Wraps a composed command and its `values` for the engine.
@@ -86,7 +88,8 @@ fn replace_all(text: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The text for `--version`. Scripts read the first line, so that line is the version line of the `original` program.
+/// The text for `--version`. Scripts read the first line, so that line is the version line of the
+/// `original` program.
 fn version(original: impl std::fmt::Display) -> String {
     let own = env!("CARGO_PKG_VERSION");
     format!(

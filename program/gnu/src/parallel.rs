@@ -1,8 +1,8 @@
 //! GNU parallel 20221122.
 //!
-//! Arguments go from [`list`] through [`rows`] and [`batches`] into a [`template`]. With `--pipe`, [`blocks`] become the
-//! [`stdin_data`] of commands. The [`composer`] makes a [`job`] from the filled template and the data, and the engine
-//! starts that job.
+//! Arguments go from [`list`] through [`rows`] and [`batches`] into a [`template`]. With `--pipe`,
+//! [`blocks`] become the [`stdin_data`] of commands. The [`composer`] makes a [`job`] from the
+//! filled template and the data, and the engine starts that job.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -98,15 +98,16 @@ pub struct Capacity {
     pub is_remote: bool,
 }
 
-/// How the engine is to print the output of the commands. Each field is the option of `tripod map` with that name.
+/// How the engine is to print the output of the commands. Each field is the option of `tripod map`
+/// with that name.
 pub struct OutputMode {
     pub line_buffer: bool,
     pub ungroup: bool,
     pub keep_order: bool,
 }
 
-/// Reads the `words` after the name of the program. An option such as `--version` is answered, and gives an exit code. No
-/// output may replace one of the files with `settings`.
+/// Reads the `words` after the name of the program. An option such as `--version` is answered, and
+/// gives an exit code. No output may replace one of the files with `settings`.
 pub fn read(
     words: Vec<OsString>,
     settings: impl IntoIterator<Item = PathBuf>,
@@ -177,8 +178,8 @@ impl Invocation {
     }
 }
 
-/// The jobs of the `composer`, as the engine takes them. If the output `is_tailed`, a thread prints the lines of the oldest
-/// job as they come.
+/// The jobs of the `composer`, as the engine takes them. If the output `is_tailed`, a thread prints
+/// the lines of the oldest job as they come.
 fn commands(
     mut composer: Composer,
     is_tailed: bool,

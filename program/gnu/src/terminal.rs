@@ -31,7 +31,8 @@ impl StdoutMark {
         Self(WATCH.lock().unwrap_or_else(PoisonError::into_inner).mark())
     }
 
-    /// Whether any command may have printed since this mark was taken. The system does not say which command.
+    /// Whether any command may have printed since this mark was taken. The system does not say
+    /// which command.
     pub(crate) fn may_have_changed(self) -> bool {
         self.0.is_none() || self.0 != Self::now().0
     }

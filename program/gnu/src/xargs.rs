@@ -1,7 +1,7 @@
 //! The `xargs` of GNU findutils 4.9.
 //!
-//! [`options`] reads the command line, and [`items`] reads the input. [`batches`] combines the two into command lines.
-//! [`command`] starts each command line, and maps its status to the exit code.
+//! [`options`] reads the command line, and [`items`] reads the input. [`batches`] combines the two
+//! into command lines. [`command`] starts each command line, and maps its status to the exit code.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -93,7 +93,8 @@ pub struct Invocation {
     pub batch: Batch,
 }
 
-/// Reads the `words` after the name of the program. An option such as `--version` is answered, and gives an exit code.
+/// Reads the `words` after the name of the program. An option such as `--version` is answered, and
+/// gives an exit code.
 pub fn read(words: Vec<OsString>) -> Result<ControlFlow<ExitCode, Invocation>, Failure> {
     let (given, mut words) = TABLE.parse(words)?;
     if given.has("help") {
@@ -139,8 +140,9 @@ fn commands(
     let slots = Slots::default();
     let mut next = move || {
         let options = &shared.options;
-        // With `--process-slot-var` or `-p`, no command is composed in advance: the variable must hold the number of a real
-        // job slot, and the question must come when its command can start.
+        // With `--process-slot-var` or `-p`, no command is composed in advance: the variable must
+        // hold the number of a real job slot, and the question must come when its command can
+        // start.
         let is_exact = options.slot_variable.is_some() || options.asks;
         loop {
             let Some(batch) = batches.next().map_err(io::Error::other)? else { return Ok(None) };

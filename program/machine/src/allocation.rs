@@ -1,7 +1,7 @@
 //! The part of this machine that Slurm has given to the job around this process.
 //!
-//! Not every site enforces the allocation with control groups and CPU affinity. Some sites poll instead, and kill a
-//! job that uses too much.
+//! Not every site enforces the allocation with control groups and CPU affinity. Some sites poll
+//! instead, and kill a job that uses too much.
 
 use std::env;
 use std::io::read_to_string;
@@ -19,20 +19,22 @@ pub fn array_task() -> Option<u64> {
     env::var(ARRAY_TASK).ok()?.parse().ok()
 }
 
-/// The number of processors that commands may use: all that this process has, limited by the Slurm allocation if
-/// there is one.
+/// The number of processors that commands may use: all that this process has, limited by the Slurm
+/// allocation if there is one.
 pub fn processors() -> NonZeroUsize {
     let own = capacity::processors();
     Allocation::own().processors.map_or(own, |given| given.min(own))
 }
 
-/// The numbers on this machine of the GPUs that Slurm has given to the job or step around this process, if any.
+/// The numbers on this machine of the GPUs that Slurm has given to the job or step around this
+/// process, if any.
 pub(crate) fn gpus() -> Option<Vec<usize>> {
     let list = env::var("SLURM_STEP_GPUS").or_else(|_| env::var("SLURM_JOB_GPUS")).ok()?;
     list.split(',').map(|number| number.parse().ok()).collect()
 }
 
-/// Whether this process is in a Slurm job without GPUs, on a node whose GPUs Slurm hands out to other jobs.
+/// Whether this process is in a Slurm job without GPUs, on a node whose GPUs Slurm hands out to
+/// other jobs.
 pub(crate) fn lacks_gpus_of_node() -> bool {
     static LACKS: OnceLock<bool> = OnceLock::new();
     let resources = || {
@@ -44,15 +46,17 @@ pub(crate) fn lacks_gpus_of_node() -> bool {
     })
 }
 
-/// The resources that a Slurm job has on this node. All are unknown outside a job, and on the login node.
+/// The resources that a Slurm job has on this node. All are unknown outside a job, and on the login
+/// node.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Allocation {
     processors: Option<NonZeroUsize>,
     memory_bytes: Option<u64>,
-    /// How many Slurm tasks of the job step share the node. The processors and the memory are one task's part.
+    /// How many Slurm tasks of the job step share the node. The processors and the memory are one
+    /// task's part.
     tasks: u64,
-    /// The number of other nodes in the job, if this process belongs to the job's batch script. It is 0 within a job
-    /// step.
+    /// The number of other nodes in the job, if this process belongs to the job's batch script. It
+    /// is 0 within a job step.
     pub other_nodes: u64,
 }
 
@@ -70,7 +74,8 @@ impl Allocation {
     }
 
     fn of(variable: impl Fn(&str) -> Option<String>) -> Self {
-        // A list such as `4(x2),3` begins with the highest number. A memory of 0 means all memory of the node.
+        // A list such as `4(x2),3` begins with the highest number. A memory of 0 means all memory
+        // of the node.
         let number = |name: &str| {
             let text = variable(name)?;
             text.split(['(', ',']).next()?.parse::<u64>().ok().filter(|number| *number > 0)
@@ -94,8 +99,8 @@ impl Allocation {
     }
 }
 
-/// Asks `scontrol` for the job's memory. No environment variable gives the memory in a job that `srun` created, or
-/// after `--mem=0`.
+/// Asks `scontrol` for the job's memory. No environment variable gives the memory in a job that
+/// `srun` created, or after `--mem=0`.
 fn ask_for_memory() -> Option<u64> {
     let job = env::var_os("SLURM_JOB_ID")?;
     least_memory_bytes(&ask(Command::new("scontrol").args(["--details", "show", "job"]).arg(job))?)
@@ -111,8 +116,8 @@ fn ask(program: &mut Command) -> Option<String> {
     output?.ok()
 }
 
-/// The smallest amount of memory that the job has on any node. Where Slurm does not allot memory, it shows 0 or 1
-/// MiB, which is ignored.
+/// The smallest amount of memory that the job has on any node. Where Slurm does not allot memory,
+/// it shows 0 or 1 MiB, which is ignored.
 fn least_memory_bytes(details: &str) -> Option<u64> {
     let nodes = details.lines().filter(|line| line.trim_start().starts_with("Nodes="));
     let sizes = nodes

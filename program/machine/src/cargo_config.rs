@@ -1,5 +1,5 @@
-//! Reads cargo's limit of jobs from its variable and its configuration files. Cargo ignores that limit when it has a
-//! jobserver.
+//! Reads cargo's limit of jobs from its variable and its configuration files. Cargo ignores that
+//! limit when it has a jobserver.
 
 use std::env;
 use std::num::NonZeroUsize;
@@ -14,7 +14,8 @@ use crate::ledger::settings::text_of;
 pub const JOBS_VARIABLE: &str = "CARGO_BUILD_JOBS";
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The texts of the configuration files that cargo would read in a directory, in order of precedence.
+/// The texts of the configuration files that cargo would read in a directory, in order of
+/// precedence.
 #[derive(Debug)]
 pub struct Configuration(Vec<String>);
 

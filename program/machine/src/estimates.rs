@@ -4,8 +4,9 @@
 //! names explains their differences. The estimates are stored in the user's data directory. Runs
 //! that end at the same time update the file one after the other.
 //!
-//! The memory of a command is estimated in two steps. [`Peaks`] gives a [`Prior`] from the commands that have ended.
-//! While commands run, their [usage histories](UsageHistory) turn that into an [`Estimate`].
+//! The memory of a command is estimated in two steps. [`Peaks`] gives a [`Prior`] from the commands
+//! that have ended. While commands run, their [usage histories](UsageHistory) turn that into an
+//! [`Estimate`].
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -36,18 +37,19 @@ mod usage_history;
 
 const NAME: &str = "learned";
 const PEAKS_NAME: &str = "learned-peaks";
-/// The maximum number of measurements that one run adds to the file of estimates. Later ones are not saved, since they
-/// would hardly improve the estimates.
+/// The maximum number of measurements that one run adds to the file of estimates. Later ones are
+/// not saved, since they would hardly improve the estimates.
 const MEASUREMENTS_MAX: usize = 10_000;
 /// `tripod why` shows the estimates once at least this many commands have been measured.
 const SHOWN_FROM_RUNS: u32 = 4;
 
-/// If commands are shorter than this on average, renewing the forecasts of all waiting commands costs more than a better
-/// order gains.
+/// If commands are shorter than this on average, renewing the forecasts of all waiting commands
+/// costs more than a better order gains.
 const SHORT: Duration = Duration::from_millis(3);
 
-/// No decision depends on how far below this time a kind of command stays. So if such a kind is known, further brief
-/// commands teach nothing that is worth syncing a file, which takes about as long as they do.
+/// No decision depends on how far below this time a kind of command stays. So if such a kind is
+/// known, further brief commands teach nothing that is worth syncing a file, which takes about as
+/// long as they do.
 const BRIEF: Duration = Duration::from_millis(50);
 
 /// A command that has ended.
@@ -100,7 +102,8 @@ impl CommandKind {
         Self { text: words.join("\0").into(), program }
     }
 
-    /// The kind of a command line without a template: all lines that run the same program count as similar.
+    /// The kind of a command line without a template: all lines that run the same program count as
+    /// similar.
     pub fn of_line(line: &OsStr) -> Arc<str> {
         Self::of(&[line.to_owned()]).program.into()
     }
@@ -149,7 +152,8 @@ impl Learning {
         self.learner.knows(kind).then(|| self.learner.forecast(&profile)).flatten()
     }
 
-    /// Learns from a command that has ended by itself. Returns whether forecasts may have changed much.
+    /// Learns from a command that has ended by itself. Returns whether forecasts may have changed
+    /// much.
     pub fn add(&mut self, measurement: Measurement) -> bool {
         self.has_news = self.has_news || !self.is_as_brief_as_known(&measurement);
         measurement.teach(&self.learner);
@@ -197,7 +201,8 @@ impl Learning {
             Some(Slope { at_zero, per_mib }) => format!("{}{per_mib:.2} s/MiB", base(at_zero, "s")),
             None => format!("{}, 95 % in {}", Elapsed(forecast.duration), Elapsed(forecast.p95)),
         };
-        // As for a command that starts, the highest peak counts only for a kind whose single peaks are not stored.
+        // As for a command that starts, the highest peak counts only for a kind whose single peaks
+        // are not stored.
         let highest = forecast.memory_peak_bytes.map(|bytes| format!("up to {}", Size(bytes)));
         let memory = self.stored_peaks().describe(hash(kind.text.as_bytes())).or(highest);
         let memory = memory.map(|text| format!(", {text}")).unwrap_or_default();
@@ -247,7 +252,8 @@ fn profile(kind: &Arc<str>, size_bytes: Option<u64>) -> TaskProfile {
     }
 }
 
-/// Formats the forecast for an empty input, such as `0.1 s + `. Returns an empty string if the value is negligible.
+/// Formats the forecast for an empty input, such as `0.1 s + `. Returns an empty string if the
+/// value is negligible.
 fn base(at_zero: f64, unit: &str) -> String {
     match at_zero {
         small if small < 0.05 => String::new(),

@@ -1,12 +1,14 @@
 //! One figure for the machine tells whether commands have to be measured.
 //!
-//! Measuring a command takes several system calls for each of its processes. But no command can grow unless the memory of
-//! all programs on the machine grows too. So the commands' last known sizes are subtracted from that figure. While the rest
-//! stays level, the known sizes are still right.
+//! Measuring a command takes several system calls for each of its processes. But no command can
+//! grow unless the memory of all programs on the machine grows too. So the commands' last known
+//! sizes are subtracted from that figure. While the rest stays level, the known sizes are still
+//! right.
 //!
-//! For example, the machine's programs have 5,000 MiB when the commands are measured at 1,200 MiB, so the rest is 3,800
-//! MiB. If a later look finds a rest of 3,810 MiB, nothing is measured. At 4,100 MiB, all commands are. Another program
-//! that grows or shrinks has the same effect, which costs only time.
+//! For example, the machine's programs have 5,000 MiB when the commands are measured at 1,200 MiB,
+//! so the rest is 3,800 MiB. If a later look finds a rest of 3,810 MiB, nothing is measured. At
+//! 4,100 MiB, all commands are. Another program that grows or shrinks has the same effect, which
+//! costs only time.
 
 /// The memory of the machine's programs, and how much of it the commands were last known to use.
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +32,8 @@ impl GaugeReading {
 }
 
 impl Gauge {
-    /// Whether the known sizes are off by at most `tolerance_bytes`. That is `None` if something needs close attention.
+    /// Whether the known sizes are off by at most `tolerance_bytes`. That is `None` if something
+    /// needs close attention.
     pub fn is_level(
         &mut self,
         reading: Option<GaugeReading>,
@@ -43,8 +46,8 @@ impl Gauge {
         })
     }
 
-    /// Records that all commands were measured. The machine's figure has to be from before the first measurement, so that
-    /// growth in the meantime shows in the next reading.
+    /// Records that all commands were measured. The machine's figure has to be from before the
+    /// first measurement, so that growth in the meantime shows in the next reading.
     pub fn set_baseline(&mut self, reading: GaugeReading) {
         self.baseline = Some(reading);
     }

@@ -1,8 +1,9 @@
-//! Resources with names, such as `gpu` or `licence`: which resources exist, and which units a command uses.
+//! Resources with names, such as `gpu` or `licence`: which resources exist, and which units a
+//! command uses.
 //!
-//! A resource consists of numbered units, and a unit belongs to one command at a time. The commands nested in that command
-//! can divide its units among themselves in the same way, one level deeper. A lock is a resource with one unit, which
-//! needs no settings.
+//! A resource consists of numbered units, and a unit belongs to one command at a time. The commands
+//! nested in that command can divide its units among themselves in the same way, one level deeper.
+//! A lock is a resource with one unit, which needs no settings.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -10,8 +11,8 @@ use std::ffi::OsString;
 use std::fmt;
 use std::str::FromStr;
 
-/// The maximum number of units of a resource, which is the number of bits in [`Use::units`]. A request for more is
-/// refused.
+/// The maximum number of units of a resource, which is the number of bits in [`Use::units`]. A
+/// request for more is refused.
 pub(crate) const UNITS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 16;
 /// The prefix of every lock's name. No resource in the settings can have this prefix.
@@ -57,8 +58,8 @@ impl Name {
         Ok(name)
     }
 
-    /// The name of the lock that the user calls `text`. A text that is too long or has unusual characters is shortened,
-    /// and ends with its checksum.
+    /// The name of the lock that the user calls `text`. A text that is too long or has unusual
+    /// characters is shortened, and ends with its checksum.
     fn of_lock(text: &str) -> Self {
         let is_plain = |letter: &char| letter.is_ascii_alphanumeric() || "_-./".contains(*letter);
         let mut full = format!("{LOCK}{text}");
@@ -71,8 +72,8 @@ impl Name {
         name
     }
 
-    /// The names of the two environment variables that tell a command its units, and the nesting depth at which it holds
-    /// them.
+    /// The names of the two environment variables that tell a command its units, and the nesting
+    /// depth at which it holds them.
     fn variables(self) -> [String; 2] {
         let name = if self.is_lock() {
             format!("LOCK_{:032X}", u128::from_be_bytes(self.0))
@@ -205,11 +206,11 @@ impl Uses {
 pub struct Resources(pub(crate) BTreeMap<Name, Vec<String>>);
 
 impl Resources {
-    /// Makes the GPUs of a Slurm job, with these `numbers` and `names`, the units of `gpu`. If the settings list GPUs, only the listed ones
-    /// stay.
+    /// Makes the GPUs of a Slurm job, with these `numbers` and `names`, the units of `gpu`. If the
+    /// settings list GPUs, only the listed ones stay.
     ///
-    /// Slurm may call the first GPU of every job `0`. So a unit's position, by which the ledger knows it, is the GPU's number
-    /// on the machine.
+    /// Slurm may call the first GPU of every job `0`. So a unit's position, by which the ledger
+    /// knows it, is the GPU's number on the machine.
     pub(crate) fn adopt_gpus(&mut self, numbers: Vec<usize>, names: &str) {
         let gpu = Name::parse("gpu").expect("the name is valid");
         let names = Vec::from_iter(names.split(',').map(|name| name.trim().to_owned()));
@@ -227,7 +228,8 @@ impl Resources {
         self.0.insert(gpu, units);
     }
 
-    /// Checks requests against the resources of the machine. If two requests name the same resource, the last one counts.
+    /// Checks requests against the resources of the machine. If two requests name the same
+    /// resource, the last one counts.
     pub(crate) fn uses(
         &self,
         requests: &[ResourceRequest],

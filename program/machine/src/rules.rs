@@ -1,17 +1,21 @@
 //! Decides which command starts, is paused, or is killed to run again. All functions here are pure.
 //!
-//! **[`bankers_algorithm`] is the rule for memory.** It keeps the commands of a run or a server within three bounds: their own budget,
-//! the budget that all callers share, and the memory that other programs leave. [`accounts`] supplies the run's commands
-//! with their estimates, [`single`] supplies the one command of `tripod share`, [`jobs`] the jobs within that command,
-//! and [`rivals`] the commands of other callers.
+//! **[`bankers_algorithm`] is the rule for memory.** It keeps the commands of a run or a server
+//! within three bounds: their own budget, the budget that all callers share, and the memory that
+//! other programs leave. [`accounts`] supplies the run's commands with their estimates, [`single`]
+//! supplies the one command of `tripod share`, [`jobs`] the jobs within that command, and
+//! [`rivals`] the commands of other callers.
 //!
-//! The other modules work on the [entries](Entry) of the ledger, and on [readings](Readings) of the machine. [`queue`]
-//! lets callers take turns at the budgets that they share ([`pool`]), and at resources.
+//! The other modules work on the [entries](Entry) of the ledger, and on [readings](Readings) of the
+//! machine. [`queue`] lets callers take turns at the budgets that they share ([`pool`]), and at
+//! resources.
 //!
-//! [`progress`] says which commands are worth waiting for. [`processors`] makes long commands take turns, [`tokens`]
-//! divides the processors among their jobs, and [`forecast`] says when a waiting command will start.
+//! [`progress`] says which commands are worth waiting for. [`processors`] makes long commands take
+//! turns, [`tokens`] divides the processors among their jobs, and [`forecast`] says when a waiting
+//! command will start.
 //!
-//! In every queue, [`overtaking`] says how much memory later commands may take while an earlier one waits.
+//! In every queue, [`overtaking`] says how much memory later commands may take while an earlier one
+//! waits.
 
 pub use entry::{Entry, EntryId, EntryState, Seniority};
 pub(crate) use pool::MACHINE;
@@ -37,7 +41,8 @@ pub mod single;
 pub(crate) mod tests;
 mod tokens;
 
-/// The contents of the ledger at one moment: the entries of all living members, as one of them has read them.
+/// The contents of the ledger at one moment: the entries of all living members, as one of them has
+/// read them.
 #[derive(Debug, Clone)]
 pub struct LedgerView {
     /// In the order of the queue: by priority, then by arrival.
@@ -68,8 +73,9 @@ impl LedgerView {
         self.entries.iter().filter(|entry| !entry.is_holder())
     }
 
-    /// The entries that `member` has to write next. The member must read the ledger again after each step, until a step
-    /// returns no entries. Without `may_claim`, it makes no new claims, so that the steps end.
+    /// The entries that `member` has to write next. The member must read the ledger again after
+    /// each step, until a step returns no entries. Without `may_claim`, it makes no new claims, so
+    /// that the steps end.
     pub fn step(&self, member: u64, may_claim: bool) -> Vec<Entry> {
         let own = || self.entries.iter().filter(move |entry| entry.member == member);
         let mut next: Vec<Entry> = own().filter_map(|entry| self.conclude_claim(entry)).collect();
@@ -85,8 +91,9 @@ impl LedgerView {
         next
     }
 
-    /// Confirms the claim of `entry` if it fits beside all others, and otherwise takes it back. The claim is for the
-    /// command's start, or for more job tokens. `None` if `entry` has no open claim.
+    /// Confirms the claim of `entry` if it fits beside all others, and otherwise takes it back. The
+    /// claim is for the command's start, or for more job tokens. `None` if `entry` has no open
+    /// claim.
     fn conclude_claim(&self, entry: &Entry) -> Option<Entry> {
         match entry.state {
             EntryState::Claiming if self.fits(entry) => {

@@ -4,7 +4,8 @@ use std::env;
 
 use crate::cargo_config::{self, Configuration};
 
-/// The variables of programs that otherwise use all processors. OpenBLAS, MKL and PyTorch follow the variable of OpenMP.
+/// The variables of programs that otherwise use all processors. OpenBLAS, MKL and PyTorch follow
+/// the variable of OpenMP.
 const USUAL: [&str; 5] = [
     "GOMAXPROCS",
     "OMP_NUM_THREADS",
@@ -13,8 +14,8 @@ const USUAL: [&str; 5] = [
     "RUST_TEST_THREADS",
 ];
 
-/// The usual variables for which the user has set nothing, neither in the environment nor in cargo's `configuration`. With
-/// a jobserver, cargo needs no variable.
+/// The usual variables for which the user has set nothing, neither in the environment nor in
+/// cargo's `configuration`. With a jobserver, cargo needs no variable.
 pub fn unset(configuration: &Configuration, has_jobserver: bool) -> Vec<&'static str> {
     let is_unset =
         |name: &&str| env::var_os(name).is_none() && configuration.get(&["env", name]).is_none();

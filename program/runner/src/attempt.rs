@@ -1,5 +1,5 @@
-//! The task that runs a command after the rule for memory has admitted it. The task waits for the machine's ledger,
-//! runs the command, and records its peak memory for later estimates.
+//! The task that runs a command after the rule for memory has admitted it. The task waits for the
+//! machine's ledger, runs the command, and records its peak memory for later estimates.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,14 +34,15 @@ pub(crate) struct Attempt {
     pub(crate) ticket: Ticket,
     pub(crate) spec: Spec,
     pub(crate) need: CommandNeed,
-    /// The memory that the machine should have free before the command starts, because the kernel killed its last attempt
-    /// while other programs held the memory. See [`CommandNeed::awaited_bytes`].
+    /// The memory that the machine should have free before the command starts, because the kernel
+    /// killed its last attempt while other programs held the memory. See
+    /// [`CommandNeed::awaited_bytes`].
     pub(crate) awaited_bytes: Option<u64>,
 }
 
 impl Attempt {
-    /// Runs the command once the ledger and the gate allow it. Returns `None` if the gate closes or the task is cancelled
-    /// first.
+    /// Runs the command once the ledger and the gate allow it. Returns `None` if the gate closes or
+    /// the task is cancelled first.
     pub(crate) async fn run<O: Output>(
         self,
         output: O,
@@ -105,7 +106,8 @@ impl Attempt {
     }
 }
 
-/// Waits until each server that an earlier command has left is gone, or stays for good. Returns how long that took.
+/// Waits until each server that an earlier command has left is gone, or stays for good. Returns how
+/// long that took.
 async fn wait_for_servers(environment: &RunnerContext, kind: u64) -> Duration {
     let began = Instant::now();
     while let Some(name) = environment.monitor.awaited_server(kind) {
@@ -117,8 +119,8 @@ async fn wait_for_servers(environment: &RunnerContext, kind: u64) -> Duration {
     began.elapsed()
 }
 
-/// Waits until other programs leave `bytes` of memory. Gives up after `SHORTAGE_LASTS`, since they then seem to keep
-/// their memory for good.
+/// Waits until other programs leave `bytes` of memory. Gives up after `SHORTAGE_LASTS`, since they
+/// then seem to keep their memory for good.
 async fn wait_for_machine_memory(monitor: &MemoryMonitor, bytes: u64) {
     let deadline = Instant::now() + SHORTAGE_LASTS;
     while !monitor.machine_has(bytes) && Instant::now() < deadline {

@@ -15,14 +15,14 @@ pub struct Child {
 impl Child {
     /// Calls `spawn` on a thread that may block.
     ///
-    /// Starting blocks until the child executes the program: 0.3 to 0.5 ms, in which a single thread could neither start
-    /// the next command nor notice the end of another.
+    /// Starting blocks until the child executes the program: 0.3 to 0.5 ms, in which a single
+    /// thread could neither start the next command nor notice the end of another.
     ///
-    /// `on_start` receives the process ID at once, on that thread, because the caller may be delayed when all
-    /// processors are in use.
+    /// `on_start` receives the process ID at once, on that thread, because the caller may be
+    /// delayed when all processors are in use.
     ///
-    /// This function returns only when `is_wanted` has completed or the child has ended. That saves waking the caller
-    /// just for the start.
+    /// This function returns only when `is_wanted` has completed or the child has ended. That saves
+    /// waking the caller just for the start.
     ///
     /// # Errors
     /// If the program cannot be started: an argument list that is too long, no processes left.

@@ -50,10 +50,12 @@ mod program;
 /// The variable with the number of the [slot](super::slots) of a command, as GNU parallel has it.
 pub const SLOT: &str = "PARALLEL_JOBSLOT";
 
-/// Stands for the number of the slot in a text that is made before the command starts. No path contains a NUL byte.
+/// Stands for the number of the slot in a text that is made before the command starts. No path
+/// contains a NUL byte.
 pub const SLOT_MARK: &str = "\0%\0";
 
-/// Replaces each [`SLOT_MARK`] in `text` by the number of the `slot`, or by nothing if there is no slot.
+/// Replaces each [`SLOT_MARK`] in `text` by the number of the `slot`, or by nothing if there is no
+/// slot.
 pub fn with_slot(text: &OsStr, slot: Option<u32>) -> OsString {
     let number = slot.map(|slot| slot.to_string()).unwrap_or_default();
     let (mut filled, mut rest) = (Vec::new(), text.as_bytes());
@@ -65,8 +67,8 @@ pub fn with_slot(text: &OsStr, slot: Option<u32>) -> OsString {
 }
 
 const GROUP_POLL_EVERY: Duration = Duration::from_millis(1);
-/// How long to wait for the exit status of a process that looks ended. A process also looks ended if only its first
-/// thread has ended.
+/// How long to wait for the exit status of a process that looks ended. A process also looks ended
+/// if only its first thread has ended.
 const REAP_GRACE: Duration = Duration::from_millis(500);
 /// How often to check the timeout of a paused command whose time is nearly up.
 const TIMEOUT_PRECISION: Duration = Duration::from_millis(5);
@@ -92,8 +94,9 @@ pub struct RunnerContext {
 pub struct Spec {
     /// Identifies the command within its run.
     pub number: u64,
-    /// The number to put into the command's marker (the variable that identifies its processes) instead of `number`. A
-    /// worker sets it to the client's number of the command, because the worker numbers commands by delivery.
+    /// The number to put into the command's marker (the variable that identifies its processes)
+    /// instead of `number`. A worker sets it to the client's number of the command, because the
+    /// worker numbers commands by delivery.
     pub shown_number: Option<u64>,
     pub attempt: u32,
     /// The name of the command in messages.
@@ -103,8 +106,9 @@ pub struct Spec {
     pub stdin: Option<Arc<File>>,
     /// The terminal that the command gets, if the command may prompt the user.
     pub terminal: Option<Arc<Terminal>>,
-    /// The working directory; `None` for the directory of this process. If a directory is given, `PWD` is set to it,
-    /// unless `variables` contain `PWD`. A path with a [`SLOT_MARK`] is created.
+    /// The working directory; `None` for the directory of this process. If a directory is given,
+    /// `PWD` is set to it, unless `variables` contain `PWD`. A path with a [`SLOT_MARK`] is
+    /// created.
     pub directory: Option<PathBuf>,
     /// Variables to add to the environment of this process.
     pub variables: Vec<(OsString, OsString)>,
@@ -118,7 +122,8 @@ pub struct Spec {
     pub uses: Uses,
     /// How long the command may run. The time counts from its start, and not while it is paused.
     pub timeout: Option<Duration>,
-    /// The time between SIGTERM and SIGKILL if the command is cancelled or times out; `None` for [`CLEAN_UP_TIME`].
+    /// The time between SIGTERM and SIGKILL if the command is cancelled or times out; `None` for
+    /// [`CLEAN_UP_TIME`].
     pub cancel_grace: Option<Duration>,
     pub starter: Option<Arc<dyn Starter>>,
 }
@@ -131,7 +136,8 @@ pub trait Starter: std::fmt::Debug + Send + Sync {
     /// If it cannot be started.
     fn spawn(&self, command: Command) -> io::Result<std::process::Child>;
 
-    /// Whether the command stays in the process group of this process, where it can use the terminal.
+    /// Whether the command stays in the process group of this process, where it can use the
+    /// terminal.
     fn shares_process_group(&self) -> bool;
 
     /// The program that forks the process. [`spawn`](Self::spawn) is then not called.
@@ -171,7 +177,8 @@ pub(crate) async fn run<O: Output>(
     let mut finished = FinishedCommand::without_a_run(output, CommandOutcome::Killed);
     let (clock, began) = (Instant::now(), writes::file_time());
     if let Some(timeout) = spec.timeout {
-        // This deadline catches a start that hangs. The command's own timeout begins when its process exists.
+        // This deadline catches a start that hangs. The command's own timeout begins when its
+        // process exists.
         context.set_timeout(timeout.saturating_add(STOP_GRACE));
     }
     let slot = shared.slots.take();
@@ -262,7 +269,8 @@ async fn start(
 ) -> io::Result<RunningProcess> {
     let (out, out_writer) = output::new_pipe()?;
     let (err, err_writer) = output::new_pipe()?;
-    // With joined streams, the pipe for errors is left without a writer, so its reader sees the end at once.
+    // With joined streams, the pipe for errors is left without a writer, so its reader sees the end
+    // at once.
     let err_writer = if spec.joins_streams { out_writer.try_clone()? } else { err_writer };
     let marker = own_marker(spec.shown_number.unwrap_or(spec.number), spec.attempt);
     let group =
@@ -331,7 +339,8 @@ fn spawn(
     if let Some(Ok(path)) = child.directory.as_ref().map(|directory| directory.canonicalize()) {
         child.variables.insert(0, ("PWD".into(), path.into()));
     }
-    // The commands of `tripod parallel` and `xargs` get the environment that the originals give them.
+    // The commands of `tripod parallel` and `xargs` get the environment that the originals give
+    // them.
     if starter.is_none() {
         threads.tell(&mut child);
     }
@@ -356,8 +365,8 @@ fn spawn(
 
 fn start_error(spec: &Spec, error: &io::Error) -> CommandError {
     let cause = error.to_string();
-    // The system reports the same error whether the program or the directory is missing or inaccessible, so check the
-    // directory.
+    // The system reports the same error whether the program or the directory is missing or
+    // inaccessible, so check the directory.
     if let Some(directory) =
         spec.directory.clone().filter(|directory| !directory.join(".").is_dir())
     {
@@ -446,8 +455,9 @@ async fn supervise<O: Output>(
     }
 }
 
-/// If the rule or the kernel has killed a process of the command for memory, notes that in `finished`. The exit code
-/// cannot tell: a pipeline that has lost its first program still exits with 0.
+/// If the rule or the kernel has killed a process of the command for memory, notes that in
+/// `finished`. The exit code cannot tell: a pipeline that has lost its first program still exits
+/// with 0.
 fn note_kill<O>(
     monitor: &MonitorHandle,
     exit: Exit,
@@ -474,7 +484,8 @@ struct End {
     /// Set if the command was terminated because it was cancelled or timed out.
     reason: Option<StopReason>,
     has_leftovers: bool,
-    /// Whether background processes of the command were killed although they may have had work to do.
+    /// Whether background processes of the command were killed although they may have had work to
+    /// do.
     has_cut_work: bool,
     /// Why the command's result may be incomplete.
     problem: Option<CommandError>,
@@ -489,8 +500,8 @@ impl End {
     }
 }
 
-/// If the command is being terminated, waits for its programs that have outlived their shell. A shell dies at once, but
-/// its programs may need to clean up.
+/// If the command is being terminated, waits for its programs that have outlived their shell. A
+/// shell dies at once, but its programs may need to clean up.
 async fn finish_termination(monitor: &MonitorHandle) {
     while monitor.advance_termination().is_some_and(|since_kill| since_kill < GROUP_GRACE)
         && !monitor.leftovers().is_empty()
@@ -520,7 +531,8 @@ async fn finish_leftovers(
     }
 }
 
-/// Kills the processes that an ended command has left in its groups, and waits until their memory is free.
+/// Kills the processes that an ended command has left in its groups, and waits until their memory
+/// is free.
 async fn kill_remaining(monitor: &MonitorHandle) {
     // A process that does not end in this time is in an uninterruptible sleep.
     let deadline = Instant::now() + GROUP_GRACE;
@@ -542,8 +554,8 @@ async fn wait_or_stop(
         exit = &mut *exit => return exit.map(|exit| End::of(exit, None)).map_err(|_| CommandError::Lost),
         () = context.cancelled() => context.stop_reason(),
     };
-    // This process may have noticed the timeout late, when the command had already ended. A command that has done its
-    // work must not be retried.
+    // This process may have noticed the timeout late, when the command had already ended. A command
+    // that has done its work must not be retried.
     if reason == Some(StopReason::TimedOut)
         && !table::is_alive(pid)
         && let Ok(exit) = tokio::time::timeout(REAP_GRACE, &mut *exit).await

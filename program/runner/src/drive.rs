@@ -1,6 +1,7 @@
 //! The runner's loop: the work that no command triggers, and the notices for the user.
 //!
-//! The owner of a [`Runner`] polls [`Runner::drive`] beside its own events, and shows the notices in its own way.
+//! The owner of a [`Runner`] polls [`Runner::drive`] beside its own events, and shows the notices
+//! in its own way.
 
 use std::time::Instant;
 
@@ -28,10 +29,12 @@ impl Notice {
 }
 
 impl Runner {
-    /// Starts the submitted commands that fit, and takes a turn in the ledger every 100 ms while there are commands.
+    /// Starts the submitted commands that fit, and takes a turn in the ledger every 100 ms while
+    /// there are commands.
     ///
-    /// Returns after each turn, since the runner may then have room for more commands, and as soon as there are notices.
-    /// Call it again at once. In a biased `select!`, put it before the branches that may always be ready. Cancel-safe.
+    /// Returns after each turn, since the runner may then have room for more commands, and as soon
+    /// as there are notices. Call it again at once. In a biased `select!`, put it before the
+    /// branches that may always be ready. Cancel-safe.
     pub async fn drive(&mut self) -> Vec<Notice> {
         loop {
             let now = Instant::now();
@@ -69,7 +72,8 @@ impl Runner {
             self.limits.budget_bytes - tuning::output_bytes_max(self.limits.budget_bytes);
         let bytes = self.monitor().reserved_bytes().min(bytes_max);
         self.reserved.shrink(self.reserved.bytes().saturating_sub(bytes));
-        // Buffered output may hold this memory. The failure is ignored, because no command waits for this reservation.
+        // Buffered output may hold this memory. The failure is ignored, because no command waits
+        // for this reservation.
         let _ = self.reserved.try_grow(bytes - self.reserved.bytes());
     }
 
@@ -81,8 +85,8 @@ impl Runner {
             .then_some(Notice { text, is_warning: true })
     }
 
-    /// The notices that [`drive`](Self::drive) has not returned yet. Call it when a command has ended, since the run may
-    /// be over before the next turn.
+    /// The notices that [`drive`](Self::drive) has not returned yet. Call it when a command has
+    /// ended, since the run may be over before the next turn.
     pub fn take_notices(&mut self) -> Vec<Notice> {
         let RunnerContext { sharing, leftovers, monitor, groups, .. } = &*self.environment;
         let left_bytes = groups.as_ref().map_or(0, CommandGroups::left_bytes);

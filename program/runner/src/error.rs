@@ -1,4 +1,5 @@
-//! Why a command has failed, if its exit status does not say so. The texts name no option; each verb adds its advice.
+//! Why a command has failed, if its exit status does not say so. The texts name no option; each
+//! verb adds its advice.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -35,7 +36,8 @@ pub enum CommandError {
     Lost,
     #[error("it could not be stopped")]
     Unstoppable,
-    /// An attempt on another machine was given up for the given reason, and does not count as an attempt.
+    /// An attempt on another machine was given up for the given reason, and does not count as an
+    /// attempt.
     #[error("{0}")]
     Displaced(String),
     /// A reason that the runner's caller has given, or has read from a log.

@@ -7,8 +7,8 @@ use tripod_scheduler::adaptive::Forecast;
 /// This many standard deviations cover nine of ten cases.
 const DEVIATIONS: f64 = 1.64;
 
-/// The least standard deviation that is assumed for the logarithm of a duration after a single command. It shrinks as
-/// more commands are measured.
+/// The least standard deviation that is assumed for the logarithm of a duration after a single
+/// command. It shrinks as more commands are measured.
 const UNCERTAINTY: f64 = 0.8;
 
 /// The time range in which nine of ten runs end.
@@ -53,7 +53,8 @@ impl RemainingWork {
         self.shared_error = self.shared_error.max(scatter.max(0.1) / runs.sqrt());
     }
 
-    /// How long the run still takes if `at_once` commands run in parallel; `None` if a command has no forecast.
+    /// How long the run still takes if `at_once` commands run in parallel; `None` if a command has
+    /// no forecast.
     pub fn eta(&self, at_once: f64) -> Option<Eta> {
         if self.is_unknown {
             return None;

@@ -1,4 +1,5 @@
-//! Decides when commands may start: not while the run is stopping, and not too soon after each other.
+//! Decides when commands may start: not while the run is stopping, and not too soon after each
+//! other.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -19,8 +20,9 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Creates a gate that keeps `interval` between two starts. With `in_order`, a command starts only after the previous
-    /// one has started. Otherwise several commands start at once, which is faster.
+    /// Creates a gate that keeps `interval` between two starts. With `in_order`, a command starts
+    /// only after the previous one has started. Otherwise several commands start at once, which is
+    /// faster.
     pub fn new(interval: Duration, in_order: bool) -> Self {
         Self { interval, turn: in_order.then(tokio::sync::Mutex::default), ..Self::default() }
     }
@@ -33,10 +35,11 @@ impl Gate {
         }
     }
 
-    /// Lets no more commands start. If the failure of a command ends the run, call this before that command's task
-    /// ends, or the next command could start in between.
+    /// Lets no more commands start. If the failure of a command ends the run, call this before that
+    /// command's task ends, or the next command could start in between.
     pub fn close(&self) {
-        // Relaxed is enough: the next command starts only after this thread has taken the scheduler's lock.
+        // Relaxed is enough: the next command starts only after this thread has taken the
+        // scheduler's lock.
         self.is_closed.store(true, Ordering::Relaxed);
         self.closed.notify_waiters();
     }

@@ -1,11 +1,13 @@
-//! The processes that a command leaves behind: which may finish their work, and when they are ended.
+//! The processes that a command leaves behind: which may finish their work, and when they are
+//! ended.
 //!
-//! A shell does not wait for `>(xz > file)`, so a tree of processes that reads from a pipe gets time. A daemon that has
-//! only inherited a pipe looks the same but is idle, so the wait ends when all trees are idle. The wait ends
-//! sooner for trees that write to such a pipe, because they may never stop: `tail -f log | grep x &`.
+//! A shell does not wait for `>(xz > file)`, so a tree of processes that reads from a pipe gets
+//! time. A daemon that has only inherited a pipe looks the same but is idle, so the wait ends when
+//! all trees are idle. The wait ends sooner for trees that write to such a pipe, because they may
+//! never stop: `tail -f log | grep x &`.
 //!
-//! Any other process gets some time while it works, as git's upkeep does. A server goes to the monitor, since other
-//! commands may use it.
+//! Any other process gets some time while it works, as git's upkeep does. A server goes to the
+//! monitor, since other commands may use it.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -24,20 +26,22 @@ mod messages;
 
 const POLL_EVERY_MIN: Duration = Duration::from_millis(1);
 const POLL_EVERY_MAX: Duration = Duration::from_millis(50);
-/// How long a busy server or [endless program](EndlessPrograms) may take to open its pipe, or to end by itself.
+/// How long a busy server or [endless program](EndlessPrograms) may take to open its pipe, or to
+/// end by itself.
 const SETTLE_TIME: Duration = Duration::from_millis(250);
-/// A leftover process that reads from a pipe is killed after being idle for this long. A feeder, which is a leftover
-/// that writes to such a pipe, is killed after this time even if it is busy, and so is a leftover without
-/// a pipe.
+/// A leftover process that reads from a pipe is killed after being idle for this long. A feeder,
+/// which is a leftover that writes to such a pipe, is killed after this time even if it is busy,
+/// and so is a leftover without a pipe.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// Feeders (leftover processes that write to the pipe of another leftover) are killed once all leftovers have been idle
-/// this long and their pipes are empty.
+/// Feeders (leftover processes that write to the pipe of another leftover) are killed once all
+/// leftovers have been idle this long and their pipes are empty.
 const FEEDER_IDLE_MAX: Duration = Duration::from_secs(1);
-/// Each second of processor time that the leftover processes use is subtracted this many times from their idle time.
+/// Each second of processor time that the leftover processes use is subtracted this many times from
+/// their idle time.
 const WORK_WEIGHT: u32 = 10;
 
-/// The names of the programs that have worked for all of [`WAIT_MAX`] as a leftover, such as a generator of load. Later
-/// commands of the run do not wait for them.
+/// The names of the programs that have worked for all of [`WAIT_MAX`] as a leftover, such as a
+/// generator of load. Later commands of the run do not wait for them.
 #[derive(Debug, Default)]
 pub struct EndlessPrograms(Mutex<BTreeSet<String>>);
 
@@ -55,15 +59,16 @@ struct Leftover {
     root: i32,
     usage: Processes,
     is_asleep: bool,
-    /// The pipes that the tree has open. A read end is left out if the tree itself writes to that pipe, or has
-    /// inherited the end from the runner process.
+    /// The pipes that the tree has open. A read end is left out if the tree itself writes to that
+    /// pipe, or has inherited the end from the runner process.
     ends: Ends,
 }
 
 impl Leftover {
     fn of(root: i32, inherited: &Ends) -> Self {
         let mut usage = Processes::default();
-        // After a shortage of descriptors, the tree counts as ending until the next check can read it.
+        // After a shortage of descriptors, the tree counts as ending until the next check can read
+        // it.
         if usage.add_child_tree(root).is_err() {
             usage = Processes::default();
         }
@@ -94,7 +99,8 @@ impl Leftover {
 /// The state that the repeated checks of the leftovers have gathered so far.
 #[derive(Debug, Default)]
 struct Observations {
-    /// The roots that have read their input from a pipe. They may close it before their work is done.
+    /// The roots that have read their input from a pipe. They may close it before their work is
+    /// done.
     readers: BTreeSet<i32>,
     dismissals: Vec<OrphanTermination>,
     /// The processes that have not obeyed SIGKILL.
@@ -115,7 +121,8 @@ impl Observations {
         self.readers.contains(&leftover.root) || !leftover.ends.read.is_empty()
     }
 
-    /// Records the state of the leftovers in `all`. `interval` is the time since the previous check.
+    /// Records the state of the leftovers in `all`. `interval` is the time since the previous
+    /// check.
     fn observe(&mut self, all: &[Leftover], interval: Duration) {
         let has_input = |tree: &&Leftover| tree.ends.read.values().any(|end| end.is_input);
         self.readers.extend(all.iter().filter(has_input).map(|tree| tree.root));
@@ -145,7 +152,8 @@ impl Observations {
         };
         let is_due = |tree: &&Leftover| match self.is_reader(tree) {
             _ if tree.is_ending() => self.idle >= WAIT_MAX,
-            // Kill a background pipeline as a whole, or its reader would mistake partial input for all of it.
+            // Kill a background pipeline as a whole, or its reader would mistake partial input for
+            // all of it.
             true if are_feeders_due
                 && (tree.is_daemon()
                     || is_fed(tree) && supervisor::is_in_background(tree.root) == Some(true)) =>
@@ -163,7 +171,8 @@ impl Observations {
         all.iter().filter(is_due).collect()
     }
 
-    /// Whether the command needs nothing more of `tree`, one of `all` leftovers, and nothing that it feeds.
+    /// Whether the command needs nothing more of `tree`, one of `all` leftovers, and nothing that
+    /// it feeds.
     fn is_apart(&self, tree: &Leftover, all: &[Leftover]) -> bool {
         (tree.is_daemon() || !self.is_reader(tree)) && !tree.feeds_one_of(all)
     }
@@ -218,8 +227,8 @@ impl Observations {
     }
 }
 
-/// Waits until the processes that the first process of a command has left behind have ended, or stay for other
-/// commands. Cancel-safe. Returns whether a process other than a daemon was ended.
+/// Waits until the processes that the first process of a command has left behind have ended, or
+/// stay for other commands. Cancel-safe. Returns whether a process other than a daemon was ended.
 ///
 /// # Errors
 /// If the result of the command may be incomplete.

@@ -1,8 +1,9 @@
-//! Runs commands under a memory budget, for `tripod map`, `run`, `parallel`, `xargs`, `serve` and `work`, and for the
-//! workers of `--on`.
+//! Runs commands under a memory budget, for `tripod map`, `run`, `parallel`, `xargs`, `serve` and
+//! `work`, and for the workers of `--on`.
 //!
-//! The [`Runner`] starts, pauses and kills commands as [the rule](tripod_machine::rules::bankers_algorithm) says, and decides whether
-//! to rerun them. The caller chooses the commands, polls [the runner's loop](Runner::drive), handles retries and
+//! The [`Runner`] starts, pauses and kills commands as [the
+//! rule](tripod_machine::rules::bankers_algorithm) says, and decides whether to rerun them. The
+//! caller chooses the commands, polls [the runner's loop](Runner::drive), handles retries and
 //! reports results. A command passes these modules:
 //!
 //! | module | job |
@@ -19,8 +20,8 @@
 //! | [`partial_files`] | judges its rerun by the files that a killed attempt has left |
 //! | [`warm`] | changes its reservation, if it runs one task after the other |
 //!
-//! [`eta`], `workload` and `telemetry` report progress, and [`signals`] receives the signals that the supervisor forwards.
-//! [`runtime`] starts the async runtime for all this.
+//! [`eta`], `workload` and `telemetry` report progress, and [`signals`] receives the signals that
+//! the supervisor forwards. [`runtime`] starts the async runtime for all this.
 //!
 //! A process can have only one runner, which owns all its child processes.
 #![allow(
@@ -91,15 +92,15 @@ pub const RESERVATION_BYTES_MIN: u64 = 1 << 20;
 /// How often the runner takes a turn in the ledger, that is, reads all entries and writes its own.
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 
-/// How long a deadlock must last before a command is failed. A command that was just submitted briefly looks as if it
-/// waited for a running command to end.
+/// How long a deadlock must last before a command is failed. A command that was just submitted
+/// briefly looks as if it waited for a running command to end.
 const DEADLOCK_AFTER: Duration = Duration::from_secs(1);
 
 /// How long after a command's own grace period the scheduler drops its task.
 const STOP_GRACE: Duration = Duration::from_secs(10);
 
-/// How long to wait for the remaining processes of an ended command to die after they were signalled. After that, the
-/// runner continues without them.
+/// How long to wait for the remaining processes of an ended command to die after they were
+/// signalled. After that, the runner continues without them.
 const GROUP_GRACE: Duration = Duration::from_secs(5);
 
 /// Why a command has no result.
@@ -129,8 +130,8 @@ pub enum RetryReason {
     Starved,
 }
 
-/// A command that is expected to take longer than this counts as long. Only a few long commands are submitted ahead of
-/// the running ones, and a batch ranks long commands by the size of their input.
+/// A command that is expected to take longer than this counts as long. Only a few long commands are
+/// submitted ahead of the running ones, and a batch ranks long commands by the size of their input.
 pub const LONG_COMMAND_MIN: Duration = Duration::from_millis(50);
 /// How many long commands are submitted beyond those that run.
 const AHEAD_MAX_OF_LONG: usize = 2;
@@ -161,8 +162,8 @@ pub struct Setup {
 pub struct Runner {
     name: &'static str,
     limits: RunnerLimits,
-    /// Mirrors the commands' reservations in the memory manager, so that its metrics show them. The rest of the budget is
-    /// left for the commands' output.
+    /// Mirrors the commands' reservations in the memory manager, so that its metrics show them. The
+    /// rest of the budget is left for the commands' output.
     reserved: Reservation,
     memory: MemoryManager,
     scheduler: TaskScheduler,
@@ -174,10 +175,11 @@ pub struct Runner {
     throttle: Throttle,
     /// The maximum number of submitted commands without a shortage.
     submitted_max: usize,
-    /// Whether commands were submitted since the monitor was last asked to start the waiting commands that fit.
+    /// Whether commands were submitted since the monitor was last asked to start the waiting
+    /// commands that fit.
     has_new_commands: bool,
-    /// Whether the message about low system memory was given. It is given only once, as is the message about an exceeded
-    /// budget.
+    /// Whether the message about low system memory was given. It is given only once, as is the
+    /// message about an exceeded budget.
     has_told_shortage: bool,
     has_told_excess: bool,
     /// When to take the next turn in the ledger.
@@ -222,8 +224,8 @@ impl Runner {
         let telemetry = Telemetry::register(&metrics, name, &monitor);
         let telemetry = telemetry.map_err(io::Error::other)?;
         let sharing = Sharing::new(setup.ledger);
-        // Use no control groups if leftover processes are spared: a group cannot be removed while processes are left in
-        // it.
+        // Use no control groups if leftover processes are spared: a group cannot be removed while
+        // processes are left in it.
         let groups = (!tripod_os::process::spares_leftovers())
             .then(|| sharing.create_cgroups(limits.strict_bytes()))
             .flatten();
@@ -248,8 +250,8 @@ impl Runner {
             endless: leftovers::EndlessPrograms::default(),
         };
         let submitted_max = limits.jobs.get().saturating_add(setup.queued_max);
-        // The rule already enforces the number of jobs. This limit only makes that number appear in the scheduler's
-        // metrics.
+        // The rule already enforces the number of jobs. This limit only makes that number appear in
+        // the scheduler's metrics.
         let jobs = u32::try_from(limits.jobs.get()).unwrap_or(u32::MAX);
         scheduler.limit_kind(name, KindLimits::new().concurrency(jobs));
         Ok(Self {
@@ -282,8 +284,8 @@ impl Runner {
         self.submitted.jobs() < self.throttle.jobs().unwrap_or(self.submitted_max)
     }
 
-    /// Whether this command can be submitted. A long command is submitted only shortly before it can
-    /// start, so that the latest forecasts decide which is next. With one job, no command is
+    /// Whether this command can be submitted. A long command is submitted only shortly before it
+    /// can start, so that the latest forecasts decide which is next. With one job, no command is
     /// submitted ahead, since it would overtake a command that has to run again.
     pub fn has_room_for(&self, need: &CommandNeed) -> bool {
         if self.limits.is_one_by_one() {
@@ -294,8 +296,9 @@ impl Runner {
         self.has_room() && self.submitted.jobs() < self.monitor().jobs().saturating_add(ahead_max)
     }
 
-    /// Whether a command that has no [room](Self::has_room_for) is worth submitting all the same, because it may fit into
-    /// a gap: in memory if its size is known, or on the processors if some commands are light.
+    /// Whether a command that has no [room](Self::has_room_for) is worth submitting all the same,
+    /// because it may fit into a gap: in memory if its size is known, or on the processors if some
+    /// commands are light.
     pub fn wants_more_choice(&self, need: &CommandNeed) -> bool {
         let monitor = self.monitor();
         let has_light_commands = || monitor.jobs() > self.limits.usual_jobs().get();
@@ -307,14 +310,16 @@ impl Runner {
         need.expected = self.learning.forecast(&need.kind, need.size_bytes);
     }
 
-    /// Updates the duration forecast and the memory estimate of a command that is about to be submitted.
+    /// Updates the duration forecast and the memory estimate of a command that is about to be
+    /// submitted.
     pub fn estimate(&self, need: &mut CommandNeed) {
         self.update_forecast(need);
         need.set_prior(self.monitor().with_peaks(|peaks| peaks.prior(need.features)));
     }
 
-    /// Submits a command, which starts when the budget has room for it. Its output goes to `output`. Commands that are
-    /// submitted between two polls of [`drive`](Self::drive) start by priority.
+    /// Submits a command, which starts when the budget has room for it. Its output goes to
+    /// `output`. Commands that are submitted between two polls of [`drive`](Self::drive) start by
+    /// priority.
     ///
     /// The future completes when the command and all processes that it started have ended. The
     /// command runs even if the future is not polled. Pass the result to [`ended`](Self::ended) or
@@ -349,7 +354,8 @@ impl Runner {
         let task = Task::with_context(move |context| async move {
             let finished = attempt.run(output, on_start, &context).await;
             if finished.is_none() {
-                // Cancel the task, or the metrics would count a command that never started as a success.
+                // Cancel the task, or the metrics would count a command that never started as a
+                // success.
                 scheduler.cancel(context.id());
             }
             *result_slot.lock().unwrap_or_else(PoisonError::into_inner) = finished;
@@ -394,7 +400,8 @@ impl Runner {
         }
     }
 
-    /// Learns from a command that has ended here or elsewhere. Returns whether forecasts may have changed much.
+    /// Learns from a command that has ended here or elsewhere. Returns whether forecasts may have
+    /// changed much.
     pub fn learn<O>(&mut self, need: &mut CommandNeed, finished: &FinishedCommand<O>) -> bool {
         need.note_files(finished);
         self.telemetry.record(finished, need.expected.as_ref());
@@ -444,9 +451,10 @@ impl Runner {
         }
     }
 
-    /// Ends a deadlock by failing a command that waits for a resource that the run's services hold. There is a deadlock
-    /// if every other command waits too, or is `at_rest`, like a service that only runs for its users. A command for
-    /// which `is_user` is true fails first, since the service that it uses may then end.
+    /// Ends a deadlock by failing a command that waits for a resource that the run's services hold.
+    /// There is a deadlock if every other command waits too, or is `at_rest`, like a service that
+    /// only runs for its users. A command for which `is_user` is true fails first, since the
+    /// service that it uses may then end.
     pub fn end_deadlock(&mut self, at_rest: impl Fn(u64) -> bool, is_user: impl Fn(u64) -> bool) {
         let blocked = self.environment.sharing.blocked_by_services();
         let is_still =
@@ -483,8 +491,8 @@ impl Runner {
         self.environment.gate.reopen();
     }
 
-    /// How many commands could run now, including the running ones, if each needs as much memory as the running ones do
-    /// on average.
+    /// How many commands could run now, including the running ones, if each needs as much memory as
+    /// the running ones do on average.
     pub fn capacity(&self) -> usize {
         let monitor = self.monitor();
         let running = monitor.running().len().max(1);
@@ -505,8 +513,8 @@ impl Runner {
         tokio::spawn(async move { scheduler.shutdown(drain).await });
     }
 
-    /// Ends the servers that commands have left for each other, with SIGTERM first. Call it when all commands have ended.
-    /// It blocks for about a second at most.
+    /// Ends the servers that commands have left for each other, with SIGTERM first. Call it when
+    /// all commands have ended. It blocks for about a second at most.
     pub fn end_servers(&self) {
         self.monitor().end_servers();
     }

@@ -23,13 +23,14 @@ pub struct RunnerLimits {
 /// How firm the budget of a run is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cap {
-    /// The user or Slurm has set the budget. A command is killed if pausing commands is not enough to stay within the
-    /// budget.
+    /// The user or Slurm has set the budget. A command is killed if pausing commands is not enough
+    /// to stay within the budget.
     Strict,
-    /// The user has set the budget, for commands that were not written to run twice. The oldest command may exceed the
-    /// budget.
+    /// The user has set the budget, for commands that were not written to run twice. The oldest
+    /// command may exceed the budget.
     Soft,
-    /// The budget follows the available memory, up to `bytes_max`. The oldest command may exceed the budget.
+    /// The budget follows the available memory, up to `bytes_max`. The oldest command may exceed
+    /// the budget.
     Following { bytes_max: u64 },
 }
 
@@ -40,8 +41,9 @@ impl RunnerLimits {
         Self { jobs, processors, budget_bytes, cap: Cap::Strict }
     }
 
-    /// The limits without `--mem`: the machine's budget, or the budget of Slurm's allocation. The available memory alone
-    /// would be too low while other members of the ledger run. `None` if the available memory is unknown.
+    /// The limits without `--mem`: the machine's budget, or the budget of Slurm's allocation. The
+    /// available memory alone would be too low while other members of the ledger run. `None` if the
+    /// available memory is unknown.
     pub fn of_machine(jobs: NonZeroUsize, settings: &ledger::Settings) -> Option<Self> {
         let viewer = ledger::Viewer::new(settings.clone());
         let own_bytes = capacity::default_budget_of(viewer.memory().available_bytes()?);
@@ -52,7 +54,8 @@ impl RunnerLimits {
             given_bytes => Cap::Following { bytes_max: given_bytes.unwrap_or(u64::MAX) },
         };
         Some(match Allocation::own().budget_bytes() {
-            // Slurm may kill the whole job for one command that exceeds the allocation, however much the machine has free.
+            // Slurm may kill the whole job for one command that exceeds the allocation, however
+            // much the machine has free.
             Some(allotted_bytes) if allotted_bytes <= budget_bytes => {
                 Self::strict(jobs, allotted_bytes)
             }
@@ -62,7 +65,8 @@ impl RunnerLimits {
         })
     }
 
-    /// The limits for `--jobs` and `--mem`, with their defaults; `None` if the budget is unknown or too small.
+    /// The limits for `--jobs` and `--mem`, with their defaults; `None` if the budget is unknown or
+    /// too small.
     pub fn of_options(
         jobs: Option<NonZeroUsize>,
         given_bytes: Option<u64>,
@@ -103,7 +107,8 @@ impl RunnerLimits {
         if self.cap == Cap::Strict { Self { cap: Cap::Soft, ..self } } else { self }
     }
 
-    /// The budget if the cap is strict. A command is killed beyond it, however much memory the machine has free.
+    /// The budget if the cap is strict. A command is killed beyond it, however much memory the
+    /// machine has free.
     pub fn strict_bytes(&self) -> Option<u64> {
         (self.cap == Cap::Strict).then_some(self.budget_bytes)
     }

@@ -1,12 +1,13 @@
-//! The driver of the [rule](tripod_machine::rules::bankers_algorithm): a thread that measures the commands of a run, and starts,
-//! pauses, resumes and kills them.
+//! The driver of the [rule](tripod_machine::rules::bankers_algorithm): a thread that measures the
+//! commands of a run, and starts, pauses, resumes and kills them.
 //!
-//! The thread has a priority as high as the system allows, so that commands that use every processor do not delay it.
-//! Commands can grow unnoticed between two samples. To limit that, samples become more frequent as a growing command
-//! uses up its room. While memory is plentiful, most samples read only [one figure for the machine](pace).
+//! The thread has a priority as high as the system allows, so that commands that use every
+//! processor do not delay it. Commands can grow unnoticed between two samples. To limit that,
+//! samples become more frequent as a growing command uses up its room. While memory is plentiful,
+//! most samples read only [one figure for the machine](pace).
 //!
-//! The commands of other callers can be seen only in the ledger's files, so [`Sharing`](crate::sharing::Sharing) reports
-//! them to the monitor every 100 ms.
+//! The commands of other callers can be seen only in the ledger's files, so
+//! [`Sharing`](crate::sharing::Sharing) reports them to the monitor every 100 ms.
 
 use std::ffi::OsString;
 use std::io;
@@ -57,7 +58,8 @@ mod writes;
 /// The environment variable that identifies the command of a process, even if the process has lost
 /// its parent.
 pub const MARKER: &str = "TRIPOD_TASK";
-/// If the run is itself a command of other runs, this variable has their markers, separated by spaces.
+/// If the run is itself a command of other runs, this variable has their markers, separated by
+/// spaces.
 pub(crate) const OUTER_MARKERS: &str = "TRIPOD_WITHIN";
 
 /// The running commands and their memory.
@@ -127,14 +129,15 @@ impl std::fmt::Display for Shortage {
     }
 }
 
-/// The memory use of a warm command (a process that runs one task after the other), measured after a task.
+/// The memory use of a warm command (a process that runs one task after the other), measured after
+/// a task.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct WarmUsage {
     pub used_bytes: u64,
     /// The peak since the end of its previous task.
     pub peak_bytes: u64,
-    /// Whether the rule or the kernel has killed a process of the command. Its task then has not ended by itself, whatever
-    /// it reports.
+    /// Whether the rule or the kernel has killed a process of the command. Its task then has not
+    /// ended by itself, whatever it reports.
     pub is_killed: bool,
 }
 
@@ -146,13 +149,15 @@ pub(crate) struct NewCommand {
     pub(crate) marker: String,
     pub(crate) group: Option<CommandGroup>,
     pub(crate) output: Arc<OutputPipes>,
-    /// For a rerun that has to show whether the killed attempt had written files: the folders in which it may write.
+    /// For a rerun that has to show whether the killed attempt had written files: the folders in
+    /// which it may write.
     pub(crate) folders_to_watch: Vec<std::path::PathBuf>,
 }
 
 impl MemoryMonitor {
-    /// Starts a thread that monitors the commands within these `limits`. The thread has its own table of file
-    /// descriptors, because the threads that start commands may fill the shared table.
+    /// Starts a thread that monitors the commands within these `limits`. The thread has its own
+    /// table of file descriptors, because the threads that start commands may fill the shared
+    /// table.
     ///
     /// # Errors
     /// If the system refuses to create a thread.
@@ -173,8 +178,8 @@ impl MemoryMonitor {
             tracing::debug!(?policy, ?descriptors, "watching memory");
             watching.run();
         })?;
-        // Wait until the thread has copied the descriptor table. The pipes of a command that started before that would
-        // stay open in the copy.
+        // Wait until the thread has copied the descriptor table. The pipes of a command that
+        // started before that would stay open in the copy.
         let _ = is_ready.recv();
         Ok(monitor)
     }
@@ -189,8 +194,9 @@ impl MemoryMonitor {
         Arc::new(Self { shared, rescheduled: Condvar::new(), scheduler })
     }
 
-    /// Tells the monitor where to measure the memory that is available to the commands, and how large the machine's
-    /// budget is. With `dies_whole`, a kill by the kernel would end this process too.
+    /// Tells the monitor where to measure the memory that is available to the commands, and how
+    /// large the machine's budget is. With `dies_whole`, a kill by the kernel would end this
+    /// process too.
     pub(crate) fn watch(&self, memory: MemoryGauge, machine_budget_bytes: u64, dies_whole: bool) {
         tripod_os::capacity::start_reader();
         let commands = &mut self.lock().commands;
@@ -202,14 +208,16 @@ impl MemoryMonitor {
         commands.totals.budget_bytes = commands.surroundings.budget_bytes();
     }
 
-    /// Adds a command to the waiting ones. The delay of its `task` ends when the rule admits the command.
+    /// Adds a command to the waiting ones. The delay of its `task` ends when the rule admits the
+    /// command.
     pub(crate) fn enqueue(&self, number: u64, request: StartRequest, task: TaskId) {
         let commands = &mut self.lock().commands;
         commands.accounts.add(number, request);
         commands.queue.add(number, task);
     }
 
-    /// Whether the kernel has killed a process that the monitor has yet to look for. If so, the monitor is woken.
+    /// Whether the kernel has killed a process that the monitor has yet to look for. If so, the
+    /// monitor is woken.
     fn has_unexamined_kills(&self) -> bool {
         let now = Instant::now();
         let mut shared = self.lock();
@@ -238,8 +246,8 @@ impl MemoryMonitor {
         }
     }
 
-    /// Registers a command before it starts: a process whose marker belongs to no registered command counts as a
-    /// leftover.
+    /// Registers a command before it starts: a process whose marker belongs to no registered
+    /// command counts as a leftover.
     pub(crate) fn add(self: &Arc<Self>, command: NewCommand) -> MonitorHandle {
         let now = Instant::now();
         let mut shared = self.lock();
@@ -256,7 +264,8 @@ impl MemoryMonitor {
         MonitorHandle { monitor: Arc::clone(self), id, number }
     }
 
-    /// Makes the next sample due at `due` at the latest, but not before the pause after the previous sample is over.
+    /// Makes the next sample due at `due` at the latest, but not before the pause after the
+    /// previous sample is over.
     fn schedule_sample_by(&self, shared: &mut Shared, due: Instant) {
         let due = due.max(shared.rested);
         if shared.sample_due.is_none_or(|planned| due < planned) {
@@ -276,12 +285,14 @@ impl MemoryMonitor {
         self.lock().commands.servers.awaited(kind).map(str::to_owned)
     }
 
-    /// Takes the name of a server that was ended since the last call, although no other command is known to have used it.
+    /// Takes the name of a server that was ended since the last call, although no other command is
+    /// known to have used it.
     pub(crate) fn take_stopped_server(&self) -> Option<String> {
         self.lock().commands.servers.stopped_unused.take()
     }
 
-    /// Ends the servers that commands have left, and blocks until they are gone. Call it when no command is left.
+    /// Ends the servers that commands have left, and blocks until they are gone. Call it when no
+    /// command is left.
     pub(crate) fn end_servers(&self) {
         let deadline = Instant::now() + tuning::CLEAN_UP_TIME * 2;
         while Instant::now() < deadline && self.lock().commands.hurry_servers(Instant::now()) {
@@ -322,7 +333,8 @@ impl MemoryMonitor {
         self.lock().commands.load.total
     }
 
-    /// How many commands may run at once. Under `-j auto`, that depends on the load of the present ones.
+    /// How many commands may run at once. Under `-j auto`, that depends on the load of the present
+    /// ones.
     pub fn jobs(&self) -> usize {
         let commands = &self.lock().commands;
         commands.load.jobs.unwrap_or(commands.surroundings.limits.usual_jobs().get())
@@ -332,13 +344,14 @@ impl MemoryMonitor {
         self.lock().commands.queue.first_wait == Some(StartObstacle::Processors)
     }
 
-    /// Takes the name of a leftover process that was killed since the last call, and whose command is unknown.
+    /// Takes the name of a leftover process that was killed since the last call, and whose command
+    /// is unknown.
     pub(crate) fn take_killed_stray(&self) -> Option<String> {
         self.lock().commands.orphans.killed_stray.take()
     }
 
-    /// Takes the labels of the commands that have succeeded, although the kernel has killed an unknown process while they
-    /// ran.
+    /// Takes the labels of the commands that have succeeded, although the kernel has killed an
+    /// unknown process while they ran.
     pub(crate) fn take_doubted(&self) -> Vec<String> {
         std::mem::take(&mut self.lock().commands.kernel_kills.doubted)
     }
@@ -359,7 +372,8 @@ impl MemoryMonitor {
         commands.all.iter().map(running).collect()
     }
 
-    /// The ledger entry of each running command, and how long the command has used or waited for a processor.
+    /// The ledger entry of each running command, and how long the command has used or waited for a
+    /// processor.
     pub(crate) fn entries(&self) -> Vec<(Entry, Option<Duration>)> {
         let commands = &self.lock().commands;
         let measured = |command: &MonitoredCommand| {
@@ -401,7 +415,8 @@ impl MemoryMonitor {
             .map(|(number, bound)| (commands.accounts[number].reserved_bytes(), bound))
     }
 
-    /// The condition that the next command waits for, if it waits because the machine is short of memory.
+    /// The condition that the next command waits for, if it waits because the machine is short of
+    /// memory.
     pub fn shortage(&self) -> Option<Shortage> {
         let (bytes, _) = self.blocked().filter(|(_, bound)| *bound == Bound::Machine)?;
         let surroundings = &self.lock().commands.surroundings;
@@ -423,7 +438,8 @@ impl MemoryMonitor {
         surroundings.is_short || surroundings.others.is_stalled
     }
 
-    /// Whether other programs leave at least `bytes` of memory to Tripod's commands; true if that is unknown.
+    /// Whether other programs leave at least `bytes` of memory to Tripod's commands; true if that
+    /// is unknown.
     pub(crate) fn machine_has(&self, bytes: u64) -> bool {
         let commands = &mut self.lock().commands;
         commands.measure_machine();
@@ -435,8 +451,8 @@ impl MemoryMonitor {
         self.lock().commands.first_beyond_budget
     }
 
-    /// The time that counts against the timeout of a command. Pauses and the time under Ctrl-Z do not, and neither does the
-    /// time that the further commands of `-j auto` have taken from it.
+    /// The time that counts against the timeout of a command. Pauses and the time under Ctrl-Z do
+    /// not, and neither does the time that the further commands of `-j auto` have taken from it.
     pub(crate) fn ran(&self, number: u64) -> Duration {
         let commands = &mut self.lock().commands;
         let now = commands.suspended.unwrap_or_else(Instant::now);
@@ -467,31 +483,34 @@ pub(crate) fn own_marker(number: u64, attempt: u32) -> String {
     format!("{}{number}-{attempt}", marker_prefix(own_id()))
 }
 
-/// The marker of a process that belongs to the run but to no command, such as a check whether a service is ready.
+/// The marker of a process that belongs to the run but to no command, such as a check whether a
+/// service is ready.
 pub fn helper_marker() -> String {
     marker_prefix(own_id()) + "helper"
 }
 
-/// The environment variables that give a process its `marker`. They include the markers of the enclosing runs, so that a
-/// later run that cleans up after one of those also finds the process.
+/// The environment variables that give a process its `marker`. They include the markers of the
+/// enclosing runs, so that a later run that cleans up after one of those also finds the process.
 pub fn marking(marker: &str) -> impl Iterator<Item = (OsString, OsString)> {
     let outer = Vec::from_iter([OUTER_MARKERS, MARKER].into_iter().flat_map(std::env::var));
     let outer = (!outer.is_empty()).then(|| (OUTER_MARKERS.into(), outer.join(" ").into()));
     [(MARKER.into(), marker.into())].into_iter().chain(outer)
 }
 
-/// The beginning of the markers of the process `runner`. If this run lets daemons outlive it, its markers begin with a
-/// zero. The daemons are then not mistaken for the leftovers of a later run that gets the same process ID.
+/// The beginning of the markers of the process `runner`. If this run lets daemons outlive it, its
+/// markers begin with a zero. The daemons are then not mistaken for the leftovers of a later run
+/// that gets the same process ID.
 fn marker_prefix(runner: i32) -> String {
     format!("{}{runner}-", if spares_leftovers() { "0" } else { "" })
 }
 
-/// Kills the commands of an earlier `runner` process, which was killed together with its supervisor. Returns the number
-/// of processes.
+/// Kills the commands of an earlier `runner` process, which was killed together with its
+/// supervisor. Returns the number of processes.
 pub fn kill_leftovers_of(runner: Option<i32>) -> usize {
     let Some(runner) = runner else { return 0 };
-    // The runner process releases its lock while it exits. If a process with its ID lives on, the ID has been reused. The
-    // new process may have commands of its own, so only processes that are older than it are killed.
+    // The runner process releases its lock while it exits. If a process with its ID lives on, the
+    // ID has been reused. The new process may have commands of its own, so only processes that are
+    // older than it are killed.
     let is_reused = !table::is_exiting(runner) && table::is_alive(runner);
     let started_before = is_reused.then(|| table::start_tick(runner).unwrap_or(0));
     let names = &[MARKER, OUTER_MARKERS];

@@ -35,24 +35,27 @@ pub struct CommandNeed {
     pub memory_stops: u32,
     /// Whether one of these attempts [had written files](FinishedCommand::has_written_files).
     pub repeats_writes: bool,
-    /// The largest size at which an attempt that [may have written files](FinishedCommand::may_have_written_files) was killed.
+    /// The largest size at which an attempt that [may have written
+    /// files](FinishedCommand::may_have_written_files) was killed.
     pub(super) doubtful_kill_at_bytes: Option<u64>,
     /// How much memory the command used when it was last killed for memory.
     killed_at_bytes: u64,
     /// Whether the last kill came from the system, and not from the rule.
     was_killed_by_system: bool,
-    /// Whether the command is a service, which runs beside the commands that use it and does not count as one of the
-    /// jobs.
+    /// Whether the command is a service, which runs beside the commands that use it and does not
+    /// count as one of the jobs.
     pub is_service: bool,
     /// Whether the command must never run a second time.
     pub runs_once: bool,
-    /// Whether that holds once it [has written files](FinishedCommand::has_written_files). The caller then refuses the rerun.
+    /// Whether that holds once it [has written files](FinishedCommand::has_written_files). The
+    /// caller then refuses the rerun.
     pub runs_once_after_writes: bool,
     /// The files that killed attempts have left.
     pub partial_files: PartialFiles,
     /// The number of threads that the user has stated.
     pub threads: Option<NonZeroU32>,
-    /// How many commands are running or ready on the machine that gets this command, as of its submission.
+    /// How many commands are running or ready on the machine that gets this command, as of its
+    /// submission.
     pub ready_commands: usize,
     /// Whether the command starts without asking the ledger for memory.
     skips_ledger: bool,
@@ -61,7 +64,8 @@ pub struct CommandNeed {
 /// The estimates for a command, as a client sends them to a worker.
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub struct RemoteNeed {
-    /// The expected memory. Older clients and workers lack `prior` and `features`, and use only this field.
+    /// The expected memory. Older clients and workers lack `prior` and `features`, and use only
+    /// this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     known_bytes: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -82,8 +86,8 @@ pub struct RemoteNeed {
 }
 
 impl CommandNeed {
-    /// Creates the need of a command. Commands with the same `kind` and the same `arguments` count as the same command.
-    /// `arguments` is `None` if commands cannot be told apart by them.
+    /// Creates the need of a command. Commands with the same `kind` and the same `arguments` count
+    /// as the same command. `arguments` is `None` if commands cannot be told apart by them.
     pub fn new(
         kind: Arc<str>,
         arguments: Option<&[u8]>,
@@ -114,8 +118,8 @@ impl CommandNeed {
         }
     }
 
-    /// The need of a warm command (a process that runs one task after the other) until it is ready for its first task. A
-    /// small command does not queue in the ledger; only its tasks do.
+    /// The need of a warm command (a process that runs one task after the other) until it is ready
+    /// for its first task. A small command does not queue in the ledger; only its tasks do.
     pub fn of_warm_start(bytes: u64) -> Self {
         Self {
             prior: Prior::Given(bytes),
@@ -142,10 +146,11 @@ impl CommandNeed {
         self.expected.map(|expected| expected.duration).or(self.told_duration)
     }
 
-    /// Sets the memory estimate for the next attempt. `of_peaks` is the estimate from the recorded peaks of the command's
-    /// kind.
+    /// Sets the memory estimate for the next attempt. `of_peaks` is the estimate from the recorded
+    /// peaks of the command's kind.
     pub(super) fn set_prior(&mut self, of_peaks: Option<Prior>) {
-        // For small commands, and for commands that earlier releases have measured, only the highest peak is stored.
+        // For small commands, and for commands that earlier releases have measured, only the
+        // highest peak is stored.
         let highest_bytes = self.expected.map(|it| it.memory_peak_bytes.unwrap_or(0));
         let learned =
             of_peaks.or(highest_bytes.map(|bytes| Prior::Similar(Estimate::exactly(bytes))));
@@ -166,8 +171,9 @@ impl CommandNeed {
         }
     }
 
-    /// Records that the command was killed for memory, so that its next attempt gets more. Returns false if another attempt
-    /// is not allowed, would give a wrong result, or is useless because the command cannot get more than it had.
+    /// Records that the command was killed for memory, so that its next attempt gets more. Returns
+    /// false if another attempt is not allowed, would give a wrong result, or is useless because
+    /// the command cannot get more than it had.
     pub fn recover<O>(&mut self, finished: &FinishedCommand<O>, budget_bytes: u64) -> bool {
         if self.runs_once || finished.obstacle.is_some() {
             return false;
@@ -183,8 +189,9 @@ impl CommandNeed {
         runs_again
     }
 
-    /// The memory that the machine should have free before the next attempt. It is set only if the kernel killed the last
-    /// attempt within the budget, which means that other programs held the memory.
+    /// The memory that the machine should have free before the next attempt. It is set only if the
+    /// kernel killed the last attempt within the budget, which means that other programs held the
+    /// memory.
     pub(super) fn awaited_bytes(&self, budget_bytes: u64) -> Option<u64> {
         let was_crowded_out = self.was_killed_by_system && self.killed_at_bytes < budget_bytes;
         was_crowded_out.then(|| budget_bytes.min(self.killed_at_bytes * tuning::RERUN_FACTOR))
@@ -199,8 +206,8 @@ impl CommandNeed {
                 || matches!(self.prior, Prior::Unknown | Prior::Similar(_)),
             usual_duration: self.duration(),
             priority: spec.priority,
-            // Two kinds of command are never paused: the user types into one that has the terminal, and other commands
-            // depend on a service.
+            // Two kinds of command are never paused: the user types into one that has the terminal,
+            // and other commands depend on a service.
             may_pause: spec.terminal.is_none() && !self.is_service,
             runs_once: self.runs_once,
             runs_once_after_writes: self.runs_once_after_writes,
@@ -210,7 +217,8 @@ impl CommandNeed {
         }
     }
 
-    /// The ledger entry of the command, once the rule has admitted it with this `request` and `expected_bytes`.
+    /// The ledger entry of the command, once the rule has admitted it with this `request` and
+    /// `expected_bytes`.
     pub(super) fn entry(&self, spec: &Spec, request: &StartRequest, expected_bytes: u64) -> Entry {
         Entry {
             number: spec.number,

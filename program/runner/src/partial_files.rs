@@ -1,10 +1,11 @@
-//! The files that an attempt was writing when it was killed for memory, and what they say about later attempts.
+//! The files that an attempt was writing when it was killed for memory, and what they say about
+//! later attempts.
 //!
-//! `[ -e out ] || job > out` skips its work when it runs again, and `job >> out` writes its first rows twice. Both exit
-//! with 0. Such a command has to fail until the user has dealt with the file.
+//! `[ -e out ] || job > out` skips its work when it runs again, and `job >> out` writes its first
+//! rows twice. Both exit with 0. Such a command has to fail until the user has dealt with the file.
 //!
-//! The files are only read. Removing them would be wrong as often: a file may be another command's too, or the journal
-//! without which a database is corrupt.
+//! The files are only read. Removing them would be wrong as often: a file may be another command's
+//! too, or the journal without which a database is corrupt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -43,21 +44,24 @@ pub(crate) struct WriteEvidence {
     pub(crate) written: BTreeMap<PathBuf, WriteMode>,
     /// The files that the attempt has filled at any time.
     pub(crate) outputs: BTreeSet<(PathBuf, Writer)>,
-    /// Whether the rest of the attempt could go on for a moment after a kill, as it can after the kernel's.
+    /// Whether the rest of the attempt could go on for a moment after a kill, as it can after the
+    /// kernel's.
     pub(crate) may_have_gone_on: bool,
     /// Whether the attempt has written more to files than `written` explains.
     pub(crate) has_written_files: bool,
-    /// Whether the attempt has sent bytes that are neither output nor in its open files. They may have gone to pipes.
+    /// Whether the attempt has sent bytes that are neither output nor in its open files. They may
+    /// have gone to pipes.
     pub(crate) has_sent_elsewhere: bool,
-    /// The smallest size at which a command of this kind, this attempt included, has written files and then grown.
+    /// The smallest size at which a command of this kind, this attempt included, has written files
+    /// and then grown.
     pub(crate) early_write_at_bytes: Option<u64>,
     /// The files that the attempt had open at its end, and that a rerun may write again.
     pub(crate) repeatable: BTreeSet<PathBuf>,
 }
 
 impl WriteEvidence {
-    /// Whether a killed attempt has written files that a rerun may write twice: by the kernel's counts, by the commands of
-    /// its kind, or by the `named` files.
+    /// Whether a killed attempt has written files that a rerun may write twice: by the kernel's
+    /// counts, by the commands of its kind, or by the `named` files.
     pub(crate) async fn shows_written_files(&self, named: NamedFiles) -> bool {
         let repeatable = self.repeatable.clone();
         let has_change = move || named.has_change(|path| repeatable.contains(path));
@@ -66,15 +70,17 @@ impl WriteEvidence {
                 && (self.early_write_at_bytes.is_some() || on_blocking_thread(has_change).await))
     }
 
-    /// Whether a rerun shows that the attempt before it had written files when it was killed at `killed_at_bytes`.
+    /// Whether a rerun shows that the attempt before it had written files when it was killed at
+    /// `killed_at_bytes`.
     pub(crate) fn shows_writes_before(&self, killed_at_bytes: u64) -> bool {
         self.has_sent_elsewhere
             && self.early_write_at_bytes.is_some_and(|bytes| bytes <= killed_at_bytes)
     }
 }
 
-/// Prepares a rerun that has to show whether the killed attempt had written files, and returns the folders in which it may
-/// write. Their file systems are flushed, because the kernel counts a write only to a clean page.
+/// Prepares a rerun that has to show whether the killed attempt had written files, and returns the
+/// folders in which it may write. Their file systems are flushed, because the kernel counts a write
+/// only to a clean page.
 pub(crate) async fn prepare_rerun(named: NamedFiles) -> Vec<PathBuf> {
     on_blocking_thread(move || {
         let folders = named.folders();
@@ -94,11 +100,13 @@ pub(crate) async fn prepare_rerun(named: NamedFiles) -> Vec<PathBuf> {
 pub(crate) enum WriteMode {
     /// `writer` is the program that had the file open only to fill it, if there was one.
     InPlace { writer: Option<Writer> },
-    /// The file was standard output, opened with `>>`. While it has the `clean_len`, the attempt has written nothing.
+    /// The file was standard output, opened with `>>`. While it has the `clean_len`, the attempt
+    /// has written nothing.
     Appended { clean_len: Option<u64> },
 }
 
-/// The files that killed attempts of one command have left. `docs/formats/runs.md` describes their JSON.
+/// The files that killed attempts of one command have left. `docs/formats/runs.md` describes their
+/// JSON.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartialFiles(Vec<PartialFile>);
 
@@ -130,7 +138,8 @@ enum State {
         changed: (i64, i64),
         writer: Option<Writer>,
     },
-    /// The file was gone. The rest of the attempt may have renamed it, as in `sort | uniq > new && mv new out`.
+    /// The file was gone. The rest of the attempt may have renamed it, as in
+    /// `sort | uniq > new && mv new out`.
     Vanished {
         writer: Option<Writer>,
     },
@@ -148,12 +157,14 @@ pub(crate) enum AttemptExit {
     },
 }
 
-/// Reads the notes on partial files that [`save`] has stored. A missing or damaged file gives empty notes.
+/// Reads the notes on partial files that [`save`] has stored. A missing or damaged file gives empty
+/// notes.
 pub fn load<T: DeserializeOwned + Default>(path: &Path) -> T {
     fs::read(path).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
 }
 
-/// Stores `notes` on partial files at `path`, or removes that file if they are empty. An error is only logged.
+/// Stores `notes` on partial files at `path`, or removes that file if they are empty. An error is
+/// only logged.
 pub fn save<T: Serialize + Default + PartialEq>(path: &Path, notes: &T) {
     let write = |path: PathBuf| private::write_json(path.parent().unwrap_or(&path), &path, notes);
     let saved = if *notes == T::default() {
@@ -176,7 +187,8 @@ impl PartialFiles {
         names(self.0.iter())
     }
 
-    /// Forgets the files in a `directory` that no later attempt will see. Returns why the command still cannot run again.
+    /// Forgets the files in a `directory` that no later attempt will see. Returns why the command
+    /// still cannot run again.
     pub(crate) fn forget_below(&mut self, directory: &Path) -> Option<String> {
         let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
         self.0.retain(|file| !file.path().starts_with(&directory));
@@ -189,7 +201,8 @@ impl PartialFiles {
         on_blocking_thread(move || files.unchanged().doubling()).await
     }
 
-    /// Returns the partial files after one more attempt, and the obstacle that they are to a right result.
+    /// Returns the partial files after one more attempt, and the obstacle that they are to a right
+    /// result.
     pub(crate) async fn review(
         self,
         end: AttemptExit,
@@ -271,9 +284,10 @@ impl PartialFile {
         }
     }
 
-    /// Whether an attempt that has left this file unchanged has skipped the work on it. An unchanged file alone means
-    /// nothing, since `mktemp` leaves one too. But an attempt that does the work grows as large as the killed one, and
-    /// one of its `outputs` takes the place of this file.
+    /// Whether an attempt that has left this file unchanged has skipped the work on it. An
+    /// unchanged file alone means nothing, since `mktemp` leaves one too. But an attempt that does
+    /// the work grows as large as the killed one, and one of its `outputs` takes the place of this
+    /// file.
     fn was_skipped(&self, peak_bytes: u64, outputs: &BTreeSet<(PathBuf, Writer)>) -> bool {
         let (State::Written { writer, .. } | State::Vanished { writer }) = &self.state else {
             return false;
@@ -284,8 +298,9 @@ impl PartialFile {
         peak_bytes < self.killed_at_bytes / 2 || !writer.as_ref().is_none_or(is_redone)
     }
 
-    /// Whether one of the `outputs` of a later attempt has the work of this file under a new name, and both are still there.
-    /// A reader of all parts in a folder would then get the first rows twice.
+    /// Whether one of the `outputs` of a later attempt has the work of this file under a new name,
+    /// and both are still there. A reader of all parts in a folder would then get the first rows
+    /// twice.
     fn was_copied(&self, outputs: &BTreeSet<(PathBuf, Writer)>) -> bool {
         let State::Written { len: 1.., writer: Some(writer), .. } = &self.state else {
             return false;

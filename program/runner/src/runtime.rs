@@ -1,8 +1,9 @@
 //! Starts async runtimes that do not panic when the system has no thread left.
 //!
-//! Tokio panics if it cannot create a worker, or the first thread for blocking work. If it cannot create a further
-//! blocking thread, the work only waits for the existing threads. So these runtimes create their first blocking thread at
-//! the start, and keep all their threads. A panic at the start becomes an error.
+//! Tokio panics if it cannot create a worker, or the first thread for blocking work. If it cannot
+//! create a further blocking thread, the work only waits for the existing threads. So these
+//! runtimes create their first blocking thread at the start, and keep all their threads. A panic at
+//! the start becomes an error.
 
 use std::cell::RefCell;
 use std::sync::{Once, mpsc};
@@ -29,7 +30,8 @@ pub fn start(mut builder: Builder) -> io::Result<Runtime> {
     static HOOK: Once = Once::new();
     HOOK.call_once(report_refused_threads);
     let (waiter, started) = mpsc::channel();
-    // `catch_unwind` would not return: while tokio unwinds, it waits for the workers that it has already started.
+    // `catch_unwind` would not return: while tokio unwinds, it waits for the workers that it has
+    // already started.
     let build = move || {
         WAITER.set(Some(waiter.clone()));
         let runtime = builder.enable_all().thread_keep_alive(Duration::MAX).build();
@@ -39,8 +41,9 @@ pub fn start(mut builder: Builder) -> io::Result<Runtime> {
     started.recv().map_err(io::Error::other)?
 }
 
-/// Installs a panic hook that turns tokio's panic about a refused thread into an error for the waiting caller. For the
-/// runtime of a cluster, which reports its own failure to start, the hook only logs the error.
+/// Installs a panic hook that turns tokio's panic about a refused thread into an error for the
+/// waiting caller. For the runtime of a cluster, which reports its own failure to start, the hook
+/// only logs the error.
 fn report_refused_threads() {
     let previous_hook = panic::take_hook();
     panic::set_hook(Box::new(move |info| {

@@ -1,11 +1,13 @@
 //! The runner as a member of the machine's [ledger].
 //!
-//! A command that fits the run's cap asks the ledger for the memory that it is expected to need. A command that is known
-//! to be small does not ask, because asking would cost as much as its start. It gets an entry if it still runs at the
-//! next turn. The monitor pauses and kills the commands. Each turn shows their states to other callers, and shows the
-//! commands of other callers to the monitor.
+//! A command that fits the run's cap asks the ledger for the memory that it is expected to need. A
+//! command that is known to be small does not ask, because asking would cost as much as its start.
+//! It gets an entry if it still runs at the next turn. The monitor pauses and kills the commands.
+//! Each turn shows their states to other callers, and shows the commands of other callers to the
+//! monitor.
 //!
-//! A run within another command asks the machine's ledger only for resources, and the ledger of that command for memory.
+//! A run within another command asks the machine's ledger only for resources, and the ledger of
+//! that command for memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -26,7 +28,8 @@ use tripod_os::process::cgroup::CommandGroups;
 use super::monitor::{MemoryMonitor, OtherCallers};
 use super::{CommandError, SMALL_BYTES};
 
-/// The number of the entry that asks for more memory for a warm command. Commands have numbers from 1.
+/// The number of the entry that asks for more memory for a warm command. Commands have numbers
+/// from 1.
 const REQUEST: u64 = 0;
 
 /// The run's membership in the ledger, for the runner and the tasks of its commands.
@@ -38,7 +41,8 @@ struct Memberships {
     memory: Membership,
     /// The membership for resources, if they come from another ledger than memory does.
     resources: Option<Membership>,
-    /// The settings of the machine's ledger, while the run is inside another command that accounts for its memory there.
+    /// The settings of the machine's ledger, while the run is inside another command that accounts
+    /// for its memory there.
     outermost: Option<Settings>,
 }
 
@@ -54,7 +58,8 @@ struct Membership {
     requested_bytes: u64,
     /// Why the first waiting command waits, as of the last turn.
     reason: Option<String>,
-    /// Messages that the user has not seen yet. Each kind of message is given once, and then noted in `told`.
+    /// Messages that the user has not seen yet. Each kind of message is given once, and then noted
+    /// in `told`.
     messages: Vec<String>,
     told: BTreeSet<&'static str>,
 }
@@ -96,7 +101,8 @@ impl Sharing {
     /// Waits until the command may start. Cancel-safe.
     ///
     /// # Errors
-    /// If the command needs resources, and either the ledger cannot be used or the wait is a deadlock.
+    /// If the command needs resources, and either the ledger cannot be used or the wait is a
+    /// deadlock.
     pub(super) async fn enter(&self, entry: &Entry) -> Result<LedgerPermit<'_>, CommandError> {
         let admission = LedgerPermit { sharing: self, number: entry.number };
         self.lock().rejoin_if_enclosing_command_ended();
@@ -112,10 +118,12 @@ impl Sharing {
         Ok(admission)
     }
 
-    /// Asks for more memory for a warm command, unless an earlier request covers it. Returns whether it is granted.
+    /// Asks for more memory for a warm command, unless an earlier request covers it. Returns
+    /// whether it is granted.
     pub(super) fn request(&self, entry: &Entry) -> bool {
         let membership = &mut self.lock().memory;
-        // The size of the request is kept separately from the entry, since a request can be granted with less.
+        // The size of the request is kept separately from the entry, since a request can be granted
+        // with less.
         if membership.member.entry(REQUEST).is_none()
             || membership.requested_bytes + SMALL_BYTES < entry.need_bytes
         {
@@ -130,8 +138,9 @@ impl Sharing {
         self.lock().memory.member.entry(number).copied().filter(|entry| entry.budget_bytes > 0)
     }
 
-    /// Takes a turn in the ledger, and returns whether the active commands of other callers leave no room for `entry`. Only
-    /// commands with at least its priority count; see [`LedgerView::crowds_out`].
+    /// Takes a turn in the ledger, and returns whether the active commands of other callers leave
+    /// no room for `entry`. Only commands with at least its priority count; see
+    /// [`LedgerView::crowds_out`].
     pub(super) fn crowds_out(&self, entry: &Entry) -> bool {
         let membership = &mut self.lock().memory;
         let ledger = membership.turn().or_else(|| membership.member.turn().ok());
@@ -143,13 +152,14 @@ impl Sharing {
     }
 
     pub(super) fn withdraw_request(&self) {
-        // Other members have to see the granted memory in the command's own entry before the request disappears.
+        // Other members have to see the granted memory in the command's own entry before the
+        // request disappears.
         self.lock().memory.turn();
         drop(LedgerPermit { sharing: self, number: REQUEST });
     }
 
-    /// Replaces the entry of a warm command that begins or ends a task. Other members see the entry after the next turn,
-    /// or at once if the command has become large without asking.
+    /// Replaces the entry of a warm command that begins or ends a task. Other members see the entry
+    /// after the next turn, or at once if the command has become large without asking.
     pub(super) fn renew(&self, entry: &Entry, used_bytes: u64) {
         let membership = &mut self.lock().memory;
         let now = ledger::now();
@@ -170,8 +180,9 @@ impl Sharing {
         }
     }
 
-    /// Reports the commands' memory to the ledger, and tells the monitor of other callers. With `may_kill`, the run also
-    /// kills commands to keep a machine budget that the user has set. Returns whether other callers lack memory.
+    /// Reports the commands' memory to the ledger, and tells the monitor of other callers. With
+    /// `may_kill`, the run also kills commands to keep a machine budget that the user has set.
+    /// Returns whether other callers lack memory.
     pub(super) fn take_turn(&self, monitor: &MemoryMonitor, may_kill: bool) -> bool {
         // With the lock held, no command that the monitor lists can have left the ledger.
         let mut memberships = self.lock();
@@ -198,8 +209,8 @@ impl Sharing {
         ledger.is_some_and(|ledger| ledger.others_lack_memory(member))
     }
 
-    /// The waiting commands for which the run's services leave too little of a resource, each with the name of that
-    /// resource.
+    /// The waiting commands for which the run's services leave too little of a resource, each with
+    /// the name of that resource.
     pub(super) fn blocked_by_services(&self) -> BTreeMap<u64, Name> {
         self.lock().each().flat_map(|membership| membership.blocked_by_services()).collect()
     }
@@ -226,7 +237,8 @@ impl Sharing {
 }
 
 impl Memberships {
-    /// Joins the machine's ledger if the command around this run has ended, since nothing else counts its memory then.
+    /// Joins the machine's ledger if the command around this run has ended, since nothing else
+    /// counts its memory then.
     fn rejoin_if_enclosing_command_ended(&mut self) {
         let outermost = self.outermost.as_ref().filter(|_| self.memory.waiting.is_empty());
         let Some(settings) = outermost.and_then(Settings::after_enclosing_command) else { return };
@@ -258,8 +270,8 @@ impl Membership {
         }
     }
 
-    /// Queues a command in the ledger, and returns the channel on which its admission arrives; `None` if the command may
-    /// start without asking.
+    /// Queues a command in the ledger, and returns the channel on which its admission arrives;
+    /// `None` if the command may start without asking.
     fn ask(&mut self, entry: &Entry) -> Option<oneshot::Receiver<Result<(), CommandError>>> {
         if entry.uses.is_empty() && (!self.accounts || entry.need_bytes == 0) {
             return None;
@@ -272,8 +284,8 @@ impl Membership {
         Some(admitted)
     }
 
-    /// The most memory that a command can get from the ledger while the run's services keep theirs. The services may wait
-    /// for this command, so asking for more could deadlock.
+    /// The most memory that a command can get from the ledger while the run's services keep theirs.
+    /// The services may wait for this command, so asking for more could deadlock.
     fn beside_services_bytes(&self) -> u64 {
         let services =
             || self.member.entries().filter(|entry| entry.is_service() && entry.is_holder());
@@ -290,7 +302,8 @@ impl Membership {
         self.waiting.keys().filter_map(lacking).collect()
     }
 
-    /// Writes the state and the measured memory of the `running` commands into their entries, and takes a turn.
+    /// Writes the state and the measured memory of the `running` commands into their entries, and
+    /// takes a turn.
     fn report(&mut self, running: &[(Entry, Option<Duration>)]) -> Option<LedgerView> {
         for (entry, processor_time) in running {
             if self.accounts && self.member.entry(entry.number).is_none() {
@@ -313,7 +326,8 @@ impl Membership {
         self.turn().inspect(|ledger| self.explain(ledger))
     }
 
-    /// Takes a turn if this member has an entry, and wakes the waiting commands that the ledger has admitted.
+    /// Takes a turn if this member has an entry, and wakes the waiting commands that the ledger has
+    /// admitted.
     fn turn(&mut self) -> Option<LedgerView> {
         self.reason = None;
         self.member.entries().next()?;
@@ -333,8 +347,9 @@ impl Membership {
                     self.waiting.insert(number, admit);
                     continue;
                 }
-                // A run should not fail because the ledger is unusable, so the command starts anyway. A command that
-                // needs resources fails, since only the ledger can hand them out.
+                // A run should not fail because the ledger is unusable, so the command starts
+                // anyway. A command that needs resources fails, since only the ledger can hand them
+                // out.
                 Err(problem) => {
                     self.member.remove(number);
                     if entry.uses.is_empty() { Ok(()) } else { Err(problem.clone()) }
@@ -350,7 +365,8 @@ impl Membership {
         let own = self.member.id();
         let reason = WaitExplanation::of_member(ledger, own);
         self.reason = reason.as_ref().map(|reason| format!("it {}", reason.describe(viewer)));
-        // A wait for another command of this run needs no message, unless that is a service, which does not end by itself.
+        // A wait for another command of this run needs no message, unless that is a service, which
+        // does not end by itself.
         let waits = reason.filter(|reason| {
             reason.blockers.iter().any(|rival| rival.member != own || rival.is_service())
         });

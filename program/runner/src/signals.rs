@@ -5,7 +5,8 @@ use std::os::fd::OwnedFd;
 
 use tokio::net::unix::pipe;
 
-/// Receives signals from a pipe. They come from the supervisor, or from the signal handler of this process.
+/// Receives signals from a pipe. They come from the supervisor, or from the signal handler of this
+/// process.
 #[derive(Debug)]
 pub struct Signals {
     channel: pipe::Receiver,

@@ -1,5 +1,5 @@
-//! Job slots: small numbers for the running commands, such as the number of a GPU to use. A batch also uses slots as a
-//! semaphore, to limit how much input it reads ahead.
+//! Job slots: small numbers for the running commands, such as the number of a GPU to use. A batch
+//! also uses slots as a semaphore, to limit how much input it reads ahead.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -38,7 +38,8 @@ impl Slots {
         freed.notify_all();
     }
 
-    /// Leaves the numbers up to `after` to the other workers of a run. Call this before any number is taken.
+    /// Leaves the numbers up to `after` to the other workers of a run. Call this before any number
+    /// is taken.
     pub fn begin_after(&self, after: u32) {
         self.0.0.lock().unwrap_or_else(PoisonError::into_inner).after = after;
     }

@@ -13,7 +13,8 @@ use crate::partial_files::NamedFiles;
 /// The variable that a script can pass on, as in `samtools sort -@ $TRIPOD_THREADS`.
 pub const THREADS: &str = "TRIPOD_THREADS";
 
-/// The variables of joblib, OpenCV, Polars, Apple's Accelerate and libvips, which do not follow the usual ones.
+/// The variables of joblib, OpenCV, Polars, Apple's Accelerate and libvips, which do not follow the
+/// usual ones.
 const FURTHER: [&str; 5] = [
     "LOKY_MAX_CPU_COUNT",
     "OPENCV_FOR_THREADS_NUM",
@@ -21,8 +22,8 @@ const FURTHER: [&str; 5] = [
     "VECLIB_MAXIMUM_THREADS",
     "VIPS_CONCURRENCY",
 ];
-/// Tesseract asks OpenMP for four threads, and only this variable overrules that. No other program gets it, because one
-/// that divides its work among a fixed team would leave a part undone.
+/// Tesseract asks OpenMP for four threads, and only this variable overrules that. No other program
+/// gets it, because one that divides its work among a fixed team would leave a part undone.
 const OPENMP_LIMIT: &str = "OMP_THREAD_LIMIT";
 const NEED_LIMIT: [&str; 2] = ["tesseract", "tesserocr"];
 /// The limit would also overrule the user's number in any of these variables.
@@ -31,9 +32,11 @@ const BELOW_LIMIT: [&str; 3] = ["MKL_NUM_THREADS", "OMP_NUM_THREADS", "OPENBLAS_
 /// The number of threads for a command.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ThreadCount {
-    /// The rule has given the command this many threads, under `-j auto` or because the user has stated them.
+    /// The rule has given the command this many threads, under `-j auto` or because the user has
+    /// stated them.
     Share(u32),
-    /// The processors for each job. Only [`THREADS`] has the number, so programs choose their threads as without Tripod.
+    /// The processors for each job. Only [`THREADS`] has the number, so programs choose their
+    /// threads as without Tripod.
     Hint(u32),
 }
 

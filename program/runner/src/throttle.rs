@@ -1,8 +1,8 @@
 //! How many commands to run at once while the system is short of processes or file descriptors.
 //!
-//! The system does not announce the end of such a shortage, so the only way to find out is to start one more command.
-//! For example, a run of 8 jobs whose fourth start fails continues with 3. After a pause it tries 4, then 6, then 8. If
-//! a start fails again, the next pause is twice as long.
+//! The system does not announce the end of such a shortage, so the only way to find out is to start
+//! one more command. For example, a run of 8 jobs whose fourth start fails continues with 3. After
+//! a pause it tries 4, then 6, then 8. If a start fails again, the next pause is twice as long.
 
 use std::time::{Duration, Instant};
 
@@ -40,7 +40,8 @@ impl Throttle {
         self.0 = Some(Lowered { jobs, due: now + pause, step: 1, pause });
     }
 
-    /// Raises the limit if the pause is over, and lifts it once it has allowed all `jobs_max` commands. Call it regularly.
+    /// Raises the limit if the pause is over, and lifts it once it has allowed all `jobs_max`
+    /// commands. Call it regularly.
     pub(crate) fn raise(&mut self, now: Instant, jobs_max: usize) {
         self.0.take_if(|lowered| now >= lowered.due && lowered.jobs >= jobs_max);
         if let Some(lowered) = self.0.as_mut().filter(|lowered| now >= lowered.due) {

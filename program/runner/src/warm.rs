@@ -1,4 +1,5 @@
-//! Warm commands: processes that stay alive and run one task after the other. Their reservation follows the current task.
+//! Warm commands: processes that stay alive and run one task after the other. Their reservation
+//! follows the current task.
 
 use std::time::{Duration, Instant};
 
@@ -9,25 +10,27 @@ use tripod_scheduler::Priority;
 use super::Runner;
 use super::monitor::WarmUsage;
 
-/// The most memory that a task without an estimate requests from the machine's ledger. If that is too little, the task is
-/// rerun.
+/// The most memory that a task without an estimate requests from the machine's ledger. If that is
+/// too little, the task is rerun.
 const GUESS_BYTES_MAX: u64 = 256 << 20;
-/// Less memory than this counts as small. A warm command does not ask the ledger for a small amount, neither at its
-/// start nor for a task. A small warm command is not ended to make room for other callers.
+/// Less memory than this counts as small. A warm command does not ask the ledger for a small
+/// amount, neither at its start nor for a task. A small warm command is not ended to make room for
+/// other callers.
 pub const SMALL_BYTES: u64 = 64 << 20;
 
-/// A task that is shorter than this is not measured. It cannot allocate much, and measuring it would take as long as
-/// running it.
+/// A task that is shorter than this is not measured. It cannot allocate much, and measuring it
+/// would take as long as running it.
 const INSTANT: Duration = Duration::from_millis(1);
 /// How long memory that the ledger has granted is kept if no task takes it.
 const GRANT_LASTS: Duration = Duration::from_secs(2);
 
-/// When a warm command has left its memory to other callers, the run may ask for it again once they have not used it for
-/// this long. They may need this time to start their next command, or to notice the free memory.
+/// When a warm command has left its memory to other callers, the run may ask for it again once they
+/// have not used it for this long. They may need this time to start their next command, or to
+/// notice the free memory.
 const UNUSED_TURN_MAX: Duration = Duration::from_secs(1);
 
-/// A period in which the memory of a warm command that has ended is left to other callers. No warm command of this run
-/// asks for that memory meanwhile.
+/// A period in which the memory of a warm command that has ended is left to other callers. No warm
+/// command of this run asks for that memory meanwhile.
 #[derive(Debug)]
 pub(super) struct TurnOfOthers {
     /// The last ledger entry of the warm command that gave up its memory.
@@ -47,8 +50,8 @@ pub struct Assignment {
     pub spread_bytes: u64,
     /// Whether the reservation is only an equal share of the budget.
     pub is_guess: bool,
-    /// Whether the command already asked the ledger for the reservation at its start. The ledger may have let it start
-    /// with less.
+    /// Whether the command already asked the ledger for the reservation at its start. The ledger
+    /// may have let it start with less.
     pub has_asked: bool,
     pub priority: Priority,
     pub has_timeout: bool,
@@ -61,14 +64,16 @@ fn zero_if_small(bytes: u64) -> u64 {
 }
 
 impl Runner {
-    /// Reserves memory for the next task of a warm command. Returns false if the rule or the ledger does not let it start
-    /// now. In the second case, the request keeps [its place in the ledger](Self::waits_for_machine).
+    /// Reserves memory for the next task of a warm command. Returns false if the rule or the ledger
+    /// does not let it start now. In the second case, the request keeps [its place in the
+    /// ledger](Self::waits_for_machine).
     pub fn assign(&mut self, number: u64, task: Assignment) -> bool {
         let more_bytes = task.reservation_bytes.saturating_sub(task.used_bytes);
         let more_bytes = if task.is_guess { more_bytes.min(GUESS_BYTES_MAX) } else { more_bytes };
         let sharing = &self.environment.sharing;
         let held = sharing.entry(number).filter(|entry| !entry.is_service());
-        // A request for more than the largest share would wait for the memory that the command itself holds.
+        // A request for more than the largest share would wait for the memory that the command
+        // itself holds.
         let most_bytes = held.map_or(u64::MAX, |entry| entry.largest_share_bytes());
         let more_bytes = zero_if_small(more_bytes.min(most_bytes.saturating_sub(task.used_bytes)));
         let spare_bytes = held.map_or(0, |it| it.share_bytes().saturating_sub(task.used_bytes));
@@ -88,8 +93,8 @@ impl Runner {
                 return false;
             }
         }
-        // A small task is entered in the ledger as needing no memory. Other callers must not wait for it to end, since the
-        // next small task always starts without asking.
+        // A small task is entered in the ledger as needing no memory. Other callers must not wait
+        // for it to end, since the next small task always starts without asking.
         let entry =
             Entry { number, need_bytes: zero_if_small(task.used_bytes + more_bytes), ..request };
         let estimate = Estimate {
@@ -106,18 +111,19 @@ impl Runner {
         is_assigned
     }
 
-    /// Gives the part of a warm command's reservation that it does not use back to the run's budget. Call this after the
-    /// command's start, or after a task that took the time `ran`.
+    /// Gives the part of a warm command's reservation that it does not use back to the run's
+    /// budget. Call this after the command's start, or after a task that took the time `ran`.
     pub fn rest(&self, number: u64, ran: Option<Duration>) -> WarmUsage {
         let entry = Entry { number, has_cap: true, ..Entry::default() };
         self.monitor().rest(entry, ran.is_some_and(|ran| ran < INSTANT))
     }
 
-    /// Gives the memory that a command without a task does not use back to the machine's budget. Before this call, the
-    /// command's next task can use that memory without queueing in the ledger.
+    /// Gives the memory that a command without a task does not use back to the machine's budget.
+    /// Before this call, the command's next task can use that memory without queueing in the
+    /// ledger.
     pub fn return_share(&self, number: u64, used_bytes: u64) {
-        // A small command is never ended to free memory. It is therefore entered as a service, so that no other caller
-        // waits for its end.
+        // A small command is never ended to free memory. It is therefore entered as a service, so
+        // that no other caller waits for its end.
         let need_bytes = zero_if_small(used_bytes);
         let entry = Entry {
             number,
@@ -129,8 +135,8 @@ impl Runner {
         self.environment.sharing.renew(&entry, used_bytes);
     }
 
-    /// Says that a service keeps `used_bytes` as long as this run lasts. It is then killed after all tasks, and no other
-    /// caller waits for its memory.
+    /// Says that a service keeps `used_bytes` as long as this run lasts. It is then killed after
+    /// all tasks, and no other caller waits for its memory.
     pub fn keep_for_good(&self, number: u64, used_bytes: u64) {
         let entry = Entry { number, need_bytes: used_bytes, has_cap: true, ..Entry::default() };
         let estimate = Estimate::exactly(used_bytes + crate::RESERVATION_BYTES_MIN);
@@ -145,14 +151,14 @@ impl Runner {
         }
     }
 
-    /// Whether other callers lack memory. The runner's owner then has to end the warm commands that have no task and are
-    /// not small.
+    /// Whether other callers lack memory. The runner's owner then has to end the warm commands that
+    /// have no task and are not small.
     pub fn others_lack_memory(&self) -> bool {
         self.others_lack_memory
     }
 
-    /// Leaves the memory of a command that is about to end to other callers, for up to `time`. Otherwise they could run
-    /// only one command each time that the warm command makes way.
+    /// Leaves the memory of a command that is about to end to other callers, for up to `time`.
+    /// Otherwise they could run only one command each time that the warm command makes way.
     pub fn give_turn(&mut self, number: u64, priority: Priority, time: Duration) {
         let entry = self.environment.sharing.entry(number);
         let now = Instant::now();
@@ -163,7 +169,8 @@ impl Runner {
         });
     }
 
-    /// Ends the turn that `give_turn` began, if its time is over or other callers do not use the memory.
+    /// Ends the turn that `give_turn` began, if its time is over or other callers do not use the
+    /// memory.
     pub fn watch_turn(&mut self) {
         let (Some(turn), now) = (&mut self.turn_of_others, Instant::now()) else { return };
         if self.environment.sharing.crowds_out(&turn.entry) {
@@ -176,8 +183,8 @@ impl Runner {
         self.turn_of_others.is_some()
     }
 
-    /// Whether a task's request for memory still waits in the machine's ledger. Also gives granted memory back if no task
-    /// has taken it within `GRANT_LASTS`.
+    /// Whether a task's request for memory still waits in the machine's ledger. Also gives granted
+    /// memory back if no task has taken it within `GRANT_LASTS`.
     pub fn waits_for_machine(&mut self) -> bool {
         let Some(since) = &mut self.last_request else { return false };
         let waits = self.environment.sharing.request_waits();

@@ -12,8 +12,8 @@ use super::monitor::CommandSnapshot;
 const RUNNING_MAX: usize = 100;
 
 impl Runner {
-    /// The running commands, and the limit that delays the next one. Only the caller knows the commands that are not yet
-    /// submitted, so it provides the `eta` and whether it `has_more`.
+    /// The running commands, and the limit that delays the next one. Only the caller knows the
+    /// commands that are not yet submitted, so it provides the `eta` and whether it `has_more`.
     pub fn workload(&self, eta: Option<Eta>, has_more: bool) -> Workload {
         let running = self.monitor().running();
         let expected = |number| self.submitted.get(number)?.need.expected;

@@ -1,7 +1,8 @@
 //! Decides who may send a request, by its listener and its token, and for how long.
 //!
-//! Only the owner can open the socket, so clients of the socket may do everything. While the loopback address needs no
-//! token, browser pages must be kept out: DNS rebinding is detected by `Host`, and pages of other sites by `Origin`.
+//! Only the owner can open the socket, so clients of the socket may do everything. While the
+//! loopback address needs no token, browser pages must be kept out: DNS rebinding is detected by
+//! `Host`, and pages of other sites by `Origin`.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ use tokens::{Role, Token, Tokens};
 mod origin;
 pub mod tokens;
 
-/// The header in which a browser reports how the page that sent the request is related to the server.
+/// The header in which a browser reports how the page that sent the request is related to the
+/// server.
 const SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// The header that carries the token of a client that cannot use `Authorization`.
@@ -102,8 +104,9 @@ impl Caller {
         Self { tokens: Arc::clone(tokens), credential: Credential::Anonymous, needed: None }
     }
 
-    /// Whether the caller may run commands on the server's machine. That takes the socket, a token with the role admin,
-    /// or a dashboard session. A connection to the loopback address without a token is not enough.
+    /// Whether the caller may run commands on the server's machine. That takes the socket, a token
+    /// with the role admin, or a dashboard session. A connection to the loopback address without a
+    /// token is not enough.
     pub(crate) fn may_run_commands(&self) -> bool {
         !matches!(self.credential, Credential::Anonymous) && self.has(Role::Admin)
     }
@@ -116,11 +119,12 @@ impl Caller {
         }
     }
 
-    /// The sponsor of a dashboard session that this caller creates; `None` unless it uses the socket or a token with
-    /// the role admin. The routes for backups and for changes of the cluster also use this as their access check.
+    /// The sponsor of a dashboard session that this caller creates; `None` unless it uses the
+    /// socket or a token with the role admin. The routes for backups and for changes of the cluster
+    /// also use this as their access check.
     ///
-    /// A session may run commands, so a loopback connection without a token is not enough. A session cannot sponsor
-    /// another, since it could then stay signed in for ever.
+    /// A session may run commands, so a loopback connection without a token is not enough. A
+    /// session cannot sponsor another, since it could then stay signed in for ever.
     pub(crate) fn sponsor(&self) -> Option<SessionCreator> {
         match &self.credential {
             Credential::Owner => Some(SessionCreator::Owner),
@@ -131,11 +135,11 @@ impl Caller {
         }
     }
 
-    /// The owner of the leases that this caller takes; `None` for a TCP client without a token, since such callers
-    /// cannot be told apart.
+    /// The owner of the leases that this caller takes; `None` for a TCP client without a token,
+    /// since such callers cannot be told apart.
     ///
-    /// The value is derived from the name of the token, so that a new token of the same name can replace the old one
-    /// while a worker has tasks.
+    /// The value is derived from the name of the token, so that a new token of the same name can
+    /// replace the old one while a worker has tasks.
     pub(crate) fn lease_owner(&self) -> Option<u64> {
         match &self.credential {
             Credential::Owner => Some(lease_owner("socket")),
@@ -156,8 +160,8 @@ impl Caller {
         }
     }
 
-    /// Ends `body` with an error once the caller may no longer read it, so that the client knows that the body is
-    /// incomplete. A body that is already complete stays unchanged.
+    /// Ends `body` with an error once the caller may no longer read it, so that the client knows
+    /// that the body is incomplete. A body that is already complete stays unchanged.
     pub(crate) fn guard_body(&self, body: Body) -> Body {
         if body.size_hint().exact().is_some() {
             return body;
@@ -226,7 +230,8 @@ fn refuse_cross_site(listener_kind: ListenerKind, headers: &HeaderMap) -> Result
     }
     let host = headers.get(HOST).map_or(&b""[..], HeaderValue::as_bytes);
     let is_from_here = headers.get_all(ORIGIN).iter().all(|origin| is_from(origin.as_bytes(), host))
-        // Browsers send `Sec-Fetch-Site` even for embedded resources such as scripts, whose requests have no `Origin`.
+        // Browsers send `Sec-Fetch-Site` even for embedded resources such as scripts, whose
+        // requests have no `Origin`.
         && headers.get(SITE).is_none_or(|site| site == "same-origin" || site == "none");
     if !is_from_here {
         return Err(forbidden("a request from a page of another site needs a token"));
@@ -234,7 +239,8 @@ fn refuse_cross_site(listener_kind: ListenerKind, headers: &HeaderMap) -> Result
     Ok(())
 }
 
-/// The token of a request. Behind a proxy that asks for a password, `Authorization` belongs to the proxy.
+/// The token of a request. Behind a proxy that asks for a password, `Authorization` belongs to the
+/// proxy.
 fn bearer(headers: &HeaderMap) -> Option<&str> {
     let text = |name: HeaderName| headers.get(name)?.to_str().ok();
     if let Some(token) = text(TOKEN) {

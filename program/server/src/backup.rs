@@ -1,6 +1,7 @@
 //! Reads the directory of a stopped server for a backup, and makes a new directory from a backup.
 //!
-//! The format is in `tripod::queue::backup`. The notes of a backup are the tokens, as in `tokens.json`.
+//! The format is in `tripod::queue::backup`. The notes of a backup are the tokens, as in
+//! `tokens.json`.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -1,4 +1,5 @@
-//! The TLS certificate that the server presents to clients. It is reloaded from its files while the server runs.
+//! The TLS certificate that the server presents to clients. It is reloaded from its files while the
+//! server runs.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -35,7 +36,8 @@ impl Certificate {
         Ok(Arc::new(Self { chain_path: chain_path.into(), key_path: key_path.into(), current }))
     }
 
-    /// Returns an acceptor for TLS 1.3. Each handshake uses the certificate that is current at that moment.
+    /// Returns an acceptor for TLS 1.3. Each handshake uses the certificate that is current at that
+    /// moment.
     pub(crate) fn acceptor(self: &Arc<Self>) -> TlsAcceptor {
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])
@@ -45,7 +47,8 @@ impl Certificate {
         TlsAcceptor::from(Arc::new(config))
     }
 
-    /// Reads the files again. If they are unusable, as in the middle of a renewal, the present certificate stays.
+    /// Reads the files again. If they are unusable, as in the middle of a renewal, the present
+    /// certificate stays.
     pub(crate) fn reload(&self) {
         // A pipe, such as `<(vault read ...)`, can be read only once.
         if [&self.chain_path, &self.key_path].iter().any(|path| path.exists() && !path.is_file()) {
@@ -101,8 +104,8 @@ fn read(certificate: &Path, key: &Path, on_exposed: fn(Exposed)) -> Result<Certi
     })
 }
 
-/// Logs that other users may know the key of the certificate, unless the key file belongs to root and a group: servers
-/// often share a key like that.
+/// Logs that other users may know the key of the certificate, unless the key file belongs to root
+/// and a group: servers often share a key like that.
 fn warn_if_exposed(exposed: Exposed) {
     if !matches!(exposed, Exposed::ReadableByGroupOfRoot { .. }) {
         tracing::warn!("{exposed}");

@@ -1,12 +1,14 @@
 //! Runs the command tasks of a server, with the memory control of `tripod map`.
 //!
-//! [`CommandThread`] lives as long as the server and accepts commands at any time. A command starts when
-//! the budget and the system have room for it. If it exceeds its memory, it is killed and rerun
-//! with more, without using up an attempt. Its output goes to files that can be read while it runs ([`output_log`]).
+//! [`CommandThread`] lives as long as the server and accepts commands at any time. A command starts
+//! when the budget and the system have room for it. If it exceeds its memory, it is killed and
+//! rerun with more, without using up an attempt. Its output goes to files that can be read while it
+//! runs ([`output_log`]).
 //!
-//! The work is done by a separate thread ([`driver`]), so neither requests nor a slow disk delay memory monitoring.
-//! That thread owns all child processes: it must be in the runner process of
-//! [`supervisor::split`](tripod_os::process::supervisor::split), and no other code may start children.
+//! The work is done by a separate thread ([`driver`]), so neither requests nor a slow disk delay
+//! memory monitoring. That thread owns all child processes: it must be in the runner process of
+//! [`supervisor::split`](tripod_os::process::supervisor::split), and no other code may start
+//! children.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -79,11 +81,12 @@ impl TaskAttempt {
 pub struct CommandTask {
     attempt: TaskAttempt,
     spec: Spec,
-    /// The memory that the user specified; otherwise it is estimated from commands of the same `kind`.
+    /// The memory that the user specified; otherwise it is estimated from commands of the same
+    /// `kind`.
     memory_bytes: Option<u64>,
     kind: Arc<str>,
-    /// Whether the command handles a notice, a task that a queue adds to report dead or late tasks. Such a command does
-    /// not wait for a job slot.
+    /// Whether the command handles a notice, a task that a queue adds to report dead or late tasks.
+    /// Such a command does not wait for a job slot.
     is_notice: bool,
     runs_once: bool,
 }
@@ -103,8 +106,8 @@ impl CommandTask {
         Some(Self { is_notice, runs_once: command_queue::runs_once(task), ..command })
     }
 
-    /// Creates a command to run; `None` if the command is empty or has invalid base64. Time in which the command waits
-    /// does not count towards `timeout`.
+    /// Creates a command to run; `None` if the command is empty or has invalid base64. Time in
+    /// which the command waits does not count towards `timeout`.
     pub fn new(
         attempt: TaskAttempt,
         command: Command,
@@ -170,7 +173,8 @@ pub enum CommandEnding {
     OutOfMemory,
     /// The command was terminated, or kept from starting, by [`CommandThread::cancel`].
     Cancelled,
-    /// The command was terminated because the server stopped or could not renew its lease, and must run again.
+    /// The command was terminated because the server stopped or could not renew its lease, and must
+    /// run again.
     Interrupted,
     /// The command had not started when the server stopped.
     NotStarted,
@@ -178,15 +182,16 @@ pub enum CommandEnding {
     Error,
 }
 
-/// Runs commands. Clones share the same thread, which stops when the last one is dropped, as after [`stop`](Self::stop)
-/// with a timeout of zero.
+/// Runs commands. Clones share the same thread, which stops when the last one is dropped, as after
+/// [`stop`](Self::stop) with a timeout of zero.
 #[derive(Debug, Clone)]
 pub struct CommandThread {
     requests: mpsc::UnboundedSender<DriverRequest>,
     load: Arc<watch::Sender<Load>>,
 }
 
-/// How many commands the thread accepts at a time (`slots`), and how many were submitted and have not ended (`used`).
+/// How many commands the thread accepts at a time (`slots`), and how many were submitted and have
+/// not ended (`used`).
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Load {
     slots: usize,
@@ -196,7 +201,8 @@ struct Load {
 impl CommandThread {
     /// Starts the thread that runs commands.
     ///
-    /// The thread keeps a copy of each file descriptor that is open now, so call this before there are connections.
+    /// The thread keeps a copy of each file descriptor that is open now, so call this before there
+    /// are connections.
     pub fn start(settings: CommandSettings) -> io::Result<Self> {
         private::create_folders(&settings.folder)?;
         let (requests, receiver) = mpsc::unbounded_channel();
@@ -231,8 +237,8 @@ impl CommandThread {
         }
     }
 
-    /// Cancels an attempt. If it is running, all its processes get SIGTERM, and SIGKILL after the grace period. Has no
-    /// effect if the attempt has ended.
+    /// Cancels an attempt. If it is running, all its processes get SIGTERM, and SIGKILL after the
+    /// grace period. Has no effect if the attempt has ended.
     pub fn cancel(&self, attempt: TaskAttempt) {
         self.send(move |driver| driver.cancel(attempt));
     }
@@ -242,13 +248,14 @@ impl CommandThread {
         self.ask(Driver::used_bytes).await
     }
 
-    /// The running commands, and an estimate of when they and the `queued` kinds of commands will have ended.
+    /// The running commands, and an estimate of when they and the `queued` kinds of commands will
+    /// have ended.
     pub async fn workload(&self, queued: Vec<Arc<str>>) -> Workload {
         self.ask(|driver| driver.workload(queued)).await
     }
 
-    /// Starts no more commands, waits up to `timeout` for the running ones, and then terminates the rest. Returns once
-    /// no process is left, and the future of each command is complete.
+    /// Starts no more commands, waits up to `timeout` for the running ones, and then terminates the
+    /// rest. Returns once no process is left, and the future of each command is complete.
     pub async fn stop(&self, timeout: Duration) {
         self.send(move |driver| driver.stop(timeout));
         self.requests.closed().await;

@@ -1,19 +1,21 @@
-//! Limits the connections of clients, so that file descriptors are left for the log, the output and other members.
+//! Limits the connections of clients, so that file descriptors are left for the log, the output and
+//! other members.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tripod_os::{files, own_process};
 
-/// The server raises its limit of open files this far. It is not raised further, because commands inherit the limit,
-/// and some of them close every possible descriptor.
+/// The server raises its limit of open files this far. It is not raised further, because commands
+/// inherit the limit, and some of them close every possible descriptor.
 const OPEN_FILES_WANTED: u64 = 65_536;
 
-/// The number of file descriptors that are kept from clients, in addition to a sixteenth of the limit.
+/// The number of file descriptors that are kept from clients, in addition to a sixteenth of the
+/// limit.
 const RESERVED_FILES: u64 = 96;
 
-/// The number of excess connections that can be refused with a 503 at the same time. Also the number of extra
-/// connections that the owner's socket may have.
+/// The number of excess connections that can be refused with a 503 at the same time. Also the
+/// number of extra connections that the owner's socket may have.
 const SPARE: usize = 16;
 
 #[derive(Debug)]
@@ -48,8 +50,8 @@ impl Connections {
         self.max - self.served.available_permits()
     }
 
-    /// Gets a permit for a connection. This waits only while many connections are being refused; new ones then wait in
-    /// the kernel.
+    /// Gets a permit for a connection. This waits only while many connections are being refused;
+    /// new ones then wait in the kernel.
     pub(crate) async fn place(&self, is_of_owner: bool) -> ConnectionPermit {
         let take = |places: &Arc<Semaphore>| Arc::clone(places).try_acquire_owned().ok();
         let served = take(&self.served).or_else(|| take(&self.of_owner).filter(|_| is_of_owner));

@@ -1,7 +1,7 @@
 //! Converts between the types of the API and those of the queue.
 //!
-//! Enums are matched without a wildcard, and requests and settings are destructured in full. So a new variant or field
-//! does not compile until it is converted here.
+//! Enums are matched without a wildcard, and requests and settings are destructured in full. So a
+//! new variant or field does not compile until it is converted here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -207,8 +207,8 @@ fn end(end: &EndInfo) -> End {
     End { at: time(end.at), result: None, error }
 }
 
-/// Converts a lease. With `outcomes` as `None`, the lease says that they are omitted, and the worker fetches them
-/// itself.
+/// Converts a lease. With `outcomes` as `None`, the lease says that they are omitted, and the
+/// worker fetches them itself.
 pub(crate) fn lease(lease: &queue::Lease, outcomes: Option<Outcomes>) -> Lease {
     let omits_outcomes = outcomes.is_none();
     let Outcomes { inputs, children, next: _ } = outcomes.unwrap_or_default();
@@ -241,8 +241,8 @@ pub(crate) fn json_or_null(bytes: &[u8]) -> Box<RawValue> {
     json(bytes).unwrap_or_else(|| RawValue::NULL.to_owned())
 }
 
-/// Converts stored bytes to JSON; `None` if they are empty. Payloads sent through this API are JSON already. Other
-/// data, which another program may have stored, becomes a string or base64.
+/// Converts stored bytes to JSON; `None` if they are empty. Payloads sent through this API are JSON
+/// already. Other data, which another program may have stored, becomes a string or base64.
 fn json(bytes: &[u8]) -> Option<Box<RawValue>> {
     let Ok(text) = std::str::from_utf8(bytes) else {
         let bytes = serde_json::json!({ "base64": STANDARD.encode(bytes) });

@@ -8,12 +8,12 @@ use tripod::queue::{DurableQueue, Table};
 use tripod_api::work::LeaseRequest;
 use tripod_api::{Demand, Time, Workers, is_command_queue};
 
-/// How many names of workers to keep and list for each queue. The workers that were heard from least recently are
-/// dropped.
+/// How many names of workers to keep and list for each queue. The workers that were heard from
+/// least recently are dropped.
 pub(crate) const WORKERS_MAX: usize = 10;
 
-/// A worker without a lease counts as gone if it has sent no request for this long. No lease request waits longer than
-/// this.
+/// A worker without a lease counts as gone if it has sent no request for this long. No lease
+/// request waits longer than this.
 pub(crate) const GONE_AFTER: Duration = Duration::from_secs(60);
 
 /// The search for busy workers stops after this many leases, since it keeps the table locked.
@@ -124,8 +124,8 @@ impl Requests {
     }
 }
 
-/// Adds the workers that hold a lease to `all`. A busy worker may send no lease requests, so it could otherwise be
-/// missing.
+/// Adds the workers that hold a lease to `all`. A busy worker may send no lease requests, so it
+/// could otherwise be missing.
 pub(crate) fn add_busy(all: &mut Workers, table: &Table) {
     for (queue, lease) in
         table.leases().take(LEASES_MAX).filter(|(queue, _)| !is_command_queue(queue))

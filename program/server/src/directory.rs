@@ -1,7 +1,8 @@
 //! The data directory of a server: whether a server uses it, and who may read it.
 //!
-//! The directory contains payloads and hashes of tokens, so new files are created private. [`make_private`] handles
-//! directories that other users can still access, such as copies, or directories that an older version has created.
+//! The directory contains payloads and hashes of tokens, so new files are created private.
+//! [`make_private`] handles directories that other users can still access, such as copies, or
+//! directories that an older version has created.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -18,14 +19,14 @@ use crate::commands::output_log;
 /// The folder with the output of commands.
 pub(crate) const OUTPUT: &str = "output";
 
-/// How long to wait for the directory's lock if the previous server looks healthy. It may just have been killed: `kill`
-/// returns before its target has been scheduled to handle the signal.
+/// How long to wait for the directory's lock if the previous server looks healthy. It may just have
+/// been killed: `kill` returns before its target has been scheduled to handle the signal.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait for the directory's lock if the previous server has ended. The system may take a moment to release
-/// the lock.
+/// How long to wait for the directory's lock if the previous server has ended. The system may take
+/// a moment to release the lock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait for the directory's lock if the previous server is stopping. It has to answer its requests, stop
-/// its commands and write a snapshot.
+/// How long to wait for the directory's lock if the previous server is stopping. It has to answer
+/// its requests, stop its commands and write a snapshot.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why the directory of a stopped server cannot be changed or read.
@@ -43,8 +44,8 @@ pub fn is_in_use(directory: &Path) -> bool {
     lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-/// The ID of the server process that last used the directory. The next server uses it to judge how long to wait for the
-/// lock, and to kill leftover commands, which would otherwise run twice.
+/// The ID of the server process that last used the directory. The next server uses it to judge how
+/// long to wait for the lock, and to kill leftover commands, which would otherwise run twice.
 pub(crate) fn last_server(directory: &Path) -> Option<i32> {
     fs::read_to_string(directory.join("log.lock")).ok()?.trim().parse().ok()
 }
@@ -54,16 +55,16 @@ pub(crate) fn lock_timeout(directory: &Path) -> Duration {
     let Some(server) = last_server(directory).filter(|server| table::is_alive(*server)) else {
         return RELEASE_TIMEOUT;
     };
-    // The lock belongs to the runner process, a fork of the supervisor. A runner whose supervisor is gone is stopping,
-    // so it gets more time.
+    // The lock belongs to the runner process, a fork of the supervisor. A runner whose supervisor
+    // is gone is stopping, so it gets more time.
     let name = table::name(server);
     let parent = table::ancestors(server).next();
     let is_orphan = name == table::name(own_id()) && name != parent.and_then(table::name);
     if is_orphan || table::is_exiting(server) { STOP_TIMEOUT } else { SIGNAL_TIMEOUT }
 }
 
-/// Refuses a directory that is in use. Also refuses a directory of another user, whose server could not read the files
-/// that this process would create.
+/// Refuses a directory that is in use. Also refuses a directory of another user, whose server could
+/// not read the files that this process would create.
 pub(crate) fn check_own(directory: &Path) -> Result<(), DirectoryError> {
     if private::is_planted(directory)
         || directory.metadata().is_ok_and(|metadata| !private::is_own(&metadata))
@@ -76,8 +77,8 @@ pub(crate) fn check_own(directory: &Path) -> Result<(), DirectoryError> {
     Ok(())
 }
 
-/// The socket of the member that is running on a directory; `None` if no member is running there. The socket of a
-/// stopped member may belong to another server by now.
+/// The socket of the member that is running on a directory; `None` if no member is running there.
+/// The socket of a stopped member may belong to another server by now.
 pub fn member_socket(directory: &Path) -> Option<PathBuf> {
     fs::read_link(link(directory)).ok().filter(|_| is_in_use(directory))
 }
@@ -99,7 +100,8 @@ pub(crate) enum MadePrivate {
     Already,
     /// Other users had access, which was removed.
     Now,
-    /// Other users can still list the directory, because it contains other files or belongs to another user.
+    /// Other users can still list the directory, because it contains other files or belongs to
+    /// another user.
     FilesOnly,
 }
 

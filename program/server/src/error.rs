@@ -46,8 +46,8 @@ pub enum ServeError {
     DataRequired(PathBuf),
     #[error("cannot listen on {address}: {error}")]
     Listen { address: SocketAddr, error: io::Error },
-    /// The address is reachable from other machines, so it needs both tokens and TLS, and at least one of them is
-    /// missing.
+    /// The address is reachable from other machines, so it needs both tokens and TLS, and at least
+    /// one of them is missing.
     #[error("{address} is reachable from other machines")]
     Insecure { address: SocketAddr, is_new_cluster: bool },
     #[error("the memory budget is too small")]

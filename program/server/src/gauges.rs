@@ -1,4 +1,5 @@
-//! The metrics of resources that a server can run out of: connections, disk space, and the validity of its certificate.
+//! The metrics of resources that a server can run out of: connections, disk space, and the validity
+//! of its certificate.
 
 use std::sync::Arc;
 

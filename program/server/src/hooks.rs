@@ -1,4 +1,5 @@
-//! Checks the labels that name the [hook](HOOK_LABEL) of a task. The queue adds a hook without asking for permission again.
+//! Checks the labels that name the [hook](HOOK_LABEL) of a task. The queue adds a hook without
+//! asking for permission again.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,8 @@ use crate::access::tokens::Role;
 use crate::http::handler::AuthorizedCall;
 use crate::problems::{forbidden, invalid};
 
-/// Checks the `labels` of a task for `queue`. The hooks of other kinds count too, since children inherit labels.
+/// Checks the `labels` of a task for `queue`. The hooks of other kinds count too, since children
+/// inherit labels.
 pub(crate) fn check(
     call: &AuthorizedCall,
     queue: &str,

@@ -1,5 +1,5 @@
-//! The code that all routes share. [`route`] checks a request and calls its [`handler`]; the other modules are its
-//! steps.
+//! The code that all routes share. [`route`] checks a request and calls its [`handler`]; the other
+//! modules are its steps.
 
 pub(crate) mod answer;
 pub(crate) mod body;

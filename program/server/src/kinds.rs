@@ -1,5 +1,5 @@
-//! Records which kinds of tasks the workers of each queue ask for, how much memory they have, and which of their schedules
-//! were refused, in memory only.
+//! Records which kinds of tasks the workers of each queue ask for, how much memory they have, and
+//! which of their schedules were refused, in memory only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,10 +15,11 @@ use crate::demand::{GONE_AFTER, LEASES_MAX};
 use crate::members::transport::Topic;
 use crate::server::Server;
 
-/// Once the workers of a queue have named more kinds than this, the kinds that no request is waiting for are forgotten.
+/// Once the workers of a queue have named more kinds than this, the kinds that no request is
+/// waiting for are forgotten.
 const KINDS_MAX: usize = 10_000;
-/// Once the workers of a kind have named more memory sizes than this, the sizes that no waiting request has are
-/// forgotten.
+/// Once the workers of a kind have named more memory sizes than this, the sizes that no waiting
+/// request has are forgotten.
 const SIZES_MAX: usize = 100;
 
 /// The requests of workers, by queue.
@@ -34,7 +35,8 @@ struct QueueRequests {
     refused_schedules: BTreeMap<Option<String>, RefusedSchedules>,
 }
 
-/// The schedules in the code of a function, if they could not be set up. A worker repeats them every 15 s.
+/// The schedules in the code of a function, if they could not be set up. A worker repeats them
+/// every 15 s.
 #[derive(Debug)]
 struct RefusedSchedules {
     names: Vec<String>,
@@ -60,7 +62,8 @@ pub(crate) struct Asking<'a> {
     memory_bytes: u64,
 }
 
-/// For each queue, the kinds that its present workers accept. Queues without present workers are left out.
+/// For each queue, the kinds that its present workers accept. Queues without present workers are
+/// left out.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct KnownKinds(BTreeMap<String, Known>);
 
@@ -75,7 +78,8 @@ struct Known {
 }
 
 impl AskedKinds {
-    /// Records a lease request for each of its queues that exists. A worker that names no memory has no limit.
+    /// Records a lease request for each of its queues that exists. A worker that names no memory
+    /// has no limit.
     pub(crate) fn begin<'a>(
         &'a self,
         queue: &DurableQueue,
@@ -128,8 +132,8 @@ impl AskedKinds {
         self.lock().remove(queue);
     }
 
-    /// The kinds that the present workers of this server accept. A worker is present while it waits for tasks or holds
-    /// a lease, and for a minute after its last request.
+    /// The kinds that the present workers of this server accept. A worker is present while it waits
+    /// for tasks or holds a lease, and for a minute after its last request.
     pub(crate) fn known(&self, queue: &DurableQueue) -> KnownKinds {
         let busy: BTreeSet<_> = queue.look(|table| {
             table.leases().take(LEASES_MAX).map(|(_, lease)| lease.worker.clone()).collect()
@@ -202,7 +206,8 @@ impl QueueRequests {
 }
 
 impl KnownKinds {
-    /// The kinds that the workers of all members accept. The result is empty if any healthy member fails to answer.
+    /// The kinds that the workers of all members accept. The result is empty if any healthy member
+    /// fails to answer.
     pub(crate) async fn of(server: &Server) -> Self {
         let mut all = server.kinds.known(&server.queue);
         let Some(membership) = &server.membership else { return all };
@@ -226,7 +231,8 @@ impl KnownKinds {
         all
     }
 
-    /// The name of each schedule in the code of a present worker that could not be set up, with the reason.
+    /// The name of each schedule in the code of a present worker that could not be set up, with the
+    /// reason.
     pub(crate) fn refused_schedules(&self) -> impl Iterator<Item = (&String, &String)> {
         self.0.values().flat_map(|known| &known.refused_schedules)
     }

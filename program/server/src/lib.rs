@@ -1,5 +1,5 @@
-//! The server of `tripod serve`: stores tasks in a directory, serves them to clients and workers over HTTP, and runs
-//! the tasks that are commands.
+//! The server of `tripod serve`: stores tasks in a directory, serves them to clients and workers
+//! over HTTP, and runs the tasks that are commands.
 //!
 //! Each module of this table uses only the rows below it.
 //!
@@ -17,12 +17,13 @@
 //! | [`commands`] | runs commands within the memory budget |
 //! | [`access`] | tokens, and what the sender of a request may do |
 //!
-//! Beside them, `options` configures a server and `error` says why it ended. [`backup`] reads and restores a directory,
-//! `demand` records which workers ask for tasks, `kinds` records which kinds they ask for, `trouble_cache` caches the
-//! search for incidents, `peaks` records how much memory tasks need, and `outline` summarizes families of tasks.
-//! `certificate` has the TLS certificate for clients, `connections` limits the number of connections, `memory` limits
-//! large requests, `problems` builds the errors of the API, and `convert` translates between the types of the API and
-//! of the queue. The crate writes a log, but prints nothing.
+//! Beside them, `options` configures a server and `error` says why it ended. [`backup`] reads and
+//! restores a directory, `demand` records which workers ask for tasks, `kinds` records which kinds
+//! they ask for, `trouble_cache` caches the search for incidents, `peaks` records how much memory
+//! tasks need, and `outline` summarizes families of tasks. `certificate` has the TLS certificate
+//! for clients, `connections` limits the number of connections, `memory` limits large requests,
+//! `problems` builds the errors of the API, and `convert` translates between the types of the API
+//! and of the queue. The crate writes a log, but prints nothing.
 #![allow(
     missing_docs,
     clippy::missing_errors_doc,

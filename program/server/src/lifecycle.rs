@@ -1,5 +1,5 @@
-//! The life of a server: it checks its directory, joins a cluster if asked to, opens its queue and its listeners, and
-//! serves until a signal or a failure stops it.
+//! The life of a server: it checks its directory, joins a cluster if asked to, opens its queue and
+//! its listeners, and serves until a signal or a failure stops it.
 
 use std::convert::Infallible;
 use std::io;
@@ -51,12 +51,12 @@ mod signals;
 /// The time between two attempts to get the lock of a killed server.
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long a stopping server waits for open requests to be answered, and for the results of its commands to be
-/// recorded. Then it logs a warning, and closes the queue anyway.
+/// How long a stopping server waits for open requests to be answered, and for the results of its
+/// commands to be recorded. Then it logs a warning, and closes the queue anyway.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a stopping server lets running commands continue. Then it terminates them, and they run again after the
-/// next start.
+/// How long a stopping server lets running commands continue. Then it terminates them, and they run
+/// again after the next start.
 const COMMAND_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time between SIGTERM and SIGKILL.
@@ -64,13 +64,14 @@ const COMMAND_GRACE: Duration = Duration::from_secs(5);
 
 const COMMAND_OUTPUT_BYTES_MAX: u64 = 64 << 20;
 
-/// How long a starting member tries to prepare its queues of commands before it serves clients anyway.
+/// How long a starting member tries to prepare its queues of commands before it serves clients
+/// anyway.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs a server until a signal stops it. `on_ready` gets its URL once it accepts requests.
 ///
-/// The caller is the runner process of [`split`](tripod_os::process::supervisor::split), which provides `signals`. A
-/// second signal ends that process at once.
+/// The caller is the runner process of [`split`](tripod_os::process::supervisor::split), which
+/// provides `signals`. A second signal ends that process at once.
 pub fn run(
     options: &ServerOptions,
     signals: OwnedFd,
@@ -83,8 +84,8 @@ pub fn run(
     let result = directory::make_private(&options.directory);
     let warning = PermissionWarning { directory: &options.directory, result };
     let last_server = directory::last_server(&options.directory);
-    // Join before the address for clients is bound, so that a second server on the same directory reports the locked
-    // directory rather than the busy port.
+    // Join before the address for clients is bound, so that a second server on the same directory
+    // reports the locked directory rather than the busy port.
     joining::join(options)?;
     let secret = options.member.secret_file.as_deref().map(Secret::read).transpose()?;
     if !joining::form(options, secret.as_ref(), &signals)? {
@@ -100,7 +101,8 @@ pub fn run(
         let signals = ServerSignals::listen(signals)?;
         let queue = opened.membership.as_ref().map(|_| opened.queue.clone());
         let served = serve(options, opened, secret, signals, warning, on_ready).await;
-        // Close a member's queue even if the start has failed, since the thread of Raft holds a handle to it.
+        // Close a member's queue even if the start has failed, since the thread of Raft holds a
+        // handle to it.
         if let Some(queue) = queue {
             queue.close().await;
         }
@@ -146,7 +148,8 @@ fn open_queue(options: &ServerOptions) -> Result<OpenedQueue, ServeError> {
     let memory_bytes_max = memory_bytes_max.unwrap_or(u64::MAX);
     loop {
         let metrics = MetricsCollector::new();
-        // With `gather_calls`, no task of this server may block its thread while it waits for a change of the queue.
+        // With `gather_calls`, no task of this server may block its thread while it waits for a
+        // change of the queue.
         let queue = DurableQueue::builder(directory).gather_calls(true).metrics(&metrics);
         let queue = queue.election_timeout(options.member.election_timeout);
         match Membership::open(directory, queue.memory_bytes_max(memory_bytes_max)) {
@@ -198,7 +201,8 @@ async fn serve(
     let all_closed = start(&server, &routes, listeners).await;
     on_ready(&url);
     drop(warning);
-    // Started only now, so that warnings about the certificate also come after the line with the address.
+    // Started only now, so that warnings about the certificate also come after the line with the
+    // address.
     tokio::spawn(follow_certificate(Arc::clone(&server)));
     if server.tokens.is_empty() && !server.tokens.is_open() {
         tracing::warn!("{}", access::ALL_REMOVED);
@@ -215,7 +219,8 @@ async fn serve(
     tokio::select! {
         () = stop(&server, all_closed) => {}
         // Acknowledged changes are already on disk, and the supervisor kills the running commands,
-        // so only the next start takes longer. If the supervisor is dead, nothing else ends this process.
+        // so only the next start takes longer. If the supervisor is dead, nothing else ends this
+        // process.
         Some(signal) = signals.until_stop() => std::process::exit(128 + signal),
     }
     socket.remove();
@@ -268,7 +273,8 @@ fn create_server(
     })
 }
 
-/// Starts the listeners and the worker. The returned receiver closes when all connections and commands have ended.
+/// Starts the listeners and the worker. The returned receiver closes when all connections and
+/// commands have ended.
 async fn start(
     server: &Arc<Server>,
     routes: &[Arc<Route>],
@@ -282,8 +288,8 @@ async fn start(
         tls,
         _shutdown_guard: shutdown_guard.clone(),
     };
-    // Prepare the queue of commands before accepting connections, because the first request may add a command. A member
-    // must answer even without a majority, so it does not wait long.
+    // Prepare the queue of commands before accepting connections, because the first request may add
+    // a command. A member must answer even without a majority, so it does not wait long.
     let limit = if server.membership.is_some() { PREPARE_TIMEOUT } else { Duration::MAX };
     let is_prepared = tokio::time::timeout(limit, worker::prepare(server)).await == Ok(true);
     tokio::spawn(context(listener_kind, tls).accept_at_address(listener));
@@ -316,7 +322,8 @@ fn certificate(options: &ServerOptions) -> Result<Option<Arc<Certificate>>, Serv
     Ok(files.map(|(chain, key)| Certificate::read(chain, key)).transpose()?)
 }
 
-/// Reloads the certificate regularly. Logs one warning when it is about to expire, and one when it has expired.
+/// Reloads the certificate regularly. Logs one warning when it is about to expire, and one when it
+/// has expired.
 async fn follow_certificate(server: Arc<Server>) {
     let Some(certificate) = &server.certificate else { return };
     let mut logged = None;
@@ -344,8 +351,8 @@ async fn stop(server: &Server, mut all_closed: mpsc::Receiver<Infallible>) {
     server.queue.close().await;
 }
 
-/// Registers the metrics of the process and of the runtime. The runtime's metrics last until the returned value is
-/// dropped. A failure is only logged, since the server can run without them.
+/// Registers the metrics of the process and of the runtime. The runtime's metrics last until the
+/// returned value is dropped. A failure is only logged, since the server can run without them.
 fn report_on_process(metrics: &MetricsCollector) -> Option<RuntimeMetrics> {
     if let Err(error) = process::register(metrics) {
         tracing::warn!(%error, "cannot report metrics of the process");
@@ -361,9 +368,9 @@ fn limits(options: &ServerOptions) -> Result<(RunnerLimits, ledger::Settings), S
     Ok((limits.ok_or(ServeError::BudgetTooSmall)?, ledger))
 }
 
-/// When dropped, logs whether other users had access to the tasks. Logging on drop puts the warning after the line with
-/// the address, which scripts read first, and also logs it if the start fails. It is only a warning, since the file
-/// system may not support permissions.
+/// When dropped, logs whether other users had access to the tasks. Logging on drop puts the warning
+/// after the line with the address, which scripts read first, and also logs it if the start fails.
+/// It is only a warning, since the file system may not support permissions.
 struct PermissionWarning<'a> {
     directory: &'a Path,
     result: io::Result<MadePrivate>,

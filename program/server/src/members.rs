@@ -1,8 +1,8 @@
-//! A server as a member of a cluster. Raft is in `tripod::queue::cluster`; these modules provide the parts that Raft
-//! leaves to the program: keys (`identity`) and a network (`transport`).
+//! A server as a member of a cluster. Raft is in `tripod::queue::cluster`; these modules provide
+//! the parts that Raft leaves to the program: keys (`identity`) and a network (`transport`).
 //!
-//! A directory becomes a member by `founding` a cluster, by an `invitation`, by the `formation` of several peers, or by
-//! `recovery`.
+//! A directory becomes a member by `founding` a cluster, by an `invitation`, by the `formation` of
+//! several peers, or by `recovery`.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -43,7 +43,8 @@ pub(crate) mod transport;
 /// The file that caches the last working IP address of each member's host name.
 const ADDRESSES: &str = "addresses.json";
 
-/// A question that is sent to another member on behalf of a client fails if it is not answered within this time.
+/// A question that is sent to another member on behalf of a client fails if it is not answered
+/// within this time.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -69,16 +70,16 @@ pub struct MemberOptions {
 pub(crate) struct Membership {
     pub(crate) cluster: Cluster,
     network: Arc<Network>,
-    /// The connections to other members that are used on behalf of clients. They are separate from those in `network`,
-    /// because requests of clients run on a different runtime than Raft.
+    /// The connections to other members that are used on behalf of clients. They are separate from
+    /// those in `network`, because requests of clients run on a different runtime than Raft.
     links: Links,
 }
 
 #[derive(Debug)]
 struct Network {
     links: Links,
-    /// Whether connections may be opened. That must wait until the thread for commands has started, since it would
-    /// inherit them and keep them open.
+    /// Whether connections may be opened. That must wait until the thread for commands has started,
+    /// since it would inherit them and keep them open.
     is_up: watch::Sender<bool>,
     /// Whether another member has answered that this one was removed.
     is_removed: AtomicBool,
@@ -100,7 +101,8 @@ impl Transport for Network {
 }
 
 impl Membership {
-    /// Opens the queue in a directory, as a member if the directory belongs to one, and otherwise as a single server.
+    /// Opens the queue in a directory, as a member if the directory belongs to one, and otherwise
+    /// as a single server.
     pub(crate) fn open(
         directory: &Path,
         queue: DurableQueueBuilder,
@@ -153,7 +155,8 @@ impl Membership {
             if let Some(failure) = self.cluster.failure() {
                 return Err(failure);
             }
-            // A removed member keeps running until the others stop talking to it, since they may still need its vote.
+            // A removed member keeps running until the others stop talking to it, since they may
+            // still need its vote.
             if self.network.is_removed.load(Ordering::Relaxed)
                 || (self.cluster.has_removed(&self.cluster.own().key)
                     && self.cluster.catch_up().await.is_err())
@@ -163,7 +166,8 @@ impl Membership {
         }
     }
 
-    /// The other members for which the cluster's status reports no trouble, such as a failure to answer.
+    /// The other members for which the cluster's status reports no trouble, such as a failure to
+    /// answer.
     pub(crate) fn working_others(&self) -> Vec<Member> {
         let working = self.cluster.status().members.into_iter().filter(|it| it.trouble.is_none());
         working.map(|status| status.member).filter(|member| member != self.cluster.own()).collect()

@@ -17,7 +17,8 @@ use crate::problems::unavailable;
 /// Requests and responses of up to this size need no reservation in the memory budgets.
 pub(crate) const SMALL_BYTES: usize = 64 << 10;
 
-/// How many copies of a body are in memory until the response: the text, the parsed values, and the log entry.
+/// How many copies of a body are in memory until the response: the text, the parsed values, and the
+/// log entry.
 pub(crate) const COPIES: usize = 3;
 
 /// How long a request waits for memory before it is refused with a 503.

@@ -14,8 +14,8 @@ pub struct ServerOptions {
     pub socket: PathBuf,
     /// The PEM files of the certificate chain and of its private key.
     pub tls_files: Option<(PathBuf, PathBuf)>,
-    /// Whether the server may listen on an address that other machines can reach, even without TLS or tokens. If the
-    /// server has tokens, requests still need one.
+    /// Whether the server may listen on an address that other machines can reach, even without TLS
+    /// or tokens. If the server has tokens, requests still need one.
     pub allow_insecure: bool,
     pub command_memory_bytes: Option<u64>,
     pub jobs: Option<NonZeroUsize>,

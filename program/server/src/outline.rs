@@ -13,8 +13,8 @@ const ANCESTORS_MAX: usize = 3;
 const STEPS_MAX: usize = 20;
 /// The maximum number of children to list for each step.
 const CHILDREN_MAX: usize = 10;
-/// The maximum number of steps and children to list for a whole family. Those that lead to the requested task are
-/// listed even beyond it.
+/// The maximum number of steps and children to list for a whole family. Those that lead to the
+/// requested task are listed even beyond it.
 const LINES_MAX: usize = 250;
 const TEXT_BYTES_MAX: usize = 200;
 
@@ -47,8 +47,8 @@ fn beginning(text: &[u8]) -> String {
 pub(crate) fn family(queue: &DurableQueue, id: TaskId) -> Family {
     let line = std::iter::successors(Some(id), |id| queue.task(*id)?.parent);
     let mut walk = Walk { queue, line: line.take(1 + ANCESTORS_MAX).collect(), room: LINES_MAX };
-    // List the nearest relatives first, while there is room. Only the task, its ancestors and its own children show
-    // their steps.
+    // List the nearest relatives first, while there is room. Only the task, its ancestors and its
+    // own children show their steps.
     let mut open = VecDeque::from_iter(walk.line.iter().map(|id| (*id, STEPS_MAX)));
     let mut relatives = Vec::new();
     while let Some((next, steps_max)) = open.pop_front() {

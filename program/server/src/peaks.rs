@@ -1,5 +1,5 @@
-//! The metric of the memory that tasks have needed, by kind. It covers only the peaks that were reported to this
-//! server.
+//! The metric of the memory that tasks have needed, by kind. It covers only the peaks that were
+//! reported to this server.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,13 +8,13 @@ use tokio::time::Instant;
 use tripod::MetricsCollector;
 use tripod::metrics::{Family, Gauge};
 
-/// The maximum number of kinds with a series of their own. Users choose the kinds, so further kinds share one series,
-/// as in the metrics of the queue.
+/// The maximum number of kinds with a series of their own. Users choose the kinds, so further kinds
+/// share one series, as in the metrics of the queue.
 const KINDS_MAX: usize = 100;
 const OTHERS: &str = "(others)";
 
-/// The number of minutes for which a peak is reported: its own minute and the next five. The history keeps only one old
-/// value per five minutes, and must not miss the peak.
+/// The number of minutes for which a peak is reported: its own minute and the next five. The
+/// history keeps only one old value per five minutes, and must not miss the peak.
 const MINUTES: u64 = 6;
 
 #[derive(Debug)]

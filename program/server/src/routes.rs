@@ -1,8 +1,9 @@
-//! The routes of the HTTP API, each defined beside its handler. The router and the OpenAPI document are generated from
-//! [`all`].
+//! The routes of the HTTP API, each defined beside its handler. The router and the OpenAPI document
+//! are generated from [`all`].
 //!
 //! # Adding a route
-//! Write a handler, and list it in the `routes` function of its module; a new module also goes into [`all`].
+//! Write a handler, and list it in the `routes` function of its module; a new module also goes into
+//! [`all`].
 //!
 //! ```text
 //! Route::get("/v1/tasks/{id}/kind", Role::Read, kind).about("Get the kind of a task.")
@@ -12,10 +13,11 @@
 //! }
 //! ```
 //!
-//! A path parameter below a new collection must be described in `Route::with_path_parameter`.
-//! A second parameter of the handler is the JSON body. Types for bodies and responses belong in `tripod-api`. Then
-//! mention the route in `docs/formats/serve.md`, add a request to the row of its role in
-//! `tripod-cli/tests/it/serve_access/table.rs`, and run `cargo test --test it -- serve guides::`.
+//! A path parameter below a new collection must be described in `Route::with_path_parameter`. A
+//! second parameter of the handler is the JSON body. Types for bodies and responses belong in
+//! `tripod-api`. Then mention the route in `docs/formats/serve.md`, add a request to the row of its
+//! role in `tripod-cli/tests/it/serve_access/table.rs`, and run
+//! `cargo test --test it -- serve guides::`.
 
 use std::sync::Arc;
 

@@ -56,7 +56,8 @@ pub(crate) struct Server {
     pub(crate) shutdown: CancellationToken,
     /// Why commands cannot run; `None` if they can.
     pub(crate) command_error: watch::Sender<Option<String>>,
-    /// Whether this server has pruned tasks since it last removed the output files of tasks that are gone.
+    /// Whether this server has pruned tasks since it last removed the output files of tasks that
+    /// are gone.
     pub(crate) has_pruned: AtomicBool,
 }
 
@@ -82,7 +83,8 @@ impl Server {
         }
     }
 
-    /// The free space of the disk that has the data directory; `None` if the system does not report it.
+    /// The free space of the disk that has the data directory; `None` if the system does not report
+    /// it.
     pub(crate) fn disk_free_bytes(&self) -> Option<u64> {
         Some(tripod_os::disk::capacity(self.output.parent()?)?.free_bytes)
     }
@@ -93,7 +95,8 @@ impl Server {
 
     /// Sleeps on behalf of a client that waits for a change.
     ///
-    /// Fails once this member has been out of touch with the majority for some seconds, since it would miss the change.
+    /// Fails once this member has been out of touch with the majority for some seconds, since it
+    /// would miss the change.
     pub(crate) async fn sleep_while_connected(&self, duration: Duration) -> Result<(), Problem> {
         let Some(cluster) = self.cluster() else {
             self.sleep(duration).await;

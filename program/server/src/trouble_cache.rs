@@ -1,5 +1,5 @@
-//! Caches the result of the search for troubles, such as hung tasks or a growing backlog, and shares it among all
-//! requests, since the search checks every task.
+//! Caches the result of the search for troubles, such as hung tasks or a growing backlog, and
+//! shares it among all requests, since the search checks every task.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,8 +8,8 @@ use tokio::sync::Mutex;
 use tokio::task::{JoinError, spawn_blocking};
 use tripod::queue::{DurableQueue, Trouble};
 
-/// A result is reused for this time multiplied by the number of stored tasks. That is over a hundred times as long as
-/// the search takes.
+/// A result is reused for this time multiplied by the number of stored tasks. That is over a
+/// hundred times as long as the search takes.
 const AGE_PER_TASK: Duration = Duration::from_micros(10);
 const AGE_MAX: Duration = Duration::from_secs(30);
 

@@ -1,8 +1,8 @@
-//! The server as the worker of its own commands: leases the tasks of the queue `commands`, runs them with
-//! [`CommandThread`](crate::commands::CommandThread), and records their results.
+//! The server as the worker of its own commands: leases the tasks of the queue `commands`, runs
+//! them with [`CommandThread`](crate::commands::CommandThread), and records their results.
 //!
-//! A command that is running when the server ends, even by a crash, runs again after the next start and loses
-//! no attempt. If it must not run twice, it fails instead.
+//! A command that is running when the server ends, even by a crash, runs again after the next start
+//! and loses no attempt. If it must not run twice, it fails instead.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -60,10 +60,11 @@ fn queues(server: &Server) -> Vec<String> {
     [server.command_queue()].into_iter().chain(shared).collect()
 }
 
-/// Runs commands until the server stops. The last copy of `shutdown_guard` is dropped when all results are recorded.
+/// Runs commands until the server stops. The last copy of `shutdown_guard` is dropped when all
+/// results are recorded.
 ///
-/// `is_prepared` says whether [`prepare`] succeeded. If not, it is repeated until it succeeds, since a full disk may
-/// have free space later.
+/// `is_prepared` says whether [`prepare`] succeeded. If not, it is repeated until it succeeds,
+/// since a full disk may have free space later.
 pub(crate) async fn work(
     server: Arc<Server>,
     mut is_prepared: bool,
@@ -89,7 +90,8 @@ pub(crate) async fn work(
             Ok(leases) => {
                 running.retain(|_, attempt| !attempt.is_finished());
                 for lease in leases {
-                    // A member that was cut off may still be running the task under an earlier lease.
+                    // A member that was cut off may still be running the task under an earlier
+                    // lease.
                     if let Some(earlier) = running.remove(&lease.task.id) {
                         let _ = earlier.await;
                     }
@@ -98,7 +100,8 @@ pub(crate) async fn work(
             }
             Err(error) => {
                 warn(&error);
-                // A client has removed one of the member's queues, and only the member can create it again.
+                // A client has removed one of the member's queues, and only the member can create
+                // it again.
                 if server.membership.is_some() && matches!(error, QueueError::Refused(_)) {
                     create_queues(&server).await.unwrap_or_else(|error| warn(&error));
                 }
@@ -108,8 +111,8 @@ pub(crate) async fn work(
     }
 }
 
-/// Prepares the queue, and returns whether commands can run. If not, the error is shown in the incidents and in the
-/// reasons why a command waits.
+/// Prepares the queue, and returns whether commands can run. If not, the error is shown in the
+/// incidents and in the reasons why a command waits.
 pub(crate) async fn prepare(server: &Server) -> bool {
     let error = reclaim_queues(server).await.err();
     if let Some(error) = &error {
@@ -142,7 +145,8 @@ async fn reclaim_queues(server: &Server) -> Result<(), QueueError> {
     Ok(())
 }
 
-/// Returns commands that may have started to their queue. Those that must not run twice fail instead.
+/// Returns commands that may have started to their queue. Those that must not run twice fail
+/// instead.
 async fn release_interrupted(queue: &DurableQueue, claims: Vec<Claim>) -> Result<(), QueueError> {
     let is_final = |claim: &Claim| queue.task(claim.task).is_some_and(|task| runs_once(&task));
     let (failed, released): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_final);
@@ -164,8 +168,8 @@ async fn create_queues(server: &Server) -> Result<(), QueueError> {
     Ok(())
 }
 
-/// Releases leases that were granted to this member although it never received the answer. The leader would renew them
-/// for ever.
+/// Releases leases that were granted to this member although it never received the answer. The
+/// leader would renew them for ever.
 async fn release_unknown(
     server: &Server,
     running: &HashMap<TaskId, JoinHandle<()>>,
@@ -194,7 +198,8 @@ pub(crate) fn leases_in(
     Ok(leases.map(|(task, lease)| Claim { task, token: lease.token }).collect())
 }
 
-/// Leases as many commands as there is room for. Commands that report dead or late tasks are leased even without room.
+/// Leases as many commands as there is room for. Commands that report dead or late tasks are leased
+/// even without room.
 async fn lease(server: &Server) -> Result<Vec<Lease>, QueueError> {
     let request =
         LeaseRequest::new(queues(server), name(server), LEASE).owner(lease_owner("server"));
@@ -202,14 +207,15 @@ async fn lease(server: &Server) -> Result<Vec<Lease>, QueueError> {
     let room = tokio::select! {
         biased;
         room = server.commands.until_capacity() => room,
-        // Errors are ignored here: a cluster with old members refuses to lease by kind, but it has no notices either.
+        // Errors are ignored here: a cluster with old members refuses to lease by kind, but it has
+        // no notices either.
         Ok(leases) = server.queue.lease(&notices) => return Ok(leases),
     };
     server.queue.lease(&request.tasks_max(u32::try_from(room).unwrap_or(u32::MAX))).await
 }
 
-/// Starts a leased command, and records its end in a separate task. The command is submitted before this returns, so
-/// that the next reading of the capacity includes it.
+/// Starts a leased command, and records its end in a separate task. The command is submitted before
+/// this returns, so that the next reading of the capacity includes it.
 fn start(
     server: &Arc<Server>,
     lease: Lease,
@@ -233,8 +239,8 @@ fn start(
     })
 }
 
-/// Renews the lease of a command until the command ends, and then reports the result to the queue. The report is
-/// retried while the cluster is unavailable or the disk is full.
+/// Renews the lease of a command until the command ends, and then reports the result to the queue.
+/// The report is retried while the cluster is unavailable or the disk is full.
 async fn finish(
     server: &Server,
     lease: &Lease,
@@ -244,7 +250,8 @@ async fn finish(
     if let Some(bytes) = end.last_run.as_ref().and_then(|run| run.memory_peak_bytes) {
         server.peaks.note(&lease.task.kind, bytes);
     }
-    // The signal may have been meant for the server: systemd signals all processes of a unit, in any order.
+    // The signal may have been meant for the server: systemd signals all processes of a unit, in
+    // any order.
     if let (CommandEnding::Failed, Some(run)) = (end.ending, &end.last_run)
         && is_stop_request(run.outcome.signal(), run.outcome.exit_code())
     {
@@ -263,8 +270,8 @@ async fn finish(
     }
 }
 
-/// Sets the progress of the commands among `tasks` that this server has leased: a note if one has not started yet, and
-/// otherwise, if `shows_memory`, the memory that it uses.
+/// Sets the progress of the commands among `tasks` that this server has leased: a note if one has
+/// not started yet, and otherwise, if `shows_memory`, the memory that it uses.
 pub(crate) async fn add_progress(server: &Server, tasks: &mut [Task], shows_memory: bool) {
     let own = name(server);
     let commands = tasks.iter_mut().filter(|task| is_command_queue(&task.queue));
@@ -284,8 +291,8 @@ pub(crate) async fn add_progress(server: &Server, tasks: &mut [Task], shows_memo
     }
 }
 
-/// Renews the lease of a command until the command has ended. If other members can run it and no renewal succeeds for
-/// `STOP_AFTER`, the command is terminated.
+/// Renews the lease of a command until the command has ended. If other members can run it and no
+/// renewal succeeds for `STOP_AFTER`, the command is terminated.
 async fn renew_until_end(
     server: &Server,
     lease: &Lease,
@@ -313,7 +320,8 @@ async fn renew(server: &Server, lease: &Lease) {
         sleep(server.cluster().map_or(LEASE / 3, |_| RENEW_EVERY)).await;
         match server.queue.heartbeat(&[lease.claim], LEASE).await.as_deref() {
             Ok([Ok(TaskState::Running)]) => return,
-            // The task was cancelled, or its lease is lost. A disk error, however, is no reason to end the command.
+            // The task was cancelled, or its lease is lost. A disk error, however, is no reason to
+            // end the command.
             Ok(_) => return server.commands.cancel(TaskAttempt::latest(&lease.task)),
             Err(error) => tracing::warn!(task = %lease.claim.task, %error,
                 "cannot extend the lease of a command"),
@@ -351,8 +359,8 @@ async fn record_end(server: &Server, claim: Claim, end: &CommandEnd) -> Result<(
     }
 }
 
-/// Stops commands as soon as their tasks are cancelled. If a cancellation is missed here, the command is stopped at the
-/// next heartbeat.
+/// Stops commands as soon as their tasks are cancelled. If a cancellation is missed here, the
+/// command is stopped at the next heartbeat.
 async fn stop_cancelled(server: Arc<Server>) {
     let mut changes = server.queue.changes();
     loop {

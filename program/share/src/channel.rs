@@ -32,8 +32,8 @@ pub(super) enum Forked {
     Child(Channel),
 }
 
-/// Forks this process, and connects parent and child by a channel. Must be called while the process has a single
-/// thread.
+/// Forks this process, and connects parent and child by a channel. Must be called while the process
+/// has a single thread.
 pub(super) fn fork() -> io::Result<Forked> {
     let down = io::pipe()?;
     let up = io::pipe()?;

@@ -1,7 +1,8 @@
-//! The user's latest commands, for `tripod share ls --ended`: how long each has waited, and what it has used.
+//! The user's latest commands, for `tripod share ls --ended`: how long each has waited, and what it
+//! has used.
 //!
-//! A command appends its line of JSON in one write, so it needs no lock. When the file is full, it is renamed and
-//! replaces the previous full file.
+//! A command appends its line of JSON in one write, so it needs no lock. When the file is full, it
+//! is renamed and replaces the previous full file.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

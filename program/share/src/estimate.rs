@@ -1,7 +1,8 @@
-//! Estimates the memory and time that a command needs, from the earlier [runs] of the most similar commands.
+//! Estimates the memory and time that a command needs, from the earlier [runs] of the most similar
+//! commands.
 //!
-//! From most to least similar, these are: the same words in the same directory; the same words at the same place in
-//! another worktree of the repository; the same program and verb at that place.
+//! From most to least similar, these are: the same words in the same directory; the same words at
+//! the same place in another worktree of the repository; the same program and verb at that place.
 
 use std::ffi::OsString;
 use std::io;
@@ -24,11 +25,11 @@ mod runs;
 pub(super) use identity::is_query;
 pub(super) use job_peaks::JobPeaks;
 
-/// A run below both this duration and this size is not saved if the command's own earlier runs were trivial too. It is
-/// not worth a write to the disk.
+/// A run below both this duration and this size is not saved if the command's own earlier runs were
+/// trivial too. It is not worth a write to the disk.
 const TRIVIAL: (Duration, u64) = (Duration::from_millis(500), 64 << 20);
-/// In its own directory, a command is judged by this many complete runs. A new worktree has to build everything, so all
-/// stored runs count there.
+/// In its own directory, a command is judged by this many complete runs. A new worktree has to
+/// build everything, so all stored runs count there.
 const RECENT_RUNS: usize = 8;
 /// A run no longer counts if it ended this long before the latest complete run.
 const FADES_AFTER: Duration = Duration::from_hours(30 * 24);
@@ -64,10 +65,11 @@ struct Expectation {
     /// The peak outside of the jobs that can wait.
     base_bytes: u64,
     duration: Option<Duration>,
-    /// The total processor time and the total duration of the runs whose processor time was measured.
+    /// The total processor time and the total duration of the runs whose processor time was
+    /// measured.
     work: (Duration, Duration),
-    /// How reliable the expected peak is: it comes from a complete run, from a killed run, or from a run with other
-    /// arguments.
+    /// How reliable the expected peak is: it comes from a complete run, from a killed run, or from
+    /// a run with other arguments.
     need: SizeSource,
     /// Whether a complete run had the same words and directory.
     is_own: bool,
@@ -78,7 +80,8 @@ pub(super) struct Estimate {
     identity: CommandIdentity,
     /// The file of earlier runs; `None` with `--no-learn`, or if the user has no data directory.
     file: Option<RunFile>,
-    /// A run that an earlier version of Tripod has stored in its own format. It is copied to `file` with the next run.
+    /// A run that an earlier version of Tripod has stored in its own format. It is copied to `file`
+    /// with the next run.
     inherited: Option<LearnedRun>,
     expected: Expectation,
     /// Whether the last run of the same command has shown that its jobs do not fit together.
@@ -104,7 +107,8 @@ impl Estimate {
         Some(tuning::with_margin(self.expected.peak_bytes?, may_be_killed))
     }
 
-    /// The memory with which a build can start, because its jobs can wait for theirs; `None` for other commands.
+    /// The memory with which a build can start, because its jobs can wait for theirs; `None` for
+    /// other commands.
     pub(super) fn base_bytes(&self) -> Option<u64> {
         let bytes = self.expected.base_bytes;
         (bytes < self.expected.peak_bytes?).then(|| tuning::with_margin(bytes, false))
@@ -127,8 +131,9 @@ impl Estimate {
         self.expected.load()
     }
 
-    /// Saves the time and memory of a run for later estimates, unless both this run and the earlier ones were trivial.
-    /// `was_signalled` says that the command was asked to end, so that the run does not count as complete.
+    /// Saves the time and memory of a run for later estimates, unless both this run and the earlier
+    /// ones were trivial. `was_signalled` says that the command was asked to end, so that the run
+    /// does not count as complete.
     pub(super) fn learn(&self, status: ExitStatus, was_signalled: bool, used: RunUsage) {
         let RunUsage { ran, peak_bytes, base_bytes, overflows, processor_time } = used;
         // `timeout` and shells report the end of their program by these codes.
@@ -155,8 +160,9 @@ impl Estimate {
 }
 
 impl Expectation {
-    /// How many processors the command keeps busy; 0 if it is short or unknown. Whether it is short is judged by its
-    /// processor time, because a short command that once ran on a busy machine has a long duration.
+    /// How many processors the command keeps busy; 0 if it is short or unknown. Whether it is short
+    /// is judged by its processor time, because a short command that once ran on a busy machine has
+    /// a long duration.
     fn load(&self) -> u8 {
         let (processor_time, ran) = self.work;
         let is_short = |usual: Duration| {
@@ -184,8 +190,8 @@ impl Expectation {
                 if has_faded || (is_own && complete.len() == RECENT_RUNS) {
                     break;
                 }
-                // Ignore a killed run if a complete run came after it: a runaway that was fixed since must not keep
-                // reserving the whole machine.
+                // Ignore a killed run if a complete run came after it: a runaway that was fixed
+                // since must not keep reserving the whole machine.
                 let is_outdated =
                     run.outcome == RunEnding::Killed && likeness > 1 && !complete.is_empty();
                 if !is_outdated {
@@ -218,8 +224,9 @@ impl Expectation {
     }
 }
 
-/// Forgets the runs in this repository or directory that have the program and verb of `words`, or all its runs if
-/// `words` is empty. The peaks of its jobs go in either case. Returns how many runs were removed.
+/// Forgets the runs in this repository or directory that have the program and verb of `words`, or
+/// all its runs if `words` is empty. The peaks of its jobs go in either case. Returns how many runs
+/// were removed.
 pub(super) fn forget(words: &[OsString]) -> io::Result<usize> {
     let mark = new_run(CommandIdentity::of(words), RunEnding::Forgotten);
     let Some(file) = RunFile::of(&mark.identity) else { return Ok(0) };
@@ -256,9 +263,9 @@ fn new_run(identity: CommandIdentity, outcome: RunEnding) -> LearnedRun {
     }
 }
 
-/// Reads the estimate for this command from the older file format, which has no single runs. There, the key of a
-/// command (its kind) is the directory and the words, joined by NUL. The name of the file is the checksum of the key
-/// modulo 64.
+/// Reads the estimate for this command from the older file format, which has no single runs. There,
+/// the key of a command (its kind) is the directory and the words, joined by NUL. The name of the
+/// file is the checksum of the key modulo 64.
 fn inherited_run(words: &[OsString], identity: CommandIdentity) -> Option<LearnedRun> {
     let directory = std::env::current_dir().unwrap_or_default().into_os_string();
     let words: Vec<_> =

@@ -1,24 +1,25 @@
-//! Distinguishes signals to the whole process group from signals to the proxy alone. The command has received the first
-//! kind itself, so only the second kind has to be passed on.
+//! Distinguishes signals to the whole process group from signals to the proxy alone. The command
+//! has received the first kind itself, so only the second kind has to be passed on.
 //!
-//! The watcher is in the same process group, so a signal that it also receives was probably sent to the group. But
-//! `kill $(pidof ...)` reaches the proxy and the watcher without the command. So SIGHUP and SIGTERM are never dropped:
-//! they are passed on late, when the command has had time to clean up.
+//! The watcher is in the same process group, so a signal that it also receives was probably sent to
+//! the group. But `kill $(pidof ...)` reaches the proxy and the watcher without the command. So
+//! SIGHUP and SIGTERM are never dropped: they are passed on late, when the command has had time to
+//! clean up.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tripod_os::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH};
 
-/// How long a command is left alone after a signal, so that it can clean up and end. Meanwhile it is not paused, and a
-/// SIGHUP or SIGTERM that it has probably received already is not passed on.
+/// How long a command is left alone after a signal, so that it can clean up and end. Meanwhile it
+/// is not paused, and a SIGHUP or SIGTERM that it has probably received already is not passed on.
 pub(super) const SIGNAL_GRACE: Duration = Duration::from_secs(10);
 const TERMINAL_SIGNALS: [i32; 6] = [SIGINT, SIGQUIT, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH];
-/// The signals with which supervisors end a job. They must not be passed on at once, because a second delivery ends a
-/// shell in the middle of its trap.
+/// The signals with which supervisors end a job. They must not be passed on at once, because a
+/// second delivery ends a shell in the middle of its trap.
 const SUPERVISOR_SIGNALS: [i32; 2] = [SIGHUP, SIGTERM];
-/// A signal counts as sent to the whole process group if the proxy reports it within this time after the watcher has
-/// received it.
+/// A signal counts as sent to the whole process group if the proxy reports it within this time
+/// after the watcher has received it.
 const REPORTED_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -36,15 +37,16 @@ impl GroupSignals {
         }
     }
 
-    /// Whether the whole group may be about to get `signal`, which only the proxy has received so far. `timeout`
-    /// signals its child before the group, and `pkill` signals one process after the other.
+    /// Whether the whole group may be about to get `signal`, which only the proxy has received so
+    /// far. `timeout` signals its child before the group, and `pkill` signals one process after the
+    /// other.
     pub(super) fn may_follow(&self, signal: i32) -> bool {
         (SUPERVISOR_SIGNALS.contains(&signal) || signal == SIGINT)
             && !self.witnessed.contains_key(&signal)
     }
 
-    /// Whether a signal that the proxy reports was sent to the whole group. `timeout` sends SIGTERM twice, to its child
-    /// and to the group, and the proxy may report both.
+    /// Whether a signal that the proxy reports was sent to the whole group. `timeout` sends SIGTERM
+    /// twice, to its child and to the group, and the proxy may report both.
     pub(super) fn was_to_group(&mut self, now: Instant, signal: i32) -> bool {
         self.witnessed.retain(|_, time| now < *time + REPORTED_WITHIN);
         if TERMINAL_SIGNALS.contains(&signal) {
@@ -54,8 +56,8 @@ impl GroupSignals {
         }
     }
 
-    /// Holds back a signal that the command has probably received itself. SIGHUP and SIGTERM are passed on after
-    /// `SIGNAL_GRACE` all the same; other signals are dropped.
+    /// Holds back a signal that the command has probably received itself. SIGHUP and SIGTERM are
+    /// passed on after `SIGNAL_GRACE` all the same; other signals are dropped.
     pub(super) fn withhold(&mut self, now: Instant, signal: i32) {
         if SUPERVISOR_SIGNALS.contains(&signal) {
             self.withheld.entry(signal).or_insert(now + SIGNAL_GRACE);

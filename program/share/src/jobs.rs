@@ -1,4 +1,5 @@
-//! Slows a build to fit: finds the jobs within the command, asks [the rule](tripod_machine::rules::jobs), and pauses them.
+//! Slows a build to fit: finds the jobs within the command, asks [the
+//! rule](tripod_machine::rules::jobs), and pauses them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -46,7 +47,8 @@ pub(crate) struct Jobs {
     jobs: BTreeMap<u64, Job>,
     accounts: JobAccounts,
     learned: JobPeaks,
-    /// Whether all jobs are paused early: the user has asked for it, or an earlier run was killed without it.
+    /// Whether all jobs are paused early: the user has asked for it, or an earlier run was killed
+    /// without it.
     pauses_early: bool,
     /// Since when all running jobs have waited for input, while another is paused.
     standstill: Option<Instant>,
@@ -93,7 +95,8 @@ impl Jobs {
         }
     }
 
-    /// Takes over the last measurement of `tree`. Jobs that end after the command `was_signalled` teach nothing.
+    /// Takes over the last measurement of `tree`. Jobs that end after the command `was_signalled`
+    /// teach nothing.
     pub(crate) fn observe(&mut self, tree: &Tree, whole: Observation, was_signalled: bool) {
         if self.family.update(tree) && self.may_get_new_jobs() {
             self.changed = Instant::now();
@@ -231,8 +234,8 @@ impl Jobs {
         tree.hold(&pids, self.watching_parents.clone());
     }
 
-    /// The build tools that should start no more jobs. They have to run while a job may be waiting for them to read its
-    /// output.
+    /// The build tools that should start no more jobs. They have to run while a job may be waiting
+    /// for them to read its output.
     fn tools_to_hold(&self) -> Vec<i32> {
         let waiting = || self.jobs.iter().filter(|(number, _)| self.accounts.is_waiting(**number));
         let needs_tool = |(number, job): (&u64, &Job)| {

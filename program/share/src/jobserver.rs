@@ -1,11 +1,12 @@
-//! The jobserver of a command: a named pipe with a byte for each job that it may run besides its first (GNU make,
-//! "POSIX Jobserver Interaction").
+//! The jobserver of a command: a named pipe with a byte for each job that it may run besides its
+//! first (GNU make, "POSIX Jobserver Interaction").
 //!
-//! Each command has a pipe of its own, and the ledger says how many tokens belong to it. In one pipe for all, the tokens
-//! of a killed build would be lost for good. A client does not ask for tokens, so an empty pipe counts as a request.
+//! Each command has a pipe of its own, and the ledger says how many tokens belong to it. In one
+//! pipe for all, the tokens of a killed build would be lost for good. A client does not ask for
+//! tokens, so an empty pipe counts as a request.
 //!
-//! Only a command that qualifies as a [client] gets a jobserver. Other commands get fixed [limits], if the user asks
-//! for them.
+//! Only a command that qualifies as a [client] gets a jobserver. Other commands get fixed [limits],
+//! if the user asks for them.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -31,10 +32,11 @@ mod sleepers;
 type Variables = Vec<(OsString, OsString)>;
 
 const MAKE_VARIABLE: &str = "MAKEFLAGS";
-/// A token that has stayed unused in the pipe for this long is taken back if another command wants it.
+/// A token that has stayed unused in the pipe for this long is taken back if another command wants
+/// it.
 const UNUSED_FOR: Duration = Duration::from_millis(50);
-/// A command that has left its tokens unused is offered no tokens for a while. This rest doubles each time, from
-/// `REST_MIN` up to `REST_MAX`.
+/// A command that has left its tokens unused is offered no tokens for a while. This rest doubles
+/// each time, from `REST_MIN` up to `REST_MAX`.
 const REST_MIN: Duration = Duration::from_millis(500);
 const REST_MAX: Duration = Duration::from_secs(8);
 
@@ -51,12 +53,13 @@ pub(super) struct Jobserver {
     allowed: u16,
     /// How many tokens the command's own `-j` allows.
     tokens_max: u16,
-    /// How many of the issued tokens are extra tokens for [sleeping jobs](sleepers). `extra_allowed` is the same part
-    /// of the allowed tokens.
+    /// How many of the issued tokens are extra tokens for [sleeping jobs](sleepers).
+    /// `extra_allowed` is the same part of the allowed tokens.
     extra_issued: u16,
     extra_allowed: u16,
     sleepers: Sleepers,
-    /// Whether the client is make. Make puts a token back after each job, but cargo keeps it for the next job.
+    /// Whether the client is make. Make puts a token back after each job, but cargo keeps it for
+    /// the next job.
     is_make: bool,
     /// When tokens were last written to the pipe.
     offered: Instant,
@@ -66,8 +69,8 @@ pub(super) struct Jobserver {
     next_rest: Duration,
 }
 
-/// Gives the command its share of the processors: a jobserver if it can use one, and otherwise the limit of `jobs`. May
-/// change the `words`, and returns the variables that the command needs.
+/// Gives the command its share of the processors: a jobserver if it can use one, and otherwise the
+/// limit of `jobs`. May change the `words`, and returns the variables that the command needs.
 pub(super) fn share_processors(
     member: &mut Member,
     words: &mut Vec<OsString>,
@@ -141,8 +144,9 @@ impl Jobserver {
         Some((jobserver, client.variables(&address)))
     }
 
-    /// Records in `entry` how many tokens the command has, and whether it wants more. Call it before a turn in the
-    /// ledger. While a job is paused, the command keeps only the tokens that are in use.
+    /// Records in `entry` how many tokens the command has, and whether it wants more. Call it
+    /// before a turn in the ledger. While a job is paused, the command keeps only the tokens that
+    /// are in use.
     pub(super) fn report(&mut self, entry: &mut Entry, has_paused_job: bool) {
         entry.tokens_max =
             if has_paused_job { self.issued - self.unused() } else { self.tokens_max };
@@ -152,7 +156,8 @@ impl Jobserver {
             self.next_rest = REST_MIN;
         }
         if granted - unused > entry.tokens.saturating_sub(entry.tokens_unused) {
-            // A job has taken a token, so the command is active, even if that job uses no processor on this machine.
+            // A job has taken a token, so the command is active, even if that job uses no processor
+            // on this machine.
             entry.active = ledger::now();
         }
         (entry.tokens, entry.tokens_unused) = (granted, unused);
@@ -165,7 +170,8 @@ impl Jobserver {
     pub(super) fn follow(&mut self, ledger: &LedgerView, entry: &Entry) {
         let now = Instant::now();
         self.allow_for_sleepers(entry, now);
-        // When the command is at its limit of jobs, a token from the ledger replaces an extra token.
+        // When the command is at its limit of jobs, a token from the ledger replaces an extra
+        // token.
         let room = entry.tokens_max.saturating_sub(entry.tokens);
         self.extra_allowed = self.extra_allowed.min(room);
         let wanted = entry.tokens + self.extra_issued.max(self.extra_allowed).min(room);
@@ -187,7 +193,8 @@ impl Jobserver {
         self.collect();
     }
 
-    /// Decides on the extra tokens. A command that has all its tokens, or leaves some unused, is not examined.
+    /// Decides on the extra tokens. A command that has all its tokens, or leaves some unused, is
+    /// not examined.
     fn allow_for_sleepers(&mut self, entry: &Entry, now: Instant) {
         let unused = self.unused();
         if unused > 0 && now > self.offered + UNUSED_FOR {
@@ -206,12 +213,14 @@ impl Jobserver {
         }
     }
 
-    /// The pipe to watch while the command has more tokens than it is allowed. Jobs put them back as they end.
+    /// The pipe to watch while the command has more tokens than it is allowed. Jobs put them back
+    /// as they end.
     pub(super) fn owing(&self) -> Option<&File> {
         (self.issued > self.allowed).then_some(&self.pipe)
     }
 
-    /// Removes the tokens that the command has beyond its allowance, as far as they are in the pipe.
+    /// Removes the tokens that the command has beyond its allowance, as far as they are in the
+    /// pipe.
     pub(super) fn collect(&mut self) {
         let mut owed = vec![0; self.issued.saturating_sub(self.allowed).into()];
         if !owed.is_empty() {

@@ -1,10 +1,11 @@
 //! `tripod share`: runs one command in the foreground, as a member of the machine's [ledger].
 //!
-//! The process that the user has started [waits](wait) for room, and then forks. It stays as the [proxy]
-//! for the command: it passes signals on, and stops and ends as the command does. The other process, the
-//! [watcher](watch), starts and measures the command, and takes its turns in the ledger. All three are in the caller's
-//! process group, so the terminal is the command's. If the proxy or the watcher is killed, the other kills the command before the
-//! ledger gives its share away.
+//! The process that the user has started [waits](wait) for room, and then forks. It stays as the
+//! [proxy] for the command: it passes signals on, and stops and ends as the command does. The other
+//! process, the [watcher](watch), starts and measures the command, and takes its turns in the
+//! ledger. All three are in the caller's process group, so the terminal is the command's. If the
+//! proxy or the watcher is killed, the other kills the command before the ledger gives its share
+//! away.
 
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
@@ -136,7 +137,8 @@ struct CommandArgs {
     #[arg(long = "lock", value_name = "NAME", value_parser = ResourceRequest::lock)]
     locks: Vec<ResourceRequest>,
 
-    /// Give up with exit code 75 if the command cannot start within TIME, such as 10m; 0 does not wait. Pauses count too, and end when TIME is used up
+    /// Give up with exit code 75 if the command cannot start within TIME, such as 10m; 0 does not
+    /// wait. Pauses count too, and end when TIME is used up
     #[arg(long, value_name = "TIME", value_parser = parse_max_wait)]
     max_wait: Option<Duration>,
 
@@ -191,7 +193,8 @@ struct Invocation {
     /// The size given with `--mem`. `limit_bytes` is the size given with `--max-mem`.
     given_bytes: Option<u64>,
     limit_bytes: Option<u64>,
-    /// Whether jobs within the command may be paused. `--max-wait` does not end that, since the command makes progress.
+    /// Whether jobs within the command may be paused. `--max-wait` does not end that, since the
+    /// command makes progress.
     may_slow: bool,
     pauses_early: bool,
     /// The number of jobs that the caller has asked for.
@@ -204,8 +207,8 @@ struct Invocation {
 }
 
 impl Invocation {
-    /// Saves the time and memory of the ended command for later estimates, and adds the command to the list for
-    /// `tripod share ls --ended`.
+    /// Saves the time and memory of the ended command for later estimates, and adds the command to
+    /// the list for `tripod share ls --ended`.
     fn record_end(&mut self, status: ExitStatus, was_signalled: bool, used: RunUsage) {
         self.estimate.learn(status, was_signalled, used);
         let (exit_code, signal) = match status {
@@ -243,8 +246,8 @@ pub fn main(program: clap::Command, arguments: impl IntoIterator<Item = OsString
     let program = program.no_binary_name(true).max_term_width(100);
     let mut arguments = Vec::from_iter(arguments);
     shims::expand_script_call(&mut arguments);
-    // A command line that begins with `--` or `--shim` has no verb. Parse it without defining the verbs, which would
-    // delay the command.
+    // A command line that begins with `--` or `--shim` has no verb. Parse it without defining the
+    // verbs, which would delay the command.
     if arguments.first().is_some_and(|first| first == "--" || first == "--shim")
         && let Ok(matches) =
             CommandArgs::augment_args(program.clone()).try_get_matches_from(&arguments)
@@ -252,8 +255,8 @@ pub fn main(program: clap::Command, arguments: impl IntoIterator<Item = OsString
     {
         return run(ShareArgs { verb: None, command });
     }
-    // Move the verb `install` in front of its option. Otherwise the line would run the system's program `install`,
-    // which would copy one tool over the other.
+    // Move the verb `install` in front of its option. Otherwise the line would run the system's
+    // program `install`, which would copy one tool over the other.
     let mut before_command = arguments.iter().take_while(|word| *word != "--");
     if let Some(at) = before_command.position(|word| word == "install")
         && matches!(&arguments[..at], [option, _] if option == "--max-wait" || option == "--shims")
@@ -271,8 +274,9 @@ pub fn main(program: clap::Command, arguments: impl IntoIterator<Item = OsString
     run(args.unwrap_or_else(|error| printable::usage_error(error).exit()))
 }
 
-/// Whether the first word is the name of a verb but means a program, as in `tripod share install -m 755 a b`. Such
-/// command lines worked before these verbs existed, and must keep working.
+/// Whether the first word is the name of a verb but means a program, as in
+/// `tripod share install -m 755 a b`. Such command lines worked before these verbs existed, and
+/// must keep working.
 fn names_program(arguments: &[OsString], is_refused_by_verb: bool) -> bool {
     let Some((first, rest)) = arguments.split_first() else { return false };
     let copies_file =
@@ -282,8 +286,8 @@ fn names_program(arguments: &[OsString], is_refused_by_verb: bool) -> bool {
             .filter_map(|word| word.to_str()?.split('=').next())
             .any(|word| ["--shims", "--max-wait"].contains(&word))
     };
-    // Every machine has a program `install`, so its arguments decide. If `PATH` has a program named `uninstall` or
-    // `forget`, that program runs.
+    // Every machine has a program `install`, so its arguments decide. If `PATH` has a program named
+    // `uninstall` or `forget`, that program runs.
     let is_for_program = match first.to_str() {
         Some("install") => (is_refused_by_verb || copies_file()) && !shims::are_tools(rest),
         name => matches!(name, Some("uninstall" | "forget")),
@@ -336,14 +340,16 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     let running = Entry { state: EntryState::Running, started, active: started, ..entry };
     let admitted =
         if need == SizeSource::Learned && !args.json && watch::ends_before_first_turn(&entry) {
-            // Start without asking the ledger, since using its files would take longer than the command. If the command
-            // runs longer than expected, its first turn adds it to the ledger.
+            // Start without asking the ledger, since using its files would take longer than the
+            // command. If the command runs longer than expected, its first turn adds it to the
+            // ledger.
             member.add(running);
             Ok(())
         } else {
             member.add(entry);
             match wait::until_admitted(&mut member, need, base_bytes, &mut notices, &mut patience) {
-                // The jobs of a build can take turns without a ledger, as in a container in which nothing is writable.
+                // The jobs of a build can take turns without a ledger, as in a container in which
+                // nothing is writable.
                 Err(NotAdmitted::LedgerUnusable) if may_run_unwatched && may_slow => {
                     member.add(running);
                     Ok(())
@@ -381,8 +387,8 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
             ended.save();
             ExitCode::from(EXIT_WAIT_TIMED_OUT)
         }
-        // A build should not fail because the ledger is unusable, so run it unwatched. That is not possible for a
-        // command with resources, locks or `--max-mem`.
+        // A build should not fail because the ledger is unusable, so run it unwatched. That is not
+        // possible for a command with resources, locks or `--max-mem`.
         Err(NotAdmitted::LedgerUnusable) if may_run_unwatched => {
             replace_with(args.words, &surroundings, args.jobs, &repeats)
         }
@@ -410,8 +416,8 @@ fn request(args: &CommandArgs, estimate: &Estimate, uses: Uses) -> (Entry, SizeS
     (entry, need)
 }
 
-/// If the caller is a shim, replaces the first word with the path of the real program. Refuses a command that keeps
-/// calling itself.
+/// If the caller is a shim, replaces the first word with the path of the real program. Refuses a
+/// command that keeps calling itself.
 fn find_program(args: &mut CommandArgs, repeats: &Repeats) -> Result<StartEnvironment, Failure> {
     let program = &mut args.words[0];
     let name = program.display().to_string();

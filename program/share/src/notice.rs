@@ -1,4 +1,5 @@
-//! The messages of `tripod share` to its caller on standard error, as text or as JSON (`docs/formats/share.md`).
+//! The messages of `tripod share` to its caller on standard error, as text or as JSON
+//! (`docs/formats/share.md`).
 //!
 //! A command that starts at once and is never paused causes no text at all.
 
@@ -36,7 +37,8 @@ pub(super) struct Notices {
     /// Whether the terminal shows an unfinished line about the wait.
     has_line: bool,
     has_exceeded_budget: bool,
-    /// Whether the command's jobs take turns if need be, so that its total size is no cause for a message.
+    /// Whether the command's jobs take turns if need be, so that its total size is no cause for a
+    /// message.
     pub(super) is_build: bool,
     /// The runtime of the command's largest process, whose own setting may prevent the next kill.
     pub(super) runtime: Option<Runtime>,
@@ -68,7 +70,8 @@ impl Notices {
         self.form != NoticeFormat::Quiet && (!self.has_told || self.has_line)
     }
 
-    /// Reports why the command waits. On a terminal, the line is kept up to date, and removed when the command starts.
+    /// Reports why the command waits. On a terminal, the line is kept up to date, and removed when
+    /// the command starts.
     pub(super) fn waiting(&mut self, viewer: &Viewer, reason: &WaitExplanation) {
         let has_told = std::mem::replace(&mut self.has_told, true);
         if self.form == NoticeFormat::Text && is_on_screen() {
@@ -81,7 +84,8 @@ impl Notices {
         }
     }
 
-    /// Says that `--max-wait` has run out, while the command waits to start or to run again, for this `reason`.
+    /// Says that `--max-wait` has run out, while the command waits to start or to run again, for
+    /// this `reason`.
     pub(super) fn gave_up(
         &mut self,
         viewer: &Viewer,
@@ -210,7 +214,8 @@ impl Notices {
         self.warn("out_of_memory", json!({ "used_bytes": used_bytes }), text);
     }
 
-    /// Says that a command, which was killed at `used_bytes` in order to run again, has already read from a pipe.
+    /// Says that a command, which was killed at `used_bytes` in order to run again, has already
+    /// read from a pipe.
     pub(super) fn lost_input(&mut self, used_bytes: u64) {
         let text = "the command does not run again, because the input that it has read from a pipe is gone";
         self.warn("out_of_memory", json!({ "used_bytes": used_bytes }), text.to_owned());

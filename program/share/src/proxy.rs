@@ -1,5 +1,5 @@
-//! The proxy: the process that the caller has started. It passes signals on, and is suspended and ends exactly as the
-//! command does, so that a shell sees no difference.
+//! The proxy: the process that the caller has started. It passes signals on, and is suspended and
+//! ends exactly as the command does, so that a shell sees no difference.
 
 use std::os::fd::AsFd;
 use std::process::ExitCode;
@@ -48,13 +48,13 @@ pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
     }
 }
 
-/// Passes signals to the watcher until the command has ended. Returns its exit status; `None` if the watcher was
-/// killed.
+/// Passes signals to the watcher until the command has ended. Returns its exit status; `None` if
+/// the watcher was killed.
 fn relay(signals: &SignalQueue, channel: &Channel, watcher: i32) -> Option<ExitStatus> {
     let pass_on_signals = || {
         while let Some((signal, sender)) = signals.pop() {
-            // Do not pass on Tripod's own signals: SIGCONT from the watcher, or SIGPIPE from a write to the watcher
-            // after it has ended.
+            // Do not pass on Tripod's own signals: SIGCONT from the watcher, or SIGPIPE from a
+            // write to the watcher after it has ended.
             let is_own = [watcher, own_id()].contains(&sender);
             if signal != SIGCHLD && !is_own {
                 channel.send(ProxyMessage::Received(signal));
@@ -72,8 +72,8 @@ fn relay(signals: &SignalQueue, channel: &Channel, watcher: i32) -> Option<ExitS
         match channel.receive()? {
             ProxyMessage::Stopped(signal) => {
                 ending::raise_default(signal);
-                // Pass SIGCONT on before answering. Otherwise the watcher would see a command that is still stopped,
-                // and stop this process again.
+                // Pass SIGCONT on before answering. Otherwise the watcher would see a command that
+                // is still stopped, and stop this process again.
                 pass_on_signals();
                 channel.send(ProxyMessage::Continued);
             }

@@ -1,15 +1,15 @@
 //! Runners, such as `npx` and `uv run`: tools whose arguments name another program.
 //!
-//! That program is usually a build or a test. But runners also start applications: agents, their servers, and shells.
-//! If an agent ran as one shared command, it would be paused or killed for the memory of its builds, and those builds
-//! would not wait for each other.
+//! That program is usually a build or a test. But runners also start applications: agents, their
+//! servers, and shells. If an agent ran as one shared command, it would be paused or killed for the
+//! memory of its builds, and those builds would not wait for each other.
 
 use std::env;
 use std::ffi::OsString;
 use std::path::Path;
 
-/// Coding agents and similar applications. They count as applications even if the project has them among its
-/// dependencies.
+/// Coding agents and similar applications. They count as applications even if the project has them
+/// among its dependencies.
 const AGENTS: [&str; 10] = [
     "aider",
     "claude",
@@ -107,7 +107,8 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Whether `words` call a runner for an agent, an interactive shell, or a package that the project does not have.
+/// Whether `words` call a runner for an agent, an interactive shell, or a package that the project
+/// does not have.
 pub(super) fn starts_application(words: &[OsString]) -> bool {
     let words: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     Target::of(&words)

@@ -1,7 +1,8 @@
-//! `tripod share install` and `uninstall`: shims, which are scripts that have the name of a tool and run it under `share`.
+//! `tripod share install` and `uninstall`: shims, which are scripts that have the name of a tool
+//! and run it under `share`.
 //!
-//! A shim holds no path of its tool. It looks the tool up in `PATH` at each call, so it follows upgrades and version
-//! managers. [`script`] has its text.
+//! A shim holds no path of its tool. It looks the tool up in `PATH` at each call, so it follows
+//! upgrades and version managers. [`script`] has its text.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -26,8 +27,9 @@ pub(super) mod inspect;
 mod script;
 mod stand_in;
 
-/// The tools that get a shim unless others are named. Python gets none: scripts and services store the path of their
-/// interpreter, and under another `PATH` the stored path of a shim would silently lead to another Python.
+/// The tools that get a shim unless others are named. Python gets none: scripts and services store
+/// the path of their interpreter, and under another `PATH` the stored path of a shim would silently
+/// lead to another Python.
 const TOOLS: [&str; 17] = [
     "bun", "bunx", "cargo", "cmake", "ctest", "go", "gradle", "make", "mvn", "ninja", "npm", "npx",
     "pnpm", "pytest", "tox", "uv", "yarn",
@@ -41,7 +43,8 @@ const EARLIER_HEADS: [&str; 2] = [
 /// Put scripts in a directory that run tools such as make and cargo under `tripod share`.
 #[derive(Debug, Args)]
 pub(super) struct InstallArgs {
-    /// Names of programs [default: those of bun, bunx, cargo, cmake, ctest, go, gradle, make, mvn, ninja, npm, npx, pnpm, pytest, tox, uv and yarn that are installed]
+    /// Names of programs [default: those of bun, bunx, cargo, cmake, ctest, go, gradle, make, mvn,
+    /// ninja, npm, npx, pnpm, pytest, tox, uv and yarn that are installed]
     #[arg(value_name = "TOOL", value_parser = parse_tool)]
     tools: Vec<String>,
 
@@ -177,9 +180,9 @@ pub(super) fn uninstall(args: &UninstallArgs) -> VerbResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Finds the real program for the shim of `tool`: the next match in `PATH`. That program may be a wrapper that calls
-/// the shim again, if the shim's directory is still in its `PATH`. A tool may also just restart itself, so a script is
-/// tried twice before the next match is chosen.
+/// Finds the real program for the shim of `tool`: the next match in `PATH`. That program may be a
+/// wrapper that calls the shim again, if the shim's directory is still in its `PATH`. A tool may
+/// also just restart itself, so a script is tried twice before the next match is chosen.
 pub(super) fn find_tool(tool: &OsStr, repeats: &Repeats) -> Option<PathBuf> {
     let mut found = in_path(tool).map(|path| (is_shim(&path), path));
     let before: Vec<_> = found.by_ref().take_while(|(is_shim, _)| !is_shim).collect();
@@ -203,9 +206,10 @@ pub(super) struct StartEnvironment {
 }
 
 impl StartEnvironment {
-    /// The tool of a shim runs as if there were no shims: they are not in its `PATH`, and it is called by its name. So
-    /// a wrapper such as ccache finds the next tool, and `$(MAKE)` is `make`. The programs that the tool starts need no
-    /// shims, since they count as part of its command.
+    /// The tool of a shim runs as if there were no shims: they are not in its `PATH`, and it is
+    /// called by its name. So a wrapper such as ccache finds the next tool, and `$(MAKE)` is
+    /// `make`. The programs that the tool starts need no shims, since they count as part of its
+    /// command.
     pub(super) fn of_tool(name: &OsStr, program: &Path) -> Self {
         let path = path_without_shims(|folder| is_shim(&folder.join(name)));
         // A program that looks for itself in `PATH`, as gcc does, must not find a shim.
@@ -215,8 +219,9 @@ impl StartEnvironment {
         Self { name: finds_itself.then(|| name.to_owned()), path, nested: None }
     }
 
-    /// The surroundings of a program that was not called through a shim. Only CMake gets a `PATH` without shims: it
-    /// stores the path of make or ninja in the build directory, which would break when the shims are removed.
+    /// The surroundings of a program that was not called through a shim. Only CMake gets a `PATH`
+    /// without shims: it stores the path of make or ninja in the build directory, which would break
+    /// when the shims are removed.
     pub(super) fn of_program(program: &OsStr) -> Self {
         let is_cmake = Path::new(program).file_name().is_some_and(|name| name == "cmake");
         Self {
@@ -232,8 +237,8 @@ impl StartEnvironment {
     }
 }
 
-/// `PATH` without the directories that contain only shims. Only directories for which `suspected` returns true are
-/// examined.
+/// `PATH` without the directories that contain only shims. Only directories for which `suspected`
+/// returns true are examined.
 fn path_without_shims(suspected: impl Fn(&Path) -> bool) -> Option<OsString> {
     let has_only_shims = |folder: &PathBuf| {
         let mut programs = programs_in(folder).peekable();
@@ -259,8 +264,8 @@ pub(super) fn in_path(name: &OsStr) -> impl Iterator<Item = PathBuf> {
 
 fn find_in<'a>(path: &OsStr, name: &'a OsStr) -> impl Iterator<Item = PathBuf> + use<'a> {
     let folders: Vec<PathBuf> = env::split_paths(path).collect();
-    // An empty entry of `PATH` means the working directory. Begin with `./`, because a path without a slash would be
-    // looked up in `PATH` again.
+    // An empty entry of `PATH` means the working directory. Begin with `./`, because a path without
+    // a slash would be looked up in `PATH` again.
     let paths = folders.into_iter().map(move |folder| Path::new(".").join(folder).join(name));
     paths.filter(|path| is_program(path))
 }
@@ -282,8 +287,8 @@ fn is_compiler(tool: &str) -> bool {
     name.rsplit('-').next().is_some_and(|name| NAMES.contains(&name))
 }
 
-/// How often the same command has already called `share` again: in this process, or for a shim also in its ancestors.
-/// It detects endless loops.
+/// How often the same command has already called `share` again: in this process, or for a shim also
+/// in its ancestors. It detects endless loops.
 #[derive(Debug)]
 pub(super) struct Repeats {
     /// A hash of the process ID, the directory and the words.
@@ -293,7 +298,8 @@ pub(super) struct Repeats {
 
 impl Repeats {
     const VARIABLE: &str = "TRIPOD_SHARE_REPEATS";
-    /// After this many repeated calls, the command is refused, because it seems to call itself for ever.
+    /// After this many repeated calls, the command is refused, because it seems to call itself for
+    /// ever.
     pub(super) const MAX: usize = 32;
 
     pub(super) fn of(words: &[OsString], is_shim: bool) -> Self {
@@ -305,7 +311,8 @@ impl Repeats {
         Self { key, count: count.unwrap_or(0) }
     }
 
-    /// The environment variable that passes the count, plus one, to the program that replaces this process.
+    /// The environment variable that passes the count, plus one, to the program that replaces this
+    /// process.
     pub(super) fn variable(&self) -> (OsString, OsString) {
         (Self::VARIABLE.into(), format!("{:x}:{}", self.key, self.count + 1).into())
     }
@@ -347,8 +354,8 @@ fn is_unchanged_shim(path: &Path) -> io::Result<bool> {
         && lines == if head.starts_with(b"#!/bin/sh\n") { 2 } else { 1 })
 }
 
-/// The link in `PATH` that leads to `program`, or else `program` itself. Homebrew and Nix keep each version in a
-/// directory of its own, and only the link survives an upgrade.
+/// The link in `PATH` that leads to `program`, or else `program` itself. Homebrew and Nix keep each
+/// version in a directory of its own, and only the link survives an upgrade.
 fn lasting_path(program: &Path) -> PathBuf {
     let leads_there = |link: &PathBuf| {
         link.is_absolute() && link.canonicalize().is_ok_and(|target| target == program)
@@ -358,8 +365,8 @@ fn lasting_path(program: &Path) -> PathBuf {
         .unwrap_or_else(|| program.to_owned())
 }
 
-/// Replaces the file as a whole, because a shell may be reading it. The contents are synced, because an empty script
-/// after a power failure would succeed without running its tool.
+/// Replaces the file as a whole, because a shell may be reading it. The contents are synced,
+/// because an empty script after a power failure would succeed without running its tool.
 fn write_script(path: &Path, script: &[u8]) -> io::Result<()> {
     replace_file(path, 0o755, Durability::OldOrNew, |file| file.write_all(script))
 }

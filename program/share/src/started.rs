@@ -1,4 +1,5 @@
-//! A started command, and the reasons that can keep it from running: the ledger, the user or the terminal.
+//! A started command, and the reasons that can keep it from running: the ledger, the user or the
+//! terminal.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -27,11 +28,13 @@ pub(super) struct StartedCommand {
     pub(super) tree: Tree,
     pub(super) account: SingleCommand,
     pub(super) jobs: Jobs,
-    /// Whether Tripod has killed the command or one of its jobs, because the machine had no more memory.
+    /// Whether Tripod has killed the command or one of its jobs, because the machine had no more
+    /// memory.
     pub(super) was_runaway: bool,
     /// Whether the kernel has killed one of the jobs.
     pub(super) has_lost_job: bool,
-    /// Whether the last turn has found the command to be a runaway, which is about to take the machine's last memory.
+    /// Whether the last turn has found the command to be a runaway, which is about to take the
+    /// machine's last memory.
     pub(super) seemed_runaway: bool,
     pub(super) daemons: Daemons,
     /// The peak memory of the command together with the daemons that work for it.
@@ -49,8 +52,8 @@ pub(super) struct StartedCommand {
     stopped_for: Duration,
     /// When the command was asked to end.
     pub(super) signalled: Option<Instant>,
-    /// Detects OOM kills for a command without a control group. The counter is opened at the first measurement, which a
-    /// short command never has.
+    /// Detects OOM kills for a command without a control group. The counter is opened at the first
+    /// measurement, which a short command never has.
     kernel_kills: Option<KillCounter>,
 }
 
@@ -86,7 +89,8 @@ impl StartedCommand {
         }
     }
 
-    /// Measures the command, and returns the memory that it uses together with the daemons that work for it.
+    /// Measures the command, and returns the memory that it uses together with the daemons that
+    /// work for it.
     ///
     /// # Errors
     /// If the system lacks a resource.
@@ -109,7 +113,8 @@ impl StartedCommand {
         Ok(used_bytes)
     }
 
-    /// The memory of the command without [its files](Tree::tmpfs_bytes), for which it is never killed.
+    /// The memory of the command without [its files](Tree::tmpfs_bytes), for which it is never
+    /// killed.
     pub(super) fn process_bytes(&self) -> u64 {
         self.tree.used_bytes() - self.tree.tmpfs_bytes()
     }
@@ -148,7 +153,8 @@ impl StartedCommand {
         }
     }
 
-    /// Dozens of new jobs compete with this process for a processor, just when they have to be paused.
+    /// Dozens of new jobs compete with this process for a processor, just when they have to be
+    /// paused.
     pub(super) fn raise_own_priority(&mut self) {
         self.policy.get_or_insert_with(thread_priority::raise);
     }
@@ -168,16 +174,17 @@ impl StartedCommand {
         (self.paused.unwrap_or_else(Instant::now) - self.started).saturating_sub(self.stopped_for)
     }
 
-    /// Sets kernel limits that hold the command to its part of `room_bytes`, the room that the rule gives it, until the
-    /// next turn. Limits apply only while a command that takes precedence over this one is running. The kernel may kill the
-    /// command only if the command may run again.
+    /// Sets kernel limits that hold the command to its part of `room_bytes`, the room that the rule
+    /// gives it, until the next turn. Limits apply only while a command that takes precedence over
+    /// this one is running. The kernel may kill the command only if the command may run again.
     pub(super) fn limit_by_kernel(&mut self, ledger: &LedgerView, entry: &Entry, room_bytes: u64) {
         let has_senior = ledger.holders().any(|other| other.seniority() < entry.seniority());
         let growing = ledger.holders().filter(|other| other.is_growing && other.id() != entry.id());
         let part_bytes = room_bytes / (growing.count() as u64 + 1);
         let bytes =
             |more_bytes: u64| entry.used_bytes.saturating_add(more_bytes).max(entry.share_bytes());
-        // With no room left, the rules have either paused the command or let it go beyond the budget.
+        // With no room left, the rules have either paused the command or let it go beyond the
+        // budget.
         let limit_if = |is_allowed: bool, more_bytes: u64| {
             if is_allowed && has_senior && room_bytes > 0 { bytes(more_bytes) } else { u64::MAX }
         };
@@ -186,7 +193,8 @@ impl StartedCommand {
             .limit_by_kernel(limit_if(entry.may_pause, part_bytes).min(hard_bytes), hard_bytes);
     }
 
-    /// Whether the command has ended with `status` because the kernel or systemd-oomd has killed a process for memory.
+    /// Whether the command has ended with `status` because the kernel or systemd-oomd has killed a
+    /// process for memory.
     pub(super) fn was_killed_by_system(&mut self, status: ExitStatus) -> bool {
         let mut by_counter = || {
             self.kernel_kills.as_mut().is_some_and(|kills| kills.explains(status, Instant::now()))
@@ -199,7 +207,8 @@ impl StartedCommand {
     pub(super) fn kill(mut self) {
         self.jobs.end_tools(&mut self.tree);
         self.jobs.finish(false);
-        // Give up after about five seconds, since a process in an uninterruptible sleep cannot be killed.
+        // Give up after about five seconds, since a process in an uninterruptible sleep cannot be
+        // killed.
         for _ in 0..5000 {
             self.tree.kill();
             if !self.tree.has_processes_to_kill() {
@@ -213,7 +222,8 @@ impl StartedCommand {
     pub(super) fn kill_for_memory(&mut self) {
         let used_bytes = self.process_bytes();
         self.jobs.end_tools(&mut self.tree);
-        // Pause first: the search for all processes takes time, and the command must not grow meanwhile.
+        // Pause first: the search for all processes takes time, and the command must not grow
+        // meanwhile.
         self.tree.pause(Instant::now());
         self.paused = None;
         table::kill_all_but_daemons(Some(self.pid));
@@ -226,8 +236,8 @@ impl StartedCommand {
         self.paused.is_some()
     }
 
-    /// Pauses the command. Call it again at each turn, since `fg` continues the command. Returns whether the pause
-    /// begins now.
+    /// Pauses the command. Call it again at each turn, since `fg` continues the command. Returns
+    /// whether the pause begins now.
     pub(super) fn pause(&mut self) -> bool {
         let now = Instant::now();
         let begins = self.paused.is_none();
@@ -238,7 +248,8 @@ impl StartedCommand {
         begins
     }
 
-    /// Resumes the command, unless the user has suspended it. Returns the length of the pause if a pause ends now.
+    /// Resumes the command, unless the user has suspended it. Returns the length of the pause if a
+    /// pause ends now.
     pub(super) fn resume(&mut self) -> Option<Duration> {
         if self.suspended.is_none() {
             self.tree.resume(Instant::now());
@@ -256,8 +267,9 @@ impl StartedCommand {
         !self.is_paused() && self.terminal.as_ref().is_some_and(reads_keys)
     }
 
-    /// Lends the terminal to the command if the command has made a process group of its own, and returns whether it did.
-    /// Call this when a process of the command is stopped, since the cause may be that the process has used the terminal.
+    /// Lends the terminal to the command if the command has made a process group of its own, and
+    /// returns whether it did. Call this when a process of the command is stopped, since the cause
+    /// may be that the process has used the terminal.
     pub(super) fn lend_terminal(&mut self) -> bool {
         let runs = !self.is_paused() && self.suspended.is_none();
         runs && self.terminal.as_mut().is_some_and(|terminal| terminal.lend(self.pid))
@@ -270,7 +282,8 @@ impl StartedCommand {
         }
     }
 
-    /// Continues the processes that outlive the command, and returns how long it has run without its pauses.
+    /// Continues the processes that outlive the command, and returns how long it has run without
+    /// its pauses.
     pub(super) fn finish(&mut self) -> Duration {
         self.jobs.release();
         self.jobs.carry_out(&mut self.tree, |_| {});

@@ -18,12 +18,13 @@ pub(super) enum NotAdmitted {
 }
 
 impl SizeSource {
-    /// Whether the command should start without a reservation instead of waiting for one. It is paused if it grows.
+    /// Whether the command should start without a reservation instead of waiting for one. It is
+    /// paused if it grows.
     fn should_drop_reservation(self, ledger: &LedgerView, entry: &Entry) -> bool {
         let is_optional = match self {
             Self::Given => false,
-            // The earlier run grew until it was killed. This run may be testing a fix, so it should not wait for the
-            // whole budget.
+            // The earlier run grew until it was killed. This run may be testing a fix, so it should
+            // not wait for the whole budget.
             Self::CutShort if entry.need_bytes > entry.budget_bytes => true,
             Self::Learned | Self::CutShort => entry.need_bytes <= ledger.allowance_bytes(entry),
             Self::Guessed => true,
@@ -44,7 +45,8 @@ fn waits_for_memory(ledger: &LedgerView, entry: &Entry) -> bool {
 pub(super) struct WaitAllowance {
     max_wait: Duration,
     waited: Duration,
-    /// The start of the waiting time that has not been added to `waited` yet; `None` while the command runs.
+    /// The start of the waiting time that has not been added to `waited` yet; `None` while the
+    /// command runs.
     since: Option<Instant>,
 }
 
@@ -53,7 +55,8 @@ impl WaitAllowance {
         Self { max_wait: max_wait.unwrap_or(Duration::MAX), waited: Duration::ZERO, since: None }
     }
 
-    /// Records whether the command waits or is paused from `now` on. If so, returns how much of `--max-wait` is left.
+    /// Records whether the command waits or is paused from `now` on. If so, returns how much of
+    /// `--max-wait` is left.
     pub(super) fn count(&mut self, is_held_up: bool, now: Instant) -> Option<Duration> {
         self.waited += self.since.map_or(Duration::ZERO, |since| now - since);
         self.since = is_held_up.then_some(now);
@@ -66,8 +69,8 @@ impl WaitAllowance {
     }
 }
 
-/// Blocks until the ledger lets the command of `member` start. Signals have their default effect meanwhile. A build
-/// that would have to wait asks only for its `base_bytes`.
+/// Blocks until the ledger lets the command of `member` start. Signals have their default effect
+/// meanwhile. A build that would have to wait asks only for its `base_bytes`.
 ///
 /// # Errors
 /// [`NotAdmitted`]; the member has then left the ledger.
@@ -105,8 +108,8 @@ pub(super) fn until_admitted(
         if left.is_zero() {
             let reason = WaitExplanation::of_member(&ledger, member.id());
             if reason.as_ref().is_some_and(|reason| reason.obstacle == WaitCause::Processors) {
-                // Do not give up only for lack of processors: start anyway, since the command then merely runs more
-                // slowly.
+                // Do not give up only for lack of processors: start anyway, since the command then
+                // merely runs more slowly.
                 member.entry_mut(COMMAND).expect("it waits").load = 0;
                 continue;
             }

@@ -1,8 +1,9 @@
-//! The watcher: starts the command, measures it, takes its turns in the ledger, and carries out the decisions.
+//! The watcher: starts the command, measures it, takes its turns in the ledger, and carries out the
+//! decisions.
 //!
-//! It blocks all signals, so it keeps running while the job is stopped by Ctrl-Z. It is a child subreaper, so processes
-//! that lose their parent still count. Processes that outlive the command are left alone, as they would be without
-//! Tripod.
+//! It blocks all signals, so it keeps running while the job is stopped by Ctrl-Z. It is a child
+//! subreaper, so processes that lose their parent still count. Processes that outlive the command
+//! are left alone, as they would be without Tripod.
 
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
@@ -64,7 +65,8 @@ struct Watcher {
     input: RerunInput,
 }
 
-/// Whether the command is expected to be over before its first measurement, and has nothing to wait for.
+/// Whether the command is expected to be over before its first measurement, and has nothing to wait
+/// for.
 pub(super) fn ends_before_first_turn(entry: &Entry) -> bool {
     entry.expected.is_some_and(|time| time < TURN_EVERY_MIN)
         && entry.need_bytes <= tuning::NEGLIGIBLE_BYTES
@@ -80,8 +82,8 @@ pub(super) fn run(
     proxy: i32,
 ) {
     let _ = supervisor::become_subreaper();
-    // Name this process after the command. `pkill` then matches it only together with the command, like a signal to the
-    // whole group.
+    // Name this process after the command. `pkill` then matches it only together with the command,
+    // like a signal to the whole group.
     tripod_os::exec::set_own_title(c"(budget)", &invocation.words);
     let groups = (invocation.limit_bytes.is_some() || cgroups::is_worthwhile(&invocation.entry))
         .then(|| cgroups::create(&mut member, invocation.limit_bytes))
@@ -188,8 +190,8 @@ impl Watcher {
         }
     }
 
-    /// Waits for a message, a signal, a job token that the command has to give back, the end of a job, or the next look or
-    /// turn. Returns whether a message has come.
+    /// Waits for a message, a signal, a job token that the command has to give back, the end of a
+    /// job, or the next look or turn. Returns whether a message has come.
     fn wait_for_event(&self) -> bool {
         let mut sources = vec![self.channel.as_fd()];
         let owing = self.started.as_ref().and_then(|started| started.jobserver.as_ref()?.owing());
@@ -210,7 +212,8 @@ impl Watcher {
             Some(ProxyMessage::Received(signal)) => return self.pass_on(signal),
             Some(_) => self.is_proxy_stopped = false,
             None => {
-                // The proxy was killed. The signal was meant for the command, so kill the command too.
+                // The proxy was killed. The signal was meant for the command, so kill the command
+                // too.
                 table::kill_all_but_daemons(self.started.as_ref().map(|it| it.pid));
                 self.is_proxy_stopped = false;
                 return Some(ExitStatus::Signal(SIGKILL));
@@ -256,10 +259,11 @@ impl Watcher {
         }
     }
 
-    /// Suspends the proxy while the user has suspended the command, so that the shell takes over, and continues it
-    /// otherwise.
+    /// Suspends the proxy while the user has suspended the command, so that the shell takes over,
+    /// and continues it otherwise.
     ///
-    /// Send only one `Stopped` until the proxy answers: a queued second one would stop it again after `fg`.
+    /// Send only one `Stopped` until the proxy answers: a queued second one would stop it again
+    /// after `fg`.
     fn mirror_command(&mut self) {
         let is_suspended = self.started.as_ref().is_some_and(|started| started.suspended.is_some());
         if is_suspended && !self.is_proxy_stopped {
@@ -284,8 +288,9 @@ impl Watcher {
                 _ if pid != started.pid => {}
                 ChildEvent::Stopped { signal: SIGSTOP } if started.is_first_held() => {}
                 ChildEvent::Stopped { signal } => {
-                    // If the command was stopped before, it has run since, as after `bg`. The kernel has then replaced
-                    // the report of that continuation with the report of this stop.
+                    // If the command was stopped before, it has run since, as after `bg`. The
+                    // kernel has then replaced the report of that continuation with the report of
+                    // this stop.
                     started.end_suspension();
                     let wants_terminal = [SIGTTIN, SIGTTOU].contains(&signal);
                     if !(wants_terminal && started.lend_terminal()) {
@@ -346,7 +351,8 @@ impl Watcher {
                 self.on_message();
             }
         }
-        // The caller may start its next command in the same control group as soon as the proxy ends.
+        // The caller may start its next command in the same control group as soon as the proxy
+        // ends.
         drop(self.groups.take());
         self.channel.send(ProxyMessage::Ended(status));
     }

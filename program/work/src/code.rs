@@ -1,5 +1,5 @@
-//! Identifies the version of the code that a process has loaded. A process that starts after a deploy has different
-//! code than the older processes, which are then ended.
+//! Identifies the version of the code that a process has loaded. A process that starts after a
+//! deploy has different code than the older processes, which are then ended.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -27,8 +27,8 @@ impl Code {
         }
     }
 
-    /// The name of a module or file that both processes have loaded, in different versions. Parts that only one process
-    /// has loaded are ignored.
+    /// The name of a module or file that both processes have loaded, in different versions. Parts
+    /// that only one process has loaded are ignored.
     pub(crate) fn difference<'a>(&'a self, other: &Self) -> Option<&'a str> {
         let differs =
             |(name, stamp): &(&String, &String)| other.0.get(*name).is_some_and(|it| it != *stamp);

@@ -1,5 +1,5 @@
-//! Estimates how much memory a task adds to its process, from the task's hints, or else from the earlier [peaks](Peaks)
-//! of its kind.
+//! Estimates how much memory a task adds to its process, from the task's hints, or else from the
+//! earlier [peaks](Peaks) of its kind.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -18,10 +18,12 @@ use tripod_text::units::parse_size;
 
 use crate::rules::TaskNeed;
 
-/// How many tasks that were killed for memory are remembered. At the limit, the task with the lowest ID is forgotten. A
-/// limit is needed because other workers may finish such tasks, and their entries would then stay.
+/// How many tasks that were killed for memory are remembered. At the limit, the task with the
+/// lowest ID is forgotten. A limit is needed because other workers may finish such tasks, and their
+/// entries would then stay.
 const KILLED_MAX: usize = 10_000;
-/// A payload above this size counts as the input itself. A shorter payload is searched for the names of input files.
+/// A payload above this size counts as the input itself. A shorter payload is searched for the
+/// names of input files.
 const SHORT_PAYLOAD_BYTES: usize = 4 << 10;
 const NAMED_FILES_MAX: usize = 8;
 
@@ -29,8 +31,8 @@ const NAMED_FILES_MAX: usize = 8;
 #[derive(Debug, Clone)]
 pub(crate) struct TaskFacts {
     pub(crate) kind: String,
-    /// The key for the memory that the task leaves loaded in its process: the model that the task names, or else its
-    /// kind.
+    /// The key for the memory that the task leaves loaded in its process: the model that the task
+    /// names, or else its kind.
     pub(crate) load: String,
     pub(crate) names_model: bool,
     /// The memory that the task's hint asks for.
@@ -38,7 +40,8 @@ pub(crate) struct TaskFacts {
     /// The task's ID; `None` if these facts stand for any task of the kind.
     task: Option<u64>,
     features: Features,
-    /// Whether the task has a timeout, so that it cannot be paused, or a single attempt, so that it must not be killed.
+    /// Whether the task has a timeout, so that it cannot be paused, or a single attempt, so that it
+    /// must not be killed.
     is_fragile: bool,
 }
 
@@ -46,19 +49,23 @@ pub(crate) struct TaskFacts {
 pub(crate) struct Estimates {
     program: Arc<str>,
     budget_bytes: u64,
-    /// The learned peaks. They are in a `RefCell` because a query fits their regression lines lazily.
+    /// The learned peaks. They are in a `RefCell` because a query fits their regression lines
+    /// lazily.
     peaks: RefCell<Peaks>,
     kinds: HashMap<String, KindOfTasks>,
-    /// For each task ID, how often the task was killed for memory, and how much memory it had the last time.
+    /// For each task ID, how often the task was killed for memory, and how much memory it had the
+    /// last time.
     killed: BTreeMap<u64, (u32, u64)>,
 }
 
 #[derive(Debug)]
 struct KindOfTasks {
-    /// The facts about the last task of this kind that has ended. The next task is assumed to be similar.
+    /// The facts about the last task of this kind that has ended. The next task is assumed to be
+    /// similar.
     usual: TaskFacts,
-    /// The record peak of this kind, which is raised only when a task exceeds it by a margin. It serves as the estimate
-    /// if no other peaks are known, since earlier releases stored only this figure.
+    /// The record peak of this kind, which is raised only when a task exceeds it by a margin. It
+    /// serves as the estimate if no other peaks are known, since earlier releases stored only this
+    /// figure.
     record_bytes: Option<u64>,
 }
 
@@ -113,7 +120,8 @@ impl Estimates {
         facts
     }
 
-    /// The expected facts about the next task of `kind`; `None` unless the kind was [recalled](Self::recall).
+    /// The expected facts about the next task of `kind`; `None` unless the kind was
+    /// [recalled](Self::recall).
     pub(crate) fn usual(&self, kind: &str) -> Option<&TaskFacts> {
         Some(&self.kinds.get(kind)?.usual)
     }
@@ -146,14 +154,15 @@ impl Estimates {
         }
         let mut peaks = self.peaks.borrow_mut();
         let kind = self.kinds.get(&facts.kind);
-        // A model that has never been loaded is assumed to need as much as the last task of the kind.
+        // A model that has never been loaded is assumed to need as much as the last task of the
+        // kind.
         let learned = peaks.prior(facts.features).or_else(|| peaks.prior(kind?.usual.features));
         let record = kind.and_then(|kind| kind.record_bytes).map(Estimate::exactly);
         learned.or(record.map(Prior::Similar)).unwrap_or_default()
     }
 
-    /// Learns from a task that has ended by itself. Returns its measurement if that is the first for its kind, or
-    /// exceeds the kind's record by a margin.
+    /// Learns from a task that has ended by itself. Returns its measurement if that is the first
+    /// for its kind, or exceeds the kind's record by a margin.
     pub(crate) fn learn(
         &mut self,
         facts: &TaskFacts,

@@ -1,7 +1,8 @@
-//! `tripod work`: leases the tasks that fit into a memory budget, and feeds them to processes of a program that stay
-//! alive between tasks.
+//! `tripod work`: leases the tasks that fit into a memory budget, and feeds them to processes of a
+//! program that stay alive between tasks.
 //!
-//! Each process is a command of a [`Runner`](tripod_runner::Runner), which measures it and enforces the budget.
+//! Each process is a command of a [`Runner`](tripod_runner::Runner), which measures it and enforces
+//! the budget.
 //!
 //! | module | job |
 //! |---|---|

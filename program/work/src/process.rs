@@ -1,7 +1,7 @@
 //! A process of the user's program, and the socket that is its standard input.
 //!
-//! Unlike an additional descriptor, standard input passes through `npm`, `uv` and shell scripts. Standard output stays
-//! free for whatever the program prints.
+//! Unlike an additional descriptor, standard input passes through `npm`, `uv` and shell scripts.
+//! Standard output stays free for whatever the program prints.
 
 use std::io;
 use std::net::Shutdown;
@@ -30,13 +30,15 @@ use crate::protocol::{
 
 /// The time between SIGTERM and SIGKILL.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(3);
-/// How long to wait for the last lines of an ended process, if a daemon still has its socket. Later lines are not read.
+/// How long to wait for the last lines of an ended process, if a daemon still has its socket. Later
+/// lines are not read.
 const LAST_LINES_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) enum ProcessEvent {
     Line(Result<ProcessMessage, TaskFailure>),
-    /// A line of plain text that the process has written while it crashed, such as a part of a stack trace.
+    /// A line of plain text that the process has written while it crashed, such as a part of a
+    /// stack trace.
     LastWords(String),
     /// The process has ended. This event comes after all its lines.
     Ended {
@@ -90,8 +92,8 @@ impl Starter for ProcessOrigin {
 }
 
 impl Channel {
-    /// Starts a process of the user's program with a reservation of `bytes`. Its lines and its end are sent to
-    /// `events`, with its `number`.
+    /// Starts a process of the user's program with a reservation of `bytes`. Its lines and its end
+    /// are sent to `events`, with its `number`.
     pub(crate) fn open(
         runner: &mut Runner,
         options: &WorkOptions,
@@ -132,8 +134,8 @@ impl Channel {
                 read = &mut read => (ended.await, Ok(read)),
                 result = &mut ended => (result, tokio::time::timeout(LAST_LINES_WITHIN, read).await),
             };
-            // A read error means that the process has not read all its input: Linux resets a socket that is closed with
-            // unread data.
+            // A read error means that the process has not read all its input: Linux resets a socket
+            // that is closed with unread data.
             let has_read_all = !matches!(read, Ok(Err(_)));
             tell(ProcessEvent::Ended { result: Box::new(result), has_read_all });
         });
@@ -149,7 +151,8 @@ impl Channel {
         self.socket.try_clone().map(Template::new)
     }
 
-    /// Whether all lines have been written to the socket. False if the process had gone before a line could reach it.
+    /// Whether all lines have been written to the socket. False if the process had gone before a
+    /// line could reach it.
     pub(crate) fn has_written_all(&self) -> bool {
         self.unwritten.load(Ordering::Relaxed) == 0
     }

@@ -1,5 +1,5 @@
-//! The lines of JSON between the worker and a process. A process reports on its task with the fields of the HTTP API's
-//! reports, but without the task's ID and the lease's token.
+//! The lines of JSON between the worker and a process. A process reports on its task with the
+//! fields of the HTTP API's reports, but without the task's ID and the lease's token.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +11,8 @@ use crate::code::Code;
 
 /// The variable that tells a program the version of the protocol.
 const VERSION: (&str, &str) = ("TRIPOD_WORK", "1");
-/// The variable that lists the fields of `ready` which were added after version 1. A program must check it, because
-/// earlier workers refuse those fields.
+/// The variable that lists the fields of `ready` which were added after version 1. A program must
+/// check it, because earlier workers refuse those fields.
 const FIELDS: (&str, &str) = ("TRIPOD_WORK_FIELDS", "code,last_words,functions,crashes");
 pub(crate) const VARIABLES: [(&str, &str); 2] = [VERSION, FIELDS];
 /// The variable that asks a program to be the template of the other processes.
@@ -61,7 +61,8 @@ pub(crate) struct Ready {
     pub(crate) forks: bool,
 }
 
-/// An attempt that has failed without a report from its process. Another process gets this as a line, and does not answer.
+/// An attempt that has failed without a report from its process. Another process gets this as a
+/// line, and does not answer.
 #[derive(Debug, Serialize)]
 pub(crate) struct Crash {
     pub(crate) task: u64,
@@ -83,8 +84,8 @@ pub(crate) struct Abilities {
 pub(crate) struct TaskFailure {
     pub(crate) error: String,
     pub(crate) retry: Retry,
-    /// The memory budget that the task has outgrown, here or on an earlier worker. The server then leaves the task to a
-    /// larger worker, if there is one.
+    /// The memory budget that the task has outgrown, here or on an earlier worker. The server then
+    /// leaves the task to a larger worker, if there is one.
     #[serde(skip)]
     pub(crate) outgrew_bytes: Option<u64>,
 }
@@ -139,8 +140,8 @@ pub(crate) fn parse(line: &[u8]) -> Result<Option<ProcessMessage>, TaskFailure> 
     }
 }
 
-/// Serializes `value` as one line. Line breaks are removed or escaped: raw payloads may contain them, and some readers
-/// also split lines at Unicode line separators.
+/// Serializes `value` as one line. Line breaks are removed or escaped: raw payloads may contain
+/// them, and some readers also split lines at Unicode line separators.
 pub(crate) fn line(value: &impl Serialize) -> String {
     let text = serde_json::to_string(value).expect("all keys are strings");
     let breaks = [

@@ -1,10 +1,12 @@
 //! Which task fits into which process, and which process has to go. No clock, lock or I/O.
 //!
-//! Whether a task fits beside others is decided by [the rule for commands](tripod_machine::rules::bankers_algorithm). For that rule, a
-//! process with a task is a command that needs what the process uses, plus the need of the task. **Every task fits once no other runs**, with
-//! the whole budget and a fresh process if necessary. Smaller tasks may [overtake](overtaking) a waiting task only if that does not
-//! delay it, or while older tasks block it anyway. A model that was loaded earlier blocks it in the same way, until the
-//! model's time slice ends.
+//! Whether a task fits beside others is decided by [the rule for
+//! commands](tripod_machine::rules::bankers_algorithm). For that rule, a process with a task is a
+//! command that needs what the process uses, plus the need of the task. **Every task fits once no
+//! other runs**, with the whole budget and a fresh process if necessary. Smaller tasks may
+//! [overtake](overtaking) a waiting task only if that does not delay it, or while older tasks block
+//! it anyway. A model that was loaded earlier blocks it in the same way, until the model's time
+//! slice ends.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -24,15 +26,15 @@ pub(crate) struct TaskNeed<'a> {
     pub(crate) load: &'a str,
     /// The task's expected memory; `None` means an equal share of the budget.
     pub(crate) bytes: Option<u64>,
-    /// How much more than `bytes` the task may plausibly need. The rule for commands keeps such room only once, for the
-    /// oldest command.
+    /// How much more than `bytes` the task may plausibly need. The rule for commands keeps such
+    /// room only once, for the oldest command.
     pub(crate) spread_bytes: u64,
     /// Whether the task was killed for memory before.
     pub(crate) is_rerun: bool,
 }
 
-/// The memory that the tasks of each kind or model have left in a process, such as a loaded model or a heap that can be
-/// reused.
+/// The memory that the tasks of each kind or model have left in a process, such as a loaded model
+/// or a heap that can be reused.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct KeptMemory(HashMap<String, LeftBytes>);
 
@@ -55,11 +57,11 @@ pub(crate) enum ProcessPhase {
 pub(crate) struct ProcessSnapshot<'a> {
     pub(crate) number: u64,
     pub(crate) phase: ProcessPhase,
-    /// The sequence number of the process's latest task among all tasks that this worker has started; 0 if it has had
-    /// none.
+    /// The sequence number of the process's latest task among all tasks that this worker has
+    /// started; 0 if it has had none.
     pub(crate) turn: u64,
-    /// The sequence number of the task that loaded the process's model. It is set only during the model's time slice,
-    /// in which the process may not be terminated for another kind.
+    /// The sequence number of the task that loaded the process's model. It is set only during the
+    /// model's time slice, in which the process may not be terminated for another kind.
     pub(crate) loaded_turn: Option<u64>,
     /// The process's memory and estimate.
     pub(crate) command: CommandFacts,
@@ -114,8 +116,9 @@ impl KeptMemory {
         self.0.get(load).map_or(0, |left| left.most_bytes)
     }
 
-    /// The memory that the first task with this `load` has left, which any such task would also leave in a fresh
-    /// process. Later tasks are ignored, since they only add the heap of an unusually large task.
+    /// The memory that the first task with this `load` has left, which any such task would also
+    /// leave in a fresh process. Later tasks are ignored, since they only add the heap of an
+    /// unusually large task.
     pub(crate) fn loaded_by_first(&self, load: &str) -> u64 {
         self.0.get(load).map_or(0, |left| left.by_first_bytes)
     }
@@ -135,8 +138,8 @@ impl KeptMemory {
         }
     }
 
-    /// Whether the process seems to leak: its total growth, `grown_bytes`, is well above the memory that single tasks
-    /// have left.
+    /// Whether the process seems to leak: its total growth, `grown_bytes`, is well above the memory
+    /// that single tasks have left.
     pub(crate) fn is_leak(&self, grown_bytes: u64, limits: RunnerLimits) -> bool {
         grown_bytes
             > 2 * self.0.values().map(|left| left.most_bytes).sum::<u64>()
@@ -160,8 +163,8 @@ impl ProcessPool<'_> {
         let has_busy = self.processes.iter().any(is_busy);
         let fits_fresh = || !has_busy || self.fits(need, self.whole_bytes(need), is_busy, 0);
         let idle = self.processes.iter().filter(|process| process.phase == ProcessPhase::Idle);
-        // Prefer the process that needs the least additional memory, then the one that worked last, so that others stay
-        // idle and can end.
+        // Prefer the process that needs the least additional memory, then the one that worked last,
+        // so that others stay idle and can end.
         let best = idle.min_by_key(|it| (self.more_bytes_in(it, need), Reverse(it.turn)));
         let more_bytes = best.map_or(self.more_bytes(need), |it| self.more_bytes_in(it, need));
         if (self.is_braking && has_busy) || (self.waits_for_machine && more_bytes >= SMALL_BYTES) {
@@ -194,8 +197,8 @@ impl ProcessPool<'_> {
         spare.map_or(Placement::AfterStop, ProcessSnapshot::make_room)
     }
 
-    /// Whether a task with this `need` may be leased. `awaited` is a task that has found no room, with the sequence
-    /// number at which it began to wait; the new task must not delay it.
+    /// Whether a task with this `need` may be leased. `awaited` is a task that has found no room,
+    /// with the sequence number at which it began to wait; the new task must not delay it.
     pub(crate) fn may_lease(
         &self,
         need: TaskNeed<'_>,
@@ -227,8 +230,8 @@ impl ProcessPool<'_> {
         usize::try_from(room_bytes / self.more_bytes(need)).unwrap_or(usize::MAX)
     }
 
-    /// Whether to start a process, which takes `start_bytes`, for a task with this need. The number of processes at
-    /// most doubles in one step.
+    /// Whether to start a process, which takes `start_bytes`, for a task with this need. The number
+    /// of processes at most doubles in one step.
     pub(crate) fn wants_process(&self, need: TaskNeed<'_>, start_bytes: u64) -> bool {
         let starting = self.count(ProcessPhase::Starting);
         let more_bytes = self.more_bytes(need);
@@ -253,8 +256,8 @@ impl ProcessPool<'_> {
     fn more_bytes(&self, need: TaskNeed<'_>) -> u64 {
         // A process reserves a little more than it uses.
         let share_bytes = equal_share_bytes(self.limits) - equal_share_bytes(self.limits) / 16;
-        // Large imports leave little of an equal share, but the tasks of such programs are rarely small. So guess at
-        // least the size of the imports, up to one share.
+        // Large imports leave little of an equal share, but the tasks of such programs are rarely
+        // small. So guess at least the size of the imports, up to one share.
         let least_bytes =
             if self.fresh_bytes >= SMALL_BYTES { self.fresh_bytes.min(share_bytes) } else { 0 };
         let guess_bytes = share_bytes.saturating_sub(self.fresh_bytes).max(least_bytes);
@@ -267,13 +270,14 @@ impl ProcessPool<'_> {
         if need.is_rerun {
             bytes
         } else {
-            // Reserve at least a twentieth, because a task never reuses all the memory that its process has kept.
+            // Reserve at least a twentieth, because a task never reuses all the memory that its
+            // process has kept.
             bytes.saturating_sub(kept_bytes).max(bytes / 20).max(RESERVATION_BYTES_MIN)
         }
     }
 
-    /// Whether the rule lets a process grow to `bytes` for a task with this `need`, beside the processes that count and
-    /// `promised_bytes` for further tasks.
+    /// Whether the rule lets a process grow to `bytes` for a task with this `need`, beside the
+    /// processes that count and `promised_bytes` for further tasks.
     fn fits(
         &self,
         need: TaskNeed<'_>,

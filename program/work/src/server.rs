@@ -1,4 +1,5 @@
-//! The worker's side of its leases: renews them, and delivers reports until the server has answered.
+//! The worker's side of its leases: renews them, and delivers reports until the server has
+//! answered.
 //!
 //! No request holds up the worker. Each runs as a task, and its end is a [`ServerEvent`].
 
@@ -19,8 +20,8 @@ use reports::Reports;
 
 mod reports;
 
-/// The longest pause between the answer to one heartbeat and the next heartbeat. Heartbeats also tell the worker which
-/// tasks were cancelled.
+/// The longest pause between the answer to one heartbeat and the next heartbeat. Heartbeats also
+/// tell the worker which tasks were cancelled.
 const HEARTBEAT_EVERY_MAX: Duration = Duration::from_secs(1);
 /// Results are batched into one request up to this size, which is the default limit of nginx.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -65,7 +66,8 @@ pub(crate) struct Server {
     requests: Requests,
     reports: Reports,
     pending: JoinSet<ServerEvent>,
-    /// When each lease was received, by task and token. An entry stays until its report has reached the server.
+    /// When each lease was received, by task and token. An entry stays until its report has reached
+    /// the server.
     held: BTreeMap<(u64, u64), Instant>,
     completions: VecDeque<Completion>,
     backlog_bytes: usize,
@@ -133,7 +135,8 @@ impl Server {
         self.held.len()
     }
 
-    /// Whether more tasks may be leased: the reports keep up, and all returned tasks are back in their queues.
+    /// Whether more tasks may be leased: the reports keep up, and all returned tasks are back in
+    /// their queues.
     pub(crate) fn may_lease(&self) -> bool {
         self.returning == 0
             && self.backlog_bytes < BACKLOG_BYTES_MAX
@@ -207,7 +210,8 @@ impl Server {
         );
     }
 
-    /// Returns tasks that have not started to their queues. They use up neither an attempt nor their rate limit.
+    /// Returns tasks that have not started to their queues. They use up neither an attempt nor
+    /// their rate limit.
     pub(crate) fn decline(&mut self, claims: Vec<Claim>) {
         let release =
             |Claim { task, token }| Release { task, token, unstarted: true, ..Release::default() };
@@ -264,8 +268,8 @@ impl Server {
         }
     }
 
-    /// Sends the next batch of waiting results to the server, unless a batch is already in flight. Also renews the
-    /// leases if a heartbeat is due.
+    /// Sends the next batch of waiting results to the server, unless a batch is already in flight.
+    /// Also renews the leases if a heartbeat is due.
     pub(crate) fn flush(&mut self, now: Instant) {
         if !self.is_completing && !self.completions.is_empty() {
             let reports = self.reports.clone();

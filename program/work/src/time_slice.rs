@@ -1,4 +1,5 @@
-//! How long a process may keep its loaded model or imports while other tasks need the memory. No clock, lock or I/O.
+//! How long a process may keep its loaded model or imports while other tasks need the memory. No
+//! clock, lock or I/O.
 //!
 //! Without this, two models that do not fit together would be loaded again for nearly every task.
 
@@ -8,14 +9,16 @@ use tripod::Priority;
 
 /// Loaded memory that no task has used for this long may be given up for other tasks.
 pub(crate) const UNUSED_AFTER: Duration = Duration::from_secs(1);
-/// A slice lasts this many times as long as the loading took, but between `LENGTH_MIN` and `LENGTH_MAX`.
+/// A slice lasts this many times as long as the loading took, but between `LENGTH_MIN` and
+/// `LENGTH_MAX`.
 const LOADING_TIME_FACTOR: u32 = 4;
 const LENGTH_MIN: Duration = Duration::from_secs(10);
 const LENGTH_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TimeSlice {
-    /// The sequence number of the task with which the slice began, among all tasks that the worker has started.
+    /// The sequence number of the task with which the slice began, among all tasks that the worker
+    /// has started.
     pub(crate) turn: u64,
     /// The priority of the latest task that has used the slice.
     pub(crate) priority: Priority,
@@ -34,7 +37,8 @@ impl TimeSlice {
         (self.priority, self.used) = (priority, now);
     }
 
-    /// Ends the slice if a task with this priority is more urgent than the last task that used the slice.
+    /// Ends the slice if a task with this priority is more urgent than the last task that used the
+    /// slice.
     pub(crate) fn yield_to(&mut self, priority: Priority) {
         if priority > self.priority {
             self.end = self.used;

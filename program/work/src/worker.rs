@@ -1,8 +1,8 @@
-//! The loop of a worker. After each event it terminates overdue processes, starts the tasks that fit, and asks for more
-//! tasks.
+//! The loop of a worker. After each event it terminates overdue processes, starts the tasks that
+//! fit, and asks for more tasks.
 //!
-//! [`declaring`] tells the server about the program, [`leasing`] decides which tasks to ask for, [`tasks`] follows a task in its process, and [`processes`] starts and
-//! ends the processes.
+//! [`declaring`] tells the server about the program, [`leasing`] decides which tasks to ask for,
+//! [`tasks`] follows a task in its process, and [`processes`] starts and ends the processes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::OwnedFd;
@@ -37,7 +37,8 @@ mod tasks;
 
 /// How often the worker's loop wakes without an event, to check the time limits.
 const TICK: Duration = Duration::from_millis(50);
-/// How long a worker that has stopped its tasks tries to report them to the server. It then exits without an answer.
+/// How long a worker that has stopped its tasks tries to report them to the server. It then exits
+/// without an answer.
 const LAST_REPORTS_WITHIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
@@ -73,7 +74,8 @@ struct Worker {
 struct Drain {
     /// When the running tasks are stopped.
     end: Instant,
-    /// Whether tasks with a single attempt are stopped too. Otherwise they may finish, however long they take.
+    /// Whether tasks with a single attempt are stopped too. Otherwise they may finish, however long
+    /// they take.
     is_forced: bool,
 }
 
@@ -84,8 +86,8 @@ struct WaitingTask {
     facts: TaskFacts,
 }
 
-/// Runs tasks until a signal arrives from the supervisor through `signals`, or the worker gives up with an error.
-/// Running tasks then get `options.drain` to finish.
+/// Runs tasks until a signal arrives from the supervisor through `signals`, or the worker gives up
+/// with an error. Running tasks then get `options.drain` to finish.
 pub async fn run(options: WorkOptions, signals: OwnedFd) -> Result<(), WorkError> {
     let mut signals = Signals::listen(signals)?;
     let mut has_supervisor = true;
@@ -185,7 +187,8 @@ impl Worker {
             );
             return false;
         }
-        // Wait for open lease requests too. If one were dropped after leasing a task, that task would lose an attempt.
+        // Wait for open lease requests too. If one were dropped after leasing a task, that task
+        // would lose an attempt.
         !self.processes.is_empty() || self.server.held() > 0 || self.leasing.is_asking()
     }
 
@@ -227,7 +230,8 @@ impl Worker {
     /// Handles a signal from the supervisor. `None` means that the supervisor is dead.
     fn on_signal(&mut self, signal: Option<i32>) {
         match (signal, self.drain) {
-            // Ignore Ctrl-Z. The supervisor suspends itself, but this process has to keep renewing leases.
+            // Ignore Ctrl-Z. The supervisor suspends itself, but this process has to keep renewing
+            // leases.
             (Some(SIGTSTP), _) => {}
             (Some(_), None) => self.begin_drain(),
             (_, drain) => {

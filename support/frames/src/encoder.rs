@@ -69,7 +69,8 @@ pub struct Encoder {
     ids_end: u32,
     added: Vec<(u32, Row)>,
     retired: BTreeSet<u32>,
-    /// Series that were retired while still in `added`. The next tick adds them, and the tick after it removes them.
+    /// Series that were retired while still in `added`. The next tick adds them, and the tick after
+    /// it removes them.
     retired_later: BTreeSet<u32>,
     /// The number of series removed since the last search for unused symbols.
     retired_count: usize,
@@ -227,8 +228,8 @@ impl Encoder {
                 changed.push((id, std::mem::replace(&mut row.value, value)));
             }
         }
-        // The sort is stable. So if a series changed several times, its oldest value is kept and compared with its
-        // newest.
+        // The sort is stable. So if a series changed several times, its oldest value is kept and
+        // compared with its newest.
         changed.sort_by_key(|(id, _)| *id);
         changed.dedup_by_key(|(id, _)| *id);
         let rows = self.table.rows();

@@ -1,11 +1,11 @@
 //! The frames in which Tripod streams live metrics: how they are written and read.
 //!
-//! A server writes frames with an [`Encoder`], and a client applies them to a [`Decoder`]. A [`Subscription`] decides
-//! which frames a slow client gets.
+//! A server writes frames with an [`Encoder`], and a client applies them to a [`Decoder`]. A
+//! [`Subscription`] decides which frames a slow client gets.
 //!
-//! Programs use these types through the module `stream` of `tripod-metrics`, which describes the format and has an
-//! example. They are a crate of their own so that the dashboard can decode frames in the browser. The crate therefore
-//! has no dependencies, and uses no clock, thread or file.
+//! Programs use these types through the module `stream` of `tripod-metrics`, which describes the
+//! format and has an example. They are a crate of their own so that the dashboard can decode frames
+//! in the browser. The crate therefore has no dependencies, and uses no clock, thread or file.
 
 mod decoder;
 mod encoder;

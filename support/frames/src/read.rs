@@ -69,8 +69,8 @@ impl<'a> FrameReader<'a> {
         }
     }
 
-    /// Reads the number of items that follow. Each item takes at least one byte, so the number cannot exceed the bytes
-    /// that are left.
+    /// Reads the number of items that follow. Each item takes at least one byte, so the number
+    /// cannot exceed the bytes that are left.
     pub(super) fn count(&mut self) -> Result<usize, Malformed> {
         let count = self.varint()?;
         match usize::try_from(count) {

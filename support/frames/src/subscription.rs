@@ -12,7 +12,8 @@ pub const QUEUED_FRAMES_MAX: usize = 2;
 pub enum Offered {
     /// It was queued.
     Queued,
-    /// The frame was dropped. The subscriber will get a key frame instead, which includes the frame's changes.
+    /// The frame was dropped. The subscriber will get a key frame instead, which includes the
+    /// frame's changes.
     Skipped,
 }
 

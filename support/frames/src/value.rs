@@ -1,8 +1,9 @@
 //! The numbers of the stream, and the encoding of their changes.
 //!
-//! Changes are exact to the last bit, including NaN and negative zero. The encoded changes are short because integers,
-//! and floats with few decimals, are written as a difference in units of their last digit. The encoder and the decoder
-//! compute the difference with the same IEEE operations, so they agree on every machine.
+//! Changes are exact to the last bit, including NaN and negative zero. The encoded changes are
+//! short because integers, and floats with few decimals, are written as a difference in units of
+//! their last digit. The encoder and the decoder compute the difference with the same IEEE
+//! operations, so they agree on every machine.
 
 use super::read::{FrameReader, Malformed};
 use super::varint;
@@ -12,7 +13,8 @@ use super::varint;
 /// Floats are compared by their bits: NaN equals itself, and 0.0 differs from -0.0.
 #[derive(Debug, Clone, Copy)]
 pub enum Number {
-    /// An integer up to [`u64::MAX`]: the value of a counter, or the count of a histogram, bucket or summary.
+    /// An integer up to [`u64::MAX`]: the value of a counter, or the count of a histogram, bucket
+    /// or summary.
     Whole(u64),
     /// Gauges, sums, quantiles and float counters.
     Float(f64),
@@ -40,13 +42,15 @@ impl Number {
         }
     }
 
-    /// Whether both numbers have the same type. Only then can a change from `self` to `other` be encoded.
+    /// Whether both numbers have the same type. Only then can a change from `self` to `other` be
+    /// encoded.
     pub(super) fn has_same_type(self, other: Self) -> bool {
         matches!((self, other), (Self::Whole(_), Self::Whole(_)) | (Self::Float(_), Self::Float(_)))
     }
 }
 
-/// The factors that are tried, in this order, to turn two floats into integers whose difference can be encoded.
+/// The factors that are tried, in this order, to turn two floats into integers whose difference can
+/// be encoded.
 const SCALES: [f64; 4] = [1.0, 100.0, 1e3, 1e6];
 const EXACT_MAX: i64 = 1 << 53;
 
@@ -98,8 +102,8 @@ pub(super) fn read_change(reader: &mut FrameReader<'_>, old: Number) -> Result<N
 fn put_float_change(out: &mut Vec<u8>, old: f64, new: f64) {
     for (index, scale) in SCALES.into_iter().enumerate() {
         if let (Some(old), Some(new)) = (in_units(old, scale), in_units(new, scale)) {
-            // The two values are at most 2^54 apart, so their zigzag-encoded difference and the three low bits fit into
-            // a `u64`.
+            // The two values are at most 2^54 apart, so their zigzag-encoded difference and the
+            // three low bits fit into a `u64`.
             varint::put(out, varint::zigzag(new - old) << 3 | (index as u64) << 1);
             return;
         }

@@ -1,7 +1,9 @@
-//! Finds the line of an error that tells what went wrong, in the tracebacks of Python, Node, Java, Go and Rust.
+//! Finds the line of an error that tells what went wrong, in the tracebacks of Python, Node, Java,
+//! Go and Rust.
 //!
-//! The server groups failed tasks by their [`headline`], and the dashboard shows the same line beside each task. The
-//! dashboard runs in the browser, so this crate uses nothing but `std`. Other programs call `tripod_queue::headline`.
+//! The server groups failed tasks by their [`headline`], and the dashboard shows the same line
+//! beside each task. The dashboard runs in the browser, so this crate uses nothing but `std`. Other
+//! programs call `tripod_queue::headline`.
 
 use std::borrow::Cow;
 
@@ -14,7 +16,8 @@ pub const LEFT_OUT: &str = "[...]";
 /// An error, and the cause at the root of its chain.
 type Found<'a> = (&'a str, Option<&'a str>);
 
-/// Sums up an error in one line: the exception of a traceback with its root cause, or else the first line.
+/// Sums up an error in one line: the exception of a traceback with its root cause, or else the
+/// first line.
 #[must_use]
 pub fn headline(error: &str) -> Cow<'_, str> {
     match with_cause(error) {
@@ -41,8 +44,8 @@ fn is_indented(line: &str) -> bool {
     line.starts_with([' ', '\t'])
 }
 
-/// Finds the error in a Python traceback. Each exception follows its frames, and causes come first. An exception group
-/// comes before its members, and all its lines begin with `|`.
+/// Finds the error in a Python traceback. Each exception follows its frames, and causes come first.
+/// An exception group comes before its members, and all its lines begin with `|`.
 fn python<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     let mut frame = None;
     let mut cause = None;
@@ -62,12 +65,13 @@ fn python<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
             }
         }
     }
-    // If the traceback has lost its end, use its last frame, which at least shows where the error was.
+    // If the traceback has lost its end, use its last frame, which at least shows where the error
+    // was.
     Some((last.map(|(line, _)| line).or(frame)?, cause))
 }
 
-/// Finds the error in the output of a Rust program. The message of a panic follows the line with its location. The
-/// crates `anyhow` and `eyre` list causes below a heading.
+/// Finds the error in the output of a Rust program. The message of a panic follows the line with
+/// its location. The crates `anyhow` and `eyre` list causes below a heading.
 fn rust<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     let is_panic = |line: &&str| line.contains("panicked at ") && line.ends_with(':');
     let message = lines.iter().position(is_panic).and_then(|place| lines.get(place + 1));
@@ -83,7 +87,8 @@ fn rust<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     Some((message.or_else(first).unwrap_or(&lines[0]), root))
 }
 
-/// Finds the error in a Go panic. A second panic that happens during the first is indented below it.
+/// Finds the error in a Go panic. A second panic that happens during the first is indented below
+/// it.
 fn go<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     let is_end = |line: &&str| line.starts_with("panic: ") || line.starts_with("fatal error: ");
     let rest = &lines[lines.iter().position(is_end)?..];
@@ -94,8 +99,8 @@ fn go<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     })
 }
 
-/// Finds the error in a Node or Java stack trace. The exception comes before its frames, and causes come after them.
-/// Node begins with a line of source code and a caret below it.
+/// Finds the error in a Node or Java stack trace. The exception comes before its frames, and causes
+/// come after them. Node begins with a line of source code and a caret below it.
 fn node_or_java<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     let is_frame = |line: &&str| is_indented(line) && line.trim_start().starts_with("at ");
     let frames = lines.iter().position(is_frame);
@@ -115,7 +120,8 @@ fn node_or_java<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     Some((line, cause))
 }
 
-/// Removes Java's prefix `Exception in thread "NAME"`, since the thread says nothing about the error.
+/// Removes Java's prefix `Exception in thread "NAME"`, since the thread says nothing about the
+/// error.
 fn without_thread(line: &str) -> &str {
     let named = line.strip_prefix("Exception in thread \"");
     named.and_then(|rest| rest.split_once("\" ")).map_or(line, |(_, rest)| rest)

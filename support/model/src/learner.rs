@@ -1,7 +1,7 @@
 //! Forecasts of duration and memory, learned from tasks that have ended.
 //!
-//! A learner takes at most half a KiB for each of at most 10,000 groups of similar tasks. The same events lead to the
-//! same forecasts.
+//! A learner takes at most half a KiB for each of at most 10,000 groups of similar tasks. The same
+//! events lead to the same forecasts.
 
 mod codec;
 mod drift;
@@ -23,8 +23,8 @@ pub use profile::TaskProfile;
 use durations::Durations;
 use table::GroupTable;
 
-/// The most groups of similar tasks that are remembered. Beyond this number, a new group replaces the least recently
-/// used one.
+/// The most groups of similar tasks that are remembered. Beyond this number, a new group replaces
+/// the least recently used one.
 const KEYS_MAX: usize = 10_000;
 
 /// The forecast for a task.
@@ -147,7 +147,8 @@ impl Learner {
         }
     }
 
-    /// Saves the data to a file that only its owner can read. An existing file is replaced atomically.
+    /// Saves the data to a file that only its owner can read. An existing file is replaced
+    /// atomically.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -156,7 +157,8 @@ impl Learner {
         file::write(path.as_ref(), &bytes)
     }
 
-    /// Forecasts duration and memory of a task, from the most specific group of similar tasks; `None` without data.
+    /// Forecasts duration and memory of a task, from the most specific group of similar tasks;
+    /// `None` without data.
     #[must_use]
     pub fn forecast(&self, profile: &TaskProfile) -> Option<Forecast> {
         let table = self.table();
@@ -165,8 +167,8 @@ impl Learner {
             let durations = &stats.durations;
             Some((durations, durations.forecast(profile)?.1))
         })?;
-        // The memory forecast ignores tasks of other kinds. Otherwise the smallest task would get a reservation as
-        // large as the peak of the largest task.
+        // The memory forecast ignores tasks of other kinds. Otherwise the smallest task would get a
+        // reservation as large as the peak of the largest task.
         let of_kind = profile.keys()[..=profile::OF_KIND].to_vec();
         let peaks = || of_kind.iter().filter_map(|key| Some(&table.get(*key)?.peaks));
         let within = |q| Duration::from_nanos(durations.quantile_ns(q));
@@ -181,8 +183,8 @@ impl Learner {
         })
     }
 
-    /// Returns whether any task of a kind has ended. The forecast for a kind that is not known yet is based on all
-    /// tasks.
+    /// Returns whether any task of a kind has ended. The forecast for a kind that is not known yet
+    /// is based on all tasks.
     ///
     /// # Examples
     /// ```
@@ -193,7 +195,8 @@ impl Learner {
         self.table().get(TaskProfile::new(kind).keys()[profile::OF_KIND]).is_some()
     }
 
-    /// Returns the expected duration of a task, which is cheaper than a whole [forecast](Self::forecast).
+    /// Returns the expected duration of a task, which is cheaper than a whole
+    /// [forecast](Self::forecast).
     #[doc(hidden)]
     #[must_use]
     pub fn expected_ns(&self, profile: &TaskProfile) -> Option<u64> {
@@ -207,8 +210,8 @@ impl Learner {
         self.ask(profile, Durations::mean_s)
     }
 
-    /// Puts `question` to each group of similar tasks, the most specific group first. Returns the first answer,
-    /// converted from seconds to nanoseconds.
+    /// Puts `question` to each group of similar tasks, the most specific group first. Returns the
+    /// first answer, converted from seconds to nanoseconds.
     fn ask(
         &self,
         profile: &TaskProfile,
@@ -269,8 +272,8 @@ impl Learner {
         let mut table = self.table();
         let keys = profile.keys();
         for (index, key) in keys.into_iter().enumerate() {
-            // Two keys are equal if the profile lacks the field that distinguishes their groups. Such a group is
-            // updated only once.
+            // Two keys are equal if the profile lacks the field that distinguishes their groups.
+            // Such a group is updated only once.
             if !keys[..index].contains(&key) {
                 note(table.get_mut(key));
             }

@@ -1,8 +1,8 @@
 //! Nanoseconds or bytes on a logarithmic scale.
 //!
-//! The scale has four steps for each doubling, from 2^16 (66 µs, 64 KiB) to 2^48 (78 h, 256 TiB). Smaller and larger
-//! numbers count as the first and the last step. This is as precise as forecasts are, and the steps fit into one word
-//! of bits.
+//! The scale has four steps for each doubling, from 2^16 (66 µs, 64 KiB) to 2^48 (78 h, 256 TiB).
+//! Smaller and larger numbers count as the first and the last step. This is as precise as forecasts
+//! are, and the steps fit into one word of bits.
 
 /// A step of a logarithmic scale of nanoseconds or bytes, with four steps for each doubling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +39,8 @@ impl Magnitude {
     }
 }
 
-/// A histogram of recent numbers. When one count is full, all counts are halved, so old numbers lose weight.
+/// A histogram of recent numbers. When one count is full, all counts are halved, so old numbers
+/// lose weight.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spread([u8; Magnitude::COUNT]);
 
@@ -64,8 +65,8 @@ impl Spread {
         self.0.iter_mut().for_each(|count| *count /= 2);
     }
 
-    /// Returns the quantile `q` (0 to 1) of the recorded numbers, or 0 if there are none. The result is up to 25 % too
-    /// high.
+    /// Returns the quantile `q` (0 to 1) of the recorded numbers, or 0 if there are none. The
+    /// result is up to 25 % too high.
     pub fn quantile(&self, q: f64) -> u64 {
         let total: u32 = self.0.iter().map(|count| u32::from(*count)).sum();
         let wanted = (q * f64::from(total)).ceil() as u32;

@@ -5,8 +5,9 @@ use std::str::FromStr;
 
 /// The urgency of a task. Tasks with a higher priority start first.
 ///
-/// The priorities are ordered from [`Low`](Self::Low) to [`Emergency`](Self::Emergency). The default is
-/// [`Normal`](Self::Normal). As text (`Display`, `FromStr`, metric labels) a priority is its name in lower case.
+/// The priorities are ordered from [`Low`](Self::Low) to [`Emergency`](Self::Emergency). The
+/// default is [`Normal`](Self::Normal). As text (`Display`, `FromStr`, metric labels) a priority is
+/// its name in lower case.
 ///
 /// # Examples
 /// ```

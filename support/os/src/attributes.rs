@@ -21,7 +21,8 @@ pub(crate) fn mark(path: &Path, name: &str) {
     on_linux!(let _ = rustix::fs::setxattr(path, name, b"1", rustix::fs::XattrFlags::empty()));
 }
 
-/// Whether the group bits of the mode may include the rights of further users, as with an access control list of POSIX.
+/// Whether the group bits of the mode may include the rights of further users, as with an access
+/// control list of POSIX.
 pub(crate) fn may_have_access_list(path: &Path) -> bool {
     cfg_select! {
         target_os = "linux" => {
@@ -33,7 +34,8 @@ pub(crate) fn may_have_access_list(path: &Path) -> bool {
     }
 }
 
-/// Whether the file system supports access control lists (`_PC_ACL_EXTENDED` in pathconf(2)); true if that is unknown.
+/// Whether the file system supports access control lists (`_PC_ACL_EXTENDED` in pathconf(2)); true
+/// if that is unknown.
 #[cfg(target_os = "freebsd")]
 #[allow(unsafe_code, reason = "`rustix` has no pathconf")]
 fn allows_access_lists(path: &Path) -> bool {

@@ -1,8 +1,8 @@
 //! Locks on single bytes of a file. The bytes may lie beyond the end of the file.
 //!
-//! The locks belong to the open file description (fcntl(2)). A forked process shares them, and the kernel releases them
-//! when the last process that shares them has ended. FreeBSD and older releases of gVisor lack such locks, so there each
-//! lock is a file. No call in this module waits.
+//! The locks belong to the open file description (fcntl(2)). A forked process shares them, and the
+//! kernel releases them when the last process that shares them has ended. FreeBSD and older
+//! releases of gVisor lack such locks, so there each lock is a file. No call in this module waits.
 
 use std::fs::File;
 use std::io;
@@ -26,7 +26,8 @@ enum Kind {
     Files(LockFiles),
 }
 
-/// The fcntl command for locks that belong to an open file description, if the system has such locks.
+/// The fcntl command for locks that belong to an open file description, if the system has such
+/// locks.
 fn description_lock_command(file: &File) -> Option<libc::c_int> {
     let command: Option<libc::c_int> = cfg_select! {
         target_os = "freebsd" => None,
@@ -39,8 +40,8 @@ fn description_lock_command(file: &File) -> Option<libc::c_int> {
 }
 
 impl ByteLocks {
-    /// Wraps `file`. On a system that needs a file for each lock, the lock files are in `folder`, and their names begin
-    /// with `prefix`.
+    /// Wraps `file`. On a system that needs a file for each lock, the lock files are in `folder`,
+    /// and their names begin with `prefix`.
     pub fn new(file: File, folder: &File, prefix: &'static str) -> io::Result<Self> {
         let kind = match description_lock_command(&file) {
             Some(command) => Kind::Ranges(command),
@@ -49,8 +50,8 @@ impl ByteLocks {
         Ok(Self { file, kind })
     }
 
-    /// Wraps `file` for a process that opens it only once and shares no locks with a fork. These locks need no extra
-    /// descriptors on any system.
+    /// Wraps `file` for a process that opens it only once and shares no locks with a fork. These
+    /// locks need no extra descriptors on any system.
     pub fn of_process(file: File) -> Self {
         Self { kind: Kind::Ranges(description_lock_command(&file).unwrap_or(libc::F_SETLK)), file }
     }
@@ -78,8 +79,8 @@ impl ByteLocks {
         }
     }
 
-    /// Runs `work` with all bytes locked, or does nothing if another open file description holds a lock. `self` must
-    /// hold no lock when this is called.
+    /// Runs `work` with all bytes locked, or does nothing if another open file description holds a
+    /// lock. `self` must hold no lock when this is called.
     pub fn while_alone(&self, work: impl FnOnce()) {
         const TO_THE_END: usize = 0;
         let Kind::Ranges(command) = &self.kind else {

@@ -43,7 +43,8 @@ pub fn machine() -> Option<MachineMemory> {
     }
     let system = memory_by_sysinfo()?;
     let free_swap_bytes = if cfg!(target_os = "macos") {
-        // macOS adds swap until the disk is full. Assume that swap can grow to the size of the memory.
+        // macOS adds swap until the disk is full. Assume that swap can grow to the size of the
+        // memory.
         system.total_memory().saturating_sub(system.used_swap())
     } else {
         system.free_swap()
@@ -59,8 +60,8 @@ pub fn machine() -> Option<MachineMemory> {
     })
 }
 
-/// The memory that all programs of the machine have allocated: one figure that shows the growth of any process. `None`
-/// outside Linux, and under gVisor, where a reading is slow and inexact.
+/// The memory that all programs of the machine have allocated: one figure that shows the growth of
+/// any process. `None` outside Linux, and under gVisor, where a reading is slow and inexact.
 pub fn program_bytes() -> Option<u64> {
     if crate::portable::is_selected() || crate::host::is_gvisor() {
         return None;
@@ -75,8 +76,8 @@ const READING_TIME_MAX: Duration = Duration::from_millis(10);
 
 static READER: OnceLock<Arc<CapacityReader<Option<MachineMemory>>>> = OnceLock::new();
 
-/// Under gVisor, starts a thread for [`machine_without_delay`]. There, a read of `/proc/meminfo` can take most of a second
-/// while programs grow fast, which is just when they have to be watched.
+/// Under gVisor, starts a thread for [`machine_without_delay`]. There, a read of `/proc/meminfo`
+/// can take most of a second while programs grow fast, which is just when they have to be watched.
 pub fn start_reader() {
     if crate::host::is_gvisor()
         && READER.get().is_none()
@@ -103,8 +104,8 @@ pub struct MemoryGauge {
     levels: Vec<Level>,
     /// The inode of the control group with the lowest limit.
     tightest: Option<u64>,
-    /// The control groups (version 2) that this process may share with other programs, and whose stalls are watched. If it
-    /// is empty, the stalls of the whole machine are watched.
+    /// The control groups (version 2) that this process may share with other programs, and whose
+    /// stalls are watched. If it is empty, the stalls of the whole machine are watched.
     shared: Vec<Cgroup>,
     /// The control groups that hold only commands of this process.
     own: Vec<Cgroup>,
@@ -115,7 +116,8 @@ impl MemoryGauge {
         let mut paths = CgroupPath::own();
         paths.dedup_by_key(|path| path.version);
         let unified = paths.iter().find(|path| path.version == Version::V2);
-        // The commands of other callers are in scopes of their own, which the user's slice contains.
+        // The commands of other callers are in scopes of their own, which the user's slice
+        // contains.
         let is_of_user = |group: &Cgroup| {
             group.directory.ends_with(format!("user-{}.slice", geteuid().as_raw()))
         };
@@ -136,8 +138,9 @@ impl MemoryGauge {
         }
     }
 
-    /// Follows the commands of this process into the control group (version 2) in `directory`. If they have left a limited
-    /// group for that, their memory counts against a copy of the limit from now on.
+    /// Follows the commands of this process into the control group (version 2) in `directory`. If
+    /// they have left a limited group for that, their memory counts against a copy of the limit
+    /// from now on.
     pub fn watch(&mut self, directory: &Path) {
         if self.tightest.is_some() {
             let is_new = |new: &Level| self.groups().all(|it| it.directory != new.group.directory);
@@ -158,8 +161,8 @@ impl MemoryGauge {
         limits.min_by_key(|(_, bytes)| *bytes)
     }
 
-    /// The free swap space that the kernel would use for this process and its commands, within the limits of their
-    /// control groups.
+    /// The free swap space that the kernel would use for this process and its commands, within the
+    /// limits of their control groups.
     pub fn free_swap_bytes(&self) -> u64 {
         // The groups around the commands include the one with the ceiling.
         let around =
@@ -178,8 +181,9 @@ impl MemoryGauge {
         self.tightest.unwrap_or(0)
     }
 
-    /// The percentage of the last 10 seconds in which all processes were stalled on memory; 0 if the kernel does not
-    /// report it. Stalls that may be those of other programs count only while the memory of this process is short too.
+    /// The percentage of the last 10 seconds in which all processes were stalled on memory; 0 if
+    /// the kernel does not report it. Stalls that may be those of other programs count only while
+    /// the memory of this process is short too.
     pub fn stalled_percent(&self) -> u8 {
         self.stalled_percent_at(Path::new("/"))
     }
@@ -197,18 +201,20 @@ impl MemoryGauge {
     }
 
     fn is_ample_at(&self, root: &Path) -> bool {
-        // The first shared group is this process's own. In a container of version 2, it says that limits may be hidden.
+        // The first shared group is this process's own. In a container of version 2, it says that
+        // limits may be hidden.
         let has_own_limits = |group: &&Cgroup| !is_of_command(group);
         headroom::is_ample(root, self.groups().chain(self.shared.first()).filter(has_own_limits))
     }
 
-    /// The memory in bytes that is available now without swapping: the machine's available memory, or less if a control
-    /// group of this process has less left. `None` if unknown.
+    /// The memory in bytes that is available now without swapping: the machine's available memory,
+    /// or less if a control group of this process has less left. `None` if unknown.
     pub fn available_bytes(&self) -> Option<u64> {
         machine().map(|machine| self.available_of(machine))
     }
 
-    /// Like [`available_bytes`](Self::available_bytes), but after [`start_reader`] also `None` while a reading is slow.
+    /// Like [`available_bytes`](Self::available_bytes), but after [`start_reader`] also `None`
+    /// while a reading is slow.
     pub fn available_bytes_without_delay(&self) -> Option<u64> {
         machine_without_delay().map(|machine| self.available_of(machine))
     }
@@ -222,15 +228,16 @@ fn percent(stalls: Psi) -> u8 {
     stalls.full_avg10.unwrap_or(0.0) as u8
 }
 
-/// Whether a control group that this process cannot see may limit its memory. Version 2 does not tell such a limit.
+/// Whether a control group that this process cannot see may limit its memory. Version 2 does not
+/// tell such a limit.
 pub fn may_have_unseen_limit() -> bool {
     let paths = CgroupPath::own();
     let is_hidden = |group: Cgroup| group.version == Version::V2 && group.hides_ancestors;
     paths.first().is_some_and(|path| path.levels().any(is_hidden))
 }
 
-/// The memory in bytes that this process can still allocate: the available memory, or less under `ulimit -v` or
-/// `ulimit -d`. `None` if the system does not report it.
+/// The memory in bytes that this process can still allocate: the available memory, or less under
+/// `ulimit -v` or `ulimit -d`. `None` if the system does not report it.
 pub fn own_memory_bytes() -> Option<u64> {
     let limits = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
     let sizes = kernel_file::read("/proc/self/statm").unwrap_or_default();
@@ -240,8 +247,8 @@ pub fn own_memory_bytes() -> Option<u64> {
     Some(available_memory_bytes()?.min(left.unwrap_or(u64::MAX)))
 }
 
-/// The free swap space to which the memory of a paused command can be moved. It is 0 with a swappiness of 0, because
-/// `memory.reclaim` then only drops caches.
+/// The free swap space to which the memory of a paused command can be moved. It is 0 with a
+/// swappiness of 0, because `memory.reclaim` then only drops caches.
 pub fn free_swap_bytes() -> u64 {
     if is_swappiness_zero(&[], Path::new("/")) {
         return 0;
@@ -255,10 +262,12 @@ fn memory_by_sysinfo() -> Option<sysinfo::System> {
     (system.total_memory().max(system.available_memory()) > 0).then_some(system)
 }
 
-/// The memory that neither programs nor the kernel hold. The available memory of `sysinfo` is not used, because it
-/// includes the active pages of programs on macOS, and lacks the cache of ZFS on FreeBSD.
+/// The memory that neither programs nor the kernel hold. The available memory of `sysinfo` is not
+/// used, because it includes the active pages of programs on macOS, and lacks the cache of ZFS on
+/// FreeBSD.
 fn unused_bytes(system: &sysinfo::System) -> u64 {
-    // These pages have to be written to swap before they are free, but `sysinfo` does not count them as used.
+    // These pages have to be written to swap before they are free, but `sysinfo` does not count
+    // them as used.
     let dirty_pages: u32 = cfg_select! {
         target_os = "freebsd" => crate::host::sysctl("vm.stats.vm.v_laundry_count").map_or(0, u32::from_ne_bytes),
         _ => 0,
@@ -267,13 +276,14 @@ fn unused_bytes(system: &sysinfo::System) -> u64 {
     system.total_memory().saturating_sub(system.used_memory() + dirty_bytes)
 }
 
-/// Whether `group` is the systemd slice that all callers of Tripod share, whose limit is the machine-wide ceiling.
+/// Whether `group` is the systemd slice that all callers of Tripod share, whose limit is the
+/// machine-wide ceiling.
 pub(crate) fn is_common_slice(group: &Path) -> bool {
     group.to_str().is_some_and(|path| path.ends_with(COMMON_SLICE))
 }
 
-/// The limits of `group`. The group of a Tripod command counts as unlimited: its limits follow its current use, so they
-/// do not show how much it can get.
+/// The limits of `group`. The group of a Tripod command counts as unlimited: its limits follow its
+/// current use, so they do not show how much it can get.
 fn limits(group: &Cgroup) -> GroupLimits {
     if is_of_command(group) {
         GroupLimits { hard_bytes: None, soft_bytes: None }
@@ -287,10 +297,11 @@ fn is_of_command(group: &Cgroup) -> bool {
     parent.is_some_and(|name| name.starts_with(RUN_PREFIX))
 }
 
-/// The lowest limit among a group and its ancestors, and the inode of the outermost group that sets this limit.
+/// The lowest limit among a group and its ancestors, and the inode of the outermost group that sets
+/// this limit.
 fn tightest(path: &CgroupPath) -> Option<(u64, u64)> {
-    // Skip the shared slice. Its ceiling represents the whole machine with its swap, not a container with a budget of
-    // its own.
+    // Skip the shared slice. Its ceiling represents the whole machine with its swap, not a
+    // container with a budget of its own.
     let groups = path.levels().filter(|group| !is_common_slice(&group.directory));
     let limits = groups.filter_map(|group| Some((limits(&group).lowest_bytes()?, group.directory)));
     let (limit_bytes, directory) = limits.min()?;

@@ -1,11 +1,13 @@
 //! Finds the control groups that limit the memory of this process, and reads their files.
 //!
-//! `/proc/self/cgroup` names the group, and `/proc/self/mountinfo` says where groups are mounted. The two need not
-//! match: in a container, the group may be named relative to the host's root while the mount shows only a part of the
-//! hierarchy. So a [`CgroupPath`] consists of a mount and a path below it, some of whose directories may not exist.
+//! `/proc/self/cgroup` names the group, and `/proc/self/mountinfo` says where groups are mounted.
+//! The two need not match: in a container, the group may be named relative to the host's root while
+//! the mount shows only a part of the hierarchy. So a [`CgroupPath`] consists of a mount and a path
+//! below it, some of whose directories may not exist.
 //!
-//! The formats are described in `proc(5)`, `cgroups(7)`, and the kernel's documentation of cgroup v1 and v2. A `root`
-//! is the directory in which `proc` and `sys` are mounted: `/`, except in tests and some containers.
+//! The formats are described in `proc(5)`, `cgroups(7)`, and the kernel's documentation of cgroup
+//! v1 and v2. A `root` is the directory in which `proc` and `sys` are mounted: `/`, except in tests
+//! and some containers.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -19,7 +21,8 @@ mod pressure;
 #[cfg(feature = "program")]
 pub(crate) const RUN_PREFIX: &str = "tripod-run-";
 
-/// Version 1 expresses "no limit" as the highest multiple of the page size, and pages may have 64 KiB.
+/// Version 1 expresses "no limit" as the highest multiple of the page size, and pages may have
+/// 64 KiB.
 const UNLIMITED: u64 = i64::MAX as u64 & !0xffff;
 
 /// The cgroup version, which determines the files of a group.
@@ -56,7 +59,8 @@ pub struct GroupLimits {
     pub soft_bytes: Option<u64>,
 }
 
-/// The names of this process's control groups, one line for each hierarchy. They change when the process is moved.
+/// The names of this process's control groups, one line for each hierarchy. They change when the
+/// process is moved.
 pub fn own_names(root: &Path) -> Option<String> {
     kernel_file::read(root.join("proc/self/cgroup")).ok()
 }
@@ -67,8 +71,8 @@ impl CgroupPath {
         Self::find(&own_names(Path::new("/")).unwrap_or_default(), mounts::own())
     }
 
-    /// The possible locations of the groups with these [`names`](own_names); version 1 comes first, because it names
-    /// the memory controller.
+    /// The possible locations of the groups with these [`names`](own_names); version 1 comes first,
+    /// because it names the memory controller.
     pub fn of(root: &Path, names: &str) -> Vec<Self> {
         let mounts = kernel_file::read(root.join("proc/self/mountinfo")).unwrap_or_default();
         let mut paths = Self::find(names, &mounts);
@@ -109,7 +113,8 @@ impl CgroupPath {
 }
 
 impl Cgroup {
-    /// The limits of the group, and in version 1 of its hidden ancestors. Version 2 does not tell those.
+    /// The limits of the group, and in version 1 of its hidden ancestors. Version 2 does not tell
+    /// those.
     pub fn limits(&self) -> GroupLimits {
         let (hard_bytes, soft_bytes) = match self.version {
             Version::V1 => (self.limit_of_version_1("memory.limit_in_bytes", "memory"), None),
@@ -133,7 +138,8 @@ impl Cgroup {
         self.read_bytes(file).into_iter().chain(of_ancestors).min()
     }
 
-    /// The memory that the group is charged for, including its caches; `None` if it has no memory controller.
+    /// The memory that the group is charged for, including its caches; `None` if it has no memory
+    /// controller.
     pub(crate) fn charged_bytes(&self) -> Option<u64> {
         self.read_bytes(match self.version {
             Version::V1 => "memory.usage_in_bytes",
@@ -141,7 +147,8 @@ impl Cgroup {
         })
     }
 
-    /// The caches of the group, which the kernel drops on demand; `None` if it does not report them.
+    /// The caches of the group, which the kernel drops on demand; `None` if it does not report
+    /// them.
     pub(crate) fn cache_bytes(&self) -> Option<u64> {
         let keys: &[&str] = match self.version {
             Version::V1 => &["total_inactive_file", "total_active_file"],
@@ -155,8 +162,9 @@ impl Cgroup {
         kernel_file::read(self.directory.join("memory.stat")).ok()
     }
 
-    /// The kernel memory of the group that cannot be reclaimed, above all for sockets. Version 1 reports only a sum that
-    /// includes the caches of file names, so there it is no more than this process, whose `proc` is below `root`, may need.
+    /// The kernel memory of the group that cannot be reclaimed, above all for sockets. Version 1
+    /// reports only a sum that includes the caches of file names, so there it is no more than this
+    /// process, whose `proc` is below `root`, may need.
     pub fn kernel_bytes(&self, root: &Path) -> u64 {
         if self.version == Version::V1 {
             let of_group = self.read_bytes("memory.kmem.usage_in_bytes");

@@ -17,7 +17,8 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
-/// Reads until `bytes` is full or the file ends, and returns the number of bytes. The position of the file may move.
+/// Reads until `bytes` is full or the file ends, and returns the number of bytes. The position of
+/// the file may move.
 pub fn read_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
     repeat(bytes.len(), |done| read_some(file, &mut bytes[done..], offset + done as u64))
 }
@@ -35,7 +36,8 @@ pub fn write_all_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
     if written == bytes.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
 }
 
-/// Calls `transfer` with the number of bytes done so far, until `len` bytes are done or a call transfers nothing.
+/// Calls `transfer` with the number of bytes done so far, until `len` bytes are done or a call
+/// transfers nothing.
 fn repeat(len: usize, mut transfer: impl FnMut(usize) -> io::Result<usize>) -> io::Result<usize> {
     let mut done = 0;
     while done < len {
@@ -59,9 +61,9 @@ pub fn sync_data(file: &File) -> io::Result<()> {
     file.sync_data().or_else(|error| sync_if_unsupported(file, error))
 }
 
-/// Falls back to `fsync` if `error` means that the file system does not support `F_FULLFSYNC`, which the standard
-/// library uses on macOS. Other errors are returned: after a failed write, `fsync` could report success for pages that
-/// are lost.
+/// Falls back to `fsync` if `error` means that the file system does not support `F_FULLFSYNC`,
+/// which the standard library uses on macOS. Other errors are returned: after a failed write,
+/// `fsync` could report success for pages that are lost.
 #[cfg_attr(not(unix), allow(unused_variables, reason = "there is one way to sync"))]
 fn sync_if_unsupported(file: &File, error: io::Error) -> io::Result<()> {
     #[cfg(unix)]
@@ -71,8 +73,8 @@ fn sync_if_unsupported(file: &File, error: io::Error) -> io::Result<()> {
     Err(error)
 }
 
-/// Allocates space for the first `len` bytes without changing the file's length. It does so only on Linux, and if the
-/// file system supports it; otherwise a full disk shows at the write.
+/// Allocates space for the first `len` bytes without changing the file's length. It does so only on
+/// Linux, and if the file system supports it; otherwise a full disk shows at the write.
 #[cfg(feature = "disk")]
 #[cfg_attr(
     any(miri, not(target_os = "linux")),
@@ -97,7 +99,8 @@ pub struct DiskCapacity {
     pub free_bytes: u64,
 }
 
-/// The size of the file system that contains `path`; `None` if it reports no size, and on systems other than Unix.
+/// The size of the file system that contains `path`; `None` if it reports no size, and on systems
+/// other than Unix.
 #[cfg(any(feature = "disk", feature = "program"))]
 #[cfg_attr(any(miri, not(unix)), allow(unused_variables, reason = "it does not tell"))]
 pub fn capacity(path: &std::path::Path) -> Option<DiskCapacity> {
@@ -113,8 +116,8 @@ pub fn capacity(path: &std::path::Path) -> Option<DiskCapacity> {
     }
 }
 
-/// Removes the clean pages of `file` from the page cache of Linux. Linux also marks a page as clean after writing it to
-/// disk has failed.
+/// Removes the clean pages of `file` from the page cache of Linux. Linux also marks a page as clean
+/// after writing it to disk has failed.
 #[cfg(feature = "disk")]
 #[cfg_attr(
     any(miri, not(target_os = "linux")),
@@ -125,7 +128,8 @@ pub fn drop_cached_pages(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Options for a file that only its owner can access. On Windows it inherits the permissions of its directory.
+/// Options for a file that only its owner can access. On Windows it inherits the permissions of its
+/// directory.
 pub fn private_file() -> OpenOptions {
     #[cfg_attr(not(unix), allow(unused_mut, reason = "there is no mode"))]
     let mut options = File::options();

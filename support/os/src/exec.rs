@@ -9,13 +9,14 @@ use rustix::process::{Resource, getpriority_process, getrlimit};
 
 use crate::process::table::snapshot;
 
-/// The length from which the kernel refuses a single argument: 32 pages with its NUL byte (`MAX_ARG_STRLEN` in
-/// execve(2)), which is 128 KiB on most machines.
+/// The length from which the kernel refuses a single argument: 32 pages with its NUL byte
+/// (`MAX_ARG_STRLEN` in execve(2)), which is 128 KiB on most machines.
 pub fn argument_bytes_max() -> usize {
     32 * rustix::param::page_size()
 }
 
-/// The room for all arguments and variables of a program. On Linux it is a quarter of the stack, within the bounds of execve(2).
+/// The room for all arguments and variables of a program. On Linux it is a quarter of the stack,
+/// within the bounds of execve(2).
 pub fn arguments_bytes_max() -> usize {
     if crate::portable::is_selected() {
         #[allow(unsafe_code, reason = "`rustix` does not offer this limit")]
@@ -26,8 +27,8 @@ pub fn arguments_bytes_max() -> usize {
     usize::try_from(stack_bytes / 4).unwrap_or(usize::MAX).clamp(128 << 10, 6 << 20)
 }
 
-/// How much of the `#!` line of a script the system reads. macOS reads 512 bytes with the line feed, and FreeBSD a page.
-/// Linux has read 255 bytes since version 5.1.
+/// How much of the `#!` line of a script the system reads. macOS reads 512 bytes with the line
+/// feed, and FreeBSD a page. Linux has read 255 bytes since version 5.1.
 pub fn interpreter_line_bytes_max() -> usize {
     if cfg!(any(target_os = "macos", target_os = "freebsd")) {
         return 511;
@@ -39,7 +40,8 @@ pub fn interpreter_line_bytes_max() -> usize {
     if numbers.take(2).ge([5, 1]) { 255 } else { 127 }
 }
 
-/// Sets or removes the `PATH` of this process. The call must be made while the process has a single thread.
+/// Sets or removes the `PATH` of this process. The call must be made while the process has a single
+/// thread.
 #[allow(unsafe_code, reason = "other threads could read the environment meanwhile")]
 pub fn set_own_path(path: Option<&OsStr>) {
     match path {
@@ -70,9 +72,9 @@ pub fn niceness() -> i32 {
     getpriority_process(None).unwrap_or(0)
 }
 
-/// Sets the name and the arguments by which `ps` shows this process and `pkill` finds it. The title is cut to the
-/// length of the real arguments, and overwrites them, so the process cannot read them afterwards. Must be called while
-/// the process has a single thread.
+/// Sets the name and the arguments by which `ps` shows this process and `pkill` finds it. The title
+/// is cut to the length of the real arguments, and overwrites them, so the process cannot read them
+/// afterwards. Must be called while the process has a single thread.
 #[allow(unsafe_code, reason = "`rustix` has prctl only with another feature")]
 pub fn set_own_title(name: &CStr, words: &[OsString]) {
     on_linux! {
@@ -97,8 +99,9 @@ fn overwrite_arguments(mut new: Vec<u8>) {
     }
     let old = Vec::from_iter(env::args_os()).join(OsStr::new("\0")).into_vec();
     new.resize(old.len(), 0);
-    // SAFETY: the kernel has put the arguments one after the other on the stack, with other strings behind them. The
-    // comparison stops at the first byte where a loader has rearranged them. The last NUL stays, and no thread reads.
+    // SAFETY: the kernel has put the arguments one after the other on the stack, with other strings
+    // behind them. The comparison stops at the first byte where a loader has rearranged them. The
+    // last NUL stays, and no thread reads.
     unsafe {
         let start: *mut u8 = cfg_select! {
             target_os = "macos" => (**libc::_NSGetArgv()).cast(),
@@ -127,7 +130,8 @@ pub fn executable(pid: i32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/exe")).ok()
 }
 
-/// Opens the executable of this process. On Linux, this works even if the file at its path has been replaced.
+/// Opens the executable of this process. On Linux, this works even if the file at its path has been
+/// replaced.
 pub fn open_own_program() -> io::Result<std::fs::File> {
     if crate::portable::is_selected() {
         return fs::File::open(env::current_exe()?);

@@ -1,9 +1,10 @@
-//! A monotonic clock for hot paths: the processor's counter where that is steady, which is cheaper than the system's
-//! clock.
+//! A monotonic clock for hot paths: the processor's counter where that is steady, which is cheaper
+//! than the system's clock.
 //!
-//! No caller waits for the calibration. The clock begins as the system's clock, and changes to the counter once the
-//! counter has had the same rate in two intervals. One interval is not enough: the machine may have slept during it, or
-//! the thread may have been suspended between reading the two clocks.
+//! No caller waits for the calibration. The clock begins as the system's clock, and changes to the
+//! counter once the counter has had the same rate in two intervals. One interval is not enough: the
+//! machine may have slept during it, or the thread may have been suspended between reading the two
+//! clocks.
 #![allow(unsafe_code, reason = "only an instruction reads the counter")]
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,12 +17,12 @@ const AGREEMENT: u64 = 50_000;
 /// A rate is nanoseconds per tick, as a fixed-point number with this many fractional bits.
 const FRACTION_BITS: u32 = 32;
 
-/// Converts ticks to nanoseconds. It has a cache line of its own, since every thread reads it and neighbouring data may
-/// be written.
+/// Converts ticks to nanoseconds. It has a cache line of its own, since every thread reads it and
+/// neighbouring data may be written.
 #[repr(align(128))]
 struct Scale {
-    /// Nanoseconds per tick; 0 while the system's clock is in use. Storing it publishes `base_ticks` and `base_ns`,
-    /// which are written once.
+    /// Nanoseconds per tick; 0 while the system's clock is in use. Storing it publishes
+    /// `base_ticks` and `base_ns`, which are written once.
     rate: AtomicU64,
     base_ticks: AtomicU64,
     base_ns: AtomicU64,
@@ -36,7 +37,8 @@ static SCALE: Scale = Scale {
     due_ns: AtomicU64::new(0),
 };
 
-/// The nanoseconds since the first call in this process. It may go back a little when a thread changes its processor.
+/// The nanoseconds since the first call in this process. It may go back a little when a thread
+/// changes its processor.
 #[inline]
 pub fn now_ns() -> u64 {
     let rate = SCALE.rate.load(Ordering::Acquire);
@@ -131,7 +133,8 @@ mod counter {
 
             #[inline]
             pub(super) fn read() -> u64 {
-                // SAFETY: each processor of this architecture has the instruction, and it touches no memory.
+                // SAFETY: each processor of this architecture has the instruction, and it touches
+                // no memory.
                 unsafe { _rdtsc() }
             }
         }
@@ -164,7 +167,8 @@ mod counter {
 mod tests {
     use super::*;
 
-    /// After which reading the rate is known, and the nanoseconds of 4,000 ticks. Readings are 10 ms apart.
+    /// After which reading the rate is known, and the nanoseconds of 4,000 ticks. Readings are
+    /// 10 ms apart.
     fn calibrate(millions_of_ticks: &[u64]) -> Option<(u64, u64)> {
         let mut calibration = Calibration([None; 2]);
         (0..).zip(millions_of_ticks).find_map(|(number, millions)| {

@@ -1,8 +1,8 @@
 //! Named pipes in a directory that other users may be able to write, and waiting for pipes.
 //!
-//! Only on Linux can the writing end of a named pipe report how many bytes the pipe holds, or that its reader has gone.
-//! See `fifo_ioctl` and `filt_vnode_common` in XNU, and `pipe_ioctl` and `pipe_poll` in FreeBSD. So inspect a pipe
-//! through a [`ReadingEnd`].
+//! Only on Linux can the writing end of a named pipe report how many bytes the pipe holds, or that
+//! its reader has gone. See `fifo_ioctl` and `filt_vnode_common` in XNU, and `pipe_ioctl` and
+//! `pipe_poll` in FreeBSD. So inspect a pipe through a [`ReadingEnd`].
 #![allow(unsafe_code, reason = "`rustix` has no pselect, and no mkfifo on macOS")]
 
 use std::ffi::CString;
@@ -24,7 +24,8 @@ use crate::signal::SignalSet;
 /// How often to check for a blocked signal during a wait that the signal cannot interrupt.
 pub(crate) const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(20);
 
-/// An end of a pipe that is open only for reading, to look at the pipe. It counts as a reader while it exists.
+/// An end of a pipe that is open only for reading, to look at the pipe. It counts as a reader while
+/// it exists.
 #[derive(Debug)]
 pub struct ReadingEnd(File);
 
@@ -56,7 +57,8 @@ impl AsFd for ReadingEnd {
     }
 }
 
-/// Creates a pipe that only this user can open, and opens it for reading and writing without blocking.
+/// Creates a pipe that only this user can open, and opens it for reading and writing without
+/// blocking.
 pub fn create(path: &Path) -> io::Result<File> {
     let name = CString::new(path.as_os_str().as_encoded_bytes())?;
     // SAFETY: the call reads a C string.
@@ -71,7 +73,8 @@ pub fn open_writer(path: &Path) -> io::Result<File> {
     only_pipe(open_no_link(path, false)?)
 }
 
-/// Opens a file for writing, and perhaps reading. Follows no link, and does not block if the file is a pipe.
+/// Opens a file for writing, and perhaps reading. Follows no link, and does not block if the file
+/// is a pipe.
 pub fn open_no_link(path: &Path, reads: bool) -> io::Result<File> {
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY;
     File::options().read(reads).write(true).custom_flags(flags.bits().cast_signed()).open(path)
@@ -95,8 +98,8 @@ pub fn inheritable_ends(pipe: &File) -> io::Result<[File; 2]> {
     Ok([open(true)?, open(false)?])
 }
 
-/// Sets the modification time of a named pipe, and writes to it. On FreeBSD, a write alone does not update that time
-/// (`pipe_stat`).
+/// Sets the modification time of a named pipe, and writes to it. On FreeBSD, a write alone does not
+/// update that time (`pipe_stat`).
 pub fn write_with_time(mut pipe: &File, bytes: &[u8]) -> io::Result<usize> {
     if bytes.is_empty() {
         return Ok(0);
@@ -107,8 +110,8 @@ pub fn write_with_time(mut pipe: &File, bytes: &[u8]) -> io::Result<usize> {
     pipe.write(bytes)
 }
 
-/// Waits until one of `ends` can be read or has lost its other end, and returns which ones. A signal or the `timeout`
-/// ends the wait as well.
+/// Waits until one of `ends` can be read or has lost its other end, and returns which ones. A
+/// signal or the `timeout` ends the wait as well.
 pub fn wait_for_any(ends: &[BorrowedFd<'_>], timeout: Option<Duration>) -> Vec<bool> {
     // On macOS, `poll` misses that a named pipe has lost its writers.
     if crate::portable::is_selected() {
@@ -125,8 +128,9 @@ fn poll_ends(ends: &[BorrowedFd<'_>], timeout: Option<Duration>) -> Vec<bool> {
     polled.iter().map(|end| !end.revents().is_empty()).collect()
 }
 
-/// Waits until one of `ends` is readable or `timeout` has passed, and returns for each whether it is readable. `mask`
-/// is the signal mask during the wait. Unlike `poll`, this can wait for a terminal on macOS.
+/// Waits until one of `ends` is readable or `timeout` has passed, and returns for each whether it
+/// is readable. `mask` is the signal mask during the wait. Unlike `poll`, this can wait for a
+/// terminal on macOS.
 pub(crate) fn select(
     ends: &[BorrowedFd<'_>],
     timeout: Option<Duration>,
@@ -144,7 +148,8 @@ pub(crate) fn select(
     });
     let timeout = timeout.as_ref().map_or(ptr::null(), ptr::from_ref);
     let mask = mask.as_ref().map_or(ptr::null(), SignalSet::as_raw);
-    // SAFETY: all zeroes is an empty set, which has room for these numbers. Each pointer is null or valid.
+    // SAFETY: all zeroes is an empty set, which has room for these numbers. Each pointer is null or
+    // valid.
     unsafe {
         let mut set: libc::fd_set = std::mem::zeroed();
         numbers().for_each(|number| libc::FD_SET(number, &raw mut set));

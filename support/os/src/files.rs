@@ -20,7 +20,8 @@ pub fn unread_bytes(descriptor: impl AsFd) -> u64 {
     rustix::io::ioctl_fionread(descriptor).unwrap_or(0)
 }
 
-/// Creates a file without a path: on Linux in memory, elsewhere in the directory for temporary files.
+/// Creates a file without a path: on Linux in memory, elsewhere in the directory for temporary
+/// files.
 pub fn nameless() -> io::Result<File> {
     on_linux!(
         return Ok(rustix::fs::memfd_create("tripod", rustix::fs::MemfdFlags::CLOEXEC)?.into())
@@ -40,8 +41,8 @@ pub fn nameless() -> io::Result<File> {
     })
 }
 
-/// Returns a new handle that reads a [`nameless`] file from its beginning, independently of other readers. Outside
-/// Linux the file is copied for this.
+/// Returns a new handle that reads a [`nameless`] file from its beginning, independently of other
+/// readers. Outside Linux the file is copied for this.
 pub fn reopen(file: &File) -> io::Result<File> {
     on_linux!(return File::open(crate::private::path_of(file)));
     let copy = nameless()?;
@@ -59,8 +60,8 @@ pub fn umask() -> u32 {
     let status = crate::kernel_file::read("/proc/self/status").unwrap_or_default();
     let shown = status.lines().find_map(|line| line.strip_prefix("Umask:"));
     shown.and_then(|mask| u32::from_str_radix(mask.trim(), 8).ok()).unwrap_or_else(|| {
-        // umask(2) returns the mask only when it sets a new one. A file that another thread creates meanwhile becomes
-        // private.
+        // umask(2) returns the mask only when it sets a new one. A file that another thread creates
+        // meanwhile becomes private.
         let mask = rustix::process::umask(Mode::RWXG | Mode::RWXO);
         rustix::process::umask(mask);
         mask.bits() as _
@@ -76,13 +77,15 @@ pub fn is_disk_full(file: &File) -> bool {
     free_bytes(file) == Some(0)
 }
 
-/// The space that ordinary users have left on the file system of `file`; `None` if the file system reports no size.
+/// The space that ordinary users have left on the file system of `file`; `None` if the file system
+/// reports no size.
 pub fn free_bytes(file: &File) -> Option<u64> {
     let disk = fstatvfs(file).ok().filter(|disk| disk.f_blocks > 0)?;
     Some(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
-/// Whether programs can run from `folder`, which a mount with `noexec` forbids. The folder must be writable.
+/// Whether programs can run from `folder`, which a mount with `noexec` forbids. The folder must be
+/// writable.
 pub fn allows_programs(folder: &std::path::Path) -> io::Result<bool> {
     let probe = tempfile::NamedTempFile::new_in(folder)?;
     rustix::fs::fchmod(probe.as_file(), Mode::RWXU)?;
@@ -101,8 +104,8 @@ pub fn touch(file: &File) -> io::Result<()> {
     Ok(rustix::fs::futimens(file, &times)?)
 }
 
-/// Whether `error` means that the file system has no locks, like Lustre without the option `flock`, or NFS without its
-/// lock daemon.
+/// Whether `error` means that the file system has no locks, like Lustre without the option `flock`,
+/// or NFS without its lock daemon.
 pub fn lacks_locks(error: &io::Error) -> bool {
     let codes = [libc::ENOLCK, libc::ENOSYS, libc::EOPNOTSUPP, libc::ENOTSUP];
     error.raw_os_error().is_some_and(|code| codes.contains(&code))
@@ -118,7 +121,8 @@ pub fn set_nonblocking(descriptor: impl AsFd) -> io::Result<()> {
     Ok(rustix::io::ioctl_fionbio(descriptor, true)?)
 }
 
-/// Waits for room in a descriptor that another program may have made non-blocking, where a write would fail.
+/// Waits for room in a descriptor that another program may have made non-blocking, where a write
+/// would fail.
 #[derive(Debug)]
 pub struct BlockingWriter<W>(pub W);
 
@@ -153,7 +157,8 @@ pub fn raise_open_limit(count: u64) {
     let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
 }
 
-/// Whether `path` is on a network file system, which may show the new files of other machines late. False outside Linux.
+/// Whether `path` is on a network file system, which may show the new files of other machines late.
+/// False outside Linux.
 pub fn is_on_network(path: &std::path::Path) -> bool {
     const KINDS: [&str; 9] =
         ["9p", "beegfs", "ceph", "cifs", "fuse", "gpfs", "lustre", "nfs", "smb"];

@@ -1,7 +1,9 @@
-//! How much memory the machine and the control groups can hold, and how much of it can still be had. The libraries and the
-//! program both take their figures from here. Memory that the kernel drops on demand counts as available.
+//! How much memory the machine and the control groups can hold, and how much of it can still be
+//! had. The libraries and the program both take their figures from here. Memory that the kernel
+//! drops on demand counts as available.
 //!
-//! A `root` is the directory in which `proc` and `sys` are mounted. Outside Linux, nothing is known.
+//! A `root` is the directory in which `proc` and `sys` are mounted. Outside Linux, nothing is
+//! known.
 
 use std::path::Path;
 
@@ -17,8 +19,9 @@ pub struct MachineMemory {
     pub free_swap_bytes: u64,
     /// All shared memory, including the files in a tmpfs.
     pub shared_bytes: u64,
-    /// The memory of all programs without their mapped files: anonymous, shared, in huge pages or in swap. Unlike
-    /// `available_bytes`, it follows their growth page by page. `None` if the system does not report it.
+    /// The memory of all programs without their mapped files: anonymous, shared, in huge pages or
+    /// in swap. Unlike `available_bytes`, it follows their growth page by page. `None` if the
+    /// system does not report it.
     pub program_bytes: Option<u64>,
     /// The kernel's own caches, above all those of names and inodes.
     pub(crate) kernel_cache_bytes: u64,
@@ -50,9 +53,11 @@ impl MachineMemory {
         let total_bytes = field("MemTotal:").unwrap_or(unused_bytes);
         let available_bytes = match crate::host::is_gvisor().then(|| field("AnonPages:")).flatten()
         {
-            // gVisor counts mapped files as used, although its host drops them on demand. And it leaves out its own memory.
+            // gVisor counts mapped files as used, although its host drops them on demand. And it
+            // leaves out its own memory.
             Some(bytes) => total_bytes.saturating_sub(bytes + gvisor_bytes(root).unwrap_or(0)),
-            // In a container that shows its own total, the cache of ZFS is still that of the whole host.
+            // In a container that shows its own total, the cache of ZFS is still that of the whole
+            // host.
             None => {
                 unused_bytes + zfs_cache_bytes(root).min(total_bytes.saturating_sub(unused_bytes))
             }
@@ -75,11 +80,12 @@ impl MachineMemory {
         self.total_bytes.saturating_sub(self.available_bytes)
     }
 
-    /// How much of the free swap the kernel would use before it kills a process in these `groups`, the innermost first.
+    /// How much of the free swap the kernel would use before it kills a process in these `groups`,
+    /// the innermost first.
     ///
-    /// With a swappiness of 0, the kernel never swaps to keep a group within its limit. It still swaps when the whole
-    /// machine is short, unless it uses the multi-generational LRU. See `get_scan_count` and `isolate_folios` in Linux's
-    /// `mm/vmscan.c`.
+    /// With a swappiness of 0, the kernel never swaps to keep a group within its limit. It still
+    /// swaps when the whole machine is short, unless it uses the multi-generational LRU. See
+    /// `get_scan_count` and `isolate_folios` in Linux's `mm/vmscan.c`.
     pub fn usable_swap_bytes(self, groups: &[Cgroup], root: &Path) -> u64 {
         if self.free_swap_bytes == 0 {
             return 0;
@@ -92,7 +98,8 @@ impl MachineMemory {
         if has_multi_generational_lru(root) {
             return 0;
         }
-        // Swap helps only from the moment when the machine is short until a group reaches its limit.
+        // Swap helps only from the moment when the machine is short until a group reaches its
+        // limit.
         let beyond_machine = |group: &Cgroup| {
             let limit_bytes = group.limits().lowest_bytes()?;
             Some(limit_bytes.saturating_sub(group.needed_bytes(root)? + self.available_bytes))
@@ -101,7 +108,8 @@ impl MachineMemory {
     }
 }
 
-/// Whether the swappiness is 0 for a process in these `groups`. Only groups of version 1 have a value of their own.
+/// Whether the swappiness is 0 for a process in these `groups`. Only groups of version 1 have a
+/// value of their own.
 pub(crate) fn is_swappiness_zero(groups: &[Cgroup], root: &Path) -> bool {
     let of_machine =
         || kernel_file::read(root.join("proc/sys/vm/swappiness")).ok()?.trim().parse().ok();
@@ -120,9 +128,9 @@ fn gvisor_bytes(root: &Path) -> Option<u64> {
     kernel_file::kibibytes(&kernel_file::read(root.join("proc/sentry-meminfo")).ok()?, "Sys:")
 }
 
-/// Whether the machine and each of the `groups` are known to have memory to spare. A process in these groups then neither
-/// stalls nor is killed for memory, so the stalls and kills that the kernel reports for the whole machine are those of
-/// other programs, at limits of their own.
+/// Whether the machine and each of the `groups` are known to have memory to spare. A process in
+/// these groups then neither stalls nor is killed for memory, so the stalls and kills that the
+/// kernel reports for the whole machine are those of other programs, at limits of their own.
 pub fn is_ample<'a>(root: &Path, mut groups: impl Iterator<Item = &'a Cgroup>) -> bool {
     let of_machine = MachineMemory::read(root).is_some_and(|machine| {
         has_spare(machine.total_bytes, machine.available_bytes, machine.mapped_bytes)
@@ -130,8 +138,8 @@ pub fn is_ample<'a>(root: &Path, mut groups: impl Iterator<Item = &'a Cgroup>) -
     of_machine && groups.all(|group| group.is_ample(root))
 }
 
-/// Whether a fifth of the memory, or 4 GiB, is available. Mapped files do not count as available here: the kernel can drop
-/// them, but programs then stall while they read the files again.
+/// Whether a fifth of the memory, or 4 GiB, is available. Mapped files do not count as available
+/// here: the kernel can drop them, but programs then stall while they read the files again.
 fn has_spare(total_bytes: u64, available_bytes: u64, mapped_bytes: u64) -> bool {
     available_bytes.saturating_sub(mapped_bytes) >= (total_bytes / 5).min(4 << 30)
 }
@@ -147,7 +155,8 @@ fn zfs_cache_bytes(root: &Path) -> u64 {
 }
 
 impl Cgroup {
-    /// The memory of the group that the kernel cannot drop; `None` if the group has no memory controller.
+    /// The memory of the group that the kernel cannot drop; `None` if the group has no memory
+    /// controller.
     pub fn needed_bytes(&self, root: &Path) -> Option<u64> {
         Some(self.without_caches(self.charged_bytes()?, root))
     }
@@ -167,14 +176,16 @@ impl Cgroup {
     pub(crate) fn without_caches(&self, charged_bytes: u64, root: &Path) -> u64 {
         match self.cache_bytes() {
             Some(bytes) => charged_bytes.saturating_sub(bytes + self.untold_cache_bytes(root)),
-            // gVisor does not tell the caches of a group, but the group cannot need more than its machine does.
+            // gVisor does not tell the caches of a group, but the group cannot need more than its
+            // machine does.
             None => MachineMemory::read(root)
                 .map_or(charged_bytes, |it| it.needed_bytes().min(charged_bytes)),
         }
     }
 
-    /// Version 1 has one figure for all memory that the kernel uses on behalf of a group. Most of that is cached names
-    /// and inodes, so it counts as a cache, as far as the whole machine has such caches.
+    /// Version 1 has one figure for all memory that the kernel uses on behalf of a group. Most of
+    /// that is cached names and inodes, so it counts as a cache, as far as the whole machine has
+    /// such caches.
     fn untold_cache_bytes(&self, root: &Path) -> u64 {
         let of_kernel = || self.read_bytes("memory.kmem.usage_in_bytes");
         let bytes = (self.version == Version::V1).then(of_kernel).flatten();
@@ -229,7 +240,8 @@ mod tests {
         );
     }
 
-    /// The usable swap on a machine with 40 KiB available and 100 KiB of free swap, for a group that needs 10 KiB.
+    /// The usable swap on a machine with 40 KiB available and 100 KiB of free swap, for a group
+    /// that needs 10 KiB.
     fn usable_swap_kib(version: Version, files: &[(&str, &str)]) -> u64 {
         let root = tempfile::tempdir().unwrap();
         let common = [

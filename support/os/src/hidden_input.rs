@@ -1,4 +1,5 @@
-//! Reads from a terminal without echo, and restores the terminal before a signal ends or suspends the process.
+//! Reads from a terminal without echo, and restores the terminal before a signal ends or suspends
+//! the process.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};

@@ -75,8 +75,8 @@ pub(crate) fn boot_seconds() -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()
 }
 
-/// The time at which Windows wrote the registry key `HARDWARE\DESCRIPTION`. Windows builds this key at each boot, so
-/// the time identifies the boot.
+/// The time at which Windows wrote the registry key `HARDWARE\DESCRIPTION`. Windows builds this key
+/// at each boot, so the time identifies the boot.
 #[cfg(windows)]
 fn hardware_described_at() -> io::Result<u64> {
     use std::ptr::null_mut;
@@ -89,7 +89,8 @@ fn hardware_described_at() -> io::Result<u64> {
     let none = null_mut::<u32>();
     let mut key = null_mut();
     let mut time = 0_u64;
-    // SAFETY: the calls write a handle and the two halves of a time; their other outputs may be null.
+    // SAFETY: the calls write a handle and the two halves of a time; their other outputs may be
+    // null.
     unsafe {
         check(RegOpenKeyExW(HKEY_LOCAL_MACHINE, name, 0, KEY_QUERY_VALUE, &raw mut key))?;
         let code = RegQueryInfoKeyW(

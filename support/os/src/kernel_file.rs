@@ -4,28 +4,31 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// A file is read only up to this size, and the rest is ignored. The longest file is the list of mounts on a machine
-/// with many containers.
+/// A file is read only up to this size, and the rest is ignored. The longest file is the list of
+/// mounts on a machine with many containers.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Like [`std::fs::read_to_string`], but cheaper: that function takes up to ten system calls for a file that reports no
-/// size.
+/// Like [`std::fs::read_to_string`], but cheaper: that function takes up to ten system calls for a
+/// file that reports no size.
 pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<String> {
-    // Hide /proc and /sys from the portable code, so that its tests on Linux cannot pass by reading them.
+    // Hide /proc and /sys from the portable code, so that its tests on Linux cannot pass by reading
+    // them.
     if crate::portable::is_selected()
         && ["/proc", "/sys"].iter().any(|top| path.as_ref().starts_with(top))
     {
         return Err(io::ErrorKind::NotFound.into());
     }
     let mut bytes = Vec::with_capacity(4096);
-    // `take` also keeps `read_to_end` from asking for the file's size, which would waste system calls.
+    // `take` also keeps `read_to_end` from asking for the file's size, which would waste system
+    // calls.
     File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
     // Paths and the names of processes can be any bytes.
     Ok(String::from_utf8(bytes)
         .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))
 }
 
-/// The lines of a file such as `/proc/meminfo`, split once for all the values that are wanted of it.
+/// The lines of a file such as `/proc/meminfo`, split once for all the values that are wanted of
+/// it.
 pub(crate) struct Rows<'a>(Vec<&'a str>);
 
 impl<'a> Rows<'a> {

@@ -1,7 +1,9 @@
-//! Tripod's calls to the operating system. The crate is internal: the libraries and the program `tripod` use it.
+//! Tripod's calls to the operating system. The crate is internal: the libraries and the program
+//! `tripod` use it.
 //!
-//! Every call of `libc` or `rustix`, and every read of /proc or /sys, belongs here. The crate has no async runtime and
-//! prints no results. Features keep the libraries from building what only the program needs.
+//! Every call of `libc` or `rustix`, and every read of /proc or /sys, belongs here. The crate has
+//! no async runtime and prints no results. Features keep the libraries from building what only the
+//! program needs.
 //!
 //! | subject | modules |
 //! |---|---|

@@ -5,7 +5,8 @@ use std::fs;
 
 use crate::capacity;
 
-/// The number of physical cores, but no more than the [processors](capacity::processors) of this process.
+/// The number of physical cores, but no more than the [processors](capacity::processors) of this
+/// process.
 pub fn cores() -> usize {
     if crate::portable::is_selected() {
         return sysinfo::System::physical_core_count()
@@ -20,8 +21,8 @@ pub fn sockets() -> usize {
     count_groups("package_cpus_list")
 }
 
-/// The number of threads that run, are ready to run, or wait for a disk; 0 if that is unknown. Outside Linux it is the
-/// load average of the last minute, plus one for this thread.
+/// The number of threads that run, are ready to run, or wait for a disk; 0 if that is unknown.
+/// Outside Linux it is the load average of the last minute, plus one for this thread.
 pub fn busy_threads() -> u64 {
     if crate::portable::is_selected() {
         return sysinfo::System::load_average().map_or(0, |load| load.one as u64 + 1);
@@ -29,13 +30,14 @@ pub fn busy_threads() -> u64 {
     counters("/proc/stat", ["procs_running", "procs_blocked"]).iter().sum()
 }
 
-/// The pages that were swapped in, and those swapped out, since the machine started; 0 if that is unknown.
+/// The pages that were swapped in, and those swapped out, since the machine started; 0 if that is
+/// unknown.
 pub fn swapped_pages() -> [u64; 2] {
     counters("/proc/vmstat", ["pswpin", "pswpout"])
 }
 
-/// Counts the cores or sockets. Each hardware thread has a topology file named `list` that names all threads of its
-/// core or socket, so this counts the distinct contents.
+/// Counts the cores or sockets. Each hardware thread has a topology file named `list` that names
+/// all threads of its core or socket, so this counts the distinct contents.
 fn count_groups(list: &str) -> usize {
     let threads = fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
     let lists =

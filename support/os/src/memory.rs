@@ -1,11 +1,13 @@
-//! Raw memory, mostly for `tripod-memory`: mappings, advice about their pages, and a process-wide barrier.
+//! Raw memory, mostly for `tripod-memory`: mappings, advice about their pages, and a process-wide
+//! barrier.
 //!
-//! Each call is one small function without policy. Mappings are private, anonymous, zeroed, and aligned to
-//! [`REGION_ALIGN`]. On Linux they do not use huge pages by default, whatever the system's setting: touching a page makes one
-//! page resident, so committed and resident memory agree. Only [`prefer_huge`] and [`collapse`] create huge pages.
+//! Each call is one small function without policy. Mappings are private, anonymous, zeroed, and
+//! aligned to [`REGION_ALIGN`]. On Linux they do not use huge pages by default, whatever the
+//! system's setting: touching a page makes one page resident, so committed and resident memory
+//! agree. Only [`prefer_huge`] and [`collapse`] create huge pages.
 //!
-//! Under Miri the memory comes from the standard allocator. There and outside Linux, the caller's fences are the only
-//! barriers.
+//! Under Miri the memory comes from the standard allocator. There and outside Linux, the caller's
+//! fences are the only barriers.
 #![allow(unsafe_code, reason = "system calls on raw memory")]
 
 use std::io::Read;
@@ -43,8 +45,8 @@ mod windows;
 
 /// The page size of the system, which is the unit of mapping and discarding.
 ///
-/// On ARM it can be 16 or 64 KiB. If only a part of such a page is discarded, the kernel discards all of it,
-/// including neighbouring data.
+/// On ARM it can be 16 or 64 KiB. If only a part of such a page is discarded, the kernel discards
+/// all of it, including neighbouring data.
 #[inline]
 pub fn page_bytes() -> usize {
     static PAGE_BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -58,12 +60,14 @@ pub fn page_bytes() -> usize {
     }
 }
 
-/// The resident memory of this process without files and shared memory, from `proc` below `root` (proc_pid_statm(5)).
+/// The resident memory of this process without files and shared memory, from `proc` below `root`
+/// (proc_pid_statm(5)).
 pub fn own_anonymous_bytes(root: &Path) -> Option<u64> {
     anonymous_bytes(&root.join("proc/self/statm"), &root.join("proc/meminfo"))
 }
 
-/// How much memory this process has touched for the first time so far, by its minor page faults, from `proc` below `root`.
+/// How much memory this process has touched for the first time so far, by its minor page faults,
+/// from `proc` below `root`.
 pub fn own_touched_bytes(root: &Path) -> Option<u64> {
     let text = crate::kernel_file::read(root.join("proc/self/stat")).ok()?;
     // The faults are the eighth field after the name, which is in parentheses (proc_pid_stat(5)).
@@ -71,7 +75,8 @@ pub fn own_touched_bytes(root: &Path) -> Option<u64> {
     Some(faults.saturating_mul(page_bytes() as u64))
 }
 
-/// The most that this process has had resident, and how far it is below that now, from `proc` below `root`.
+/// The most that this process has had resident, and how far it is below that now, from `proc` below
+/// `root`.
 pub fn own_peak_and_fall_bytes(root: &Path) -> Option<(u64, u64)> {
     let text = crate::kernel_file::read(root.join("proc/self/status")).ok()?;
     let rows = crate::kernel_file::Rows::of(&text);
@@ -79,8 +84,8 @@ pub fn own_peak_and_fall_bytes(root: &Path) -> Option<(u64, u64)> {
     Some((peak_bytes, peak_bytes.saturating_sub(rows.kibibytes("VmRSS:")?)))
 }
 
-/// The resident memory of this process without files and shared memory, from the real `/proc`. It allocates nothing, so
-/// an allocator may call it.
+/// The resident memory of this process without files and shared memory, from the real `/proc`. It
+/// allocates nothing, so an allocator may call it.
 pub fn own_resident_bytes() -> Option<u64> {
     anonymous_bytes(Path::new("/proc/self/statm"), Path::new("/proc/meminfo"))
 }
@@ -94,8 +99,8 @@ fn anonymous_bytes(statm: &Path, meminfo: &Path) -> Option<u64> {
     if shared > 0 {
         return Some(bytes);
     }
-    // On Linux, at least the program's code is shared. gVisor does not tell mapped files from the rest, but the process
-    // has no more anonymous memory than the whole sandbox.
+    // On Linux, at least the program's code is shared. gVisor does not tell mapped files from the
+    // rest, but the process has no more anonymous memory than the whole sandbox.
     let of_machine = read_into(meminfo, &mut text);
     let of_machine = of_machine.and_then(|text| crate::kernel_file::kibibytes(text, "AnonPages:"));
     Some(bytes.min(of_machine.unwrap_or(bytes)))

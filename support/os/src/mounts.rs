@@ -15,14 +15,16 @@ pub(crate) struct Mount<'a> {
     pub(crate) options: &'a str,
 }
 
-/// The `mountinfo` of this process; empty if it cannot be read. It is slow to read, so the first result is kept.
+/// The `mountinfo` of this process; empty if it cannot be read. It is slow to read, so the first
+/// result is kept.
 pub(crate) fn own() -> &'static str {
     static TEXT: OnceLock<String> = OnceLock::new();
     let read = || kernel_file::read("/proc/self/mountinfo").map(|text| TEXT.get_or_init(|| text));
     TEXT.get().or_else(|| read().ok()).map_or("", String::as_str)
 }
 
-/// Whether the real `path` is in a tmpfs. Goes by the list of mounts, because a question to another file system could hang.
+/// Whether the real `path` is in a tmpfs. Goes by the list of mounts, because a question to another
+/// file system could hang.
 #[cfg(feature = "program")]
 pub fn is_in_tmpfs(path: &std::path::Path) -> bool {
     static POINTS: OnceLock<std::collections::BTreeMap<PathBuf, bool>> = OnceLock::new();
@@ -35,7 +37,8 @@ pub fn is_in_tmpfs(path: &std::path::Path) -> bool {
 /// The valid lines of `mountinfo`.
 pub(crate) fn parse(mountinfo: &str) -> impl Iterator<Item = Mount<'_>> {
     mountinfo.lines().filter_map(|line| {
-        // There are optional fields before the dash, so the fields of each half are counted from its own start.
+        // There are optional fields before the dash, so the fields of each half are counted from
+        // its own start.
         let (before, after) = line.split_once(" - ")?;
         let mut paths = before.split(' ').skip(3).map(|field| PathBuf::from(unescape(field)));
         let mut after = after.split(' ');

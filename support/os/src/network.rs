@@ -13,8 +13,8 @@ pub fn is_local(address: SocketAddr) -> bool {
     };
     let family = if address.is_ipv4() { "ipv4" } else { "ipv6" };
     let setting = std::fs::read_to_string(format!("/proc/sys/net/{family}/ip_nonlocal_bind"));
-    // If the system lets any address be bound, binding proves nothing. Then compare with the source address of the
-    // route, which misses a second address in the same subnet.
+    // If the system lets any address be bound, binding proves nothing. Then compare with the source
+    // address of the route, which misses a second address in the same subnet.
     if setting.is_ok_and(|value| value.trim() != "0") {
         address.ip().is_loopback() || source().is_ok_and(|source| source.ip() == address.ip())
     } else {
@@ -22,7 +22,8 @@ pub fn is_local(address: SocketAddr) -> bool {
     }
 }
 
-/// Makes the system close a connection whose other end accepts no data for this long, on Linux only.
+/// Makes the system close a connection whose other end accepts no data for this long, on Linux
+/// only.
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the option"))]
 pub fn limit_stall(connection: &impl AsFd, timeout: Duration) {
     on_linux!(let _ = socket2::SockRef::from(connection).set_tcp_user_timeout(Some(timeout)));

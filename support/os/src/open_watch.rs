@@ -1,4 +1,5 @@
-//! Tells whether any process on this machine opens or reads certain files (inotify(7)). Other systems report nothing.
+//! Tells whether any process on this machine opens or reads certain files (inotify(7)). Other
+//! systems report nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
@@ -16,7 +17,8 @@ pub struct OpenWatch {
 }
 
 impl OpenWatch {
-    /// Returns the watched files that were opened or read since the last call, and watches `paths` from now on.
+    /// Returns the watched files that were opened or read since the last call, and watches `paths`
+    /// from now on.
     pub fn renew(&mut self, paths: BTreeSet<PathBuf>) -> Vec<PathBuf> {
         if paths.is_empty() && self.watched.is_empty() {
             return Vec::new();

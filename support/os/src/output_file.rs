@@ -24,7 +24,8 @@ const STDOUT: i32 = 1;
 /// devices and open files such as `/dev/stdout` are written directly.
 #[derive(Debug)]
 pub struct Output {
-    /// The path of the output, with all symbolic links resolved, so that the target is replaced and not the link.
+    /// The path of the output, with all symbolic links resolved, so that the target is replaced and
+    /// not the link.
     path: PathBuf,
     file: Destination,
     replaces: bool,
@@ -55,8 +56,8 @@ impl Output {
         Self::open(path, FILE_MODE, Some(0o666))
     }
 
-    /// Opens the output. A new file gets `new_mode`. An existing file is replaced by a file with at most `kept_mode`,
-    /// or is an error if `kept_mode` is `None`.
+    /// Opens the output. A new file gets `new_mode`. An existing file is replaced by a file with at
+    /// most `kept_mode`, or is an error if `kept_mode` is `None`.
     fn open(path: &Path, new_mode: u32, kept_mode: Option<u32>) -> io::Result<Self> {
         if let Some(descriptor) = Descriptor::at(path) {
             return Ok(Self::direct(path, descriptor.writer()?));
@@ -178,7 +179,8 @@ pub fn is_stdout(path: &Path) -> bool {
     path == Path::new("-") || Descriptor::at(path) == Some(Descriptor::Own(STDOUT))
 }
 
-/// Whether an output to `path` would replace an existing file, and not write to a pipe, a device or an open descriptor.
+/// Whether an output to `path` would replace an existing file, and not write to a pipe, a device or
+/// an open descriptor.
 pub fn names_a_file(path: &Path) -> bool {
     !is_stdout(path) && Descriptor::at(path).is_none() && path.is_file()
 }
@@ -215,8 +217,8 @@ fn link_as(file: File, path: &Path, replaces: bool) -> io::Result<()> {
     }
 }
 
-/// Renames `temporary` to `path` without a sync. [`Output::keep`] has synced the file already, because it must do so
-/// even if no file is replaced.
+/// Renames `temporary` to `path` without a sync. [`Output::keep`] has synced the file already,
+/// because it must do so even if no file is replaced.
 fn rename_synced(file: File, temporary: &Path, path: &Path) -> io::Result<()> {
     replace_on(&RealFileSystem, temporary, path, Durability::Unsynced, || Ok(file)).map(drop)
 }

@@ -5,8 +5,8 @@ use std::io;
 #[cfg(all(target_os = "linux", not(miri)))]
 mod linux;
 
-/// The resource use of this process. A field is `None` if the system does not report it. A limit is also `None` if it
-/// is unlimited.
+/// The resource use of this process. A field is `None` if the system does not report it. A limit is
+/// also `None` if it is unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Figures {
     pub processor_seconds: Option<f64>,
@@ -20,7 +20,8 @@ pub struct Figures {
     pub major_faults: Option<u64>,
 }
 
-/// When this process was started, in seconds since 1970. It fails if the system reports nothing of the process.
+/// When this process was started, in seconds since 1970. It fails if the system reports nothing of
+/// the process.
 pub fn start_seconds() -> io::Result<Option<f64>> {
     on_linux!(return linux::start_seconds());
     Ok(Some(by_sysinfo()?.0))

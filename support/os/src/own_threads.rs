@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::kernel_file;
 
-/// A number for the calling thread, assigned in turn, by which it can choose one of several shards. It does not allocate.
+/// A number for the calling thread, assigned in turn, by which it can choose one of several shards.
+/// It does not allocate.
 #[inline]
 pub fn number() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
@@ -37,8 +38,8 @@ pub fn count() -> Option<u64> {
     None
 }
 
-/// How many threads of the process, apart from the calling one, run or are ready to run. It takes some microseconds for each
-/// thread.
+/// How many threads of the process, apart from the calling one, run or are ready to run. It takes
+/// some microseconds for each thread.
 pub fn others_runnable() -> Option<usize> {
     if !cfg!(target_os = "linux") || cfg!(miri) || crate::portable::is_selected() {
         return None;
@@ -53,13 +54,14 @@ pub fn others_runnable() -> Option<usize> {
     Some(runnable.count().saturating_sub(1))
 }
 
-/// The state in the beginning of a file `stat`. The name before it is in parentheses, and may contain any.
+/// The state in the beginning of a file `stat`. The name before it is in parentheses, and may
+/// contain any.
 fn state(text: &[u8]) -> Option<u8> {
     text.get(text.iter().rposition(|byte| *byte == b')')? + 2).copied()
 }
 
-/// The kernel memory that the process may need: its page tables, a stack for each thread, and a socket for each slot in
-/// its table of open files.
+/// The kernel memory that the process may need: its page tables, a stack for each thread, and a
+/// socket for each slot in its table of open files.
 pub(crate) fn kernel_bytes(root: &Path) -> Option<u64> {
     const STACK_BYTES: u64 = 16 << 10;
     const SOCKET_BYTES: u64 = 4 << 10;

@@ -1,7 +1,8 @@
 //! Chooses between the calls that only Linux has and the code for other systems.
 //!
-//! Linux compiles the code for macOS and FreeBSD too. With the feature `portable-on-linux` and the variable
-//! `TRIPOD_PORTABLE`, it also runs it, so one build of the tests tries both. Without the feature the choice is a constant.
+//! Linux compiles the code for macOS and FreeBSD too. With the feature `portable-on-linux` and the
+//! variable `TRIPOD_PORTABLE`, it also runs it, so one build of the tests tries both. Without the
+//! feature the choice is a constant.
 
 /// Whether this process uses the portable code instead of the calls that only Linux has.
 #[inline]
@@ -18,7 +19,8 @@ pub fn is_selected() -> bool {
     }
 }
 
-/// Compiles its statements only for Linux, and runs them unless the portable code [is selected](is_selected).
+/// Compiles its statements only for Linux, and runs them unless the portable code [is
+/// selected](is_selected).
 #[allow(unused_macros, reason = "all uses are behind features")]
 macro_rules! on_linux {
     ($($statements:tt)*) => {

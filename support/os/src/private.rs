@@ -29,7 +29,8 @@ pub fn is_own(metadata: &Metadata) -> bool {
     metadata.uid() == rustix::process::geteuid().as_raw()
 }
 
-/// Whether users other than the owner and root have any access to a file or directory, according to its mode.
+/// Whether users other than the owner and root have any access to a file or directory, according to
+/// its mode.
 pub fn is_open_to_others(metadata: &Metadata) -> bool {
     metadata.mode() & OTHERS_ALL != 0
 }
@@ -39,8 +40,8 @@ pub fn others_can_write(metadata: &Metadata) -> bool {
     metadata.mode() & OTHERS_WRITE != 0 || !(is_own(metadata) || metadata.uid() == 0)
 }
 
-/// Whether every user can change a file. It is false for all but regular files, since pipes and devices only pass data
-/// on.
+/// Whether every user can change a file. It is false for all but regular files, since pipes and
+/// devices only pass data on.
 pub fn everybody_can_write(metadata: &Metadata) -> bool {
     metadata.is_file() && metadata.mode() & 0o002 != 0
 }
@@ -135,14 +136,14 @@ pub fn close_to_others(file: &File) -> io::Result<bool> {
     Ok(true)
 }
 
-/// A path to an open directory, file or named pipe. The path stays valid if that is renamed or replaced; outside Linux,
-/// only if that happens before this call.
+/// A path to an open directory, file or named pipe. The path stays valid if that is renamed or
+/// replaced; outside Linux, only if that happens before this call.
 pub fn path_of(folder: &File) -> PathBuf {
     on_linux!(return link_in_proc(folder));
     let identity = |file: io::Result<Metadata>| file.ok().map(|file| (file.dev(), file.ino()));
     let is_same = |path: &PathBuf| identity(path.symlink_metadata()) == identity(folder.metadata());
-    // If the directory cannot be found, return a path under which nothing can be found or created, as in a removed
-    // directory.
+    // If the directory cannot be found, return a path under which nothing can be found or created,
+    // as in a removed directory.
     last_path(folder).ok().filter(is_same).unwrap_or_else(|| "/dev/fd/removed".into())
 }
 
@@ -160,8 +161,8 @@ fn link_in_proc(file: &impl std::os::fd::AsRawFd) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
-/// The path of an open file, by `F_KINFO` in fcntl(2). That finds any directory, but other files only while their names
-/// are cached.
+/// The path of an open file, by `F_KINFO` in fcntl(2). That finds any directory, but other files
+/// only while their names are cached.
 #[cfg(target_os = "freebsd")]
 #[allow(unsafe_code, reason = "`rustix` lacks this command")]
 fn cached_path(file: &impl std::os::fd::AsRawFd) -> io::Result<PathBuf> {
@@ -186,8 +187,8 @@ pub fn create_folders(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)
 }
 
-/// Opens a file in a directory where other users may have created files. It refuses links and files of other users. A
-/// file that `options` create is private.
+/// Opens a file in a directory where other users may have created files. It refuses links and files
+/// of other users. A file that `options` create is private.
 ///
 /// # Errors
 /// Besides those of the system, [`PermissionDenied`](io::ErrorKind::PermissionDenied) if it belongs
@@ -212,7 +213,8 @@ pub fn open_own(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
 /// Makes a file that has never had a name private, and gives it the name `path`.
 ///
 /// # Errors
-/// If `path` exists or is on another mount, or if the file was not created with `O_TMPFILE`, which only Linux has.
+/// If `path` exists or is on another mount, or if the file was not created with `O_TMPFILE`, which
+/// only Linux has.
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the option"))]
 pub fn link_nameless(file: &File, path: &Path) -> io::Result<()> {
     on_linux! {

@@ -1,10 +1,11 @@
 //! Child processes: how they are supervised, started, reaped, measured, paused and killed.
 //!
-//! A run such as `tripod map`, a server and a worker each consist of two processes. The user starts the **supervisor**,
-//! which forks the **runner process**, which does all the work. Both are child subreapers, so a process that loses its
-//! parent becomes a child of the runner process, or of the supervisor once the runner process is gone, but never of
-//! init. If one of the two dies, even by `kill -9`, the other one kills every process below it. `PR_SET_PDEATHSIG`
-//! alone would reach only the shell of a command, not the programs that the shell runs. Other systems have no child
+//! A run such as `tripod map`, a server and a worker each consist of two processes. The user starts
+//! the **supervisor**, which forks the **runner process**, which does all the work. Both are child
+//! subreapers, so a process that loses its parent becomes a child of the runner process, or of the
+//! supervisor once the runner process is gone, but never of init. If one of the two dies, even by
+//! `kill -9`, the other one kills every process below it. `PR_SET_PDEATHSIG` alone would reach only
+//! the shell of a command, not the programs that the shell runs. Other systems have no child
 //! subreapers, so the [`table`] follows orphans there.
 
 use std::os::unix::fs::MetadataExt;
@@ -53,10 +54,12 @@ pub mod tree;
 pub mod trial;
 pub mod writes;
 
-/// When a signal is sent to both a command and this program, this program may receive it up to this much later.
+/// When a signal is sent to both a command and this program, this program may receive it up to this
+/// much later.
 pub const SIGNAL_PATIENCE: Duration = Duration::from_millis(500);
 
-/// The warning for the user if commands cannot be measured without a control group; `None` if they can.
+/// The warning for the user if commands cannot be measured without a control group; `None` if they
+/// can.
 pub fn measuring_problem() -> Option<&'static str> {
     (!table::is_own_namespace()).then_some(if crate::portable::is_selected() {
  "cannot measure memory, because the system hides its processes; commands count with their reservations only" } else {
@@ -90,8 +93,8 @@ pub fn id_space() -> String {
     format!("{boot}/{}", own_namespace())
 }
 
-/// Whether the first argument of this program is `word`. It allocates nothing, so an allocator can ask before `main`.
-/// It is always false outside Linux.
+/// Whether the first argument of this program is `word`. It allocates nothing, so an allocator can
+/// ask before `main`. It is always false outside Linux.
 #[cold]
 pub fn first_argument_is(word: &str) -> bool {
     if crate::portable::is_selected() {
@@ -104,7 +107,8 @@ pub fn first_argument_is(word: &str) -> bool {
     line[..len].split(|byte| *byte == 0).nth(1) == Some(word.as_bytes())
 }
 
-/// Whether a command has ended by a signal with which a whole job is terminated, as by systemd or Slurm.
+/// Whether a command has ended by a signal with which a whole job is terminated, as by systemd or
+/// Slurm.
 pub fn is_stop_request(signal: Option<i32>, exit_code: Option<u8>) -> bool {
     const SIGNALS: [i32; 5] =
         [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGQUIT, libc::SIGKILL];
@@ -113,8 +117,9 @@ pub fn is_stop_request(signal: Option<i32>, exit_code: Option<u8>) -> bool {
     signal.or(by_shell).is_some_and(|signal| SIGNALS.contains(&signal))
 }
 
-/// How long to hold back the success of a command that has run for `wall_time`. Slurm and systemd send SIGTERM to all
-/// processes of a job, in any order, and many programs then exit with 0 although their work is not done.
+/// How long to hold back the success of a command that has run for `wall_time`. Slurm and systemd
+/// send SIGTERM to all processes of a job, in any order, and many programs then exit with 0
+/// although their work is not done.
 pub fn patience_for_success(wall_time: Duration) -> Duration {
     static IS_UNDER_SLURM: OnceLock<bool> = OnceLock::new();
     if supervisor::has_reached_both(libc::SIGTERM) {
@@ -135,8 +140,8 @@ pub fn is_shortage(error: &io::Error) -> bool {
 
 static SPARES_LEFTOVERS: OnceLock<()> = OnceLock::new();
 
-/// Keeps the processes that commands leave behind from being killed, as xargs does. This applies to the whole program,
-/// so call it before the supervisor forks.
+/// Keeps the processes that commands leave behind from being killed, as xargs does. This applies to
+/// the whole program, so call it before the supervisor forks.
 pub fn spare_leftovers() {
     SPARES_LEFTOVERS.get_or_init(|| ());
 }

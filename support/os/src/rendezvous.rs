@@ -1,8 +1,8 @@
 //! Unix sockets by which two processes of one user find each other, given only a name.
 //!
-//! On Linux the name is abstract, so it needs no writable directory and ends with its process. Any user can take or
-//! reach such a name, so both sides must check the user of their peer. On other systems, the socket is a file in a
-//! private directory.
+//! On Linux the name is abstract, so it needs no writable directory and ends with its process. Any
+//! user can take or reach such a name, so both sides must check the user of their peer. On other
+//! systems, the socket is a file in a private directory.
 
 use std::io;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};

@@ -1,6 +1,7 @@
 //! Replaces a file as a whole: the contents go to a temporary file, which is then renamed.
 //!
-//! Readers see the old file or the new one. An error leaves no temporary file, but a killed process may.
+//! Readers see the old file or the new one. An error leaves no temporary file, but a killed process
+//! may.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
@@ -21,12 +22,13 @@ pub enum Durability {
     Unsynced,
     /// The old file or the new one. The contents are synced.
     OldOrNew,
-    /// The new file. The directory is synced too; if only that fails, the file is replaced despite the error.
+    /// The new file. The directory is synced too; if only that fails, the file is replaced despite
+    /// the error.
     Durable,
 }
 
-/// The operations on file names that a replacement needs. The provided methods use the real file system; a simulated
-/// file system overrides them all.
+/// The operations on file names that a replacement needs. The provided methods use the real file
+/// system; a simulated file system overrides them all.
 pub trait FileSystem {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)
@@ -64,7 +66,8 @@ impl Written for &Path {
     }
 }
 
-/// Creates or replaces `path` with the contents that `write` produces. On Unix, the file gets `mode` less the umask.
+/// Creates or replaces `path` with the contents that `write` produces. On Unix, the file gets
+/// `mode` less the umask.
 ///
 /// A link at `path` is replaced, not followed. Of several callers at once, the last one wins.
 #[cfg_attr(not(unix), allow(unused_variables, reason = "there is no mode"))]
@@ -83,7 +86,8 @@ pub fn replace_file(
     replace_on(&RealFileSystem, &temporary, path, durability, write).map(drop)
 }
 
-/// As [`replace_file`], on any file system. `write` creates or completes the file `temporary`, which is returned.
+/// As [`replace_file`], on any file system. `write` creates or completes the file `temporary`,
+/// which is returned.
 pub fn replace_on<W: Written>(
     files: &(impl FileSystem + ?Sized),
     temporary: &Path,
@@ -112,7 +116,8 @@ pub(crate) fn temporary_beside(path: &Path) -> PathBuf {
     path.with_file_name(format!("{TEMPORARY_PREFIX}{random:016x}.tmp"))
 }
 
-/// Whether `path` is named like a file that [`replace_file`] is writing, or that a killed process has left.
+/// Whether `path` is named like a file that [`replace_file`] is writing, or that a killed process
+/// has left.
 pub fn is_temporary(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(TEMPORARY_PREFIX))
 }

@@ -1,8 +1,9 @@
 //! Reads files with secrets: keys, passwords and tokens.
 //!
-//! A file that other users can write is refused, because they may have replaced the secret. A file that other users can
-//! only read is accepted, since scripts depend on that, but the caller warns about it. Descriptors such as `/dev/fd/3`
-//! and pipes are not checked: the process that started this one has opened them.
+//! A file that other users can write is refused, because they may have replaced the secret. A file
+//! that other users can only read is accepted, since scripts depend on that, but the caller warns
+//! about it. Descriptors such as `/dev/fd/3` and pipes are not checked: the process that started
+//! this one has opened them.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
@@ -33,7 +34,8 @@ pub enum Exposed {
 /// Opens a file with a secret to read it, and calls `report` if other users may know the secret.
 ///
 /// # Errors
-/// Besides those of the system [`PermissionDenied`](ErrorKind::PermissionDenied) if other users can write to the file.
+/// Besides those of the system [`PermissionDenied`](ErrorKind::PermissionDenied) if other users can
+/// write to the file.
 pub fn open(path: &Path, report: impl FnOnce(Exposed)) -> io::Result<File> {
     let file = File::open(path)?;
     check(&file, path, report)?;

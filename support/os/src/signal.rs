@@ -21,8 +21,9 @@ fn bit(signal: i32) -> u64 {
     1_u64.rotate_left(signal.cast_unsigned())
 }
 
-/// Removes the handlers of all [`SignalAction`]s, as an exec would, and discards their pending signals: a child gets the
-/// terminal's signals until it has left the process group. It writes to no memory but its stack.
+/// Removes the handlers of all [`SignalAction`]s, as an exec would, and discards their pending
+/// signals: a child gets the terminal's signals until it has left the process group. It writes to
+/// no memory but its stack.
 #[cfg(target_os = "linux")]
 pub(crate) fn reset_handlers() {
     let handled = HANDLED.load(Ordering::SeqCst);
@@ -33,8 +34,8 @@ pub(crate) fn reset_handlers() {
     }
 }
 
-/// Sends any signal, real-time ones too, to a process, or to a process group if `target` is negative. The target may
-/// have ended, so errors are ignored.
+/// Sends any signal, real-time ones too, to a process, or to a process group if `target` is
+/// negative. The target may have ended, so errors are ignored.
 pub fn send(target: i32, signal: i32) {
     // SAFETY: the call touches no memory.
     unsafe { libc::kill(target, signal) };
@@ -83,8 +84,8 @@ impl SignalAction {
         Self(action)
     }
 
-    /// Sets this action for `signal`, and returns the previous action. The actions of SIGKILL and SIGSTOP cannot be
-    /// changed.
+    /// Sets this action for `signal`, and returns the previous action. The actions of SIGKILL and
+    /// SIGSTOP cannot be changed.
     pub(crate) fn install(&self, signal: i32) -> Self {
         if ![libc::SIG_DFL, libc::SIG_IGN].contains(&self.0.sa_sigaction) {
             HANDLED.fetch_or(bit(signal), Ordering::SeqCst);
@@ -96,7 +97,8 @@ impl SignalAction {
     }
 }
 
-/// A set of signals. Its methods only make system calls, so a child may use them between fork and exec.
+/// A set of signals. Its methods only make system calls, so a child may use them between fork and
+/// exec.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SignalSet(libc::sigset_t);
 
@@ -133,7 +135,8 @@ impl SignalSet {
 
     fn change_mask(self, how: libc::c_int) -> Self {
         let mut previous = Self::of([]);
-        // SAFETY: both pointers are valid for the length of the call, which fails only for an unknown `how`.
+        // SAFETY: both pointers are valid for the length of the call, which fails only for an
+        // unknown `how`.
         unsafe { libc::pthread_sigmask(how, &raw const self.0, &raw mut previous.0) };
         previous
     }
@@ -146,7 +149,8 @@ impl SignalSet {
         signal
     }
 
-    /// A non-blocking descriptor from which these signals can be read while they are blocked (signalfd(2)).
+    /// A non-blocking descriptor from which these signals can be read while they are blocked
+    /// (signalfd(2)).
     #[cfg(target_os = "linux")]
     pub(crate) fn open_queue(self) -> std::io::Result<std::fs::File> {
         // SAFETY: the set is valid for reading.

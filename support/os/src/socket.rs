@@ -43,8 +43,9 @@ pub fn default_path() -> PathBuf {
     folder.join("tripod.sock")
 }
 
-/// Where a client looks for a server. That is normally the [default path](default_path). If no socket is there and the
-/// client has no `$XDG_RUNTIME_DIR`, as under cron, it uses the socket under `/run/user/UID`, if that exists.
+/// Where a client looks for a server. That is normally the [default path](default_path). If no
+/// socket is there and the client has no `$XDG_RUNTIME_DIR`, as under cron, it uses the socket
+/// under `/run/user/UID`, if that exists.
 pub fn client_path() -> PathBuf {
     let path = default_path();
     let user = rustix::process::getuid().as_raw();
@@ -53,8 +54,8 @@ pub fn client_path() -> PathBuf {
     if is_without_login && !path.exists() && of_logins.exists() { of_logins } else { path }
 }
 
-/// Whether there is no socket at the [client's path](client_path), or only one that a killed server has left. Never
-/// blocks, and never connects to a socket that may belong to another user.
+/// Whether there is no socket at the [client's path](client_path), or only one that a killed server
+/// has left. Never blocks, and never connects to a socket that may belong to another user.
 pub fn is_server_absent() -> bool {
     let connect = || {
         trusted_owner()?.ok_or(io::ErrorKind::PermissionDenied)?;
@@ -155,7 +156,8 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     let mode = Mode::RUSR | Mode::WUSR;
     socket.set_nonblocking(true)?;
-    // Only Linux can set the mode before the socket has a name. Elsewhere, nobody can connect before it listens.
+    // Only Linux can set the mode before the socket has a name. Elsewhere, nobody can connect
+    // before it listens.
     on_linux!(rustix::fs::fchmod(&socket, mode)?);
     socket.bind(&SockAddr::unix(path)?)?;
     if crate::portable::is_selected() {
@@ -165,8 +167,8 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
     Ok(socket.into())
 }
 
-/// Returns the user whose server may listen at the [client's path](client_path); `None` if a client must not trust
-/// that path.
+/// Returns the user whose server may listen at the [client's path](client_path); `None` if a client
+/// must not trust that path.
 pub fn trusted_owner() -> io::Result<Option<u32>> {
     let path = client_path();
     let folder = path.parent().unwrap_or(&path);

@@ -1,7 +1,7 @@
 //! Talks to systemd: the server's state, the properties of units, and scopes of the user's manager.
 //!
-//! The calls go through `systemctl` and `busctl`, which come with systemd. They wait for those programs, so the caller
-//! must have no other thread that reaps children.
+//! The calls go through `systemctl` and `busctl`, which come with systemd. They wait for those
+//! programs, so the caller must have no other thread that reaps children.
 
 use std::env;
 use std::io::{self, Read};
@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::geteuid;
 
-/// A call to systemd fails if it is not answered within this time. Without this limit, `systemctl` and `busctl` would
-/// wait for a minute and a half.
+/// A call to systemd fails if it is not answered within this time. Without this limit, `systemctl`
+/// and `busctl` would wait for a minute and a half.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The systemd that a unit belongs to.
@@ -61,11 +61,13 @@ pub(crate) fn show(manager: Manager, unit: &str, properties: &[&str]) -> io::Res
     Ok(lines.lines().filter(|line| is_set(line)).map(str::to_owned).collect())
 }
 
-/// Asks the user's manager to move this process into a new, delegated scope, which it does a moment after the reply.
-/// A property is a name, a D-Bus signature and the words of a value, as in busctl(1).
+/// Asks the user's manager to move this process into a new, delegated scope, which it does a moment
+/// after the reply. A property is a name, a D-Bus signature and the words of a value, as in
+/// busctl(1).
 ///
-/// With `new_slice`, that slice is created too, with the given properties, and lives as long as it has scopes. The call
-/// fails if the slice exists already, and the name of the scope cannot be used again then.
+/// With `new_slice`, that slice is created too, with the given properties, and lives as long as it
+/// has scopes. The call fails if the slice exists already, and the name of the scope cannot be used
+/// again then.
 pub(crate) fn start_scope(
     name: &str,
     properties: &[Vec<String>],

@@ -1,4 +1,5 @@
-//! The directories in which programs keep the user's files, as the XDG Base Directory Specification has them.
+//! The directories in which programs keep the user's files, as the XDG Base Directory Specification
+//! has them.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -20,8 +21,8 @@ pub fn state() -> Option<PathBuf> {
     if is_of_another_user() { None } else { directory("XDG_STATE_HOME", ".local/state") }
 }
 
-/// The directory for large temporary files: `TMPDIR` if it is set. Otherwise `/var/tmp` is preferred to a `/tmp` that
-/// takes memory or is read-only.
+/// The directory for large temporary files: `TMPDIR` if it is set. Otherwise `/var/tmp` is
+/// preferred to a `/tmp` that takes memory or is read-only.
 pub fn scratch() -> PathBuf {
     let usual = std::env::temp_dir();
     let is_good = |folder: &&Path| !is_in_memory(folder) && folder.is_dir() && may_write(folder);
@@ -48,8 +49,8 @@ fn directory(variable: &str, below_home: &str) -> Option<PathBuf> {
     Some(folder.join("tripod"))
 }
 
-/// Whether this is root with the home directory of a user, as after `sudo -E`: that user could not read what root
-/// writes there, or could have put a link in its place.
+/// Whether this is root with the home directory of a user, as after `sudo -E`: that user could not
+/// read what root writes there, or could have put a link in its place.
 fn is_of_another_user() -> bool {
     let home = env::var_os("HOME").and_then(|home| PathBuf::from(home).metadata().ok());
     rustix::process::geteuid().is_root() && home.is_some_and(|home| !private::is_own(&home))

@@ -25,8 +25,8 @@ impl WriteWatch {
         Self(source(stream).unwrap_or(WatchMethod::Unknown))
     }
 
-    /// A number that changes whenever something was written. `None` where the system does not report writes: for a
-    /// socket, and outside Linux also for a pipe or terminal.
+    /// A number that changes whenever something was written. `None` where the system does not
+    /// report writes: for a socket, and outside Linux also for a pipe or terminal.
     pub fn mark(&mut self) -> Option<u64> {
         match &mut self.0 {
             WatchMethod::Nothing => Some(0),

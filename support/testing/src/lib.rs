@@ -13,7 +13,8 @@ pub const DEADLINE: Duration = Duration::from_secs(120);
 const PAUSE_MIN: Duration = Duration::from_micros(50);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// Runs the calling test in a process of its own, and fails if it fails there. In that process, this returns false at once.
+/// Runs the calling test in a process of its own, and fails if it fails there. In that process,
+/// this returns false at once.
 ///
 /// # Panics
 /// If the test fails, or cannot be started.
@@ -36,8 +37,9 @@ pub fn has_run_alone() -> bool {
 
 /// Reports that the running test leaves something unchecked, because the machine lacks `what`.
 ///
-/// Cargo counts such a test as passed. So the report goes to the terminal, and also to the file that `TRIPOD_SKIPS`
-/// names. `cargo xtask ci` reads that file, and fails on a lack that `xtask/src/skips.rs` does not expect.
+/// Cargo counts such a test as passed. So the report goes to the terminal, and also to the file
+/// that `TRIPOD_SKIPS` names. `cargo xtask ci` reads that file, and fails on a lack that
+/// `xtask/src/skips.rs` does not expect.
 ///
 /// # Panics
 /// If the report cannot be written.
@@ -53,7 +55,8 @@ pub fn skip(what: &str) {
     }
 }
 
-/// Whether `program` can be started. If not, the running test [reports](skip) that it lacks the program.
+/// Whether `program` can be started. If not, the running test [reports](skip) that it lacks the
+/// program.
 #[must_use]
 pub fn is_installed(program: &str) -> bool {
     let is_there = Command::new(program).arg("--version").output().is_ok();
@@ -63,8 +66,8 @@ pub fn is_installed(program: &str) -> bool {
     is_there
 }
 
-/// Waits for something that another thread or process brings about, and returns it. It sleeps between its looks, so
-/// the processor is free for what it waits for.
+/// Waits for something that another thread or process brings about, and returns it. It sleeps
+/// between its looks, so the processor is free for what it waits for.
 ///
 /// # Panics
 /// If `look` has found nothing by the [`DEADLINE`].

@@ -39,7 +39,8 @@ pub fn start_log(format: LogFormat, level: LevelFilter) {
     if !filter.to_string().contains("openraft") {
         filter = filter.add_directive("openraft=off".parse().expect("it is a directive"));
     }
-    // Commands often wait long for a job slot, and the scheduler's advice is for users of the library.
+    // Commands often wait long for a job slot, and the scheduler's advice is for users of the
+    // library.
     if !filter.to_string().contains("tripod_scheduler::concurrency") {
         let directive = "tripod_scheduler::concurrency=off";
         filter = filter.add_directive(directive.parse().expect("it is a directive"));
@@ -59,8 +60,8 @@ pub fn start_log(format: LogFormat, level: LevelFilter) {
     }
 }
 
-/// Starts the log only if `TRIPOD_LOG` is set, for a program that has to stay small. It understands only levels and targets,
-/// because the full filter would add more than a megabyte.
+/// Starts the log only if `TRIPOD_LOG` is set, for a program that has to stay small. It understands
+/// only levels and targets, because the full filter would add more than a megabyte.
 pub fn start_log_if_asked() {
     let directives = std::env::var("TRIPOD_LOG").ok();
     if let Some(Ok(targets)) = directives.map(|it| it.parse::<Targets>()) {
@@ -71,15 +72,16 @@ pub fn start_log_if_asked() {
     }
 }
 
-/// For a process that runs unattended: from now on, neither the log nor a message waits for the reader of standard
-/// error, and a warning that keeps recurring is only counted. This starts a thread, so call it after the last fork, and
-/// [`flush`] at the end.
+/// For a process that runs unattended: from now on, neither the log nor a message waits for the
+/// reader of standard error, and a warning that keeps recurring is only counted. This starts a
+/// thread, so call it after the last fork, and [`flush`] at the end.
 pub fn detach() {
     repeats::start();
     outbox::start(repeats::log_sums);
 }
 
-/// Writes the lines that still wait after [`detach`]. Gives up if the reader does not take them within two seconds.
+/// Writes the lines that still wait after [`detach`]. Gives up if the reader does not take them
+/// within two seconds.
 pub fn flush() {
     repeats::log_last_sums();
     outbox::flush();

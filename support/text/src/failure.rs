@@ -1,7 +1,8 @@
 //! How a verb fails: with an error, a hint and an exit code.
 //!
-//! The layers below the verbs return typed errors that say what has happened. In a verb, `?` turns any of them into a
-//! [`Failure`] with exit code 1; the verb can add a hint and choose another code. [`Failure::report`] prints it.
+//! The layers below the verbs return typed errors that say what has happened. In a verb, `?` turns
+//! any of them into a [`Failure`] with exit code 1; the verb can add a hint and choose another
+//! code. [`Failure::report`] prints it.
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -9,7 +10,8 @@ use std::{fmt, io};
 
 use crate::console::{EXIT_USAGE, say, say_lines};
 
-/// What every verb returns. `Ok` with a code other than 0 means that the verb has already said what went wrong.
+/// What every verb returns. `Ok` with a code other than 0 means that the verb has already said what
+/// went wrong.
 pub type VerbResult = Result<ExitCode, Failure>;
 
 /// Why a verb has ended without doing its work.
@@ -21,7 +23,8 @@ pub struct Failure {
     is_multiline: bool,
 }
 
-/// A verb cannot write its output. If the reader has closed the pipe, as `head` does, the verb succeeds silently.
+/// A verb cannot write its output. If the reader has closed the pipe, as `head` does, the verb
+/// succeeds silently.
 #[derive(Debug, thiserror::Error)]
 #[error("{context}: {error}")]
 pub struct OutputError {
@@ -30,8 +33,8 @@ pub struct OutputError {
 }
 
 impl OutputError {
-    /// Ignores a closed pipe. This is for a verb that must continue without a reader, because its exit code is the
-    /// result.
+    /// Ignores a closed pipe. This is for a verb that must continue without a reader, because its
+    /// exit code is the result.
     pub fn unless_closed(self) -> Result<(), Self> {
         if self.error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(self) }
     }
@@ -60,7 +63,8 @@ impl Failure {
         Self::new(error).exit_code(EXIT_USAGE)
     }
 
-    /// Adds a hint that tells the user what to do. The hint follows the error on the same line, after a semicolon.
+    /// Adds a hint that tells the user what to do. The hint follows the error on the same line,
+    /// after a semicolon.
     #[must_use]
     pub fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
@@ -77,7 +81,8 @@ impl Failure {
         Self { is_multiline: true, ..self }
     }
 
-    /// If the error is an `E`, passes the error to `convert`, and returns the resulting failure instead of this one.
+    /// If the error is an `E`, passes the error to `convert`, and returns the resulting failure
+    /// instead of this one.
     #[must_use]
     pub fn map_error<E: Error + 'static>(self, convert: impl FnOnce(E) -> Self) -> Self {
         match self.error.downcast() {

@@ -1,8 +1,9 @@
 //! Text that the program `tripod` reads from people and shows to them.
 //!
-//! For reading, [`units`] parses sizes and durations, [`text_file`] decodes files as editors save them, and `pem` reads
-//! certificates and keys. For showing, [`console`](mod@crate::console) has messages and the log, [`failure`] the error
-//! that ends a verb, [`no_effect`] warnings about options, [`table`] tables, and [`printable`] escapes untrusted text.
+//! For reading, [`units`] parses sizes and durations, [`text_file`] decodes files as editors save
+//! them, and `pem` reads certificates and keys. For showing, [`console`](mod@crate::console) has
+//! messages and the log, [`failure`] the error that ends a verb, [`no_effect`] warnings about
+//! options, [`table`] tables, and [`printable`] escapes untrusted text.
 #![allow(
     missing_docs,
     clippy::missing_errors_doc,

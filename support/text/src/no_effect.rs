@@ -1,7 +1,7 @@
 //! Warns about the options that have no effect in a command line.
 //!
-//! Such options are not refused, since scripts pass them. Only typed options cause a warning, because a setting or a
-//! profile is meant for many command lines.
+//! Such options are not refused, since scripts pass them. Only typed options cause a warning,
+//! because a setting or a profile is meant for many command lines.
 
 use std::fmt::Display;
 

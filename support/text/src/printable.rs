@@ -4,8 +4,8 @@
 //! hide the line above it or look like another name. They are replaced by escapes as in Rust
 //! (`\u{1b}`, `\u{202e}`), and so are bytes that are not valid UTF-8 (`\xff`).
 //!
-//! Only text for people is escaped. JSON and the output of commands stay unchanged. A command line that may be run
-//! again, such as one in a job log, is escaped in the syntax of the shell instead.
+//! Only text for people is escaped. JSON and the output of commands stay unchanged. A command line
+//! that may be run again, such as one in a job log, is escaped in the syntax of the shell instead.
 
 use std::borrow::Cow;
 use std::ffi::OsStr;
@@ -33,8 +33,9 @@ pub fn label(text: impl AsRef<OsStr>, width_max: usize) -> String {
     label
 }
 
-/// An argument on one line of at most `width_max` characters. A path keeps its end, because long paths
-/// often begin alike. Text with a slash and no blanks counts as a path even if the file does not exist yet.
+/// An argument on one line of at most `width_max` characters. A path keeps its end, because long
+/// paths often begin alike. Text with a slash and no blanks counts as a path even if the file does
+/// not exist yet.
 pub fn argument_label(text: impl AsRef<OsStr>, is_file: bool, width_max: usize) -> String {
     let label = one_line(text);
     let surplus = label.chars().count().saturating_sub(width_max);
@@ -45,7 +46,8 @@ pub fn argument_label(text: impl AsRef<OsStr>, is_file: bool, width_max: usize) 
     self::label(label, width_max)
 }
 
-/// Returns a shell command that does the same as `command`, but contains no hidden characters except those in `kept`.
+/// Returns a shell command that does the same as `command`, but contains no hidden characters
+/// except those in `kept`.
 ///
 /// Most commands stay unchanged. The others become `eval $'...'`, which bash, zsh and ksh support.
 pub fn command<'a>(command: &'a OsStr, kept: &[char]) -> Cow<'a, [u8]> {
@@ -83,7 +85,8 @@ pub fn usage_error(mut error: clap::Error) -> clap::Error {
         {
             let word = ContextValue::String(one_line(word));
             error.insert(kind, word);
-            // clap's suggestion repeats the unescaped word, mixed with colour codes, so it is removed.
+            // clap's suggestion repeats the unescaped word, mixed with colour codes, so it is
+            // removed.
             error.remove(ContextKind::Suggested);
         }
     }

@@ -20,7 +20,8 @@ pub enum TextFileError {
 }
 
 impl TextFileError {
-    /// The message, with `remedy` appended to an I/O error. The other messages already contain a remedy.
+    /// The message, with `remedy` appended to an I/O error. The other messages already contain a
+    /// remedy.
     pub fn with_remedy(&self, remedy: &str) -> String {
         match self {
             Self::Read(error) => format!("{error}; {remedy}"),
@@ -56,7 +57,8 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, TextFileError> {
     Ok(without_fence(normalize(&text)))
 }
 
-/// Empties the first and the last line if they are a Markdown fence, as in text from a chat or a README.
+/// Empties the first and the last line if they are a Markdown fence, as in text from a chat or a
+/// README.
 fn without_fence(text: String) -> String {
     let Some((before, fenced)) = text.split_once("```").filter(|it| it.0.trim().is_empty()) else {
         return text;
@@ -65,7 +67,8 @@ fn without_fence(text: String) -> String {
     [before, inner.trim_end().strip_suffix("```").unwrap_or(inner)].concat()
 }
 
-/// Like [`decode`], for files whose comments may have any encoding: bytes that are not UTF-8 become U+FFFD.
+/// Like [`decode`], for files whose comments may have any encoding: bytes that are not UTF-8 become
+/// U+FFFD.
 pub fn decode_lossy(bytes: &[u8]) -> String {
     match utf16_units(bytes) {
         Some(units) => normalize(&String::from_utf16_lossy(&units)),
@@ -87,8 +90,8 @@ fn normalize(text: &str) -> String {
     text.strip_prefix('\u{feff}').unwrap_or(text).replace("\r\n", "\n").replace('\r', "\n")
 }
 
-/// A note to append to a syntax error in `line` (counted from 1) if that line has a typographic quote or a no-break
-/// space, as word processors and web pages insert them. Otherwise empty.
+/// A note to append to a syntax error in `line` (counted from 1) if that line has a typographic
+/// quote or a no-break space, as word processors and web pages insert them. Otherwise empty.
 pub fn lookalike(text: &str, line: usize) -> String {
     let line = text.lines().nth(line - 1).unwrap_or_default();
     let found = line.chars().find_map(|character| match character {

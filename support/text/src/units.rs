@@ -94,8 +94,8 @@ pub fn parse_memory(text: &str) -> Result<u64, SizeError> {
 /// The number of jobs for `--jobs 0`. More commands at once would only wait for each other.
 pub const JOBS_MAX: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
 
-/// Parses how many commands run at once: a number, a share of the processors such as `50%`, an offset from the
-/// number of processors such as `+2` or `-1`, or `0` for as many as fit.
+/// Parses how many commands run at once: a number, a share of the processors such as `50%`, an
+/// offset from the number of processors such as `+2` or `-1`, or `0` for as many as fit.
 pub fn parse_jobs(text: &str) -> Result<NonZeroUsize, JobsError> {
     jobs_for_processors(text.trim(), capacity::processors().get())
         .ok_or_else(|| JobsError(text.to_owned()))

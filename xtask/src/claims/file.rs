@@ -1,17 +1,17 @@
-//! The format of `claims.toml`: the claims of the docs, the checks behind them, and the planted bugs that the checks
-//! must catch.
+//! The format of `claims.toml`: the claims of the docs, the checks behind them, and the planted
+//! bugs that the checks must catch.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-/// The contents of `claims.toml`. Each claim refers to its check by name, so that many claims share one build and one
-/// run.
+/// The contents of `claims.toml`. Each claim refers to its check by name, so that many claims share
+/// one build and one run.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClaimsFile {
-    /// The command for `cargo xtask models`. In one build, it covers all checks that have the same environment
-    /// variables as this command.
+    /// The command for `cargo xtask models`. In one build, it covers all checks that have the same
+    /// environment variables as this command.
     pub(crate) models: Check,
     #[serde(rename = "check")]
     pub(crate) checks: BTreeMap<String, Check>,
@@ -27,14 +27,15 @@ pub(crate) struct Check {
     pub(crate) command: String,
     #[serde(default)]
     pub(crate) variables: BTreeMap<String, String>,
-    /// Filters for the names of the tests to run. If the list is empty, only the tests of the claims are run.
+    /// Filters for the names of the tests to run. If the list is empty, only the tests of the
+    /// claims are run.
     #[serde(default)]
     pub(crate) tests: Vec<String>,
     /// Settings that make the check more thorough. They apply unless `--short` is given.
     #[serde(default)]
     pub(crate) long: Long,
-    /// A command that succeeds if the tool that the check needs is installed. A check with this field is skipped if the
-    /// command fails, and always with `--short`.
+    /// A command that succeeds if the tool that the check needs is installed. A check with this
+    /// field is skipped if the command fails, and always with `--short`.
     pub(crate) needs: Option<String>,
 }
 

@@ -1,4 +1,5 @@
-//! Reads the output of a test run: which tests passed, which failed, and whether a failure is the expected one.
+//! Reads the output of a test run: which tests passed, which failed, and whether a failure is the
+//! expected one.
 
 use std::process::Output;
 
@@ -6,7 +7,8 @@ use super::file::Control;
 use crate::ci::tail;
 use crate::filters;
 
-/// The exit codes of `timeout` for a command that ran out of time, and for a command that had to be killed.
+/// The exit codes of `timeout` for a command that ran out of time, and for a command that had to be
+/// killed.
 const OUT_OF_TIME: [i32; 2] = [124, 137];
 
 /// The exit code and output of a command that runs tests.
@@ -31,8 +33,8 @@ impl TestRun {
         })
     }
 
-    /// Checks that no test failed, and that for each prefix in `wanted` a test with that prefix passed. The error says
-    /// why not.
+    /// Checks that no test failed, and that for each prefix in `wanted` a test with that prefix
+    /// passed. The error says why not.
     pub(super) fn check_passed<'a>(
         &self,
         wanted: impl IntoIterator<Item = &'a str>,
@@ -57,10 +59,11 @@ impl TestRun {
         filters::check(filters, &self.text)
     }
 
-    /// Checks that exactly one test ran, and that it caught the planted bug. The error says why not.
+    /// Checks that exactly one test ran, and that it caught the planted bug. The error says why
+    /// not.
     ///
-    /// The harness need not report a result, because undefined behaviour or a panic within a panic can abort the
-    /// process.
+    /// The harness need not report a result, because undefined behaviour or a panic within a panic
+    /// can abort the process.
     pub(super) fn check_caught(&self, control: &Control) -> Result<(), String> {
         let Control { caught_by, saying, .. } = control;
         self.check_built()?;

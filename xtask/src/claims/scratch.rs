@@ -1,7 +1,7 @@
 //! A copy of the source tree in which bugs are planted, so that the real source never contains one.
 //!
-//! The copy is kept between runs, and only files that differ are written again. Cargo compares modification times, so
-//! it rebuilds only the crates that a bug affects.
+//! The copy is kept between runs, and only files that differ are written again. Cargo compares
+//! modification times, so it rebuilds only the crates that a bug affects.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -10,24 +10,24 @@ use std::{fs, io};
 use super::file::Control;
 use crate::error::TaskError;
 
-/// The folder of the copy, and its own build folder. If the copy shared a build folder with the real tree, cargo would
-/// confuse their crates, and miss later edits.
+/// The folder of the copy, and its own build folder. If the copy shared a build folder with the
+/// real tree, cargo would confuse their crates, and miss later edits.
 pub(super) struct Scratch {
     pub(super) tree: PathBuf,
     pub(super) build: PathBuf,
 }
 
 impl Scratch {
-    /// Creates or updates the copy below `build`, so that it equals the tree at `root`. This also removes any bug that
-    /// an interrupted run has left.
+    /// Creates or updates the copy below `build`, so that it equals the tree at `root`. This also
+    /// removes any bug that an interrupted run has left.
     pub(super) fn of(root: &Path, build: PathBuf) -> Result<Self, TaskError> {
         let tree = build.join("claims");
         mirror(root, &tree).map_err(|source| TaskError::Write { path: tree.clone(), source })?;
         Ok(Self { tree, build: build.join("claims-build") })
     }
 
-    /// Plants the bug in the copy, calls `work`, and removes the bug again. The inner error says why the bug could not
-    /// be planted.
+    /// Plants the bug in the copy, calls `work`, and removes the bug again. The inner error says
+    /// why the bug could not be planted.
     pub(super) fn with_bug<T>(
         &self,
         control: &Control,
@@ -52,8 +52,8 @@ impl Scratch {
     }
 }
 
-/// Makes the folder `to` equal to `from`: copies files that differ, and removes files that no longer exist. Skips
-/// `.git` and cargo's `target` folders.
+/// Makes the folder `to` equal to `from`: copies files that differ, and removes files that no
+/// longer exist. Skips `.git` and cargo's `target` folders.
 fn mirror(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     let is_left_out =

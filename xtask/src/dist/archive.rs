@@ -1,4 +1,5 @@
-//! The archive: to be unpacked and copied to `/usr/local` or `~/.local`. Homebrew and `cargo binstall` use it too.
+//! The archive: to be unpacked and copied to `/usr/local` or `~/.local`. Homebrew and
+//! `cargo binstall` use it too.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +10,8 @@ use crate::error::TaskError;
 
 const README: &str = include_str!("archive/README.md");
 
-/// The file name of the archive without its extension. The folder inside the archive has the same name.
+/// The file name of the archive without its extension. The folder inside the archive has the same
+/// name.
 pub(super) fn name(platform: Platform) -> String {
     format!("tripod-{VERSION}-{platform}")
 }

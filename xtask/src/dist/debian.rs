@@ -7,7 +7,8 @@ use super::files::{install, open_to_all, read, write};
 use super::{Build, Platform, Release, VERSION, licences, output};
 use crate::error::TaskError;
 
-/// Makes the package in `folder`. Its files are first collected in `work`, in the layout that Debian's tools expect.
+/// Makes the package in `folder`. Its files are first collected in `work`, in the layout that
+/// Debian's tools expect.
 pub(super) fn package(
     release: &Release,
     build: &Build,
@@ -33,8 +34,8 @@ pub(super) fn package(
     Ok(path)
 }
 
-/// Adapts the systemd unit to a binary in `/usr/bin`. Drops the leading comment, which explains how to install the unit
-/// by hand.
+/// Adapts the systemd unit to a binary in `/usr/bin`. Drops the leading comment, which explains how
+/// to install the unit by hand.
 fn installed_unit(unit: &str) -> String {
     let lines = unit.lines().skip_while(|line| line.starts_with('#'));
     lines.map(|line| line.replace("/usr/local/bin/", "/usr/bin/") + "\n").collect()
@@ -50,8 +51,8 @@ fn copyright(root: &Path, platform: Platform) -> Result<String, TaskError> {
     ))
 }
 
-/// The line of the control file that lists the shared libraries which the binary below `work` needs; empty if it needs
-/// none.
+/// The line of the control file that lists the shared libraries which the binary below `work`
+/// needs; empty if it needs none.
 fn dependencies(work: &Path) -> Result<String, TaskError> {
     let source = "Source: tripod\n\nPackage: tripod\nArchitecture: any\n";
     write(&work.join("debian/control"), source)?;

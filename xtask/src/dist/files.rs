@@ -9,8 +9,9 @@ use crate::error::TaskError;
 
 pub(super) const LICENCES: [&str; 3] = ["LICENSE-APACHE", "LICENSE-MIT", "LICENSES-CRATES"];
 
-/// Installs `tripod` and `tripod-share` below `prefix`, such as `/usr`, with the man pages and completions that the
-/// program generates. `zsh` is the path for the zsh completions, which differs between kinds of package.
+/// Installs `tripod` and `tripod-share` below `prefix`, such as `/usr`, with the man pages and
+/// completions that the program generates. `zsh` is the path for the zsh completions, which differs
+/// between kinds of package.
 pub(super) fn install(
     release: &Release,
     build: &Build,

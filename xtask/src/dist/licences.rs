@@ -1,5 +1,5 @@
-//! Collects the licences of the crates that are linked into the program. These licences must be distributed with the
-//! program.
+//! Collects the licences of the crates that are linked into the program. These licences must be
+//! distributed with the program.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -56,8 +56,8 @@ struct Crate<'a> {
 }
 
 impl<'a> Crate<'a> {
-    /// Parses a line such as `log v0.4.0<tab>MIT`. Returns `None` for a crate of this workspace, whose line includes a
-    /// path.
+    /// Parses a line such as `log v0.4.0<tab>MIT`. Returns `None` for a crate of this workspace,
+    /// whose line includes a path.
     fn of_line(line: &'a str) -> Option<Self> {
         let (package, licence) = line.trim_end_matches(" (*)").split_once('\t')?;
         let (name, version) = package.split_once(" v")?;

@@ -46,8 +46,8 @@ impl Platform {
         if self.is_arm { "arm64" } else { "amd64" }
     }
 
-    /// The platform tags of the wheel, in alphabetical order as in its file name. A static binary works with every C
-    /// library.
+    /// The platform tags of the wheel, in alphabetical order as in its file name. A static binary
+    /// works with every C library.
     pub(super) fn wheel_tags(self) -> Vec<String> {
         let processor = self.processor();
         if self.is_macos {

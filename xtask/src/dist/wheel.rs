@@ -1,6 +1,6 @@
-//! Makes the two wheels. The wheel with the programs is for `uv tool install` and `pipx`. It installs the binaries
-//! directly as scripts, so running them does not start Python. The wheel with the Python package works on every
-//! platform.
+//! Makes the two wheels. The wheel with the programs is for `uv tool install` and `pipx`. It
+//! installs the binaries directly as scripts, so running them does not start Python. The wheel with
+//! the Python package works on every platform.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

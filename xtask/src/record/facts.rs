@@ -56,8 +56,8 @@ fn linux(release: &str) -> String {
     format!("Linux {}", numbers.join("."))
 }
 
-/// The short ID of the current commit, with `+dirty` if there are uncommitted changes. Changed results do not
-/// count.
+/// The short ID of the current commit, with `+dirty` if there are uncommitted changes. Changed
+/// results do not count.
 fn commit(root: &Path) -> Option<String> {
     let commit = answer(root, "git", &["rev-parse", "--short", "HEAD"])?;
     let but_results = format!(":(exclude){RESULTS}");

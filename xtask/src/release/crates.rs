@@ -1,5 +1,5 @@
-//! Publishes the crates of a workspace. Cargo alone stops at the registry's rate limit, and then refuses to go on because some
-//! crates exist.
+//! Publishes the crates of a workspace. Cargo alone stops at the registry's rate limit, and then
+//! refuses to go on because some crates exist.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,8 +1,8 @@
-//! Checks that `claims.toml` lists the claims of the docs, and that the docs and the source still contain the text that
-//! it quotes.
+//! Checks that `claims.toml` lists the claims of the docs, and that the docs and the source still
+//! contain the text that it quotes.
 //!
-//! A claim is recognised by a word that promises an exhaustive check. Only `docs`, README.md and ARCHITECTURE.md are
-//! searched for these words.
+//! A claim is recognised by a word that promises an exhaustive check. Only `docs`, README.md and
+//! ARCHITECTURE.md are searched for these words.
 
 use super::{Finding, Tree};
 use crate::claims::ClaimsFile;

@@ -1,8 +1,9 @@
 //! No import cycle crosses a folder, in the crates of the program.
 //!
-//! Modules with the same parent are siblings. One sibling imports another if any file of it uses anything inside the
-//! other. Siblings that are single files may import each other, but a folder is part of no cycle, so that it can be
-//! read without the code that uses it. A module may use the items of its ancestors, and tests may use everything.
+//! Modules with the same parent are siblings. One sibling imports another if any file of it uses
+//! anything inside the other. Siblings that are single files may import each other, but a folder is
+//! part of no cycle, so that it can be read without the code that uses it. A module may use the
+//! items of its ancestors, and tests may use everything.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,7 +19,8 @@ const OTHERS: [&str; 4] =
 /// The path of a module from the root of its crate.
 type Path<'a> = &'a [&'a str];
 
-/// For each module the siblings that it imports, each with the file and line of the first such import.
+/// For each module the siblings that it imports, each with the file and line of the first such
+/// import.
 type Graph<'a> = BTreeMap<Path<'a>, BTreeMap<Path<'a>, String>>;
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
@@ -51,8 +53,8 @@ fn graph<'a>(modules: &'a [(&str, Module)]) -> Graph<'a> {
     let mut graph = Graph::new();
     for (file, module) in modules {
         for import in module.imports.iter().filter(|import| !import.is_in_test) {
-            // At the first level where the two paths differ, they name siblings. If they do not differ, the import is
-            // an item of an ancestor, which cannot be part of a cycle.
+            // At the first level where the two paths differ, they name siblings. If they do not
+            // differ, the import is an item of an ancestor, which cannot be part of a cycle.
             if let Some(level) = module.path.iter().zip(&import.path).position(|(a, b)| a != b) {
                 let imported = graph.entry(&module.path[..=level]).or_default();
                 let place = || format!("{file}:{}", import.line);

@@ -1,7 +1,7 @@
 //! Reads which paths of its own crate a Rust file uses.
 //!
-//! It sees every path that begins with `crate::` or `super::`, in a `use` or in code, outside of comments and
-//! literals. It reads one file at a time, so it does not follow re-exports.
+//! It sees every path that begins with `crate::` or `super::`, in a `use` or in code, outside of
+//! comments and literals. It reads one file at a time, so it does not follow re-exports.
 
 /// A path that a file uses, from the root of its crate.
 #[derive(Debug)]
@@ -56,8 +56,8 @@ impl<'a> Module<'a> {
                 ["mod", name, ";", ..] if is_in_test => {
                     self.test_modules.push(here().chain([*name]).collect());
                 }
-                // Match only the start of a path. Skip the second `super` of `super::super::a`, and the visibility
-                // `pub(in crate::a)`.
+                // Match only the start of a path. Skip the second `super` of `super::super::a`, and
+                // the visibility `pub(in crate::a)`.
                 ["crate" | "super", "::", ..]
                     if !matches!(tokens[..index], [.., "(", "in"] | [.., "::"]) =>
                 {
@@ -86,8 +86,9 @@ fn item_length(tokens: &[&str]) -> usize {
     tokens.iter().position(is_last).map_or(tokens.len(), |last| last + 1)
 }
 
-/// Continues `path` with the tokens from `index` on, such as `a::{b, c::d}`. Adds each path that results to `paths`,
-/// with the position of its last token, and returns the position after them all.
+/// Continues `path` with the tokens from `index` on, such as `a::{b, c::d}`. Adds each path that
+/// results to `paths`, with the position of its last token, and returns the position after them
+/// all.
 fn read_paths<'a>(
     tokens: &[&'a str],
     mut index: usize,
@@ -119,8 +120,8 @@ fn read_paths<'a>(
     index + 1
 }
 
-/// Splits source code into words, `::` and single punctuation characters, each with its line. Leaves out comments and
-/// literals.
+/// Splits source code into words, `::` and single punctuation characters, each with its line.
+/// Leaves out comments and literals.
 fn tokens(text: &str) -> Vec<(usize, &str)> {
     let mut rest = text;
     let mut line = 1;
@@ -182,7 +183,8 @@ fn literal_length(text: &str) -> Option<usize> {
 mod tests {
     use super::*;
 
-    /// Asserts the imports of the module `a::b`, each as its line and path, with a `?` if only tests have it.
+    /// Asserts the imports of the module `a::b`, each as its line and path, with a `?` if only
+    /// tests have it.
     #[track_caller]
     fn assert_imports(text: &str, expected: &[&str]) {
         let module = Module::read("src", "src/a/b.rs", text).unwrap();

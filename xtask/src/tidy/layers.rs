@@ -19,8 +19,8 @@ const FACADE: &str = "crates/tripod";
 const BINARY: &str = "crates/tripod-cli";
 const WITHOUT_RUNTIME: [&str; 2] = ["program/machine", "program/share"];
 
-/// A rule in words, and whether a crate breaks it by using another. Each crate is given by its folder; a package from
-/// outside is given by its name.
+/// A rule in words, and whether a crate breaks it by using another. Each crate is given by its
+/// folder; a package from outside is given by its name.
 type Rule = (&'static str, fn(&str, &str) -> bool);
 
 const RULES: [Rule; 5] = [

@@ -1,7 +1,7 @@
 //! Relative links of the pages lead to files and headings that exist.
 //!
-//! The check reads inline links, images and reference definitions, and ignores code and absolute URLs. Headings are
-//! lines that begin with `#`, and have the anchors that GitHub gives them.
+//! The check reads inline links, images and reference definitions, and ignores code and absolute
+//! URLs. Headings are lines that begin with `#`, and have the anchors that GitHub gives them.
 
 use std::collections::HashSet;
 
@@ -56,7 +56,8 @@ fn heading(line: &str) -> Option<&str> {
     title.starts_with([' ', '\t']).then(|| title.trim())
 }
 
-/// A title in lower case, with hyphens for spaces, and without punctuation and the targets of links.
+/// A title in lower case, with hyphens for spaces, and without punctuation and the targets of
+/// links.
 fn slug(title: &str) -> String {
     let mut text = title.to_owned();
     for (start, _) in title.match_indices("](") {
@@ -73,7 +74,8 @@ fn has_scheme(target: &str) -> bool {
         || target.starts_with("//")
 }
 
-/// Resolves the link `target` of `page` to a path from the root; `None` if it leads out of the tree.
+/// Resolves the link `target` of `page` to a path from the root; `None` if it leads out of the
+/// tree.
 fn resolve(page: &str, target: &str) -> Option<String> {
     let folder = page.rsplit_once('/').map_or("", |(folder, _)| folder);
     // As on GitHub, a leading slash stands for the root of the repository.
@@ -150,8 +152,8 @@ fn targets_in_line(line: &str) -> Vec<String> {
     inline.map(in_parentheses).chain(definition).filter_map(target_of).collect()
 }
 
-/// Returns `text` up to the parenthesis that closes the link. Balanced pairs of parentheses belong to the link's
-/// target.
+/// Returns `text` up to the parenthesis that closes the link. Balanced pairs of parentheses belong
+/// to the link's target.
 fn in_parentheses(text: &str) -> &str {
     let mut depth = 0;
     let end = text.find(|character| {

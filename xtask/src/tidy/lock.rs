@@ -5,12 +5,13 @@ use super::tree::Tree;
 
 /// The most packages that `Cargo.lock` may name, ours included.
 ///
-/// Of these, 46 are the parser of PromQL, 29 are `tripod top`, and 23 the task server with TLS, of which 10 are for other
-/// systems and never built. `sysinfo` brings 11 more for macOS and Windows, and `rustls-native-certs` 4
-/// for the certificates that those systems trust.
+/// Of these, 46 are the parser of PromQL, 29 are `tripod top`, and 23 the task server with TLS, of
+/// which 10 are for other systems and never built. `sysinfo` brings 11 more for macOS and Windows,
+/// and `rustls-native-certs` 4 for the certificates that those systems trust.
 ///
-/// A reviewed figure: raise it in the change that needs it, and say there why the packages are worth
-/// their weight. It is kept close to the true count, so that an unnoticed tail of dependencies fails.
+/// A reviewed figure: raise it in the change that needs it, and say there why the packages are
+/// worth their weight. It is kept close to the true count, so that an unnoticed tail of
+/// dependencies fails.
 const PACKAGES_MAX: usize = 416;
 
 const FILE: &str = "Cargo.lock";

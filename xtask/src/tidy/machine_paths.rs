@@ -37,8 +37,8 @@ fn machine_folder(line: &str) -> Option<&'static str> {
     })
 }
 
-/// Whether a folder's name or a variable can end in `character`. A slash after such a character does not begin an
-/// absolute path.
+/// Whether a folder's name or a variable can end in `character`. A slash after such a character
+/// does not begin an absolute path.
 fn continues_a_path(character: char) -> bool {
     character.is_alphanumeric() || "_-.~/}>)*]".contains(character)
 }

@@ -42,7 +42,8 @@ pub(super) fn workspace(tree: &Tree) -> Table {
     }
 }
 
-/// The folder of the workspace crate that contains `path`, if any. The patterns match `members` in the root manifest.
+/// The folder of the workspace crate that contains `path`, if any. The patterns match `members` in
+/// the root manifest.
 pub(super) fn member_folder(path: &str) -> Option<&str> {
     let mut parts = path.split('/');
     let folder_parts = match parts.next()? {

@@ -1,7 +1,9 @@
-//! Modules of the scheduler, the memory manager and the machine's rules import only what is below them.
+//! Modules of the scheduler, the memory manager and the machine's rules import only what is below
+//! them.
 //!
-//! This keeps state machines free of locks, clocks and tokio. It lets the memory's engine use only buffers and errors of
-//! the API. It also lets the code that decodes a collector's frames run in a browser.
+//! This keeps state machines free of locks, clocks and tokio. It lets the memory's engine use only
+//! buffers and errors of the API. It also lets the code that decodes a collector's frames run in a
+//! browser.
 
 use super::Finding;
 use super::imports::{Import, Module};
@@ -10,8 +12,8 @@ use super::tree::Tree;
 const SCHEDULER: &str = "crates/tripod-scheduler/src";
 const MEMORY: &str = "crates/tripod-memory/src";
 
-/// A top-level module, and what it may import of its crate besides itself. Modules that are not here may import
-/// everything.
+/// A top-level module, and what it may import of its crate besides itself. Modules that are not
+/// here may import everything.
 type Layer = (&'static str, &'static [&'static str]);
 
 const LAYERS: [(&str, &[Layer]); 3] = [
@@ -84,8 +86,8 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     findings.flatten().collect()
 }
 
-/// The layer of a module of the scheduler's engine. The parts of the engine are below `shared`, and the loops that run
-/// the engine are above `shared`.
+/// The layer of a module of the scheduler's engine. The parts of the engine are below `shared`, and
+/// the loops that run the engine are above `shared`.
 fn engine_layer(path: &[&str]) -> Option<u8> {
     match path {
         // Tests and their fixture drive the parts through the whole engine.
@@ -99,7 +101,8 @@ fn engine_layer(path: &[&str]) -> Option<u8> {
 
 fn check_engine(file: &str, module: &Module) -> Vec<Finding> {
     let Some(own) = engine_layer(&module.path) else { return Vec::new() };
-    // The waker of a task can reach the scheduler only through the task's cell, so `cell` may import `shared`.
+    // The waker of a task can reach the scheduler only through the task's cell, so `cell` may
+    // import `shared`.
     let highest = if module.path.starts_with(&["engine", "cell"]) { own.max(1) } else { own };
     let upward = module.imports.iter().filter(|it| engine_layer(&it.path) > Some(highest));
     let findings = upward.map(|Import { line, path, .. }| {

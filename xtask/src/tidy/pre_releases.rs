@@ -1,7 +1,7 @@
 //! Each pre-release in `Cargo.lock` is pinned by a dependency of one of our crates.
 //!
-//! Users of the library get neither our lock file nor our dev-dependencies. For them, Cargo replaces a pre-release that
-//! is not pinned with a later version, which may have another API.
+//! Users of the library get neither our lock file nor our dev-dependencies. For them, Cargo
+//! replaces a pre-release that is not pinned with a later version, which may have another API.
 
 use toml::{Table, Value};
 

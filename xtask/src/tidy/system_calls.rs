@@ -1,4 +1,5 @@
-//! Only `tripod-os` makes system calls, so that a port to another operating system changes a single crate.
+//! Only `tripod-os` makes system calls, so that a port to another operating system changes a single
+//! crate.
 
 use super::Finding;
 use super::manifests::member_folder;

@@ -1,5 +1,5 @@
-//! Each crate has one binary of integration tests, `tests/it/main.rs`, and every other file in that folder is one of
-//! its modules.
+//! Each crate has one binary of integration tests, `tests/it/main.rs`, and every other file in that
+//! folder is one of its modules.
 //!
 //! A file that no module declares is silently never compiled, and its tests never run.
 
@@ -77,8 +77,9 @@ fn declared_modules(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// `text` without line comments and (nested) block comments. String literals get no special treatment, because the
-/// files that declare test modules have no string that could hide a declaration.
+/// `text` without line comments and (nested) block comments. String literals get no special
+/// treatment, because the files that declare test modules have no string that could hide a
+/// declaration.
 fn without_comments(text: &str) -> String {
     let mut code = String::with_capacity(text.len());
     let mut depth = 0_usize;

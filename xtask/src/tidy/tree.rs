@@ -1,7 +1,7 @@
 //! The files of the project, read once, so that the checks are functions over text and paths.
 //!
-//! The files are found by walking the folders, not by asking git, so the checks also work in an unpacked archive.
-//! Symbolic links are listed but not followed.
+//! The files are found by walking the folders, not by asking git, so the checks also work in an
+//! unpacked archive. Symbolic links are listed but not followed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +12,8 @@ use crate::error::TaskError;
 /// The extensions of the files whose text the checks read.
 const TEXT_ENDINGS: [&str; 5] = [".md", ".rs", ".toml", ".sh", ".lock"];
 
-/// All files, by their `/`-separated paths from the root. The text is included for files that a check may read.
+/// All files, by their `/`-separated paths from the root. The text is included for files that a
+/// check may read.
 pub(super) struct Tree {
     files: BTreeMap<String, Option<String>>,
 }
@@ -62,7 +63,8 @@ fn read_folder(
     files: &mut BTreeMap<String, Option<String>>,
 ) -> Result<(), TaskError> {
     let failed = |source| TaskError::Read { path: folder.to_path_buf(), source };
-    // `target` is skipped only beside a `Cargo.toml`. Any other folder of that name, such as a module's, is read.
+    // `target` is skipped only beside a `Cargo.toml`. Any other folder of that name, such as a
+    // module's, is read.
     let is_package = folder.join("Cargo.toml").exists();
     for entry in fs::read_dir(folder).map_err(failed)? {
         let entry = entry.map_err(failed)?;
@@ -81,8 +83,8 @@ fn read_folder(
     Ok(())
 }
 
-/// Returns the text of a file that has one of the `TEXT_ENDINGS`, or that has no extension and begins like a script.
-/// Returns `None` for other files.
+/// Returns the text of a file that has one of the `TEXT_ENDINGS`, or that has no extension and
+/// begins like a script. Returns `None` for other files.
 fn read_text(path: &Path, name: &str) -> Result<Option<String>, TaskError> {
     let ends_as_text = TEXT_ENDINGS.iter().any(|ending| name.ends_with(ending));
     if !ends_as_text && name.contains('.') {

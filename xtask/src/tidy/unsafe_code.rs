@@ -1,4 +1,5 @@
-//! The page on unsafe code lists each module that has some, and each proof that a comment names exists.
+//! The page on unsafe code lists each module that has some, and each proof that a comment names
+//! exists.
 
 use super::Finding;
 use super::manifests::member_folder;
@@ -25,7 +26,8 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-/// Whether the code before the file's loom model uses `unsafe`. A module can inherit the permission from its parent.
+/// Whether the code before the file's loom model uses `unsafe`. A module can inherit the permission
+/// from its parent.
 fn has_unsafe(text: &str) -> bool {
     let code = text.lines().take_while(|line| !line.starts_with("mod model {"));
     let mut code = code.filter(|line| !line.trim_start().starts_with("//"));
@@ -34,7 +36,8 @@ fn has_unsafe(text: &str) -> bool {
     })
 }
 
-/// The crate's name without `tripod-`, and the path below its `src`; `None` for tests and other files.
+/// The crate's name without `tripod-`, and the path below its `src`; `None` for tests and other
+/// files.
 fn library_source(path: &str) -> Option<(&str, &str)> {
     let is_test = path.ends_with("/tests.rs") || path.ends_with("/model.rs");
     let folder = member_folder(path).filter(|folder| *folder != "xtask" && !is_test)?;

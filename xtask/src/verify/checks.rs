@@ -1,4 +1,5 @@
-//! The checks of `cargo xtask verify`: what each runs, what it takes of the machine and which tool it needs.
+//! The checks of `cargo xtask verify`: what each runs, what it takes of the machine and which tool
+//! it needs.
 
 use std::path::Path;
 use std::{fmt, fs};
@@ -8,7 +9,8 @@ use crate::ci::{build_folder, cargo_program};
 use crate::claims::{self, ClaimsFile};
 use crate::error::TaskError;
 
-/// Folders of their own below `target`, since the flags would make cargo build everything else again.
+/// Folders of their own below `target`, since the flags would make cargo build everything else
+/// again.
 const MIRI_FOLDER: &str = "--target-dir=target/miri";
 const THREAD_SANITIZER_FOLDER: &str = "--target-dir=target/tsan";
 const ADDRESS_SANITIZER_FOLDER: &str = "--target-dir=target/asan";
@@ -57,16 +59,16 @@ const MIRI_TESTS: [(&str, &[&str], &[&str]); 4] = [
     ),
 ];
 
-/// Tests with threads, of which ThreadSanitizer may miss nothing: by package, what is built and which
-/// tests of it are run.
+/// Tests with threads, of which ThreadSanitizer may miss nothing: by package, what is built and
+/// which tests of it are run.
 const THREAD_SANITIZER_TESTS: [(&str, &[&str], &[&str]); 3] = [
     ("tripod-metrics", &["--lib"], &["cells::", "series::", "counter::", "gauge::", "histogram::"]),
     ("tripod-memory", &["--lib", "--test=it"], &[]),
     ("tripod-scheduler", &["--features=tower", "--lib", "--test=it"], &[]),
 ];
 
-/// Tests that read the memory or the page faults of their process, which a sanitizer adds its own to. It also
-/// spreads what is on the stack, and lets nobody lock pages.
+/// Tests that read the memory or the page faults of their process, which a sanitizer adds its own
+/// to. It also spreads what is on the stack, and lets nobody lock pages.
 const OF_THE_PROCESS: [&str; 17] = [
     "limits::a_thread_whose_heap_is_exhausted_gets_an_error_and_later_a_buffer",
     "limits::an_observer_never_sees_more_than_the_limit_committed_or_resident",
@@ -90,7 +92,8 @@ const OF_THE_PROCESS: [&str; 17] = [
 /// The test that reads files which are not in the repository.
 const OF_REAL_LOGS: &str = "replay::on_real_logs";
 
-/// The arguments of the test harness under a sanitizer: with the slow tests, and without those above.
+/// The arguments of the test harness under a sanitizer: with the slow tests, and without those
+/// above.
 fn sanitizer_selection() -> Vec<&'static str> {
     let left_out = OF_THE_PROCESS.into_iter().chain([OF_REAL_LOGS]);
     left_out.flat_map(|test| ["--skip", test]).chain(["--include-ignored"]).collect()
@@ -404,8 +407,8 @@ fn address_sanitizer(package: &str) -> Check {
     }
 }
 
-/// What the optimiser makes of it: the numbers of some tests are larger there, and it has its own idea
-/// of what unsafe code may do.
+/// What the optimiser makes of it: the numbers of some tests are larger there, and it has its own
+/// idea of what unsafe code may do.
 fn optimised(package: &str) -> Check {
     let package_flag = format!("--package={package}");
     let command = ["test", &package_flag, "--all-features", "--release", "--locked", "--test=it"];
@@ -459,7 +462,8 @@ fn hot_paths() -> Check {
     }
 }
 
-/// Code outside a feature does not need code behind it. README's first command builds the program this way.
+/// Code outside a feature does not need code behind it. README's first command builds the program
+/// this way.
 fn lints_without_features() -> Check {
     // One by one, since cargo joins the features of all packages in one call.
     let line = format!(
@@ -529,7 +533,8 @@ fn ignored_test(name: &str) -> Vec<String> {
     cargo(&["test", "--workspace", "--all-features", "--locked", "--", name, "--ignored"])
 }
 
-/// A client that is generated from the OpenAPI document. The test installs the generator below `target`.
+/// A client that is generated from the OpenAPI document. The test installs the generator below
+/// `target`.
 fn generated_client(language: &str, probe: &str, remedy: &'static str) -> Check {
     let command = ignored_test(&format!("serve_clients::{language}"));
     Check {
@@ -675,7 +680,8 @@ fn real_builds(root: &Path) -> Check {
     }
 }
 
-/// Real programs in small containers and with plenty of memory, under `xargs` and under a release build.
+/// Real programs in small containers and with plenty of memory, under `xargs` and under a release
+/// build.
 fn real_programs(root: &Path) -> Check {
     let script = "real_programs/compare.py";
     Check {
@@ -687,7 +693,8 @@ fn real_programs(root: &Path) -> Check {
     }
 }
 
-/// Programs on published crates in small containers, with and without the library. The script builds them.
+/// Programs on published crates in small containers, with and without the library. The script
+/// builds them.
 fn real_crates() -> Check {
     let script = "xtask/verify/real_crates/compare.py";
     Check {

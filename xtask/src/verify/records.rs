@@ -1,6 +1,8 @@
-//! The folder `target/verify`: the output of each check, and the state of the tree on which the check has passed.
+//! The folder `target/verify`: the output of each check, and the state of the tree on which the
+//! check has passed.
 //!
-//! A record includes the check's command, so fuzzing for 10 seconds does not count as having fuzzed for a minute.
+//! A record includes the check's command, so fuzzing for 10 seconds does not count as having fuzzed
+//! for a minute.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -8,8 +10,8 @@ use std::{fs, io};
 use super::checks::Check;
 use crate::error::TaskError;
 
-/// The folder that has three files for each check: its log, its skipped tests, and a mark that says on which state of
-/// the tree it has passed.
+/// The folder that has three files for each check: its log, its skipped tests, and a mark that says
+/// on which state of the tree it has passed.
 #[derive(Debug)]
 pub(super) struct Records(PathBuf);
 

@@ -1,21 +1,25 @@
-//! Decides which check starts next, given the checks that are running. This module uses no processes, files or clock.
+//! Decides which check starts next, given the checks that are running. This module uses no
+//! processes, files or clock.
 
 /// The resources that a check needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Load {
-    /// One processor, or less if the check mostly waits. Cargo locks a target folder only while it builds, and a build
-    /// uses all processors. So checks that share a target folder lose no time by waiting for its lock.
+    /// One processor, or less if the check mostly waits. Cargo locks a target folder only while it
+    /// builds, and a build uses all processors. So checks that share a target folder lose no time
+    /// by waiting for its lock.
     Processor,
-    /// Exclusive use of the copy of the tree in which bugs are planted. Such a check mostly builds one crate and runs
-    /// one test for each bug, which leaves a processor for other checks.
+    /// Exclusive use of the copy of the tree in which bugs are planted. Such a check mostly builds
+    /// one crate and runs one test for each bug, which leaves a processor for other checks.
     Copy,
-    /// The whole machine, because the check uses all processors or takes measurements that other work would disturb.
+    /// The whole machine, because the check uses all processors or takes measurements that other
+    /// work would disturb.
     Machine,
 }
 
 /// The index in `waiting` of the next check that can start beside those that are `running`.
 ///
-/// The first check that fits is chosen, so other checks overtake a check that needs the whole machine.
+/// The first check that fits is chosen, so other checks overtake a check that needs the whole
+/// machine.
 pub(super) fn next(waiting: &[Load], running: &[Load], processors: usize) -> Option<usize> {
     if running.len() >= processors || running.contains(&Load::Machine) {
         return None;
@@ -32,8 +36,8 @@ mod tests {
     use super::Load::{Copy, Machine, Processor};
     use super::*;
 
-    /// The sets of checks that run together, from the first start to the last, assuming that checks end in the order in
-    /// which they began.
+    /// The sets of checks that run together, from the first start to the last, assuming that checks
+    /// end in the order in which they began.
     fn rounds(mut waiting: Vec<Load>, processors: usize) -> Vec<Vec<Load>> {
         let mut running = Vec::new();
         let mut rounds = Vec::new();

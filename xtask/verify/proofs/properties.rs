@@ -1,8 +1,9 @@
-//! The properties that `prove.py` proves of the arithmetic under `unsafe`, and traps that test the prover.
+//! The properties that `prove.py` proves of the arithmetic under `unsafe`, and traps that test the
+//! prover.
 //!
-//! A property is a function of eight arbitrary words. It returns `None` if they do not meet its precondition, and
-//! otherwise whether it holds. A panic, such as an overflow, counts as a violation. The modules are the project's own
-//! source files.
+//! A property is a function of eight arbitrary words. It returns `None` if they do not meet its
+//! precondition, and otherwise whether it holds. A panic, such as an overflow, counts as a
+//! violation. The modules are the project's own source files.
 #![allow(
     clippy::print_stdout,
     dead_code,
@@ -55,13 +56,15 @@ fn assume(precondition: bool) -> Option<()> {
     precondition.then_some(())
 }
 
-/// An accepted page size. Each size takes a path of its own, so that the solver divides by a constant.
+/// An accepted page size. Each size takes a path of its own, so that the solver divides by a
+/// constant.
 fn page_size(bytes: usize) -> Option<usize> {
     let mut sizes = (0..usize::BITS).map(|bit| 1 << bit).filter(|&size| sys::is_page_size(size));
     sizes.find(|&size| black_box(bytes ^ size) == 0)
 }
 
-/// All addresses in the first 2 MiB of a region lead to the region, and to one aligned header in its first page.
+/// All addresses in the first 2 MiB of a region lead to the region, and to one aligned header in
+/// its first page.
 fn header_is_in_the_first_page([base, offset, ..]: Inputs) -> Option<bool> {
     assume(base.is_multiple_of(REGION_ALIGN) && offset < REGION_ALIGN)?;
     let header = layout::header_of(base + offset);
@@ -73,7 +76,8 @@ fn header_is_in_the_first_page([base, offset, ..]: Inputs) -> Option<bool> {
     )
 }
 
-/// A region for a size from 2 MiB has one slot. It begins after the header's page and ends inside the mapping.
+/// A region for a size from 2 MiB has one slot. It begins after the header's page and ends inside
+/// the mapping.
 fn large_slots_are_inside([size, page_bytes, ..]: Inputs) -> Option<bool> {
     assume((REGION_ALIGN..=SIZE_MAX).contains(&size))?;
     let page_bytes = page_size(page_bytes)?;
@@ -86,14 +90,16 @@ fn large_slots_are_inside([size, page_bytes, ..]: Inputs) -> Option<bool> {
     )
 }
 
-/// The counting allocator asks for 4 more bytes if the standard library accepts that layout, and otherwise for none.
+/// The counting allocator asks for 4 more bytes if the standard library accepts that layout, and
+/// otherwise for none.
 fn tag_fits_a_layout([size, align, ..]: Inputs) -> Option<bool> {
     Layout::from_size_align(size, align).ok()?;
     let expected = Layout::from_size_align(size + size_of::<u32>(), align).ok();
     Some(tag::size_with_tag(size, align) == expected.map(|layout| layout.size()))
 }
 
-/// Entry, node, class and length come out of a handle as they went in, also after a change of the length.
+/// Entry, node, class and length come out of a handle as they went in, also after a change of the
+/// length.
 fn handle_keeps_its_fields([entry, node, class, len, new_len, ..]: Inputs) -> Option<bool> {
     let entry = u8::try_from(entry).ok()?;
     assume(node <= handle::NODE_MAX && class <= handle::NO_CLASS)?;
@@ -109,8 +115,9 @@ fn handle_keeps_its_fields([entry, node, class, len, new_len, ..]: Inputs) -> Op
     )
 }
 
-/// No length is above the longest of its step, so a class that holds that one is never smaller than the request. No
-/// length of a buffer is below the shortest of its step, so the search for its class skips none.
+/// No length is above the longest of its step, so a class that holds that one is never smaller than
+/// the request. No length of a buffer is below the shortest of its step, so the search for its
+/// class skips none.
 fn length_is_within_its_step([len, ..]: Inputs) -> Option<bool> {
     assume((1..=SIZE_MAX).contains(&len))?;
     let step = scale::step(len);
@@ -118,8 +125,8 @@ fn length_is_within_its_step([len, ..]: Inputs) -> Option<bool> {
     Some(step < scale::STEPS && len <= scale::longest(step) && is_above_shortest)
 }
 
-/// The first mask of a range has exactly the bits before the rest, and the rest is shorter than the range. By
-/// induction, all masks together cover exactly the range.
+/// The first mask of a range has exactly the bits before the rest, and the rest is shorter than the
+/// range. By induction, all masks together cover exactly the range.
 fn mask_covers_its_range([start, end, bit, ..]: Inputs) -> Option<bool> {
     let [start, end, bit] = [start as u32, end as u32, bit as u32];
     assume(start < end)?;
@@ -129,7 +136,8 @@ fn mask_covers_its_range([start, end, bit, ..]: Inputs) -> Option<bool> {
     Some(start < rest && rest <= end && is_covered == (start..rest).contains(&bit))
 }
 
-/// None of the ledger's three ways to charge a node makes a sum wrap, and a charge that has room stays within the limit.
+/// None of the ledger's three ways to charge a node makes a sum wrap, and a charge that has room
+/// stays within the limit.
 fn sums_never_wrap(inputs: Inputs) -> Option<bool> {
     let [limit, charged, reserved, bytes, of_reservation, removed, way, _] =
         inputs.map(|word| word as u64);
@@ -159,13 +167,15 @@ fn sums_never_wrap(inputs: Inputs) -> Option<bool> {
     Some(is_within_limit && is_consistent && sums.charged <= charged)
 }
 
-/// Any number up to `max`. The solver multiplies much faster if it can see that the high bits are zero.
+/// Any number up to `max`. The solver multiplies much faster if it can see that the high bits are
+/// zero.
 fn up_to(max: usize, word: usize) -> Option<usize> {
     let number = black_box(word & (usize::MAX >> max.leading_zeros()));
     assume(number <= max).map(|()| number)
 }
 
-/// The layout of any protected pool, its numbers of stripes and lanes, and any stripe and lane of it.
+/// The layout of any protected pool, its numbers of stripes and lanes, and any stripe and lane of
+/// it.
 fn any_pool([stripes, lanes, stripe, lane, page_bytes, ..]: Inputs) -> Option<(Lanes, [usize; 4])> {
     let [stripes, stripe] = [up_to(STRIPES_MAX, stripes)?, up_to(STRIPES_MAX, stripe)?];
     let [lanes, lane] = [up_to(LANES_MAX, lanes)?, up_to(LANES_MAX, lane)?];
@@ -174,7 +184,8 @@ fn any_pool([stripes, lanes, stripe, lane, page_bytes, ..]: Inputs) -> Option<(L
     Some((Lanes::new(lanes, stripes, page_bytes), [stripes, lanes, stripe, lane]))
 }
 
-/// Each block is aligned, and ends before the next one begins. The last block ends before the first checksum.
+/// Each block is aligned, and ends before the next one begins. The last block ends before the first
+/// checksum.
 fn blocks_are_apart_and_inside(inputs: Inputs) -> Option<bool> {
     let (layout, [stripes, lanes, stripe, lane]) = any_pool(inputs)?;
     let next = if stripe + 1 < stripes {
@@ -188,7 +199,8 @@ fn blocks_are_apart_and_inside(inputs: Inputs) -> Option<bool> {
     Some(start.is_multiple_of(BLOCK_BYTES) && start + BLOCK_BYTES <= next)
 }
 
-/// The numbers of the blocks rise from one block to the next, and stay below the number of all blocks.
+/// The numbers of the blocks rise from one block to the next, and stay below the number of all
+/// blocks.
 fn members_are_numbered_in_order(inputs: Inputs) -> Option<bool> {
     let (layout, [stripes, lanes, stripe, lane]) = any_pool(inputs)?;
     let next = if lane + 1 < lanes {
@@ -201,7 +213,8 @@ fn members_are_numbered_in_order(inputs: Inputs) -> Option<bool> {
     Some(layout.member(stripe, lane) < next)
 }
 
-/// Each checksum is aligned, and ends before the next one begins. The last checksum ends inside the mapping.
+/// Each checksum is aligned, and ends before the next one begins. The last checksum ends inside the
+/// mapping.
 fn checksums_are_apart_and_inside(inputs: Inputs) -> Option<bool> {
     let (layout, _) = any_pool(inputs)?;
     let [.., copy, member] = inputs;
@@ -229,7 +242,8 @@ fn whole_pages_are_inside([start, len, page_bytes, ..]: Inputs) -> Option<bool> 
     Some(is_aligned && offset + whole <= len)
 }
 
-/// On Unix, the region is aligned, and together with the pages that are cut off it is exactly the mapping.
+/// On Unix, the region is aligned, and together with the pages that are cut off it is exactly the
+/// mapping.
 fn padded_region_is_inside([start, len, page_bytes, ..]: Inputs) -> Option<bool> {
     let page_bytes = page_size(page_bytes)?;
     assume(sys::is_mappable(len, page_bytes) && start.is_multiple_of(page_bytes))?;
@@ -284,7 +298,8 @@ fn trap_table([x, ..]: Inputs) -> Option<bool> {
 /// The prover cannot follow a jump to an arbitrary address.
 fn trap_lost_path([x, ..]: Inputs) -> Option<bool> {
     assume(x != 0)?;
-    // SAFETY: only the prover looks at this function, and it finds no input to try on the processor.
+    // SAFETY: only the prover looks at this function, and it finds no input to try on the
+    // processor.
     let function = unsafe { std::mem::transmute::<usize, fn() -> bool>(x) };
     Some(function())
 }
@@ -341,7 +356,8 @@ fn verdict(property: Property, inputs: Inputs) -> Verdict {
     }
 }
 
-/// Without arguments, lists the properties. With a name and eight numbers, runs that property on the processor.
+/// Without arguments, lists the properties. With a name and eight numbers, runs that property on
+/// the processor.
 fn main() {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let [wanted, numbers @ ..] = &arguments[..] else {

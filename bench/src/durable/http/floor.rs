@@ -1,6 +1,7 @@
 //! The floor for jobs over HTTP: a server that only appends the bodies of requests to a file.
 //!
-//! It reads no JSON and keeps no queue. Like Redis, it has one thread, which syncs once for all requests that have come.
+//! It reads no JSON and keeps no queue. Like Redis, it has one thread, which syncs once for all
+//! requests that have come.
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,5 @@
-//! Callers that share Tripod's own client, which gathers the jobs that come during a request, as Redis' client does.
+//! Callers that share Tripod's own client, which gathers the jobs that come during a request, as
+//! Redis' client does.
 
 use tripod_client::{Address, Client};
 use tripod_queue::{NewTask, RemoteQueue};

@@ -1,4 +1,5 @@
-//! The crate `fast-telemetry`: each value has a padded atomic for each shard, and a thread's number chooses the shard.
+//! The crate `fast-telemetry`: each value has a padded atomic for each shard, and a thread's number
+//! chooses the shard.
 
 use std::hint::black_box;
 use std::sync::Arc;

@@ -7,8 +7,8 @@ use super::super::done;
 use super::super::way::{LIMIT, Submit, WORKERS, shares};
 use crate::error::BenchError;
 
-/// A worker of apalis polls all its tasks on one thread. So each thread gets a worker, with its share
-/// of the tasks and of the limit.
+/// A worker of apalis polls all its tasks on one thread. So each thread gets a worker, with its
+/// share of the tasks and of the limit.
 ///
 /// # Errors
 /// If the runtime cannot be created.

@@ -1,5 +1,5 @@
-//! The deprecated request and response types for workers. Their fields never change, because a new field would break
-//! programs that construct these types.
+//! The deprecated request and response types for workers. Their fields never change, because a new
+//! field would break programs that construct these types.
 
 use std::collections::BTreeMap;
 
@@ -181,7 +181,8 @@ pub struct Failure {
     pub task: u64,
     /// The token of the lease.
     pub token: u64,
-    /// Why the attempt failed. A text longer than 64 KiB loses its middle, and gets a note at its end.
+    /// Why the attempt failed. A text longer than 64 KiB loses its middle, and gets a note at its
+    /// end.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schemars(length(max = limits::BODY_BYTES_MAX)))]
     pub error: String,

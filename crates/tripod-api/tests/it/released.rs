@@ -1,4 +1,5 @@
-//! What clients of release 0.1.0 send is still read, and what is public is still there, as a [list](lists).
+//! What clients of release 0.1.0 send is still read, and what is public is still there, as a
+//! [list](lists).
 #![expect(deprecated, reason = "released programs use them")]
 
 #[macro_use]

@@ -1,4 +1,5 @@
-//! `tripod share` as a small program. It wraps other commands, so it has to start quickly and wait cheaply.
+//! `tripod share` as a small program. It wraps other commands, so it has to start quickly and wait
+//! cheaply.
 
 use std::process::ExitCode;
 

@@ -10,11 +10,12 @@ use super::{Setting, SettingOrigin, SettingProblem, SettingsError};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Reads the settings in a file; their names are checked later. The table `[share]` is left to the ledger, and
-/// allowed only in the user's file.
+/// Reads the settings in a file; their names are checked later. The table `[share]` is left to the
+/// ledger, and allowed only in the user's file.
 ///
 /// # Errors
-/// [`SettingsError`] if the file cannot be read, is not valid TOML, or has a list or table as a value.
+/// [`SettingsError`] if the file cannot be read, is not valid TOML, or has a list or table as a
+/// value.
 pub(super) fn read(path: &Path, is_user_file: bool) -> Result<Vec<Setting>, SettingsError> {
     let text = text_file::read(path, FILE_BYTES_MAX)
         .map_err(|error| SettingsError::Read { path: path.to_owned(), error })?;

@@ -45,7 +45,8 @@ Examples:
   tripod add --schedule backup --cron '30 2 * * *' -- make backup
   tripod add --queue mail --json-payload '{\"to\": \"a@example.org\"}'";
 
-/// For this long, a cluster recognizes a task that is sent again, and does not add it a second time.
+/// For this long, a cluster recognizes a task that is sent again, and does not add it a second
+/// time.
 const RESEND_WINDOW_MS: u64 = 3_600_000;
 
 const COMMANDS: &str = "Options for a command";
@@ -68,7 +69,8 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "DIR", help_heading = COMMANDS)]
     directory: Option<PathBuf>,
 
-    /// Set an environment variable, or pass on your own; repeatable. The others are those of the server
+    /// Set an environment variable, or pass on your own; repeatable. The others are those of the
+    /// server
     #[arg(long = "env", value_name = "NAME[=VALUE]", help_heading = COMMANDS)]
     environment: Vec<OsString>,
 
@@ -76,7 +78,8 @@ pub(crate) struct AddArgs {
     #[arg(long = "mem", visible_alias = "memory", value_name = "SIZE", value_parser = parse_size, help_heading = COMMANDS)]
     memory: Option<u64>,
 
-    /// Never start the command twice: it fails if it is killed for memory, or if the server stops while it runs
+    /// Never start the command twice: it fails if it is killed for memory, or if the server stops
+    /// while it runs
     #[arg(long, conflicts_with_all = ["attempts", "json_payload"], help_heading = COMMANDS)]
     no_rerun: bool,
 
@@ -97,7 +100,8 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "QUEUE", help_heading = WORKERS)]
     queue: Option<String>,
 
-    /// Group of similar tasks, for estimates, limits and filters [default: the name of the program or queue]
+    /// Group of similar tasks, for estimates, limits and filters [default: the name of the program
+    /// or queue]
     #[arg(long, value_name = "KIND")]
     kind: Option<String>,
 
@@ -113,7 +117,8 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_start)]
     at: Option<Time>,
 
-    /// Maximum number of attempts [default: 1 for a command; for a worker's task that of its function, or 10]
+    /// Maximum number of attempts [default: 1 for a command; for a worker's task that of its
+    /// function, or 10]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     attempts: Option<u32>,
 
@@ -242,15 +247,15 @@ pub(super) async fn run(args: &AddArgs) -> VerbResult {
     if args.wait { wait::wait(&client, &ids, args.json).await } else { Ok(ExitCode::SUCCESS) }
 }
 
-/// Adds a task. A cluster may fail to confirm a change that it has made. In a cluster the task therefore gets a unique
-/// name, which makes the request safe to repeat.
+/// Adds a task. A cluster may fail to confirm a change that it has made. In a cluster the task
+/// therefore gets a unique name, which makes the request safe to repeat.
 async fn submit(client: &Client, mut given: GivenTask) -> Result<AddedTasks, ClientError> {
     let access = async || client.get::<Access>("/v1/access").await.ok()?.member;
     let Some(member) = (if given.task.unique.is_some() { None } else { access().await }) else {
         return client.post("/v1/tasks", &given).await;
     };
-    // Names are unique within a queue, and `commands` means a different queue on each member. So name the queue of this
-    // member in full.
+    // Names are unique within a queue, and `commands` means a different queue on each member. So
+    // name the queue of this member in full.
     let task = &mut given.task;
     let mut on_member = String::new();
     if task.queue == COMMAND_QUEUE {

@@ -1,4 +1,5 @@
-//! `tripod cluster`: makes a directory the first member of a cluster, and shows and changes its members.
+//! `tripod cluster`: makes a directory the first member of a cluster, and shows and changes its
+//! members.
 
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -67,11 +68,12 @@ enum ClusterVerb {
     Lead(MemberArgs),
     /// Begin a new cluster from a stopped member, after a majority is lost for good
     ///
-    /// Changes that only the lost members had are gone, so tasks may be missing or run again. If several members are
-    /// left, choose the one with the highest term, and of those the one with the highest entry; this shows both before
-    /// it asks. It takes what is intact of damaged files, says what is lost, and keeps the files.
-    /// The others join anew, with empty directories. Make sure that
-    /// the lost members stay off: together they would go on as a second cluster. If this is interrupted, run it again.
+    /// Changes that only the lost members had are gone, so tasks may be missing or run again. If
+    /// several members are left, choose the one with the highest term, and of those the one with
+    /// the highest entry; this shows both before it asks. It takes what is intact of damaged files,
+    /// says what is lost, and keeps the files. The others join anew, with empty directories. Make
+    /// sure that the lost members stay off: together they would go on as a second cluster. If this
+    /// is interrupted, run it again.
     Recover {
         /// Data directory of the member
         directory: PathBuf,
@@ -157,7 +159,8 @@ async fn list(server: &ServerArgs, is_json: bool) -> VerbResult {
     let cluster: Cluster = client.get("/v1/cluster").await?;
     print_as(is_json, &cluster, |out| write_members(out, &cluster))?;
     if cluster.spare.is_none() {
-        // Without a majority this request is refused, and the refusal says what is safe and what to do.
+        // Without a majority this request is refused, and the refusal says what is safe and what to
+        // do.
         client.get::<Queues>("/v1/queues").await?;
     }
     Ok(ExitCode::SUCCESS)

@@ -22,7 +22,8 @@ pub(crate) struct CompletionsArgs {
 }
 
 pub(super) fn run(args: &CompletionsArgs, mut definition: Command) -> VerbResult {
-    // The generator panics if it cannot write, so let it write to a buffer instead of standard output.
+    // The generator panics if it cannot write, so let it write to a buffer instead of standard
+    // output.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut definition, "tripod", &mut script);
     print_or("cannot write the script", |out| out.write_all(&script))?;

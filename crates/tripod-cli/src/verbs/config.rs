@@ -41,13 +41,15 @@ pub(crate) struct ConfigArgs {
     json: bool,
 }
 
-/// Prints the effective settings. `options` are the options that `tripod map` and `tripod run` share.
+/// Prints the effective settings. `options` are the options that `tripod map` and `tripod run`
+/// share.
 pub(super) fn run(args: &ConfigArgs, mut options: Command) -> VerbResult {
     // clap sets the default values of switches only when the command is built.
     options.build();
     let settings = settings::load(&options).map_err(Failure::usage)?;
     settings::flags(&options, &settings).map_err(Failure::usage)?;
-    // Protect only the files that contain settings. An empty file may be the output, as in `tripod config > tripod.toml`.
+    // Protect only the files that contain settings. An empty file may be the output, as in
+    // `tripod config > tripod.toml`.
     let files = settings.iter().filter_map(|setting| match &setting.origin {
         SettingOrigin::File { file, .. } => Some(file),
         SettingOrigin::Variable { .. } => None,
@@ -91,7 +93,8 @@ impl<'a> EffectiveSetting<'a> {
         }
     }
 
-    /// Writes the setting as a line of a settings file, so that the whole output can be saved as such a file.
+    /// Writes the setting as a line of a settings file, so that the whole output can be saved as
+    /// such a file.
     fn write(&self, show_origin: bool, out: &mut dyn Write) -> io::Result<()> {
         let line = match &self.value {
             Some(value) => format!("{} = {}", self.name, toml_value(value)),
@@ -106,7 +109,8 @@ impl<'a> EffectiveSetting<'a> {
         }
     }
 
-    /// The description of the default from the help text, for an option that has no fixed default value.
+    /// The description of the default from the help text, for an option that has no fixed default
+    /// value.
     fn default_in_words(&self) -> &str {
         let default = self.help.split_once("[default: ").and_then(|(_, rest)| rest.split_once(']'));
         default.map_or("none", |(default, _)| default)

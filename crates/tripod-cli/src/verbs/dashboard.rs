@@ -37,7 +37,8 @@ pub(crate) struct DashboardArgs {
 pub(super) async fn run(args: &DashboardArgs) -> VerbResult {
     let client = args.server.viewer()?;
     let SignInCode { code, url } = client.post("/v1/access/codes", &()).await?;
-    // A server behind a proxy does not know its public address, so use the address that the client has connected to.
+    // A server behind a proxy does not know its public address, so use the address that the client
+    // has connected to.
     let url = match client.address() {
         Address::Socket(_) => url,
         address @ Address::Network { .. } => address.to_string(),
@@ -62,8 +63,8 @@ fn open(address: &str) -> bool {
     command.status().is_ok_and(|status| status.success())
 }
 
-/// Writes a private page that redirects to the address. The code must not be an argument of the browser, since all
-/// users can read arguments.
+/// Writes a private page that redirects to the address. The code must not be an argument of the
+/// browser, since all users can read arguments.
 fn write_redirect_page(address: &str) -> io::Result<PathBuf> {
     let path = socket::default_path().with_file_name("dashboard.html");
     PrivateFolder::open(path.parent().unwrap_or(&path)).map_err(io::Error::other)?;

@@ -1,4 +1,5 @@
-//! `tripod data`: checks and repairs the data directory of a stopped server, and makes and restores backups.
+//! `tripod data`: checks and repairs the data directory of a stopped server, and makes and restores
+//! backups.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -36,14 +37,18 @@ pub(crate) struct DataArgs {
 enum DataVerb {
     /// Save the tasks, queues, schedules and tokens of a running server or cluster in one file
     ///
-    /// The file has the state of one moment, with every change that was acknowledged before. It lacks the output of
-    /// commands, the history of metrics, and the members of a cluster with their keys. It is not encrypted.
+    /// The file has the state of one moment, with every change that was acknowledged before. It
+    /// lacks the output of commands, the history of metrics, and the members of a cluster with
+    /// their keys. It is not encrypted.
     Backup(backup::BackupArgs),
-    /// Make a new data directory from a backup, for a single server or the first member of a new cluster
+    /// Make a new data directory from a backup, for a single server or the first member of a new
+    /// cluster
     Restore(backup::RestoreArgs),
-    /// Read the whole log, all files of a member of a cluster, or a backup, and report damage; changes nothing
+    /// Read the whole log, all files of a member of a cluster, or a backup, and report damage;
+    /// changes nothing
     Check {
-        /// Data directory of the server, or the file of a backup; - reads a backup from standard input
+        /// Data directory of the server, or the file of a backup; - reads a backup from standard
+        /// input
         directory: PathBuf,
         /// Print a JSON object
         #[arg(long)]
@@ -53,7 +58,8 @@ enum DataVerb {
     Repair {
         /// Data directory of the server
         directory: PathBuf,
-        /// Discard the first damaged entry and everything after it; the original files are kept next to the log
+        /// Discard the first damaged entry and everything after it; the original files are kept
+        /// next to the log
         #[arg(long, required = true)]
         truncate: bool,
     },

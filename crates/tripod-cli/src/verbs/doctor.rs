@@ -1,4 +1,5 @@
-//! `tripod doctor`: tests how well this machine can limit the memory of commands, and says how to improve that.
+//! `tripod doctor`: tests how well this machine can limit the memory of commands, and says how to
+//! improve that.
 
 use std::io;
 use std::process::ExitCode;
@@ -52,7 +53,8 @@ pub(super) fn run() -> VerbResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A line of the report: its subject and its text. The subject is empty if the line continues the previous line.
+/// A line of the report: its subject and its text. The subject is empty if the line continues the
+/// previous line.
 type Line = (&'static str, String);
 
 fn budget(settings: &Settings) -> Vec<Line> {

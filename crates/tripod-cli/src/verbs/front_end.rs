@@ -1,7 +1,8 @@
-//! The common part of the front ends `tripod parallel` and `tripod xargs`: their settings, and the call of the engine.
+//! The common part of the front ends `tripod parallel` and `tripod xargs`: their settings, and the
+//! call of the engine.
 //!
-//! A front end behaves like the GNU program of the same name. Of the user's Tripod settings, it therefore uses only
-//! those that cannot change a result.
+//! A front end behaves like the GNU program of the same name. Of the user's Tripod settings, it
+//! therefore uses only those that cannot change a result.
 
 use std::ffi::{OsStr, OsString};
 use std::num::NonZeroUsize;
@@ -24,7 +25,8 @@ use crate::verbs::launch::{BatchArgs, Launch, PerMachine};
 /// The settings that apply to a front end.
 const SETTINGS: [&str; 4] = ["mem", "task-mem", "priority", "no-learn"];
 
-/// Runs the `batch`, whose commands are composed on a thread of their own, and returns the exit code.
+/// Runs the `batch`, whose commands are composed on a thread of their own, and returns the exit
+/// code.
 pub(super) fn run(mut launch: Launch, batch: Batch) -> Result<ExitCode, Failure> {
     let Batch { front_end, template, commands } = batch;
     let options = Box::new(launch.command_options()?);

@@ -49,7 +49,8 @@ pub(crate) struct KeyFileArgs {
     /// File with your secret keys [default: $TRIPOD_KEYS, or ~/.config/tripod/keys]
     #[arg(long, value_name = "FILE", global = true)]
     keys: Option<PathBuf>,
-    /// Read the password of your keys from the first line of FILE, such as /dev/fd/3, instead of asking
+    /// Read the password of your keys from the first line of FILE, such as /dev/fd/3, instead of
+    /// asking
     #[arg(long, value_name = "FILE", global = true)]
     password_file: Option<PathBuf>,
 }
@@ -81,7 +82,8 @@ enum KeyVerb {
 struct ExportArgs {
     /// File with the exported keys
     file: PathBuf,
-    /// Read the password of the exported file from the first line of FILE [default: the password of your keys]
+    /// Read the password of the exported file from the first line of FILE [default: the password of
+    /// your keys]
     #[arg(long, value_name = "FILE")]
     export_password_file: Option<PathBuf>,
 }
@@ -138,8 +140,8 @@ impl KeyError {
 pub(super) fn run(KeyArgs { verb, own }: &KeyArgs) -> VerbResult {
     match verb {
         KeyVerb::Show { .. } => own.files().check_stdout()?,
-        // Only an export to an open descriptor needs this check. Any other existing file is refused when the export is
-        // created.
+        // Only an export to an open descriptor needs this check. Any other existing file is refused
+        // when the export is created.
         KeyVerb::Export(to) if Descriptor::at(&to.file).is_some() => own
             .files()
             .add_all("the password file", &to.export_password_file)
@@ -199,7 +201,8 @@ fn import(own: &KeyFileArgs, from: &ExportArgs) -> Result<(), KeyError> {
         new.warn_if_plain("--export-password-file");
     }
     match own.lock(given.as_ref()) {
-        // Create the first key file, with the password of `--password-file`, or else that of the imported file.
+        // Create the first key file, with the password of `--password-file`, or else that of the
+        // imported file.
         Err(KeyError::Missing { .. }) => {
             own.create()?.write(&new.keyring, given.or(new.password).as_ref())
         }
@@ -241,10 +244,11 @@ fn now_s() -> u64 {
 }
 
 impl KeyFileArgs {
-    /// The files to protect from being overwritten: the password file, and all key files of the user, even if the verb
-    /// does not need them.
+    /// The files to protect from being overwritten: the password file, and all key files of the
+    /// user, even if the verb does not need them.
     pub(crate) fn files(&self) -> ProtectedFiles {
-        // Leave out empty files. The shell has just created such a file, for example to receive restored keys.
+        // Leave out empty files. The shell has just created such a file, for example to receive
+        // restored keys.
         let has_keys = |path: &PathBuf| path.metadata().is_ok_and(|file| file.len() > 0);
         let mut files = ProtectedFiles::default();
         files.add_all("the key file", self.paths().filter(has_keys));
@@ -252,7 +256,8 @@ impl KeyFileArgs {
         files
     }
 
-    /// Warns that the given key options have no effect, for a verb that does not read the keys. `when` ends the message.
+    /// Warns that the given key options have no effect, for a verb that does not read the keys.
+    /// `when` ends the message.
     pub(crate) fn warn_of_all(&self, when: &str) {
         for (option, path) in [("--keys", &self.keys), ("--password-file", &self.password_file)] {
             if path.is_some() {
@@ -279,8 +284,8 @@ impl KeyFileArgs {
         [self.keys.clone(), set("TRIPOD_KEYS"), default].into_iter().flatten()
     }
 
-    /// The password from `--password-file`, if that is given. Callers that need it twice must keep it, since a pipe
-    /// can be read only once.
+    /// The password from `--password-file`, if that is given. Callers that need it twice must keep
+    /// it, since a pipe can be read only once.
     fn password(&self) -> Result<Option<Password>, KeyError> {
         self.password_file.as_deref().map(read_password).transpose()
     }
@@ -308,7 +313,8 @@ impl KeyFileArgs {
                 error: error.into(),
             })?;
         }
-        // With `--keys /dev/stdout > FILE`, the shell has created the file, and other users may be able to read it.
+        // With `--keys /dev/stdout > FILE`, the shell has created the file, and other users may be
+        // able to read it.
         match path.metadata() {
             Ok(existing) if existing.is_file() => Err(KeyError::FileExists { path }),
             _ => NewKeyFile::create(&path),

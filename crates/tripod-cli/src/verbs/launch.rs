@@ -1,4 +1,5 @@
-//! Checks the options that `map`, `run`, `parallel` and `xargs` share, and starts the [engine](tripod_batch::engine).
+//! Checks the options that `map`, `run`, `parallel` and `xargs` share, and starts the
+//! [engine](tripod_batch::engine).
 //!
 //! Mistakes are refused here with exit code 2, before anything starts.
 
@@ -35,7 +36,8 @@ mod dry_run;
 pub(crate) mod fleet;
 mod output_args;
 
-/// How many additional blocks of input may be read for each worker. A worker may have many more processors than expected.
+/// How many additional blocks of input may be read for each worker. A worker may have many more
+/// processors than expected.
 const WORKER_BLOCKS: usize = 64;
 
 /// Why a batch cannot start.
@@ -67,7 +69,8 @@ impl LaunchError {
     }
 }
 
-/// The checked options of a batch. A verb adjusts them, and then passes its commands to [`Launch::run`].
+/// The checked options of a batch. A verb adjusts them, and then passes its commands to
+/// [`Launch::run`].
 #[derive(Debug)]
 pub(super) struct Launch {
     pub(super) args: BatchArgs,
@@ -122,7 +125,8 @@ impl Launch {
         })
     }
 
-    /// Parses the placeholders in the output options, and in the working `directory` of the commands.
+    /// Parses the placeholders in the output options, and in the working `directory` of the
+    /// commands.
     pub(super) fn parse_templates(
         &mut self,
         directory: Option<&str>,
@@ -139,9 +143,9 @@ impl Launch {
         Ok(())
     }
 
-    /// Takes memory for blocks of input out of the budget: a block for each job slot, and more to read ahead (one, or
-    /// `WORKER_BLOCKS` for each worker). Returns the number of blocks, which is lower if they would take more than half
-    /// of the budget.
+    /// Takes memory for blocks of input out of the budget: a block for each job slot, and more to
+    /// read ahead (one, or `WORKER_BLOCKS` for each worker). Returns the number of blocks, which is
+    /// lower if they would take more than half of the budget.
     pub(super) fn reserve_blocks(&mut self, block_bytes: usize) -> Result<NonZeroUsize, Failure> {
         let block_bytes = block_bytes as u64;
         let RunnerLimits { jobs, budget_bytes, .. } = self.limits;
@@ -156,8 +160,8 @@ impl Launch {
         Ok(count)
     }
 
-    /// Runs `work` for the arguments of `source`, or only prints its commands, and returns the exit code. A later run
-    /// can resume this one if it has the same `command`.
+    /// Runs `work` for the arguments of `source`, or only prints its commands, and returns the exit
+    /// code. A later run can resume this one if it has the same `command`.
     pub(super) fn run(
         self,
         work: &BatchWork,
@@ -193,7 +197,8 @@ impl Launch {
         args.identify(&mut identity);
         let metrics = listen(&args)?;
         let log = open_logs(&args, identity, &mut source)?;
-        // A progress display would disturb commands that use the terminal, or the user who types arguments.
+        // A progress display would disturb commands that use the terminal, or the user who types
+        // arguments.
         let is_terminal_taken = args.tty || source.is_terminal();
         let reporting = Reporting {
             timing: args.output_timing(),
@@ -212,13 +217,14 @@ impl Launch {
             options.halt.is_some() || front_end.as_ref().is_some_and(|front_end| front_end.halts());
         let fleet = fleet.map(|fleet| fleet.into_plan(&args, halts)).transpose()?;
         let plan = BatchPlan { source, limits, ledger, options, log, metrics, front_end, fleet };
-        // Report these failures here, so that they have exit code 1 even in `parallel`, which replaces the exit code of a
-        // returned failure.
+        // Report these failures here, so that they have exit code 1 even in `parallel`, which
+        // replaces the exit code of a returned failure.
         Ok(supervise(work, &reporting, plan).unwrap_or_else(Failure::report))
     }
 }
 
-/// Forks into a supervisor and the process that runs the engine. If either dies, the other kills all commands.
+/// Forks into a supervisor and the process that runs the engine. If either dies, the other kills
+/// all commands.
 fn supervise(work: &BatchWork, reporting: &Reporting, plan: BatchPlan) -> VerbResult {
     if plan.fleet.is_some() {
         supervisor::let_children_finish(tripod_fleet::client::CLEANUP_TIME);
@@ -240,8 +246,8 @@ fn supervise(work: &BatchWork, reporting: &Reporting, plan: BatchPlan) -> VerbRe
     }
 }
 
-/// Decides the number of jobs and the memory budget. With a `fleet`, the memory options are for its workers, and this
-/// machine only keeps input and output.
+/// Decides the number of jobs and the memory budget. With a `fleet`, the memory options are for its
+/// workers, and this machine only keeps input and output.
 fn limits(
     args: &BatchArgs,
     ledger: &ledger::Settings,
@@ -310,7 +316,8 @@ fn open_logs(
     Ok(log)
 }
 
-/// Opens the run log. If that fails and the user has not asked for a log, the run continues without one.
+/// Opens the run log. If that fails and the user has not asked for a log, the run continues without
+/// one.
 fn open_run_log(
     args: &BatchArgs,
     identity: Identity,

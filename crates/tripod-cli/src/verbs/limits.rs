@@ -7,8 +7,8 @@ use tripod_batch::log::timeline::{AttemptSpan, QueueLength};
 use tripod_batch::log::{RunLog, RunStatus};
 use tripod_batch::output::Summary;
 
-/// The time that starting a command may take. A job slot that is free for a shorter time counts as taken, and a
-/// command's shorter waits are left out of the text.
+/// The time that starting a command may take. A job slot that is free for a shorter time counts as
+/// taken, and a command's shorter waits are left out of the text.
 pub(super) const HANDOVER_MS: u64 = 100;
 
 /// Why no more commands ran.
@@ -223,7 +223,8 @@ impl Span {
         }
     }
 
-    /// Whether the `next` attempt has spent most of this span waiting for the ledger of the machine.
+    /// Whether the `next` attempt has spent most of this span waiting for the ledger of the
+    /// machine.
     fn is_wait_for_others(&self, next: &AttemptSpan) -> bool {
         let asked_ms = next.start_ms.saturating_sub(next.others_ms.get());
         next.others_ms.get() >= HANDOVER_MS && asked_ms <= self.from_ms.midpoint(self.until_ms)
@@ -235,7 +236,8 @@ impl Span {
         asked_ms <= self.from_ms.midpoint(self.until_ms) && next.memory_ms.get() > 0
     }
 
-    /// The larger of the attempts' reservations and the sampled total, which includes output in memory.
+    /// The larger of the attempts' reservations and the sampled total, which includes output in
+    /// memory.
     fn reserved_bytes(&self, log: &RunLog) -> u64 {
         let first = log.memory.partition_point(|(at_ms, _)| *at_ms < self.from_ms);
         let samples = log.memory[first..].iter().take_while(|(at_ms, _)| *at_ms < self.until_ms);

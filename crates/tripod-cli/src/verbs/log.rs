@@ -36,7 +36,8 @@ pub(super) async fn run(args: &LogArgs) -> VerbResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints one stream. If the member that sends it fails, the next member continues from the same byte.
+/// Prints one stream. If the member that sends it fails, the next member continues from the same
+/// byte.
 async fn copy(
     client: &Client,
     args: &LogArgs,
@@ -58,11 +59,13 @@ async fn copy(
                 out.write_all(&bytes).and_then(|()| out.flush()).map_err(OutputError::from)?;
                 printed_bytes += bytes.len() as u64;
             }
-            // Retry only with --follow. Otherwise the member that has the output may be the one that fails each time.
+            // Retry only with --follow. Otherwise the member that has the output may be the one
+            // that fails each time.
             Err(error) if args.follow && client.has_failover() && error.is_outage() => {
                 let latest = retry_during_outage(&attempt).await?;
                 if std::mem::replace(&mut followed, latest) != latest {
-                    // The bytes so far came from an earlier attempt, so print the latest attempt from its beginning.
+                    // The bytes so far came from an earlier attempt, so print the latest attempt
+                    // from its beginning.
                     printed_bytes = 0;
                 }
                 parts = retry_during_outage(|| open(printed_bytes)).await?;

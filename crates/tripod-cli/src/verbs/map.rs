@@ -135,7 +135,8 @@ fn option_texts(launch: &Launch, directory: Option<&str>, fleet: &FleetArgs) -> 
     texts.chain(output.results.iter().map(OsString::from)).chain(files).collect()
 }
 
-/// Which kind of column the `command` or the `texts` of options use in vain, with the columns of `syntax`.
+/// Which kind of column the `command` or the `texts` of options use in vain, with the columns of
+/// `syntax`.
 fn lack_of(
     command: &[OsString],
     texts: &[OsString],
@@ -152,12 +153,14 @@ fn lack_of(
             _ => None,
         })
     };
-    // A row may have more columns than the header, so a missing position must not hide a missing name.
+    // A row may have more columns than the header, so a missing position must not hide a missing
+    // name.
     let without_count = lack(&Syntax { count: None, ..syntax.clone() });
     without_count.filter(|lack| *lack == Lack::Name).or_else(|| lack(syntax))
 }
 
-/// Refuses an output of the run that is also an input. Returns the files against which to check each command.
+/// Refuses an output of the run that is also an input. Returns the files against which to check
+/// each command.
 fn check_outputs(
     Launch { args, .. }: &Launch,
     fleet: &FleetArgs,
@@ -182,7 +185,8 @@ fn reads_stdin(input: &Input) -> bool {
     })
 }
 
-/// Refuses obvious mistakes: standard input as two lists, nothing to run, or arguments without `:::`.
+/// Refuses obvious mistakes: standard input as two lists, nothing to run, or arguments without
+/// `:::`.
 fn check_input(command: &[OsString], input: &Input) -> Result<(), Failure> {
     let count = input.lists.iter().filter(|list| list.origin == ListOrigin::Stdin).count();
     if count > 1 {

@@ -32,8 +32,8 @@ Examples:
 pub(crate) struct OpenArgs {
     /// File to decrypt [default: standard input, as for `-`]
     file: Option<PathBuf>,
-    /// Require a signature: the signer's public key (from `tripod key show`) or a file containing it; with several,
-    /// one of them must have signed
+    /// Require a signature: the signer's public key (from `tripod key show`) or a file containing
+    /// it; with several, one of them must have signed
     #[arg(long, value_name = "SIGNER")]
     from: Vec<String>,
     /// File to write [default: standard output]

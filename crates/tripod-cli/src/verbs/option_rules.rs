@@ -26,14 +26,14 @@ const OF_MAP: &[Rule] = &[
     (&["link", "shuf", "xargs", "I"], With(PIPES)),
     (&["group"], With(&["ungroup", "line-buffer"])),
     (&["compress"], Always("here: output is not compressed")),
-    // These two rules do not apply to `run`: tasks can have retries of their own, and `--logs` also chooses the place
-    // of the records that show whether tasks are up to date.
+    // These two rules do not apply to `run`: tasks can have retries of their own, and `--logs` also
+    // chooses the place of the records that show whether tasks are up to date.
     (&["retry-delay"], Without(&["retries"])),
     (&["logs"], With(&["no-log", "log"])),
 ];
 
-/// Warns about the options of `map` or `run` that have no effect. `typed` is the command line as the user typed it, and
-/// `effective` also includes the settings.
+/// Warns about the options of `map` or `run` that have no effect. `typed` is the command line as
+/// the user typed it, and `effective` also includes the settings.
 pub(crate) fn check_batch(typed: &ArgMatches, effective: &ArgMatches) {
     let Some(((verb, matches), (_, effective))) = typed.subcommand().zip(effective.subcommand())
     else {

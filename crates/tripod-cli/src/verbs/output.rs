@@ -30,7 +30,7 @@ pub(super) fn print_json(value: &impl Serialize) -> Result<(), OutputError> {
 
 /// Writes `value` as one line of JSON.
 pub(super) fn write_json(out: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
-    // A payload is raw JSON and may span lines. Line breaks inside strings are escaped, so it is safe to replace all
-    // other line breaks.
+    // A payload is raw JSON and may span lines. Line breaks inside strings are escaped, so it is
+    // safe to replace all other line breaks.
     writeln!(out, "{}", serde_json::to_string(value)?.replace(['\n', '\r'], " "))
 }

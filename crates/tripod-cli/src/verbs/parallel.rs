@@ -1,4 +1,5 @@
-//! `tripod parallel`: runs the commands that [`tripod_gnu::parallel`] composes, within a memory budget.
+//! `tripod parallel`: runs the commands that [`tripod_gnu::parallel`] composes, within a memory
+//! budget.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -60,8 +61,8 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
     front_end::run(launch, batch)
 }
 
-/// Builds the request for other machines; `None` for a run on this machine. In a remote run, `--jobs` in `args` is
-/// changed to apply to each machine.
+/// Builds the request for other machines; `None` for a run on this machine. In a remote run,
+/// `--jobs` in `args` is changed to apply to each machine.
 fn fleet_request(
     given: &GivenOptions,
     args: &mut BatchArgs,

@@ -50,7 +50,8 @@ pub(crate) struct QueuesArgs {
     rules: RuleArgs,
 }
 
-/// A limit, where `None` removes the limit. The alias keeps clap from thinking that the option's value is optional.
+/// A limit, where `None` removes the limit. The alias keeps clap from thinking that the option's
+/// value is optional.
 type OptionalLimit<T> = Option<T>;
 
 #[derive(Debug, Args)]

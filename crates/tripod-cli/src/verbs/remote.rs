@@ -1,4 +1,5 @@
-//! Shared code of the verbs that send requests to a server: options, exit codes and hints, and printing.
+//! Shared code of the verbs that send requests to a server: options, exit codes and hints, and
+//! printing.
 //!
 //! With `--json`, these verbs print the types of `tripod-api` as the server sent them.
 
@@ -26,7 +27,8 @@ pub(super) mod time;
 pub(super) const EXIT_CODES: &str = "\
 Exit codes: 0 done, 1 a task failed or was not found, 2 bad usage, 3 server unreachable.";
 
-/// The exit code if the server is unreachable or gives no usable answer, or if its cluster has no majority.
+/// The exit code if the server is unreachable or gives no usable answer, or if its cluster has no
+/// majority.
 const EXIT_NO_SERVER: u8 = 3;
 
 pub(super) const TOKEN_HINT: &str =
@@ -37,13 +39,14 @@ pub(super) const QUEUE_HINT: &str = "`tripod queues --add NAME` creates one";
 #[error("cannot start: {0}")]
 pub(super) struct RuntimeError(pub(super) io::Error);
 
-/// Runs an async verb. A [`ClientError`] that the verb passes on with `?` gets its exit code and hint here.
+/// Runs an async verb. A [`ClientError`] that the verb passes on with `?` gets its exit code and
+/// hint here.
 pub(super) fn block_on(verb: impl Future<Output = VerbResult>) -> VerbResult {
     runtime()?.block_on(verb).map_err(|failure| failure.map_error(client_failure))
 }
 
-/// A runtime that starts no threads, so that a server can be reached even when the system has no thread left. Blocking
-/// work needs [`tripod_runner::runtime`].
+/// A runtime that starts no threads, so that a server can be reached even when the system has no
+/// thread left. Blocking work needs [`tripod_runner::runtime`].
 pub(super) fn runtime() -> Result<Runtime, RuntimeError> {
     Builder::new_current_thread().enable_all().build().map_err(RuntimeError)
 }

@@ -48,7 +48,8 @@ pub(crate) struct ReplayArgs {
     #[arg(short, long, value_name = "N", default_value = "16")]
     workers: NonZeroU32,
 
-    /// Scale arrival times to this utilisation, such as 0.7; comma-separated for several [default: 0.7,0.9,1.2]
+    /// Scale arrival times to this utilisation, such as 0.7; comma-separated for several [default:
+    /// 0.7,0.9,1.2]
     #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = parse_load)]
     load: Vec<f64>,
 

@@ -86,13 +86,15 @@ pub(super) fn run(args: &ReportArgs) -> VerbResult {
         Err(error) => return Err(Failure::new(WriteError(path, error)).hint(WRITE_HINT)),
         Ok(()) => {}
     }
-    // Print only the path, and unescaped unless it goes to a terminal, so that `xdg-open "$(tripod report)"` works.
+    // Print only the path, and unescaped unless it goes to a terminal, so that
+    // `xdg-open "$(tripod report)"` works.
     let name =
         if io::stdout().is_terminal() { one_line(&path).into() } else { path.into_os_string() };
     to_stdout(|out| out.write_all(&[name.as_bytes(), b"\n"].concat()))
 }
 
-/// The words of the template and of the commands, as paths. The template of `tripod run` is its task file.
+/// The words of the template and of the commands, as paths. The template of `tripod run` is its
+/// task file.
 fn named_files(log: &RunLog) -> impl Iterator<Item = PathBuf> {
     let commands = log.commands.values().map(|logged| &logged.text);
     let texts = log.template.iter().chain(commands);

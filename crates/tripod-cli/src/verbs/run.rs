@@ -73,8 +73,8 @@ fn parse_var(text: &str) -> Result<(String, String), &'static str> {
 struct DirectoryError(PathBuf, io::Error);
 
 pub(super) fn run(args: RunArgs) -> VerbResult {
-    // None of these options is added to the identity of the run. The effect of `vars` shows in the scripts and variables
-    // of the tasks, and the other options only choose tasks.
+    // None of these options is added to the identity of the run. The effect of `vars` shows in the
+    // scripts and variables of the tasks, and the other options only choose tasks.
     let RunArgs { words, only, force, vars, batch } = args;
     let mut launch = Launch::new(batch, None)?;
     let (file, names) = TaskFile::find(&words).map_err(Failure::usage)?;
@@ -111,7 +111,8 @@ pub(super) fn run(args: RunArgs) -> VerbResult {
     launch.run(&work, source, &["tripod".into(), "run".into(), file.path.into()])
 }
 
-/// Refuses an output of the run that is also an input. Returns the files against which to check each task.
+/// Refuses an output of the run that is also an input. Returns the files against which to check
+/// each task.
 fn check_outputs(
     args: &BatchArgs,
     file: &TaskFile,
@@ -122,8 +123,8 @@ fn check_outputs(
     files.read.add_input("the task file", &file.path);
     files.read.add_all("the sheet", tasks.sources().sheets());
     files.add_arguments(tasks.input_files());
-    // Protect the dotenv files only after this check, because a task may print variables for one, as in
-    // `tripod run secrets >> .env`.
+    // Protect the dotenv files only after this check, because a task may print variables for one,
+    // as in `tripod run secrets >> .env`.
     files.read.check_stdout()?;
     files.read.add_all("the dotenv file", tasks.dotenv_files());
     if let Some(path) = args.output.joblog.as_ref().and_then(|joblog| joblog.path()) {
@@ -132,8 +133,8 @@ fn check_outputs(
     Ok(files)
 }
 
-/// Changes to the directory of the task file. The paths in `args` are made absolute first, so that they keep their
-/// meaning.
+/// Changes to the directory of the task file. The paths in `args` are made absolute first, so that
+/// they keep their meaning.
 fn enter(directory: &Path, args: &mut BatchArgs) -> io::Result<()> {
     let here = env::current_dir()?;
     let joblog = args.output.joblog.as_mut().and_then(|joblog| joblog.path_mut());

@@ -1,4 +1,5 @@
-//! `tripod schedules`: lists schedules, and runs, pauses or removes one. `tripod add --cron` creates them.
+//! `tripod schedules`: lists schedules, and runs, pauses or removes one. `tripod add --cron`
+//! creates them.
 
 use std::process::ExitCode;
 

@@ -1,6 +1,8 @@
-//! `tripod seal`: encrypts a file for its recipients. [`tripod open`](super::open) uses the same input and output.
+//! `tripod seal`: encrypts a file for its recipients. [`tripod open`](super::open) uses the same
+//! input and output.
 //!
-//! Files are processed in chunks of 64 KiB, within a memory budget of 1 MiB, so they can have any length.
+//! Files are processed in chunks of 64 KiB, within a memory budget of 1 MiB, so they can have any
+//! length.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
@@ -45,8 +47,8 @@ Examples:
 pub(crate) struct SealArgs {
     /// File to encrypt [default: standard input, as for `-`]
     file: Option<PathBuf>,
-    /// Recipient's public key (from `tripod key show`) or a file containing it; repeatable. Default: your own key;
-    /// with -r, add it to keep access yourself
+    /// Recipient's public key (from `tripod key show`) or a file containing it; repeatable.
+    /// Default: your own key; with -r, add it to keep access yourself
     #[arg(short, long = "recipient", value_name = "RECIPIENT")]
     recipients: Vec<String>,
     /// Sign the file with your newest key
@@ -92,8 +94,8 @@ pub(super) enum FileError {
     Terminal,
 }
 
-/// The message of `error`, with "sealed file" for "envelope". The library calls sealed data an envelope, a word that
-/// users of the program do not know.
+/// The message of `error`, with "sealed file" for "envelope". The library calls sealed data an
+/// envelope, a word that users of the program do not know.
 fn in_terms_of_files(error: &OpenError) -> String {
     match error {
         OpenError::NoEnvelope => {
@@ -110,8 +112,8 @@ pub(super) fn run(args: &SealArgs) -> VerbResult {
 
 /// Refuses an `output` of `seal` or `open` that is the `input`, or has keys or a password.
 ///
-/// `FILE -o FILE` is still allowed, because scripts rely on it. It loses nothing: the file is replaced only by a complete
-/// result.
+/// `FILE -o FILE` is still allowed, because scripts rely on it. It loses nothing: the file is
+/// replaced only by a complete result.
 pub(super) fn check_output(
     own: &KeyFileArgs,
     public_keys: &[String],
@@ -137,8 +139,8 @@ pub(super) fn check_output(
     Ok(())
 }
 
-/// Ends `seal` or `open` with exit code 2. A closed pipe needs no message, but still counts as a failure, because the
-/// data is incomplete.
+/// Ends `seal` or `open` with exit code 2. A closed pipe needs no message, but still counts as a
+/// failure, because the data is incomplete.
 pub(super) fn fail(error: FileError) -> VerbResult {
     match error {
         FileError::Write { error, .. } if error.kind() == io::ErrorKind::BrokenPipe => {
@@ -188,7 +190,8 @@ fn seal(args: &SealArgs) -> Result<(), FileError> {
     output.keep().map_err(cannot_write)
 }
 
-/// Makes sure that a short input, as from a program that has failed, destroys no data in the output file at `path`.
+/// Makes sure that a short input, as from a program that has failed, destroys no data in the output
+/// file at `path`.
 fn spare_old_data(path: &Path, input_bytes: u64, is_piped: bool) -> Result<(), FileError> {
     let name = path.display().to_string();
     // A short input can be right, as after `grep`, so this is no error.
@@ -236,7 +239,8 @@ pub(super) fn memory() -> Result<MemoryManager, FileError> {
 pub(super) struct NamedInput {
     pub(super) name: String,
     pub(super) reader: Box<dyn Read>,
-    /// Whether this is standard input, a named pipe or the like, which ends early if its writer fails.
+    /// Whether this is standard input, a named pipe or the like, which ends early if its writer
+    /// fails.
     is_stream: bool,
 }
 

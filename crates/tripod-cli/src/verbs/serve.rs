@@ -1,6 +1,7 @@
 //! `tripod serve`: runs a task server.
 //!
-//! Like `tripod map`, it runs as two processes (see [`tripod_os::process`]), so that its commands end with it.
+//! Like `tripod map`, it runs as two processes (see [`tripod_os::process`]), so that its commands
+//! end with it.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -69,11 +70,13 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "FILE", requires = "tls_cert", help_heading = CONNECTIONS)]
     tls_key: Option<PathBuf>,
 
-    /// Accept requests for any host without TLS or tokens; only for use behind a proxy that provides both
+    /// Accept requests for any host without TLS or tokens; only for use behind a proxy that
+    /// provides both
     #[arg(long, help_heading = CONNECTIONS)]
     allow_insecure: bool,
 
-    /// Memory budget for all commands together, such as 2G or 50% of the available memory [default: 80%]
+    /// Memory budget for all commands together, such as 2G or 50% of the available memory [default:
+    /// 80%]
     #[arg(long, value_name = "SIZE", value_parser = parse_memory, help_heading = LIMITS)]
     mem: Option<u64>,
 
@@ -100,11 +103,13 @@ pub(crate) struct ServeArgs {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("entry").args(["join", "peers"]))]
 struct MemberArgs {
-    /// Form a cluster with these servers, or rejoin it; the same comma-separated list on all, with this one in it
+    /// Form a cluster with these servers, or rejoin it; the same comma-separated list on all, with
+    /// this one in it
     #[arg(long, value_name = "HOST[:PORT],...", value_parser = Peers::parse, requires = "secret_file", help_heading = CLUSTER)]
     peers: Option<Peers>,
 
-    /// File with the secret of --peers, 32 or more random characters; whoever knows it can become a member
+    /// File with the secret of --peers, 32 or more random characters; whoever knows it can become a
+    /// member
     #[arg(long, value_name = "FILE", requires = "peers", help_heading = CLUSTER)]
     secret_file: Option<PathBuf>,
 
@@ -116,7 +121,8 @@ struct MemberArgs {
     #[arg(long, value_name = "INVITATION", value_parser = Invitation::parse, requires = "address", help_heading = CLUSTER)]
     join: Option<Invitation>,
 
-    /// Where the other members reach the new one; the default port is 8748 [default with --peers: its entry]
+    /// Where the other members reach the new one; the default port is 8748 [default with --peers:
+    /// its entry]
     #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_address, requires = "entry", help_heading = CLUSTER)]
     address: Option<String>,
 
@@ -124,11 +130,13 @@ struct MemberArgs {
     #[arg(long, value_parser = parse_name, requires = "entry", help_heading = CLUSTER)]
     name: Option<String>,
 
-    /// Listen for members here, as behind NAT [default: at its address; on all interfaces if that is a name]
+    /// Listen for members here, as behind NAT [default: at its address; on all interfaces if that
+    /// is a name]
     #[arg(long, value_name = "ADDRESS", help_heading = CLUSTER)]
     cluster_listen: Option<SocketAddr>,
 
-    /// How long a silent leader stays, from 200ms to 1m; slow disks and networks add to it [default: 1s]
+    /// How long a silent leader stays, from 200ms to 1m; slow disks and networks add to it
+    /// [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = parse_election_timeout, help_heading = CLUSTER)]
     election_timeout: Option<Duration>,
 }

@@ -73,8 +73,9 @@ enum TokenVerb {
     },
     /// Allow requests without a token again, after the last token was removed
     ///
-    /// Every user of this machine can then use the loopback address, as before the first token. A server that listens
-    /// on an address of the network still needs tokens, unless it was started with --allow-insecure.
+    /// Every user of this machine can then use the loopback address, as before the first token. A
+    /// server that listens on an address of the network still needs tokens, unless it was started
+    /// with --allow-insecure.
     Open {
         /// Data directory of the server
         directory: PathBuf,
@@ -138,8 +139,8 @@ pub(super) async fn run(args: &TokenArgs) -> VerbResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Creates a token and prints it. If printing fails, the token is removed again, since a first token that no user knows
-/// would lock all users out.
+/// Creates a token and prints it. If printing fails, the token is removed again, since a first
+/// token that no user knows would lock all users out.
 async fn add(directory: &Path, name: &str, roles: &[Role]) -> Result<(), Failure> {
     let add = |tokens: &mut TokenSet| Ok((tokens.is_open(), tokens.add(name, roles)?));
     let (was_open, token) = change(directory, add).await?;
@@ -161,7 +162,8 @@ fn write_token(out: &mut dyn Write, token: &Token) -> io::Result<()> {
     writeln!(out, "{}\t{}\t{}", one_line(&token.name), roles.join(","), token.added_at)
 }
 
-/// Reads the tokens of a single server from their file, and the tokens of a cluster through the member's socket.
+/// Reads the tokens of a single server from their file, and the tokens of a cluster through the
+/// member's socket.
 async fn read(directory: &Path) -> Result<TokenSet, Failure> {
     if !is_member(directory) {
         return Ok(TokenSet::read(directory)?);

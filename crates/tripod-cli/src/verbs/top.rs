@@ -1,8 +1,9 @@
-//! `tripod top`: shows the commands that use the budget of this machine, and a server's queues, running tasks and dead
-//! tasks. Keys pause queues, and cancel or retry tasks.
+//! `tripod top`: shows the commands that use the budget of this machine, and a server's queues,
+//! running tasks and dead tasks. Keys pause queues, and cancel or retry tasks.
 //!
 //! [`state`] holds the displayed data and handles keys, and [`draw`] renders it; both are pure.
-//! [`poll`] polls the ledger and the server, and [`screen`] controls the terminal. This file connects them.
+//! [`poll`] polls the ledger and the server, and [`screen`] controls the terminal. This file
+//! connects them.
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;

@@ -7,11 +7,12 @@ use tripod_os::descriptor::Descriptor;
 use tripod_os::files;
 use tripod_text::console::say;
 
-/// Warns once if standard input has unread data. It checks when it is created, and again when it is dropped, since the
-/// writer of a pipe may be slow.
+/// Warns once if standard input has unread data. It checks when it is created, and again when it is
+/// dropped, since the writer of a pipe may be slow.
 ///
-/// An empty pipe causes no warning, because programs that start Tripod often leave an empty pipe there. The check reads
-/// no data. Of the two processes of a run, only the runner keeps standard input.
+/// An empty pipe causes no warning, because programs that start Tripod often leave an empty pipe
+/// there. The check reads no data. Of the two processes of a run, only the runner keeps standard
+/// input.
 #[derive(Debug)]
 pub(super) struct UnreadInput {
     /// The hint for the warning; `None` once the warning was given.

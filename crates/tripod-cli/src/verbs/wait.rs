@@ -94,8 +94,8 @@ async fn explain_wait(client: &Client, id: u64) -> Infallible {
     std::future::pending().await
 }
 
-/// The tasks that must still succeed before task `id`, directly or through others. A task can only depend on older tasks,
-/// so in the order of IDs, each task comes after its own dependencies.
+/// The tasks that must still succeed before task `id`, directly or through others. A task can only
+/// depend on older tasks, so in the order of IDs, each task comes after its own dependencies.
 async fn open_dependencies(client: &Client, id: u64) -> BTreeSet<u64> {
     let mut open = BTreeSet::new();
     let mut unread = BTreeSet::from([id]);

@@ -1,4 +1,5 @@
-//! `tripod why`: explains a command of a run, or the run as a whole, from its log. It also explains a task of a server.
+//! `tripod why`: explains a command of a run, or the run as a whole, from its log. It also explains
+//! a task of a server.
 //!
 //! [`command`] and [`run`] are pure functions of the log.
 
@@ -110,8 +111,8 @@ fn learned(log: &RunLog) -> Option<String> {
     learning.describe(&CommandKind::of(&words)).filter(|_| !log.has_names && !words.is_empty())
 }
 
-/// The number of the command that the user has `asked` for, by number or by argument. If several commands have that
-/// argument, the first is taken.
+/// The number of the command that the user has `asked` for, by number or by argument. If several
+/// commands have that argument, the first is taken.
 fn number_of(directory: &Path, asked: &str) -> Option<u64> {
     let number = asked.trim_start_matches('#').parse::<u64>().ok();
     let numbered = number.and_then(|number| find_command(directory, |it, _| it == number));

@@ -1,7 +1,7 @@
 //! `tripod work`: runs the tasks of a server in warm processes of the user's program.
 //!
-//! Like `tripod map`, it runs as two processes (see [`tripod_os::process`]), so that the processes of the user's program
-//! end with it.
+//! Like `tripod map`, it runs as two processes (see [`tripod_os::process`]), so that the processes
+//! of the user's program end with it.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -39,7 +39,8 @@ pub(crate) struct WorkArgs {
     #[arg(required = true, trailing_var_arg = true, value_name = "PROGRAM")]
     words: Vec<OsString>,
 
-    /// Memory budget for all processes together, such as 2G or 50% of the available memory [default: 80%]
+    /// Memory budget for all processes together, such as 2G or 50% of the available memory
+    /// [default: 80%]
     #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
     mem: Option<u64>,
 
@@ -55,7 +56,8 @@ pub(crate) struct WorkArgs {
     #[arg(long)]
     no_learn: bool,
 
-    /// How long tasks may go on after SIGTERM, before they return to their queue; a task with one attempt may finish
+    /// How long tasks may go on after SIGTERM, before they return to their queue; a task with one
+    /// attempt may finish
     #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = parse_duration)]
     drain: Duration,
 

@@ -13,7 +13,8 @@ const PATIENCE_MS: u32 = 60_000;
 /// The browser gets its commands by descriptor 3 and answers by 4.
 const WITH_PIPES: &str = r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null"#;
 
-/// Clicks an element. The page learns of a new address by an event, and draws with the frame after that.
+/// Clicks an element. The page learns of a new address by an event, and draws with the frame after
+/// that.
 const CLICK: &str = "(node) => {
     const before = location.hash;
     node.click();
@@ -174,8 +175,9 @@ impl Browser {
         self.until(&format!("document.body.innerText.includes({})", json!(text)));
     }
 
-    /// Clicks the first element of a selector whose text begins so, once it is there. Returns when the page has drawn
-    /// the effect, or the next click could hit an element of the page that this one leaves.
+    /// Clicks the first element of a selector whose text begins so, once it is there. Returns when
+    /// the page has drawn the effect, or the next click could hit an element of the page that this
+    /// one leaves.
     #[track_caller]
     pub(crate) fn click(&mut self, selector: &str, text: &str) {
         let selector = json!(selector);

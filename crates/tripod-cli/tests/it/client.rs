@@ -73,7 +73,8 @@ impl Server {
 
     /// Runs the lines of a session.
     fn terminal(&self) -> impl Fn(&str) -> String {
-        // The speed of the machine decides how wide a column of ages is, and whether a short command is ever measured.
+        // The speed of the machine decides how wide a column of ages is, and whether a short
+        // command is ever measured.
         let ages = [
             ("AGE +", "AGE  "),
             (r"(\d ?m?s)  +", "$1  "),

@@ -6,7 +6,8 @@ use tripod_testing::is_installed;
 
 use crate::harness::lacks_linux;
 
-/// `./serve NAME` starts a daemon at the socket `NAME`, and fails if that is taken. `./ask NAME` fails unless it answers.
+/// `./serve NAME` starts a daemon at the socket `NAME`, and fails if that is taken. `./ask NAME`
+/// fails unless it answers.
 const SETUP: &str = r#"
 cat > serve <<'END'
 #!/usr/bin/env python3
@@ -94,7 +95,8 @@ fn each_command_can_start_a_server_at_a_fixed_address() {
 
 #[test]
 fn daemons_of_several_projects_stay_for_their_users_and_not_for_the_next_command() {
-    // The third command uses the first one's daemon after the second has left another. The first may even fail.
+    // The third command uses the first one's daemon after the second has left another. The first
+    // may even fail.
     let script = r#"
         for end in true false; do
             rm -f here; t map -j3 "case {} in

@@ -33,8 +33,9 @@ fn it_names_the_budget_and_why_the_kernel_does_not_hold_it() {
     ");
 }
 
-/// valgrind gives the program an auxiliary vector of its own, with other addresses than that of the kernel. The metrics
-/// of a process read the page size in the same way as this verb, and do so in programs of users.
+/// valgrind gives the program an auxiliary vector of its own, with other addresses than that of the
+/// kernel. The metrics of a process read the page size in the same way as this verb, and do so in
+/// programs of users.
 #[test]
 #[cfg(target_os = "linux")]
 #[ignore = "slow"]

@@ -1,6 +1,7 @@
 //! `tripod map --on`, against the real engines that `xtask/engines` starts.
 //!
-//! Slurm and Kubernetes take long to come up, so their tests are ignored, and `cargo xtask verify fleet` runs them.
+//! Slurm and Kubernetes take long to come up, so their tests are ignored, and
+//! `cargo xtask verify fleet` runs them.
 
 use std::path::Path;
 
@@ -41,7 +42,8 @@ const MEET: &str = r#"
     MEET="until [ \$(grep -c '\"arrived\"' $PWD/.tripod/runs/2/events.jsonl) -ge 3 ]; do sleep 0.1; done"
 "#;
 
-/// Kills carriers, workers and the client at random, and resumes. A command fails if it meets itself.
+/// Kills carriers, workers and the client at random, and resumes. A command fails if it meets
+/// itself.
 const CHAOS: &str = r#"
     RANDOM=1; end=$((SECONDS + ${TRIPOD_CHAOS_SECONDS:-4})); mkdir locks; seq $((40 * ${TRIPOD_CHAOS_SECONDS:-4})) > all
     command='flock -n locks/{} sleep 0.1 || echo twice {} >> doubled; echo {}'
@@ -57,7 +59,8 @@ const CHAOS: &str = r#"
         select($it.type == "started" and .["\($it.number)"]) | "again \($it.number)")' .tripod/runs/*/events.jsonl
 "#;
 
-/// Runs a script of bash within `engine`, and compares its output. An engine needs root, so without that nothing runs.
+/// Runs a script of bash within `engine`, and compares its output. An engine needs root, so without
+/// that nothing runs.
 #[track_caller]
 pub(crate) fn check(engine: Option<&str>, script: &str, expected: &str) {
     if !is_installed("pgrep") || !is_installed("jq") {

@@ -15,7 +15,8 @@ mod examples;
 mod grammar;
 mod oracle;
 
-/// The seeds of `TRIPOD_ORACLE_SEEDS=FIRST..END`; with `TRIPOD_ORACLE_LINES`, so many from a random one.
+/// The seeds of `TRIPOD_ORACLE_SEEDS=FIRST..END`; with `TRIPOD_ORACLE_LINES`, so many from a random
+/// one.
 fn seeds() -> std::ops::Range<u64> {
     if let Ok(count) = std::env::var("TRIPOD_ORACLE_LINES") {
         let first = Rng::new().u64(..1 << 40);

@@ -2,7 +2,8 @@
 //!
 //! Each page has its own working and home directory. Its `sh` blocks run there in order, in bash,
 //! up to the first command that fails. A line that begins with `tripod serve` starts a server on a
-//! free loopback port, and `kill %1` stops it. A block of Python or JavaScript is a file, which its first line names.
+//! free loopback port, and `kill %1` stops it. A block of Python or JavaScript is a file, which its
+//! first line names.
 
 use std::fs;
 use std::path::Path;

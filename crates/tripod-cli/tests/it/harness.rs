@@ -29,8 +29,8 @@ pub(crate) fn is_portable() -> bool {
     tripod_os::portable::is_selected()
 }
 
-/// Whether to leave out a promise that only Linux keeps, which is then reported as a skip. `docs/guide/systems.md` lists
-/// those promises.
+/// Whether to leave out a promise that only Linux keeps, which is then reported as a skip.
+/// `docs/guide/systems.md` lists those promises.
 pub(crate) fn lacks_linux() -> bool {
     if is_portable() {
         tripod_testing::skip("kernel support for Linux's own interfaces");
@@ -97,7 +97,8 @@ impl TestDir {
         // Each test has a machine of its own, even if the tests run under `tripod share`.
         command
             .env("TRIPOD_SHARE_DIR", self.ledger())
-            // Tests look for stopped processes, and a frozen one does not show as such. `xtask verify guest` has those.
+            // Tests look for stopped processes, and a frozen one does not show as such.
+            // `xtask verify guest` has those.
             .env("TRIPOD_SHARE_CGROUPS", "false")
             .env_remove("TRIPOD_SHARED")
             .env_remove("MAKEFLAGS")
@@ -117,7 +118,8 @@ impl TestDir {
         within_deadline(move || run_on(command, &input))
     }
 
-    /// A terminal for [`assert_session!`]: runs a line that begins with `tripod`, without a shell, and with `input`.
+    /// A terminal for [`assert_session!`]: runs a line that begins with `tripod`, without a shell,
+    /// and with `input`.
     pub(crate) fn terminal(&self, input: &'static str) -> impl Fn(&str) -> String {
         move |line| {
             let words = shlex::split(line).unwrap();
@@ -237,8 +239,8 @@ impl PipeReader {
         })
     }
 
-    /// Waits until no process holds the pipe, and returns the remaining text. No process may open the pipe anew
-    /// meanwhile: a pipe does not remember that it had no writer.
+    /// Waits until no process holds the pipe, and returns the remaining text. No process may open
+    /// the pipe anew meanwhile: a pipe does not remember that it had no writer.
     pub(crate) fn until_all_are_gone(self) -> String {
         within_deadline(move || {
             let mut rest = String::new();
@@ -258,8 +260,8 @@ pub(crate) fn send(signal: &str, pid: u32) {
     assert!(kill(signal, pid.into()), "there is no process {pid}");
 }
 
-/// Sends a `signal` such as `-TERM` to a process, or to a group if `id` is negative. Returns whether that has succeeded.
-/// The shell does it, because a slim system has no program `kill`.
+/// Sends a `signal` such as `-TERM` to a process, or to a group if `id` is negative. Returns
+/// whether that has succeeded. The shell does it, because a slim system has no program `kill`.
 pub(crate) fn kill(signal: &str, id: i64) -> bool {
     let line = format!("kill {signal} {id}");
     Command::new("sh").args(["-c", &line]).output().unwrap().status.success()
@@ -297,12 +299,14 @@ pub(crate) fn stderr(output: &Output) -> String {
 
 /// The exit code and both streams of a command, as one text for `insta::assert_snapshot!`.
 ///
-/// Placeholders stand for what differs between runs: temporary directories, dates, ports and durations.
+/// Placeholders stand for what differs between runs: temporary directories, dates, ports and
+/// durations.
 pub(crate) fn transcript(output: &Output) -> String {
     transcript_with(output, &[])
 }
 
-/// Like [`transcript`], but first replaces the matches of each regular expression with the text beside it.
+/// Like [`transcript`], but first replaces the matches of each regular expression with the text
+/// beside it.
 pub(crate) fn transcript_with(output: &Output, redactions: &[(&str, &str)]) -> String {
     const USUAL: [(&str, &str); 5] = [
         // The end of a summary depends on what could be measured, and on the load of the machine.
@@ -327,9 +331,9 @@ pub(crate) fn transcript_with(output: &Output, redactions: &[(&str, &str)]) -> S
     text
 }
 
-/// Checks a terminal session, which is an inline snapshot. Each of its lines that begins with `$` is passed to `run`,
-/// and the lines below it must be the [transcript](transcript_with) that `run` returns. The exit code 0 and the heading
-/// of standard output are left out.
+/// Checks a terminal session, which is an inline snapshot. Each of its lines that begins with `$`
+/// is passed to `run`, and the lines below it must be the [transcript](transcript_with) that `run`
+/// returns. The exit code 0 and the heading of standard output are left out.
 macro_rules! assert_session {
     ($run:expr, @$session:literal) => {
         insta::assert_snapshot!($crate::harness::replay($session, $run), @$session)
@@ -344,10 +348,12 @@ pub(crate) fn replay(session: &str, run: impl Fn(&str) -> String) -> String {
     brief.flat_map(|line| [line.trim_end(), "\n"]).collect()
 }
 
-/// Like [`assert_session!`], but the lines that begin with `$` are one script, so they share variables, functions and
-/// the directory. `shell` runs that script and returns what it prints, which must be the lines below each command.
+/// Like [`assert_session!`], but the lines that begin with `$` are one script, so they share
+/// variables, functions and the directory. `shell` runs that script and returns what it prints,
+/// which must be the lines below each command.
 ///
-/// Empty lines and those that begin with `#` are for the reader. `$?` does not last from one line to the next.
+/// Empty lines and those that begin with `#` are for the reader. `$?` does not last from one line
+/// to the next.
 macro_rules! assert_shell_session {
     ($shell:expr, @$session:literal) => {
         insta::assert_snapshot!($crate::harness::replay_in_shell($session, $shell), @$session)

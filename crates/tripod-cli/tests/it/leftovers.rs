@@ -6,8 +6,9 @@ use tripod_testing::is_installed;
 
 use crate::harness::{TestDir, lacks_linux, stderr, stdout};
 
-/// `sh hold NAME` is a command that keeps the lock NAME and writes its process ID to `fifo`. `state NAME` asks the kernel
-/// about that lock. `crash` waits for such a command, and kills both processes of the last job at once.
+/// `sh hold NAME` is a command that keeps the lock NAME and writes its process ID to `fifo`.
+/// `state NAME` asks the kernel about that lock. `crash` waits for such a command, and kills both
+/// processes of the last job at once.
 const PRELUDE: &str = r#"
     exec 8<> fifo
     echo 'exec 9> $1; flock -n 9 || exit; echo $$ > fifo; exec sleep 100' > hold
@@ -108,7 +109,8 @@ fn a_leftover_is_killed_if_another_run_has_its_process_id_by_now() {
     if lacks_linux() {
         return;
     }
-    // A test cannot choose a process ID. So the older process takes its marker afterwards, and the lock is rewritten.
+    // A test cannot choose a process ID. So the older process takes its marker afterwards, and the
+    // lock is rewritten.
     let script = r#"
         mkfifo id; tripod map sh hold ::: first & crash; kill $REPLY
         (read id < id; TRIPOD_TASK=$id-1-1 exec sh hold left) &
@@ -150,7 +152,8 @@ fn a_run_with_nothing_to_resume_holds_up_no_other_command() {
     let script = "
         tripod map --resume --joblog one sh hold ::: first & read <&8
         flock -n .tripod/runs tripod map --resume --joblog other echo ::: ran; state first; kill $!";
-    // `flock` shows that the first run has released the directory, and then acts as one that is stuck at its start.
+    // `flock` shows that the first run has released the directory, and then acts as one that is
+    // stuck at its start.
     check(script, "ran\nfirst lives\n");
 }
 

@@ -152,8 +152,8 @@ fn a_process_that_has_left_the_tree_is_held_to_the_budget_too() {
     assert!(peak < 500 * MIB, "{}", records[1]);
 }
 
-/// Runs `tripod map` where /proc/meminfo says what the file `meminfo` in the folder does, which commands
-/// may change; `None` where the system gives nobody a view of files of their own.
+/// Runs `tripod map` where /proc/meminfo says what the file `meminfo` in the folder does, which
+/// commands may change; `None` where the system gives nobody a view of files of their own.
 fn run_on_machine(available_kib: u64, arguments: &[&str]) -> Option<Output> {
     verb_on_machine("map", available_kib, arguments)
 }

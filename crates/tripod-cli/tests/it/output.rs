@@ -258,7 +258,8 @@ fn all_jobs_are_used_again_after_a_shortage_of_file_descriptors() {
     if crate::harness::lacks_linux() || !tripod_testing::is_installed("prlimit") {
         return;
     }
-    // The first command takes the descriptors away until a start has failed. All others wait until there are four.
+    // The first command takes the descriptors away until a start has failed. All others wait until
+    // there are four.
     let script = r#"
         echo 'case $1 in
             1) prlimit -p $RUNNER --nofile=3:; echo 2 > input

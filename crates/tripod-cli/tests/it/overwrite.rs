@@ -158,8 +158,8 @@ fn an_empty_input_never_destroys_a_backup() {
     assert_eq!(stdout(&opened), "backup:\nbackup.kept: first\nbackup.kept2: 2\n");
 }
 
-/// Pipes so many zeros into `backup`, one call after the other. Returns the files with the lengths of their data, and the
-/// message of the last call.
+/// Pipes so many zeros into `backup`, one call after the other. Returns the files with the lengths
+/// of their data, and the message of the last call.
 fn after_dumps(bench: &TestDir, lengths: &str) -> (String, String) {
     let output = shell(
         bench,

@@ -106,7 +106,8 @@ fn outputs(line: &str, program: &str) -> [Output; 2] {
 #[ignore = "slow"]
 fn a_line_for_gnu_parallel_prints_the_same() {
     for line in PARALLEL {
-        // Otherwise it takes the nearest shell among its ancestors, which may be the one that runs the tests.
+        // Otherwise it takes the nearest shell among its ancestors, which may be the one that runs
+        // the tests.
         let [expected, output] = outputs(line, "PARALLEL_SHELL=/bin/bash parallel --will-cite");
         let note = format!("{line}\n{}{}", stderr(&expected), stderr(&output));
         assert_eq!(stdout(&output), stdout(&expected), "{note}");

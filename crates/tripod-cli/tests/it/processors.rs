@@ -1,9 +1,10 @@
-//! `-j auto` and `--threads`. The simulator of the rule has larger machines, and `bench/mixed` has the times.
+//! `-j auto` and `--threads`. The simulator of the rule has larger machines, and `bench/mixed` has
+//! the times.
 
 use crate::harness::lacks_linux;
 
-/// A Slurm allocation gives Tripod two processors, however many the machine has. `sh meet N ID` ends once N commands
-/// have begun, and `sh count` notes how many commands are running.
+/// A Slurm allocation gives Tripod two processors, however many the machine has. `sh meet N ID`
+/// ends once N commands have begun, and `sh count` notes how many commands are running.
 const SETUP: &str = r#"
 unset OMP_NUM_THREADS OMP_THREAD_LIMIT RAYON_NUM_THREADS RUST_TEST_THREADS GOMAXPROCS TRIPOD_THREADS
 export SLURM_CPUS_ON_NODE=2

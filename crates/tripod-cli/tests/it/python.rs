@@ -9,8 +9,8 @@ use crate::harness::{TestDir, lacks_linux, stderr, stdout};
 
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../python");
 
-/// Like `python3 -m unittest`, but fails if no test is selected, and prints a line for each skipped one. The reason of a
-/// skip names what the test lacks.
+/// Like `python3 -m unittest`, but fails if no test is selected, and prints a line for each skipped
+/// one. The reason of a skip names what the test lacks.
 const RUNNER: &str = r#"
 import sys, unittest
 result = unittest.main(module=None, buffer=True, failfast=True, exit=False).result

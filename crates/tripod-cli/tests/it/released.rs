@@ -1,7 +1,8 @@
-//! What was stored with release 0.1.0 opens, and what was written for it works: scripts and programs.
+//! What was stored with release 0.1.0 opens, and what was written for it works: scripts and
+//! programs.
 //!
-//! The data are in `tests/released`, made by the binary of the release with the script `make` there. A new release
-//! adds its own.
+//! The data are in `tests/released`, made by the binary of the release with the script `make`
+//! there. A new release adds its own.
 
 mod lines;
 mod requests;
@@ -99,7 +100,8 @@ fn in_run(bench: &TestDir, run: &str, words: &[&str], code: i32) -> String {
 /// Run logs of versions 1 and 2.
 const RUN_LOGS: [&str; 2] = ["runs.tar.gz", "runs-2.tar.gz"];
 
-/// Reads and resumes the logs of a run with the arguments `a`, `b` and `c`, of which `ran` will have run then.
+/// Reads and resumes the logs of a run with the arguments `a`, `b` and `c`, of which `ran` will
+/// have run then.
 fn check_runs(run: &str, template: &str, ran: &str) {
     RUN_LOGS.iter().for_each(|archive| check_run(archive, run, template, ran));
 }
@@ -210,7 +212,8 @@ fn settings_mean_the_same() {
     }
 }
 
-/// The script `make-member` has made it. Its log has checksums, so this also notices other results of commands.
+/// The script `make-member` has made it. Its log has checksums, so this also notices other results
+/// of commands.
 #[test]
 fn the_directory_of_a_member_opens() {
     let bench = TestDir::new();

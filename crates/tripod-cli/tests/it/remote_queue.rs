@@ -1,4 +1,5 @@
-//! Tests Rust workers of a server: outages, leases, shutdown and the budget. `scenarios` has their steps.
+//! Tests Rust workers of a server: outages, leases, shutdown and the budget. `scenarios` has their
+//! steps.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
@@ -69,7 +70,8 @@ fn shown(server: &Server, id: TaskId) -> Value {
     server.get(&format!("/v1/tasks/{id}")).body
 }
 
-/// Passes the path, the request and its answer to a function, whose future can delay or lose the answer.
+/// Passes the path, the request and its answer to a function, whose future can delay or lose the
+/// answer.
 struct Line<F>(Client, F);
 
 impl<F, W> Transport for Line<F>

@@ -17,7 +17,8 @@ mod identity;
 mod long_output;
 mod random;
 
-/// Both outputs of a script for bash, in which `map` is a quiet `tripod map` that runs one command at a time.
+/// Both outputs of a script for bash, in which `map` is a quiet `tripod map` that runs one command
+/// at a time.
 fn shell(script: &str) -> String {
     let bench = TestDir::new();
     let prelude = r#"exec 2>&1; tripod() { "$PROGRAM" "$@"; }; map() { tripod map -qkj1 --progress none "$@"; }"#;
@@ -192,8 +193,8 @@ fn a_command_that_a_signal_to_the_whole_job_reaches_first_is_run_again() {
         [("TERM", "kill $$"), ("HUP", "exit 129"), ("INT", "exit 130"), ("TERM", "exit 1")]
     {
         let bench = TestDir::new();
-        // When the first process of `a` is gone, `b` signals both processes of the run. It spins, because
-        // the signal must follow at once.
+        // When the first process of `a` is gone, `b` signals both processes of the run. It spins,
+        // because the signal must follow at once.
         let script = format!(
             "[ ! -e fixed ] || exec echo {{}}
              if [ {{}} = a ]; then echo $$ > fifo; {end}; fi
@@ -411,7 +412,8 @@ fn a_run_on_another_machine_holds_the_log_while_it_touches_the_lock() {
     assert_eq!(fs::read_to_string(lock).unwrap().lines().count(), 1, "it has ended");
 }
 
-/// Rewrites a log of the command `[ 1 = …` as if it had run with each argument from 2 to below `count`.
+/// Rewrites a log of the command `[ 1 = …` as if it had run with each argument from 2 to below
+/// `count`.
 fn repeat_first_command(path: &std::path::Path, count: u64) {
     let log = fs::read_to_string(path).unwrap();
     let mut lines = vec![log.lines().next().unwrap().to_owned()];
@@ -434,7 +436,8 @@ fn resuming_and_explaining_take_less_than_100_bytes_for_a_finished_command() {
     const COUNTS: [u64; 2] = [20_000, 100_000];
     // The parent of a command is the process that holds the earlier run.
     const REPORT: &str = "[ {} = new ] && grep VmHWM /proc/$PPID/status || true";
-    // The peak of a child includes that of its parent at the time of the fork, so the parent has to be small.
+    // The peak of a child includes that of its parent at the time of the fork, so the parent has to
+    // be small.
     const PEAK: &str = "import os, sys
 _, status, used = os.wait4(os.spawnv(os.P_NOWAIT, sys.argv[1], sys.argv[1:]), 0)
 print(status or used.ru_maxrss)";

@@ -1,7 +1,7 @@
 //! One suite for steps, children and sleep in every sort of worker.
 //!
-//! `scenarios/all.json` has the scenarios, and each language has an interpreter for their programs. A worker runs one task
-//! at a time, so one that holds on to a task blocks the suite.
+//! `scenarios/all.json` has the scenarios, and each language has an interpreter for their programs.
+//! A worker runs one task at a time, so one that holds on to a task blocks the suite.
 
 mod interpreter;
 mod place;
@@ -27,7 +27,8 @@ use place::Place;
 /// Enough for all scenarios but the last.
 const QUEUE_BYTES: u64 = 3 << 20;
 
-/// In `result` and `error`, `{task}` stands for the ID of the task, and `{child}` for that of its last child.
+/// In `result` and `error`, `{task}` stands for the ID of the task, and `{child}` for that of its
+/// last child.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Scenario {
@@ -140,7 +141,8 @@ fn scheduler(bench: &TestDir) -> TaskScheduler {
     TaskScheduler::builder().state(bench.path().to_owned()).build().unwrap()
 }
 
-/// Starts a server. Also returns the URLs for a worker, of which the first is dead, and a token that can only work.
+/// Starts a server. Also returns the URLs for a worker, of which the first is dead, and a token
+/// that can only work.
 fn serve(bench: &TestDir) -> (Place, String, String) {
     let token = token(bench, "work");
     let server = Server::start(bench, &["--queue-mem", &format!("{QUEUE_BYTES}B")]);

@@ -12,8 +12,8 @@ use crate::harness::{
 };
 use crate::serve::Server;
 
-/// Adds a command that writes its process ID to `fifo` and does not end. If an earlier attempt still holds its lock,
-/// it closes `fifo` without a line.
+/// Adds a command that writes its process ID to `fifo` and does not end. If an earlier attempt
+/// still holds its lock, it closes `fifo` without a line.
 fn add_sleeper(server: &Server) {
     let script =
         "exec 9> lock; flock -n 9 || exec true > fifo; exec > fifo; echo $$; exec sleep 1000";

@@ -77,7 +77,8 @@ fn in_own_mounts(bench: &TestDir, mount: &str) -> Option<Command> {
     Some(command)
 }
 
-/// The file of another program on the disk of a server that runs [in its own mounts](in_own_mounts).
+/// The file of another program on the disk of a server that runs [in its own
+/// mounts](in_own_mounts).
 fn filler(bench: &TestDir, server: &Server) -> String {
     let root = format!("/proc/{}/root", runner_of(server.id()).unwrap());
     format!("{root}{}", bench.path().join("tasks/filler").display())
@@ -100,7 +101,8 @@ fn has_full_disk(server: &Server) -> bool {
     server.get("/v1/incidents").body["incidents"][0]["type"] == "disk_full"
 }
 
-/// A member logs each request for tasks. This sends such requests until not even the smallest one has room.
+/// A member logs each request for tasks. This sends such requests until not even the smallest one
+/// has room.
 fn use_up_the_reserve(member: &Server) {
     for count in [500, 20, 1] {
         let kinds = Vec::from_iter((0..count).map(|kind| format!("{kind:0>200}")));
@@ -277,7 +279,8 @@ fn a_server_started_on_a_full_disk_runs_commands_when_there_is_space() {
     drop(within_deadline(move || File::open(fifo).unwrap()));
     server.kill();
 
-    // With a spare segment, or room at the end of its last one, the log would have room on a full disk.
+    // With a spare segment, or room at the end of its last one, the log would have room on a full
+    // disk.
     let mount = "mount -t tmpfs -o size=72m none tasks && cp -a earlier/. tasks && truncate -s 8k tasks/log-* && \
                  find tasks -name 'spare-*' -delete && \
                  { cat /dev/zero > tasks/filler 2> /dev/null || true; }";

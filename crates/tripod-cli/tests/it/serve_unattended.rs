@@ -1,4 +1,5 @@
-//! A server that nobody watches outlasts floods of connections, an unread log and the renewal of its certificate.
+//! A server that nobody watches outlasts floods of connections, an unread log and the renewal of
+//! its certificate.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

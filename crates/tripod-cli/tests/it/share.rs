@@ -64,7 +64,8 @@ impl Machine {
         finish(self.command(options, script))
     }
 
-    /// Runs a script that is not shared itself, and returns what it prints. `share` is a function there.
+    /// Runs a script that is not shared itself, and returns what it prints. `share` is a function
+    /// there.
     #[track_caller]
     fn shell(&self, script: &str) -> String {
         let mut command = self.bench.program("bash");

@@ -260,8 +260,8 @@ fn with_leftovers(bench: &TestDir, options: &[&str], script: &str) -> (Option<i3
 
 #[test]
 fn a_reader_that_outlives_its_command_finishes_its_work() {
-    // It begins when the shell of the command is gone, and takes longer than a process without a pipe gets. It
-    // spins, because a `sleep` would be a leftover of its own.
+    // It begins when the shell of the command is gone, and takes longer than a process without a
+    // pipe gets. It spins, because a `sleep` would be a leftover of its own.
     let late =
         "late() { while kill -0 $$ 2>&-; do :; done; for i in {1..20000}; do :; done; cat; }";
     for script in [

@@ -1,6 +1,8 @@
-//! Follows the tutorials in `docs/tutorial`, and compares the output that they show with the real output.
+//! Follows the tutorials in `docs/tutorial`, and compares the output that they show with the real
+//! output.
 //!
-//! In a `console` block, a line that begins with `$ ` is a command, and the lines below it are its output.
+//! In a `console` block, a line that begins with `$ ` is a command, and the lines below it are its
+//! output.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -23,7 +25,8 @@ const MASKS: &[(&str, &str)] = &[
     // A peak is left out if the commands have ended before they were measured.
     (r"peak memory \[SIZE\] of", "memory budget"),
     (r"(It took \[TIME\]) and \[SIZE\]", "$1"),
-    // On a busy machine, a start can take over 100 ms. `why` then lists that time beside the wait for memory.
+    // On a busy machine, a start can take over 100 ms. `why` then lists that time beside the wait
+    // for memory.
     (r"\[TIME\] for (one of the 3 jobs|results to be written)(, )?", ""),
     (r"\[TIME\] for other commands of the machine, or a resource(, )?", ""),
     (r"for memory, \.", "for memory."),
@@ -61,7 +64,8 @@ fn follow(bench: &TestDir, steps: &[Step]) {
     let output_path = |index: usize| bench.home().join(format!("step-{index}"));
     let mut script = String::new();
     for (index, step) in steps.iter().enumerate() {
-        // With a pipe instead of a file, the test would have to wait for commands in the background.
+        // With a pipe instead of a file, the test would have to wait for commands in the
+        // background.
         script += &format!("{{ {}; }} > '{}' 2>&1\n", step.command, output_path(index).display());
     }
     let programs = Path::new(env!("CARGO_BIN_EXE_tripod")).parent().unwrap();
@@ -115,7 +119,8 @@ fn the_service_of_the_tutorial_survives_overload() {
 
     let begin = Instant::now();
     follow(&bench, &steps);
-    // One report, twelve reports in four rounds, and five seconds until the refusal. Load can only add to that.
+    // One report, twelve reports in four rounds, and five seconds until the refusal. Load can only
+    // add to that.
     assert!(begin.elapsed() >= Duration::from_secs(1 + 4 + 5), "{:?}", begin.elapsed());
 
     let Some(mut browser) = browser else { return };

@@ -1,9 +1,11 @@
-//! Command lines as people type them: each does what was meant, or gets a message that says what to type.
+//! Command lines as people type them: each does what was meant, or gets a message that says what to
+//! type.
 
 use crate::harness::{TestDir, stderr, stdout};
 use crate::seal::shell;
 
-/// Each of `lines` has a script, `=>`, and a text that it says once on standard error. Without a text it says nothing.
+/// Each of `lines` has a script, `=>`, and a text that it says once on standard error. Without a
+/// text it says nothing.
 fn assert_said(lines: &str) {
     let bench = TestDir::new();
     for line in lines.lines() {

@@ -36,7 +36,8 @@ fn a_closed_pipe_ends_a_verb_silently_and_a_full_disk_does_not() {
         ("why", &[]),
     ] {
         let run_into = |out: Stdio| bench.tripod(verb).args(words).stdout(out).output().unwrap();
-        // Unlike closing the reader, a shutdown also holds for the copies in children of other tests.
+        // Unlike closing the reader, a shutdown also holds for the copies in children of other
+        // tests.
         let (reader, writer) = UnixStream::pair().unwrap();
         reader.shutdown(Shutdown::Read).unwrap();
         assert_eq!(transcript(&run_into(OwnedFd::from(writer).into())), "exit code: 0\n", "{verb}");

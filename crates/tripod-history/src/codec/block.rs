@@ -21,11 +21,12 @@
 //! footer: length of the file (u64), checksum of the header again (u32), "TSIH"
 //! ```
 //!
-//! The index begins with the number of symbols, followed by each symbol as its length and its UTF-8 bytes. Then comes
-//! an entry for each column, with its kind (a byte: 0 cumulative, 1 gauge), the number of its labels, the symbols of
-//! each name and value, the length of its data, and the checksum of the data (`u32`). Other numbers of the index are
-//! varints. The data of a column are its [`Presence`] and its [values](super::column). A series that ended and began
-//! again within the block has two columns.
+//! The index begins with the number of symbols, followed by each symbol as its length and its UTF-8
+//! bytes. Then comes an entry for each column, with its kind (a byte: 0 cumulative, 1 gauge), the
+//! number of its labels, the symbols of each name and value, the length of its data, and the
+//! checksum of the data (`u32`). Other numbers of the index are varints. The data of a column are
+//! its [`Presence`] and its [values](super::column). A series that ended and began again within the
+//! block has two columns.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -42,8 +43,8 @@ const FOOTER_MAGIC: [u8; 4] = *b"TSIH";
 pub(crate) const VERSION: u16 = 1;
 const HEADER_BYTES: usize = 96;
 const FOOTER_BYTES: usize = 16;
-/// The length of the prefix that all format versions share: magic bytes, version, and the length and checksum of the
-/// header.
+/// The length of the prefix that all format versions share: magic bytes, version, and the length
+/// and checksum of the header.
 const PREFIX_BYTES: usize = 16;
 
 /// Why a block cannot be read.
@@ -123,7 +124,8 @@ impl ColumnExtent {
     }
 }
 
-/// Checks `bytes` against their checksum. A fuzzer cannot guess checksums, so every checksum is accepted while fuzzing.
+/// Checks `bytes` against their checksum. A fuzzer cannot guess checksums, so every checksum is
+/// accepted while fuzzing.
 fn verify(bytes: &[u8], crc: u32, part: &'static str) -> Result<(), BlockError> {
     if cfg!(fuzzing) || crc32c::crc32c(bytes) == crc {
         Ok(())
@@ -380,7 +382,8 @@ fn read_index(index: &[u8], columns: usize, data_start: u64) -> Result<Index, Bl
         let text = std::str::from_utf8(reader.bytes(len)?);
         symbols.push(text.map_err(|_| CodecError::Malformed("text that is not UTF-8"))?);
     }
-    // Each column's entry takes at least 7 bytes: a kind, a number of labels, a data length and a checksum.
+    // Each column's entry takes at least 7 bytes: a kind, a number of labels, a data length and a
+    // checksum.
     if columns == 0 || columns > reader.left() / 7 {
         return Err(CodecError::Short.into());
     }

@@ -5,10 +5,11 @@
 //! finite, or -0.0) are stored separately as exceptions, so that a stale marker at the end of an
 //! integer counter does not turn the column into floats.
 //!
-//! Columns of at least [`PCO_VALUES_MIN`] values are compressed by `pco`. For shorter columns, its setup time of 2.5 µs
-//! per column and its metadata cost too much. Short columns are stored as deltas or XORs in whole bytes, which takes a
-//! tenth of the time. Such short blocks are soon merged. This module chooses how many times to take differences,
-//! because letting `pco` try each choice would take most of the encoding time. The table shows the bytes per value:
+//! Columns of at least [`PCO_VALUES_MIN`] values are compressed by `pco`. For shorter columns, its
+//! setup time of 2.5 µs per column and its metadata cost too much. Short columns are stored as
+//! deltas or XORs in whole bytes, which takes a tenth of the time. Such short blocks are soon
+//! merged. This module chooses how many times to take differences, because letting `pco` try each
+//! choice would take most of the encoding time. The table shows the bytes per value:
 //!
 //! | values in a column | 60 | 240 | 900 |
 //! |---|---|---|---|
@@ -17,9 +18,9 @@
 //! | histogram sum in seconds | 6.75 | 6.17 | 5.77 |
 //!
 //! # Format
-//! A column is a tag, the exceptions if bit 7 of the tag is set, and the values. The exceptions begin with their number
-//! (a varint). Each exception then has its distance from the previous exception's position (a varint), and an `f64`
-//! that replaces the value at its position.
+//! A column is a tag, the exceptions if bit 7 of the tag is set, and the values. The exceptions
+//! begin with their number (a varint). Each exception then has its distance from the previous
+//! exception's position (a varint), and an `f64` that replaces the value at its position.
 //!
 //! | tag | values |
 //! |---|---|
@@ -34,7 +35,8 @@ use pco::{ChunkConfig, DeltaSpec};
 use super::CodecError;
 use super::varint::{self, ByteReader};
 
-/// A column with fewer values than this is stored in a simpler encoding, rather than compressed by the `pco` crate.
+/// A column with fewer values than this is stored in a simpler encoding, rather than compressed by
+/// the `pco` crate.
 const PCO_VALUES_MIN: usize = 128;
 
 /// Below this, every integer is exact as a float.
@@ -104,8 +106,8 @@ pub fn decode_column(bytes: &[u8], len: usize) -> Result<Vec<f64>, CodecError> {
     Ok(values)
 }
 
-/// Whether a value is NaN, infinite or negative zero. Such values are stored separately, as exceptions, so that the
-/// other values compress well.
+/// Whether a value is NaN, infinite or negative zero. Such values are stored separately, as
+/// exceptions, so that the other values compress well.
 fn is_exception(value: f64) -> bool {
     !value.is_finite() || (value == 0.0 && value.is_sign_negative())
 }
@@ -139,8 +141,8 @@ impl ColumnEncoder {
         self.plain = plain;
     }
 
-    /// Encodes `values`. If `odd` is given, it holds the original values, and the exceptions among them are written
-    /// first.
+    /// Encodes `values`. If `odd` is given, it holds the original values, and the exceptions among
+    /// them are written first.
     fn encode_plain(&mut self, values: &[f64], odd: Option<&[f64]>, out: &mut Vec<u8>) {
         let start = out.len();
         if self.fill_whole(values) {
@@ -163,7 +165,8 @@ impl ColumnEncoder {
         put_xors(values, out);
     }
 
-    /// Converts the values to integers in `self.whole`. Returns false if any value is not an integer.
+    /// Converts the values to integers in `self.whole`. Returns false if any value is not an
+    /// integer.
     fn fill_whole(&mut self, values: &[f64]) -> bool {
         self.whole.clear();
         let fits = |value: &f64| is_whole(*value) && !is_exception(*value);
@@ -190,8 +193,8 @@ fn constant(value: f64, out: &mut Vec<u8>) {
     }
 }
 
-/// Copies `values` to `plain`, and replaces each exception by a value that compresses well. That is the previous value,
-/// or an extrapolated value if the series is a growing counter.
+/// Copies `values` to `plain`, and replaces each exception by a value that compresses well. That is
+/// the previous value, or an extrapolated value if the series is a growing counter.
 fn fill_exceptions(values: &[f64], plain: &mut Vec<f64>) {
     let usual = || values.iter().copied().filter(|value| !is_exception(*value));
     let is_counter = usual().all(is_whole) && usual().is_sorted();
@@ -252,8 +255,9 @@ fn deltas(reader: &mut ByteReader<'_>, len: usize) -> Result<Vec<f64>, CodecErro
     Ok(values)
 }
 
-/// Writes each value as the XOR with the previous value, without the zero bytes at both ends. One byte gives the number
-/// of leading zero bytes and the number of stored bytes. The stored bytes follow.
+/// Writes each value as the XOR with the previous value, without the zero bytes at both ends. One
+/// byte gives the number of leading zero bytes and the number of stored bytes. The stored bytes
+/// follow.
 fn put_xors(values: &[f64], out: &mut Vec<u8>) {
     let mut before = 0;
     for value in values {
@@ -304,8 +308,8 @@ fn put_pco<T: pco::data_types::Number>(numbers: &[T], values: &[f64], out: &mut 
 
 /// Chooses the number of delta passes that leaves the smallest mean deviation.
 ///
-/// `pco` could choose the number itself, by trying each one. That takes four times as long as all other steps, and
-/// saves nothing on typical series.
+/// `pco` could choose the number itself, by trying each one. That takes four times as long as all
+/// other steps, and saves nothing on typical series.
 fn deltas_for(values: &[f64]) -> DeltaSpec {
     let plain = deviation(values.iter().copied());
     let once = deviation(values.windows(2).map(|pair| pair[1] - pair[0]));

@@ -40,7 +40,8 @@ pub(crate) fn times(bytes: &[u8], count: usize) -> Result<Box<[i64]>, CodecError
 /// The rows of a block in which a series has a value.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Presence {
-    /// The lengths of alternating runs of rows with and without a value, starting with a run of rows that have a value.
+    /// The lengths of alternating runs of rows with and without a value, starting with a run of
+    /// rows that have a value.
     runs: Vec<u32>,
 }
 

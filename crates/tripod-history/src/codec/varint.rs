@@ -1,7 +1,7 @@
 //! Variable-length integers: 7 bits per byte, least significant first (LEB128).
 //!
-//! Reading never goes past the end. No length is trusted: compare it with [`ByteReader::left`] before
-//! allocating memory.
+//! Reading never goes past the end. No length is trusted: compare it with [`ByteReader::left`]
+//! before allocating memory.
 
 use super::CodecError;
 

@@ -89,8 +89,8 @@ impl Drop for CancelOnDrop {
 }
 
 impl Api {
-    /// Runs `work` on a blocking thread, within the limits on the number and duration of queries. `work` receives a
-    /// copy of the API whose engine stops when the client disconnects.
+    /// Runs `work` on a blocking thread, within the limits on the number and duration of queries.
+    /// `work` receives a copy of the API whose engine stops when the client disconnects.
     pub(super) async fn run(
         self,
         timeout: std::time::Duration,

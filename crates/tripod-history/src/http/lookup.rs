@@ -15,7 +15,8 @@ use crate::promql::{QueryError, is_label_name, series_selector};
 /// The compatible version of Prometheus. Grafana uses it to decide which features are available.
 const PROMETHEUS_VERSION: &str = "2.42.0";
 
-/// The start and end of a request default to this many milliseconds before and after 1970, which covers all times.
+/// The start and end of a request default to this many milliseconds before and after 1970, which
+/// covers all times.
 const TIME_LIMIT_MS: i64 = 1 << 53;
 
 /// The start and end of the requested time range. By default, the range covers all times.

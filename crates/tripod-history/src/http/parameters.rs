@@ -23,7 +23,8 @@ pub(super) enum ParameterError {
 }
 
 impl Parameters {
-    /// Reads the parameters of a request. The parameters of the form come before the parameters of the URL.
+    /// Reads the parameters of a request. The parameters of the form come before the parameters of
+    /// the URL.
     pub(super) async fn of(request: Request) -> Result<Self, ParameterError> {
         let mut parameters = Self::default();
         let (head, body) = request.into_parts();
@@ -65,8 +66,8 @@ pub(super) fn time_ms(text: &str) -> Result<i64, ParameterError> {
     rfc3339_ms(text).ok_or_else(bad)
 }
 
-/// Parses a time such as `2026-11-24T21:20:26.5Z` into milliseconds since 1970. An offset such as `+01:00` may replace
-/// the `Z`.
+/// Parses a time such as `2026-11-24T21:20:26.5Z` into milliseconds since 1970. An offset such as
+/// `+01:00` may replace the `Z`.
 fn rfc3339_ms(text: &str) -> Option<i64> {
     let (date, rest) = text.split_at_checked(10)?;
     let day = day_number(digits(date.get(..4)?)?, part(date, 4, "-")?, part(date, 7, "-")?)?;
@@ -122,8 +123,8 @@ pub(super) fn duration_ms(text: &str) -> Result<i64, ParameterError> {
     units_ms(text).ok_or_else(bad)
 }
 
-/// Parses a duration such as `1h30m` into milliseconds. Each unit may occur at most once, in descending order from
-/// years to milliseconds.
+/// Parses a duration such as `1h30m` into milliseconds. Each unit may occur at most once, in
+/// descending order from years to milliseconds.
 fn units_ms(text: &str) -> Option<i64> {
     const UNITS: [(&str, i64); 7] = [
         ("y", 365 * 86_400_000),

@@ -82,7 +82,8 @@ pub(super) async fn exemplars(State(api): State<Api>, request: Request) -> Route
     api.run(timeout, work).await
 }
 
-/// The time limit of the query: the limit that the request asks for, but at most the API's own limit.
+/// The time limit of the query: the limit that the request asks for, but at most the API's own
+/// limit.
 fn timeout(api: &Api, parameters: &Parameters) -> Result<Duration, ErrorResponse> {
     let text = parameters.get("timeout");
     if text.is_empty() {

@@ -72,7 +72,8 @@ pub enum QueryError {
         /// The labels of another of the duplicate series.
         other: Labels,
     },
-    /// Several series match the same series on the other side, but the query has no `group_left` or `group_right`.
+    /// Several series match the same series on the other side, but the query has no `group_left` or
+    /// `group_right`.
     #[error(
         "multiple matches for labels: many-to-one matching must be explicit (group_left/group_right)"
     )]

@@ -239,8 +239,8 @@ impl<'a> Evaluation<'a> {
         Ok(())
     }
 
-    /// Adds `points` to the number of points in memory, until the current node is evaluated. Fails if that exceeds the
-    /// limit.
+    /// Adds `points` to the number of points in memory, until the current node is evaluated. Fails
+    /// if that exceeds the limit.
     fn hold(&mut self, points: usize) -> Result<(), QueryError> {
         self.held += points;
         if self.held > self.limits.samples_max {

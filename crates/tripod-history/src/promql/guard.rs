@@ -1,8 +1,8 @@
 //! Checks the text of a query before it is parsed.
 //!
-//! Accepted queries are so short and shallow that parsing, evaluating and dropping them, which are all recursive, need
-//! less than 2 MiB of stack. The check also refuses durations that the parser misreads: the parser panics on `x[1e300]`
-//! and reads `[5000000000ms]` as zero.
+//! Accepted queries are so short and shallow that parsing, evaluating and dropping them, which are
+//! all recursive, need less than 2 MiB of stack. The check also refuses durations that the parser
+//! misreads: the parser panics on `x[1e300]` and reads `[5000000000ms]` as zero.
 //!
 //! This only recognises strings, comments, brackets, words and numbers; an accepted text may still
 //! be an invalid query.
@@ -13,7 +13,8 @@ use super::error::QueryError;
 const BYTES_MAX: usize = 64 * 1024;
 /// The maximum number of brackets that are open at once. A query with more is refused.
 const BRACKETS_MAX: usize = 64;
-/// The maximum number of operators, each of which may add a level of nesting. A query with more is refused.
+/// The maximum number of operators, each of which may add a level of nesting. A query with more is
+/// refused.
 const OPERATORS_MAX: usize = 128;
 
 /// Checks a query.
@@ -49,8 +50,8 @@ impl Scan<'_> {
                 self.at += 1;
             }
             b'0'..=b'9' | b'.' => self.number(false)?,
-            // Within square brackets, a colon separates the range and the step of a subquery. Elsewhere it is part of a
-            // word.
+            // Within square brackets, a colon separates the range and the step of a subquery.
+            // Elsewhere it is part of a word.
             b':' if self.open.last() == Some(&b'[') => self.at += 1,
             b'a'..=b'z' | b'A'..=b'Z' | b'_' | b':' => self.word()?,
             b'+' | b'-' | b'*' | b'/' | b'%' | b'^' | b'<' | b'>' | b'=' | b'!' => {

@@ -10,8 +10,8 @@ pub(super) struct Bucket {
 /// The quantile `q` of a histogram, with linear interpolation within a bucket. Buckets may be in
 /// any order.
 ///
-/// Returns NaN if there are fewer than two buckets, no `+Inf` bucket or no observations. If the quantile is in the last
-/// bucket, returns the upper bound of the previous bucket.
+/// Returns NaN if there are fewer than two buckets, no `+Inf` bucket or no observations. If the
+/// quantile is in the last bucket, returns the upper bound of the previous bucket.
 pub(super) fn bucket_quantile(q: f64, mut buckets: Vec<Bucket>) -> f64 {
     if q.is_nan() {
         return f64::NAN;

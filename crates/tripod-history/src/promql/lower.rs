@@ -28,8 +28,9 @@ use super::plan::{
 use crate::labels::NAME_LABEL;
 use crate::matcher::{MatchOp, Matcher};
 
-/// The maximum number of levels in a plan. A deeper query is refused. Only nested subqueries can get this deep, since
-/// the module `guard` limits brackets and operators. A level takes up to 6 KiB of stack in an unoptimised build.
+/// The maximum number of levels in a plan. A deeper query is refused. Only nested subqueries can
+/// get this deep, since the module `guard` limits brackets and operators. A level takes up to 6 KiB
+/// of stack in an unoptimised build.
 const DEPTH_MAX: usize = 200;
 
 /// The maximum time and duration, about 285,000 years. A query with a larger value is refused.

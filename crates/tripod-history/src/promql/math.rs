@@ -29,7 +29,8 @@ impl Sum {
         if self.total.is_infinite() { self.total } else { self.value() }
     }
 
-    /// If the sum without compensation is infinite, returns whether it is positive. Returns `None` otherwise.
+    /// If the sum without compensation is infinite, returns whether it is positive. Returns `None`
+    /// otherwise.
     fn infinite(self) -> Option<bool> {
         self.total.is_infinite().then_some(self.total > 0.0)
     }

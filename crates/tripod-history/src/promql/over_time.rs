@@ -240,7 +240,8 @@ fn count_pairs(points: &[Point], counts: impl Fn(f64, f64) -> bool) -> f64 {
     points.windows(2).filter(|pair| counts(pair[0].value, pair[1].value)).count() as f64
 }
 
-/// The minimum or maximum of the points: the value that wins every comparison by `beats`. Any number wins against NaN.
+/// The minimum or maximum of the points: the value that wins every comparison by `beats`. Any
+/// number wins against NaN.
 fn extreme(points: &[Point], beats: impl Fn(f64, f64) -> bool) -> f64 {
     points.iter().map(|point| point.value).fold(f64::NAN, |best, value| {
         if best.is_nan() || beats(value, best) { value } else { best }

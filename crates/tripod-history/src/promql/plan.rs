@@ -86,8 +86,8 @@ pub(super) struct LabelReplace {
     pub(super) to: String,
     pub(super) replacement: String,
     pub(super) from: String,
-    /// The pattern as it was written. `regex` is its compiled form, or `None` if it is invalid, which is an error when
-    /// the query runs.
+    /// The pattern as it was written. `regex` is its compiled form, or `None` if it is invalid,
+    /// which is an error when the query runs.
     pub(super) pattern: String,
     pub(super) regex: Option<Regex>,
 }

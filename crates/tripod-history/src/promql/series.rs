@@ -39,8 +39,8 @@ impl Builder {
         self.place_shared(Rc::new(labels))
     }
 
-    /// Returns the index of the series with these labels, and adds an empty series if there is none. Unlike
-    /// [`place`](Self::place), it shares the labels instead of copying them.
+    /// Returns the index of the series with these labels, and adds an empty series if there is
+    /// none. Unlike [`place`](Self::place), it shares the labels instead of copying them.
     fn place_shared(&mut self, labels: Rc<Labels>) -> usize {
         match self.by_labels.entry(labels) {
             Entry::Occupied(entry) => *entry.get(),

@@ -11,9 +11,9 @@ const CANCELED: u8 = 2;
 
 /// A flag that stops queries, from any thread.
 ///
-/// Clones share the flag. It is checked for each operation, series and window, so a query stops soon, but not
-/// immediately. It is not checked while a source is reading. If a query is both timed out and cancelled, the first of
-/// the two decides its error.
+/// Clones share the flag. It is checked for each operation, series and window, so a query stops
+/// soon, but not immediately. It is not checked while a source is reading. If a query is both timed
+/// out and cancelled, the first of the two decides its error.
 ///
 /// # Examples
 /// ```

@@ -8,7 +8,8 @@ use crate::source::{Point, SeriesPoints};
 pub struct Sample {
     /// The labels of the series.
     pub labels: Labels,
-    /// The value of the series. The point has the time of the query, not the time at which the value was recorded.
+    /// The value of the series. The point has the time of the query, not the time at which the
+    /// value was recorded.
     pub point: Point,
 }
 

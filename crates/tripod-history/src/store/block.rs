@@ -17,22 +17,24 @@ use crate::codec::{BlockError, ColumnEncoder, Presence};
 
 /// The number of slots gathered from the rows at once: a cache line of values.
 const TILE: usize = 8;
-/// If two wanted columns are at most this many bytes apart, one read fetches both and the bytes between them.
+/// If two wanted columns are at most this many bytes apart, one read fetches both and the bytes
+/// between them.
 const READ_GAP: u64 = 16 << 10;
 
 #[derive(Debug)]
 pub(super) struct Block {
     pub(super) descriptor: Descriptor,
     pub(super) times: Box<[i64]>,
-    /// The time ranges for which queries use this block: the range in its descriptor, minus any long gaps between its
-    /// rows.
+    /// The time ranges for which queries use this block: the range in its descriptor, minus any
+    /// long gaps between its rows.
     pub(super) covers: Box<[Span]>,
     pub(super) series: Arc<[Column]>,
     extents: Box<[ColumnExtent]>,
     body: Mutex<Body>,
     /// The length of the block's file.
     pub(super) bytes: u64,
-    /// The memory of the labels of the series that end in this block. Only blocks keep those labels alive.
+    /// The memory of the labels of the series that end in this block. Only blocks keep those labels
+    /// alive.
     ended_bytes: usize,
     /// Set by a reader that detects damage; the next `maintain` sets the file aside. No other data
     /// depends on it, so `Relaxed` is enough.
@@ -48,8 +50,8 @@ enum Body {
 /// Why the values of a block could not be read.
 #[derive(Debug)]
 pub(super) enum ReadError {
-    /// The block is damaged, or its file is gone. If the file was merged or has expired in the meantime, no tier
-    /// contains the block any more, so marking it as damaged has no effect.
+    /// The block is damaged, or its file is gone. If the file was merged or has expired in the
+    /// meantime, no tier contains the block any more, so marking it as damaged has no effect.
     Damaged,
     /// The file cannot be read.
     Io(PathBuf, std::io::Error),
@@ -169,7 +171,8 @@ impl Block {
         self.covers.iter().any(is_common)
     }
 
-    /// The sort key that decides between overlapping blocks: the block with the higher key takes precedence.
+    /// The sort key that decides between overlapping blocks: the block with the higher key takes
+    /// precedence.
     pub(super) fn rank(&self) -> (u64, usize) {
         let Descriptor { sequence_first, sequence_last, .. } = self.descriptor;
         (sequence_last, (sequence_last - sequence_first) as usize)
@@ -201,7 +204,8 @@ impl Block {
         }
     }
 
-    /// The memory that the block's bytes and the labels of its ended series take. It is 0 once the block is in a file.
+    /// The memory that the block's bytes and the labels of its ended series take. It is 0 once the
+    /// block is in a file.
     pub(super) fn memory_bytes(&self) -> usize {
         self.memory().map_or(0, |bytes| bytes.len() + self.ended_bytes)
     }
@@ -332,8 +336,8 @@ impl Loaded<'_> {
     }
 }
 
-/// Copies the values of a few adjacent slots, starting at `first`, from all rows into `tile`, which has one column per
-/// slot. `places` holds each row's search position for [`Row::get_next`].
+/// Copies the values of a few adjacent slots, starting at `first`, from all rows into `tile`, which
+/// has one column per slot. `places` holds each row's search position for [`Row::get_next`].
 fn gather(
     rows: &[Arc<Row>],
     places: &mut [usize],

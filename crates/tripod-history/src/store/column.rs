@@ -9,8 +9,9 @@ use crate::source::is_stale;
 /// The kind of a series, which decides which points lower resolutions keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ColumnKind {
-    /// Only grows, except for resets: counters, and the buckets, sums and counts of histograms. Lower resolutions keep
-    /// the last point of each interval, and the points before and after each reset.
+    /// Only grows, except for resets: counters, and the buckets, sums and counts of histograms.
+    /// Lower resolutions keep the last point of each interval, and the points before and after each
+    /// reset.
     Cumulative,
     /// Any series that is not cumulative. Lower resolutions keep the last point of each interval.
     Gauge,
@@ -50,13 +51,14 @@ pub(super) struct Column {
 }
 
 impl Column {
-    /// The address of the labels, as a key for maps. Columns with equal labels have the same key, as long as one of
-    /// them is alive.
+    /// The address of the labels, as a key for maps. Columns with equal labels have the same key,
+    /// as long as one of them is alive.
     pub(super) fn key(&self) -> usize {
         Arc::as_ptr(&self.labels) as usize
     }
 
-    /// The memory of this column's labels if the last of `values` is a stale marker, and otherwise 0.
+    /// The memory of this column's labels if the last of `values` is a stale marker, and
+    /// otherwise 0.
     pub(super) fn ended_bytes(&self, values: &[f64]) -> usize {
         if values.last().copied().is_some_and(is_stale) { self.labels.memory_bytes() } else { 0 }
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 /// One resolution of the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tier {
-    /// The time between two points of this tier. For the finest tier it is only nominal: every appended tick is kept
-    /// there.
+    /// The time between two points of this tier. For the finest tier it is only nominal: every
+    /// appended tick is kept there.
     pub step: Duration,
     /// The retention of points, which may be exceeded by the length of a block.
     pub keep: Duration,
@@ -32,12 +32,14 @@ pub struct StoreConfig {
     /// How often new ticks are written to a block, and with a directory to a file. A crash loses at
     /// most this much. Default: 60 s.
     pub flush_interval: Duration,
-    /// Small adjacent blocks are merged into one when they have at least this many rows together. Default: 240.
+    /// Small adjacent blocks are merged into one when they have at least this many rows together.
+    /// Default: 240.
     pub merge_rows: usize,
     /// The maximum size of all files; the oldest are removed first. Default: 256 MiB.
     pub disk_bytes_max: u64,
-    /// The maximum memory of points that are not in a file, with the labels of their ended series. The oldest
-    /// blocks are removed first; if the points are not in a block yet, new ticks are refused. Default: 64 MiB.
+    /// The maximum memory of points that are not in a file, with the labels of their ended series.
+    /// The oldest blocks are removed first; if the points are not in a block yet, new ticks are
+    /// refused. Default: 64 MiB.
     pub memory_bytes_max: usize,
     /// The maximum number of points that one query may read. Default: 20,000,000.
     pub select_points_max: usize,

@@ -33,8 +33,8 @@ pub(super) trait Disk: std::fmt::Debug + Send + Sync {
 }
 
 impl dyn Disk {
-    /// Creates or replaces a file durably, completely or not at all. A crash may leave a temporary file, which is
-    /// removed when the store is next opened.
+    /// Creates or replaces a file durably, completely or not at all. A crash may leave a temporary
+    /// file, which is removed when the store is next opened.
     pub(super) fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let temporary = path.with_extension("tmp");
         let write = || self.write(&temporary, bytes).map(|()| Synced);

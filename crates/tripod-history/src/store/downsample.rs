@@ -3,8 +3,8 @@
 //! Time is divided into intervals that end at multiples of the step, so a point at exactly such a
 //! time is the last of its interval. These points are kept, with their original value and time:
 //! - of each series, the last point of each interval, and a stale marker after it;
-//! - of a cumulative series, also its first point, the points before and after each reset, and the points around a
-//!   marker. So the increase between any two kept points is preserved.
+//! - of a cumulative series, also its first point, the points before and after each reset, and the
+//!   points around a marker. So the increase between any two kept points is preserved.
 //!
 //! The rows of an interval are complete when a row of another interval arrives.
 
@@ -25,7 +25,8 @@ pub(super) struct Downsampler {
     table: RowLayout,
     slots: HashMap<usize, u32>,
     free: Vec<u32>,
-    /// The number of calls of [`Downsampler::drain`], which is used to detect series that have ended.
+    /// The number of calls of [`Downsampler::drain`], which is used to detect series that have
+    /// ended.
     drains: u64,
     /// Points of this interval that are certain to be kept.
     kept: Vec<(i64, u32, f64)>,
@@ -49,7 +50,8 @@ impl State {
         Self { kind, last: None, last_kept: true, marker_ms: None, ended: false, drains }
     }
 
-    /// Takes the next point of the series. Calls `keep` for each point that is now certain to be kept.
+    /// Takes the next point of the series. Calls `keep` for each point that is now certain to be
+    /// kept.
     fn push(&mut self, time_ms: i64, value: f64, mut keep: impl FnMut(i64, f64)) {
         if is_stale(value) {
             if self.last.is_some_and(|(last_ms, _)| last_ms == time_ms) && !self.ended {
@@ -148,7 +150,8 @@ impl Downsampler {
         }
     }
 
-    /// Maps each slot of `table` to this downsampler's slot for the same series. An empty slot maps to `u32::MAX`.
+    /// Maps each slot of `table` to this downsampler's slot for the same series. An empty slot maps
+    /// to `u32::MAX`.
     fn slots_of(&mut self, table: &RowLayout) -> Vec<u32> {
         table.iter().map(|column| column.as_ref().map_or(u32::MAX, |own| self.slot(own))).collect()
     }
@@ -192,7 +195,8 @@ impl Downsampler {
         self.out.extend(rows.map(Arc::new));
     }
 
-    /// The time ranges, in whole intervals, of the rows that were fed to this downsampler but not yet drained.
+    /// The time ranges, in whole intervals, of the rows that were fed to this downsampler but not
+    /// yet drained.
     pub(super) fn pending(&self) -> Vec<Span> {
         let closed = without_holes(self.out.iter().map(|row| row.time_ms), self.step_ms);
         let closed = closed.iter().map(|span| Self::covers(self.step_ms, span.from_ms, span.to_ms));
@@ -224,7 +228,8 @@ impl Downsampler {
         rows
     }
 
-    /// Frees the slots of series that have not been fed to this downsampler during the last few drains.
+    /// Frees the slots of series that have not been fed to this downsampler during the last few
+    /// drains.
     fn forget_ended(&mut self) {
         let gone = |state: &State| {
             state.drains + 2 < self.drains && state.last_kept && state.marker_ms.is_none()

@@ -86,8 +86,8 @@ impl Store {
         Ok(())
     }
 
-    /// Merges `group` into one block, writes that block to its file, and removes the original blocks. Returns false if
-    /// one of them is damaged.
+    /// Merges `group` into one block, writes that block to its file, and removes the original
+    /// blocks. Returns false if one of them is damaged.
     fn merge_group(
         &self,
         tier: usize,
@@ -168,8 +168,9 @@ impl Store {
         self.remove(&gone, None);
     }
 
-    /// The older blocks that the blocks in `gone` hide, because they were recorded for the same times before the clock
-    /// was set back. Their points would reappear if only `gone` were removed.
+    /// The older blocks that the blocks in `gone` hide, because they were recorded for the same
+    /// times before the clock was set back. Their points would reappear if only `gone` were
+    /// removed.
     fn hidden_by(&self, gone: &[Arc<Block>]) -> Vec<Arc<Block>> {
         let is_gone = |block: &Arc<Block>| gone.iter().any(|other| Arc::ptr_eq(block, other));
         let mut hidden = Vec::new();

@@ -1,10 +1,10 @@
 //! The slow work, done without the lock for appending: rows become blocks, blocks are written to
 //! files and merged, and old ones are removed.
 //!
-//! The order of the steps keeps the files consistent at any time. A file gets its name after it was written and synced.
-//! Merged blocks are removed after the new one is durable; until they are removed, the new block takes precedence.
-//! Lower resolutions are written before the rows that they are derived from expire; if a crash loses them, they are
-//! derived again on opening.
+//! The order of the steps keeps the files consistent at any time. A file gets its name after it was
+//! written and synced. Merged blocks are removed after the new one is durable; until they are
+//! removed, the new block takes precedence. Lower resolutions are written before the rows that they
+//! are derived from expire; if a crash loses them, they are derived again on opening.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -144,8 +144,8 @@ impl Store {
             || recording.bytes() >= self.config.memory_bytes_max / 2
     }
 
-    /// The time between flushes. In a directory it starts at 1 s and doubles with each flush, up to the configured
-    /// interval. So even a process that keeps crashing leaves a history.
+    /// The time between flushes. In a directory it starts at 1 s and doubles with each flush, up to
+    /// the configured interval. So even a process that keeps crashing leaves a history.
     fn flush_interval_ms(&self, flushes: u32) -> i64 {
         let interval_ms = millis(self.config.flush_interval);
         if self.dir.is_none() { interval_ms } else { interval_ms.min(1000 << flushes.min(20)) }
@@ -181,8 +181,8 @@ impl Store {
         }
     }
 
-    /// Whether the waiting rows of a tier must be written now. That is the case if the finer rows that they were
-    /// derived from may expire soon, or if enough rows are waiting.
+    /// Whether the waiting rows of a tier must be written now. That is the case if the finer rows
+    /// that they were derived from may expire soon, or if enough rows are waiting.
     fn is_tier_due(&self, tier: usize, downsampler: &Downsampler, now_ms: i64) -> bool {
         let keep_ms = millis(self.config.tiers[tier - 1].keep);
         let Some(since_ms) = downsampler.waiting_since() else { return false };

@@ -11,7 +11,8 @@ use crate::codec::block::{BlockWriter, Descriptor};
 use crate::codec::{ColumnEncoder, Presence};
 use crate::source::is_stale;
 
-/// Finds adjacent blocks to merge. Each has fewer than `rows_min` rows, and together they have at least that many.
+/// Finds adjacent blocks to merge. Each has fewer than `rows_min` rows, and together they have at
+/// least that many.
 pub(super) fn group(blocks: &[Arc<Block>], rows_min: usize) -> Option<Vec<Arc<Block>>> {
     let small = |block: &Block| block.times.len() < rows_min && !block.is_damaged();
     blocks.chunk_by(|one, next| small(one) && small(next) && follows(one, next)).find_map(|run| {
@@ -76,8 +77,8 @@ pub(super) fn merge(disk: &dyn Disk, group: &[Arc<Block>]) -> Result<Block, Read
     Ok(Block::in_memory(descriptor, times, columns, extents, bytes, ended_bytes))
 }
 
-/// Lists each series of the group with all its positions. A position is the index of a block in the group and the index
-/// of a column in that block.
+/// Lists each series of the group with all its positions. A position is the index of a block in the
+/// group and the index of a column in that block.
 fn places(group: &[Arc<Block>]) -> Vec<(Column, Vec<(u32, u32)>)> {
     let mut series: Vec<(Column, Vec<(u32, u32)>)> = Vec::new();
     let mut known: HashMap<usize, usize> = HashMap::new();

@@ -139,7 +139,8 @@ pub(super) fn open(
     let sequences =
         tiers.all.iter().map(|tier_blocks| next_sequence(tier_blocks) + ahead).collect();
     let downsamplers = derive_again(&mut tiers, config, disk);
-    // Without the lock, another process may still be recording these series, so they must not be ended.
+    // Without the lock, another process may still be recording these series, so they must not be
+    // ended.
     let unended = dir_lock.as_ref().and_then(|_| unended(&tiers, disk, now_ms));
     Ok(LoadedStore {
         tiers,
@@ -167,7 +168,8 @@ pub(super) fn downsamplers(tiers: &Tiers) -> Vec<Downsampler> {
     tiers.all.iter().skip(1).map(|tier_blocks| Downsampler::new(tier_blocks.step_ms)).collect()
 }
 
-/// Locks the directory. A directory that is not writable is not an error, since its history can still be read.
+/// Locks the directory. A directory that is not writable is not an error, since its history can
+/// still be read.
 fn lock_dir(
     dir: &Path,
     disk: &dyn Disk,
@@ -189,8 +191,8 @@ fn lock_dir(
     }
 }
 
-/// Locks a file. A process that was killed holds its locks for as long as the kernel needs to free its memory, so
-/// this waits for up to a second.
+/// Locks a file. A process that was killed holds its locks for as long as the kernel needs to free
+/// its memory, so this waits for up to a second.
 fn lock_with_retries(disk: &dyn Disk, path: &Path) -> Result<FileLock, TryLockError> {
     for _ in 0..100 {
         match disk.lock(path) {
@@ -254,8 +256,8 @@ pub(super) fn set_aside(disk: &dyn Disk, path: &Path, why: String) -> Finding {
     Finding { path: path.to_owned(), set_aside, why }
 }
 
-/// Adds a block to the coarsest tier whose step is at most the block's step. The steps need not be equal, because the
-/// tiers may have been reconfigured.
+/// Adds a block to the coarsest tier whose step is at most the block's step. The steps need not be
+/// equal, because the tiers may have been reconfigured.
 fn add_to_tier(tiers: &mut Tiers, block: Block) {
     let step_ms = i64::try_from(block.descriptor.step_ms).unwrap_or(i64::MAX);
     let tier =
@@ -293,7 +295,8 @@ fn next_sequence(tier_blocks: &TierBlocks) -> u64 {
     tier_blocks.blocks.iter().map(|block| block.descriptor.sequence_last + 1).max().unwrap_or(1)
 }
 
-/// Feeds each tier's downsampler the rows of the next finer tier that are newer than the tier's own last block.
+/// Feeds each tier's downsampler the rows of the next finer tier that are newer than the tier's own
+/// last block.
 fn derive_again(tiers: &mut Tiers, config: &StoreConfig, disk: &dyn Disk) -> Vec<Downsampler> {
     let mut downsamplers = downsamplers(tiers);
     for tier in 1..config.tiers.len() {
@@ -313,8 +316,9 @@ fn derive_again(tiers: &mut Tiers, config: &StoreConfig, disk: &dyn Disk) -> Vec
 
 /// The series in the newest block whose last point is not a stale marker.
 ///
-/// Returns `None` if the clock was set back earlier, so that another block has later points. Markers would then form
-/// one time range with the rows that follow them, and hide everything that was recorded for the time in between.
+/// Returns `None` if the clock was set back earlier, so that another block has later points.
+/// Markers would then form one time range with the rows that follow them, and hide everything that
+/// was recorded for the time in between.
 fn unended(tiers: &Tiers, disk: &dyn Disk, now_ms: i64) -> Option<Unended> {
     let block = tiers.all.iter().find_map(|tier_blocks| tier_blocks.blocks.last())?;
     let last_ms = block.span().to_ms;
@@ -333,8 +337,8 @@ fn unended(tiers: &Tiers, disk: &dyn Disk, now_ms: i64) -> Option<Unended> {
     read.ok().map(|()| Unended { last_ms: block.span().to_ms, columns })
 }
 
-/// The longest run of blocks at the end of a tier in which time never jumps back. Blocks that end at or before
-/// `after_ms` are left out.
+/// The longest run of blocks at the end of a tier in which time never jumps back. Blocks that end
+/// at or before `after_ms` are left out.
 fn newest_stretch(tier_blocks: &TierBlocks, after_ms: i64) -> &[Arc<Block>] {
     let blocks = &tier_blocks.blocks;
     let mut first = blocks.len();

@@ -18,8 +18,8 @@ use super::row::{Row, Rows};
 use crate::labels::Labels;
 use crate::source::STALE_NAN;
 
-/// If the clock goes back by up to this much, new rows are refused until it has caught up. After a larger jump,
-/// recording continues at the earlier time.
+/// If the clock goes back by up to this much, new rows are refused until it has caught up. After a
+/// larger jump, recording continues at the earlier time.
 const JUMP_MS: i64 = 60_000;
 
 /// Why [`Store::append`](super::Store::append) refused a tick. The store remains usable.
@@ -63,8 +63,8 @@ pub(super) struct Recording {
     free: Vec<u32>,
     limbo: Vec<u32>,
     rows: Vec<Arc<Row>>,
-    /// The stale markers of the series that were retired since the newest tick. The markers have a later time than that
-    /// tick.
+    /// The stale markers of the series that were retired since the newest tick. The markers have a
+    /// later time than that tick.
     markers: Option<Markers>,
     rows_bytes: usize,
     /// The time of the newest row, even if that is already in a block.
@@ -178,8 +178,8 @@ impl Recording {
             return Err(AppendError::OverMemory { bytes, limit_bytes });
         }
         let Some(newest_ms) = self.newest_ms else { return Ok(()) };
-        // Waiting markers have a time after the newest row. If this tick is earlier than that time, the markers are
-        // moved to the time of the tick, so they are not lost.
+        // Waiting markers have a time after the newest row. If this tick is earlier than that time,
+        // the markers are moved to the time of the tick, so they are not lost.
         if time_ms > newest_ms {
             if let Some(markers) = &mut self.markers {
                 markers.time_ms = markers.time_ms.min(time_ms);

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::column::RowLayout;
 
-/// The values of all series at one time. Each series has a slot in the row, and a [`RowLayout`] maps slots to series.
+/// The values of all series at one time. Each series has a slot in the row, and a [`RowLayout`]
+/// maps slots to series.
 #[derive(Debug, Clone)]
 pub(super) struct Row {
     pub(super) time_ms: i64,
@@ -49,8 +50,8 @@ impl Row {
         }
     }
 
-    /// Returns the value in `slot`. This is faster than [`Row::get`], but slots must be read in ascending order.
-    /// `place` keeps the search position between calls, and is 0 at first.
+    /// Returns the value in `slot`. This is faster than [`Row::get`], but slots must be read in
+    /// ascending order. `place` keeps the search position between calls, and is 0 at first.
     pub(super) fn get_next(&self, slot: u32, place: &mut usize) -> Option<f64> {
         let Cells::Sparse(entries) = &self.cells else { return self.get(slot) };
         while entries.get(*place).is_some_and(|(own, _)| *own < slot) {

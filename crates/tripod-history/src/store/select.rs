@@ -66,8 +66,8 @@ impl Source for Store {
 }
 
 impl Store {
-    /// Plans which blocks to read, and reads them. If a block turns out to be missing or damaged, it plans again. Each
-    /// retry has at least one block less, so this terminates.
+    /// Plans which blocks to read, and reads them. If a block turns out to be missing or damaged,
+    /// it plans again. Each retry has at least one block less, so this terminates.
     fn gather<T>(
         &self,
         start_ms: i64,
@@ -90,7 +90,8 @@ impl Store {
     }
 }
 
-/// The selected columns of a block: the index of each column, and the index of its series in the result.
+/// The selected columns of a block: the index of each column, and the index of its series in the
+/// result.
 type Wanted = Rc<[(u32, usize)]>;
 
 struct ColumnSelection<'a> {
@@ -98,10 +99,11 @@ struct ColumnSelection<'a> {
     points_max: usize,
     points: usize,
     series: Vec<(Arc<Labels>, Vec<Point>)>,
-    /// Each series' index in `series`, or `None` if it does not match, by [`Column::key`]. The keys stay valid because
-    /// the blocks keep the labels alive.
+    /// Each series' index in `series`, or `None` if it does not match, by [`Column::key`]. The keys
+    /// stay valid because the blocks keep the labels alive.
     known: HashMap<usize, Option<usize>>,
-    /// The selected columns for each list of series, by the address of the list. Nearly all blocks share one list.
+    /// The selected columns for each list of series, by the address of the list. Nearly all blocks
+    /// share one list.
     lists: HashMap<*const Column, Wanted>,
 }
 
@@ -177,8 +179,8 @@ impl<'a> ColumnSelection<'a> {
     ) -> Result<(), GatherError> {
         let wanted = self.wanted(block);
         let taken: Vec<bool> = block.times.iter().map(|time| piece.takes(*time)).collect();
-        // This count assumes that no series has gaps. So the query may refuse a result that would just fit, but never
-        // reads more than the limit.
+        // This count assumes that no series has gaps. So the query may refuse a result that would
+        // just fit, but never reads more than the limit.
         self.count(wanted.len() * taken.iter().filter(|taken| **taken).count())?;
         let columns: Vec<u32> = wanted.iter().map(|(column, _)| *column).collect();
         let mut places = wanted.iter();
@@ -192,8 +194,9 @@ impl<'a> ColumnSelection<'a> {
         Ok(())
     }
 
-    /// Finds the series that have a point in `piece`. Unlike [`ColumnSelection::points_of`], it decodes no values from
-    /// a block, and stores one placeholder point for each series that it finds there.
+    /// Finds the series that have a point in `piece`. Unlike [`ColumnSelection::points_of`], it
+    /// decodes no values from a block, and stores one placeholder point for each series that it
+    /// finds there.
     fn presence_of(&mut self, disk: &dyn Disk, piece: &SourceRanges) -> Result<(), GatherError> {
         let Points::Block(block) = &piece.points else { return self.points_of(disk, piece) };
         let wanted = self.wanted(block);

@@ -26,12 +26,12 @@ impl Span {
     }
 }
 
-/// A gap between rows that is longer than this is a hole, which older blocks may fill. The clock may have jumped over
-/// the times that those blocks cover.
+/// A gap between rows that is longer than this is a hole, which older blocks may fill. The clock
+/// may have jumped over the times that those blocks cover.
 const HOLE_MS: i64 = 600_000;
 
-/// Groups `times` into ranges. A new range begins where time goes back, or after a gap that is longer than both
-/// `HOLE_MS` and four times `step_ms`.
+/// Groups `times` into ranges. A new range begins where time goes back, or after a gap that is
+/// longer than both `HOLE_MS` and four times `step_ms`.
 pub(super) fn without_holes(times: impl IntoIterator<Item = i64>, step_ms: i64) -> Vec<Span> {
     let hole_ms = HOLE_MS.max(step_ms.saturating_mul(4));
     let mut spans: Vec<Span> = Vec::new();

@@ -82,16 +82,16 @@ impl Tiers {
         pieces
     }
 
-    /// Records the times of `rows` as pending in `tier`. The rows have become blocks of the next finer tier, and are
-    /// about to be fed to this tier's downsampler.
+    /// Records the times of `rows` as pending in `tier`. The rows have become blocks of the next
+    /// finer tier, and are about to be fed to this tier's downsampler.
     pub(super) fn note_pending(&mut self, tier: usize, rows: &Rows) {
         if let Some(tier_blocks) = self.all.get_mut(tier) {
             tier_blocks.pending.extend(spans_of(&rows.rows));
         }
     }
 
-    /// The time ranges that finer tiers have recorded since the last block of `tier`. If the clock was set back, older
-    /// blocks cover these times too, but with outdated points.
+    /// The time ranges that finer tiers have recorded since the last block of `tier`. If the clock
+    /// was set back, older blocks cover these times too, but with outdated points.
     fn newer_than_blocks<'a>(
         &'a self,
         tier: usize,

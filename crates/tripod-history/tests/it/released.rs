@@ -1,4 +1,5 @@
-//! What release 0.1.0 has made public is still there, as a program of its users and as a [list](lists).
+//! What release 0.1.0 has made public is still there, as a program of its users and as a
+//! [list](lists).
 
 #[macro_use]
 #[path = "../../../tripod/tests/it/released/lists.rs"]

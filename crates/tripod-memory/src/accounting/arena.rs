@@ -1,7 +1,8 @@
-//! The memory of one size class: its regions, which of their spans are committed, and which slots are free.
+//! The memory of one size class: its regions, which of their spans are committed, and which slots
+//! are free.
 //!
-//! An arena is plain data: it holds no lock, reads no clock, makes no system calls and dereferences no address. Its
-//! owner maps regions and discards spans, and reports that here.
+//! An arena is plain data: it holds no lock, reads no clock, makes no system calls and dereferences
+//! no address. Its owner maps regions and discards spans, and reports that here.
 //!
 //! ```text
 //! add_region      commit              take
@@ -11,9 +12,9 @@
 //!           +--- leaving <----+
 //! ```
 //!
-//! Slots are taken from the fullest region, and the emptiest region returns its spans first, so regions with few used
-//! slots drain. Fullness is rounded to 64 ranks. Taking or returning a slot touches a few words, however many regions
-//! there are; returning spans scans one region.
+//! Slots are taken from the fullest region, and the emptiest region returns its spans first, so
+//! regions with few used slots drain. Fullness is rounded to 64 ranks. Taking or returning a slot
+//! touches a few words, however many regions there are; returning spans scans one region.
 
 use crate::accounting::layout::ClassLayout;
 use crate::sys::Base;
@@ -53,16 +54,17 @@ pub(crate) struct SizeClassArena {
     unused: Bits,
     with_free: Ranks,
     with_vacant: Ranks,
-    /// The regions that have idle spans, ordered by `(rank, oldest stamp, region)`. A stamp is the time at which a span
-    /// became idle. The stored stamp may be too low, until a scan of the region corrects it.
+    /// The regions that have idle spans, ordered by `(rank, oldest stamp, region)`. A stamp is the
+    /// time at which a span became idle. The stored stamp may be too low, until a scan of the
+    /// region corrects it.
     with_idle: Order,
     collapsible: Bits,
     totals: Totals,
     low_watermarks: LowWatermarks,
 }
 
-/// Totals of an arena. A span is either committed, leaving (being returned to the system) or vacant. The ledger is
-/// charged `committed_bytes + leaving_bytes`.
+/// Totals of an arena. A span is either committed, leaving (being returned to the system) or
+/// vacant. The ledger is charged `committed_bytes + leaving_bytes`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ArenaSums {
     pub(crate) committed_bytes: u64,
@@ -115,7 +117,8 @@ impl SizeClassArena {
         &self.layout
     }
 
-    /// Appends up to `wanted` free slots to `out`, from the fullest regions first. It commits no memory.
+    /// Appends up to `wanted` free slots to `out`, from the fullest regions first. It commits no
+    /// memory.
     pub(crate) fn take(&mut self, wanted: usize, out: &mut Vec<Slot>) {
         let mut missing = wanted;
         while missing > 0 {
@@ -143,8 +146,9 @@ impl SizeClassArena {
         true
     }
 
-    /// Adds a mapping of [`ClassLayout::region_bytes`] at `base`, with all its spans vacant. Returns `None` if there
-    /// is no memory for its metadata; the caller then still owns the mapping. No other method here allocates.
+    /// Adds a mapping of [`ClassLayout::region_bytes`] at `base`, with all its spans vacant.
+    /// Returns `None` if there is no memory for its metadata; the caller then still owns the
+    /// mapping. No other method here allocates.
     pub(crate) fn add_region(&mut self, base: Base) -> Option<RegionId> {
         let region = Some(Region::new(base, &self.layout)?);
         let id = if let Some(id) = self.unused.first() {
@@ -173,8 +177,8 @@ impl SizeClassArena {
             && self.with_idle.make_room(count)
     }
 
-    /// Returns a slot to the arena. `idle_since` is the time when the slot became unused. A span counts as idle since
-    /// its last slot was returned.
+    /// Returns a slot to the arena. `idle_since` is the time when the slot became unused. A span
+    /// counts as idle since its last slot was returned.
     ///
     /// # Panics
     /// If the slot is not taken: it was returned twice, or belongs to another arena.
@@ -182,9 +186,9 @@ impl SizeClassArena {
         self.change(slot.region, |region, layout| region.put(layout, slot.index, idle_since));
     }
 
-    /// Removes the longest run of adjacent spans that have been free since before `idle_before`. The run comes from the
-    /// emptiest region that has such spans. Among equally full regions, the region that has been unused longest is
-    /// chosen.
+    /// Removes the longest run of adjacent spans that have been free since before `idle_before`.
+    /// The run comes from the emptiest region that has such spans. Among equally full regions, the
+    /// region that has been unused longest is chosen.
     ///
     /// The run is at most `max_bytes` long, but at least one span. `u64::MAX` means spans of every
     /// age.
@@ -192,8 +196,8 @@ impl SizeClassArena {
         let spans_max = (max_bytes / self.layout.span_bytes).clamp(1, self.layout.spans as usize);
         loop {
             let region = self.emptiest_due(idle_before)?;
-            // Removing spans lowers the number of idle spans, which would look like higher demand. So the low
-            // watermarks are saved here and restored below.
+            // Removing spans lowers the number of idle spans, which would look like higher demand.
+            // So the low watermarks are saved here and restored below.
             let low_watermarks = self.low_watermarks;
             let run = self
                 .change(region, |entry, layout| entry.leave(layout, idle_before, spans_max as u32));
@@ -212,20 +216,20 @@ impl SizeClassArena {
         }
     }
 
-    /// Closes the current sample of the low watermark, the lowest number of idle spans, and begins a new one. The
-    /// sample has lasted for `samples` sampling periods.
+    /// Closes the current sample of the low watermark, the lowest number of idle spans, and begins
+    /// a new one. The sample has lasted for `samples` sampling periods.
     pub(crate) fn sample(&mut self, samples: u64) {
         self.low_watermarks.sample(samples, self.totals.idle_spans);
     }
 
-    /// The bytes of as many spans as were idle at every moment of the last five samples. It does not matter which spans
-    /// were idle.
+    /// The bytes of as many spans as were idle at every moment of the last five samples. It does
+    /// not matter which spans were idle.
     pub(crate) fn unneeded_bytes(&self) -> usize {
         self.low_watermarks.unneeded() as usize * self.layout.span_bytes
     }
 
-    /// Returns the emptiest region that may have a span that has been idle since before `idle_before`. Among equally
-    /// full regions, the oldest comes first.
+    /// Returns the emptiest region that may have a span that has been idle since before
+    /// `idle_before`. Among equally full regions, the oldest comes first.
     fn emptiest_due(&self, idle_before: u64) -> Option<RegionId> {
         let mut from = 0;
         loop {
@@ -237,8 +241,8 @@ impl SizeClassArena {
         }
     }
 
-    /// Marks the spans as discarded, and makes them vacant. A region with no committed and no leaving spans is
-    /// removed and returned.
+    /// Marks the spans as discarded, and makes them vacant. A region with no committed and no
+    /// leaving spans is removed and returned.
     ///
     /// # Panics
     /// If the spans are not leaving.
@@ -266,8 +270,8 @@ impl SizeClassArena {
         self.unused.insert(id);
     }
 
-    /// Removes all regions and returns their mappings with lengths, whatever their state. The arena is unusable
-    /// afterwards.
+    /// Removes all regions and returns their mappings with lengths, whatever their state. The arena
+    /// is unusable afterwards.
     pub(crate) fn drain_regions(&mut self) -> impl Iterator<Item = (Base, usize)> + '_ {
         let len = self.layout.region_bytes;
         self.regions.drain(..).flatten().map(move |region| (region.base, len))
@@ -301,10 +305,11 @@ impl SizeClassArena {
         later.filter_map(|(number, region)| Some((number, region.as_ref()?.base))).next()
     }
 
-    /// Returns a fully committed region that can be collapsed into huge pages, and how many of its bytes fill whole
-    /// huge pages.
+    /// Returns a fully committed region that can be collapsed into huge pages, and how many of its
+    /// bytes fill whole huge pages.
     ///
-    /// Each region is returned only once, unless one of its spans is later discarded and committed again.
+    /// Each region is returned only once, unless one of its spans is later discarded and committed
+    /// again.
     pub(crate) fn next_to_collapse(&mut self) -> Option<(RegionId, Base, usize)> {
         let region = RegionId(self.collapsible.first()?);
         let base = self.change(region, |entry, _| {

@@ -9,20 +9,20 @@ use super::handle::{CLASSES_MAX, LEN_MAX, NO_CLASS};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SizeClasses {
     sizes: Box<[usize]>,
-    /// For each step of the scale of lengths, the smallest class that any length of that step belongs to, or
-    /// [`NO_CLASS`].
+    /// For each step of the scale of lengths, the smallest class that any length of that step
+    /// belongs to, or [`NO_CLASS`].
     first: [u8; STEPS],
     sure: SureClasses,
 }
 
-/// For each [`step`], the size class that all lengths of that step share, or [`NO_CLASS`] if they belong to different
-/// classes. With the default sizes, the lengths of a step always share a class.
+/// For each [`step`], the size class that all lengths of that step share, or [`NO_CLASS`] if they
+/// belong to different classes. With the default sizes, the lengths of a step always share a class.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SureClasses([u8; STEPS]);
 
 impl SureClasses {
-    /// The class of `len` if its step determines one, else [`NO_CLASS`]. Returns `None` for 0 and for lengths above
-    /// `isize::MAX`.
+    /// The class of `len` if its step determines one, else [`NO_CLASS`]. Returns `None` for 0 and
+    /// for lengths above `isize::MAX`.
     #[inline(always)]
     pub(crate) fn of(&self, len: usize) -> Option<usize> {
         (len.cast_signed() > 0).then(|| usize::from(self.0[step(len)]))
@@ -94,8 +94,8 @@ const STEPS_PER_DOUBLING: usize = 4;
 impl Default for SizeClasses {
     /// Four classes per doubling, 64 B to 64 MiB.
     ///
-    /// The distance between two classes is a quarter of the power of two below them. A length just above a power of two
-    /// wastes most: nearly one of five quarters, which is less than 1/5.
+    /// The distance between two classes is a quarter of the power of two below them. A length just
+    /// above a power of two wastes most: nearly one of five quarters, which is less than 1/5.
     fn default() -> Self {
         let steps = (0..DOUBLINGS).flat_map(|doubling| {
             let base = SMALLEST << doubling;
@@ -135,7 +135,8 @@ impl SizeClasses {
             if class < sizes.len() { class as u8 } else { NO_CLASS as u8 }
         };
         let first: [u8; STEPS] = std::array::from_fn(|step| class(shortest(step)));
-        // A class that holds the longest length of a step holds all its lengths (proof `length_is_within_its_step`).
+        // A class that holds the longest length of a step holds all its lengths (proof
+        // `length_is_within_its_step`).
         let sure =
             |step| if first[step] == class(longest(step)) { first[step] } else { NO_CLASS as u8 };
         let sure = SureClasses(std::array::from_fn(sure));

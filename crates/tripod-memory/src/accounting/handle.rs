@@ -4,8 +4,8 @@
 //! | entry: 8 bits | node: 12 | class: 7 | length: 37 |
 //! ```
 //!
-//! The *node* is the buffer's budget, and the *entry* is its manager's index in the tables of threads. Together they
-//! are the *tag*, which all buffers of a budget share.
+//! The *node* is the buffer's budget, and the *entry* is its manager's index in the tables of
+//! threads. Together they are the *tag*, which all buffers of a budget share.
 //!
 //! The proofs in `xtask/verify/proofs` compile this file alone, so it imports nothing.
 
@@ -16,11 +16,12 @@ const ENTRY_SHIFT: u32 = 56;
 /// The longest possible buffer, 128 GiB less one byte.
 pub(crate) const LEN_MAX: usize = (1 << CLASS_SHIFT) - 1;
 
-/// The highest number of size classes, one less than a power of two. It is lower under loom, whose models have no room
-/// for many classes.
+/// The highest number of size classes, one less than a power of two. It is lower under loom, whose
+/// models have no room for many classes.
 pub(crate) const CLASSES_MAX: usize = if cfg!(loom) { 15 } else { 127 };
 
-/// The class number that means "no class": for a buffer with its own mapping, or if a lookup has no single answer.
+/// The class number that means "no class": for a buffer with its own mapping, or if a lookup has no
+/// single answer.
 pub(crate) const NO_CLASS: usize = CLASSES_MAX;
 
 /// The highest node number.

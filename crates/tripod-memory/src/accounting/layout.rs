@@ -1,11 +1,12 @@
 //! The layout of a region: where the slots of a size class are.
 //!
-//! A region is a mapping aligned to [`REGION_ALIGN`]. Its first page holds the header; the slots follow. Every slot
-//! starts within the first [`REGION_ALIGN`] bytes, so clearing the low bits of its address gives the region. A *span*
-//! is the unit in which memory is committed and discarded: whole pages that hold a whole number of slots.
+//! A region is a mapping aligned to [`REGION_ALIGN`]. Its first page holds the header; the slots
+//! follow. Every slot starts within the first [`REGION_ALIGN`] bytes, so clearing the low bits of
+//! its address gives the region. A *span* is the unit in which memory is committed and discarded:
+//! whole pages that hold a whole number of slots.
 //!
-//! Offsets are in bytes from the start of the region. The proofs in `xtask/verify/proofs` compile this file without
-//! its crate, so it imports only constants.
+//! Offsets are in bytes from the start of the region. The proofs in `xtask/verify/proofs` compile
+//! this file without its crate, so it imports only constants.
 
 use std::ops::Range;
 
@@ -21,14 +22,15 @@ const ALONE_FROM_PAGES: usize = 4;
 
 const SPAN_PAGES_MAX: usize = 8;
 
-/// A span of a small class wastes less than `1 / WASTE_DIVISOR` of its bytes, if some number of pages allows that. The
-/// default classes of 5, 6 and 7 eighths of a power of two then waste at most 2.4 %. If exactly a sixteenth were
-/// allowed, half of them would waste that much.
+/// A span of a small class wastes less than `1 / WASTE_DIVISOR` of its bytes, if some number of
+/// pages allows that. The default classes of 5, 6 and 7 eighths of a power of two then waste at
+/// most 2.4 %. If exactly a sixteenth were allowed, half of them would waste that much.
 const WASTE_DIVISOR: usize = 16;
 
-/// Spans up to this size end within the first 2 MiB. Regions then have equal lengths, merge into few kernel areas and
-/// fill whole huge pages. This costs less than a sixteenth of the address space and no memory. A longer span with one
-/// slot only has to start within the first 2 MiB, so that a region holds two slots of 1 MiB instead of one.
+/// Spans up to this size end within the first 2 MiB. Regions then have equal lengths, merge into
+/// few kernel areas and fill whole huge pages. This costs less than a sixteenth of the address
+/// space and no memory. A longer span with one slot only has to start within the first 2 MiB, so
+/// that a region holds two slots of 1 MiB instead of one.
 const INSIDE_UP_TO: usize = REGION_ALIGN / 16;
 
 /// The start of the region, for any address in its first [`REGION_ALIGN`] bytes.
@@ -39,8 +41,9 @@ pub(crate) const fn region_of(address: usize) -> usize {
 
 /// The address of the header, for any address in the first [`REGION_ALIGN`] bytes of its region.
 ///
-/// The header's position within the first page depends on the region. At the same position in all pages, headers would
-/// compete for a few cache lines with each other and with the first bytes of all buffers.
+/// The header's position within the first page depends on the region. At the same position in all
+/// pages, headers would compete for a few cache lines with each other and with the first bytes of
+/// all buffers.
 #[inline(always)]
 pub(crate) const fn header_of(address: usize) -> usize {
     let region_number = address / REGION_ALIGN;
@@ -68,7 +71,8 @@ pub(crate) struct ClassLayout {
 impl ClassLayout {
     /// The layout of the class of `size` bytes.
     ///
-    /// Lengths do not overflow for any valid allocation size. The system may still refuse to map a region.
+    /// Lengths do not overflow for any valid allocation size. The system may still refuse to map a
+    /// region.
     ///
     /// # Panics
     /// If `size` is 0 or more than `isize::MAX`.
@@ -136,8 +140,9 @@ impl ClassLayout {
     }
 }
 
-/// Returns the length in bytes of a span for slots of `stride` bytes. It has the fewest pages that waste less than a
-/// sixteenth. If no number of pages achieves that, it has the number that wastes the smallest share.
+/// Returns the length in bytes of a span for slots of `stride` bytes. It has the fewest pages that
+/// waste less than a sixteenth. If no number of pages achieves that, it has the number that wastes
+/// the smallest share.
 fn small_span(page_bytes: usize, stride: usize) -> usize {
     let lengths = (1..=SPAN_PAGES_MAX).map(|pages| pages * page_bytes);
     let fitting = lengths.filter(|&len| stride <= len && len <= REGION_ALIGN - page_bytes);
@@ -195,7 +200,8 @@ mod tests {
         check(4096, 1, 1, 511);
         check(5120, 5, 4, 102);
         check(8192, 2, 1, 255);
-        // No span of up to 8 pages wastes less than a sixteenth. The best has 7 pages and wastes a seventh.
+        // No span of up to 8 pages wastes less than a sixteenth. The best has 7 pages and wastes a
+        // seventh.
         check((12 << 10) + 16, 7, 2, 73);
     }
 

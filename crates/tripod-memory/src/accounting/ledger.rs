@@ -1,8 +1,8 @@
 //! The ledger: charges bytes to budgets.
 //!
-//! A plain state machine without clock, lock or buffers. It knows nothing of waiting requests, which the
-//! [queue](super::queue) orders. It does not return memory to the system: its caller does, and reports that with
-//! [`Ledger::uncommit`].
+//! A plain state machine without clock, lock or buffers. It knows nothing of waiting requests,
+//! which the [queue](super::queue) orders. It does not return memory to the system: its caller
+//! does, and reports that with [`Ledger::uncommit`].
 //!
 //! # Where bytes count
 //! | | at its node and those above, below the root | at the root |
@@ -11,10 +11,10 @@
 //! | used: buffers handed out | counted | not counted |
 //! | committed: memory of the pools | has no node | counted |
 //!
-//! Buffers are part of committed memory, so the root counts committed memory instead of buffers. It counts that memory,
-//! idle or not, until it is returned to the system. The limit of a node is the lowest that was set on its path. Only
-//! [`Ledger::overdraw`] and [`Ledger::set_limit`] make the bytes counted at a node exceed it. Such a node is
-//! *overdrawn*, and has no room.
+//! Buffers are part of committed memory, so the root counts committed memory instead of buffers. It
+//! counts that memory, idle or not, until it is returned to the system. The limit of a node is the
+//! lowest that was set on its path. Only [`Ledger::overdraw`] and [`Ledger::set_limit`] make the
+//! bytes counted at a node exceed it. Such a node is *overdrawn*, and has no room.
 
 use std::collections::BTreeSet;
 
@@ -35,8 +35,8 @@ pub(crate) const ROOT: NodeId = 0;
 pub(crate) enum Charge {
     /// Bytes of a [`Reservation`](crate::Reservation). They count on the whole path.
     Reserved,
-    /// The capacity of a buffer that is handed out. It counts on the path except at the root, which counts committed
-    /// memory.
+    /// The capacity of a buffer that is handed out. It counts on the path except at the root, which
+    /// counts committed memory.
     Used,
 }
 
@@ -63,8 +63,8 @@ pub(crate) struct Ledger {
     /// The nodes that were removed, to be used again.
     vacant: Vec<NodeId>,
     overdrawn: BTreeSet<NodeId>,
-    /// The total capacity of the buffers that are charged to nodes. It has 128 bits, because no limit applies to all
-    /// buffers together.
+    /// The total capacity of the buffers that are charged to nodes. It has 128 bits, because no
+    /// limit applies to all buffers together.
     used: u128,
     committed: u64,
 }
@@ -98,7 +98,8 @@ impl Ledger {
         }
     }
 
-    /// Adds a node below `parent`. With a `limit` of `u64::MAX`, the node always has its parent's limit.
+    /// Adds a node below `parent`. With a `limit` of `u64::MAX`, the node always has its parent's
+    /// limit.
     pub(crate) fn add_node(&mut self, parent: NodeId, limit: u64) -> NodeId {
         let node = Node::new(Some(parent), limit, limit.min(self.nodes[parent].sums.limit));
         match self.vacant.pop() {
@@ -160,7 +161,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Checks whether there is room to charge `bytes` to `node`, as [`Ledger::take`] does, but charges nothing.
+    /// Checks whether there is room to charge `bytes` to `node`, as [`Ledger::take`] does, but
+    /// charges nothing.
     pub(crate) fn check(
         &self,
         charge: Charge,
@@ -176,8 +178,8 @@ impl Ledger {
         self.nodes[node].sums.room()
     }
 
-    /// Reserves `bytes` whether or not there is room. Returns the bytes that were reserved, which are fewer than
-    /// `bytes` only if a sum would overflow.
+    /// Reserves `bytes` whether or not there is room. Returns the bytes that were reserved, which
+    /// are fewer than `bytes` only if a sum would overflow.
     pub(crate) fn overdraw(&mut self, node: NodeId, bytes: u64) -> u64 {
         let path: Vec<_> = self.path(node).collect();
         let countable = path.iter().map(|&step| self.nodes[step].sums.countable());
@@ -194,8 +196,9 @@ impl Ledger {
         self.forget_ended_overdrafts();
     }
 
-    /// Converts `bytes` of a reservation into the charge for a buffer, and commits `commit` bytes at the root for that
-    /// buffer. This works even during an overdraft, unless it would increase the overdraft.
+    /// Converts `bytes` of a reservation into the charge for a buffer, and commits `commit` bytes
+    /// at the root for that buffer. This works even during an overdraft, unless it would increase
+    /// the overdraft.
     pub(crate) fn use_reserved(
         &mut self,
         node: NodeId,
@@ -217,7 +220,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Counts `bytes` that are about to be requested from the system, if the root has room for them.
+    /// Counts `bytes` that are about to be requested from the system, if the root has room for
+    /// them.
     pub(crate) fn commit(&mut self, bytes: u64) -> Result<(), ChargeRefusal> {
         self.check_satisfiable(ROOT, bytes)?;
         if self.nodes[ROOT].sums.room() < bytes {
@@ -228,7 +232,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Stops counting `bytes` at the root, after they were returned to the system. It undoes [`Ledger::commit`].
+    /// Stops counting `bytes` at the root, after they were returned to the system. It undoes
+    /// [`Ledger::commit`].
     pub(crate) fn uncommit(&mut self, bytes: u64) {
         assert!(bytes <= self.committed, "only committed bytes are returned");
         self.committed -= bytes;
@@ -246,8 +251,8 @@ impl Ledger {
         self.nodes[node].sums.excess()
     }
 
-    /// The bytes that count at `node`. At the root, these are all reserved and committed bytes. At any other node, they
-    /// are the bytes that are reserved or used at that node and below it.
+    /// The bytes that count at `node`. At the root, these are all reserved and committed bytes. At
+    /// any other node, they are the bytes that are reserved or used at that node and below it.
     pub(crate) fn charged(&self, node: NodeId) -> u64 {
         self.nodes[node].sums.charged
     }
@@ -262,8 +267,8 @@ impl Ledger {
         self.nodes[node].sums.reserved
     }
 
-    /// The bytes of the buffers that are charged to `node` itself. For the root, this is all committed memory that no
-    /// other node uses.
+    /// The bytes of the buffers that are charged to `node` itself. For the root, this is all
+    /// committed memory that no other node uses.
     pub(crate) fn own_buffers(&self, node: NodeId) -> u64 {
         match node {
             ROOT => self.committed.saturating_sub(self.used.try_into().unwrap_or(u64::MAX)),
@@ -305,8 +310,8 @@ impl Ledger {
             Charge::Reserved => bytes <= self.nodes[node].sums.reserved,
             Charge::Used => bytes <= self.nodes[node].own_used,
         };
-        // A node's sum is at least as high as the sum of any node below it, so it is enough to check the lowest node of
-        // the path.
+        // A node's sum is at least as high as the sum of any node below it, so it is enough to
+        // check the lowest node of the path.
         let is_at_node = !charge.counts_at(node) || bytes <= self.nodes[node].sums.charged;
         assert!(was_charged && is_at_node, "only charged bytes are released");
         let reserved = if charge == Charge::Reserved { bytes } else { 0 };

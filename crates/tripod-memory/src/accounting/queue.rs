@@ -1,14 +1,17 @@
-//! The requests that wait for memory, and the rule for which of them is next. `docs/reference/waiting.md` has it in words.
+//! The requests that wait for memory, and the rule for which of them is next.
+//! `docs/reference/waiting.md` has it in words.
 //!
-//! Reservations wait in one *line*, and the buffers of each budget in another. Within a line, the order is priority,
-//! then arrival. A request may pass earlier requests of another line if it leaves them room. That is the case if they
-//! would still fit once their own line has released its memory. If a request keeps waiting under this rule, the [turns]
-//! alternately tighten and relax the order. Within a line, only a small buffer can [pass](passing) others.
+//! Reservations wait in one *line*, and the buffers of each budget in another. Within a line, the
+//! order is priority, then arrival. A request may pass earlier requests of another line if it
+//! leaves them room. That is the case if they would still fit once their own line has released its
+//! memory. If a request keeps waiting under this rule, the [turns] alternately tighten and relax
+//! the order. Within a line, only a small buffer can [pass](passing) others.
 //!
-//! A request that does not fit holds back others only within the budget that is too full for it. So a full child does not stop
-//! its siblings.
+//! A request that does not fit holds back others only within the budget that is too full for it. So
+//! a full child does not stop its siblings.
 //!
-//! This is a plain state machine without clock, lock or waker. It charges nothing: its caller carries out the [`GrantPlan`].
+//! This is a plain state machine without clock, lock or waker. It charges nothing: its caller
+//! carries out the [`GrantPlan`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +27,8 @@ pub(crate) mod passing;
 mod tests;
 pub(crate) mod turns;
 
-/// A request passes at most this many lines, and leaves room for this many requests of each. That bounds the cost of a plan.
+/// A request passes at most this many lines, and leaves room for this many requests of each. That
+/// bounds the cost of a plan.
 const LOOKAHEAD: usize = 32;
 
 /// A position in the queue; lower is earlier.
@@ -63,11 +67,13 @@ pub(crate) struct Supply<'a> {
 pub(crate) struct GrantPlan {
     /// A reservation that can be granted now. The caller charges it, and then plans again.
     pub(crate) grant: Option<Ticket>,
-    /// The buffer requests that may take their memory when they are polled. The memory stays free until then.
+    /// The buffer requests that may take their memory when they are polled. The memory stays free
+    /// until then.
     pub(crate) called: Vec<Ticket>,
     /// For each budget, the requests that are ahead of any later request at that budget.
     ahead: BTreeMap<NodeId, Vec<Ticket>>,
-    /// The budgets that lack room for a request, each with the bytes that its first such request lacks.
+    /// The budgets that lack room for a request, each with the bytes that its first such request
+    /// lacks.
     pub(crate) shortages: BTreeMap<NodeId, u64>,
 }
 
@@ -75,13 +81,13 @@ pub(crate) struct GrantPlan {
 #[derive(Debug)]
 pub(crate) struct WaitQueue<W> {
     waiters: BTreeMap<Ticket, Waiter<W>>,
-    /// The waiters by budget and by whether they ask for a buffer. Futures that were woken but are not being polled are
-    /// left out.
+    /// The waiters by budget and by whether they ask for a buffer. Futures that were woken but are
+    /// not being polled are left out.
     lists: BTreeMap<(NodeId, bool), BTreeSet<Ticket>>,
     /// The first waiter of each list in `lists`.
     heads: BTreeSet<Ticket>,
-    /// The requests that were moved to the front to get a stuck queue moving. They go before all others, for as long as
-    /// they fit.
+    /// The requests that were moved to the front to get a stuck queue moving. They go before all
+    /// others, for as long as they fit.
     urged: BTreeSet<Ticket>,
     arrivals: u64,
     polls: u64,
@@ -92,8 +98,8 @@ pub(crate) struct WaitQueue<W> {
 pub(crate) struct Waiter<W> {
     pub(crate) request: MemoryRequest,
     pub(crate) data: W,
-    /// When a review first saw this waiter. `first_since_ns` is the time since which it counts as the first request at
-    /// a budget.
+    /// When a review first saw this waiter. `first_since_ns` is the time since which it counts as
+    /// the first request at a budget.
     seen_ns: Option<u64>,
     first_since_ns: Option<u64>,
     passing: Passing,
@@ -122,7 +128,8 @@ impl MemoryRequest {
         (self.node, self.is_buffer())
     }
 
-    /// Identifies the line in which the request waits: the budget for a buffer, and `None` for a reservation.
+    /// Identifies the line in which the request waits: the budget for a buffer, and `None` for a
+    /// reservation.
     fn line(self) -> Option<NodeId> {
         self.is_buffer().then_some(self.node)
     }
@@ -141,8 +148,8 @@ impl Supply<'_> {
             let left = self.ledger.limit(node).saturating_sub(request.at(node));
             Some((node, self.used(node).checked_sub(left).filter(|bytes| *bytes > 0)?))
         })?;
-        // A child with the same limit as its parent is full only because the parent is full. So report the highest
-        // budget with that limit.
+        // A child with the same limit as its parent is full only because the parent is full. So
+        // report the highest budget with that limit.
         let alike = self
             .ledger
             .path(full)
@@ -179,8 +186,8 @@ impl<W> Default for WaitQueue<W> {
 
 /// The rule that decides which request is next.
 impl<W> WaitQueue<W> {
-    /// Decides which requests get memory next. It looks at the requests in `urged`, which were moved to the front, and
-    /// then at the first request of each list, in queue order.
+    /// Decides which requests get memory next. It looks at the requests in `urged`, which were
+    /// moved to the front, and then at the first request of each list, in queue order.
     pub(crate) fn plan(&mut self, supply: Supply<'_>) -> GrantPlan {
         self.urged.retain(|ticket| supply.shortage(self.waiters[ticket].request).is_none());
         let mut plan = GrantPlan::default();
@@ -216,8 +223,8 @@ impl<W> WaitQueue<W> {
         plan
     }
 
-    /// Whether the request `first`, or a request behind it in its list, prevents the request `later` from taking memory
-    /// of `node`.
+    /// Whether the request `first`, or a request behind it in its list, prevents the request
+    /// `later` from taking memory of `node`.
     fn holds_back(
         &self,
         first: Ticket,
@@ -244,9 +251,9 @@ impl<W> WaitQueue<W> {
         path.any(|node| self.turns.order(node) == PassingRule::StrictFor(ticket))
     }
 
-    /// Returns the budget at which waiting requests hold back the request `new`, if there is one. A caller that cannot
-    /// wait does not have to leave room for other lines, except during a strict turn, in which no request may pass the
-    /// first one.
+    /// Returns the budget at which waiting requests hold back the request `new`, if there is one. A
+    /// caller that cannot wait does not have to leave room for other lines, except during a strict
+    /// turn, in which no request may pass the first one.
     pub(crate) fn obstacle(
         &mut self,
         new: MemoryRequest,
@@ -319,8 +326,8 @@ impl<W> WaitQueue<W> {
         })
     }
 
-    /// Notes that a future was polled. If it had lost its place in the queue by not being polled, it gets that place
-    /// back.
+    /// Notes that a future was polled. If it had lost its place in the queue by not being polled,
+    /// it gets that place back.
     pub(crate) fn note_polled(&mut self, ticket: Ticket) -> Option<&mut W> {
         if self.turns.unpolled.remove(&ticket).is_some() {
             self.set_listed(ticket, true);

@@ -14,19 +14,22 @@ use crate::engine::waiters::WaitFailure;
 /// [`MemoryManager::acquire_when_free`](crate::MemoryManager::acquire_when_free).
 ///
 /// # Order
-/// The buffers of one budget are served by priority, then in the order of their first poll. [`Reserve`](crate::Reserve)
-/// says when they pass other requests. A request needs no new memory if its size class has a free slot.
+/// The buffers of one budget are served by priority, then in the order of their first poll.
+/// [`Reserve`](crate::Reserve) says when they pass other requests. A request needs no new memory if
+/// its size class has a free slot.
 ///
-/// The future takes its memory only when it is polled. If it is woken and not polled within a second, later requests pass
-/// it until its next poll. A smaller buffer of the same priority passes such futures at once, if it leaves room for
-/// them. So the body of a loop over a buffered stream does not wait behind the requests of that stream.
+/// The future takes its memory only when it is polled. If it is woken and not polled within a
+/// second, later requests pass it until its next poll. A smaller buffer of the same priority passes
+/// such futures at once, if it leaves room for them. So the body of a loop over a buffered stream
+/// does not wait behind the requests of that stream.
 ///
 /// # Cancel-safety
 /// The future can be dropped at any time; the next request then has its turn.
 ///
 /// # Output
-/// An error only if waiting would not help: [`AcquireError::Unsatisfiable`], [`AcquireError::TooLong`],
-/// [`AcquireError::OutOfMemory`], [`AcquireError::Deadlock`], or after a timeout [`AcquireError::Stalled`].
+/// An error only if waiting would not help: [`AcquireError::Unsatisfiable`],
+/// [`AcquireError::TooLong`], [`AcquireError::OutOfMemory`], [`AcquireError::Deadlock`], or after a
+/// timeout [`AcquireError::Stalled`].
 ///
 /// # Panics
 /// If it is polled after completion.
@@ -71,7 +74,8 @@ impl AcquireWhenFree {
         self
     }
 
-    /// Blocks the thread until the buffer is free. It needs the same care as [`Budget::reserve_blocking`].
+    /// Blocks the thread until the buffer is free. It needs the same care as
+    /// [`Budget::reserve_blocking`].
     ///
     /// # Errors
     /// The same as [for the future](Self#output).

@@ -1,18 +1,20 @@
 //! Pooled memory for collections: an [`Allocator`] whose blocks are buffers of a budget.
 //!
-//! A block is a buffer without its handle. The handle's data is recovered when the block is freed: the budget from the
-//! allocator, the size class from the header of the block's region. So a block may be larger than its collection knows,
-//! and shrinking never fails.
+//! A block is a buffer without its handle. The handle's data is recovered when the block is freed:
+//! the budget from the allocator, the size class from the header of the block's region. So a block
+//! may be larger than its collection knows, and shrinking never fails.
 //!
 //! # Uninitialised bytes
-//! All bytes in the pools are initialised, because buffers expose them. A collection leaves padding and unused room
-//! uninitialised. Each block is therefore [marked as initialised](mark_initialised) before it is returned.
+//! All bytes in the pools are initialised, because buffers expose them. A collection leaves padding
+//! and unused room uninitialised. Each block is therefore [marked as initialised](mark_initialised)
+//! before it is returned.
 //!
 //! # Provenance
-//! When a collection frees a block, its pointer has the right address, but may lack the provenance for the whole
-//! block. The pointer of a `Box`, for instance, is valid only for the value, not for the header of the region or for
-//! the next owner. So the provenance of a block's pointer is exposed when the block is handed out, and [restored from
-//! the address](restore_provenance) when it comes back.
+//! When a collection frees a block, its pointer has the right address, but may lack the provenance
+//! for the whole block. The pointer of a `Box`, for instance, is valid only for the value, not for
+//! the header of the region or for the next owner. So the provenance of a block's pointer is
+//! exposed when the block is handed out, and [restored from the address](restore_provenance) when
+//! it comes back.
 #![allow(unsafe_code, reason = "an allocator hands out raw memory")]
 
 #[cfg(test)]
@@ -29,22 +31,24 @@ use crate::api::buffer::Buffer;
 use crate::engine::mapping;
 use crate::sys::{PAGE_BYTES_MIN, page_bytes};
 
-/// An allocator that places collections in pooled memory under a budget; comes from [`Budget::allocator`].
+/// An allocator that places collections in pooled memory under a budget; comes from
+/// [`Budget::allocator`].
 ///
-/// The allocator works with `Vec` and `Box` of [`allocator_api2`], with `hashbrown::HashMap` and its feature
-/// `allocator-api2`, and with other types that take an [`Allocator`] of that crate. Their memory is counted by size
-/// class like buffers, and comes from the same pools.
+/// The allocator works with `Vec` and `Box` of [`allocator_api2`], with `hashbrown::HashMap` and
+/// its feature `allocator-api2`, and with other types that take an [`Allocator`] of that crate.
+/// Their memory is counted by size class like buffers, and comes from the same pools.
 ///
 /// # When there is no room
-/// If the budget has no room, an allocation fails with [`AllocError`]. The collection decides what that means:
-/// `try_reserve` and `Box::try_new_in` return an error, but `push` and `insert` end the process. To grow, a
-/// collection needs the old and the new memory at the same time, unless the size class is the same. Shrinking never
-/// fails: without room to move, a block stays where it is.
+/// If the budget has no room, an allocation fails with [`AllocError`]. The collection decides what
+/// that means: `try_reserve` and `Box::try_new_in` return an error, but `push` and `insert` end the
+/// process. To grow, a collection needs the old and the new memory at the same time, unless the
+/// size class is the same. Shrinking never fails: without room to move, a block stays where it is.
 ///
 /// # Alignment
-/// Alignments up to 4096 are supported; higher ones fail with [`AllocError`]. With an alignment above 16, a block may
-/// come from a larger class, up to the next power of two. If no [size
-/// class](crate::MemoryManagerBuilder::size_classes) has the alignment, the block gets its own mapping.
+/// Alignments up to 4096 are supported; higher ones fail with [`AllocError`]. With an alignment
+/// above 16, a block may come from a larger class, up to the next power of two. If no [size
+/// class](crate::MemoryManagerBuilder::size_classes) has the alignment, the block gets its own
+/// mapping.
 ///
 /// # Examples
 /// ```
@@ -128,8 +132,8 @@ impl PoolAllocator {
         match sizes.iter().position(|&size| align <= 16 || align <= slot_align(size)) {
             Some(0) => Some(size),
             Some(later) => Some(sizes[later]),
-            // One byte above the largest class, so that the buffer gets its own mapping. That class is small: all
-            // classes from 16 KiB on are aligned to pages.
+            // One byte above the largest class, so that the buffer gets its own mapping. That class
+            // is small: all classes from 16 KiB on are aligned to pages.
             None => (align <= PAGE_BYTES_MIN).then_some(classes.size(classes.count() - 1) + 1),
         }
     }
@@ -160,10 +164,10 @@ impl PoolAllocator {
     }
 }
 
-// SAFETY: a block is the memory of a buffer, which is neither moved nor reused until the block is deallocated. The
-// engine keeps its regions while one of their slots is in use, even after the allocator is dropped. The block is
-// large enough and aligned for the layout, see `aligned_len`. All clones have the same budget; everything else is
-// found by address.
+// SAFETY: a block is the memory of a buffer, which is neither moved nor reused until the block is
+// deallocated. The engine keeps its regions while one of their slots is in use, even after the
+// allocator is dropped. The block is large enough and aligned for the layout, see `aligned_len`.
+// All clones have the same budget; everything else is found by address.
 unsafe impl Allocator for PoolAllocator {
     fn allocate(&self, layout: Layout) -> Result<NonNull<[u8]>, AllocError> {
         if layout.size() == 0 {
@@ -189,7 +193,8 @@ unsafe impl Allocator for PoolAllocator {
         }
         let block = restore_provenance(block);
         mark_initialised(block, mapping::header(block).capacity);
-        // SAFETY: the caller returns a block of this allocator, and its bytes have just been initialised.
+        // SAFETY: the caller returns a block of this allocator, and its bytes have just been
+        // initialised.
         drop(unsafe { Buffer::from_block(block, self.budget.record()) });
     }
 
@@ -284,17 +289,18 @@ fn slot_align(size: usize) -> usize {
 
 /// Marks the `len` bytes at `block` as initialised, whatever they are.
 ///
-/// Writing the bytes would cost more than everything else here. The memory already has some value in each byte and
-/// keeps it, because pages of a pool are never marked as discardable (`MADV_FREE`). Only the compiler must not assume
-/// that some bytes are uninitialised. It cannot see what `asm` does with memory to which it has a pointer, so it must
-/// assume that every byte is written.
+/// Writing the bytes would cost more than everything else here. The memory already has some value
+/// in each byte and keeps it, because pages of a pool are never marked as discardable
+/// (`MADV_FREE`). Only the compiler must not assume that some bytes are uninitialised. It cannot
+/// see what `asm` does with memory to which it has a pointer, so it must assume that every byte is
+/// written.
 #[inline(always)]
 fn mark_initialised(block: NonNull<u8>, len: usize) {
     #[cfg(all(not(miri), any(target_arch = "x86_64", target_arch = "aarch64")))]
     {
         let _ = len;
-        // SAFETY: there are no instructions. The compiler must assume that the block is written, which its owner may
-        // do, and the caller keeps no references into it.
+        // SAFETY: there are no instructions. The compiler must assume that the block is written,
+        // which its owner may do, and the caller keeps no references into it.
         unsafe { std::arch::asm!("/* {0} */", in(reg) block.as_ptr(), options(nostack)) };
     }
     // Miri does not run assembly, and tracks uninitialised bytes, so they are written.

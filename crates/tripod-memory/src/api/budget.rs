@@ -15,13 +15,15 @@ use crate::engine::local;
 use crate::engine::record::{BudgetRecord, ROOT_NAME};
 use crate::engine::{Engine, ReclaimMode, large};
 
-/// A hard limit in bytes on the memory that is reserved and handed out through it and the budgets below.
+/// A hard limit in bytes on the memory that is reserved and handed out through it and the budgets
+/// below.
 ///
-/// A request succeeds only if this budget and all above it have room. A limit is not a guarantee: the limits of
-/// children may add up to more than their parent's. Only an [overdraft](Self::overdraft_bytes) exceeds a limit.
+/// A request succeeds only if this budget and all above it have room. A limit is not a guarantee:
+/// the limits of children may add up to more than their parent's. Only an
+/// [overdraft](Self::overdraft_bytes) exceeds a limit.
 ///
-/// Handles are cheap to clone, and all clones refer to the same budget. A budget exists as long as its manager's
-/// memory, even without handles, unless it is [removed](Self::remove).
+/// Handles are cheap to clone, and all clones refer to the same budget. A budget exists as long as
+/// its manager's memory, even without handles, unless it is [removed](Self::remove).
 ///
 /// # Examples
 /// ```
@@ -54,7 +56,8 @@ impl fmt::Debug for Budget {
     }
 }
 
-/// Shared by all `Budget` handles of a manager. When the last of them is dropped, this closes the engine.
+/// Shared by all `Budget` handles of a manager. When the last of them is dropped, this closes the
+/// engine.
 #[derive(Debug)]
 struct Handle {
     engine: Arc<Engine>,
@@ -117,7 +120,8 @@ impl Budget {
         &self.engine().meter.part
     }
 
-    /// Returns the limit in bytes, which is the lowest on the budget's path; `u64::MAX` means unlimited.
+    /// Returns the limit in bytes, which is the lowest on the budget's path; `u64::MAX` means
+    /// unlimited.
     ///
     /// # Examples
     /// ```
@@ -131,11 +135,13 @@ impl Budget {
         self.record.limit_bytes()
     }
 
-    /// Changes the limit in bytes, while the budget is in use; `u64::MAX` means unlimited, and 0 refuses everything.
+    /// Changes the limit in bytes, while the budget is in use; `u64::MAX` means unlimited, and 0
+    /// refuses everything.
     ///
-    /// A lower limit of a budget above still applies, and budgets below that have no limit of their own follow this
-    /// one. No memory is taken from its holder: use beyond the new limit is an [overdraft](Self::overdraft_bytes).
-    /// Waiting requests that now fit are served, and requests above the new limit end with `Unsatisfiable`.
+    /// A lower limit of a budget above still applies, and budgets below that have no limit of their
+    /// own follow this one. No memory is taken from its holder: use beyond the new limit is an
+    /// [overdraft](Self::overdraft_bytes). Waiting requests that now fit are served, and requests
+    /// above the new limit end with `Unsatisfiable`.
     ///
     /// # Examples
     /// ```
@@ -153,13 +159,14 @@ impl Budget {
         self.engine().set_limit(self.node(), bytes);
     }
 
-    /// Returns the largest excess over a limit, in bytes, among this budget and the budgets above it; usually 0. Idle
-    /// memory does not count.
+    /// Returns the largest excess over a limit, in bytes, among this budget and the budgets above
+    /// it; usually 0. Idle memory does not count.
     ///
-    /// [`Reservation::grow`] and [`set_limit_bytes`](Self::set_limit_bytes) cause overdrafts. Until an overdraft ends,
-    /// all requests that need the overdrawn budget wait or are refused, idle memory is returned,
-    /// [spillers](crate::Spill) are called, and the [pressure](crate::Pressure) shows it. The heap that a scheduler
-    /// counts shows here too, but holds back only tasks. Without such a heap, this takes no lock.
+    /// [`Reservation::grow`] and [`set_limit_bytes`](Self::set_limit_bytes) cause overdrafts. Until
+    /// an overdraft ends, all requests that need the overdrawn budget wait or are refused, idle
+    /// memory is returned, [spillers](crate::Spill) are called, and the [pressure](crate::Pressure)
+    /// shows it. The heap that a scheduler counts shows here too, but holds back only tasks.
+    /// Without such a heap, this takes no lock.
     ///
     /// # Examples
     /// ```
@@ -180,7 +187,8 @@ impl Budget {
             .max(self.engine().heap_overdraft_bytes(self.node()))
     }
 
-    /// Returns the bytes that are currently reserved and handed out through this budget and those below.
+    /// Returns the bytes that are currently reserved and handed out through this budget and those
+    /// below.
     ///
     /// Idle pooled buffers do not count. The heap that a scheduler counts against this budget does.
     ///
@@ -201,7 +209,8 @@ impl Budget {
         self.engine().node_bytes(self.record.node).0
     }
 
-    /// Returns the highest value of [`used_bytes`](Self::used_bytes) so far. The root's peak includes idle memory too.
+    /// Returns the highest value of [`used_bytes`](Self::used_bytes) so far. The root's peak
+    /// includes idle memory too.
     ///
     /// # Examples
     /// ```
@@ -238,7 +247,8 @@ impl Budget {
 
     /// Starts the configuration of a budget below this one.
     ///
-    /// The name must not be empty or contain `/`, and a budget directly below the root must not be called `root`.
+    /// The name must not be empty or contain `/`, and a budget directly below the root must not be
+    /// called `root`.
     ///
     /// # Examples
     /// ```
@@ -258,12 +268,13 @@ impl Budget {
         }
     }
 
-    /// Removes the budget, so that another can take its place. A manager has room for 4,095 budgets.
+    /// Removes the budget, so that another can take its place. A manager has room for 4,095
+    /// budgets.
     ///
-    /// The budget is removed only if this is its last handle, all its memory is released, its spillers are
-    /// unregistered, and the budgets below it are removed. The background collector must not be looking at the budget
-    /// at that moment either. After a refusal, [`create`](BudgetBuilder::create) returns a new handle with which to try
-    /// again.
+    /// The budget is removed only if this is its last handle, all its memory is released, its
+    /// spillers are unregistered, and the budgets below it are removed. The background collector
+    /// must not be looking at the budget at that moment either. After a refusal,
+    /// [`create`](BudgetBuilder::create) returns a new handle with which to try again.
     ///
     /// # Errors
     /// [`BudgetError::InUse`] otherwise, and for the root.
@@ -310,15 +321,18 @@ impl Budget {
 
     /// Reserves `bytes`, and blocks the thread until they are free. It needs no async runtime.
     ///
-    /// The request waits in the same line as those of [`reserve`](Self::reserve). For a priority, use [`Reserve::wait`].
+    /// The request waits in the same line as those of [`reserve`](Self::reserve). For a priority,
+    /// use [`Reserve::wait`].
     ///
     /// # Deadlocks
     /// Do not call this in async code: the task that holds the memory may need the blocked thread.
     ///
-    /// In a rayon job, do not start parallel work (`par_iter`, `join`, `scope`, or a library that uses them) while you hold
-    /// a reservation. A thread that waits for such work runs other jobs meanwhile. If one of them blocks here, it may wait
-    /// for memory that its own thread holds. Instead, reserve on a thread outside the pool, and move the reservation into
-    /// the job. A [`stall_timeout`](crate::MemoryManagerBuilder::stall_timeout) turns such a deadlock into an error.
+    /// In a rayon job, do not start parallel work (`par_iter`, `join`, `scope`, or a library that
+    /// uses them) while you hold a reservation. A thread that waits for such work runs other jobs
+    /// meanwhile. If one of them blocks here, it may wait for memory that its own thread holds.
+    /// Instead, reserve on a thread outside the pool, and move the reservation into the job. A
+    /// [`stall_timeout`](crate::MemoryManagerBuilder::stall_timeout) turns such a deadlock into an
+    /// error.
     ///
     /// # Errors
     /// The same as for [`Reserve`](Reserve#output).
@@ -345,13 +359,14 @@ impl Budget {
 
     /// Reserves `bytes` if [`reserve`](Self::reserve) would not have to wait.
     ///
-    /// It fails while an earlier request waits for room in a budget that this one needs too, even if there is enough
-    /// room for `bytes`. The exception is an earlier request that this one [may pass](crate::Reserve#order). Zero bytes
-    /// are always granted. This method does not call [spillers](crate::Spill).
+    /// It fails while an earlier request waits for room in a budget that this one needs too, even
+    /// if there is enough room for `bytes`. The exception is an earlier request that this one [may
+    /// pass](crate::Reserve#order). Zero bytes are always granted. This method does not call
+    /// [spillers](crate::Spill).
     ///
     /// # Errors
-    /// [`ReserveError::Unsatisfiable`] if a budget on the path is smaller than `bytes`, [`ReserveError::WouldWait`]
-    /// if there is no room or other requests come first.
+    /// [`ReserveError::Unsatisfiable`] if a budget on the path is smaller than `bytes`,
+    /// [`ReserveError::WouldWait`] if there is no room or other requests come first.
     ///
     /// # Examples
     /// ```
@@ -407,8 +422,8 @@ impl Budget {
 
     /// Hands out a buffer of `len` bytes, charged to this budget and those above.
     ///
-    /// Works like [`MemoryManager::acquire`](crate::MemoryManager::acquire). The buffer comes from the pools that the
-    /// whole manager shares.
+    /// Works like [`MemoryManager::acquire`](crate::MemoryManager::acquire). The buffer comes from
+    /// the pools that the whole manager shares.
     ///
     /// # Errors
     /// See [`AcquireError`].
@@ -431,8 +446,8 @@ impl Budget {
 
     /// Hands out a buffer with room for `capacity` bytes, none of which are visible yet.
     ///
-    /// Write, read or extend into it. [`acquire`](Self::acquire) gives a buffer with `len` visible bytes, which may
-    /// still hold the data of the memory's previous owner.
+    /// Write, read or extend into it. [`acquire`](Self::acquire) gives a buffer with `len` visible
+    /// bytes, which may still hold the data of the memory's previous owner.
     ///
     /// # Errors
     /// See [`AcquireError`].
@@ -478,11 +493,11 @@ impl Budget {
         AcquireWhenFree::new(self.clone(), len)
     }
 
-    /// Like [`acquire`](Self::acquire), but returns at once: it reclaims no memory from other threads or pools, and
-    /// waits for nothing.
+    /// Like [`acquire`](Self::acquire), but returns at once: it reclaims no memory from other
+    /// threads or pools, and waits for nothing.
     ///
-    /// So it may fail where `acquire` succeeds. If the calling thread has no buffer of this size cached, it takes the
-    /// manager's lock for a few microseconds at most.
+    /// So it may fail where `acquire` succeeds. If the calling thread has no buffer of this size
+    /// cached, it takes the manager's lock for a few microseconds at most.
     ///
     /// # Errors
     /// See [`AcquireError`].
@@ -504,10 +519,12 @@ impl Budget {
         self.acquire_with(len, ReclaimMode::Nothing)
     }
 
-    /// Like [`acquire`](Self::acquire), with all visible bytes zero. Bytes beyond the length are unspecified.
+    /// Like [`acquire`](Self::acquire), with all visible bytes zero. Bytes beyond the length are
+    /// unspecified.
     ///
-    /// Buffers above the largest size class are fresh from the system, so they are already zero and stay untouched.
-    /// Otherwise the zeroes are written, which costs far more than the buffer itself.
+    /// Buffers above the largest size class are fresh from the system, so they are already zero and
+    /// stay untouched. Otherwise the zeroes are written, which costs far more than the buffer
+    /// itself.
     ///
     /// # Errors
     /// See [`AcquireError`].
@@ -529,8 +546,8 @@ impl Budget {
 
     /// Hands out `count` buffers of `len` bytes, or none at all.
     ///
-    /// The buffers are acquired one by one. Two callers that want most of a budget at the same time may therefore
-    /// both fail.
+    /// The buffers are acquired one by one. Two callers that want most of a budget at the same time
+    /// may therefore both fail.
     ///
     /// # Errors
     /// See [`AcquireError`], whose byte counts cover all buffers together. No buffer is kept then.
@@ -590,11 +607,13 @@ impl Budget {
         }
     }
 
-    /// Takes a buffer of the root budget, with its class, from the thread's cache when the newest one is gone.
+    /// Takes a buffer of the root budget, with its class, from the thread's cache when the newest
+    /// one is gone.
     ///
-    /// A thread that takes many buffers in a row gets all but the first here. The root needs no credit, and the result
-    /// fits into registers, so this takes half the instructions of [`acquire_older`](Self::acquire_older). Like all
-    /// code after the fast path, it is marked cold, so that the fast path has no taken jump.
+    /// A thread that takes many buffers in a row gets all but the first here. The root needs no
+    /// credit, and the result fits into registers, so this takes half the instructions of
+    /// [`acquire_older`](Self::acquire_older). Like all code after the fast path, it is marked
+    /// cold, so that the fast path has no taken jump.
     #[cold]
     #[inline(never)]
     fn acquire_in_burst(&self, len: usize) -> Option<(NonNull<u8>, usize)> {
@@ -606,7 +625,8 @@ impl Budget {
         })?
     }
 
-    /// Acquires a buffer of any budget and length: first from the thread's cache, then from the engine.
+    /// Acquires a buffer of any budget and length: first from the thread's cache, then from the
+    /// engine.
     #[cfg_attr(debug_assertions, track_caller)]
     #[cold]
     #[inline(never)]
@@ -705,13 +725,13 @@ impl BudgetBuilder {
         self
     }
 
-    /// Sets whether buffers are zeroed when they are released, so that no later user can read them. Default: no, unless
-    /// a budget above wipes; then this one always does.
+    /// Sets whether buffers are zeroed when they are released, so that no later user can read them.
+    /// Default: no, unless a budget above wipes; then this one always does.
     ///
-    /// Wiping covers the whole capacity of all pooled memory of the budget: buffers (including those that reservations
-    /// pay for), leases, and collections in its allocator. Each release then writes that capacity; other budgets pay
-    /// nothing. A pool of objects or protected blocks still reuses its own items as they are, so give each tenant its
-    /// own.
+    /// Wiping covers the whole capacity of all pooled memory of the budget: buffers (including
+    /// those that reservations pay for), leases, and collections in its allocator. Each release
+    /// then writes that capacity; other budgets pay nothing. A pool of objects or protected blocks
+    /// still reuses its own items as they are, so give each tenant its own.
     ///
     /// # Examples
     /// ```
@@ -822,7 +842,8 @@ pub enum BudgetError {
         /// The highest number of budgets below the root.
         max: usize,
     },
-    /// The budget cannot be removed: memory is charged to it, or it has other handles or budgets below it.
+    /// The budget cannot be removed: memory is charged to it, or it has other handles or budgets
+    /// below it.
     #[error(
         "budget `{budget}` is in use: drop its buffers, reservations, other handles and the budgets below it"
     )]

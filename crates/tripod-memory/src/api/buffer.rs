@@ -19,20 +19,22 @@ mod io;
 
 /// A buffer from a pool.
 ///
-/// A buffer derefs to its *visible* bytes, at first exactly as many as were requested. They are initialised but
-/// unspecified: zeroes, or data of an earlier owner whose budget does not
-/// [wipe](crate::BudgetBuilder::wipe_on_release). Dropping the buffer returns its memory to the pool, on any thread. It
-/// may outlive the manager.
+/// A buffer derefs to its *visible* bytes, at first exactly as many as were requested. They are
+/// initialised but unspecified: zeroes, or data of an earlier owner whose budget does not
+/// [wipe](crate::BudgetBuilder::wipe_on_release). Dropping the buffer returns its memory to the
+/// pool, on any thread. It may outlive the manager.
 ///
 /// # Filling it
-/// Appending ([`Write`](std::io::Write), [`BufMut`](::bytes::BufMut), [`read_from`](Self::read_from)) starts after
-/// the visible bytes and ends at the [`capacity`](Self::capacity), which never grows. All requested bytes of a new
-/// buffer are visible, so call [`clear`](Self::clear) before you append. To read with a position, wrap the buffer in
-/// a [`Cursor`](std::io::Cursor), which implements `Read`, `BufRead`, `Seek` and [`Buf`](::bytes::Buf).
+/// Appending ([`Write`](std::io::Write), [`BufMut`](::bytes::BufMut),
+/// [`read_from`](Self::read_from)) starts after the visible bytes and ends at the
+/// [`capacity`](Self::capacity), which never grows. All requested bytes of a new buffer are
+/// visible, so call [`clear`](Self::clear) before you append. To read with a position, wrap the
+/// buffer in a [`Cursor`](std::io::Cursor), which implements `Read`, `BufRead`, `Seek` and
+/// [`Buf`](::bytes::Buf).
 ///
 /// # Sharing it
-/// [`Bytes::from`](::bytes::Bytes) takes the buffer without a copy, and the last clone returns it to the pool. For a
-/// small part of a buffer see [`slice_or_copy`](Self::slice_or_copy).
+/// [`Bytes::from`](::bytes::Bytes) takes the buffer without a copy, and the last clone returns it
+/// to the pool. For a small part of a buffer see [`slice_or_copy`](Self::slice_or_copy).
 ///
 /// # Examples
 /// ```
@@ -51,10 +53,11 @@ mod io;
 pub struct Buffer {
     /// The first byte, or [`NOWHERE`].
     slot: NonNull<u8>,
-    /// The visible length, the size class, the budget, and the manager's index in the tables of threads, as a [`handle`]
-    /// packs them. So a buffer returns to its thread's cache without another lookup. Buffers that cannot use the fast
-    /// path have an index whose table entry is always empty. These are buffers without a class, buffers of a budget
-    /// below the root, and buffers that are wiped. A handle of three words would be passed through memory: 15 ns
+    /// The visible length, the size class, the budget, and the manager's index in the tables of
+    /// threads, as a [`handle`] packs them. So a buffer returns to its thread's cache without
+    /// another lookup. Buffers that cannot use the fast path have an index whose table entry is
+    /// always empty. These are buffers without a class, buffers of a budget below the root, and
+    /// buffers that are wiped. A handle of three words would be passed through memory: 15 ns
     /// instead of 2.
     packed: u64,
 }
@@ -70,7 +73,8 @@ unsafe impl Send for Buffer {}
 unsafe impl Sync for Buffer {}
 
 impl Buffer {
-    /// Takes ownership of a slot that is already charged to the budget with this [`tag`](Self::tag).
+    /// Takes ownership of a slot that is already charged to the budget with this
+    /// [`tag`](Self::tag).
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline(always)]
     pub(crate) fn new(slot: NonNull<u8>, len: usize, class: usize, tag: u64) -> Self {
@@ -136,8 +140,9 @@ impl Buffer {
         self.len() == 0
     }
 
-    /// Returns how many bytes the buffer occupies and is charged for: its size class, or whole pages for a mapped file
-    /// or a buffer above the largest class. A buffer that was acquired with a length of 0 has a capacity of 0.
+    /// Returns how many bytes the buffer occupies and is charged for: its size class, or whole
+    /// pages for a mapped file or a buffer above the largest class. A buffer that was acquired with
+    /// a length of 0 has a capacity of 0.
     ///
     /// # Examples
     /// ```
@@ -177,7 +182,8 @@ impl Buffer {
         }
     }
 
-    /// Makes all bytes invisible, so that appending starts at the first byte. The capacity does not change.
+    /// Makes all bytes invisible, so that appending starts at the first byte. The capacity does not
+    /// change.
     ///
     /// # Examples
     /// ```
@@ -195,7 +201,8 @@ impl Buffer {
 
     /// Makes the first `len` bytes visible, more or fewer than before.
     ///
-    /// This writes nothing: bytes that become visible keep their value, which may be data of an earlier owner.
+    /// This writes nothing: bytes that become visible keep their value, which may be data of an
+    /// earlier owner.
     ///
     /// # Errors
     /// [`ResizeError`] if `len` is above the capacity; the buffer is then unchanged.
@@ -244,9 +251,10 @@ impl Buffer {
 
     /// Zeroes the visible bytes of a new buffer.
     pub(crate) fn zero(&mut self) {
-        // A buffer without a class has its own mapping, which is already zero. Buffers of a class do not record whether
-        // their span is fresh. Writing zeroes to a fresh span only makes its page faults happen earlier. Usually the
-        // span is not fresh, and zeroing 64 KiB takes 0.6 us.
+        // A buffer without a class has its own mapping, which is already zero. Buffers of a class
+        // do not record whether their span is fresh. Writing zeroes to a fresh span only makes its
+        // page faults happen earlier. Usually the span is not fresh, and zeroing 64 KiB takes 0.6
+        // us.
         if self.own_mapping().is_none() {
             self.fill(0);
         }
@@ -275,8 +283,8 @@ impl Buffer {
     /// Takes ownership of a block that begins at `slot` and is charged to `record`.
     ///
     /// # Safety
-    /// The block came from [`into_block`](Self::into_block) of a buffer of this budget. All its bytes are
-    /// initialised, and nothing else uses it.
+    /// The block came from [`into_block`](Self::into_block) of a buffer of this budget. All its
+    /// bytes are initialised, and nothing else uses it.
     pub(crate) unsafe fn from_block(slot: NonNull<u8>, record: &BudgetRecord) -> Self {
         let capacity = mapping::header(slot).capacity;
         // A capacity above the largest class belongs to no class.
@@ -292,9 +300,10 @@ impl Deref for Buffer {
 
     #[inline(always)]
     fn deref(&self) -> &[u8] {
-        // SAFETY: the slot has room for `len` bytes (proof `length_is_within_its_step`), and `len` is as it was stored
-        // (proof `handle_keeps_its_fields`). The bytes belong only to this buffer. All are initialised: a mapping begins
-        // with zeroes, owners write bytes, and the allocator initialises what it takes back.
+        // SAFETY: the slot has room for `len` bytes (proof `length_is_within_its_step`), and `len`
+        // is as it was stored (proof `handle_keeps_its_fields`). The bytes belong only to this
+        // buffer. All are initialised: a mapping begins with zeroes, owners write bytes, and the
+        // allocator initialises what it takes back.
         unsafe { std::slice::from_raw_parts(self.slot.as_ptr(), self.len()) }
     }
 }
@@ -330,7 +339,8 @@ impl fmt::Debug for Buffer {
 }
 
 impl Drop for Buffer {
-    /// The fast path stores the buffer in the thread's cache as the newest of its class, if that place is free.
+    /// The fast path stores the buffer in the thread's cache as the newest of its class, if that
+    /// place is free.
     #[inline]
     fn drop(&mut self) {
         #[cfg(debug_assertions)]
@@ -360,10 +370,11 @@ impl Buffer {
     }
 }
 
-/// Releases a buffer that the fast path did not take. It takes the parts of the handle, which stay in registers.
+/// Releases a buffer that the fast path did not take. It takes the parts of the handle, which stay
+/// in registers.
 ///
-/// A thread that releases many buffers in a row comes here with every second one. Only the handles of the root's plain
-/// buffers have the entry of a cache, so this needs neither credit nor wiping.
+/// A thread that releases many buffers in a row comes here with every second one. Only the handles
+/// of the root's plain buffers have the entry of a cache, so this needs neither credit nor wiping.
 #[cold]
 #[inline(never)]
 fn release_in_burst(slot: NonNull<u8>, packed: u64) {
@@ -372,7 +383,8 @@ fn release_in_burst(slot: NonNull<u8>, packed: u64) {
     }
 }
 
-/// Releases a buffer of any budget and size: to the thread's cache if that has room, or else to the engine.
+/// Releases a buffer of any budget and size: to the thread's cache if that has room, or else to the
+/// engine.
 #[cold]
 #[inline(never)]
 fn release_to_engine(slot: NonNull<u8>, packed: u64) {
@@ -394,13 +406,15 @@ fn release_to_engine(slot: NonNull<u8>, packed: u64) {
     };
     if !release_to_cache(entry, class, slot, node) {
         let engine = engine();
-        // This release may be the last one of a closed engine. Keep the engine alive until its method has returned.
+        // This release may be the last one of a closed engine. Keep the engine alive until its
+        // method has returned.
         let _held = engine.hold();
         engine.release_slowly(slot, class, node);
     }
 }
 
-/// Puts a buffer into the thread's cache with this `entry`; false if there is no such cache, or it has no room.
+/// Puts a buffer into the thread's cache with this `entry`; false if there is no such cache, or it
+/// has no room.
 #[inline(always)]
 fn release_to_cache(entry: u8, class: usize, slot: NonNull<u8>, node: NodeId) -> bool {
     let attempt = local::with_cache(entry, |cache| cache.release(class, slot, node));
@@ -459,7 +473,8 @@ pub enum AcquireError {
         "cannot acquire a buffer of {needed_bytes} bytes: budget `{budget}` has {free_bytes} free"
     )]
     OverBudget {
-        /// The bytes that were needed: the buffer's capacity, the new pages to hold it, or the sum for several buffers.
+        /// The bytes that were needed: the buffer's capacity, the new pages to hold it, or the sum
+        /// for several buffers.
         needed_bytes: u64,
         /// How many bytes the budget has left.
         free_bytes: u64,
@@ -471,7 +486,8 @@ pub enum AcquireError {
         "the buffer needs {needed_bytes} bytes, more than the whole budget `{budget}` of {budget_bytes}"
     )]
     Unsatisfiable {
-        /// The bytes that were needed: the buffer's capacity, the new pages to hold it, or the sum for several buffers.
+        /// The bytes that were needed: the buffer's capacity, the new pages to hold it, or the sum
+        /// for several buffers.
         needed_bytes: u64,
         /// The budget's limit in bytes.
         budget_bytes: u64,
@@ -486,8 +502,8 @@ pub enum AcquireError {
         /// The highest possible length in bytes.
         max_bytes: usize,
     },
-    /// The budget has room, but the system refused memory for the buffer or for the manager's metadata, even after
-    /// idle memory was returned.
+    /// The budget has room, but the system refused memory for the buffer or for the manager's
+    /// metadata, even after idle memory was returned.
     #[error("the system has no memory for a buffer of {needed_bytes} bytes")]
     OutOfMemory {
         /// The bytes that were needed: the buffer's capacity, or the new pages to hold it.
@@ -501,7 +517,8 @@ pub enum AcquireError {
         /// A human-readable list of the tasks that hold memory, and how much each holds.
         holders: Arc<str>,
     },
-    /// The queue has not moved for the [`stall_timeout`](crate::MemoryManagerBuilder::stall_timeout).
+    /// The queue has not moved for the
+    /// [`stall_timeout`](crate::MemoryManagerBuilder::stall_timeout).
     #[error("the wait for {needed_bytes} bytes has stalled: {holders}")]
     Stalled {
         /// The requested bytes.
@@ -512,8 +529,9 @@ pub enum AcquireError {
 }
 
 impl AcquireError {
-    /// Converts the error for one buffer into the error for a whole request for several buffers. The `taken_bytes` of
-    /// the buffers that were already acquired count as free, because they are released.
+    /// Converts the error for one buffer into the error for a whole request for several buffers.
+    /// The `taken_bytes` of the buffers that were already acquired count as free, because they are
+    /// released.
     pub(crate) fn of_many(self, all_bytes: u64, taken_bytes: u64) -> Self {
         match self {
             Self::OverBudget { free_bytes, budget, .. } => Self::OverBudget {

@@ -1,18 +1,21 @@
-//! Counts the heap by account, for programs that want to know which of their tasks or parts uses how much.
+//! Counts the heap by account, for programs that want to know which of their tasks or parts uses
+//! how much.
 //!
-//! [`CountingAllocator`] wraps another allocator, and puts a tag of four bytes behind each allocation. The tag names
-//! the account that was active at the allocation, so freeing the memory on any thread credits the right account. There
-//! are two kinds of account:
+//! [`CountingAllocator`] wraps another allocator, and puts a tag of four bytes behind each
+//! allocation. The tag names the account that was active at the allocation, so freeing the memory
+//! on any thread credits the right account. There are two kinds of account:
 //!
-//! - an [`AllocationAccount`] is a static that the program enters by hand. Each change is an atomic addition ([`tally`]);
-//! - a [`HeapAccount`](heap::HeapAccount) belongs to a task. Each thread sums up its changes without atomics
-//!   ([`thread`]), and passes them on in batches.
+//! - an [`AllocationAccount`] is a static that the program enters by hand. Each change is an atomic
+//!   addition ([`tally`]);
+//! - a [`HeapAccount`](heap::HeapAccount) belongs to a task. Each thread sums up its changes
+//!   without atomics ([`thread`]), and passes them on in batches.
 //!
 //! # Limits
-//! The allocator counts the requested bytes, without tags and without the rounding of the inner allocator. Except in an
-//! `AllocationAccount`, an allocation counts as at least 32 bytes. Memory that is allocated outside of any account has
-//! [one sum](outside) for the process. A thread does not inherit the account of the thread that spawned it. Atomics and
-//! locks come from the standard library even under loom, because loom's cannot be used in statics.
+//! The allocator counts the requested bytes, without tags and without the rounding of the inner
+//! allocator. Except in an `AllocationAccount`, an allocation counts as at least 32 bytes. Memory
+//! that is allocated outside of any account has [one sum](outside) for the process. A thread does
+//! not inherit the account of the thread that spawned it. Atomics and locks come from the standard
+//! library even under loom, because loom's cannot be used in statics.
 
 mod allocator;
 mod brake;
@@ -41,7 +44,8 @@ use self::tally::Tally;
 
 /// Set in the tag of an [`AllocationAccount`]. The other bits are its index in [`STATIC_ACCOUNTS`].
 const STATIC: u32 = 1 << 31;
-/// The tag of memory that belongs to no account. It counts only in the sum of the heap outside of accounts.
+/// The tag of memory that belongs to no account. It counts only in the sum of the heap outside of
+/// accounts.
 const UNCOUNTED: u32 = 0;
 
 static STATIC_ACCOUNTS: ChunkedArray<OnceLock<&'static AllocationAccount>> = ChunkedArray::new();
@@ -53,12 +57,12 @@ fn tally_of(tag: u32) -> Option<&'static Tally> {
 
 /// An account for allocations, for instance those of a parser or a cache.
 ///
-/// It counts memory from its allocation, on threads that have [entered](Self::enter) the account, until it is freed.
-/// This requires an installed [`CountingAllocator`]. Within a task, such memory does not count towards the task's own
-/// heap.
+/// It counts memory from its allocation, on threads that have [entered](Self::enter) the account,
+/// until it is freed. This requires an installed [`CountingAllocator`]. Within a task, such memory
+/// does not count towards the task's own heap.
 ///
-/// An account must be a static, because memory that was allocated under it may be freed at any later time. It takes 2
-/// KiB, since threads count in separate cache lines.
+/// An account must be a static, because memory that was allocated under it may be freed at any
+/// later time. It takes 2 KiB, since threads count in separate cache lines.
 ///
 /// # Examples
 /// See [`CountingAllocator`] for a complete program.
@@ -69,7 +73,8 @@ fn tally_of(tag: u32) -> Option<&'static Tally> {
 /// ```
 pub struct AllocationAccount {
     name: &'static str,
-    /// The tag that marks this account's allocations. It is assigned when the account is first entered.
+    /// The tag that marks this account's allocations. It is assigned when the account is first
+    /// entered.
     tag: OnceLock<u32>,
     tally: Tally,
 }
@@ -99,11 +104,12 @@ impl AllocationAccount {
         self.name
     }
 
-    /// Counts the calling thread's allocations to this account until the scope is dropped; after that, to the
-    /// previous account, if any.
+    /// Counts the calling thread's allocations to this account until the scope is dropped; after
+    /// that, to the previous account, if any.
     ///
-    /// Scopes nest, and must be dropped in reverse order, as Rust does by default. A scope stays on its thread, so it
-    /// cannot be held across an `await` in a task that moves between threads: enter the account in each poll.
+    /// Scopes nest, and must be dropped in reverse order, as Rust does by default. A scope stays on
+    /// its thread, so it cannot be held across an `await` in a task that moves between threads:
+    /// enter the account in each poll.
     ///
     /// # Examples
     /// ```
@@ -133,7 +139,8 @@ impl AllocationAccount {
 
     /// Returns the bytes that are currently allocated, as requested.
     ///
-    /// Exact while no other thread allocates; otherwise each such thread may add an error of a few KiB.
+    /// Exact while no other thread allocates; otherwise each such thread may add an error of a few
+    /// KiB.
     ///
     /// # Examples
     /// ```standalone_crate
@@ -159,7 +166,8 @@ impl AllocationAccount {
 
     /// Returns the highest number of bytes that were allocated at the same time.
     ///
-    /// Exact for one thread. With several threads, the error is up to 4 KiB for each thread and 64 KiB in total.
+    /// Exact for one thread. With several threads, the error is up to 4 KiB for each thread and
+    /// 64 KiB in total.
     ///
     /// # Examples
     /// ```standalone_crate
@@ -182,7 +190,8 @@ impl AllocationAccount {
         self.tally.peak_bytes()
     }
 
-    /// Returns how many allocations have been made so far, including freed ones. Resizing does not count.
+    /// Returns how many allocations have been made so far, including freed ones. Resizing does not
+    /// count.
     ///
     /// # Examples
     /// ```standalone_crate
@@ -217,7 +226,8 @@ impl fmt::Debug for AllocationAccount {
     }
 }
 
-/// Counts the thread's allocations to an account while it exists; comes from [`AllocationAccount::enter`].
+/// Counts the thread's allocations to an account while it exists; comes from
+/// [`AllocationAccount::enter`].
 ///
 /// The scope is not [`Send`].
 /// # Examples

@@ -1,10 +1,11 @@
 //! Memory-mapped files as buffers.
 //!
-//! A mapped file has the layout of a buffer above the largest size class: its own mapping, whose first page is the
-//! header, followed by the pages of the file. So it is released like such a buffer, and the handle needs no special
-//! case.
+//! A mapped file has the layout of a buffer above the largest size class: its own mapping, whose
+//! first page is the header, followed by the pages of the file. So it is released like such a
+//! buffer, and the handle needs no special case.
 //!
-//! A file is mapped with its current length and in one piece. The mapping does not grow with the file.
+//! A file is mapped with its current length and in one piece. The mapping does not grow with the
+//! file.
 #![allow(unsafe_code, reason = "other processes can change a mapped file")]
 
 use std::fs::File;
@@ -40,8 +41,8 @@ use crate::sys::{self, page_bytes};
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sharing {
-    /// Writes do not change the file: each page that is written becomes a private copy. A file that is open only for
-    /// reading is enough.
+    /// Writes do not change the file: each page that is written becomes a private copy. A file that
+    /// is open only for reading is enough.
     Private,
     /// Writes change the file, for all its readers. The file must be open for reading and writing.
     Shared,
@@ -50,18 +51,20 @@ pub enum Sharing {
 impl Budget {
     /// Maps `len` bytes of a file, starting at `offset`, as a buffer charged to this budget.
     ///
-    /// Pages are read on their first use. The buffer is charged with whole pages while it exists, whether
-    /// they are resident or not. Dropping it unmaps the file, which may be closed earlier. It must be a regular file;
-    /// a `len` of 0 gives an empty buffer.
+    /// Pages are read on their first use. The buffer is charged with whole pages while it exists,
+    /// whether they are resident or not. Dropping it unmaps the file, which may be closed earlier.
+    /// It must be a regular file; a `len` of 0 gives an empty buffer.
     ///
-    /// The [`capacity`](Buffer::capacity) ends with the last page. Bytes between `len` and the capacity belong to the
-    /// file as well. Beyond the end of the file they are zero, and writes to them are lost.
+    /// The [`capacity`](Buffer::capacity) ends with the last page. Bytes between `len` and the
+    /// capacity belong to the file as well. Beyond the end of the file they are zero, and writes to
+    /// them are lost.
     ///
     /// # Safety
-    /// While the buffer exists, or [`Bytes`](bytes::Bytes) created from it, nothing else may write to these pages of
-    /// the file: no other process, no write to the file, and no other mapping. The file must not be shortened either:
-    /// accessing a page that it no longer has ends the process. This also applies to [`Sharing::Private`]. Shared
-    /// pages must not be mapped twice at the same time.
+    /// While the buffer exists, or [`Bytes`](bytes::Bytes) created from it, nothing else may write
+    /// to these pages of the file: no other process, no write to the file, and no other mapping.
+    /// The file must not be shortened either: accessing a page that it no longer has ends the
+    /// process. This also applies to [`Sharing::Private`]. Shared pages must not be mapped twice at
+    /// the same time.
     ///
     /// # Errors
     /// See [`MapError`]. Nothing is charged then.
@@ -93,8 +96,8 @@ impl Budget {
             return Ok(Buffer::empty());
         }
         let (slot, capacity) = self.acquire_own_mapping(len)?;
-        // SAFETY: the range is all but the header of a new mapping, and the offset is a multiple of the page size, see
-        // `check`. The caller ensures the conditions on the file.
+        // SAFETY: the range is all but the header of a new mapping, and the offset is a multiple of
+        // the page size, see `check`. The caller ensures the conditions on the file.
         let mapped =
             unsafe { sys::map_file(slot, file, offset, capacity, sharing == Sharing::Shared) };
         if let Ok(moved) = mapped
@@ -107,8 +110,8 @@ impl Budget {
         Ok(mapped.map(|_| buffer)?)
     }
 
-    /// Acquires a separate mapping for `len` bytes, as if `len` were above the largest size class. Returns its slot and
-    /// capacity. `len` must not be 0.
+    /// Acquires a separate mapping for `len` bytes, as if `len` were above the largest size class.
+    /// Returns its slot and capacity. `len` must not be 0.
     fn acquire_own_mapping(&self, len: usize) -> Result<(NonNull<u8>, usize), AcquireError> {
         let found = match large::capacity(len) {
             None => Err(AcquireError::TooLong { len, max_bytes: LEN_MAX }),
@@ -156,12 +159,12 @@ impl MemoryManager {
 }
 
 impl Buffer {
-    /// Waits until writes to a [shared](Sharing::Shared) mapping have reached the file's storage; does nothing for
-    /// other buffers.
+    /// Waits until writes to a [shared](Sharing::Shared) mapping have reached the file's storage;
+    /// does nothing for other buffers.
     ///
-    /// Readers of the file see writes at once, even without this call. Without it, the system decides when they reach
-    /// the storage, possibly after the buffer is dropped. On macOS and Windows, call [`File::sync_data`] afterwards to
-    /// empty the drive's cache too.
+    /// Readers of the file see writes at once, even without this call. Without it, the system
+    /// decides when they reach the storage, possibly after the buffer is dropped. On macOS and
+    /// Windows, call [`File::sync_data`] afterwards to empty the drive's cache too.
     ///
     /// # Errors
     /// The system's error if the data could not be written.

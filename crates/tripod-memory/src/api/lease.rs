@@ -1,7 +1,8 @@
 //! Leases: buffers that the manager keeps, and releases when their time to live is over.
 //!
-//! The caller has only a [`LeaseId`]; the buffer is in a table of the manager. While the caller works on a buffer, it
-//! is out of the table. So no lock is held while user code runs, and leases do not block each other.
+//! The caller has only a [`LeaseId`]; the buffer is in a table of the manager. While the caller
+//! works on a buffer, it is out of the table. So no lock is held while user code runs, and leases
+//! do not block each other.
 //!
 //! # Limits
 //! The methods here and the collector read the clock, and pass the time to the table.
@@ -59,12 +60,13 @@ impl From<LeaseRefusal> for LeaseError {
 }
 
 impl MemoryManager {
-    /// Leases a buffer of `len` bytes for `ttl`, charged to the root. It is released automatically after that time.
+    /// Leases a buffer of `len` bytes for `ttl`, charged to the root. It is released automatically
+    /// after that time.
     ///
-    /// The buffer stays with the manager; [`leased`](Self::leased) gives access to it. After `ttl`, every access
-    /// fails with [`LeaseError::Expired`]. The memory is released soon after: within about 20 ms with background
-    /// collection, otherwise by the next [`collect`](Self::collect). A `ttl` beyond the range of the clock never
-    /// expires. All leases end with the manager.
+    /// The buffer stays with the manager; [`leased`](Self::leased) gives access to it. After `ttl`,
+    /// every access fails with [`LeaseError::Expired`]. The memory is released soon after: within
+    /// about 20 ms with background collection, otherwise by the next [`collect`](Self::collect). A
+    /// `ttl` beyond the range of the clock never expires. All leases end with the manager.
     ///
     /// # Errors
     /// [`LeaseError::ZeroTtl`], or [`LeaseError::Acquire`] if [`acquire`](Self::acquire) fails.
@@ -90,12 +92,13 @@ impl MemoryManager {
 
     /// Calls `work` with the bytes of a lease and returns its result.
     ///
-    /// `work` has exclusive access: another access at the same time fails instead of waiting. No lock is held. If the
-    /// lease expires meanwhile, `work` continues to its end, and the buffer is released then. If `work` panics, the
-    /// lease continues unless it has expired.
+    /// `work` has exclusive access: another access at the same time fails instead of waiting. No
+    /// lock is held. If the lease expires meanwhile, `work` continues to its end, and the buffer is
+    /// released then. If `work` panics, the lease continues unless it has expired.
     ///
     /// # Errors
-    /// [`LeaseError::Expired`], [`LeaseError::InUse`] or [`LeaseError::OtherManager`]; `work` was not called then.
+    /// [`LeaseError::Expired`], [`LeaseError::InUse`] or [`LeaseError::OtherManager`]; `work` was
+    /// not called then.
     ///
     /// # Examples
     /// ```
@@ -152,7 +155,8 @@ impl MemoryManager {
     /// Ends a lease and returns its buffer with its contents. The buffer stays charged.
     ///
     /// # Errors
-    /// [`LeaseError::Expired`], [`LeaseError::InUse`] or [`LeaseError::OtherManager`]; the lease is unchanged.
+    /// [`LeaseError::Expired`], [`LeaseError::InUse`] or [`LeaseError::OtherManager`]; the lease is
+    /// unchanged.
     ///
     /// # Examples
     /// ```
@@ -175,7 +179,8 @@ impl MemoryManager {
 impl Budget {
     /// Leases a buffer of `len` bytes for `ttl`, charged to this budget and those above.
     ///
-    /// Works like [`MemoryManager::lease`]. Use the manager's methods to access, renew or end the lease.
+    /// Works like [`MemoryManager::lease`]. Use the manager's methods to access, renew or end the
+    /// lease.
     ///
     /// # Errors
     /// The same as for [`MemoryManager::lease`].

@@ -21,12 +21,13 @@ use crate::sys::page_bytes;
 
 /// Pooled buffers and reservations under one hard budget.
 ///
-/// Handles are cheap to clone, and all clones refer to the same manager. Reservations, buffers and budgets keep its
-/// memory alive; nothing has to be closed.
+/// Handles are cheap to clone, and all clones refer to the same manager. Reservations, buffers and
+/// budgets keep its memory alive; nothing has to be closed.
 ///
-/// **Fork first.** A program that daemonises or forks workers must build its managers after the fork. When a process
-/// with several threads forks, locks that other threads held stay locked forever in the child, and no thread collects
-/// an inherited manager there. A child that calls `exec` at once, as with [`std::process::Command`], is safe.
+/// **Fork first.** A program that daemonises or forks workers must build its managers after the
+/// fork. When a process with several threads forks, locks that other threads held stay locked
+/// forever in the child, and no thread collects an inherited manager there. A child that calls
+/// `exec` at once, as with [`std::process::Command`], is safe.
 ///
 /// # Examples
 /// ```
@@ -40,8 +41,8 @@ use crate::sys::page_bytes;
 #[derive(Clone, Debug)]
 pub struct MemoryManager {
     root: Budget,
-    /// The metrics collector, if the manager made its own. A collector from the caller is not kept here, because its
-    /// observers may hold this manager.
+    /// The metrics collector, if the manager made its own. A collector from the caller is not kept
+    /// here, because its observers may hold this manager.
     own_metrics: Option<MetricsCollector>,
 }
 
@@ -87,12 +88,14 @@ impl MemoryManager {
 
     /// Hands out a buffer of `len` bytes, charged to the root.
     ///
-    /// The buffer comes from the pool of the smallest size class that holds `len`; from 64 bytes on, the default
-    /// classes leave at most a fifth unused. A length above the largest class is mapped and unmapped individually. A
-    /// length of 0 gives an empty buffer, which has no memory and is not counted.
+    /// The buffer comes from the pool of the smallest size class that holds `len`; from 64 bytes
+    /// on, the default classes leave at most a fifth unused. A length above the largest class is
+    /// mapped and unmapped individually. A length of 0 gives an empty buffer, which has no memory
+    /// and is not counted.
     ///
-    /// This method never waits for room: it uses free memory even while reservations wait (see [`Reserve`]), and
-    /// returns idle buffers of other classes to the system before it fails. It does not call [spillers](crate::Spill).
+    /// This method never waits for room: it uses free memory even while reservations wait (see
+    /// [`Reserve`]), and returns idle buffers of other classes to the system before it fails. It
+    /// does not call [spillers](crate::Spill).
     ///
     /// # Errors
     /// See [`AcquireError`]. Nothing is charged then.
@@ -112,7 +115,8 @@ impl MemoryManager {
         self.root.acquire_with(len, ReclaimMode::Everything)
     }
 
-    /// Hands out a buffer with room for `capacity` bytes, none of which are visible yet; see [`Budget::acquire_empty`].
+    /// Hands out a buffer with room for `capacity` bytes, none of which are visible yet; see
+    /// [`Budget::acquire_empty`].
     ///
     /// # Errors
     /// See [`AcquireError`].
@@ -223,8 +227,8 @@ impl MemoryManager {
         self.root.reserve(bytes)
     }
 
-    /// Reserves `bytes` of the root budget, and blocks the thread until they are free. [`Budget::reserve_blocking`] says
-    /// how to avoid deadlocks with rayon and async code.
+    /// Reserves `bytes` of the root budget, and blocks the thread until they are free.
+    /// [`Budget::reserve_blocking`] says how to avoid deadlocks with rayon and async code.
     ///
     /// # Errors
     /// The same as for [`Reserve`](Reserve#output).
@@ -296,8 +300,9 @@ impl MemoryManager {
 
     /// Returns all idle memory to the system. The result is the number of bytes that were returned.
     ///
-    /// This includes memory that other threads have cached, except for threads that are acquiring or releasing a
-    /// buffer at that moment. It costs one system call per run of idle memory, without holding a lock.
+    /// This includes memory that other threads have cached, except for threads that are acquiring
+    /// or releasing a buffer at that moment. It costs one system call per run of idle memory,
+    /// without holding a lock.
     ///
     /// # Examples
     /// ```
@@ -312,19 +317,22 @@ impl MemoryManager {
         self.root.engine().trim()
     }
 
-    /// Does the work that is due at `now`, for about as long as `budget`: returns memory to the system that has been
-    /// idle for too long, ends [leases](Self::lease), and drops objects of [pools](Self::object_pool).
+    /// Does the work that is due at `now`, for about as long as `budget`: returns memory to the
+    /// system that has been idle for too long, ends [leases](Self::lease), and drops objects of
+    /// [pools](Self::object_pool).
     ///
-    /// Then it updates [followed accounts](Budget::follow), and samples the [memory pressure](Self::pressure) if that
-    /// is in use. If a request waits or a budget is overdrawn, it calls [spillers](Self::register_spiller), for as long
-    /// as they take.
+    /// Then it updates [followed accounts](Budget::follow), and samples the [memory
+    /// pressure](Self::pressure) if that is in use. If a request waits or a budget is overdrawn, it
+    /// calls [spillers](Self::register_spiller), for as long as they take.
     ///
-    /// This runs in the background unless [`background_collection`] is turned off. In that case, call this method at
-    /// least once per eighth of the shortest time to live; otherwise memory is returned late. Also call it whenever
-    /// spillers should run. Do not pass a `now` that is ahead of later calls, because nothing is due until they have
-    /// caught up. Other threads continue, since the manager's lock is held only for microseconds at a time.
+    /// This runs in the background unless [`background_collection`] is turned off. In that case,
+    /// call this method at least once per eighth of the shortest time to live; otherwise memory is
+    /// returned late. Also call it whenever spillers should run. Do not pass a `now` that is ahead
+    /// of later calls, because nothing is due until they have caught up. Other threads continue,
+    /// since the manager's lock is held only for microseconds at a time.
     ///
-    /// Panics of spillers, of destructors and of wakers are caught and [counted](MemoryStats::panics).
+    /// Panics of spillers, of destructors and of wakers are caught and
+    /// [counted](MemoryStats::panics).
     ///
     /// [`background_collection`]: MemoryManagerBuilder::background_collection
     ///
@@ -350,9 +358,10 @@ impl MemoryManager {
 
     /// Returns the current memory pressure.
     ///
-    /// The system's values come from the latest collection. They are read at most once a second, and only while there
-    /// is a subscription or a call within the last minute. So the first result reflects only the budget, which this
-    /// call samples itself if the latest sample is more than a second old.
+    /// The system's values come from the latest collection. They are read at most once a second,
+    /// and only while there is a subscription or a call within the last minute. So the first result
+    /// reflects only the budget, which this call samples itself if the latest sample is more than a
+    /// second old.
     ///
     /// # Examples
     /// ```
@@ -370,11 +379,11 @@ impl MemoryManager {
         self.root.engine().pressure()
     }
 
-    /// Subscribes to the memory pressure, to wait until its level changes. See [`PressureSubscription`], which has an
-    /// example.
+    /// Subscribes to the memory pressure, to wait until its level changes. See
+    /// [`PressureSubscription`], which has an example.
     ///
-    /// While a subscription exists, the pressure is sampled once a second, and as soon as a request has to wait.
-    /// Without background collection, only [`collect`](Self::collect) samples it.
+    /// While a subscription exists, the pressure is sampled once a second, and as soon as a request
+    /// has to wait. Without background collection, only [`collect`](Self::collect) samples it.
     ///
     /// # Examples
     /// ```
@@ -388,12 +397,13 @@ impl MemoryManager {
         self.root.engine().housekeeping.pressure.subscribe()
     }
 
-    /// Returns how many bytes of the pools are in physical memory; `None` if the system does not report it.
+    /// Returns how many bytes of the pools are in physical memory; `None` if the system does not
+    /// report it.
     ///
-    /// This queries every page (`mincore(2)`), which takes some microseconds per region of 2 MiB; the manager's lock
-    /// is held for one region at a time. The result may be lower than the committed bytes, if memory has not been
-    /// touched yet, or slightly higher, because each region has a page for metadata. Buffers above the largest size
-    /// class are not included.
+    /// This queries every page (`mincore(2)`), which takes some microseconds per region of 2 MiB;
+    /// the manager's lock is held for one region at a time. The result may be lower than the
+    /// committed bytes, if memory has not been touched yet, or slightly higher, because each region
+    /// has a page for metadata. Buffers above the largest size class are not included.
     ///
     /// # Examples
     /// ```
@@ -450,8 +460,8 @@ impl MemoryManager {
         }
     }
 
-    /// Returns the counters and bytes of each size class, in ascending order of size. The last entry is for buffers
-    /// above the largest class.
+    /// Returns the counters and bytes of each size class, in ascending order of size. The last
+    /// entry is for buffers above the largest class.
     ///
     /// # Examples
     /// ```
@@ -480,8 +490,9 @@ impl MemoryManager {
 
     /// Reports the memory that is currently held: buffers, leases and reservations.
     ///
-    /// In debug builds the report lists the lines that requested it; see [`LeakReport`], which has an example.
-    /// [`on_leak`](crate::MemoryManagerBuilder::on_leak) gets the same report when the manager ends.
+    /// In debug builds the report lists the lines that requested it; see [`LeakReport`], which has
+    /// an example. [`on_leak`](crate::MemoryManagerBuilder::on_leak) gets the same report when the
+    /// manager ends.
     ///
     /// # Examples
     /// ```
@@ -533,7 +544,8 @@ pub struct MemoryManagerBuilder {
 impl MemoryManagerBuilder {
     /// Sets the root's limit in bytes. Default: `u64::MAX`, unlimited. Zero is refused.
     ///
-    /// Pooled memory is committed in whole pages, so a budget of less than one page only allows reservations.
+    /// Pooled memory is committed in whole pages, so a budget of less than one page only allows
+    /// reservations.
     ///
     /// # Examples
     /// ```
@@ -549,8 +561,8 @@ impl MemoryManagerBuilder {
     /// Sets the sizes of pooled buffers in bytes. Default: four per doubling from 64 B to 64 MiB.
     ///
     /// # Errors
-    /// [`SizeClassError`] if the list is empty, not strictly ascending, longer than 127, or has a size of 0 or of 128
-    /// GiB and more.
+    /// [`SizeClassError`] if the list is empty, not strictly ascending, longer than 127, or has a
+    /// size of 0 or of 128 GiB and more.
     ///
     /// # Examples
     /// ```
@@ -568,12 +580,14 @@ impl MemoryManagerBuilder {
         Ok(self)
     }
 
-    /// Sets the collector for the manager's metrics. Default: [its own](MemoryManager::own_metrics).
+    /// Sets the collector for the manager's metrics. Default: [its
+    /// own](MemoryManager::own_metrics).
     ///
-    /// A scheduler or a `Tripod` that uses the manager appears in this collector too, unless it was given another.
+    /// A scheduler or a `Tripod` that uses the manager appears in this collector too, unless it was
+    /// given another.
     ///
-    /// Give each manager its own collector: two managers in one would add up in its counters, and so in their
-    /// [`stats`](MemoryManager::stats), while its gauges would show the newer manager.
+    /// Give each manager its own collector: two managers in one would add up in its counters, and
+    /// so in their [`stats`](MemoryManager::stats), while its gauges would show the newer manager.
     ///
     /// # Examples
     /// ```
@@ -590,7 +604,8 @@ impl MemoryManagerBuilder {
         self
     }
 
-    /// Sets whether all budgets [wipe their buffers](crate::BudgetBuilder::wipe_on_release) on release. Default: no.
+    /// Sets whether all budgets [wipe their buffers](crate::BudgetBuilder::wipe_on_release) on
+    /// release. Default: no.
     ///
     /// # Examples
     /// ```
@@ -605,8 +620,9 @@ impl MemoryManagerBuilder {
         self
     }
 
-    /// Ends a wait for memory with the error `Stalled` once the queue has not moved for this long. Default: never, since a
-    /// program may rightly wait for an hour. The time is checked four times a second.
+    /// Ends a wait for memory with the error `Stalled` once the queue has not moved for this long.
+    /// Default: never, since a program may rightly wait for an hour. The time is checked four times
+    /// a second.
     ///
     /// # Examples
     /// ```
@@ -627,9 +643,9 @@ impl MemoryManagerBuilder {
 
     /// Sets how long memory may be idle before it is returned to the system. Default: 10 s.
     ///
-    /// Memory is returned when it has been idle for between five eighths of `ttl` and the whole `ttl`. It is returned
-    /// earlier if other requests need new memory. Zero is refused: call [`trim`](MemoryManager::trim) to keep nothing.
-    /// [`Duration::MAX`] keeps idle memory forever.
+    /// Memory is returned when it has been idle for between five eighths of `ttl` and the whole
+    /// `ttl`. It is returned earlier if other requests need new memory. Zero is refused: call
+    /// [`trim`](MemoryManager::trim) to keep nothing. [`Duration::MAX`] keeps idle memory forever.
     ///
     /// # Examples
     /// ```
@@ -643,11 +659,12 @@ impl MemoryManagerBuilder {
         self
     }
 
-    /// Sets a separate time to live for the pool with buffers of `size_bytes`. Default: the value of
-    /// [`ttl`](Self::ttl). If one pool is set several times, the last value applies.
+    /// Sets a separate time to live for the pool with buffers of `size_bytes`. Default: the value
+    /// of [`ttl`](Self::ttl). If one pool is set several times, the last value applies.
     ///
-    /// Zero is refused, and so is a size above the largest class. A time much longer than the shortest of all pools
-    /// is accurate to an eighth of itself. It is limited to 2^31 eighths of the shortest time.
+    /// Zero is refused, and so is a size above the largest class. A time much longer than the
+    /// shortest of all pools is accurate to an eighth of itself. It is limited to 2^31 eighths of
+    /// the shortest time.
     ///
     /// # Examples
     /// ```
@@ -666,10 +683,11 @@ impl MemoryManagerBuilder {
 
     /// Sets whether a background thread collects memory that is idle for too long. Default: yes.
     ///
-    /// One thread serves all managers of the process. It is called `tripod-memory`, and sleeps while there is nothing
-    /// to do. Without it, call [`collect`](MemoryManager::collect). The thread then starts only when a request has to
-    /// wait, and only watches this manager's queue of requests: it changes their order if the queue is stuck, and
-    /// applies the [`stall_timeout`](Self::stall_timeout).
+    /// One thread serves all managers of the process. It is called `tripod-memory`, and sleeps
+    /// while there is nothing to do. Without it, call [`collect`](MemoryManager::collect). The
+    /// thread then starts only when a request has to wait, and only watches this manager's queue of
+    /// requests: it changes their order if the queue is stuck, and applies the
+    /// [`stall_timeout`](Self::stall_timeout).
     ///
     /// # Examples
     /// ```
@@ -706,12 +724,12 @@ impl MemoryManagerBuilder {
         self
     }
 
-    /// Sets a function that is called if buffers or reservations are still held when the manager ends, that is, when
-    /// the last handle to it or one of its budgets is dropped. Default: none.
+    /// Sets a function that is called if buffers or reservations are still held when the manager
+    /// ends, that is, when the last handle to it or one of its budgets is dropped. Default: none.
     ///
-    /// Such buffers and reservations stay usable and keep their memory: holding them is not an error by itself. In
-    /// debug builds the report lists the lines that requested them. The function runs on the thread that drops the last
-    /// handle; a panic in it is ignored.
+    /// Such buffers and reservations stay usable and keep their memory: holding them is not an
+    /// error by itself. In debug builds the report lists the lines that requested them. The
+    /// function runs on the thread that drops the last handle; a panic in it is ignored.
     ///
     /// # Examples
     /// ```

@@ -1,23 +1,25 @@
 //! Pools of typed objects that are expensive to create.
 //!
-//! An [`ObjectPool`] keeps idle objects in shards. Each thread starts at one of them, and each is a stack with its
-//! own short lock. An object that returns on another thread goes to the shard of that thread. A thread that finds its
-//! shard empty moves half of another shard over.
+//! An [`ObjectPool`] keeps idle objects in shards. Each thread starts at one of them, and each is a
+//! stack with its own short lock. An object that returns on another thread goes to the shard of
+//! that thread. A thread that finds its shard empty moves half of another shard over.
 //!
 //! # Guarantees
-//! - No user code (`make`, `reset`, destructors of objects) runs with a lock held. A panic in it affects only its
-//!   object.
-//! - There are never more than `idle_max` idle objects. A new object is created only if every shard was found empty.
-//! - Taking and returning objects does not read a clock. [`ObjectPool::collect`] gets the time and records the height
-//!   of each stack. If a stack does not fall below a recorded height for one TTL, the objects up to that height have
-//!   been idle for that long ([`ages`]).
-//! - On one thread, taking and returning objects writes only to memory that other threads leave alone: the shard, its
-//!   counters, and a separate reference count ([`PoolRef`]).
+//! - No user code (`make`, `reset`, destructors of objects) runs with a lock held. A panic in it
+//!   affects only its object.
+//! - There are never more than `idle_max` idle objects. A new object is created only if every shard
+//!   was found empty.
+//! - Taking and returning objects does not read a clock. [`ObjectPool::collect`] gets the time and
+//!   records the height of each stack. If a stack does not fall below a recorded height for one
+//!   TTL, the objects up to that height have been idle for that long ([`ages`]).
+//! - On one thread, taking and returning objects writes only to memory that other threads leave
+//!   alone: the shard, its counters, and a separate reference count ([`PoolRef`]).
 //!
 //! # Limits
-//! A pool does not know the size of its objects, so they are not charged to a budget. It has no thread of its own:
-//! objects expire only if `collect` is called, which a manager does for the pools that it has created. The locks come
-//! from the standard library even under loom: each guards one stack, and no order between two of them matters.
+//! A pool does not know the size of its objects, so they are not charged to a budget. It has no
+//! thread of its own: objects expire only if `collect` is called, which a manager does for the
+//! pools that it has created. The locks come from the standard library even under loom: each guards
+//! one stack, and no order between two of them matters.
 
 mod ages;
 mod inner;
@@ -43,11 +45,12 @@ const TTL_DEFAULT: Duration = Duration::from_secs(30);
 /// The default limit of idle objects. An object that is returned to a full pool is dropped.
 const IDLE_MAX_DEFAULT: usize = 1024;
 
-/// A pool of objects. They are created on demand, reset when they are returned, and dropped when they have been idle
-/// for too long.
+/// A pool of objects. They are created on demand, reset when they are returned, and dropped when
+/// they have been idle for too long.
 ///
-/// Clones refer to the same pool. When the last one is dropped, the idle objects are dropped too. Objects in use stay
-/// usable, and are dropped when they are returned. `T` only needs to be [`Send`].
+/// Clones refer to the same pool. When the last one is dropped, the idle objects are dropped too.
+/// Objects in use stay usable, and are dropped when they are returned. `T` only needs to be
+/// [`Send`].
 ///
 /// # Examples
 /// ```
@@ -70,8 +73,8 @@ pub struct ObjectPool<T: Send + 'static> {
 impl<T: Send + 'static> ObjectPool<T> {
     /// Starts the configuration of a pool whose objects `make` creates.
     ///
-    /// `make` runs on the thread that takes an object while none is idle. If it panics, the panic reaches the caller,
-    /// and the pool is unchanged.
+    /// `make` runs on the thread that takes an object while none is idle. If it panics, the panic
+    /// reaches the caller, and the pool is unchanged.
     ///
     /// # Examples
     /// ```
@@ -115,12 +118,13 @@ impl<T: Send + 'static> ObjectPool<T> {
         Pooled { object: Some(inner.take(home)), pool_ref: pool_refs[home].clone() }
     }
 
-    /// Drops objects that have been idle for the TTL or longer, up to `max` of them; returns how many.
+    /// Drops objects that have been idle for the TTL or longer, up to `max` of them; returns how
+    /// many.
     ///
-    /// Idle time begins with the first call that finds the object idle, or up to a sixteenth of the TTL later. So an
-    /// object is never dropped early, and may be late by that sixteenth plus the time between two calls. If the result
-    /// is `max`, there may be more to drop. Other threads wait only while a single object is removed; its destructor
-    /// runs without a lock.
+    /// Idle time begins with the first call that finds the object idle, or up to a sixteenth of the
+    /// TTL later. So an object is never dropped early, and may be late by that sixteenth plus the
+    /// time between two calls. If the result is `max`, there may be more to drop. Other threads
+    /// wait only while a single object is removed; its destructor runs without a lock.
     ///
     /// # Panics
     /// If the destructor of an object panics; the others are dropped by the next call.
@@ -181,13 +185,15 @@ impl<T: Send + 'static> Collect for Weak<PoolState<T>> {
 }
 
 impl MemoryManager {
-    /// Starts the configuration of a pool whose objects `make` creates and this manager collects. Objects that are
-    /// idle for too long are dropped like idle buffers, in the background or by [`collect`](Self::collect).
+    /// Starts the configuration of a pool whose objects `make` creates and this manager collects.
+    /// Objects that are idle for too long are dropped like idle buffers, in the background or by
+    /// [`collect`](Self::collect).
     ///
-    /// Otherwise it works like [`ObjectPool::builder`]; the objects are not charged to a budget. But if a scheduler
-    /// counts the heap, idle objects are dropped as soon as the budget is full. Their destructors
-    /// run on the collecting thread, where panics are caught and [counted](crate::MemoryStats::panics). The pool may
-    /// outlive the manager, and is no longer collected then. Its time to live is accurate to an eighth.
+    /// Otherwise it works like [`ObjectPool::builder`]; the objects are not charged to a budget.
+    /// But if a scheduler counts the heap, idle objects are dropped as soon as the budget is full.
+    /// Their destructors run on the collecting thread, where panics are caught and
+    /// [counted](crate::MemoryStats::panics). The pool may outlive the manager, and is no longer
+    /// collected then. Its time to live is accurate to an eighth.
     ///
     /// # Examples
     /// ```
@@ -227,7 +233,8 @@ impl<T: Send + 'static> fmt::Debug for ObjectPool<T> {
     }
 }
 
-/// Configures a pool before it is built; comes from [`ObjectPool::builder`] and [`MemoryManager::object_pool`].
+/// Configures a pool before it is built; comes from [`ObjectPool::builder`] and
+/// [`MemoryManager::object_pool`].
 ///
 /// # Examples
 /// ```
@@ -249,9 +256,9 @@ pub struct ObjectPoolBuilder<T> {
 impl<T: Send + 'static> ObjectPoolBuilder<T> {
     /// Sets a function that resets each returned object. Default: none.
     ///
-    /// The function runs on the thread that returns the object. If it panics, the object is dropped, and the panic
-    /// reaches that thread. An object that is dropped by a panicking thread is not reset but dropped, because it may be
-    /// in an inconsistent state.
+    /// The function runs on the thread that returns the object. If it panics, the object is
+    /// dropped, and the panic reaches that thread. An object that is dropped by a panicking thread
+    /// is not reset but dropped, because it may be in an inconsistent state.
     ///
     /// # Examples
     /// ```
@@ -388,10 +395,11 @@ pub struct ObjectPoolStats {
     pub idle: u64,
     /// Objects in use, neither returned nor detached.
     pub out: u64,
-    /// Returned objects that were not kept: above `idle_max`, from a panicking thread, after a failed reset, or after
-    /// the end of the pool.
+    /// Returned objects that were not kept: above `idle_max`, from a panicking thread, after a
+    /// failed reset, or after the end of the pool.
     pub dropped: u64,
-    /// Idle objects that were dropped: after the TTL, or earlier to make room for the heap that a scheduler counts.
+    /// Idle objects that were dropped: after the TTL, or earlier to make room for the heap that a
+    /// scheduler counts.
     pub expired: u64,
 }
 
@@ -416,7 +424,8 @@ impl ObjectPoolStats {
     }
 }
 
-/// An object from an [`ObjectPool`]. Dropping it resets it and returns it to the pool, on any thread.
+/// An object from an [`ObjectPool`]. Dropping it resets it and returns it to the pool, on any
+/// thread.
 ///
 /// # Examples
 /// ```
@@ -487,8 +496,9 @@ impl<T: Send + 'static> Drop for Pooled<T> {
 
 /// The state that all handles of a pool share. Dropping it ends the pool.
 struct Handle<T: Send + 'static> {
-    /// One counted reference to the pool for every shard. An object in use holds a clone of the one for the shard of
-    /// the thread that took it, so that threads do not write to the same reference count.
+    /// One counted reference to the pool for every shard. An object in use holds a clone of the one
+    /// for the shard of the thread that took it, so that threads do not write to the same reference
+    /// count.
     pool_refs: Box<[Arc<PoolRef<T>>]>,
     inner: Arc<PoolState<T>>,
 }
@@ -499,7 +509,8 @@ impl<T: Send + 'static> Drop for Handle<T> {
     }
 }
 
-/// A counted reference to the pool. It is itself in an `Arc`, whose count changes often and so has its own cache lines.
+/// A counted reference to the pool. It is itself in an `Arc`, whose count changes often and so has
+/// its own cache lines.
 #[repr(align(128))]
 struct PoolRef<T> {
     inner: Arc<PoolState<T>>,

@@ -23,28 +23,30 @@ use crate::sync::{AtomicU64, Ordering};
 /// [`MemoryManager::reserve`](crate::MemoryManager::reserve).
 ///
 /// # Order
-/// The waiting reservations of a manager are served by
-/// priority, then in the order of their first poll. A request that does not fit blocks later ones that need the same
-/// full budget, however small they are, so large requests are not starved. Requests that do not need that budget
+/// The waiting reservations of a manager are served by priority, then in the order of their first
+/// poll. A request that does not fit blocks later ones that need the same full budget, however
+/// small they are, so large requests are not starved. Requests that do not need that budget
 /// continue: a full child does not block its siblings.
 ///
-/// The [buffers](crate::AcquireWhenFree) of each budget wait in a line of their own. A request passes the requests of
-/// another line if it leaves them room. Once the first request has waited for a second, the other lines alternately
-/// pass freely and wait for it, so that neither side waits for ever.
+/// The [buffers](crate::AcquireWhenFree) of each budget wait in a line of their own. A request
+/// passes the requests of another line if it leaves them room. Once the first request has waited
+/// for a second, the other lines alternately pass freely and wait for it, so that neither side
+/// waits for ever.
 ///
-/// [`acquire`](Budget::acquire) and [`Reservation::try_grow`] do not queue. Their callers already run, and waiting
-/// requests may depend on them to finish: if they had to queue too, neither would ever continue.
+/// [`acquire`](Budget::acquire) and [`Reservation::try_grow`] do not queue. Their callers already
+/// run, and waiting requests may depend on them to finish: if they had to queue too, neither would
+/// ever continue.
 ///
 /// While a request waits, [spillers](crate::Spill) are called to free memory.
 ///
 /// # Cancel-safety
-/// The future can be dropped at any time. A queued request is removed, and bytes that were granted but not yet taken go
-/// to the next request.
+/// The future can be dropped at any time. A queued request is removed, and bytes that were granted
+/// but not yet taken go to the next request.
 ///
 /// # Output
-/// [`ReserveError::Unsatisfiable`] if a budget on the path is smaller than the request: at once, or when its
-/// [limit is lowered](Budget::set_limit_bytes). [`ReserveError::Deadlock`] if a task waits for its own reservation, and
-/// [`ReserveError::Stalled`] if the manager has a timeout for that.
+/// [`ReserveError::Unsatisfiable`] if a budget on the path is smaller than the request: at once, or
+/// when its [limit is lowered](Budget::set_limit_bytes). [`ReserveError::Deadlock`] if a task waits
+/// for its own reservation, and [`ReserveError::Stalled`] if the manager has a timeout for that.
 ///
 /// # Panics
 /// If it is polled after completion.
@@ -110,8 +112,8 @@ impl Reserve {
         self
     }
 
-    /// Blocks the thread until the bytes are reserved. This is [`Budget::reserve_blocking`] for a request with a
-    /// [priority](Self::priority), and needs the same care.
+    /// Blocks the thread until the bytes are reserved. This is [`Budget::reserve_blocking`] for a
+    /// request with a [priority](Self::priority), and needs the same care.
     ///
     /// # Errors
     /// The same as [for the future](Self#output).
@@ -170,8 +172,8 @@ impl fmt::Debug for Reserve {
 
 /// Reserved bytes, released when this is dropped.
 ///
-/// A reservation represents memory that its holder allocates elsewhere. [`acquire`](Self::acquire) turns a part of it
-/// into a buffer. Buffers from a budget are charged separately.
+/// A reservation represents memory that its holder allocates elsewhere. [`acquire`](Self::acquire)
+/// turns a part of it into a buffer. Buffers from a budget are charged separately.
 ///
 /// # Examples
 /// ```
@@ -248,8 +250,8 @@ impl Reservation {
     /// This never waits, because waiting requests may depend on the reservation's holder to finish.
     ///
     /// # Errors
-    /// [`ReserveError::WouldWait`] if they are not free, [`ReserveError::Unsatisfiable`] if the larger reservation
-    /// would exceed a budget on its path. The reservation is unchanged then.
+    /// [`ReserveError::WouldWait`] if they are not free, [`ReserveError::Unsatisfiable`] if the
+    /// larger reservation would exceed a budget on its path. The reservation is unchanged then.
     ///
     /// # Examples
     /// ```
@@ -272,8 +274,9 @@ impl Reservation {
 
     /// Adds `bytes` even if they are not free, for memory that is already allocated.
     ///
-    /// This never fails, and never waits for room. Bytes beyond a limit are an [overdraft](Budget::overdraft_bytes),
-    /// which holds back all other requests. Sums stop at `u64::MAX`.
+    /// This never fails, and never waits for room. Bytes beyond a limit are an
+    /// [overdraft](Budget::overdraft_bytes), which holds back all other requests. Sums stop at
+    /// `u64::MAX`.
     ///
     /// # Examples
     /// ```
@@ -294,13 +297,13 @@ impl Reservation {
 
     /// Hands out a buffer of `len` bytes, whose capacity is taken out of the reservation.
     ///
-    /// So a task that has reserved its memory is not charged twice. If the reservation is too small, the missing bytes
-    /// are taken from the budget, provided that they are free. When the buffer is dropped, its bytes return to the
-    /// budget and not to the reservation.
+    /// So a task that has reserved its memory is not charged twice. If the reservation is too
+    /// small, the missing bytes are taken from the budget, provided that they are free. When the
+    /// buffer is dropped, its bytes return to the budget and not to the reservation.
     ///
     /// # Errors
-    /// See [`AcquireError`]. Small buffers share pages, so the budget may need a little room of its own for the first of
-    /// them.
+    /// See [`AcquireError`]. Small buffers share pages, so the budget may need a little room of its
+    /// own for the first of them.
     ///
     /// # Examples
     /// ```
@@ -333,8 +336,8 @@ impl Reservation {
 
     /// Moves up to `bytes` to `other`; returns how many were moved.
     ///
-    /// The bytes stay reserved throughout, so a waiting request cannot take them. Nothing is moved unless both
-    /// reservations belong to the same budget.
+    /// The bytes stay reserved throughout, so a waiting request cannot take them. Nothing is moved
+    /// unless both reservations belong to the same budget.
     ///
     /// # Examples
     /// ```
@@ -382,7 +385,8 @@ impl Drop for Reservation {
     fn drop(&mut self) {
         let (BudgetRecord { engine, entry, node, .. }, bytes) = (&*self.record, self.bytes());
         engine.leaks.forget_reservation(&self.note);
-        // Copy these fields first, because the budget may be removed as soon as its bytes are released.
+        // Copy these fields first, because the budget may be removed as soon as its bytes are
+        // released.
         let entry = *entry;
         let node = *node;
         let is_left = local::with_cache(entry, |cache| cache.unreserve_last(node, bytes));
@@ -392,7 +396,8 @@ impl Drop for Reservation {
     }
 }
 
-/// Releases bytes without the fast path. The record is passed by value, because it may be freed at the end.
+/// Releases bytes without the fast path. The record is passed by value, because it may be freed at
+/// the end.
 #[cold]
 #[inline(never)]
 fn release_to_engine(record: RecordPtr, bytes: u64) {
@@ -402,7 +407,8 @@ fn release_to_engine(record: RecordPtr, bytes: u64) {
         local::yield_revoked(entry);
     }
     if !attempt.is_some_and(|attempt| attempt.outcome) {
-        // This release may be the last one of a closed engine. Keep the engine alive until its method has returned.
+        // This release may be the last one of a closed engine. Keep the engine alive until its
+        // method has returned.
         let _held = engine.hold();
         engine.unreserve_slowly(node, bytes);
     }
@@ -471,7 +477,8 @@ pub enum ReserveError {
         /// A human-readable list of the tasks that hold memory, and how much each holds.
         holders: Arc<str>,
     },
-    /// The queue has not moved for the [`stall_timeout`](crate::MemoryManagerBuilder::stall_timeout).
+    /// The queue has not moved for the
+    /// [`stall_timeout`](crate::MemoryManagerBuilder::stall_timeout).
     #[error("the wait for {needed_bytes} bytes has stalled: {holders}")]
     Stalled {
         /// The requested bytes.

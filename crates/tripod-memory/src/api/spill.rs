@@ -7,12 +7,12 @@ use crate::api::manager::MemoryManager;
 use crate::engine::housekeeping::spillers::{Spill, SpillRegistration};
 
 impl MemoryManager {
-    /// Registers a spiller that holds memory of the root. It is called to free memory while a request or a task waits, or
-    /// the counted heap exceeds the budget.
+    /// Registers a spiller that holds memory of the root. It is called to free memory while a
+    /// request or a task waits, or the counted heap exceeds the budget.
     ///
-    /// The spiller is called until the registration or the spiller itself is dropped. Memory of the root does not help
-    /// a request that waits for room in a budget below it: register a spiller that holds memory of such a budget with
-    /// [`Budget::register_spiller`].
+    /// The spiller is called until the registration or the spiller itself is dropped. Memory of the
+    /// root does not help a request that waits for room in a budget below it: register a spiller
+    /// that holds memory of such a budget with [`Budget::register_spiller`].
     ///
     /// # Examples
     /// ```
@@ -51,8 +51,8 @@ impl MemoryManager {
 }
 
 impl Budget {
-    /// Registers a spiller that holds memory of this budget. It is called while this budget or one above is overdrawn,
-    /// or lacks room for a waiting request or task.
+    /// Registers a spiller that holds memory of this budget. It is called while this budget or one
+    /// above is overdrawn, or lacks room for a waiting request or task.
     ///
     /// Works like [`MemoryManager::register_spiller`], which has an example.
     ///

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 /// A manager's counters since it was built, and its current bytes.
 ///
-/// Other threads continue while the sums are computed, so a buffer that changes its place may be missed or counted
-/// twice. Without concurrent operations they are exact.
+/// Other threads continue while the sums are computed, so a buffer that changes its place may be
+/// missed or counted twice. Without concurrent operations they are exact.
 ///
 /// # Examples
 /// ```
@@ -30,13 +30,13 @@ pub struct MemoryStats {
     pub refused: u64,
     /// The requested bytes of all buffers handed out so far.
     pub requested_bytes: u64,
-    /// Bytes of all reservations, including those that were granted but not yet taken, plus the heap that a scheduler
-    /// counts.
+    /// Bytes of all reservations, including those that were granted but not yet taken, plus the
+    /// heap that a scheduler counts.
     pub reserved_bytes: u64,
     /// The capacity of all buffers in use.
     pub used_bytes: u64,
-    /// Committed bytes that are not in use: idle buffers in threads and pools, memory that is being returned to the
-    /// system, and unused parts of pages.
+    /// Committed bytes that are not in use: idle buffers in threads and pools, memory that is being
+    /// returned to the system, and unused parts of pages.
     pub idle_bytes: u64,
     /// The sum of reserved, used and idle bytes; above `budget_bytes` only by an overdraft.
     pub committed_bytes: u64,
@@ -58,12 +58,14 @@ pub struct MemoryStats {
     pub spilled_bytes: u64,
     /// Bytes of followed accounts for which there was no room at the last collection.
     pub uncharged_bytes: u64,
-    /// How often user code has panicked: spillers and destructors of pooled objects during a collection, and the wakers
-    /// of requests for memory and of pressure subscriptions. These panics are caught.
+    /// How often user code has panicked: spillers and destructors of pooled objects during a
+    /// collection, and the wakers of requests for memory and of pressure subscriptions. These
+    /// panics are caught.
     pub panics: u64,
 }
 
-/// A budget's current bytes, and its waits since it was created; comes from [`Budget::stats`](crate::Budget::stats).
+/// A budget's current bytes, and its waits since it was created; comes from
+/// [`Budget::stats`](crate::Budget::stats).
 ///
 /// # Examples
 /// ```
@@ -78,7 +80,8 @@ pub struct MemoryStats {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BudgetStats {
-    /// Bytes reserved and handed out through this budget and those below, plus the heap that a scheduler counts there.
+    /// Bytes reserved and handed out through this budget and those below, plus the heap that a
+    /// scheduler counts there.
     pub used_bytes: u64,
     /// The highest value of `used_bytes` so far. The root's peak includes idle memory too.
     pub peak_bytes: u64,
@@ -91,8 +94,8 @@ pub struct BudgetStats {
 }
 
 impl MemoryStats {
-    /// Returns the share of buffers that were served from pooled memory, 0.0 to 1.0; 0.0 if there were none. Failed
-    /// requests and empty buffers do not count.
+    /// Returns the share of buffers that were served from pooled memory, 0.0 to 1.0; 0.0 if there
+    /// were none. Failed requests and empty buffers do not count.
     ///
     /// # Examples
     /// ```
@@ -109,8 +112,8 @@ impl MemoryStats {
         }
     }
 
-    /// Returns the number of committed bytes per byte in use: 1.0 if nothing is idle, infinite if there is idle
-    /// memory but none in use. Reservations do not count.
+    /// Returns the number of committed bytes per byte in use: 1.0 if nothing is idle, infinite if
+    /// there is idle memory but none in use. Reservations do not count.
     ///
     /// # Examples
     /// ```

@@ -1,5 +1,5 @@
-//! The part that the futures for reservations and for buffers have in common: a place in the queue, which is given up
-//! on drop.
+//! The part that the futures for reservations and for buffers have in common: a place in the queue,
+//! which is given up on drop.
 
 use std::task::{Context, Poll};
 
@@ -16,8 +16,8 @@ pub(super) struct BudgetWait {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WaitStage {
     Idle,
-    /// The request is in the queue, or its wait has ended and the future has not taken the result yet. The engine knows
-    /// which.
+    /// The request is in the queue, or its wait has ended and the future has not taken the result
+    /// yet. The engine knows which.
     Queued(MemoryRequest, Ticket),
     Done,
 }
@@ -27,8 +27,8 @@ impl BudgetWait {
         Self { budget, priority: 0, stage: WaitStage::Idle }
     }
 
-    /// Puts `request` into the queue on the first call, and checks its progress on later calls. The result is ready
-    /// when the request [is next](WaitProgress::Next).
+    /// Puts `request` into the queue on the first call, and checks its progress on later calls. The
+    /// result is ready when the request [is next](WaitProgress::Next).
     pub(super) fn poll(
         &mut self,
         request: MemoryRequest,

@@ -19,13 +19,14 @@ impl QueueOf<'_> {
         self.0.engine().add_watcher(watcher);
     }
 
-    /// Keeps the background thread away from the queue, for a test that collects by its own clock and counts wake-ups. It
-    /// must be called before the first wait.
+    /// Keeps the background thread away from the queue, for a test that collects by its own clock
+    /// and counts wake-ups. It must be called before the first wait.
     pub fn leave_to_collections(self) {
         self.0.engine().leave_reviews_to_collections();
     }
 
-    /// Like [`Budget::try_reserve`], but for a task that can wait: it leaves room for waiting buffers.
+    /// Like [`Budget::try_reserve`], but for a task that can wait: it leaves room for waiting
+    /// buffers.
     ///
     /// # Errors
     /// The same as for [`Budget::try_reserve`].
@@ -50,15 +51,17 @@ impl QueueOf<'_> {
         self.0.engine().urge(ticket)
     }
 
-    /// Ends a waiting request with a deadlock error. `holders` describes the tasks whose reservations it waits for.
+    /// Ends a waiting request with a deadlock error. `holders` describes the tasks whose
+    /// reservations it waits for.
     pub fn end_deadlock(self, ticket: Ticket, holders: &str) {
         let failure =
             |needed_bytes| WaitFailure::Deadlock { needed_bytes, holders: holders.into() };
         self.0.engine().fail_request(ticket, failure);
     }
 
-    /// Describes the holders of the memory, if the queue is stuck at the budget of the request `ticket`. Without a
-    /// ticket, it looks at the scheduler's own budget, where tasks wait to start.
+    /// Describes the holders of the memory, if the queue is stuck at the budget of the request
+    /// `ticket`. Without a ticket, it looks at the scheduler's own budget, where tasks wait to
+    /// start.
     pub fn standstill(self, ticket: Option<Ticket>) -> Option<String> {
         let engine = self.0.engine();
         engine.standstill(ticket.map_or(Some(self.0.node()), |ticket| engine.node_of(ticket))?)

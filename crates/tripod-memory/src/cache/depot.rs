@@ -1,18 +1,18 @@
-//! The depot: threads exchange batches of buffers of one size class here. Magazines and depots are described in
-//! Bonwick and Adams, "Magazines and Vmem" (USENIX 2001).
+//! The depot: threads exchange batches of buffers of one size class here. Magazines and depots are
+//! described in Bonwick and Adams, "Magazines and Vmem" (USENIX 2001).
 //!
-//! A depot has a few cells, each for one batch. A thread with too many buffers puts a batch into an empty cell, and
-//! one without buffers takes a batch from a full cell. Threads never wait and nothing is allocated: a cell that
-//! another thread is filling or emptying is skipped.
+//! A depot has a few cells, each for one batch. A thread with too many buffers puts a batch into an
+//! empty cell, and one without buffers takes a batch from a full cell. Threads never wait and
+//! nothing is allocated: a cell that another thread is filling or emptying is skipped.
 //!
 //! # Access rules
-//! The `state` of a cell decides who may access it. *Empty* and *full* cells have no owner. A thread that changes the
-//! state to *taken* owns the slots until it stores the next state. The compare-and-swap that takes a cell acquires what
-//! the previous owner published with `Release`.
+//! The `state` of a cell decides who may access it. *Empty* and *full* cells have no owner. A
+//! thread that changes the state to *taken* owns the slots until it stores the next state. The
+//! compare-and-swap that takes a cell acquires what the previous owner published with `Release`.
 //!
-//! A thread accesses a depot only while it is busy in the sense of [`guard`](crate::cache::guard). Once a reclaimer
-//! has revoked the magazines of every thread and found none busy, no cell is taken, and [`Depot::drain`] finds every
-//! buffer.
+//! A thread accesses a depot only while it is busy in the sense of [`guard`](crate::cache::guard).
+//! Once a reclaimer has revoked the magazines of every thread and found none busy, no cell is
+//! taken, and [`Depot::drain`] finds every buffer.
 
 use std::ptr::NonNull;
 
@@ -36,8 +36,8 @@ const CELLS: usize = 2;
 const EMPTY: u32 = 0;
 const TAKEN: u32 = 1;
 const FULL: u32 = 2;
-/// The mask for the state within a cell's `state` word. The higher bits are the *round*, which counts how often the
-/// cell was filled.
+/// The mask for the state within a cell's `state` word. The higher bits are the *round*, which
+/// counts how often the cell was filled.
 const STATE: u32 = 3;
 const ROUND: u32 = 4;
 
@@ -138,7 +138,8 @@ impl Depot {
         Self { cells: std::array::from_fn(|_| Cell::new()) }
     }
 
-    /// Stores `batch` in one of the first `cells` cells; false if none of them is empty and untaken.
+    /// Stores `batch` in one of the first `cells` cells; false if none of them is empty and
+    /// untaken.
     #[inline]
     pub(crate) fn put(&self, batch: &Batch, cells: usize) -> bool {
         for cell in self.cells.iter().take(cells) {

@@ -1,10 +1,10 @@
 //! The guard of a thread's cache, which lets other threads revoke it.
 //!
-//! A thread uses its own cache without an atomic read-modify-write and without a fence: it marks itself busy and
-//! checks whether the cache has been revoked. A *reclaimer* is a thread that needs the memory in the cache and holds
-//! the engine's lock. It revokes the cache, makes every thread of the process execute a full fence with one
-//! `membarrier(2)`, and then checks whether the owner is busy. This is Dekker's algorithm with the cost of both
-//! fences moved to the rare side.
+//! A thread uses its own cache without an atomic read-modify-write and without a fence: it marks
+//! itself busy and checks whether the cache has been revoked. A *reclaimer* is a thread that needs
+//! the memory in the cache and holds the engine's lock. It revokes the cache, makes every thread of
+//! the process execute a full fence with one `membarrier(2)`, and then checks whether the owner is
+//! busy. This is Dekker's algorithm with the cost of both fences moved to the rare side.
 //!
 //! # Access rules
 //! | `revoked` has one of the needed flags | `busy` | owner of the cache |
@@ -13,27 +13,32 @@
 //! | yes, after the fence | no | the reclaimer, until it restores |
 //! | yes, after the fence | yes | its thread, until it leaves |
 //!
-//! A reclaimer does not wait here. If the thread is busy, the reclaimer leaves the flag [`PENDING`] set. The thread
-//! checks that flag at the end of its operation, and *yields* the revoked memory: it hands that memory to the engine
-//! itself. So everything in a revoked cache is reclaimed, at the latest when its thread has finished its operation.
+//! A reclaimer does not wait here. If the thread is busy, the reclaimer leaves the flag [`PENDING`]
+//! set. The thread checks that flag at the end of its operation, and *yields* the revoked memory:
+//! it hands that memory to the engine itself. So everything in a revoked cache is reclaimed, at the
+//! latest when its thread has finished its operation.
 //!
 //! # Fast path
-//! A place that holds a single item, such as the newest buffer of a magazine, is accessed without marking the thread
-//! busy. The thread takes or stores the item *and then* checks whether the [fast path is open](Guard::is_open). If it
-//! is open, no reclaimer has accessed the place, because a reclaimer closes the fast path before its fence. If it is
-//! closed, a reclaimer may have been faster:
-//! - After storing an item, the thread swaps it out again, unless the reclaimer has already done so.
-//! - After taking an item, the thread checks whether a reclaimer has recorded that it took the same one.
+//! A place that holds a single item, such as the newest buffer of a magazine, is accessed without
+//! marking the thread busy. The thread takes or stores the item *and then* checks whether the [fast
+//! path is open](Guard::is_open). If it is open, no reclaimer has accessed the place, because a
+//! reclaimer closes the fast path before its fence. If it is closed, a reclaimer may have been
+//! faster:
+//! - After storing an item, the thread swaps it out again, unless the reclaimer has already done
+//!   so.
+//! - After taking an item, the thread checks whether a reclaimer has recorded that it took the same
+//!   one.
 //!
-//! Only the thread opens the fast path again, with the engine's lock held and after reading those records. Until then
-//! it does not use its cache, so a closed fast path hides no new items.
+//! Only the thread opens the fast path again, with the engine's lock held and after reading those
+//! records. Until then it does not use its cache, so a closed fast path hides no new items.
 //!
 //! # Fences
-//! [`light_fence`] in the thread pairs with [`heavy_fence`] in the reclaimer: if each side stores and then loads what
-//! the other stored, at least one sees the other's store. Without `membarrier`, both are full fences, and the flag
-//! [`SYMMETRIC`] makes the thread take the slow path. The `Release` of `busy = false` pairs with the `Acquire` in
-//! [`Guard::is_busy`]: a reclaimer that finds the thread idle sees all its writes. In the other direction, the
-//! `Release` of every store to `revoked` pairs with the `Acquire` in [`Guard::enter`].
+//! [`light_fence`] in the thread pairs with [`heavy_fence`] in the reclaimer: if each side stores
+//! and then loads what the other stored, at least one sees the other's store. Without `membarrier`,
+//! both are full fences, and the flag [`SYMMETRIC`] makes the thread take the slow path. The
+//! `Release` of `busy = false` pairs with the `Acquire` in [`Guard::is_busy`]: a reclaimer that
+//! finds the thread idle sees all its writes. In the other direction, the `Release` of every store
+//! to `revoked` pairs with the `Acquire` in [`Guard::enter`].
 
 #[cfg(not(loom))]
 use crate::sync::compiler_fence;
@@ -43,12 +48,14 @@ use crate::sys;
 #[cfg(all(test, loom))]
 mod model;
 
-/// Set while a reclaimer has taken the cached buffers (the magazines) away from the thread, which may not use them.
+/// Set while a reclaimer has taken the cached buffers (the magazines) away from the thread, which
+/// may not use them.
 pub(crate) const MAGAZINES: u32 = 1;
-/// Set while a reclaimer has taken the prepaid budget bytes (the credits) away from the thread, which may not use them.
+/// Set while a reclaimer has taken the prepaid budget bytes (the credits) away from the thread,
+/// which may not use them.
 pub(crate) const CREDITS: u32 = 2;
-/// The thread was in the middle of an operation when its cache was revoked, and has to hand the memory back to the
-/// engine when that operation ends.
+/// The thread was in the middle of an operation when its cache was revoked, and has to hand the
+/// memory back to the engine when that operation ends.
 pub(crate) const PENDING: u32 = 4;
 /// The kernel lacks `membarrier`, so the thread executes full fences itself. This never changes.
 const SYMMETRIC: u32 = 8;
@@ -60,7 +67,8 @@ const CLOSED: u32 = 16;
 pub(crate) struct Guard {
     /// Whether the cache's thread is in the middle of an operation. Only that thread writes it.
     busy: AtomicBool,
-    /// The flags, such as which parts of the cache are revoked. They are written with the engine's lock held.
+    /// The flags, such as which parts of the cache are revoked. They are written with the engine's
+    /// lock held.
     revoked: AtomicU32,
 }
 
@@ -80,8 +88,8 @@ impl Guard {
     /// Starts an operation that needs the parts in `needed`. Only for the cache's thread.
     ///
     /// # Errors
-    /// [`Revoked`] if one of them is revoked. The thread was busy for a moment, so it has to obey `must_yield` as
-    /// after [`leave`](Self::leave).
+    /// [`Revoked`] if one of them is revoked. The thread was busy for a moment, so it has to obey
+    /// `must_yield` as after [`leave`](Self::leave).
     #[inline(always)]
     pub(crate) fn enter(&self, needed: u32) -> Result<(), Revoked> {
         self.busy.store(true, Ordering::Relaxed);
@@ -102,7 +110,8 @@ impl Guard {
         Err(Revoked { must_yield: self.leave() })
     }
 
-    /// Ends the operation. Returns true if the thread has to hand the revoked parts of its cache back to the engine.
+    /// Ends the operation. Returns true if the thread has to hand the revoked parts of its cache
+    /// back to the engine.
     #[inline(always)]
     pub(crate) fn leave(&self) -> bool {
         self.busy.store(false, Ordering::Release);
@@ -117,8 +126,8 @@ impl Guard {
         self.revoked.load(Ordering::Acquire) & PENDING != 0
     }
 
-    /// Whether the fast path for the parts in `needed` is open. If so, no reclaimer has interfered with the access that
-    /// the thread has just made. Only the cache's thread calls this.
+    /// Whether the fast path for the parts in `needed` is open. If so, no reclaimer has interfered
+    /// with the access that the thread has just made. Only the cache's thread calls this.
     #[inline(always)]
     pub(crate) fn is_open(&self, needed: u32) -> bool {
         light_fence();
@@ -126,8 +135,8 @@ impl Guard {
         revoked & (needed | SYMMETRIC | CLOSED) == 0 || self.is_open_slowly(needed)
     }
 
-    // Repeats the check with a full fence. Like all rare code it is not inlined, because dropping a buffer is inlined
-    // only while it takes a handful of instructions.
+    // Repeats the check with a full fence. Like all rare code it is not inlined, because dropping a
+    // buffer is inlined only while it takes a handful of instructions.
     #[cold]
     #[inline(never)]
     fn is_open_slowly(&self, needed: u32) -> bool {
@@ -140,23 +149,25 @@ impl Guard {
         self.revoked.load(Ordering::Relaxed) & CLOSED != 0
     }
 
-    /// Opens the fast path again. Only for the cache's thread, with the engine's lock held and no operation in
-    /// progress.
+    /// Opens the fast path again. Only for the cache's thread, with the engine's lock held and no
+    /// operation in progress.
     pub(crate) fn open(&self) {
         let before = self.revoked.load(Ordering::Relaxed);
         self.revoked.store(before & !CLOSED, Ordering::Release);
     }
 
-    /// Revokes the parts in `flags`. This takes effect with the next [`heavy_fence`], which the caller executes after
-    /// revoking all caches that it needs.
+    /// Revokes the parts in `flags`. This takes effect with the next [`heavy_fence`], which the
+    /// caller executes after revoking all caches that it needs.
     pub(crate) fn revoke(&self, flags: u32) {
         let before = self.revoked.load(Ordering::Relaxed);
-        // The store is `Release`, as in `settle`. A thread that needs a part which is not revoked enters by reading
-        // this word. It has to see all changes that were made before that part was restored.
+        // The store is `Release`, as in `settle`. A thread that needs a part which is not revoked
+        // enters by reading this word. It has to see all changes that were made before that part
+        // was restored.
         self.revoked.store(before | flags | PENDING | CLOSED, Ordering::Release);
     }
 
-    /// Whether the thread is busy, and will see [`PENDING`] when it leaves. Valid only after the fence.
+    /// Whether the thread is busy, and will see [`PENDING`] when it leaves. Valid only after the
+    /// fence.
     pub(crate) fn is_busy(&self) -> bool {
         self.busy.load(Ordering::Acquire)
     }
@@ -177,15 +188,16 @@ impl Guard {
         self.revoked.load(Ordering::Relaxed) & (MAGAZINES | CREDITS)
     }
 
-    /// Gives all parts back to the thread except the parts in `flags`, which must already be revoked.
+    /// Gives all parts back to the thread except the parts in `flags`, which must already be
+    /// revoked.
     pub(crate) fn restore(&self, flags: u32) {
         let kept = self.revoked.load(Ordering::Relaxed) & (PENDING | SYMMETRIC | CLOSED);
         self.revoked.store(flags | kept, Ordering::Release);
     }
 }
 
-/// Keeps the compiler from reordering a store before this call with a load after it. [`heavy_fence`] keeps the
-/// processor from doing so.
+/// Keeps the compiler from reordering a store before this call with a load after it.
+/// [`heavy_fence`] keeps the processor from doing so.
 #[inline(always)]
 fn light_fence() {
     #[cfg(not(loom))]

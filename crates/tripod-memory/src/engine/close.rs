@@ -1,8 +1,8 @@
 //! Closing an engine: its last handle is gone, but buffers may still be in use.
 //!
-//! First all leases and pressure subscriptions end, then leaks are reported. All caches are revoked for good, so
-//! everything that is released later takes the lock. While something is still charged, the engine holds an `Arc` of
-//! itself, which the last release drops.
+//! First all leases and pressure subscriptions end, then leaks are reported. All caches are revoked
+//! for good, so everything that is released later takes the lock. While something is still charged,
+//! the engine holds an `Arc` of itself, which the last release drops.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -39,7 +39,8 @@ impl Engine {
 }
 
 impl State {
-    /// Takes the `Arc` with which a closed engine keeps itself alive, once nothing is charged to it any more.
+    /// Takes the `Arc` with which a closed engine keeps itself alive, once nothing is charged to it
+    /// any more.
     pub(super) fn take_self_reference_if_unused(&mut self) -> Option<Arc<Engine>> {
         if self.kept.is_none() || self.is_counted() {
             return None;
@@ -57,8 +58,8 @@ impl State {
 }
 
 impl Drop for Engine {
-    /// Unmaps every region, including those without committed memory and those that the collector was working on. No
-    /// buffer in any of them is in use.
+    /// Unmaps every region, including those without committed memory and those that the collector
+    /// was working on. No buffer in any of them is in use.
     fn drop(&mut self) {
         for arena in &mut self.lock().arenas {
             arena.drain_regions().for_each(|(base, len)| mapping::unmap(base, len));

@@ -1,9 +1,10 @@
 //! Returns memory to the system, step by step, once it has been idle for its time to live.
 //!
-//! Time is counted in *ticks*, an eighth of the shortest time to live. Only the collector reads a clock, and nothing
-//! is timestamped when buffers are acquired or released. Instead the collector samples each magazine for the lowest
-//! number of buffers since the previous sample, and each depot cell for whether it was used. Slots are returned to an
-//! arena with the tick of the latest collection.
+//! Time is counted in *ticks*, an eighth of the shortest time to live. Only the collector reads a
+//! clock, and nothing is timestamped when buffers are acquired or released. Instead the collector
+//! samples each magazine for the lowest number of buffers since the previous sample, and each depot
+//! cell for whether it was used. Slots are returned to an arena with the tick of the latest
+//! collection.
 //!
 //! | place | moves to the arena | returns to the system |
 //! |---|---|---|
@@ -11,9 +12,10 @@
 //! | depot | a batch that has not moved since the last sample | |
 //! | arena | | a span that has been free for six ticks, including the time elsewhere; and as many spans as were free throughout the last five samples |
 //!
-//! There is one sample per tick, and idleness begins between two samples. So memory is returned when it has been idle
-//! for between five eighths and the whole of its time to live, provided that collections run at least once per tick.
-//! Until then, all threads can use the memory in an arena, and it is returned earlier if it is needed elsewhere.
+//! There is one sample per tick, and idleness begins between two samples. So memory is returned
+//! when it has been idle for between five eighths and the whole of its time to live, provided that
+//! collections run at least once per tick. Until then, all threads can use the memory in an arena,
+//! and it is returned earlier if it is needed elsewhere.
 
 use std::time::{Duration, Instant};
 
@@ -26,15 +28,15 @@ use crate::sync::MutexGuard;
 /// The collector counts time in ticks. The shortest time to live has this many.
 const TICKS: u64 = 8;
 
-/// Memory that has been idle for this many ticks goes back to the system. Together with the ticks in which idleness
-/// begins and is noticed, that is one time to live.
+/// Memory that has been idle for this many ticks goes back to the system. Together with the ticks
+/// in which idleness begins and is noticed, that is one time to live.
 const IDLE_TICKS: u64 = 6;
 
 /// How many caches are sampled before the lock is released.
 const CACHES_AT_ONCE: usize = 32;
 
-/// The number of the first tick. It is well above 0, so that the time at which memory became idle can be dated before
-/// it.
+/// The number of the first tick. It is well above 0, so that the time at which memory became idle
+/// can be dated before it.
 const FIRST_TICK: u64 = 1 << 16;
 
 /// The time to live of each size class.
@@ -53,7 +55,8 @@ pub(super) struct CollectionState {
     depots: Vec<SampledStates>,
     /// A run of spans that the last step did not finish, and how many bytes of it are done.
     unfinished: Option<(Eviction, usize)>,
-    /// Whether the background collector has found no committed memory, so that the next commit has to wake it.
+    /// Whether the background collector has found no committed memory, so that the next commit has
+    /// to wake it.
     pub(super) is_at_rest: bool,
 }
 
@@ -75,7 +78,8 @@ pub struct CollectStats {
     pub bytes: u64,
     /// Leases that had expired and were ended.
     pub leases: u64,
-    /// Pooled objects that had been idle for too long and were dropped, plus expired keys that a vault has wiped.
+    /// Pooled objects that had been idle for too long and were dropped, plus expired keys that a
+    /// vault has wiped.
     pub objects: u64,
     /// Bytes that spillers reported as freed.
     pub spilled_bytes: u64,
@@ -111,7 +115,8 @@ impl Ttl {
         to / each - from / each
     }
 
-    /// The tick at which memory became idle, if it was not needed during the `samples` samples before `tick`.
+    /// The tick at which memory became idle, if it was not needed during the `samples` samples
+    /// before `tick`.
     fn unneeded_since(&self, class: usize, tick: u64, samples: u64) -> u64 {
         let each = (self.ticks[class] / TICKS).max(1);
         tick.saturating_sub(samples.saturating_mul(each).saturating_add(1))
@@ -148,7 +153,8 @@ impl CollectionState {
 }
 
 impl Engine {
-    /// Does the work that is due at `now`, for `budget` or slightly longer, plus the time that spillers take.
+    /// Does the work that is due at `now`, for `budget` or slightly longer, plus the time that
+    /// spillers take.
     pub(crate) fn collect(&self, now: Instant, budget: Duration) -> CollectStats {
         let started = Instant::now();
         let mut collected = CollectStats::default();
@@ -235,7 +241,8 @@ impl Engine {
         }
     }
 
-    /// Returns memory to the system that has been in the arenas for too long; true if nothing is left to do.
+    /// Returns memory to the system that has been in the arenas for too long; true if nothing is
+    /// left to do.
     fn release_idle(&self, is_over: &impl Fn() -> bool, bytes: &mut u64) -> bool {
         loop {
             let mut state = self.lock();
@@ -251,8 +258,8 @@ impl Engine {
         }
     }
 
-    /// Discards a run in parts, and stores the rest for the next step when time is up. Returns the length of the run if
-    /// it is finished, and otherwise 0.
+    /// Discards a run in parts, and stores the rest for the next step when time is up. Returns the
+    /// length of the run if it is finished, and otherwise 0.
     fn discard_spans_until(
         &self,
         mut state: MutexGuard<'_, State>,
@@ -322,8 +329,9 @@ impl State {
                     let newest = &mut registered.newest[class];
                     let unneeded = registered.cache.take_low(class, newest);
                     registered.cache.end_sample(class, unneeded > 0);
-                    // Skip a cache whose thread still has to yield revoked memory: that thread does so itself, and
-                    // others are waiting for it. If `found` cannot grow, the buffers stay cached a little longer.
+                    // Skip a cache whose thread still has to yield revoked memory: that thread does
+                    // so itself, and others are waiting for it. If `found` cannot grow, the buffers
+                    // stay cached a little longer.
                     if unneeded > 0
                         && !registered.cache.guard.is_pending()
                         && found.try_reserve(1).is_ok()
@@ -340,7 +348,8 @@ impl State {
         if !found.is_empty() {
             heavy_fence();
         }
-        // All classes of a cache are handled before it is restored, since it then belongs to its thread again.
+        // All classes of a cache are handled before it is restored, since it then belongs to its
+        // thread again.
         for of_cache in found.chunk_by(|(one, ..), (other, ..)| one == other) {
             let cache = self.caches[of_cache[0].0].cache.clone();
             // The cache of a busy thread is left alone, and keeps its buffers until a later sample.
@@ -364,8 +373,8 @@ impl State {
         let due = classes.clone().find_map(|class| {
             self.choose_of(class, ttl.idle_before(class, tick), DISCARD_BYTES_MAX)
         });
-        // No span is old enough. Return as many spans as were not needed lately, whatever their age; they come from the
-        // emptiest regions.
+        // No span is old enough. Return as many spans as were not needed lately, whatever their
+        // age; they come from the emptiest regions.
         let due = due.or_else(|| {
             classes.into_iter().find_map(|class| match self.arenas[class].unneeded_bytes() {
                 0 => None,

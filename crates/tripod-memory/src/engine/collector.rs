@@ -1,8 +1,9 @@
 //! The background collector: one thread for all managers of the process that use it.
 //!
-//! The thread starts with the first such manager and ends with the last. It sleeps until one of them has work: for one
-//! tick while memory is committed, otherwise as `engine/housekeeping.rs` decides, or until it is woken. Its steps are
-//! short, so other threads hardly wait for it. User code also runs here: spillers, and destructors of pooled objects.
+//! The thread starts with the first such manager and ends with the last. It sleeps until one of
+//! them has work: for one tick while memory is committed, otherwise as `engine/housekeeping.rs`
+//! decides, or until it is woken. Its steps are short, so other threads hardly wait for it. User
+//! code also runs here: spillers, and destructors of pooled objects.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
@@ -21,7 +22,8 @@ static COLLECTOR: Collector = Collector {
     woken: Condvar::new(),
 };
 
-/// Does the work of an engine that is due. Returns after how long to run again, or `None` to wait for a wake-up.
+/// Does the work of an engine that is due. Returns after how long to run again, or `None` to wait
+/// for a wake-up.
 type Job = fn(&Engine) -> Option<Duration>;
 
 struct Collector {
@@ -46,7 +48,8 @@ pub(crate) fn enlist(engine: &Arc<Engine>) -> io::Result<()> {
     start(state)
 }
 
-/// Makes the background thread review the queue of `engine`, even if its memory is not collected in the background.
+/// Makes the background thread review the queue of `engine`, even if its memory is not collected in
+/// the background.
 pub(super) fn watch_queue(engine: &Weak<Engine>) {
     // Neither loom nor Miri tolerates a thread that outlives the test.
     if cfg!(any(loom, miri)) {
@@ -56,7 +59,8 @@ pub(super) fn watch_queue(engine: &Weak<Engine>) {
     if !state.engines.iter().any(|(known, _)| known.ptr_eq(engine)) {
         state.engines.push((Weak::clone(engine), Engine::review_in_background));
     }
-    // If the system cannot create the thread, the queue is reviewed only when the program calls `collect`.
+    // If the system cannot create the thread, the queue is reviewed only when the program calls
+    // `collect`.
     let _ = start(state);
 }
 
@@ -70,8 +74,8 @@ fn start(mut state: MutexGuard<'_, State>) -> io::Result<()> {
     Ok(())
 }
 
-/// Wakes the collector thread, because an engine has new work or is gone. It may be called with an engine's lock held:
-/// the collector takes no other lock while it holds its own.
+/// Wakes the collector thread, because an engine has new work or is gone. It may be called with an
+/// engine's lock held: the collector takes no other lock while it holds its own.
 pub(crate) fn wake() {
     let mut state = COLLECTOR.lock();
     if state.running_in.is_some() {
@@ -101,7 +105,8 @@ impl Collector {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A forked child inherits the state, but not the thread. It forgets its parent's engines, whose locks may be held.
+    /// A forked child inherits the state, but not the thread. It forgets its parent's engines,
+    /// whose locks may be held.
     fn lock_to_add(&self) -> MutexGuard<'_, State> {
         let mut state = self.lock();
         if state.running_in.take_if(|it| *it != process::id()).is_some() {

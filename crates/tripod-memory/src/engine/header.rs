@@ -1,7 +1,8 @@
 //! The header in the first page of a region, which identifies the owner of its buffers.
 //!
-//! A region begins at a multiple of 2 MiB, and each buffer begins within its first 2 MiB. So the address of a buffer
-//! is enough to find its header. The header is written once, before the first buffer of the region is handed out.
+//! A region begins at a multiple of 2 MiB, and each buffer begins within its first 2 MiB. So the
+//! address of a buffer is enough to find its header. The header is written once, before the first
+//! buffer of the region is handed out.
 #![allow(unsafe_code, reason = "the header is found from the address of a buffer")]
 
 use std::ptr::NonNull;
@@ -41,8 +42,9 @@ impl RegionHeader {
     /// `base` is the first byte of a region. Its first page is writable, and nothing else uses it.
     pub(crate) unsafe fn write(self, base: NonNull<u8>) {
         let place = base.as_ptr().map_addr(header_of);
-        // SAFETY: the place is aligned and within the first page (proof `header_is_in_the_first_page`). The caller
-        // guarantees that the page is writable and unused.
+        // SAFETY: the place is aligned and within the first page (proof
+        // `header_is_in_the_first_page`). The caller guarantees that the page is writable and
+        // unused.
         unsafe { place.cast::<Self>().write(self) };
     }
 
@@ -54,9 +56,9 @@ impl RegionHeader {
     pub(crate) unsafe fn of<'a>(slot: NonNull<u8>) -> &'a Self {
         let pointer = slot.as_ptr().map_addr(header_of);
         // SAFETY: a buffer begins within the first 2 MiB of its region: in a size class by proof
-        // `large_slots_are_inside` and test `small_slots_are_inside`, and otherwise at `first_slot`. So this is the
-        // place of `write` (proof `header_is_in_the_first_page`). The header was written before the buffer was handed
-        // out, and is never written again.
+        // `large_slots_are_inside` and test `small_slots_are_inside`, and otherwise at
+        // `first_slot`. So this is the place of `write` (proof `header_is_in_the_first_page`). The
+        // header was written before the buffer was handed out, and is never written again.
         unsafe { &*pointer.cast::<Self>() }
     }
 

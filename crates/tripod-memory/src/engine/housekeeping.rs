@@ -1,7 +1,8 @@
-//! The collector's work apart from idle memory: leases, object pools, accounts, memory pressure and waiting requests.
+//! The collector's work apart from idle memory: leases, object pools, accounts, memory pressure and
+//! waiting requests.
 //!
-//! Acquiring and releasing buffers touches none of this. No user code runs with a lock held: neither destructors of
-//! pooled objects nor spillers nor wakers.
+//! Acquiring and releasing buffers touches none of this. No user code runs with a lock held:
+//! neither destructors of pooled objects nor spillers nor wakers.
 //!
 //! | task | when | implemented in |
 //! |---|---|---|
@@ -32,14 +33,15 @@ use leases::Leases;
 use pools::Pools;
 use spillers::{SpillRequest, Spillers};
 
-/// How often the charges of allocation accounts are updated, and the heap that schedulers count is checked.
+/// How often the charges of allocation accounts are updated, and the heap that schedulers count is
+/// checked.
 const ACCOUNTS_EVERY: Duration = Duration::from_secs(1);
 
 /// How often spillers are called again while a budget lacks room or is overdrawn.
 const SPILL_EVERY: Duration = Duration::from_millis(100);
 
-/// The most rounds in which all spillers are called in a row. Memory that is still missing then has to wait for the
-/// next collection.
+/// The most rounds in which all spillers are called in a row. Memory that is still missing then has
+/// to wait for the next collection.
 const ROUNDS_MAX: usize = 16;
 
 /// Everything that the collector looks after besides idle memory.
@@ -115,8 +117,8 @@ impl Accounts {
 }
 
 impl Engine {
-    /// Ends expired leases and drops expired objects, until `is_over` returns true. Returns whether all of them were
-    /// handled.
+    /// Ends expired leases and drops expired objects, until `is_over` returns true. Returns whether
+    /// all of them were handled.
     pub(super) fn collect_housekeeping(
         &self,
         now: Instant,
@@ -137,8 +139,8 @@ impl Engine {
         all_leases && all_objects
     }
 
-    /// Updates accounts and memory pressure, reviews the queue, and calls spillers, which may run for any length of
-    /// time. Returns the bytes that the spillers reported as freed.
+    /// Updates accounts and memory pressure, reviews the queue, and calls spillers, which may run
+    /// for any length of time. Returns the bytes that the spillers reported as freed.
     pub(super) fn update_accounts_and_waiters(&self, now: Instant) -> u64 {
         self.housekeeping.accounts.all().iter().for_each(|account| account.catch_up());
         self.housekeeping.pressure.sample(now, || self.budget_use());
@@ -147,7 +149,8 @@ impl Engine {
         self.relieve()
     }
 
-    /// Calls spillers until no budget lacks room or nothing changes; returns how many bytes they reported as freed.
+    /// Calls spillers until no budget lacks room or nothing changes; returns how many bytes they
+    /// reported as freed.
     fn relieve(&self) -> u64 {
         if self.housekeeping.spillers.is_empty() {
             return 0;
@@ -168,7 +171,8 @@ impl Engine {
         spilled
     }
 
-    /// How many requests wait, and how many bytes each blocked or overdrawn budget lacks beyond idle memory.
+    /// How many requests wait, and how many bytes each blocked or overdrawn budget lacks beyond
+    /// idle memory.
     fn waiters(&self) -> (usize, Vec<(usize, u64)>) {
         let of_heap = self.heap_shortages();
         let state = self.lock();
@@ -187,7 +191,8 @@ impl Engine {
         let wanted = |(node, bytes)| {
             let parents = Arc::clone(&parents);
             let is_within = move |other| {
-                // A budget may have been created since `parents` was copied, so its index can be out of range.
+                // A budget may have been created since `parents` was copied, so its index can be
+                // out of range.
                 let parent = |step: &usize| parents.get(*step).copied().flatten();
                 let mut path = std::iter::successors(Some(other), parent);
                 path.any(|step| step == node)
@@ -207,19 +212,22 @@ impl Engine {
         }
     }
 
-    /// The latest memory pressure. If the latest sample is outdated, the budget is sampled again first.
+    /// The latest memory pressure. If the latest sample is outdated, the budget is sampled again
+    /// first.
     pub(crate) fn pressure(&self) -> Pressure {
         self.housekeeping.pressure.current(Instant::now(), || self.budget_use())
     }
 
-    /// Wakes the collector if there is a pressure subscription or a spiller, which may have to react to a shortage.
+    /// Wakes the collector if there is a pressure subscription or a spiller, which may have to
+    /// react to a shortage.
     pub(crate) fn wake_for_waiters(&self) {
         if self.housekeeping.pressure.has_subscribers() || !self.housekeeping.spillers.is_empty() {
             collector::wake();
         }
     }
 
-    /// After how long the background collector has to run again; `None` if it can wait for a wake-up.
+    /// After how long the background collector has to run again; `None` if it can wait for a
+    /// wake-up.
     pub(crate) fn rest(&self, now: Instant, sleep_max: Duration) -> Option<Duration> {
         let (queue, is_idle) = {
             let mut state = self.lock();

@@ -1,4 +1,5 @@
-//! Buffers above the largest size class: each has its own mapping, which is unmapped when the buffer is dropped.
+//! Buffers above the largest size class: each has its own mapping, which is unmapped when the
+//! buffer is dropped.
 
 use std::ptr::NonNull;
 
@@ -9,8 +10,8 @@ use crate::engine::header::RegionHeader;
 use crate::engine::mapping::first_slot;
 use crate::sys::{Base, page_bytes};
 
-/// The sums of the buffers in use that have their own mapping: those above the largest size class, and mapped files.
-/// Their bytes are counted in whole pages.
+/// The sums of the buffers in use that have their own mapping: those above the largest size class,
+/// and mapped files. Their bytes are counted in whole pages.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LargeSums {
     pub(super) bytes: u64,

@@ -1,8 +1,8 @@
 //! Records in debug builds which lines of code have requested the buffers and reservations in use.
 //!
-//! In a release build all types here are empty and all calls do nothing; a [`LeakReport`] then has only the totals
-//! that the engine knows. In a debug build, each buffer that is handed out or returned updates a table, which is
-//! split over several locks.
+//! In a release build all types here are empty and all calls do nothing; a [`LeakReport`] then has
+//! only the totals that the engine knows. In a debug build, each buffer that is handed out or
+//! returned updates a table, which is split over several locks.
 
 use std::fmt;
 use std::panic::Location;
@@ -33,8 +33,8 @@ pub(crate) fn site() -> CallSite {
 
 /// The memory of a manager that is still held.
 ///
-/// In debug builds of this crate (with `debug_assertions`) it lists the lines that requested the memory; see
-/// [`is_traced`](Self::is_traced). Its `Display` prints one line for each.
+/// In debug builds of this crate (with `debug_assertions`) it lists the lines that requested the
+/// memory; see [`is_traced`](Self::is_traced). Its `Display` prints one line for each.
 ///
 /// # Examples
 /// ```
@@ -59,7 +59,8 @@ pub struct LeakReport {
     pub buffer_bytes: u64,
     /// Bytes of all reservations.
     pub reserved_bytes: u64,
-    /// The lines of code that requested the memory, the line with the most bytes first; empty in a release build.
+    /// The lines of code that requested the memory, the line with the most bytes first; empty in a
+    /// release build.
     pub sites: Vec<LeakSite>,
     /// Whether `sites` is filled in, as in debug builds.
     pub is_traced: bool,

@@ -1,5 +1,5 @@
-//! Changing limits, and overdrafts. The ledger's limits and overdrafts are copied to atomics, which can be read without
-//! the lock.
+//! Changing limits, and overdrafts. The ledger's limits and overdrafts are copied to atomics, which
+//! can be read without the lock.
 
 use std::sync::Arc;
 
@@ -7,8 +7,8 @@ use super::{Engine, State};
 use crate::accounting::ledger::{NodeId, ROOT};
 use crate::sync::{AtomicU64, Ordering};
 
-/// The limit and the overdraft of a budget. They are written under the engine's lock, and Relaxed because nothing
-/// else is published through them.
+/// The limit and the overdraft of a budget. They are written under the engine's lock, and Relaxed
+/// because nothing else is published through them.
 #[derive(Debug)]
 pub(crate) struct LimitStatus {
     limit_bytes: AtomicU64,
@@ -38,9 +38,11 @@ impl LimitStatus {
 }
 
 impl Engine {
-    /// Changes the limit of `node`, and fails the waiting requests that are larger than the new limit.
+    /// Changes the limit of `node`, and fails the waiting requests that are larger than the new
+    /// limit.
     pub(crate) fn set_limit(&self, node: NodeId, bytes: u64) {
-        // Reclaim the threads' credits first: their size depends on the old limit, and they would count as used bytes.
+        // Reclaim the threads' credits first: their size depends on the old limit, and they would
+        // count as used bytes.
         let mut state = self.hold_caches(self.lock());
         state.ledger.set_limit(node, bytes);
         for record in &state.records {
@@ -60,8 +62,9 @@ impl Engine {
         self.report_shortage();
     }
 
-    /// Marks the sampled memory pressure as outdated, and wakes the collector if a subscriber or a spiller has to
-    /// react. Called when a limit changes, an overdraft begins, or a task begins to wait for room for its heap.
+    /// Marks the sampled memory pressure as outdated, and wakes the collector if a subscriber or a
+    /// spiller has to react. Called when a limit changes, an overdraft begins, or a task begins to
+    /// wait for room for its heap.
     pub(super) fn report_shortage(&self) {
         self.housekeeping.pressure.outdate();
         self.wake_for_waiters();
@@ -75,8 +78,8 @@ impl Engine {
 }
 
 impl State {
-    /// Updates the published overdraft of all budgets that are or were overdrawn; returns whether an overdraft has
-    /// begun.
+    /// Updates the published overdraft of all budgets that are or were overdrawn; returns whether
+    /// an overdraft has begun.
     pub(super) fn publish_overdrafts(&mut self) -> bool {
         if self.overdrawn.is_empty() && self.ledger.overdrawn().next().is_none() {
             return false;
@@ -94,8 +97,8 @@ impl State {
         has_begun
     }
 
-    /// By how many bytes `node` exceeds its limit, not counting idle memory. Only the arenas are searched for idle
-    /// memory, because threads cache none while the root is overdrawn.
+    /// By how many bytes `node` exceeds its limit, not counting idle memory. Only the arenas are
+    /// searched for idle memory, because threads cache none while the root is overdrawn.
     fn excess_in_use(&self, node: NodeId) -> u64 {
         let arenas = if node == ROOT { &self.arenas[..] } else { &[] };
         let idle = arenas.iter().map(|arena| {

@@ -39,8 +39,8 @@ pub(super) fn end(slot: NonNull<u8>, len: usize) {
 
 /// Unmaps a region of which no slot is in use.
 pub(super) fn unmap(base: Base, len: usize) {
-    // SAFETY: a region is unmapped once, by the caller that removed it from its arena, and none of its slots is in
-    // use.
+    // SAFETY: a region is unmapped once, by the caller that removed it from its arena, and none of
+    // its slots is in use.
     unsafe { sys::unmap(base.get(), len) };
 }
 
@@ -49,10 +49,12 @@ pub(super) fn discard(leaving: &DiscardedSpans) {
     discard_part(leaving, 0, leaving.len_bytes);
 }
 
-/// Discards `len` bytes of a run of spans, starting at the offset `from`. They read as zeroes afterwards.
+/// Discards `len` bytes of a run of spans, starting at the offset `from`. They read as zeroes
+/// afterwards.
 pub(super) fn discard_part(leaving: &DiscardedSpans, from: usize, len: usize) {
     debug_assert!(from + len <= leaving.len_bytes);
-    // SAFETY: leaving spans are within their region (proof `large_slots_are_inside`, test `small_slots_are_inside`).
+    // SAFETY: leaving spans are within their region (proof `large_slots_are_inside`, test
+    // `small_slots_are_inside`).
     let start = unsafe { leaving.base.get().add(leaving.offset + from) };
     // SAFETY: no slot of leaving spans is in use, and the holder of the `DiscardedSpans` owns them.
     unsafe { sys::discard(start, len) };
@@ -74,13 +76,15 @@ pub(super) fn resident_bytes(base: Base, len: usize) -> Option<u64> {
 /// The header of the region that `slot` is in.
 #[inline(always)]
 pub(crate) fn header(slot: NonNull<u8>) -> &'static RegionHeader {
-    // SAFETY: every slot that the engine sees is the start of a buffer that is in use or was just returned, so its
-    // region is mapped. The header is not used after the slot is back in its arena.
+    // SAFETY: every slot that the engine sees is the start of a buffer that is in use or was just
+    // returned, so its region is mapped. The header is not used after the slot is back in its
+    // arena.
     unsafe { RegionHeader::of(slot) }
 }
 
 /// The slot at `offset` bytes in a region.
 pub(super) fn slot(base: Base, offset: usize) -> NonNull<u8> {
-    // SAFETY: offsets of slots are within their region (proof `large_slots_are_inside`, test `small_slots_are_inside`).
+    // SAFETY: offsets of slots are within their region (proof `large_slots_are_inside`, test
+    // `small_slots_are_inside`).
     unsafe { base.get().add(offset) }
 }

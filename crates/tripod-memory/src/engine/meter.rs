@@ -1,8 +1,9 @@
 //! The manager's metrics.
 //!
-//! Events are counted in the counters of the metrics collector, which [`MemoryStats`](crate::MemoryStats) reads too.
-//! Bytes are read from the ledger when metrics are exported, so each value is stored in one place. A size class gets
-//! series when it is first used, and a budget gets a histogram of waits with its first wait.
+//! Events are counted in the counters of the metrics collector, which
+//! [`MemoryStats`](crate::MemoryStats) reads too. Bytes are read from the ledger when metrics are
+//! exported, so each value is stored in one place. A size class gets series when it is first used,
+//! and a budget gets a histogram of waits with its first wait.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -22,8 +23,8 @@ use crate::engine::{ClassSums, Engine, EngineTotals};
 #[derive(Debug)]
 pub(crate) struct EngineMetrics {
     acquires: Family<Counter>,
-    /// The number of refused buffers. It is not a labelled counter, because a refusal for lack of memory must not
-    /// allocate.
+    /// The number of refused buffers. It is not a labelled counter, because a refusal for lack of
+    /// memory must not allocate.
     refused: AtomicU64,
     waited_ns: AtomicU64,
     pub(crate) waits: Counter,
@@ -211,8 +212,8 @@ impl EngineMetrics {
             return;
         }
         if word.fetch_or(bit, Ordering::Relaxed) & bit == 0 {
-            // Registration fails if another part of the program already sets such a series. The manager's series is
-            // then missing, but the buffer is not refused.
+            // Registration fails if another part of the program already sets such a series. The
+            // manager's series is then missing, but the buffer is not refused.
             drop(self.try_watch_class(engine, class));
         }
     }
@@ -280,7 +281,8 @@ impl EngineMetrics {
             let budget = budget.clone();
             family.observe(&[&record.path], move || {
                 let engine = engine.upgrade()?;
-                // Report nothing for a removed budget, because another budget may have reused its node.
+                // Report nothing for a removed budget, because another budget may have reused its
+                // node.
                 (budget.strong_count() > 0).then(|| read(&engine, node) as f64)
             })
         };
@@ -403,7 +405,8 @@ impl Families<'_> {
             "Waiting time of granted requests that had to wait.",
         );
         let family = family.labels(["budget"]).buckets([1e-4, 1e-3, 1e-2, 0.1, 1.0, 10.0, 100.0]);
-        // Only the histograms of removed budgets time out. The other budgets keep a handle to theirs.
+        // Only the histograms of removed budgets time out. The other budgets keep a handle to
+        // theirs.
         family.idle_timeout(WAITS_KEPT).register()
     }
 }
@@ -414,9 +417,9 @@ const WAITS_KEPT: Duration = Duration::from_secs(600);
 /// An upper bound for the heap that the metric series of one size class need.
 const SERIES_BYTES: usize = 64 << 10;
 
-/// Whether `bytes` can be allocated on the heap at the moment. Allocations in the metrics collector cannot fail
-/// gracefully, so code that must not fail because of a statistic checks first, and skips the metric while memory is
-/// exhausted.
+/// Whether `bytes` can be allocated on the heap at the moment. Allocations in the metrics collector
+/// cannot fail gracefully, so code that must not fail because of a statistic checks first, and
+/// skips the metric while memory is exhausted.
 fn has_memory(bytes: usize) -> bool {
     let mut asked = Vec::<u8>::new();
     let has_memory = asked.try_reserve_exact(bytes).is_ok();
@@ -425,8 +428,8 @@ fn has_memory(bytes: usize) -> bool {
     has_memory
 }
 
-/// Wraps `read` so that its results never decrease. A counter that is summed from several parts may briefly seem to
-/// decrease.
+/// Wraps `read` so that its results never decrease. A counter that is summed from several parts may
+/// briefly seem to decrease.
 fn monotonic(
     read: impl Fn() -> Option<u64> + Send + Sync,
 ) -> impl Fn() -> Option<u64> + Send + Sync {

@@ -1,9 +1,9 @@
-//! The engine under loom, which tries every interleaving of operations on the lock, and on the caches of threads that
-//! request one.
+//! The engine under loom, which tries every interleaving of operations on the lock, and on the
+//! caches of threads that request one.
 //!
-//! `xtask/loom` says how to run it. Loom tries two preemptions, or one in the longest model, as many as are possible
-//! within seconds. That was enough for all lost wake-ups found so far. A thread of a model has a cache only after
-//! [`attach`](local::attach).
+//! `xtask/loom` says how to run it. Loom tries two preemptions, or one in the longest model, as
+//! many as are possible within seconds. That was enough for all lost wake-ups found so far. A
+//! thread of a model has a cache only after [`attach`](local::attach).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,8 +17,8 @@ use crate::{Budget, Buffer, MemoryManager, Reserve};
 
 const PAGE: usize = 4096;
 
-/// A waker that records that it was woken. Its atomic is not loom's, because it is only read when all threads have
-/// ended.
+/// A waker that records that it was woken. Its atomic is not loom's, because it is only read when
+/// all threads have ended.
 #[derive(Default)]
 struct Flag(AtomicBool);
 
@@ -162,7 +162,8 @@ fn an_acquire_waits_out_a_free_that_makes_room_for_it() {
         let memory = manager(2);
         drop(memory.acquire(2 * PAGE).unwrap());
         let other = memory.clone();
-        // Each thread evicts the idle buffer of two pages, or finds it being returned. Both requests fit.
+        // Each thread evicts the idle buffer of two pages, or finds it being returned. Both
+        // requests fit.
         let taker = thread::spawn(move || other.acquire(PAGE).map(|buffer| buffer.len()));
         let here = memory.acquire(PAGE).map(|buffer| buffer.len());
         assert_eq!((here, taker.join().unwrap()), (Ok(PAGE), Ok(PAGE)));
@@ -190,7 +191,8 @@ fn what_another_thread_has_cached_is_no_reason_for_a_refusal() {
     });
 }
 
-/// A buffer that is returned in time is available to an acquire that reclaims memory, wherever it was stored.
+/// A buffer that is returned in time is available to an acquire that reclaims memory, wherever it
+/// was stored.
 #[test]
 fn two_threads_reclaim_from_each_others_caches() {
     model_of(1, || {
@@ -209,8 +211,8 @@ fn two_threads_reclaim_from_each_others_caches() {
     });
 }
 
-/// A thread is busy in its cache while an acquire reclaims everything and the collector takes a part. A thread that
-/// waits for the rest must get it.
+/// A thread is busy in its cache while an acquire reclaims everything and the collector takes a
+/// part. A thread that waits for the rest must get it.
 #[test]
 fn an_acquire_that_waits_for_a_busy_thread_is_not_forgotten_by_a_collection() {
     model(|| {
@@ -236,7 +238,8 @@ fn an_acquire_that_waits_for_a_busy_thread_is_not_forgotten_by_a_collection() {
     });
 }
 
-/// A busy thread is asked to yield its credit, and is then asked for more before it has noticed the first request.
+/// A busy thread is asked to yield its credit, and is then asked for more before it has noticed the
+/// first request.
 #[test]
 fn credit_that_a_busy_thread_was_asked_for_comes_back_when_more_is_asked_for() {
     const CREDIT: u64 = 100;

@@ -6,7 +6,8 @@ use std::sync::{Mutex, PoisonError};
 /// The numbers that are free for reuse, and the lowest number that was never used.
 static FREE: Mutex<(BTreeSet<u32>, u32)> = Mutex::new((BTreeSet::new(), 0));
 
-/// The lowest number that no other engine had when it was taken. Dropping this frees the number for reuse.
+/// The lowest number that no other engine had when it was taken. Dropping this frees the number for
+/// reuse.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Number(u32);
 

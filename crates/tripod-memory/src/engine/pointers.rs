@@ -1,8 +1,9 @@
 //! Pointers to an engine and its records, for values that the engine counts.
 //!
-//! A buffer and a reservation have room for one pointer and must be cheap, so they have no reference count. They need
-//! none: an engine is not freed while one of its reservations or buffers exists (see `engine/close.rs`), and its
-//! records are not removed before either (see `Engine::remove_child`).
+//! A buffer and a reservation have room for one pointer and must be cheap, so they have no
+//! reference count. They need none: an engine is not freed while one of its reservations or buffers
+//! exists (see `engine/close.rs`), and its records are not removed before either (see
+//! `Engine::remove_child`).
 #![allow(unsafe_code, reason = "the engine outlives everything that it counts")]
 
 use std::ops::Deref;
@@ -21,8 +22,8 @@ unsafe impl Send for RecordPtr {}
 unsafe impl Sync for RecordPtr {}
 
 impl RecordPtr {
-    /// Creates a pointer to `record`. The caller must drop it while the engine still counts bytes that are charged to
-    /// `record`, or an empty reservation.
+    /// Creates a pointer to `record`. The caller must drop it while the engine still counts bytes
+    /// that are charged to `record`, or an empty reservation.
     pub(crate) fn new(record: &BudgetRecord) -> Self {
         Self(NonNull::from(record))
     }
@@ -33,8 +34,8 @@ impl Deref for RecordPtr {
 
     #[inline(always)]
     fn deref(&self) -> &BudgetRecord {
-        // SAFETY: an engine frees no record while it counts anything that is charged to it, or an empty reservation. So
-        // it counts the holder of this, and both still exist.
+        // SAFETY: an engine frees no record while it counts anything that is charged to it, or an
+        // empty reservation. So it counts the holder of this, and both still exist.
         unsafe { self.0.as_ref() }
     }
 }
@@ -49,8 +50,8 @@ unsafe impl Send for EnginePtr {}
 unsafe impl Sync for EnginePtr {}
 
 impl EnginePtr {
-    /// Creates a pointer to `engine`. Use it only for the engine's own records and regions, which do not outlive the
-    /// engine.
+    /// Creates a pointer to `engine`. Use it only for the engine's own records and regions, which
+    /// do not outlive the engine.
     pub(crate) fn new(engine: *const Engine) -> Self {
         Self(engine)
     }

@@ -12,14 +12,16 @@ use crate::cache::CreditKind;
 use crate::cache::guard::{CREDITS, MAGAZINES, heavy_fence};
 use crate::sync::MutexGuard;
 
-/// How many idle bytes are returned to the system at a time. A single span that is larger may be returned whole.
+/// How many idle bytes are returned to the system at a time. A single span that is larger may be
+/// returned whole.
 pub(super) const DISCARD_BYTES_MAX: usize = 2 << 20;
 
-/// Each time this many bytes have been newly committed, up to as many bytes are returned to the system, from memory
-/// that has been idle since before the collector's last tick.
+/// Each time this many bytes have been newly committed, up to as many bytes are returned to the
+/// system, from memory that has been idle since before the collector's last tick.
 const DEBT_BYTES: u64 = 256 << 10;
 
-/// A time that is later than any time at which memory became idle, so that it selects idle memory of every age.
+/// A time that is later than any time at which memory became idle, so that it selects idle memory
+/// of every age.
 pub(super) const ANY_AGE: u64 = u64::MAX;
 
 /// A run of spans that is being returned to the system.
@@ -36,12 +38,13 @@ impl Eviction {
 }
 
 impl Engine {
-    /// Runs `attempt`, which asks for `needed` bytes, and reclaims memory between tries until it succeeds or nothing is
-    /// left to reclaim.
+    /// Runs `attempt`, which asks for `needed` bytes, and reclaims memory between tries until it
+    /// succeeds or nothing is left to reclaim.
     ///
-    /// After the first refusal it returns idle memory from the arenas. After the second it revokes all caches, so
-    /// that every operation takes the lock. It takes their memory, waits for busy threads and for leaving memory, and
-    /// returns memory with the lock held. A refusal after that means that there is really no room.
+    /// After the first refusal it returns idle memory from the arenas. After the second it revokes
+    /// all caches, so that every operation takes the lock. It takes their memory, waits for busy
+    /// threads and for leaving memory, and returns memory with the lock held. A refusal after that
+    /// means that there is really no room.
     pub(super) fn retry_after_reclaim<'a, T>(
         &'a self,
         mut state: MutexGuard<'a, State>,
@@ -63,8 +66,8 @@ impl Engine {
         }
     }
 
-    /// Takes the cached memory of all threads, and waits until busy threads have handed theirs back. The caches stay
-    /// disabled until the caller lowers `holds`.
+    /// Takes the cached memory of all threads, and waits until busy threads have handed theirs
+    /// back. The caches stay disabled until the caller lowers `holds`.
     pub(super) fn hold_caches<'a>(
         &self,
         mut state: MutexGuard<'a, State>,
@@ -122,9 +125,10 @@ impl Engine {
         state
     }
 
-    /// Returns about as much memory as was just committed, taken from memory that has been idle since before the last
-    /// tick. So when demand moves from one size class to another, committed memory stays close to the memory in use,
-    /// without waiting for a time to live. The thread that commits does this, since it makes the total grow.
+    /// Returns about as much memory as was just committed, taken from memory that has been idle
+    /// since before the last tick. So when demand moves from one size class to another, committed
+    /// memory stays close to the memory in use, without waiting for a time to live. The thread that
+    /// commits does this, since it makes the total grow.
     pub(super) fn evict_for_new_commit<'a>(
         &'a self,
         mut state: MutexGuard<'a, State>,
@@ -161,8 +165,9 @@ impl Engine {
         state
     }
 
-    /// Completes a change of the state, and releases the lock. Grants the waiting requests that now fit, revokes or
-    /// restores the threads' caches, and returns idle memory that is in the way. Then wakes the granted waiters.
+    /// Completes a change of the state, and releases the lock. Grants the waiting requests that now
+    /// fit, revokes or restores the threads' caches, and returns idle memory that is in the way.
+    /// Then wakes the granted waiters.
     pub(super) fn finish<'a>(&'a self, mut state: MutexGuard<'a, State>) {
         loop {
             if state.adjust_level() {
@@ -197,9 +202,9 @@ impl Engine {
         drop(last);
     }
 
-    /// Records the waiting times of served requests, and calls the wakers. A panic in a waker is caught for two
-    /// reasons. Nothing else would wake the remaining requests, and the caller may hold a slot or a charge, or be a
-    /// destructor.
+    /// Records the waiting times of served requests, and calls the wakers. A panic in a waker is
+    /// caught for two reasons. Nothing else would wake the remaining requests, and the caller may
+    /// hold a slot or a charge, or be a destructor.
     #[cold]
     fn deliver(&self, notices: Vec<Notice>) {
         for notice in notices {
@@ -225,8 +230,8 @@ impl Engine {
 }
 
 impl State {
-    /// Revokes or restores caches as required by waiters, overdrafts and running operations; returns whether
-    /// magazines are revoked.
+    /// Revokes or restores caches as required by waiters, overdrafts and running operations;
+    /// returns whether magazines are revoked.
     pub(super) fn adjust_level(&mut self) -> bool {
         let level = self.wanted_level();
         let more = level & !self.level;
@@ -254,8 +259,8 @@ impl State {
         }
     }
 
-    /// Takes the parts in `flags` (buffers, credits or both) from each thread's cache. A thread that is using its cache
-    /// at the moment hands them back itself.
+    /// Takes the parts in `flags` (buffers, credits or both) from each thread's cache. A thread
+    /// that is using its cache at the moment hands them back itself.
     fn reclaim(&mut self, flags: u32) {
         for registered in &self.caches {
             registered.cache.guard.revoke(flags);
@@ -267,8 +272,8 @@ impl State {
         for index in 0..self.caches.len() {
             let cache = self.caches[index].cache.clone();
             if !cache.guard.is_busy() {
-                // Take everything that is revoked and not just `flags`, since the thread may still owe memory from an
-                // earlier revocation.
+                // Take everything that is revoked and not just `flags`, since the thread may still
+                // owe memory from an earlier revocation.
                 self.give_up(&cache, cache.guard.revoked());
                 cache.guard.settle();
             }
@@ -291,14 +296,15 @@ impl State {
         }
     }
 
-    /// Bytes in the arenas that could be returned to the system, including an unfinished run of the collector.
+    /// Bytes in the arenas that could be returned to the system, including an unfinished run of the
+    /// collector.
     pub(super) fn reclaimable_bytes(&self) -> u64 {
         let idle: u64 = self.arenas.iter().map(|arena| arena.sums().reclaimable_bytes).sum();
         idle + self.collection.unfinished_bytes()
     }
 
-    /// Chooses a run of idle spans to discard, of at most about `bytes`. It comes from the smallest class that has that
-    /// many idle bytes, or else from the class with the most idle bytes.
+    /// Chooses a run of idle spans to discard, of at most about `bytes`. It comes from the smallest
+    /// class that has that many idle bytes, or else from the class with the most idle bytes.
     pub(super) fn choose_eviction(&mut self, bytes: u64, idle_before: u64) -> Option<Eviction> {
         // An unfinished run of the collector comes first; discarding it twice does no harm.
         if let Some((unfinished, _)) = self.collection.take_unfinished() {
@@ -315,8 +321,8 @@ impl State {
         Some(Eviction { class, leaving })
     }
 
-    /// Chooses a run of at most about `bytes` of spans that have been idle since before the tick `before`. Classes with
-    /// more idle bytes are tried first.
+    /// Chooses a run of at most about `bytes` of spans that have been idle since before the tick
+    /// `before`. Classes with more idle bytes are tried first.
     fn choose_stale(&mut self, bytes: u64, before: u64) -> Option<Eviction> {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX).min(DISCARD_BYTES_MAX);
         let mut filled = [(0, 0); CLASSES_MAX];
@@ -335,8 +341,8 @@ impl State {
         })
     }
 
-    /// Chooses a run of idle spans of one size class to discard; [`choose_eviction`](Self::choose_eviction) chooses
-    /// among all classes.
+    /// Chooses a run of idle spans of one size class to discard;
+    /// [`choose_eviction`](Self::choose_eviction) chooses among all classes.
     pub(super) fn choose_of(
         &mut self,
         class: usize,

@@ -30,7 +30,8 @@ pub(crate) struct BudgetRecord {
     pub(crate) name: Arc<str>,
     pub(crate) path: Arc<str>,
     pub(crate) limit_status: Arc<LimitStatus>,
-    /// How many reservations without bytes refer to this budget. Changed only under the engine's lock.
+    /// How many reservations without bytes refer to this budget. Changed only under the engine's
+    /// lock.
     pub(crate) empties: AtomicU64,
     pub(crate) waits: Arc<WaitTimes>,
 }
@@ -100,7 +101,8 @@ impl BudgetRecord {
         }
     }
 
-    /// How many requests to this budget were granted after a wait, and how long they waited in total.
+    /// How many requests to this budget were granted after a wait, and how long they waited in
+    /// total.
     pub(crate) fn waited(&self) -> (u64, Duration) {
         let [count, total_ns] =
             [&self.waits.count, &self.waits.total_ns].map(|sum| sum.load(Ordering::Relaxed));
@@ -144,8 +146,9 @@ impl BudgetRecord {
         self.limit_status.limit_bytes()
     }
 
-    /// The most released bytes that a thread may keep charged to this budget for reuse (its *credit*). This is a small
-    /// share, so that the credits of many threads leave most of the budget free.
+    /// The most released bytes that a thread may keep charged to this budget for reuse (its
+    /// *credit*). This is a small share, so that the credits of many threads leave most of the
+    /// budget free.
     pub(crate) fn credit_max(&self) -> u32 {
         (self.limit_bytes() / 32).min(16 << 20) as u32
     }

@@ -17,8 +17,8 @@ pub(super) struct Registered {
 }
 
 impl Engine {
-    /// Creates a cache for the calling thread. `None` if the engine is closed or there is no memory; the thread then
-    /// works without one and tries again next time.
+    /// Creates a cache for the calling thread. `None` if the engine is closed or there is no
+    /// memory; the thread then works without one and tries again next time.
     pub(crate) fn register(&self) -> Option<(Arc<Self>, FallibleArc<Cache>)> {
         let engine = self.own.upgrade()?;
         let cache = Cache::new(&self.layouts, self.classes.sure().clone())?;
@@ -33,8 +33,8 @@ impl Engine {
         Some((engine, cache))
     }
 
-    /// Unregisters the cache of a thread that ends. Its buffers, credits and counters go to the engine, and waiting
-    /// requests that now fit are granted.
+    /// Unregisters the cache of a thread that ends. Its buffers, credits and counters go to the
+    /// engine, and waiting requests that now fit are granted.
     pub(crate) fn retire(&self, cache: &FallibleArc<Cache>) {
         let mut state = self.lock();
         state.caches.retain(|registered| !FallibleArc::is_same(&registered.cache, cache));
@@ -58,8 +58,9 @@ impl Engine {
         Some(cache)
     }
 
-    /// Opens the fast path after the calling thread has found it closed. Returns whether a reclaimer had already
-    /// taken the item in `place`, which the thread tried to take. `cache` is the thread's own.
+    /// Opens the fast path after the calling thread has found it closed. Returns whether a
+    /// reclaimer had already taken the item in `place`, which the thread tried to take. `cache` is
+    /// the thread's own.
     #[cold]
     #[inline(never)]
     pub(crate) fn is_taken(&self, cache: &Cache, place: FastSlot) -> bool {
@@ -67,7 +68,8 @@ impl Engine {
         cache.open(Some(place))
     }
 
-    /// If `must_yield`, hands back the cached memory that a reclaimer asked for while this thread was using its cache.
+    /// If `must_yield`, hands back the cached memory that a reclaimer asked for while this thread
+    /// was using its cache.
     #[inline(always)]
     pub(crate) fn yield_revoked(&self, cache: &Cache, must_yield: bool) {
         if must_yield {
@@ -80,8 +82,9 @@ impl Engine {
         self.finish_yielding(self.lock(), cache, true);
     }
 
-    /// Yields the revoked parts of the thread's cache, and then finishes the change that the thread made while it was
-    /// busy. The order matters: wakers may request memory, and would wait for every thread that still has to yield.
+    /// Yields the revoked parts of the thread's cache, and then finishes the change that the thread
+    /// made while it was busy. The order matters: wakers may request memory, and would wait for
+    /// every thread that still has to yield.
     pub(super) fn finish_yielding<'a>(
         &'a self,
         mut state: MutexGuard<'a, State>,

@@ -80,8 +80,8 @@ impl Engine {
         given_back
     }
 
-    /// Moves up to `bytes` between two reservations of the same budget, without changing the sums, so that no waiter
-    /// can take them. Returns how many were moved.
+    /// Moves up to `bytes` between two reservations of the same budget, without changing the sums,
+    /// so that no waiter can take them. Returns how many were moved.
     pub(crate) fn move_between(
         &self,
         node: NodeId,
@@ -98,8 +98,8 @@ impl Engine {
         moved
     }
 
-    /// Releases a whole reservation that the thread's cache did not take. The caller must keep the engine alive with
-    /// [`hold`](Self::hold).
+    /// Releases a whole reservation that the thread's cache did not take. The caller must keep the
+    /// engine alive with [`hold`](Self::hold).
     #[cold]
     pub(crate) fn unreserve_slowly(&self, node: NodeId, bytes: u64) {
         if bytes == 0 {
@@ -118,8 +118,8 @@ impl Engine {
 }
 
 impl State {
-    /// Changes the bytes of a reservation, and updates the count of empty reservations. An empty reservation is not in
-    /// the ledger, but it must keep the engine alive like any other.
+    /// Changes the bytes of a reservation, and updates the count of empty reservations. An empty
+    /// reservation is not in the ledger, but it must keep the engine alive like any other.
     pub(super) fn set_held(&mut self, node: NodeId, held: &AtomicU64, before: u64, after: u64) {
         held.store(after, Ordering::Relaxed);
         if after == 0 {

@@ -16,8 +16,9 @@ pub(crate) struct Payer<'a> {
 }
 
 impl Engine {
-    /// Hands out a buffer for `len` bytes, and takes its capacity out of a reservation. If the reservation is too
-    /// small, the missing bytes are taken from the budget, provided that they are free.
+    /// Hands out a buffer for `len` bytes, and takes its capacity out of a reservation. If the
+    /// reservation is too small, the missing bytes are taken from the budget, provided that they
+    /// are free.
     pub(crate) fn acquire_reserved(
         &self,
         payer: Payer<'_>,
@@ -87,7 +88,8 @@ impl Engine {
 }
 
 impl State {
-    /// Converts `bytes` of a reservation into the charge for a buffer, and commits `commit` bytes at the root.
+    /// Converts `bytes` of a reservation into the charge for a buffer, and commits `commit` bytes
+    /// at the root.
     fn pay(&mut self, payer: Payer<'_>, bytes: u64, commit: u64) -> Result<(), ChargeRefusal> {
         let Payer { node, held } = payer;
         let before = held.load(Ordering::Relaxed);
@@ -101,8 +103,8 @@ impl State {
         Ok(())
     }
 
-    /// Undoes [`pay`](Self::pay) for a buffer for which the system had no memory. The reservation stays smaller if
-    /// other requests have taken the bytes meanwhile.
+    /// Undoes [`pay`](Self::pay) for a buffer for which the system had no memory. The reservation
+    /// stays smaller if other requests have taken the bytes meanwhile.
     fn refund(&mut self, payer: Payer<'_>, bytes: u64) {
         let Payer { node, held } = payer;
         self.release_buffer(node, bytes);

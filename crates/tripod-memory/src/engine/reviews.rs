@@ -1,4 +1,5 @@
-//! Drives the [timer of the queue](crate::accounting::queue::turns), and reports a queue that stands still.
+//! Drives the [timer of the queue](crate::accounting::queue::turns), and reports a queue that
+//! stands still.
 
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
@@ -16,8 +17,8 @@ pub const REVIEW_EVERY: Duration = Duration::from_nanos(TURN_NS / 4);
 /// A report of a stuck queue names at most this many of the budgets that hold memory.
 const NAMED_BUDGETS: usize = 5;
 
-/// The interface of a scheduler, which knows which tasks wait and which hold reservations. The engine holds no lock
-/// while it calls these methods.
+/// The interface of a scheduler, which knows which tasks wait and which hold reservations. The
+/// engine holds no lock while it calls these methods.
 pub trait Watcher: Send + Sync {
     /// Called within the poll in which a request begins to wait.
     fn note_wait(&self, ticket: Ticket);
@@ -26,8 +27,9 @@ pub trait Watcher: Send + Sync {
     fn holders(&self) -> Option<String>;
 }
 
-/// The state of one clock that drives the queue: the clock's time at its last review, and the queue's time at that
-/// moment. The queue follows the fastest clock, so it also works under the mock clocks of tests.
+/// The state of one clock that drives the queue: the clock's time at its last review, and the
+/// queue's time at that moment. The queue follows the fastest clock, so it also works under the
+/// mock clocks of tests.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stopwatch(Option<(Instant, u64)>);
 
@@ -36,15 +38,16 @@ pub struct Stopwatch(Option<(Instant, u64)>);
 pub struct WaitingRequest {
     /// The request's place in the queue.
     pub ticket: Ticket,
-    /// The most bytes that the scheduler's tasks may hold while still leaving room for this request.
+    /// The most bytes that the scheduler's tasks may hold while still leaving room for this
+    /// request.
     pub leaves_bytes: u64,
-    /// The most bytes that the scheduler's tasks may hold while still leaving room for each request at the front of the
-    /// queue.
+    /// The most bytes that the scheduler's tasks may hold while still leaving room for each request
+    /// at the front of the queue.
     pub first_leaves_bytes: u64,
     /// Whether the request has waited for at least a second.
     pub has_had_a_turn: bool,
-    /// Whether the queue is stuck at one of the request's budgets, and currently lets any request that fits pass there
-    /// (an *open turn*).
+    /// Whether the queue is stuck at one of the request's budgets, and currently lets any request
+    /// that fits pass there (an *open turn*).
     pub is_in_open_standstill: bool,
 }
 
@@ -54,8 +57,8 @@ pub(super) struct Reviews {
     watchers: Vec<Weak<dyn Watcher>>,
     /// Whether the background thread already plans another review, so that it need not be woken.
     is_planned: bool,
-    /// The clock of the times that are passed to `collect`. `of_thread` is the background thread's clock, which shows
-    /// the real time.
+    /// The clock of the times that are passed to `collect`. `of_thread` is the background thread's
+    /// clock, which shows the real time.
     of_collections: Stopwatch,
     of_thread: Stopwatch,
 }
@@ -69,8 +72,8 @@ impl Engine {
         self.lock().reviews.stall_timeout_ns = Some(nanos(timeout));
     }
 
-    /// Keeps the background thread from reviewing the queue. It marks a review as planned, because a new wait calls
-    /// that thread only while none is planned.
+    /// Keeps the background thread from reviewing the queue. It marks a review as planned, because
+    /// a new wait calls that thread only while none is planned.
     pub(crate) fn leave_reviews_to_collections(&self) {
         self.lock().reviews.is_planned = true;
     }
@@ -101,8 +104,8 @@ impl Engine {
         self.lock().reviews.of_collections = stopwatch;
     }
 
-    /// Reviews the queue in real time, even if the program collects by itself: the thread that would call `collect` may
-    /// itself be waiting. Returns the time until the next review.
+    /// Reviews the queue in real time, even if the program collects by itself: the thread that
+    /// would call `collect` may itself be waiting. Returns the time until the next review.
     pub(super) fn review_in_background(&self) -> Option<Duration> {
         let mut stopwatch = self.lock().reviews.of_thread;
         self.review_queue(&mut stopwatch, Instant::now());
@@ -111,8 +114,8 @@ impl Engine {
         state.plan_review()
     }
 
-    /// Advances the queue's timer, reports standstills and fails stalled requests. Returns whether further reviews are
-    /// needed.
+    /// Advances the queue's timer, reports standstills and fails stalled requests. Returns whether
+    /// further reviews are needed.
     pub(crate) fn review_queue(&self, stopwatch: &mut Stopwatch, now: Instant) -> bool {
         let mut state = self.lock();
         let last = stopwatch.0.take();
@@ -176,7 +179,8 @@ impl Engine {
         Some(self.lock().waiting.queue.request(ticket)?.node)
     }
 
-    /// Describes a request for a scheduler whose tasks reserve at `holder`; `None` if the request is no longer waiting.
+    /// Describes a request for a scheduler whose tasks reserve at `holder`; `None` if the request
+    /// is no longer waiting.
     pub(crate) fn waiting_request(&self, ticket: Ticket, holder: NodeId) -> Option<WaitingRequest> {
         let state = self.lock();
         let ledger = &state.ledger;
@@ -199,8 +203,8 @@ impl Engine {
         })
     }
 
-    /// Describes the first waiting request and the holders of the memory, if the queue is stuck at `node` or a budget
-    /// above it.
+    /// Describes the first waiting request and the holders of the memory, if the queue is stuck at
+    /// `node` or a budget above it.
     pub(crate) fn standstill(&self, node: NodeId) -> Option<String> {
         let state = self.lock();
         let queue = &state.waiting.queue;
@@ -250,8 +254,8 @@ impl Engine {
 }
 
 impl State {
-    /// Returns the time until the background thread's next review of the queue, if one is needed, and records whether
-    /// one is planned.
+    /// Returns the time until the background thread's next review of the queue, if one is needed,
+    /// and records whether one is planned.
     pub(super) fn plan_review(&mut self) -> Option<Duration> {
         self.reviews.is_planned = self.waiting.queue.needs_reviews();
         self.reviews.is_planned.then_some(REVIEW_EVERY)

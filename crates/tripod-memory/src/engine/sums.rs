@@ -1,13 +1,14 @@
 //! Sums over the ledger, the arenas, the depots and the caches.
 //!
-//! Other threads continue while the sums are computed, so a buffer that moves from a cache to a depot may be missed
-//! or counted twice. Without concurrent operations the sums are exact.
+//! Other threads continue while the sums are computed, so a buffer that moves from a cache to a
+//! depot may be missed or counted twice. Without concurrent operations the sums are exact.
 
 use super::{Engine, State, mapping};
 use crate::accounting::ledger::{NodeId, ROOT};
 use crate::cache::ClassCounters;
 
-/// A snapshot of the engine's totals. `reserved`, `used`, `idle`, `peak` and `requested` are in bytes.
+/// A snapshot of the engine's totals. `reserved`, `used`, `idle`, `peak` and `requested` are in
+/// bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct EngineTotals {
     pub(crate) reserved: u64,
@@ -97,7 +98,8 @@ impl Engine {
         }
     }
 
-    /// The sums of one size class. A `class` equal to the number of classes means the buffers above the largest class.
+    /// The sums of one size class. A `class` equal to the number of classes means the buffers above
+    /// the largest class.
     pub(crate) fn class_sums_at(&self, class: usize) -> ClassSums {
         let state = self.lock();
         if class < self.layouts.len() {
@@ -146,7 +148,8 @@ impl Engine {
         (used, peak.max(heaps.peak(node, used)))
     }
 
-    /// The bytes reserved and handed out through `node` and those below, and the highest value so far.
+    /// The bytes reserved and handed out through `node` and those below, and the highest value so
+    /// far.
     pub(crate) fn charged_bytes(&self, node: NodeId) -> (u64, u64) {
         let state = self.lock();
         let peak = state.ledger.node_peak(node);
@@ -170,8 +173,8 @@ impl State {
         self.ledger.reserved(ROOT).saturating_sub(credit)
     }
 
-    /// The bytes charged to `node`, without the credits there and below: released bytes that threads keep charged for
-    /// reuse.
+    /// The bytes charged to `node`, without the credits there and below: released bytes that
+    /// threads keep charged for reuse.
     fn charged(&self, node: NodeId) -> u64 {
         let mut credit = 0;
         for known in &self.caches {

@@ -1,4 +1,5 @@
-//! Interactions between a thread that is busy in its cache and one that holds the lock, step by step.
+//! Interactions between a thread that is busy in its cache and one that holds the lock, step by
+//! step.
 
 use std::sync::mpsc::channel;
 use std::task::{Wake, Waker};
@@ -24,8 +25,9 @@ impl Wake for Grows {
     }
 }
 
-/// A busy thread has to yield its cache. The buffers that it returns to the arena grant a request, whose waker
-/// requires that the thread has already yielded. False if the thread was not busy at the right moment.
+/// A busy thread has to yield its cache. The buffers that it returns to the arena grant a request,
+/// whose waker requires that the thread has already yielded. False if the thread was not busy at
+/// the right moment.
 fn try_with_a_thread_at_work() -> bool {
     let builder = MemoryManager::builder().budget_bytes(3 * SIZE as u64);
     let builder = builder.size_classes([SIZE]).unwrap().background_collection(false);

@@ -1,7 +1,7 @@
 //! Carries out the decisions of the [queue](crate::accounting::queue).
 //!
-//! A reservation is charged as soon as it is next. A request for a buffer is only woken when it is next, and takes its
-//! memory when it is polled.
+//! A reservation is charged as soon as it is next. A request for a buffer is only woken when it is
+//! next, and takes its memory when it is polled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,18 +22,19 @@ pub(super) struct Waiting {
     pub(super) queue: WaitQueue<Future>,
     /// The queue's plan as of the last change.
     pub(super) plan: GrantPlan,
-    /// Whether a request lacks room at the root, so that memory cached by threads could help. It stays set while any
-    /// request queues at the root, because each new revocation would interrupt all threads.
+    /// Whether a request lacks room at the root, so that memory cached by threads could help. It
+    /// stays set while any request queues at the root, because each new revocation would interrupt
+    /// all threads.
     pub(super) is_root_short: bool,
-    /// How many waiting requests are acquiring their buffers right now. No plan is made meanwhile: acquiring takes
-    /// several steps, and between them a plan would count the bytes twice.
+    /// How many waiting requests are acquiring their buffers right now. No plan is made meanwhile:
+    /// acquiring takes several steps, and between them a plan would count the bytes twice.
     taking: u32,
     /// The errors of requests that have failed, until their futures are polled.
     failures: BTreeMap<Ticket, WaitFailure>,
     /// The wake-ups and statistics to deliver once the lock is released.
     pub(super) notices: Vec<Notice>,
-    /// The values that were last stored in the [`WaitFlags`]: whether requests wait at the root, and whether any wait
-    /// at all.
+    /// The values that were last stored in the [`WaitFlags`]: whether requests wait at the root,
+    /// and whether any wait at all.
     published: [bool; 2],
 }
 
@@ -65,14 +66,14 @@ pub(crate) enum WaitFailure {
 #[derive(Debug)]
 pub(crate) enum WaitProgress {
     Waiting,
-    /// The request is next. A reservation is already charged. A buffer may be acquired now, and a call of
-    /// [`Engine::end_taking`] has to follow.
+    /// The request is next. A reservation is already charged. A buffer may be acquired now, and a
+    /// call of [`Engine::end_taking`] has to follow.
     Next,
     Failed(WaitFailure),
 }
 
-/// Two flags: whether requests wait at the root, and whether any wait at all. Accesses are Relaxed: a request that
-/// misses a change is concurrent with it, and either order is right.
+/// Two flags: whether requests wait at the root, and whether any wait at all. Accesses are Relaxed:
+/// a request that misses a change is concurrent with it, and either order is right.
 #[derive(Debug, Default)]
 pub(super) struct WaitFlags {
     at_root: AtomicBool,
@@ -120,7 +121,8 @@ impl Engine {
         Ok(ticket)
     }
 
-    /// Returns the state of the request `ticket`. If it is still waiting, `waker` replaces its previous waker.
+    /// Returns the state of the request `ticket`. If it is still waiting, `waker` replaces its
+    /// previous waker.
     pub(crate) fn poll_ticket(&self, ticket: Ticket, waker: Waker) -> WaitProgress {
         let mut state = self.lock();
         let was_set_aside = state.waiting.queue.is_set_aside(ticket);
@@ -153,11 +155,12 @@ impl Engine {
         WaitProgress::Waiting
     }
 
-    /// Lets a buffer request that keeps waiting try to [pass](crate::accounting::queue::passing) within its line. Its
-    /// future is woken for each further step.
+    /// Lets a buffer request that keeps waiting try to [pass](crate::accounting::queue::passing)
+    /// within its line. Its future is woken for each further step.
     pub(crate) fn probe_line(&self, ticket: Ticket) {
         let mut state = self.lock();
-        // While a line waits at a full child, threads keep their caches, which may be all that is in the way.
+        // While a line waits at a full child, threads keep their caches, which may be all that is
+        // in the way.
         let reclaims = !state.waiting.is_root_short
             && state.with_queue(|queue, supply| queue.is_short_only_at_root(ticket, supply));
         if reclaims {
@@ -175,8 +178,8 @@ impl Engine {
         self.finish(state);
     }
 
-    /// Ends a waiting request's attempt to acquire its buffer, and lets the queue serve the next requests. If `is_done`
-    /// is false, the request keeps its place in the queue.
+    /// Ends a waiting request's attempt to acquire its buffer, and lets the queue serve the next
+    /// requests. If `is_done` is false, the request keeps its place in the queue.
     pub(crate) fn end_taking(&self, ticket: Ticket, is_done: bool) {
         let mut state = self.lock();
         state.waiting.taking -= 1;
@@ -188,8 +191,8 @@ impl Engine {
         self.finish(state);
     }
 
-    /// Removes a request from the queue. If the request was already granted, this releases the bytes that it has not
-    /// taken.
+    /// Removes a request from the queue. If the request was already granted, this releases the
+    /// bytes that it has not taken.
     pub(crate) fn cancel(&self, request: MemoryRequest, ticket: Ticket) {
         let mut state = self.lock();
         let waiter = state.waiting.queue.remove(ticket);
@@ -225,8 +228,8 @@ impl State {
         decide(&mut self.waiting.queue, supply)
     }
 
-    /// Serves the requests that are next. Returns how many idle bytes must go back to the system before another
-    /// reservation can be granted.
+    /// Serves the requests that are next. Returns how many idle bytes must go back to the system
+    /// before another reservation can be granted.
     pub(super) fn serve_queue(&mut self) -> u64 {
         if self.waiting.taking > 0
             || (self.waiting.queue.is_empty() && self.waiting.plan.is_empty())
@@ -269,7 +272,8 @@ impl State {
         }
     }
 
-    /// Charges a reservation unless it lacks room or others come first; see [`WaitQueue::obstacle`].
+    /// Charges a reservation unless it lacks room or others come first; see
+    /// [`WaitQueue::obstacle`].
     pub(super) fn try_request(
         &mut self,
         request: MemoryRequest,

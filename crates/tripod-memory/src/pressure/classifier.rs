@@ -1,7 +1,7 @@
 //! Converts memory values into a level, with hysteresis.
 //!
-//! A state machine without a clock: the level rises at once, and falls only after a quiet period. The table of
-//! [`PressureLevel`] lists the thresholds.
+//! A state machine without a clock: the level rises at once, and falls only after a quiet period.
+//! The table of [`PressureLevel`] lists the thresholds.
 
 use std::time::{Duration, Instant};
 
@@ -12,8 +12,8 @@ const QUIET_PERIOD: Duration = Duration::from_secs(2);
 
 /// The thresholds of the levels.
 struct Thresholds {
-    /// The used share of the budget or of the cgroup at which the pressure is moderate. `critical_share` is the share
-    /// at which it is critical.
+    /// The used share of the budget or of the cgroup at which the pressure is moderate.
+    /// `critical_share` is the share at which it is critical.
     moderate_share: f64,
     critical_share: f64,
     /// The three remaining thresholds apply to the kernel's averages of stalled time, in per cent.
@@ -73,8 +73,8 @@ impl PressureClassifier {
         }
     }
 
-    /// Raises the level to `enter` at once. Lowers it to `stay` only after `stay` has been below the current level for
-    /// `QUIET_PERIOD`.
+    /// Raises the level to `enter` at once. Lowers it to `stay` only after `stay` has been below
+    /// the current level for `QUIET_PERIOD`.
     fn move_to(&mut self, now: Instant, enter: PressureLevel, stay: PressureLevel) {
         if enter >= self.level || stay >= self.level {
             self.level = self.level.max(enter);

@@ -1,8 +1,9 @@
 //! Samples the memory pressure on demand and publishes it.
 //!
-//! The collector takes the samples. Reading the system takes about 0.1 ms, so that happens at most once a second, and
-//! only while there is a subscription or a query within the last minute. A query returns the latest sample. If that
-//! is older than a second, the budget is sampled again, but not the system.
+//! The collector takes the samples. Reading the system takes about 0.1 ms, so that happens at most
+//! once a second, and only while there is a subscription or a query within the last minute. A query
+//! returns the latest sample. If that is older than a second, the budget is sampled again, but not
+//! the system.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -33,8 +34,8 @@ pub(crate) struct BudgetUse {
 pub(crate) struct PressureMonitor {
     publisher: Publisher,
     state: Mutex<MonitorState>,
-    /// Held while a sample is classified and published, so that an older one is not published later. Wakers, which
-    /// are user code, run meanwhile.
+    /// Held while a sample is classified and published, so that an older one is not published
+    /// later. Wakers, which are user code, run meanwhile.
     lock: TryLock,
     /// Whether there was a query since the last sample.
     was_queried: AtomicBool,
@@ -93,7 +94,8 @@ impl PressureMonitor {
         }
     }
 
-    /// Returns the latest pressure. If the latest sample is outdated, it samples the budget again first.
+    /// Returns the latest pressure. If the latest sample is outdated, it samples the budget again
+    /// first.
     pub(crate) fn current(&self, now: Instant, budget: impl FnOnce() -> BudgetUse) -> Pressure {
         let is_old = |at: Instant| now.saturating_duration_since(at) >= EVERY;
         let sampled_at = self.state().sampled_at;
@@ -104,8 +106,8 @@ impl PressureMonitor {
             let pressure = self.state().classify(now, budget, false);
             self.publisher.publish(pressure);
         }
-        // Register the query only after sampling. It wakes the collector, which could otherwise take the lock first and
-        // leave the first query without a sample.
+        // Register the query only after sampling. It wakes the collector, which could otherwise
+        // take the lock first and leave the first query without a sample.
         self.latest()
     }
 
@@ -136,7 +138,8 @@ impl PressureMonitor {
 
     /// After how long to sample again; `None` if samples are not needed until a wake-up.
     pub(crate) fn interval(&self, now: Instant) -> Option<Duration> {
-        // This comes before the check: a query in between is either seen by the check or wakes the collector.
+        // This comes before the check: a query in between is either seen by the check or wakes the
+        // collector.
         self.is_watched.store(false, Ordering::SeqCst);
         let is_of_interest = self.is_of_interest(now);
         if is_of_interest {

@@ -1,8 +1,9 @@
 //! Notifies tasks of a changed level, on any runtime.
 //!
-//! One lock guards the latest [`Pressure`], a version that is incremented when the level changes, and the wakers. A
-//! subscription remembers the version that it has seen, so it does not miss a change between two waits. Wakers are
-//! user code: they are cloned, woken and dropped without the lock.
+//! One lock guards the latest [`Pressure`], a version that is incremented when the level changes,
+//! and the wakers. A subscription remembers the version that it has seen, so it does not miss a
+//! change between two waits. Wakers are user code: they are cloned, woken and dropped without the
+//! lock.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -98,8 +99,8 @@ impl Board {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Wakes all waiting tasks. Panics in wakers are caught: they would end the collector, which all managers of the
-    /// process share.
+    /// Wakes all waiting tasks. Panics in wakers are caught: they would end the collector, which
+    /// all managers of the process share.
     fn wake_all(&self, mut state: MutexGuard<'_, State>) {
         let wakers = std::mem::take(&mut state.wakers);
         drop(state);
@@ -112,10 +113,12 @@ impl Board {
 }
 
 /// A subscription to the [`Pressure`] of a memory manager; comes from
-/// [`MemoryManager::subscribe`](crate::MemoryManager::subscribe). It does not keep the manager's memory alive.
+/// [`MemoryManager::subscribe`](crate::MemoryManager::subscribe). It does not keep the manager's
+/// memory alive.
 ///
-/// [`current`](Self::current) always returns the latest pressure, and [`changed`](Self::changed) waits until its
-/// *level* changes. A clone has seen the same level as the original, and then waits independently.
+/// [`current`](Self::current) always returns the latest pressure, and [`changed`](Self::changed)
+/// waits until its *level* changes. A clone has seen the same level as the original, and then waits
+/// independently.
 ///
 /// # Examples
 /// A cache that shrinks under pressure:
@@ -146,7 +149,8 @@ pub struct PressureSubscription {
 }
 
 impl PressureSubscription {
-    /// Creates a subscription that has seen the version `seen`, or the latest one if that is `None`.
+    /// Creates a subscription that has seen the version `seen`, or the latest one if that is
+    /// `None`.
     fn new(board: Arc<Board>, seen: Option<u64>) -> Self {
         let mut state = board.lock();
         let id = state.next_id;
@@ -156,7 +160,8 @@ impl PressureSubscription {
         Self { board, id, seen }
     }
 
-    /// Returns the latest pressure. After the end of the manager, this is the last one that it published.
+    /// Returns the latest pressure. After the end of the manager, this is the last one that it
+    /// published.
     ///
     /// # Examples
     /// ```
@@ -169,11 +174,12 @@ impl PressureSubscription {
         self.board.lock().pressure
     }
 
-    /// Waits until the level has changed since the last completed `changed`, or since the subscription began; returns
-    /// the latest pressure.
+    /// Waits until the level has changed since the last completed `changed`, or since the
+    /// subscription began; returns the latest pressure.
     ///
-    /// If the level has changed in the meantime, this returns at once. Several changes count as one, so the level may
-    /// even be the same as before. Dropping the future loses nothing. It works on any runtime.
+    /// If the level has changed in the meantime, this returns at once. Several changes count as
+    /// one, so the level may even be the same as before. Dropping the future loses nothing. It
+    /// works on any runtime.
     ///
     /// # Errors
     /// [`PressureError::Ended`] if the manager is gone and no change is left to report.

@@ -9,9 +9,10 @@ use super::Readings;
 
 /// Reads the kernel's memory values: stalls, and the limits of the process's control groups.
 ///
-/// This reader supports both versions of control groups, also inside of containers. It reports the limit that would be
-/// reached first, among the process's group and its ancestors. Each call opens 10 to 20 small files, which
-/// takes about 0.2 ms: call it a few times per second, not for each request.
+/// This reader supports both versions of control groups, also inside of containers. It reports the
+/// limit that would be reached first, among the process's group and its ancestors. Each call opens
+/// 10 to 20 small files, which takes about 0.2 ms: call it a few times per second, not for each
+/// request.
 ///
 /// # Examples
 /// ```
@@ -24,7 +25,8 @@ use super::Readings;
 #[derive(Clone, Debug)]
 pub struct SystemMemory {
     root: PathBuf,
-    /// The latest location of the group; the list of mounts is read again only if the group has changed.
+    /// The latest location of the group; the list of mounts is read again only if the group has
+    /// changed.
     found: Option<FoundCgroup>,
 }
 
@@ -111,7 +113,8 @@ impl SystemMemory {
         tripod_os::memory::own_peak_and_fall_bytes(&self.root)
     }
 
-    /// The lowest limit among the process's control groups, after subtracting the kernel's own memory in each group.
+    /// The lowest limit among the process's control groups, after subtracting the kernel's own
+    /// memory in each group.
     pub(crate) fn usable_limit_bytes(&mut self) -> Option<u64> {
         let path = self.locate()?;
         let usable = |group: cgroup::Cgroup| {
@@ -120,8 +123,8 @@ impl SystemMemory {
         path.levels().filter_map(usable).min()
     }
 
-    /// The most memory that the container and the machine can hold for this process, including the swap that is still free.
-    /// The process has `own_bytes` resident.
+    /// The most memory that the container and the machine can hold for this process, including the
+    /// swap that is still free. The process has `own_bytes` resident.
     pub(crate) fn capacity_bytes(&mut self, own_bytes: u64) -> Option<u64> {
         let machine = MachineMemory::read(&self.root);
         let of_machine = machine.map(|it| it.total_bytes.min(own_bytes + it.available_bytes));
@@ -131,8 +134,9 @@ impl SystemMemory {
         Some(memory_bytes.saturating_add(swap_bytes))
     }
 
-    /// Returns a budget that suits this process: 80 % of its container's memory limit, or of the machine's available memory
-    /// if that is less. The rest is for the allocator, the kernel and wrong forecasts. Returns `None` outside Linux.
+    /// Returns a budget that suits this process: 80 % of its container's memory limit, or of the
+    /// machine's available memory if that is less. The rest is for the allocator, the kernel and
+    /// wrong forecasts. Returns `None` outside Linux.
     ///
     /// # Examples
     /// ```
@@ -160,8 +164,8 @@ impl SystemMemory {
     }
 }
 
-/// Returns the figures of the group with the least room below its limit. If no group has a limit, it uses the innermost
-/// group that can be read.
+/// Returns the figures of the group with the least room below its limit. If no group has a limit,
+/// it uses the innermost group that can be read.
 fn tightest(root: &Path, path: &CgroupPath) -> Option<Level> {
     let levels = path.levels().filter_map(|group| {
         let used = group.needed_bytes(root)?;

@@ -12,8 +12,8 @@ use crate::api::buffer::{AcquireError, Buffer};
 
 /// A block of a [`ProtectedPool`](super::ProtectedPool) with 4096 bytes.
 ///
-/// Any number of threads may read it; writing requires exclusive access, which the compiler checks. Dropping it
-/// returns it to the pool.
+/// Any number of threads may read it; writing requires exclusive access, which the compiler checks.
+/// Dropping it returns it to the pool.
 ///
 /// # Examples
 /// ```
@@ -58,13 +58,15 @@ impl ProtectedBlock {
 
     /// Checks the bytes and returns them as they were last committed.
     ///
-    /// Undamaged bytes are read in place, which costs little more than the checksum: about 80 ns. Otherwise the block
-    /// is repaired: by the pool, from a [replica](super::ProtectedPoolBuilder::replica), or by the
-    /// [owner](super::ProtectedPoolBuilder::rebuild), in this order. That takes 10 µs, or as long as the source
-    /// needs.
+    /// Undamaged bytes are read in place, which costs little more than the checksum: about 80 ns.
+    /// Otherwise the block is repaired: by the pool, from a
+    /// [replica](super::ProtectedPoolBuilder::replica), or by the
+    /// [owner](super::ProtectedPoolBuilder::rebuild), in this order. That takes 10 µs, or as long
+    /// as the source needs.
     ///
     /// # Errors
-    /// [`ReadError::Uncorrectable`] if no source has the bytes. The block can still be [replaced](Self::replace).
+    /// [`ReadError::Uncorrectable`] if no source has the bytes. The block can still be
+    /// [replaced](Self::replace).
     ///
     /// # Examples
     /// ```
@@ -86,8 +88,8 @@ impl ProtectedBlock {
     /// Opens a window with a copy of the bytes, to change some of them.
     ///
     /// # Errors
-    /// [`WriteError::Read`] if the bytes cannot be read, [`WriteError::Acquire`] if the budget has no room for the
-    /// copy.
+    /// [`WriteError::Read`] if the bytes cannot be read, [`WriteError::Acquire`] if the budget has
+    /// no room for the copy.
     ///
     /// # Examples
     /// ```
@@ -112,7 +114,8 @@ impl ProtectedBlock {
         Ok(WriteWindow::open(self, staged))
     }
 
-    /// Opens a window to write all of the bytes. Until they are overwritten, they are those of some earlier buffer.
+    /// Opens a window to write all of the bytes. Until they are overwritten, they are those of some
+    /// earlier buffer.
     ///
     /// # Errors
     /// If the budget has no room for another 4096 bytes.
@@ -228,8 +231,8 @@ impl<'a> WriteWindow<'a> {
         pool.note(slot.place().stripe, outcome, None);
     }
 
-    /// Commits several windows. If they cover all blocks of a stripe, parity is computed only once, which takes a
-    /// sixth of the time.
+    /// Commits several windows. If they cover all blocks of a stripe, parity is computed only once,
+    /// which takes a sixth of the time.
     ///
     /// This is not atomic: each block or stripe is committed separately.
     ///
@@ -262,8 +265,8 @@ impl<'a> WriteWindow<'a> {
         }
     }
 
-    /// Commits windows that all belong to one stripe, sorted by position. If they cover the whole stripe, parity is
-    /// computed only once.
+    /// Commits windows that all belong to one stripe, sorted by position. If they cover the whole
+    /// stripe, parity is computed only once.
     fn commit_of_stripe(mut windows: Vec<Self>) {
         let pool = windows[0].block.pool.clone();
         if windows.len() < pool.data_of_stripe() {

@@ -1,17 +1,18 @@
 //! Checksums of blocks.
 //!
-//! A block has one CRC-64/NVME, bound to its pool, position and generation. It alone decides whether the bytes are
-//! correct. A short sum per sector only locates damage. All of them are stored three times.
+//! A block has one CRC-64/NVME, bound to its pool, position and generation. It alone decides
+//! whether the bytes are correct. A short sum per sector only locates damage. All of them are
+//! stored three times.
 //!
-//! The *binding*, a number made of pool, position and generation, is added to the CRC instead of being hashed with the
-//! data, which takes 3 ns instead of 28. The binding is unique, so equal bytes at two positions or of two generations
-//! never have the same sum.
+//! The *binding*, a number made of pool, position and generation, is added to the CRC instead of
+//! being hashed with the data, which takes 3 ns instead of 28. The binding is unique, so equal
+//! bytes at two positions or of two generations never have the same sum.
 
 use super::crc::{POLYNOMIAL, crc};
 use super::{BLOCK_BYTES, Block};
 
-/// The unit of repair by parity: if more blocks are damaged than there is parity, they can be repaired as long as no
-/// sector is damaged in too many of them.
+/// The unit of repair by parity: if more blocks are damaged than there is parity, they can be
+/// repaired as long as no sector is damaged in too many of them.
 pub(super) const SECTOR_BYTES: usize = BLOCK_BYTES / SECTORS;
 pub(super) const SECTORS: usize = 8;
 
@@ -72,8 +73,8 @@ pub(super) struct ChecksumCopies {
 }
 
 impl ChecksumCopies {
-    /// Whether the bytes are the committed ones. One matching copy is enough, since wrong bytes do not match by
-    /// chance. The bitwise majority of the copies counts too.
+    /// Whether the bytes are the committed ones. One matching copy is enough, since wrong bytes do
+    /// not match by chance. The bitwise majority of the copies counts too.
     pub(super) fn accept(&self, block: &Block) -> bool {
         let sum = self.binding.sum(block);
         self.copies.iter().any(|copy| copy.block == sum) || self.vote().block == sum
@@ -106,8 +107,9 @@ impl ChecksumCopies {
 
     /// The block with a single flipped bit corrected, if that is the only damage.
     ///
-    /// CRCs are linear: the difference between two of them depends only on the flipped bits. So the position is found
-    /// by computing the difference for each single bit, starting with the last: 20 µs on average.
+    /// CRCs are linear: the difference between two of them depends only on the flipped bits. So the
+    /// position is found by computing the difference for each single bit, starting with the last:
+    /// 20 µs on average.
     pub(super) fn correct_bit_flip(&self, block: &Block) -> Option<Box<Block>> {
         let difference = self.binding.sum(block) ^ self.vote().block;
         let mut of_bit = POLYNOMIAL;
@@ -144,8 +146,8 @@ mod tests {
     fn every_single_flipped_bit_is_corrected() {
         let whole = block(&mut Rng::with_seed(1));
         let checksums = checksums(&whole);
-        // A release build tests all bits. A debug build tests every 61st, which still reaches every bit position of a
-        // byte and every sector.
+        // A release build tests all bits. A debug build tests every 61st, which still reaches every
+        // bit position of a byte and every sector.
         for bit in (0..BLOCK_BYTES * 8).step_by(if cfg!(debug_assertions) { 61 } else { 1 }) {
             let mut flipped = whole;
             flipped[bit / 8] ^= 1 << (bit % 8);

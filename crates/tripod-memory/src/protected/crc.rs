@@ -1,9 +1,10 @@
 //! CRC-64/NVME of blocks and sectors.
 //!
-//! `crc-fast` has code for several kinds of processors. For AVX-512 without VPCLMULQDQ, as in Xeons of 2017 to 2019,
-//! it calls a function for every 16 bytes and reaches 3 GB/s (version 1.10), a fifth of what the multiplications
-//! allow. So processors without VPCLMULQDQ use the loop below, after V. Gopal and others, "Fast CRC Computation for
-//! Generic Polynomials Using PCLMULQDQ Instruction" (Intel, 2009), and pass only the last 16 bytes to the crate.
+//! `crc-fast` has code for several kinds of processors. For AVX-512 without VPCLMULQDQ, as in Xeons
+//! of 2017 to 2019, it calls a function for every 16 bytes and reaches 3 GB/s (version 1.10), a
+//! fifth of what the multiplications allow. So processors without VPCLMULQDQ use the loop below,
+//! after V. Gopal and others, "Fast CRC Computation for Generic Polynomials Using PCLMULQDQ
+//! Instruction" (Intel, 2009), and pass only the last 16 bytes to the crate.
 #![allow(unsafe_code, reason = "a function for processors that have a certain instruction")]
 
 use crc_fast::{CrcAlgorithm, checksum};
@@ -47,8 +48,8 @@ const fn power(n: usize) -> u64 {
     power
 }
 
-/// Each run of 16 bytes is multiplied by a power of x and added to a later one, which preserves the remainder, until
-/// a single run is left.
+/// Each run of 16 bytes is multiplied by a power of x and added to a later one, which preserves the
+/// remainder, until a single run is left.
 #[cfg(all(target_arch = "x86_64", not(miri)))]
 #[target_feature(enable = "avx,pclmulqdq")]
 fn folded(steps: &[[u8; STEP]]) -> u64 {
@@ -65,8 +66,8 @@ fn folded(steps: &[[u8; STEP]]) -> u64 {
         unsafe { std::mem::transmute_copy(step) }
     }
 
-    /// Multiplies a lane by x to the power of `BITS`. With this bit order a product is one power too high, so 1 is
-    /// subtracted from each exponent.
+    /// Multiplies a lane by x to the power of `BITS`. With this bit order a product is one power
+    /// too high, so 1 is subtracted from each exponent.
     #[inline]
     #[target_feature(enable = "avx,pclmulqdq")]
     fn moved_on<const BITS: usize>(lane: __m128i) -> __m128i {
@@ -90,7 +91,8 @@ fn folded(steps: &[[u8; STEP]]) -> u64 {
     for sum in others {
         last = _mm_xor_si128(moved_on::<128>(last), sum);
     }
-    // `crc-fast` also starts with all ones. `last` already includes that initial value, so cancel it here.
+    // `crc-fast` also starts with all ones. `last` already includes that initial value, so cancel
+    // it here.
     last = _mm_xor_si128(last, _mm_cvtsi64_si128(-1));
     // SAFETY: both are 16 bytes without padding.
     let last: [u8; 16] = unsafe { std::mem::transmute(last) };

@@ -170,8 +170,8 @@ pub enum Event {
 pub struct ProtectedStats {
     /// How often damage was detected. A block that stays damaged is counted again.
     pub detected: u64,
-    /// How often damage was repaired. A block that is being read in place is repaired later, and its damage is then
-    /// counted as detected again.
+    /// How often damage was repaired. A block that is being read in place is repaired later, and
+    /// its damage is then counted as detected again.
     pub repaired: u64,
     /// How often damage could not be repaired.
     pub uncorrectable: u64,

@@ -10,13 +10,15 @@
 //!
 //! The last row of the table is the reason why a commit can always write.
 //!
-//! Readers take no lock. If a block is being changed, a reader waits for the stripe's lock, which is held until the
-//! change is complete. A thread that wants to change a block does not wait for readers, which may keep the block as
-//! long as they like. The repaired bytes are then only returned to the caller, and are stored at the next opportunity.
+//! Readers take no lock. If a block is being changed, a reader waits for the stripe's lock, which
+//! is held until the change is complete. A thread that wants to change a block does not wait for
+//! readers, which may keep the block as long as they like. The repaired bytes are then only
+//! returned to the caller, and are stored at the next opportunity.
 //!
 //! # Orderings
-//! The `Release` of [`end_change`](BlockLock::end_change) pairs with the `Acquire` of [`share`](BlockLock::share): a reader
-//! sees a whole change. The `Release` of [`unshare`](BlockLock::unshare) pairs with the `Acquire` of
+//! The `Release` of [`end_change`](BlockLock::end_change) pairs with the `Acquire` of
+//! [`share`](BlockLock::share): a reader sees a whole change. The `Release` of
+//! [`unshare`](BlockLock::unshare) pairs with the `Acquire` of
 //! [`begin_change`](BlockLock::begin_change): a change comes after all earlier reads.
 
 use crate::sync::{AtomicU32, Ordering};
@@ -56,15 +58,15 @@ impl BlockLock {
         self.0.fetch_sub(1, Ordering::Release);
     }
 
-    /// Resets the count of readers, because leaked readers would prevent repairs forever. No real reader may exist
-    /// during the call.
+    /// Resets the count of readers, because leaked readers would prevent repairs forever. No real
+    /// reader may exist during the call.
     #[inline]
     pub(super) fn forget_readers(&self) {
         self.0.fetch_and(CHANGING, Ordering::Relaxed);
     }
 
-    /// Excludes readers until [`end_change`](Self::end_change); false if the block has readers. The caller holds the
-    /// stripe's lock.
+    /// Excludes readers until [`end_change`](Self::end_change); false if the block has readers. The
+    /// caller holds the stripe's lock.
     #[inline]
     pub(super) fn begin_change(&self) -> bool {
         self.0.compare_exchange(0, CHANGING, Ordering::Acquire, Ordering::Relaxed).is_ok()

@@ -8,10 +8,12 @@
 //! sums     of all members of stripe 0, 1, 2 ..., three times, as far apart
 //! ```
 //!
-//! A *lane* holds the same member of every stripe. Members of a stripe are more than 2 MiB apart, so no huge page
-//! contains two of them. The page between lanes keeps the members of a stripe from using the same cache sets.
+//! A *lane* holds the same member of every stripe. Members of a stripe are more than 2 MiB apart,
+//! so no huge page contains two of them. The page between lanes keeps the members of a stripe from
+//! using the same cache sets.
 //!
-//! The proofs in `xtask/verify/proofs` compile this file without its crate, so it imports only a constant.
+//! The proofs in `xtask/verify/proofs` compile this file without its crate, so it imports only a
+//! constant.
 
 use crate::sys::REGION_ALIGN;
 

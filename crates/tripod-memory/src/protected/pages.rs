@@ -1,7 +1,7 @@
 //! The memory of a pool's blocks and checksums, which [`Lanes`] lays out.
 //!
-//! The system mostly assigns physical pages in the order in which they are touched, so the pages are first touched lane
-//! by lane. Unused memory is never touched and only costs address space.
+//! The system mostly assigns physical pages in the order in which they are touched, so the pages
+//! are first touched lane by lane. Unused memory is never touched and only costs address space.
 #![allow(unsafe_code, reason = "several threads access manually mapped memory")]
 
 use std::ptr::NonNull;
@@ -19,8 +19,8 @@ const _: () =
 pub(super) struct Pages {
     base: Base,
     lanes: Lanes,
-    /// Present if pages that the hardware has lost are replaced. A replacement can happen at any time, so blocks cannot
-    /// be borrowed then.
+    /// Present if pages that the hardware has lost are replaced. A replacement can happen at any
+    /// time, so blocks cannot be borrowed then.
     watched: Option<Watched>,
 }
 
@@ -30,7 +30,8 @@ impl Pages {
         let lanes = Lanes::new(shape.members(), stripes, page_bytes());
         let len = lanes.len();
         let base = Base::new(sys::map(len)?);
-        // SAFETY: a watch borrows the pages, so they stay mapped. The store lends no block of pages that survive poison.
+        // SAFETY: a watch borrows the pages, so they stay mapped. The store lends no block of pages
+        // that survive poison.
         let watched =
             survives_poison.then(|| unsafe { Watched::new(base.get().addr().get(), len) });
         let pages = Self { base, lanes, watched };
@@ -43,7 +44,8 @@ impl Pages {
         Some(pages)
     }
 
-    /// The bytes that a pool with this shape and number of stripes touches, and that are therefore resident.
+    /// The bytes that a pool with this shape and number of stripes touches, and that are therefore
+    /// resident.
     pub(super) fn resident_bytes(shape: Shape, stripes: usize) -> usize {
         let members = shape.members() * stripes;
         shape.members() * (stripes * BLOCK_BYTES).next_multiple_of(page_bytes())
@@ -65,13 +67,14 @@ impl Pages {
         lane: usize,
     ) -> NonNull<BlockChecksums> {
         let offset = self.lanes.sums(copy_index, self.lanes.member(stripe, lane));
-        // SAFETY: the block's number is in range (proof `members_are_numbered_in_order`), so the offset is within the
-        // mapping (proof `checksums_are_apart_and_inside`).
+        // SAFETY: the block's number is in range (proof `members_are_numbered_in_order`), so the
+        // offset is within the mapping (proof `checksums_are_apart_and_inside`).
         unsafe { self.base.get().add(offset) }.cast()
     }
 
-    /// Moves a block to new, zeroed memory, and makes its old page inaccessible until the process ends. Returns false,
-    /// and changes nothing, if the system does not support that or if one page holds several blocks.
+    /// Moves a block to new, zeroed memory, and makes its old page inaccessible until the process
+    /// ends. Returns false, and changes nothing, if the system does not support that or if one page
+    /// holds several blocks.
     ///
     /// # Safety
     /// No other thread accesses the block.
@@ -90,11 +93,12 @@ impl Pages {
         self.watched.is_some()
     }
 
-    /// Announces that this thread copies from the pages and checks the copy. Lost pages are replaced meanwhile, if
-    /// the pool supports that.
+    /// Announces that this thread copies from the pages and checks the copy. Lost pages are
+    /// replaced meanwhile, if the pool supports that.
     #[inline]
     pub(super) fn watch(&self) -> Option<Watch<'_>> {
-        // SAFETY: the store keeps a watch only in local variables, and runs no code of the user meanwhile.
+        // SAFETY: the store keeps a watch only in local variables, and runs no code of the user
+        // meanwhile.
         self.watched.as_ref().map(|watched| unsafe { watched.watch() })
     }
 
@@ -106,7 +110,8 @@ impl Pages {
 
 impl Drop for Pages {
     fn drop(&mut self) {
-        // SAFETY: it came from `map` with this length, and all references into it borrow from `self`.
+        // SAFETY: it came from `map` with this length, and all references into it borrow from
+        // `self`.
         unsafe { sys::unmap(self.base.get(), self.lanes.len()) };
     }
 }

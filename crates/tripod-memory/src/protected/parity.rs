@@ -1,12 +1,13 @@
 //! P and Q: two parity blocks, from which any two lost members of a stripe can be restored.
 //!
-//! P is the sum of the data blocks, and Q the sum of each block times 2ⁱ, in the finite field of 256 elements that RAID
-//! 6 uses (H. P. Anvin, "The mathematics of RAID-6"). With a single data block, P and Q both equal that block, so a
-//! mirror with three copies is an ordinary stripe. The Reed-Solomon crates were slower, and more parity would rarely
-//! help: a fault that destroys three pages usually brings down the machine.
+//! P is the sum of the data blocks, and Q the sum of each block times 2ⁱ, in the finite field of
+//! 256 elements that RAID 6 uses (H. P. Anvin, "The mathematics of RAID-6"). With a single data
+//! block, P and Q both equal that block, so a mirror with three copies is an ordinary stripe. The
+//! Reed-Solomon crates were slower, and more parity would rarely help: a fault that destroys three
+//! pages usually brings down the machine.
 //!
-//! The loops are plain Rust over 64 bytes at a time. On x86-64 they are compiled for each vector width and selected
-//! at run time; on other processors the compiler chooses the code.
+//! The loops are plain Rust over 64 bytes at a time. On x86-64 they are compiled for each vector
+//! width and selected at run time; on other processors the compiler chooses the code.
 #![allow(unsafe_code, reason = "functions for processors that have certain instructions")]
 
 use super::{BLOCK_BYTES, Block};
@@ -20,8 +21,8 @@ const CHAINS: usize = 4;
 /// The field's polynomial without its highest term.
 const POLYNOMIAL: u8 = 0x1d;
 
-/// Defines two functions. `$name` runs `$body`, compiled for the widest vectors that the processor has. `$within` also
-/// takes a limit on the width, so that tests can cover every width.
+/// Defines two functions. `$name` runs `$body`, compiled for the widest vectors that the processor
+/// has. `$within` also takes a limit on the width, so that tests can cover every width.
 macro_rules! widest {
     (
         $(#[$doc:meta])*
@@ -80,8 +81,8 @@ fn encode_body(data: &[&Block], p: &mut Block, q: &mut Block) {
     for at in (0..BLOCK_BYTES / STEP).step_by(CHAINS) {
         let mut sums = [[0; STEP]; CHAINS];
         let mut weighted = [[0; STEP]; CHAINS];
-        // Go from the last block to the first, and double the weighted sum at each step. This needs no multiplication
-        // tables.
+        // Go from the last block to the first, and double the weighted sum at each step. This needs
+        // no multiplication tables.
         for block in data.iter().rev() {
             let bytes = &block.as_chunks::<STEP>().0[at..at + CHAINS];
             for chain in 0..CHAINS {
@@ -115,7 +116,8 @@ fn add_times_body(factor: u8, bytes: &[u8], total: &mut [u8]) {
     }
 }
 
-// Arrays are passed by value, so the compiler need not check whether they overlap, and keeps them in registers.
+// Arrays are passed by value, so the compiler need not check whether they overlap, and keeps them
+// in registers.
 
 #[inline(always)]
 fn sum(mut left: [u8; STEP], right: [u8; STEP]) -> [u8; STEP] {
@@ -176,8 +178,8 @@ const fn inverse(value: u8) -> u8 {
     power
 }
 
-/// The members of a stripe that are lost in one range of bytes. They can be restored if there are no more of them than
-/// parity blocks.
+/// The members of a stripe that are lost in one range of bytes. They can be restored if there are
+/// no more of them than parity blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lost {
     /// One bit for each member: the data, then P, then Q.
@@ -195,8 +197,8 @@ impl Lost {
 
     /// Recomputes the lost members from the others, in place.
     ///
-    /// `column` contains the same range of bytes of every member. False if more are lost than parity can restore;
-    /// nothing has changed then.
+    /// `column` contains the same range of bytes of every member. False if more are lost than
+    /// parity can restore; nothing has changed then.
     pub(super) fn restore(&self, column: &mut [&mut [u8]]) -> bool {
         let Self { data, parity, .. } = *self;
         if self.members.count_ones() as usize > parity {
@@ -223,8 +225,8 @@ impl Lost {
         true
     }
 
-    /// Returns the share of the lost data in the parity block `member`: that parity minus all data that is present. A
-    /// lost parity block counts as 0, so the result is then its new value.
+    /// Returns the share of the lost data in the parity block `member`: that parity minus all data
+    /// that is present. A lost parity block counts as 0, so the result is then its new value.
     fn rest(&self, column: &[&mut [u8]], member: usize, weight: impl Fn(usize) -> u8) -> Vec<u8> {
         let mut rest =
             if self.has(member) { vec![0; column[member].len()] } else { column[member].to_vec() };
@@ -234,8 +236,8 @@ impl Lost {
         rest
     }
 
-    /// Restores two data blocks a and b, whose weights are x and y. From a + b = p and a·x + b·y = q follows a = (q +
-    /// y·p) / (x + y).
+    /// Restores two data blocks a and b, whose weights are x and y. From a + b = p and a·x + b·y =
+    /// q follows a = (q + y·p) / (x + y).
     fn restore_two(&self, column: &mut [&mut [u8]], one: usize, other: usize) {
         let x = weight(one);
         let y = weight(other);
@@ -266,7 +268,8 @@ mod tests {
         blocks
     }
 
-    /// The definition, byte by byte, with a table of logarithms. It uses only `double` of the code above.
+    /// The definition, byte by byte, with a table of logarithms. It uses only `double` of the code
+    /// above.
     fn slow_q(data: &[Block], at: usize) -> u8 {
         let mut exp = vec![1_u8];
         for _ in 1..255 {
@@ -280,7 +283,8 @@ mod tests {
         data.iter().enumerate().fold(0, |sum, (index, block)| sum ^ times(block[at], index))
     }
 
-    /// The vector widths of AVX-512, AVX2 and SSE2. A processor that lacks a width uses the next narrower one.
+    /// The vector widths of AVX-512, AVX2 and SSE2. A processor that lacks a width uses the next
+    /// narrower one.
     const WIDTHS: [usize; 3] = [64, 32, 16];
 
     #[test]

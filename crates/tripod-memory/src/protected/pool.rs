@@ -25,8 +25,9 @@ use crate::sys::{lost_pages, page_bytes};
 
 /// Blocks of 4 KiB whose bytes are checked when they are read, and repaired if necessary.
 ///
-/// All memory is reserved in a budget and touched when the pool is built, so a commit never fails for lack of memory.
-/// Clones refer to the same pool, which exists as long as any clone or block exists.
+/// All memory is reserved in a budget and touched when the pool is built, so a commit never fails
+/// for lack of memory. Clones refer to the same pool, which exists as long as any clone or block
+/// exists.
 ///
 /// # Examples
 /// ```
@@ -46,8 +47,8 @@ pub struct ProtectedPool {
 }
 
 impl ProtectedPool {
-    /// Starts the configuration of a pool that is charged to `budget`. Its name appears in errors, events and
-    /// metrics.
+    /// Starts the configuration of a pool that is charged to `budget`. Its name appears in errors,
+    /// events and metrics.
     ///
     /// # Examples
     /// ```
@@ -74,8 +75,8 @@ impl ProtectedPool {
 
     /// Hands out a block. It contains data of its previous owner, or zeroes.
     ///
-    /// The lowest free blocks come first, so that blocks taken in a row share parity and can be [committed
-    /// together](super::WriteWindow::commit_all).
+    /// The lowest free blocks come first, so that blocks taken in a row share parity and can be
+    /// [committed together](super::WriteWindow::commit_all).
     ///
     /// # Errors
     /// [`PoolFull`] if all blocks are in use.
@@ -120,8 +121,9 @@ impl ProtectedPool {
 
     /// Checks as much of the pool as is due at `now`, according to its rate, and repairs damage.
     ///
-    /// This runs in the background unless [that is turned off](ProtectedPoolBuilder::background_scrubbing). Other
-    /// threads wait for at most one stripe, which takes a few microseconds.
+    /// This runs in the background unless [that is turned
+    /// off](ProtectedPoolBuilder::background_scrubbing). Other threads wait for at most one stripe,
+    /// which takes a few microseconds.
     ///
     /// # Examples
     /// ```
@@ -168,7 +170,8 @@ impl ProtectedPool {
         }
     }
 
-    /// The addresses of each block's bytes and checksums, by stripe and member, for tests that damage them.
+    /// The addresses of each block's bytes and checksums, by stripe and member, for tests that
+    /// damage them.
     ///
     /// # Examples
     /// ```
@@ -270,10 +273,11 @@ impl ProtectedPoolBuilder {
         self
     }
 
-    /// Sets how many bytes the scrubber checks per second, including parity. Default: 1 GiB in 30 seconds.
-    ///
-    /// If this rate would cover the pool in less than 30 seconds, the scrubber slows down so that one pass takes 30
+    /// Sets how many bytes the scrubber checks per second, including parity. Default: 1 GiB in 30
     /// seconds.
+    ///
+    /// If this rate would cover the pool in less than 30 seconds, the scrubber slows down so that
+    /// one pass takes 30 seconds.
     ///
     /// # Examples
     /// ```
@@ -308,11 +312,13 @@ impl ProtectedPoolBuilder {
         self
     }
 
-    /// Sets whether the process survives when the hardware loses a page of the pool. Default: false.
+    /// Sets whether the process survives when the hardware loses a page of the pool. Default:
+    /// false.
     ///
-    /// This installs a handler for SIGBUS until the process ends. A thread that finds such a page of this pool
-    /// replaces it and repairs its block; for other memory, the previous action applies. Because pages can be
-    /// replaced at any time, blocks cannot be borrowed: a read returns a copy on the heap, which takes longer.
+    /// This installs a handler for SIGBUS until the process ends. A thread that finds such a page
+    /// of this pool replaces it and repairs its block; for other memory, the previous action
+    /// applies. Because pages can be replaced at any time, blocks cannot be borrowed: a read
+    /// returns a copy on the heap, which takes longer.
     ///
     /// On systems other than Linux, `build` then fails with [`ProtectedPoolError::Handler`].
     ///
@@ -350,11 +356,12 @@ impl ProtectedPoolBuilder {
         self
     }
 
-    /// Sets a function that provides the bytes of a block that the pool cannot repair, for instance from another
-    /// machine or from a file. It gets 4096 zeroed bytes to fill, and returns whether it could.
+    /// Sets a function that provides the bytes of a block that the pool cannot repair, for instance
+    /// from another machine or from a file. It gets 4096 zeroed bytes to fill, and returns whether
+    /// it could.
     ///
-    /// Wrong data does no harm: bytes that do not match the checksum are not used. The function runs on the thread
-    /// that reads the block, without a lock.
+    /// Wrong data does no harm: bytes that do not match the checksum are not used. The function
+    /// runs on the thread that reads the block, without a lock.
     ///
     /// # Examples
     /// ```
@@ -384,11 +391,12 @@ impl ProtectedPoolBuilder {
         self
     }
 
-    /// Sets a function that recreates the contents of a block if no source has its old contents; it works like
-    /// [`replica`](Self::replica). Its result is not checked and is committed, unless the block has been restored in
-    /// the meantime.
+    /// Sets a function that recreates the contents of a block if no source has its old contents; it
+    /// works like [`replica`](Self::replica). Its result is not checked and is committed, unless
+    /// the block has been restored in the meantime.
     ///
-    /// While the old bytes are being read in place, they are kept, and the next reader calls the function again.
+    /// While the old bytes are being read in place, they are kept, and the next reader calls the
+    /// function again.
     ///
     /// # Examples
     /// ```
@@ -413,8 +421,8 @@ impl ProtectedPoolBuilder {
         self
     }
 
-    /// Sets a listener for damage and repairs. It is called without a lock, by the thread that found the damage: a
-    /// reader, a writer or the scrubber.
+    /// Sets a listener for damage and repairs. It is called without a lock, by the thread that
+    /// found the damage: a reader, a writer or the scrubber.
     ///
     /// # Examples
     /// ```
@@ -493,7 +501,8 @@ impl ProtectedPoolBuilder {
     }
 }
 
-/// The reservations for faulty pages that were taken out of use. They outlive their pools, because the pages do.
+/// The reservations for faulty pages that were taken out of use. They outlive their pools, because
+/// the pages do.
 static RETIRED: Mutex<Vec<Reservation>> = Mutex::new(Vec::new());
 
 /// Gives each pool of the process a unique number.
@@ -612,7 +621,8 @@ impl ProtectedPoolState {
                     return Ok(block);
                 }
                 Refill::Refused => {}
-                // The old bytes are being read in place, so they are kept, and the next reader tries again.
+                // The old bytes are being read in place, so they are kept, and the next reader
+                // tries again.
                 Refill::InUse => return Ok(block),
                 Refill::NotLost => return self.recover(place),
             }
@@ -622,8 +632,8 @@ impl ProtectedPoolState {
         Err(ReadError::Uncorrectable { block: id })
     }
 
-    /// Counts and reports the damage that was found in a stripe. If the member `except` could not be repaired, it is
-    /// not reported yet, because the caller has other sources.
+    /// Counts and reports the damage that was found in a stripe. If the member `except` could not
+    /// be repaired, it is not reported yet, because the caller has other sources.
     pub(super) fn note(&self, stripe: usize, outcome: RepairOutcome, except: Option<usize>) {
         self.store.take_replaced().for_each(|place| self.retired(place));
         if outcome == RepairOutcome::default() {

@@ -1,7 +1,7 @@
 //! Finds and repairs damage in a copy of a stripe.
 //!
-//! This code is pure, and owns the bytes and checksums that are passed to it. A result counts only if it matches the
-//! block's checksum, so damage is never replaced by other wrong bytes.
+//! This code is pure, and owns the bytes and checksums that are passed to it. A result counts only
+//! if it matches the block's checksum, so damage is never replaced by other wrong bytes.
 
 use std::mem::replace;
 
@@ -15,7 +15,8 @@ pub(super) struct Stripe {
     pub(super) shape: Shape,
     pub(super) blocks: Vec<Block>,
     pub(super) checksums: Vec<ChecksumCopies>,
-    /// Data that is permanently lost: it counts as zeroes in parity, so that the other blocks stay protected.
+    /// Data that is permanently lost: it counts as zeroes in parity, so that the other blocks stay
+    /// protected.
     pub(super) lost: Members,
 }
 
@@ -94,8 +95,8 @@ impl Stripe {
         self.lost = Members((left.0 | lost.0 & damaged.0) & is_data.0);
         let changed = self.renew_parity();
         if self.lost == lost {
-            // No data was newly lost or restored, so a parity block that had to change was damaged, even if it matched
-            // its checksums.
+            // No data was newly lost or restored, so a parity block that had to change was damaged,
+            // even if it matched its checksums.
             damaged.0 |= changed.0;
         }
         RepairOutcome { damaged, repaired: damaged.without(self.lost), left: self.lost }
@@ -107,8 +108,8 @@ impl Stripe {
         members.iter().zip(members.iter().map(take_out)).collect()
     }
 
-    /// Repairs members in `left`, first by parity, then by correcting single flipped bits. Each repaired block may
-    /// allow repairing another one, so this repeats while there is progress.
+    /// Repairs members in `left`, first by parity, then by correcting single flipped bits. Each
+    /// repaired block may allow repairing another one, so this repeats while there is progress.
     fn repair_members(&mut self, left: &mut Members) {
         let p = Members(1 << self.shape.data);
         while *left != Members::default() {
@@ -116,7 +117,8 @@ impl Stripe {
             // P may be wrong although it matches its checksums; Q alone can restore one block.
             for distrusted in [Members::default(), p] {
                 self.restore(left, distrusted, |checksums, block| checksums.damaged_sectors(block));
-                // The sector sums of a stale block match its bytes, so it has to be restored as a whole.
+                // The sector sums of a stale block match its bytes, so it has to be restored as a
+                // whole.
                 self.restore(left, distrusted, |_, _| u8::MAX);
             }
             self.correct_bit_flip(left);
@@ -127,8 +129,8 @@ impl Stripe {
         }
     }
 
-    /// Recomputes the sectors in `lost` from parity, column by column and without using members in `distrusted`.
-    /// Keeps the blocks that are correct afterwards.
+    /// Recomputes the sectors in `lost` from parity, column by column and without using members in
+    /// `distrusted`. Keeps the blocks that are correct afterwards.
     fn restore(
         &mut self,
         left: &mut Members,
@@ -178,8 +180,8 @@ impl Stripe {
         }
     }
 
-    /// Restores a single block that matches no checksum, such as a stale one with stale sums, from P if Q gives the
-    /// same result.
+    /// Restores a single block that matches no checksum, such as a stale one with stale sums, from
+    /// P if Q gives the same result.
     fn restore_by_agreement(&mut self, left: &mut Members) {
         if left.count() != 1 || self.shape.parity < 2 {
             return;

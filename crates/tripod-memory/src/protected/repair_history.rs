@@ -9,15 +9,16 @@ use super::store::BlockPosition;
 const REPAIRS_MAX: usize = 3;
 const WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How many repairs are remembered, for all pages together. Beyond this number, the oldest repair is forgotten.
+/// How many repairs are remembered, for all pages together. Beyond this number, the oldest repair
+/// is forgotten.
 const HISTORY_MAX: usize = 1024;
 
 /// The latest repairs.
 #[derive(Debug)]
 pub(super) struct RepairHistory {
     repairs: VecDeque<(Instant, BlockPosition)>,
-    /// How many more pages may be retired. If a tenth of the pool's pages are faulty, their replacements probably are
-    /// too.
+    /// How many more pages may be retired. If a tenth of the pool's pages are faulty, their
+    /// replacements probably are too.
     left: usize,
 }
 
@@ -39,8 +40,8 @@ impl RepairHistory {
         count >= REPAIRS_MAX && self.left > 0
     }
 
-    /// Called when a page's block was moved to other memory. Forgets the page's repairs, and lowers the number of pages
-    /// that may still be retired.
+    /// Called when a page's block was moved to other memory. Forgets the page's repairs, and lowers
+    /// the number of pages that may still be retired.
     pub(super) fn retired(&mut self, page: BlockPosition) {
         self.repairs.retain(|(_, repaired)| *repaired != page);
         self.left = self.left.saturating_sub(1);

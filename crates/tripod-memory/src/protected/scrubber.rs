@@ -1,8 +1,8 @@
-//! The scrubber: one thread for all pools of the process that use it. It checks blocks that are rarely read before
-//! they accumulate too much damage.
+//! The scrubber: one thread for all pools of the process that use it. It checks blocks that are
+//! rarely read before they accumulate too much damage.
 //!
-//! The thread starts with the first pool and ends with the last. [`ScrubSchedule`] determines how much is due, without
-//! reading a clock.
+//! The thread starts with the first pool and ends with the last. [`ScrubSchedule`] determines how
+//! much is due, without reading a clock.
 
 use std::io;
 use std::panic::{self, AssertUnwindSafe};
@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use super::pool::ProtectedPoolState;
 
-/// The default rate: a pass over 1 GiB takes 30 seconds. A pass over a smaller pool also takes 30 seconds, because of
-/// `PASS_MIN`.
+/// The default rate: a pass over 1 GiB takes 30 seconds. A pass over a smaller pool also takes 30
+/// seconds, because of `PASS_MIN`.
 pub(super) const BYTES_PER_SECOND: u64 = (1 << 30) / 30;
 const PASS_MIN: Duration = Duration::from_secs(30);
 

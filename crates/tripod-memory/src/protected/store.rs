@@ -1,10 +1,12 @@
 //! Stripes in memory: reads, commits, scrubs and repairs them, from any number of threads.
 //!
-//! Whenever a stripe is not locked, P and Q match its committed data. So a commit never leaves the other blocks
-//! unprotected. A commit copies the pool's data that it needs, checks the copies, and uses only them, so a bit that
-//! flips meanwhile is not stored as correct data. Writers fill a buffer beside the block until they commit.
+//! Whenever a stripe is not locked, P and Q match its committed data. So a commit never leaves the
+//! other blocks unprotected. A commit copies the pool's data that it needs, checks the copies, and
+//! uses only them, so a bit that flips meanwhile is not stored as correct data. Writers fill a
+//! buffer beside the block until they commit.
 //!
-//! [`hold`](super::hold) defines who may access the memory. This module does not use budgets, clocks or names.
+//! [`hold`](super::hold) defines who may access the memory. This module does not use budgets,
+//! clocks or names.
 #![allow(unsafe_code, reason = "memory that the lock of a stripe and the states of blocks guard")]
 
 use std::mem::replace;
@@ -31,8 +33,8 @@ pub(super) struct Store {
     /// A number that is unique among the pools of the process.
     number: u64,
     pages: Pages,
-    /// One lock for each stripe, held to change the stripe or to read several of its blocks. It guards the set of lost
-    /// data blocks, which count as zeroes in parity.
+    /// One lock for each stripe, held to change the stripe or to read several of its blocks. It
+    /// guards the set of lost data blocks, which count as zeroes in parity.
     locks: Box<[Mutex<Members>]>,
     /// The state of every member of every stripe.
     members: Box<[BlockState]>,
@@ -58,8 +60,8 @@ pub(super) struct BlockPosition {
     pub(super) lane: usize,
 }
 
-/// The right to use a block; there is one slot for each. Borrowing it allows reading the block, and exclusive access
-/// allows writing, which the compiler checks.
+/// The right to use a block; there is one slot for each. Borrowing it allows reading the block, and
+/// exclusive access allows writing, which the compiler checks.
 #[derive(Debug)]
 pub(super) struct Slot(BlockPosition);
 
@@ -135,7 +137,8 @@ impl Store {
         (self.pages.block(stripe, lane).addr().get(), std::array::from_fn(sums))
     }
 
-    /// Returns the bytes of a block if they are correct: in place, or as a copy if pages can be replaced.
+    /// Returns the bytes of a block if they are correct: in place, or as a copy if pages can be
+    /// replaced.
     #[inline]
     pub(super) fn read<'a>(&'a self, slot: &'a Slot) -> Option<Bytes<'a>> {
         if self.pages.survives_poison() {
@@ -161,7 +164,8 @@ impl Store {
     #[inline]
     fn share(&self, place: BlockPosition) -> BlockReadGuard<'_> {
         while !self.member(place).hold.share() {
-            // The block is being changed. Wait for the stripe's lock, which is held until the change is complete.
+            // The block is being changed. Wait for the stripe's lock, which is held until the
+            // change is complete.
             drop(self.lock(place.stripe));
         }
         BlockReadGuard { store: self, place }
@@ -174,8 +178,8 @@ impl Store {
         self.commit_locked(slot.place(), block, &mut lost)
     }
 
-    /// Resets the count of a slot's readers to 0. The caller has exclusive access, so any reader that is still counted
-    /// was leaked.
+    /// Resets the count of a slot's readers to 0. The caller has exclusive access, so any reader
+    /// that is still counted was leaked.
     pub(super) fn release(&self, slot: &mut Slot) {
         self.member(slot.place()).hold.forget_readers();
     }
@@ -202,7 +206,8 @@ impl Store {
         outcome
     }
 
-    /// Returns the old block as it counts in parity, and the old parity blocks; `None` if any of them is damaged.
+    /// Returns the old block as it counts in parity, and the old parity blocks; `None` if any of
+    /// them is damaged.
     fn old_parts(
         &self,
         place: BlockPosition,
@@ -216,8 +221,8 @@ impl Store {
         Some((old, parity, RepairOutcome::default()))
     }
 
-    /// Repairs the stripe, and then returns the old block and the old parity blocks, as [`old_parts`](Self::old_parts)
-    /// does.
+    /// Repairs the stripe, and then returns the old block and the old parity blocks, as
+    /// [`old_parts`](Self::old_parts) does.
     #[cold]
     fn repaired_parts(
         &self,
@@ -257,14 +262,15 @@ impl Store {
         }
     }
 
-    /// Checks and repairs a whole stripe; returns a copy of the result, and the damage that was found.
+    /// Checks and repairs a whole stripe; returns a copy of the result, and the damage that was
+    /// found.
     pub(super) fn repair(&self, stripe: usize) -> (Stripe, RepairOutcome) {
         let (mut lost, _watch) = self.lock(stripe);
         self.repair_locked(stripe, &mut lost)
     }
 
-    /// Repairs a stripe that the caller has locked. A damaged block that is being read in place is left unchanged, and
-    /// is repaired later.
+    /// Repairs a stripe that the caller has locked. A damaged block that is being read in place is
+    /// left unchanged, and is repaired later.
     fn repair_locked(&self, stripe: usize, lost: &mut Members) -> (Stripe, RepairOutcome) {
         let places = (0..self.shape.members()).map(|lane| BlockPosition { stripe, lane });
         let mut copy = Stripe {
@@ -293,7 +299,8 @@ impl Store {
         (copy, outcome)
     }
 
-    /// Stores bytes for a lost block. They must match the block's checksum, unless `are_believed` is true.
+    /// Stores bytes for a lost block. They must match the block's checksum, unless `are_believed`
+    /// is true.
     pub(super) fn refill(&self, place: BlockPosition, block: &Block, are_believed: bool) -> Refill {
         let (mut lost, _watch) = self.lock(place.stripe);
         if !lost.has(place.lane) {
@@ -311,8 +318,8 @@ impl Store {
         Refill::Done(outcome)
     }
 
-    /// Moves a block to other memory, and makes its old page inaccessible. False if the block is being read or
-    /// damaged, or the system refuses.
+    /// Moves a block to other memory, and makes its old page inaccessible. False if the block is
+    /// being read or damaged, or the system refuses.
     pub(super) fn replace_page(&self, place: BlockPosition) -> bool {
         let _changes = self.lock(place.stripe);
         let hold = &self.member(place).hold;
@@ -331,13 +338,15 @@ impl Store {
         is_replaced
     }
 
-    /// The places of pages that were lost and replaced since the last call; `None` for a page with checksums.
+    /// The places of pages that were lost and replaced since the last call; `None` for a page with
+    /// checksums.
     pub(super) fn take_replaced(&self) -> impl Iterator<Item = Option<BlockPosition>> {
         let place = |(stripe, lane)| BlockPosition { stripe, lane };
         self.pages.take_replaced().map(move |page| self.pages.place_of(page).map(place))
     }
 
-    /// Writes a new generation of a block, and its checksums. The stripe is locked, and readers are excluded.
+    /// Writes a new generation of a block, and its checksums. The stripe is locked, and readers are
+    /// excluded.
     fn put(&self, place: BlockPosition, block: &Block) {
         self.member(place).shadow.write();
         self.member(place).generation.advance();
@@ -355,7 +364,8 @@ impl Store {
         self.checksums(place).accept(&copy).then_some(copy)
     }
 
-    /// Copies a block without checking it. The caller has locked the stripe, or is a reader of the block.
+    /// Copies a block without checking it. The caller has locked the stripe, or is a reader of the
+    /// block.
     fn copy(&self, place: BlockPosition) -> Block {
         self.member(place).shadow.read();
         // SAFETY: in both cases no thread changes it.
@@ -388,7 +398,8 @@ impl Store {
         &self.members[self.index(place)]
     }
 
-    /// Locks a stripe. While the result is held, the stripe can be read even if the hardware has lost its pages.
+    /// Locks a stripe. While the result is held, the stripe can be read even if the hardware has
+    /// lost its pages.
     fn lock(&self, stripe: usize) -> (MutexGuard<'_, Members>, Option<Watch<'_>>) {
         // Changes do not panic halfway, so a poisoned lock is safe to use.
         let guard = self.locks[stripe].lock().unwrap_or_else(PoisonError::into_inner);
@@ -440,8 +451,8 @@ impl Drop for BlockReadGuard<'_> {
     }
 }
 
-/// How often a block was written, by a commit or a repair, to detect stale contents. It has 21 bits, stored three times
-/// in one word, so that a majority corrects a flipped bit.
+/// How often a block was written, by a commit or a repair, to detect stale contents. It has 21
+/// bits, stored three times in one word, so that a majority corrects a flipped bit.
 ///
 /// Changed only while readers are excluded, so [`BlockLock`](super::hold) orders the accesses.
 #[derive(Debug)]

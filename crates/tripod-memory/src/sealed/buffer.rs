@@ -15,8 +15,8 @@ use crate::api::buffer::Buffer;
 
 /// Encrypted bytes in pooled memory.
 ///
-/// A sealed buffer gives access to its contents only when it is opened. There is no `Deref`, no `Clone` and no other
-/// way to leak the contents by accident.
+/// A sealed buffer gives access to its contents only when it is opened. There is no `Deref`, no
+/// `Clone` and no other way to leak the contents by accident.
 /// ```compile_fail
 /// # fn leaks(sealed: tripod_memory::sealed::SealedBuffer) {
 /// let bytes: &[u8] = &sealed;
@@ -62,10 +62,12 @@ pub(super) struct Sealed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Shredded {
-    /// The key, which belonged only to this buffer: no copy of the ciphertext can be decrypted any more.
+    /// The key, which belonged only to this buffer: no copy of the ciphertext can be decrypted any
+    /// more.
     Key,
-    /// Only this ciphertext. The vault had no free key when the buffer was sealed, so it shares one. A copy of the
-    /// ciphertext can still be decrypted while the other buffers with that key exist.
+    /// Only this ciphertext. The vault had no free key when the buffer was sealed, so it shares
+    /// one. A copy of the ciphertext can still be decrypted while the other buffers with that key
+    /// exist.
     Ciphertext {
         /// How many buffers still share the key.
         sharing: u64,
@@ -116,7 +118,8 @@ impl SealedBuffer {
 
     /// Decrypts the contents into secret pages, which are wiped when the guard is dropped.
     ///
-    /// The ciphertext does not change. Several threads can open it at the same time, each with its own copy.
+    /// The ciphertext does not change. Several threads can open it at the same time, each with its
+    /// own copy.
     ///
     /// # Errors
     /// See [`AccessError`]. Data is returned only if it is authentic.
@@ -134,11 +137,11 @@ impl SealedBuffer {
         Ok(Opened { window: Some(self.decrypt()?), buffer: self })
     }
 
-    /// Like [`open`](Self::open), for writing. When the guard is dropped, its data is sealed in place of the old
-    /// contents.
+    /// Like [`open`](Self::open), for writing. When the guard is dropped, its data is sealed in
+    /// place of the old contents.
     ///
-    /// If the time to live has ended meanwhile, nothing is kept, and the next `open` fails. The contents are sealed
-    /// even during a panic.
+    /// If the time to live has ended meanwhile, nothing is kept, and the next `open` fails. The
+    /// contents are sealed even during a panic.
     ///
     /// # Errors
     /// See [`AccessError`].
@@ -209,14 +212,16 @@ impl SealedBuffer {
         }
     }
 
-    /// Seals the contents with a new key that no other buffer has, and reports what happened to the old key.
+    /// Seals the contents with a new key that no other buffer has, and reports what happened to the
+    /// old key.
     ///
     /// Once the old key is wiped, copies of the old ciphertext can no longer be decrypted.
-    /// [`Vault::rotate`](super::Vault::rotate) gives all buffers a new key when they are written next.
+    /// [`Vault::rotate`](super::Vault::rotate) gives all buffers a new key when they are written
+    /// next.
     ///
     /// # Errors
-    /// See [`AccessError`]. [`Key`](AccessError::Key) means that the buffer shares a key and no other is free. The
-    /// old key is then kept.
+    /// See [`AccessError`]. [`Key`](AccessError::Key) means that the buffer shares a key and no
+    /// other is free. The old key is then kept.
     ///
     /// # Examples
     /// ```
@@ -243,10 +248,11 @@ impl SealedBuffer {
         Ok(Shredded::of(sharing))
     }
 
-    /// Wipes the key, which destroys the contents in every copy of the ciphertext. The time does not depend on the
-    /// length.
+    /// Wipes the key, which destroys the contents in every copy of the ciphertext. The time does
+    /// not depend on the length.
     ///
-    /// Dropping the buffer does the same; this method also reports whether the key belonged only to this buffer.
+    /// Dropping the buffer does the same; this method also reports whether the key belonged only to
+    /// this buffer.
     ///
     /// # Examples
     /// ```
@@ -339,8 +345,8 @@ impl fmt::Debug for SealedBuffer {
     }
 }
 
-/// Decrypted contents of a [`SealedBuffer`], for reading. They are in secret pages, which are wiped when this is
-/// dropped.
+/// Decrypted contents of a [`SealedBuffer`], for reading. They are in secret pages, which are wiped
+/// when this is dropped.
 ///
 /// # Examples
 /// ```
@@ -358,7 +364,8 @@ pub struct Opened<'a> {
     buffer: &'a SealedBuffer,
 }
 
-/// Decrypted contents of a [`SealedBuffer`], for reading and writing. They are sealed when this is dropped.
+/// Decrypted contents of a [`SealedBuffer`], for reading and writing. They are sealed when this is
+/// dropped.
 ///
 /// # Examples
 /// ```

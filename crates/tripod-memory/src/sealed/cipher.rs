@@ -1,13 +1,13 @@
 //! The ciphers, as functions that use a key in place.
 //!
-//! A key is passed by reference into secret pages, so this crate never copies one to the stack. For AEGIS this requires
-//! the C functions of libaegis, which the crate `aegis` builds: its own types hold keys by value. AWS-LC stores the key
-//! schedule of AES on the heap during a call, and wipes it. Data that either library leaves
-//! on the stack and in vector registers is wiped afterwards.
+//! A key is passed by reference into secret pages, so this crate never copies one to the stack. For
+//! AEGIS this requires the C functions of libaegis, which the crate `aegis` builds: its own types
+//! hold keys by value. AWS-LC stores the key schedule of AES on the heap during a call, and wipes
+//! it. Data that either library leaves on the stack and in vector registers is wiped afterwards.
 //!
 //! # Guarantees
-//! The [table](super::table) of keys creates each [`Nonce`] once, and [`seal`] consumes it. There is no other way to
-//! seal.
+//! The [table](super::table) of keys creates each [`Nonce`] once, and [`seal`] consumes it. There
+//! is no other way to seal.
 //!
 //! Under Miri, which cannot run C, the cipher is a stand-in without any secrecy.
 
@@ -15,8 +15,8 @@
 
 use crate::sealed::secret::without_residue;
 
-/// The cipher for buffers. All have keys of 256 bits, which still give 128 bits of security against quantum
-/// computers.
+/// The cipher for buffers. All have keys of 256 bits, which still give 128 bits of security against
+/// quantum computers.
 ///
 /// # Examples
 /// ```
@@ -26,8 +26,9 @@ use crate::sealed::secret::without_residue;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Suite {
-    /// AEGIS-256X4. Twice as fast as AES-GCM on processors with wide AES instructions, but still a draft of the
-    /// IRTF's Crypto Forum Research Group. It is used only for memory, which no other version has to read.
+    /// AEGIS-256X4. Twice as fast as AES-GCM on processors with wide AES instructions, but still a
+    /// draft of the IRTF's Crypto Forum Research Group. It is used only for memory, which no other
+    /// version has to read.
     #[default]
     Aegis256X4,
     /// AES-256-GCM (NIST SP 800-38D), for compliance requirements.
@@ -46,7 +47,8 @@ pub(super) type Tag = [u8; TAG_BYTES];
 pub(super) struct Nonce(u64);
 
 impl Nonce {
-    /// Creates a nonce. Only the table of keys may call this, because it counts the nonces of each key.
+    /// Creates a nonce. Only the table of keys may call this, because it counts the nonces of each
+    /// key.
     pub(super) fn of_table(number: u64) -> Self {
         Self(number)
     }
@@ -60,7 +62,8 @@ impl Nonce {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AuthenticationFailed;
 
-/// How much of the stack is wiped after a cipher has run: one and a half times as much as a cipher writes to.
+/// How much of the stack is wiped after a cipher has run: one and a half times as much as a cipher
+/// writes to.
 pub(super) const STACK_BYTES: usize = 4096;
 
 /// A nonce of the length that AEGIS needs. GCM uses only the first 12 bytes.
@@ -100,7 +103,8 @@ pub(super) fn seal(
     without_residue::<STACK_BYTES, _>(|| backend::encrypt(suite, key, &nonce, bound, from, to))
 }
 
-/// Decrypts `from` into `to`, which has the same length. After an error, the contents of `to` are meaningless.
+/// Decrypts `from` into `to`, which has the same length. After an error, the contents of `to` are
+/// meaningless.
 pub(super) fn open(
     suite: Suite,
     key: &Key,
@@ -164,7 +168,8 @@ mod real {
         to: &mut [u8],
     ) -> Tag {
         match suite {
-            // SAFETY: the caller has checked that both have the same length, and they do not overlap.
+            // SAFETY: the caller has checked that both have the same length, and they do not
+            // overlap.
             Suite::Aegis256X4 => unsafe {
                 aegis_encrypt(to.as_mut_ptr(), from.as_ptr(), from.len(), key, nonce, bound)
             },
@@ -191,8 +196,8 @@ mod real {
         match suite {
             Suite::Aegis256X4 => {
                 get_ready();
-                // SAFETY: the caller has checked that both texts have the same length, and they do not overlap. The
-                // other arguments have the lengths that the function reads.
+                // SAFETY: the caller has checked that both texts have the same length, and they do
+                // not overlap. The other arguments have the lengths that the function reads.
                 let result = unsafe {
                     aegis256x4_decrypt_detached(
                         to.as_mut_ptr(),
@@ -235,7 +240,8 @@ mod real {
     ) -> Tag {
         get_ready();
         let mut tag = [0; TAG_BYTES];
-        // SAFETY: the caller ensures it; the other arguments have the lengths that the function reads and writes.
+        // SAFETY: the caller ensures it; the other arguments have the lengths that the function
+        // reads and writes.
         let result = unsafe {
             aegis256x4_encrypt_detached(
                 to,

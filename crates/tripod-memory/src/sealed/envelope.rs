@@ -1,26 +1,29 @@
 //! Envelopes: encrypted data that leaves the process, for a file, another machine or later use.
 //!
-//! A [`Sealer`] creates envelopes and an [`Opener`] opens them: whole buffers with [`export`](Sealer::export) and
-//! [`import`](Opener::import), and files of any length with a [`writer`](Sealer::writer) and a
-//! [`reader`](Opener::reader). `docs/formats/sealed.md` describes their bytes.
+//! A [`Sealer`] creates envelopes and an [`Opener`] opens them: whole buffers with
+//! [`export`](Sealer::export) and [`import`](Opener::import), and files of any length with a
+//! [`writer`](Sealer::writer) and a [`reader`](Opener::reader). `docs/formats/sealed.md` describes
+//! their bytes.
 //!
 //! # Guarantees
-//! - Only the holder of a recipient's [`Identity`] can read an envelope. This holds even if one of the two algorithms
-//!   is broken: X25519 by a future quantum computer, or ML-KEM-768 by other means.
-//! - Any change, truncation or exchange of parts is an error. A buffer is returned only after all of it is verified.
-//!   A stream returns verified chunks of 64 KiB, and reports at its end whether it was complete.
-//! - A signature covers every byte before it. Covering only the tags of the chunks would not be enough: a recipient
-//!   could create other chunks with the same tags.
+//! - Only the holder of a recipient's [`Identity`] can read an envelope. This holds even if one of
+//!   the two algorithms is broken: X25519 by a future quantum computer, or ML-KEM-768 by other
+//!   means.
+//! - Any change, truncation or exchange of parts is an error. A buffer is returned only after all
+//!   of it is verified. A stream returns verified chunks of 64 KiB, and reports at its end whether
+//!   it was complete.
+//! - A signature covers every byte before it. Covering only the tags of the chunks would not be
+//!   enough: a recipient could create other chunks with the same tags.
 //!
 //! # Limits
-//! An unsigned envelope can come from anybody who knows a recipient's public key, and each of several recipients
-//! could change it for the others. An envelope reveals the length of its contents, and the number and IDs of its
-//! recipients. An attacker who copies it and obtains an identity later can read it: there is no forward secrecy,
-//! except that of deleted keys.
+//! An unsigned envelope can come from anybody who knows a recipient's public key, and each of
+//! several recipients could change it for the others. An envelope reveals the length of its
+//! contents, and the number and IDs of its recipients. An attacker who copies it and obtains an
+//! identity later can read it: there is no forward secrecy, except that of deleted keys.
 //!
 //! # Spilling
-//! If the sealer and the identity are never written down, nobody can read the files after the process has ended,
-//! whether the files are removed or not:
+//! If the sealer and the identity are never written down, nobody can read the files after the
+//! process has ended, whether the files are removed or not:
 //! ```
 //! use std::fs::{self, File};
 //! use std::path::PathBuf;
@@ -102,9 +105,10 @@ pub use self::stream::{EnvelopeReader, EnvelopeWriter};
 
 /// Creates envelopes for the same recipients.
 ///
-/// Creating a sealer takes an encapsulation for each recipient, about 40 µs. All the sealer's envelopes share these
-/// encapsulations, though each envelope has its own key. This makes one sealer fast for many buffers, but an attacker
-/// who learns the shared secret of one recipient can open all its envelopes. Create a new sealer from time to time.
+/// Creating a sealer takes an encapsulation for each recipient, about 40 µs. All the sealer's
+/// envelopes share these encapsulations, though each envelope has its own key. This makes one
+/// sealer fast for many buffers, but an attacker who learns the shared secret of one recipient can
+/// open all its envelopes. Create a new sealer from time to time.
 ///
 /// # Examples
 /// ```
@@ -131,8 +135,9 @@ impl Sealer {
     /// Creates a sealer for at least one recipient.
     ///
     /// # Errors
-    /// [`SealError::Recipients`] if there are none or more than [`RECIPIENTS_MAX`](Self::RECIPIENTS_MAX);
-    /// [`SealError::Crypto`] if one of them is not a valid key.
+    /// [`SealError::Recipients`] if there are none or more than
+    /// [`RECIPIENTS_MAX`](Self::RECIPIENTS_MAX); [`SealError::Crypto`] if one of them is not a
+    /// valid key.
     ///
     /// # Examples
     /// ```
@@ -169,7 +174,8 @@ impl Sealer {
         self
     }
 
-    /// Seals `plaintext` into a new buffer of `memory`, which is about 1,300 bytes longer, plus 20 for each 64 KiB.
+    /// Seals `plaintext` into a new buffer of `memory`, which is about 1,300 bytes longer, plus 20
+    /// for each 64 KiB.
     ///
     /// # Errors
     /// [`SealError::Acquire`] if there is no room.
@@ -201,8 +207,8 @@ impl Sealer {
         Ok(envelope)
     }
 
-    /// Returns a writer that seals the data written to it. The writer takes a buffer for one chunk of 64 KiB from
-    /// `memory`.
+    /// Returns a writer that seals the data written to it. The writer takes a buffer for one chunk
+    /// of 64 KiB from `memory`.
     ///
     /// # Errors
     /// [`SealError::Io`] if the header cannot be written, or [`SealError::Acquire`].
@@ -279,7 +285,8 @@ impl Opener {
         Self { identities: identities.into_iter().collect(), expected: Vec::new() }
     }
 
-    /// Accepts only envelopes that this signer has signed. After several calls, any one of their signers is accepted.
+    /// Accepts only envelopes that this signer has signed. After several calls, any one of their
+    /// signers is accepted.
     ///
     /// # Examples
     /// ```
@@ -299,7 +306,8 @@ impl Opener {
         self
     }
 
-    /// Opens an envelope into a new buffer of `memory`, which is returned after all of it is verified.
+    /// Opens an envelope into a new buffer of `memory`, which is returned after all of it is
+    /// verified.
     ///
     /// # Errors
     /// [`OpenError`]. Data that was already decrypted is wiped.
@@ -326,7 +334,8 @@ impl Opener {
         Ok(Imported { buffer, signer })
     }
 
-    /// Like [`import`](Self::import), into a sealed buffer: the contents are never in ordinary memory.
+    /// Like [`import`](Self::import), into a sealed buffer: the contents are never in ordinary
+    /// memory.
     ///
     /// # Errors
     /// [`OpenError`]; [`OpenError::Pool`] is an error of the pool.
@@ -444,7 +453,8 @@ impl Body<'_> {
 }
 
 impl SealedBuffer {
-    /// Seals the contents for other recipients into a new buffer of `memory`; see [`Sealer::export`].
+    /// Seals the contents for other recipients into a new buffer of `memory`; see
+    /// [`Sealer::export`].
     ///
     /// The plaintext is in secret pages meanwhile.
     ///
@@ -663,10 +673,12 @@ impl fmt::Display for Signed<'_> {
     }
 }
 
-/// How many bytes of data an envelope of `envelope_bytes` holds. `start` is its beginning, of which 48 bytes are enough.
+/// How many bytes of data an envelope of `envelope_bytes` holds. `start` is its beginning, of which
+/// 48 bytes are enough.
 ///
-/// This needs no key, because the length of the data is not secret. Nothing is verified. Returns `None` if `start` is
-/// not the beginning of an envelope, or if the envelope is too short to be complete.
+/// This needs no key, because the length of the data is not secret. Nothing is verified. Returns
+/// `None` if `start` is not the beginning of an envelope, or if the envelope is too short to be
+/// complete.
 ///
 /// # Examples
 /// ```

@@ -1,10 +1,11 @@
 //! Keys for sealing and opening envelopes.
 //!
-//! An [`Identity`] opens envelopes for its [`Recipient`], and a [`Verifier`] recognises signatures of its [`Signer`].
-//! A [`Key`] consists of an identity and a signer, and a [`Keyring`] holds a user's current and earlier keys. The
-//! secret halves are seeds of 32 bytes, in the best protected pages that the system provides; [`Keyring::shelter`]
-//! returns their protection. A clone refers to the same seed. Seeds leave these pages only for the duration of a
-//! call, in memory that AWS-LC wipes, and through [`Keyring::write_to`].
+//! An [`Identity`] opens envelopes for its [`Recipient`], and a [`Verifier`] recognises signatures
+//! of its [`Signer`]. A [`Key`] consists of an identity and a signer, and a [`Keyring`] holds a
+//! user's current and earlier keys. The secret halves are seeds of 32 bytes, in the best protected
+//! pages that the system provides; [`Keyring::shelter`] returns their protection. A clone refers to
+//! the same seed. Seeds leave these pages only for the duration of a call, in memory that AWS-LC
+//! wipes, and through [`Keyring::write_to`].
 
 use std::fmt;
 use std::str::FromStr;
@@ -207,7 +208,8 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// Recognises signatures of a [`Signer`]: the SHA3-256 of its public key, which is part of each signed envelope.
+/// Recognises signatures of a [`Signer`]: the SHA3-256 of its public key, which is part of each
+/// signed envelope.
 ///
 /// # Examples
 /// ```

@@ -18,8 +18,8 @@ use crate::api::object_pool::this_thread;
 
 /// Seals buffers with the keys of a [`Vault`](super::Vault), and charges them to a budget.
 ///
-/// Clones refer to the same pool. Buffers may outlive it and the handles of the vault. Threads that seal and open
-/// different buffers share no lock.
+/// Clones refer to the same pool. Buffers may outlive it and the handles of the vault. Threads that
+/// seal and open different buffers share no lock.
 ///
 /// # Examples
 /// ```
@@ -34,8 +34,8 @@ use crate::api::object_pool::this_thread;
 /// ```
 #[derive(Clone)]
 pub struct SealedPool {
-    /// One `Arc` of the pool's settings for every group of threads. A buffer holds a clone of the one for the thread
-    /// that sealed it, so that threads do not write to the same reference count.
+    /// One `Arc` of the pool's settings for every group of threads. A buffer holds a clone of the
+    /// one for the thread that sealed it, so that threads do not write to the same reference count.
     pool_refs: Arc<[Arc<PoolRef>]>,
 }
 
@@ -73,11 +73,13 @@ impl SealedPool {
         }
     }
 
-    /// Returns a handle to this pool whose buffers expire when `ttl` has passed since they were last sealed.
+    /// Returns a handle to this pool whose buffers expire when `ttl` has passed since they were
+    /// last sealed.
     ///
-    /// The manager's collector then wipes the key, within an eighth of `ttl`, even if the buffer is never opened again.
-    /// [`open`](SealedBuffer::open) returns [`Expired`](super::AccessError::Expired). By default, buffers do not
-    /// expire. If buffers share a key, each expires separately, but the key lasts as long as any of them, including
+    /// The manager's collector then wipes the key, within an eighth of `ttl`, even if the buffer is
+    /// never opened again. [`open`](SealedBuffer::open) returns
+    /// [`Expired`](super::AccessError::Expired). By default, buffers do not expire. If buffers
+    /// share a key, each expires separately, but the key lasts as long as any of them, including
     /// those without a time to live.
     ///
     /// # Examples
@@ -102,8 +104,9 @@ impl SealedPool {
 
     /// Encrypts the visible bytes of `buffer` in place.
     ///
-    /// The bytes between the length and the capacity are wiped. The plaintext was in ordinary memory before, which
-    /// may have been swapped out; with [`write`](Self::write) it is only ever in secret pages.
+    /// The bytes between the length and the capacity are wiped. The plaintext was in ordinary
+    /// memory before, which may have been swapped out; with [`write`](Self::write) it is only ever
+    /// in secret pages.
     ///
     /// # Errors
     /// See [`SealedPoolError`]. The buffer is wiped in that case too.
@@ -121,8 +124,8 @@ impl SealedPool {
     /// ```
     pub fn seal(&self, mut buffer: Buffer) -> Result<SealedBuffer, SealedPoolError> {
         let spare = buffer.spare_capacity();
-        // Skip an empty slice: even wiping no bytes takes 70 ns if the next page was never touched (glibc 2.36,
-        // AVX-512).
+        // Skip an empty slice: even wiping no bytes takes 70 ns if the next page was never touched
+        // (glibc 2.36, AVX-512).
         if !spare.is_empty() {
             spare.zeroize();
         }
@@ -146,7 +149,8 @@ impl SealedPool {
         }
     }
 
-    /// Calls `fill` to write `len` bytes, initially zero, in secret pages, and seals them into a buffer of the pool.
+    /// Calls `fill` to write `len` bytes, initially zero, in secret pages, and seals them into a
+    /// buffer of the pool.
     ///
     /// # Errors
     /// See [`SealedPoolError`].
@@ -273,7 +277,8 @@ pub enum SealedPoolError {
         /// The limit in bytes.
         max_bytes: usize,
     },
-    /// The system has no random bytes, or all shared keys are in use by buffers from earlier rotations.
+    /// The system has no random bytes, or all shared keys are in use by buffers from earlier
+    /// rotations.
     #[error("cannot create a new key: {0}")]
     Key(#[from] io::Error),
     /// The time to live ended before the buffer was sealed.

@@ -1,5 +1,5 @@
-//! The keys of a vault: one for each buffer, and a few shared ones for when those run out. They are random, since
-//! derived keys could not be erased one by one.
+//! The keys of a vault: one for each buffer, and a few shared ones for when those run out. They are
+//! random, since derived keys could not be erased one by one.
 //!
 //! | key | used with | wiped by |
 //! |---|---|---|
@@ -7,14 +7,17 @@
 //! | with a time to live, or shared | the slot's lock for reading | the last buffer or the collector, with the lock for writing |
 //!
 //! # Guarantees
-//! - A key consists of 32 random bytes. AWS-LC's generator, which the kernel seeds, writes them to secret pages. A key
-//!   is used for one buffer, or for all buffers of a shared slot, and then wiped.
-//! - Each [`Nonce`] of a slot is given out once: the count continues when the key changes, and a forked child has no
-//!   keys to use nonces with.
-//! - Threads take slots and random bytes from their own shards, and search the others when those are empty.
+//! - A key consists of 32 random bytes. AWS-LC's generator, which the kernel seeds, writes them to
+//!   secret pages. A key is used for one buffer, or for all buffers of a shared slot, and then
+//!   wiped.
+//! - Each [`Nonce`] of a slot is given out once: the count continues when the key changes, and a
+//!   forked child has no keys to use nonces with.
+//! - Threads take slots and random bytes from their own shards, and search the others when those
+//!   are empty.
 //!
 //! # Limits
-//! If a virtual machine is resumed twice from the same snapshot, both copies have the same keys and nonces.
+//! If a virtual machine is resumed twice from the same snapshot, both copies have the same keys and
+//! nonces.
 
 #![allow(unsafe_code, reason = "keys are used in place, in manually mapped pages")]
 
@@ -33,19 +36,22 @@ use crate::sealed::secret::pages::SecretPages;
 use crate::sealed::secret::{PageProtection, SecretError};
 use crate::sys::page_bytes;
 
-/// The number of slots for shared keys. After each rotation, the next shared key takes an unused one of these slots.
+/// The number of slots for shared keys. After each rotation, the next shared key takes an unused
+/// one of these slots.
 const SHARED: usize = 8;
 
-/// The most shards, which are separate lists of free key slots. With more threads than this, threads share shards.
+/// The most shards, which are separate lists of free key slots. With more threads than this,
+/// threads share shards.
 const SHARDS_MAX: usize = 16;
 
 const KEY_BYTES: usize = size_of::<Key>();
 
-/// How many keys are generated at once. They fill a page, because a call to the generator costs more than its bytes.
+/// How many keys are generated at once. They fill a page, because a call to the generator costs
+/// more than its bytes.
 const KEYS_AT_ONCE: usize = 128;
 
-/// After this many sealings a buffer gets a new key. This is GCM's limit for random nonces. It is only a precaution
-/// here, because the nonces are counted.
+/// After this many sealings a buffer gets a new key. This is GCM's limit for random nonces. It is
+/// only a precaution here, because the nonces are counted.
 const SEALS_MAX: u64 = 1 << 32;
 
 /// The time of expiry of keys that do not expire.
@@ -66,18 +72,20 @@ pub(super) struct KeyTable {
     scanned_to: AtomicU64,
 }
 
-/// The state of one key. It has its own cache line, because threads use different slots at the same time.
+/// The state of one key. It has its own cache line, because threads use different slots at the same
+/// time.
 #[repr(align(64))]
 #[derive(Debug)]
 struct Slot {
-    /// Whether the slot has a key. This is maintained only for keys that can be wiped while a buffer holds them; see
-    /// the module's header.
+    /// Whether the slot has a key. This is maintained only for keys that can be wiped while a
+    /// buffer holds them; see the module's header.
     is_alive: RwLock<bool>,
-    /// The number of nonces used so far, over all keys of this slot. Relaxed: each caller gets a different one, and
-    /// everything else about a key is ordered by locks, or by the way in which the buffer reached its thread.
+    /// The number of nonces used so far, over all keys of this slot. Relaxed: each caller gets a
+    /// different one, and everything else about a key is ordered by locks, or by the way in which
+    /// the buffer reached its thread.
     seals: AtomicU64,
-    /// When the key expires, on the vault's clock. Written under the lock and read without it, then checked again
-    /// with the lock. Relaxed.
+    /// When the key expires, on the vault's clock. Written under the lock and read without it, then
+    /// checked again with the lock. Relaxed.
     due: AtomicU64,
 }
 
@@ -137,7 +145,8 @@ impl KeyTable {
         let pages = SecretPages::map(Self::bytes(keys), required)?;
         let (keys, shards) = (keys as usize, shard_count());
         let new_shard = |shard: usize| {
-            // The lowest slots are taken first, so that few pages are touched while few keys are in use.
+            // The lowest slots are taken first, so that few pages are touched while few keys are in
+            // use.
             let free = (shard..keys).step_by(shards).rev().map(|slot| slot as u32).collect();
             Shard(Mutex::new(ShardState { free, ready: 0 }))
         };
@@ -186,11 +195,12 @@ impl KeyTable {
         Ok(None)
     }
 
-    /// Gives a lease a new key of its own, and returns how many buffers still share the old one. A lease that has its
-    /// own slot keeps it.
+    /// Gives a lease a new key of its own, and returns how many buffers still share the old one. A
+    /// lease that has its own slot keeps it.
     ///
     /// # Errors
-    /// If there are no random bytes, or no slot is free for a lease that shares a key. The old key is then kept.
+    /// If there are no random bytes, or no slot is free for a lease that shares a key. The old key
+    /// is then kept.
     pub(super) fn renew(&self, lease: &mut KeyHandle, due: u64) -> io::Result<u64> {
         if !lease.is_own {
             let own = self.take_own(due)?.ok_or_else(used_up)?;
@@ -205,7 +215,8 @@ impl KeyTable {
         Ok(0)
     }
 
-    /// Like [`renew`](Self::renew), but a lease that shares a key gets the current shared one if no slot is free.
+    /// Like [`renew`](Self::renew), but a lease that shares a key gets the current shared one if no
+    /// slot is free.
     pub(super) fn refresh(&self, lease: &mut KeyHandle, due: u64) -> io::Result<u64> {
         match self.renew(lease, due) {
             Err(_) if !lease.is_own => Ok(self.release(mem::replace(lease, self.share(due)?))),
@@ -260,15 +271,16 @@ impl KeyTable {
         let reservoir = (self.slots.len() + index * KEYS_AT_ONCE) * KEY_BYTES;
         if shard.ready == 0 {
             let place = self.pages.at(reservoir).cast::<[u8; KEYS_AT_ONCE * KEY_BYTES]>();
-            // SAFETY: the reservoir is within the pages, and belongs to the holder of the shard's lock.
+            // SAFETY: the reservoir is within the pages, and belongs to the holder of the shard's
+            // lock.
             fill_random(unsafe { &mut *place.as_ptr() })?;
             shard.ready = KEYS_AT_ONCE;
         }
         shard.ready -= 1;
         let from = self.pages.at(reservoir + shard.ready * KEY_BYTES).cast::<Key>();
         let watched = due.map(|due| (due, self.slots[slot].write()));
-        // SAFETY: both are within the pages and do not overlap. The slot is free, or the caller has its only lease,
-        // and the collector accesses its key only with the lock.
+        // SAFETY: both are within the pages and do not overlap. The slot is free, or the caller has
+        // its only lease, and the collector accesses its key only with the lock.
         unsafe { from.copy_to_nonoverlapping(self.key(slot), 1) };
         // SAFETY: as for the reservoir.
         unsafe { wipe(from) };
@@ -286,7 +298,8 @@ impl KeyTable {
 
     #[cfg(test)]
     pub(super) fn key_in(&self, slot: usize) -> Key {
-        // SAFETY: the slots are within the pages, and the tests that read them change nothing meanwhile.
+        // SAFETY: the slots are within the pages, and the tests that read them change nothing
+        // meanwhile.
         unsafe { self.key(slot).read() }
     }
 
@@ -317,7 +330,8 @@ impl KeyTable {
         if watched.as_ref().is_some_and(|is_alive| !**is_alive) {
             return Err(KeyWiped);
         }
-        // SAFETY: nothing writes to it: the lock is held for reading, or the key lasts as long as the lease.
+        // SAFETY: nothing writes to it: the lock is held for reading, or the key lasts as long as
+        // the lease.
         Ok(open(unsafe { self.key(slot).as_ref() }))
     }
 
@@ -411,7 +425,8 @@ impl Drop for KeyTable {
             // Only the reservoirs need wiping: each key was wiped when its last lease ended.
             let start = self.pages.at(self.slots.len() * KEY_BYTES);
             let len = self.shards.len() * KEYS_AT_ONCE * KEY_BYTES;
-            // SAFETY: the reservoirs are within the pages, and nothing else refers to the table any more.
+            // SAFETY: the reservoirs are within the pages, and nothing else refers to the table any
+            // more.
             unsafe { std::slice::from_raw_parts_mut(start.as_ptr(), len) }.zeroize();
         }
     }
@@ -422,8 +437,8 @@ impl Slot {
         Self { is_alive: RwLock::default(), seals: AtomicU64::new(0), due: AtomicU64::new(NEVER) }
     }
 
-    /// Returns the next nonce. If `is_own`, only the caller accesses the count, since sealing borrows the lease
-    /// mutably. This saves 6 ns.
+    /// Returns the next nonce. If `is_own`, only the caller accesses the count, since sealing
+    /// borrows the lease mutably. This saves 6 ns.
     #[inline]
     fn next(&self, is_own: bool) -> u64 {
         if !is_own {

@@ -60,7 +60,8 @@ fn ciphertexts_are_valid_only_for_their_own_buffer_pool_and_time() {
         assert_damaged(&first);
         assert_eq!(vault.stats().failures, 6);
 
-        // An attacker who can also write to the handle can restore an old state, but only while the key exists.
+        // An attacker who can also write to the handle can restore an old state, but only while the
+        // key exists.
         first.write_ciphertext(&old, Some(sealing));
         assert_eq!(first.open().expect("the handle says so")[0], 1);
         if key_slots > 0 {
@@ -180,7 +181,8 @@ fn a_full_copy_of_ciphertext_and_handle_cannot_be_opened_once_the_key_is_shredde
     let slot = secret.slot();
     assert_eq!(secret.shred(), Shredded::Key);
 
-    // The next buffer gets the same slot, so everything from which a key could be derived is the same.
+    // The next buffer gets the same slot, so everything from which a key could be derived is the
+    // same.
     let mut next = filled(&pool, 2);
     assert_eq!(next.slot(), slot);
     next.write_ciphertext(&text, Some(sealing));
@@ -200,7 +202,8 @@ fn no_nonce_is_used_twice_with_a_key() {
                     for round in 0..rounds {
                         let mut buffer = filled(&pool, 1);
                         for _ in 0..3 {
-                            // Uses the slot to identify the key, because its count continues over all keys.
+                            // Uses the slot to identify the key, because its count continues over
+                            // all keys.
                             let used = (buffer.slot(), buffer.copy_ciphertext().1.0);
                             assert!(seen.lock().expect("no panic").insert(used), "{used:?} again");
                             buffer.open_mut().expect("it is authentic")[0] = 2;

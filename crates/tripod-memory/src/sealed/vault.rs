@@ -23,7 +23,8 @@ use crate::sealed::secret::{Denied, PageProtection, SecretError};
 /// The default number of slots for keys: 128 KiB. When all are in use, further buffers share a key.
 const KEY_SLOTS_DEFAULT: u32 = 4096;
 
-/// The default limit of secret pages for opened contents. Opening a buffer fails if it would exceed the limit.
+/// The default limit of secret pages for opened contents. Opening a buffer fails if it would exceed
+/// the limit.
 const OPEN_BYTES_DEFAULT: u64 = 4 << 20;
 
 /// The keys of sealed buffers, in pages that are hidden from the rest of the system.
@@ -63,8 +64,8 @@ pub(super) struct VaultState {
     pub(super) name: String,
     pub(super) suite: Suite,
     pub(super) table: KeyTable,
-    /// The reservation for the pages of the keys. It is declared before `windows`, which owns the budget, so that it is
-    /// dropped first.
+    /// The reservation for the pages of the keys. It is declared before `windows`, which owns the
+    /// budget, so that it is dropped first.
     _keys: Reservation,
     spilling: OnceLock<SpillRegistration>,
     pub(super) windows: Windows,
@@ -75,7 +76,8 @@ pub(super) struct VaultState {
     pools: AtomicU64,
     /// The shortest time to live of all pools, in nanoseconds.
     ttl_min: AtomicU64,
-    /// Set while a collector sleeps because no key can expire. Sealing with a key that can expire wakes the collector.
+    /// Set while a collector sleeps because no key can expire. Sealing with a key that can expire
+    /// wakes the collector.
     at_rest: AtomicBool,
     wake: OnceLock<fn()>,
 }
@@ -122,7 +124,8 @@ impl Vault {
         SealedPool::new(&self.inner, budget, id)
     }
 
-    /// Returns how the keys and the opened contents are protected at the moment, and what the system refused.
+    /// Returns how the keys and the opened contents are protected at the moment, and what the
+    /// system refused.
     ///
     /// # Examples
     /// ```
@@ -144,11 +147,12 @@ impl Vault {
         Posture { keys: pages.shelter(), opened, denied, lockable_bytes: lockable_bytes() }
     }
 
-    /// Marks all current keys as old. Each buffer gets a new key when it is sealed next, that is, when a guard of
-    /// [`open_mut`](super::SealedBuffer::open_mut) is dropped. Until then it can be opened as before.
+    /// Marks all current keys as old. Each buffer gets a new key when it is sealed next, that is,
+    /// when a guard of [`open_mut`](super::SealedBuffer::open_mut) is dropped. Until then it can be
+    /// opened as before.
     ///
-    /// Shared keys of up to eight rotations are kept. While all of them are in use, a buffer that needs a new shared
-    /// key is refused or keeps its old key.
+    /// Shared keys of up to eight rotations are kept. While all of them are in use, a buffer that
+    /// needs a new shared key is refused or keeps its old key.
     ///
     /// # Examples
     /// ```
@@ -230,7 +234,8 @@ impl VaultState {
         self.ttl_min.fetch_min(nanos(ttl), Ordering::Relaxed);
     }
 
-    /// Counts a sealing in the metrics. If the key can expire, wakes the collector in case it sleeps.
+    /// Counts a sealing in the metrics. If the key can expire, wakes the collector in case it
+    /// sleeps.
     pub(super) fn note_sealed(&self, len: usize, due: u64) {
         self.meter.sealed(len);
         if due != NEVER {
@@ -240,8 +245,8 @@ impl VaultState {
 
     /// Wakes the collector if it sleeps because no key could expire.
     fn wake_sleeping_collector(&self) {
-        // Pairs with the fence in `interval`: either that call sees the new key, or this one sees that the collector
-        // sleeps.
+        // Pairs with the fence in `interval`: either that call sees the new key, or this one sees
+        // that the collector sleeps.
         fence(Ordering::SeqCst);
         if self.at_rest.load(Ordering::Relaxed)
             && self.at_rest.swap(false, Ordering::Relaxed)
@@ -420,10 +425,11 @@ impl VaultBuilder {
         self
     }
 
-    /// Sets the minimum protection of keys and opened contents. Default: [`PageProtection::Locked`].
+    /// Sets the minimum protection of keys and opened contents. Default:
+    /// [`PageProtection::Locked`].
     ///
-    /// The best available protection is always used; [`Vault::posture`] returns it. If it is below the minimum,
-    /// building the vault or opening a buffer fails.
+    /// The best available protection is always used; [`Vault::posture`] returns it. If it is below
+    /// the minimum, building the vault or opening a buffer fails.
     ///
     /// # Examples
     /// ```
@@ -440,8 +446,8 @@ impl VaultBuilder {
         self
     }
 
-    /// Sets how many buffers can have their own key. Default: 4096. Each takes 32 bytes of secret memory and 64 of
-    /// ordinary memory.
+    /// Sets how many buffers can have their own key. Default: 4096. Each takes 32 bytes of secret
+    /// memory and 64 of ordinary memory.
     ///
     /// Buffers beyond that share keys; see [`Shredded`](super::Shredded).
     ///
@@ -463,9 +469,9 @@ impl VaultBuilder {
 
     /// Sets the limit in bytes of secret pages for opened contents, in whole pages. Default: 4 MiB.
     ///
-    /// The pages are mapped on demand, and stay reserved in the budget until a waiting request needs their memory. The
-    /// system counts them as locked memory, which is limited to 8 MiB by default for an unprivileged process
-    /// (`RLIMIT_MEMLOCK`).
+    /// The pages are mapped on demand, and stay reserved in the budget until a waiting request
+    /// needs their memory. The system counts them as locked memory, which is limited to 8 MiB by
+    /// default for an unprivileged process (`RLIMIT_MEMLOCK`).
     ///
     /// # Examples
     /// ```
@@ -505,7 +511,8 @@ impl VaultBuilder {
         self
     }
 
-    /// Builds the vault: maps the pages for its keys, and registers it with the collector of the budget's manager.
+    /// Builds the vault: maps the pages for its keys, and registers it with the collector of the
+    /// budget's manager.
     ///
     /// # Errors
     /// See [`VaultError`].

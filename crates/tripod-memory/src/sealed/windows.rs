@@ -1,12 +1,14 @@
 //! Secret pages for opened contents, which are kept for reuse.
 //!
-//! A window holds the contents of one buffer. The used part is wiped when the window is returned. Idle windows stay
-//! mapped, since the first touch of a secret page costs as much as decrypting some hundred KiB. They are unmapped when
-//! their memory is needed for another length, or for a request that waits in the budget. Decrypting in place would need
-//! all sealed memory to be locked, and most users may lock only 8 MiB.
+//! A window holds the contents of one buffer. The used part is wiped when the window is returned.
+//! Idle windows stay mapped, since the first touch of a secret page costs as much as decrypting
+//! some hundred KiB. They are unmapped when their memory is needed for another length, or for a
+//! request that waits in the budget. Decrypting in place would need all sealed memory to be locked,
+//! and most users may lock only 8 MiB.
 //!
 //! # Guarantees
-//! - All windows together, including idle ones, never exceed the limit, and each is reserved in the budget.
+//! - All windows together, including idle ones, never exceed the limit, and each is reserved in the
+//!   budget.
 //! - Threads have their own stacks of windows, and search the others before they map a new one.
 
 #![allow(unsafe_code, reason = "a window is a pointer into manually mapped pages")]
@@ -27,8 +29,8 @@ use crate::sys::page_bytes;
 /// The highest number of stacks of idle windows. With more threads than this, threads share stacks.
 const STACKS_MAX: usize = 16;
 
-/// An idle window is reused only if it is at most this many times as long as the contents, so that small contents do
-/// not occupy large windows.
+/// An idle window is reused only if it is at most this many times as long as the contents, so that
+/// small contents do not occupy large windows.
 const WASTE_MAX: usize = 8;
 
 /// Why there is no memory for opened contents.
@@ -79,7 +81,8 @@ pub(super) struct Windows {
     weakest: Mutex<Option<(PageProtection, Vec<Denied>)>>,
 }
 
-/// A stack of idle windows, on its own cache lines. Windows are boxed, because they are moved often.
+/// A stack of idle windows, on its own cache lines. Windows are boxed, because they are moved
+/// often.
 #[repr(align(128))]
 #[derive(Debug, Default)]
 #[expect(clippy::vec_box, reason = "moving a window copies a pointer instead of 100 bytes")]
@@ -154,7 +157,8 @@ impl Windows {
         Ok(Box::new(Window { pages, len: 0, _counted: counted, _reserved: reserved }))
     }
 
-    /// Reserves `bytes` even while other requests wait, because those may depend on the caller to finish.
+    /// Reserves `bytes` even while other requests wait, because those may depend on the caller to
+    /// finish.
     fn reserve(&self, bytes: u64) -> Result<Reservation, ReserveError> {
         let reserved = Reservation::empty(&self.budget);
         while let Err(refused) = reserved.try_grow(bytes) {
@@ -169,7 +173,8 @@ impl Windows {
         Some(idle.pages.len() as u64)
     }
 
-    /// Counts `needed` more bytes towards the limit, and unmaps idle windows if that is necessary to make room.
+    /// Counts `needed` more bytes towards the limit, and unmaps idle windows if that is necessary
+    /// to make room.
     fn make_room(&self, needed: u64) -> Result<Counted, RoomError> {
         let fit = |bytes: u64| bytes.checked_add(needed).filter(|sum| *sum <= self.bytes_max);
         // No other memory depends on the count, so Relaxed.
@@ -183,7 +188,8 @@ impl Windows {
         Ok(Counted { bytes: needed, all: Arc::clone(&self.bytes) })
     }
 
-    /// The weakest protection of any window so far, and the refused system calls; `None` if there was no window.
+    /// The weakest protection of any window so far, and the refused system calls; `None` if there
+    /// was no window.
     pub(super) fn weakest(&self) -> Option<(PageProtection, Vec<Denied>)> {
         lock(&self.weakest).clone()
     }

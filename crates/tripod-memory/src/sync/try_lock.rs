@@ -2,8 +2,8 @@
 
 use crate::sync::{AtomicBool, Ordering};
 
-/// A lock that can only be tried. User code may run while it is held: if that code tries to take it again, it gets
-/// `None` and does not deadlock.
+/// A lock that can only be tried. User code may run while it is held: if that code tries to take it
+/// again, it gets `None` and does not deadlock.
 #[derive(Debug, Default)]
 pub(crate) struct TryLock {
     // The Acquire of locking pairs with the Release of unlocking, as in any lock.

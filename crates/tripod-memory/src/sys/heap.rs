@@ -1,13 +1,15 @@
 //! Allocations on the global heap that can fail, for the engine's metadata.
 //!
-//! `Box::new`, `Arc::new` and growing collections end the process when memory is exhausted. `acquire` must return
-//! [`OutOfMemory`](crate::AcquireError::OutOfMemory) instead, so it allocates through this module or `try_reserve`.
+//! `Box::new`, `Arc::new` and growing collections end the process when memory is exhausted.
+//! `acquire` must return [`OutOfMemory`](crate::AcquireError::OutOfMemory) instead, so it allocates
+//! through this module or `try_reserve`.
 #![allow(unsafe_code, reason = "stable Rust has no fallible allocation for `Box` and `Arc`")]
 
 use std::alloc::{Layout, alloc};
 use std::ops::Deref;
 use std::ptr::{self, NonNull};
-// Like `Arc`, these atomics do not come from loom: no ordering elsewhere depends on a reference count.
+// Like `Arc`, these atomics do not come from loom: no ordering elsewhere depends on a reference
+// count.
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Boxes `value`; `None` if there is no memory.
@@ -30,8 +32,8 @@ pub(crate) fn slice<T>(count: usize, value: impl FnMut() -> T) -> Option<Box<[T]
     Some(values.into_boxed_slice())
 }
 
-/// A reference-counted pointer like [`Arc`](std::sync::Arc), but with an allocation that can fail, and without weak
-/// references.
+/// A reference-counted pointer like [`Arc`](std::sync::Arc), but with an allocation that can fail,
+/// and without weak references.
 #[derive(Debug)]
 pub(crate) struct FallibleArc<T> {
     counted: NonNull<Counted<T>>,
@@ -88,8 +90,8 @@ impl<T> Deref for FallibleArc<T> {
 
 impl<T> Drop for FallibleArc<T> {
     fn drop(&mut self) {
-        // All uses of the value must happen before it is freed. So each drop is a Release, and the last one is also an
-        // Acquire.
+        // All uses of the value must happen before it is freed. So each drop is a Release, and the
+        // last one is also an Acquire.
         if self.counted().references.fetch_sub(1, Ordering::AcqRel) == 1 {
             // SAFETY: it came out of a box, and no other reference is left.
             drop(unsafe { Box::from_raw(self.counted.as_ptr()) });

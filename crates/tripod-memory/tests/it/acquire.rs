@@ -132,7 +132,8 @@ fn the_peak_counts_what_was_committed_together() {
     reservation.shrink(4000);
     reservation.try_grow(2000).unwrap();
     assert_eq!((memory.stats().committed_bytes, memory.stats().peak_bytes), (7096, 9096));
-    // 3000 + 5000 bytes leave no room for the idle 4096, which are returned before the 5000 are granted.
+    // 3000 + 5000 bytes leave no room for the idle 4096, which are returned before the 5000 are
+    // granted.
     reservation.try_grow(5000).unwrap();
     let stats = memory.stats();
     assert_eq!((stats.idle_bytes, stats.committed_bytes, stats.peak_bytes), (0, 8000, 9096));

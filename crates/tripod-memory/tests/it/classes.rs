@@ -3,7 +3,8 @@ use tripod_memory::{MemoryManager, SizeClassError};
 #[test]
 fn at_most_a_fifth_of_any_pooled_length_is_unused() {
     let memory = MemoryManager::builder().build().unwrap();
-    // Within a class the shortest length wastes the most, so only the length just above each class matters.
+    // Within a class the shortest length wastes the most, so only the length just above each class
+    // matters.
     let mut len = 64;
     let mut classes = 0;
     loop {

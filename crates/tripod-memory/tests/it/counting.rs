@@ -1,7 +1,7 @@
 //! Allocations by account, with the counting allocator as the global one of this program.
 //!
-//! The other tests of this binary use it too, without an account. For them it only adds a header of 16 bytes, and
-//! they test it with more code.
+//! The other tests of this binary use it too, without an account. For them it only adds a header of
+//! 16 bytes, and they test it with more code.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -68,7 +68,8 @@ fn a_thread_does_not_inherit_the_account_and_may_free_while_it_ends() {
     }
     let before = {
         let _scope = ACCOUNT.enter();
-        // Allocations for spawning a thread are counted; those of the thread itself only after it enters.
+        // Allocations for spawning a thread are counted; those of the thread itself only after it
+        // enters.
         let thread = std::thread::spawn(|| {
             let uncounted = vec![0_u8; 1 << 20];
             let before = ACCOUNT.bytes();

@@ -16,8 +16,8 @@ use crate::own_process::{alone, mapped_bytes, resident_at_once, touch};
 
 const MIB: u64 = 1 << 20;
 
-/// Takes buffers, writes every page, keeps up to four and passes some to another thread. Calls `warm` when both threads
-/// have their stacks and caches, and hold no buffer.
+/// Takes buffers, writes every page, keeps up to four and passes some to another thread. Calls
+/// `warm` when both threads have their stacks and caches, and hold no buffer.
 fn burden(memory: &MemoryManager, seed: u64, warm: impl Fn()) {
     let mut random = Rng::with_seed(seed);
     let (to, from) = channel();
@@ -165,8 +165,8 @@ fn a_thread_whose_heap_is_exhausted_gets_an_error_and_later_a_buffer() {
         let lens = [100, 4096, 70_000, 1 << 20, 65 << 20];
         thread::scope(|scope| {
             scope.spawn(|| {
-                // The C library allocates when it registers the first destructor of a thread, and cannot report a
-                // failure.
+                // The C library allocates when it registers the first destructor of a thread, and
+                // cannot report a failure.
                 drop(other.acquire(64).unwrap());
                 let mut taken = Vec::with_capacity(1 << 16);
                 limit_address_space(mapped_bytes());

@@ -1,4 +1,5 @@
-//! Code that holds memory while it waits for more gets past a request that needs that memory, and does not starve it.
+//! Code that holds memory while it waits for more gets past a request that needs that memory, and
+//! does not starve it.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -75,7 +75,8 @@ fn collected_by_hand(budget_bytes: u64) -> MemoryManager {
     builder.build().expect("a budget above 0 builds")
 }
 
-/// Whether every byte is `byte`. Without optimisation, comparing slices is many times faster than a loop over bytes.
+/// Whether every byte is `byte`. Without optimisation, comparing slices is many times faster than a
+/// loop over bytes.
 fn is_filled_with(bytes: &[u8], byte: u8) -> bool {
     let filled = [byte; 4096];
     bytes.chunks(filled.len()).all(|chunk| chunk == &filled[..chunk.len()])

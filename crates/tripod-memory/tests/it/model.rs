@@ -317,7 +317,8 @@ fn check(steps: &[(usize, Step)], is_exact: bool) {
     pairs.into_iter().for_each(Pair::end);
 }
 
-/// Lengths whose buffers are whole pages with one buffer per span; the last are above the largest class.
+/// Lengths whose buffers are whole pages with one buffer per span; the last are above the largest
+/// class.
 fn whole_pages() -> impl Strategy<Value = usize> {
     let sizes = [1, 2, 3, 4, 5, 6, 7, 8, 16, 20, 32, 64, 128].map(|pages: usize| pages << 12);
     let single = sizes.into_iter().filter(|size| ![5 << 12, 7 << 12].contains(size));

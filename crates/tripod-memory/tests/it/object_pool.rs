@@ -224,7 +224,8 @@ fn the_last_handle_drops_idle_objects_and_others_are_dropped_when_returned() {
     drop(other_handle);
     assert_eq!(drops.load(Ordering::SeqCst), 1);
     assert_eq!(out.value, 0);
-    // Another object is still in use. Objects that are returned now must not stay in the unreachable pool.
+    // Another object is still in use. Objects that are returned now must not stay in the
+    // unreachable pool.
     drop(out);
     assert_eq!(drops.load(Ordering::SeqCst), 2);
     drop(longer);

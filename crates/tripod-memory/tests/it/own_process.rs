@@ -36,8 +36,9 @@ pub(crate) fn resident_bytes() -> u64 {
     kib.parse::<u64>().expect("a number of kB") << 10
 }
 
-/// The resident memory of this process in bytes, from the kernel's counter: a snapshot, with an error of some hundred
-/// KiB. Pages of files are left out, since the code of the test is loaded as it runs.
+/// The resident memory of this process in bytes, from the kernel's counter: a snapshot, with an
+/// error of some hundred KiB. Pages of files are left out, since the code of the test is loaded as
+/// it runs.
 pub(crate) fn resident_at_once() -> u64 {
     let [_, resident, of_files] = statm();
     resident - of_files

@@ -1,8 +1,9 @@
 //! Typical faults of simple pools, each with a test that such a pool would fail.
 //!
-//! Other modules cover memory that is not returned and bursts (`residency`), limits exceeded by concurrent requests
-//! (`limits`), wrong refusals (`refusals`), and inaccurate counters and leaks of threads (`threads`). This one covers
-//! hits that are not really hits, and threads that block each other.
+//! Other modules cover memory that is not returned and bursts (`residency`), limits exceeded by
+//! concurrent requests (`limits`), wrong refusals (`refusals`), and inaccurate counters and leaks
+//! of threads (`threads`). This one covers hits that are not really hits, and threads that block
+//! each other.
 #![allow(unsafe_code, reason = "faults, signals and forks are the system's")]
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -103,7 +104,8 @@ fn buffers_passed_between_threads_are_hits_and_few() {
     let stats = memory.stats();
     assert_eq!(stats.hits + stats.misses, count);
     assert!(stats.hit_rate() >= 0.99, "{stats:?}");
-    // In transit, in two caches with two batches each, and in eight cells for a batch; each buffer is a page.
+    // In transit, in two caches with two batches each, and in eight cells for a batch; each buffer
+    // is a page.
     let bound = 64 + 2 + 2 * 33 + 8 * 16 + 16;
     assert!(stats.peak_bytes <= bound * PAGE, "{} pages", stats.peak_bytes / PAGE);
 }
@@ -208,7 +210,8 @@ fn a_child_process_continues_with_its_own_memory() {
     });
 }
 
-/// Returns `false` for types that are not `Clone`: an inherent constant takes precedence over one of a trait.
+/// Returns `false` for types that are not `Clone`: an inherent constant takes precedence over one
+/// of a trait.
 struct IsClone<T>(std::marker::PhantomData<T>);
 
 trait Otherwise {

@@ -1,8 +1,8 @@
 //! No request is refused because of idle memory, wherever that is.
 //!
-//! Memory is returned to the system in whole pages. So this always holds for classes whose buffers are whole pages
-//! with one buffer per span. Small scattered buffers keep the pages around them, which then count as full. How often
-//! that happens is measured and printed.
+//! Memory is returned to the system in whole pages. So this always holds for classes whose buffers
+//! are whole pages with one buffer per span. Small scattered buffers keep the pages around them,
+//! which then count as full. How often that happens is measured and printed.
 #![allow(clippy::print_stdout, reason = "some figures are of interest as they are")]
 
 use std::sync::Barrier;
@@ -34,8 +34,8 @@ impl Tokens {
         Self { half, out: AtomicU64::new(0), refused: AtomicU64::new(0), asked: AtomicU64::new(0) }
     }
 
-    /// Requests a buffer if half of the limit is enough for it. It counts from before the request until after its
-    /// release.
+    /// Requests a buffer if half of the limit is enough for it. It counts from before the request
+    /// until after its release.
     fn acquire(&self, budget: &Budget, capacity: u64) -> Option<Out<'_>> {
         if self.out.fetch_add(capacity, Ordering::SeqCst) + capacity > self.half {
             self.out.fetch_sub(capacity, Ordering::SeqCst);
@@ -100,8 +100,8 @@ fn work<'a>(
     }
 }
 
-/// The refusals and requests of `threads` threads. The budgets are used in turn; each is as large as the manager's
-/// own, or as half of the limit.
+/// The refusals and requests of `threads` threads. The budgets are used in turn; each is as large
+/// as the manager's own, or as half of the limit.
 fn refusals(
     memory: &MemoryManager,
     budgets: &[Budget],

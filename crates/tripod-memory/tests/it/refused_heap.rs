@@ -1,5 +1,5 @@
-//! Failures of the heap, which holds the manager's metadata. The global allocator of this program fails on request of
-//! a thread, for that thread.
+//! Failures of the heap, which holds the manager's metadata. The global allocator of this program
+//! fails on request of a thread, for that thread.
 #![allow(unsafe_code, reason = "a global allocator is an unsafe trait")]
 #![allow(clippy::print_stdout, reason = "some figures are of interest as they are")]
 
@@ -52,7 +52,8 @@ unsafe impl GlobalAlloc for Stingy {
     }
 }
 
-/// Fails after `granted` allocations of this thread, until `work` has returned; returns how many have failed.
+/// Fails after `granted` allocations of this thread, until `work` has returned; returns how many
+/// have failed.
 fn refused_after(granted: u64, work: impl FnOnce()) -> u64 {
     REFUSED.set(0);
     LEFT.set(granted);
@@ -65,8 +66,8 @@ const TTL: Duration = Duration::from_secs(80);
 const KEPT: usize = 400;
 const LENS: [usize; 7] = [64, 1000, 4096, 20_000, 300_000, 3 << 20, 65 << 20];
 
-/// Acquires and releases buffers of many sizes through every layer; returns how many were acquired. Errors other than
-/// exhausted memory are recorded.
+/// Acquires and releases buffers of many sizes through every layer; returns how many were acquired.
+/// Errors other than exhausted memory are recorded.
 fn use_all(budget: &Budget, kept: &mut Vec<Buffer>, other: &mut Option<AcquireError>) -> usize {
     let mut served = 0;
     for round in 0..3 {
@@ -88,14 +89,15 @@ fn use_all(budget: &Budget, kept: &mut Vec<Buffer>, other: &mut Option<AcquireEr
     served
 }
 
-/// One round with a new manager; returns how many allocations failed, and how many buffers were acquired.
+/// One round with a new manager; returns how many allocations failed, and how many buffers were
+/// acquired.
 fn round(granted: u64) -> (u64, usize) {
     let builder = MemoryManager::builder().budget_bytes(8 << 30).ttl(TTL);
     let memory = builder.background_collection(false).build().unwrap();
     let child = memory.budget("child").create().unwrap();
     let start = Instant::now();
-    // The metrics of a class are registered with its first buffer, and those of a thread with its first collection.
-    // Both allocate in the metrics collector, where failures are not supported.
+    // The metrics of a class are registered with its first buffer, and those of a thread with its
+    // first collection. Both allocate in the metrics collector, where failures are not supported.
     thread::scope(|scope| {
         scope.spawn(|| LENS.map(|len| drop(memory.acquire(len).unwrap())));
     });

@@ -1,4 +1,5 @@
-//! Memory that is returned to the system, checked in the page tables and not by the manager's statistics.
+//! Memory that is returned to the system, checked in the page tables and not by the manager's
+//! statistics.
 //!
 //! Each test runs in its own process. Time is passed in, so none of them waits.
 #![allow(unsafe_code, reason = "processor time comes from the system")]
@@ -61,7 +62,8 @@ struct Burst {
     idle_after: u64,
 }
 
-/// `threads` threads hold 32 MiB in buffers of `len`, write each page, release them, and then block.
+/// `threads` threads hold 32 MiB in buffers of `len`, write each page, release them, and then
+/// block.
 fn burst(len: usize, threads: usize) -> Burst {
     let mut clocked = Clocked::new(64 * MIB);
     // All threads and the test wait at the start of each step.
@@ -178,7 +180,8 @@ fn trim_returns_everything_except_memory_in_use() {
         let left = resident_bytes() - before;
         let used = memory.stats().used_bytes;
         assert_eq!((used, memory.stats().committed_bytes), (64 * 8192, 64 * 8192));
-        // A page for the header of each region, and metadata; in a debug build also the table for leak reports.
+        // A page for the header of each region, and metadata; in a debug build also the table for
+        // leak reports.
         let books = if cfg!(debug_assertions) { 3 * MIB / 2 } else { MIB };
         assert!(left <= used + books, "{left} for {used}");
         drop(held);
@@ -324,8 +327,8 @@ fn processor_time(work: impl FnOnce()) -> Duration {
     now() - before
 }
 
-/// Collects written buffers of `len` bytes over a whole time to live; returns the number of steps and the duration of
-/// the longest.
+/// Collects written buffers of `len` bytes over a whole time to live; returns the number of steps
+/// and the duration of the longest.
 fn longest_step(count: usize, len: usize) -> (u64, Duration) {
     let mut clocked = Clocked::new(u64::MAX);
     let take = |_| {

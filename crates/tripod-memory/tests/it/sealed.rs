@@ -128,7 +128,8 @@ fn buffers_expire_with_and_without_a_collection() {
 
 #[test]
 fn a_vault_and_its_opened_contents_are_charged_to_its_budget() {
-    // A collector in the background may look at the vault while the last handle is dropped, and then frees it.
+    // A collector in the background may look at the vault while the last handle is dropped, and
+    // then frees it.
     let memory = collected_by_hand(8 * MIB);
     let budget = memory.budget("vault").limit_bytes(MIB).create().unwrap();
     let vault = Vault::builder(&budget).require(PageProtection::Unlocked).build().unwrap();
@@ -327,7 +328,8 @@ fn forbid_memfd_secret() {
     assert_eq!(results, [0, 0], "{}", std::io::Error::last_os_error());
 }
 
-/// Forbids this process to lock memory. Privileged processes always can, so it switches to the user `nobody`.
+/// Forbids this process to lock memory. Privileged processes always can, so it switches to the user
+/// `nobody`.
 #[cfg(target_os = "linux")]
 fn lock_nothing() {
     const NOBODY: libc::uid_t = 65_534;

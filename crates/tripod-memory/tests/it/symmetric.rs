@@ -1,6 +1,6 @@
-//! Repeats the stress tests without `membarrier`, so that threads execute the fences of the guard themselves. A
-//! system call filter blocks the call, as sandboxes do. The models show that each fence is needed, because a
-//! processor rarely does.
+//! Repeats the stress tests without `membarrier`, so that threads execute the fences of the guard
+//! themselves. A system call filter blocks the call, as sandboxes do. The models show that each
+//! fence is needed, because a processor rarely does.
 #![allow(unsafe_code, reason = "a filter is set by a system call")]
 
 use std::io;

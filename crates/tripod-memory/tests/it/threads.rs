@@ -120,7 +120,8 @@ fn destructors_of_a_thread_may_release_and_acquire() {
             let memory = memory.clone();
             let thread = thread::spawn(move || {
                 if is_first {
-                    // The destructor of the first used variable runs last: after that of the thread's cache.
+                    // The destructor of the first used variable runs last: after that of the
+                    // thread's cache.
                     KEPT.with_borrow(|_| ());
                 } else {
                     use_some(&memory, 1);

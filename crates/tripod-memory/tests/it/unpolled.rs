@@ -8,7 +8,8 @@ use tripod_memory::{AcquireError, Budget, MemoryManager, watch::QueueOf};
 
 use crate::lines::{Client, PART, manager, milliseconds_until};
 
-/// Requests for buffers of these sizes, which have waited and have not been polled since the budget is free.
+/// Requests for buffers of these sizes, which have waited and have not been polled since the budget
+/// is free.
 fn prefetch<const N: usize>(budget: &Budget, parts: [usize; N]) -> [Client; N] {
     let _held = budget.try_reserve(budget.limit_bytes()).unwrap();
     parts.map(|parts| Client::ask(budget, true, parts))

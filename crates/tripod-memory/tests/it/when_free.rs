@@ -193,7 +193,8 @@ pub(crate) fn request(budget: &Budget, is_buffer: bool, len: usize) -> Request {
     })
 }
 
-/// Eight clients in turn release a sixteenth of the budget and ask for it again, while one waits for three quarters.
+/// Eight clients in turn release a sixteenth of the budget and ask for it again, while one waits
+/// for three quarters.
 #[test]
 fn a_large_request_is_served_beside_small_ones_of_any_sort_and_budget() {
     const PART: usize = 16 * PAGE;

@@ -8,10 +8,10 @@
 //! The writer never waits. A reader waits at most for one update, which takes a few instructions
 //! unless the writing thread is preempted; so it yields after some attempts.
 //!
-//! With the block in a mapped file, a writer may be killed during an update. [`RecoveredBlock`] repairs
-//! that: the sequence is twice the number of values, which tells whether the count was raised, and
-//! the new sum was stored in the block beforehand. This relies only on the order of stores within
-//! one thread, so compiler fences suffice.
+//! With the block in a mapped file, a writer may be killed during an update. [`RecoveredBlock`]
+//! repairs that: the sequence is twice the number of values, which tells whether the count was
+//! raised, and the new sum was stored in the block beforehand. This relies only on the order of
+//! stores within one thread, so compiler fences suffice.
 
 use std::ops::Range;
 use std::sync::atomic::compiler_fence;
@@ -34,8 +34,9 @@ impl<'a> Block<'a> {
         Self { chunk, first }
     }
 
-    /// The cells that hold sums. Updates alternate between them, because an addition must wait for the previous one to
-    /// the same cell. That wait takes 3.3 ns on Zen 4, while the rest of an update takes 2 ns.
+    /// The cells that hold sums. Updates alternate between them, because an addition must wait for
+    /// the previous one to the same cell. That wait takes 3.3 ns on Zen 4, while the rest of an
+    /// update takes 2 ns.
     pub(crate) const SUMS: Range<usize> = 1..3;
     /// The cell for the next value of a sum. Only valid while the sequence is odd.
     pub(crate) const NEXT_SUM: usize = 3;
@@ -51,15 +52,16 @@ impl<'a> Block<'a> {
         let sum = &cells[Self::SUMS.start + (before / 2 % 2) as usize];
         let total = (f64::from_bits(sum.load(Ordering::Relaxed)) + value).to_bits();
         cells[Self::NEXT_SUM].store(total, Ordering::Relaxed);
-        // The next sum is stored first. A process that recovers the file and finds an odd sequence number therefore
-        // also finds the next sum.
+        // The next sum is stored first. A process that recovers the file and finds an odd sequence
+        // number therefore also finds the next sum.
         compiler_fence(Ordering::Release);
         sequence.store(before.wrapping_add(1), Ordering::Relaxed);
         // Pairs with the acquire fence of `try_read`: a reader that sees one of the stores below
         // also sees the odd number.
         fence(Ordering::Release);
         count.store(count.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
-        // The count is stored before the sum. So if a killed writer had not raised the count, the sum is unchanged too.
+        // The count is stored before the sum. So if a killed writer had not raised the count, the
+        // sum is unchanged too.
         compiler_fence(Ordering::Release);
         sum.store(total, Ordering::Relaxed);
         // Pairs with the first load of `try_read`.
@@ -106,8 +108,8 @@ pub(crate) struct RecoveredBlock<'a> {
 }
 
 impl<'a> RecoveredBlock<'a> {
-    /// Completes an interrupted update if its count was raised, and discards it otherwise. Returns `None` if the cells
-    /// are inconsistent, which means that they are not a valid block.
+    /// Completes an interrupted update if its count was raised, and discards it otherwise. Returns
+    /// `None` if the cells are inconsistent, which means that they are not a valid block.
     pub(crate) fn of(cells: &'a [u64]) -> Option<Self> {
         let (head, counts) = cells.split_at_checked(BLOCK_HEAD)?;
         let sequence = head[0];

@@ -45,8 +45,8 @@ impl Chunk {
         self.cell(cell).load(Ordering::Relaxed)
     }
 
-    /// Stores `value` in a cell. Only the owner of the chunk may call this. If the chunk has no owner, the caller must
-    /// hold the group's lock.
+    /// Stores `value` in a cell. Only the owner of the chunk may call this. If the chunk has no
+    /// owner, the caller must hold the group's lock.
     #[inline]
     pub(super) fn set(&self, cell: usize, value: u64) {
         self.cell(cell).store(value, Ordering::Relaxed);

@@ -46,8 +46,8 @@ impl Group {
         self.number
     }
 
-    /// Marks the group as ended, because its collector was dropped. Threads free their chunks of it when they next need
-    /// a new chunk.
+    /// Marks the group as ended, because its collector was dropped. Threads free their chunks of it
+    /// when they next need a new chunk.
     pub(crate) fn end(&self) {
         self.ended.store(true, Ordering::Release);
     }
@@ -56,7 +56,8 @@ impl Group {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// Makes the calling thread the owner of a chunk: an existing chunk that has no owner, or else a new chunk.
+    /// Makes the calling thread the owner of a chunk: an existing chunk that has no owner, or else
+    /// a new chunk.
     pub(crate) fn adopt(&self) -> ChunkRef {
         let mut inner = lock(&self.inner);
         let member = self.unowned(&mut inner);
@@ -121,8 +122,8 @@ impl Group {
         let inner = lock(&self.inner);
         let mut sum = FloatTotal::default();
         for chunk in inner.chunks() {
-            // Each sum of the block goes into the total separately. Adding the two sums to each other first would round
-            // twice.
+            // Each sum of the block goes into the total separately. Adding the two sums to each
+            // other first would round twice.
             Block::at(chunk, first).read(buckets, scratch).into_iter().for_each(|own| sum.add(own));
         }
         sum.value()

@@ -67,8 +67,8 @@ pub(super) fn with_chunk(group: usize, write: impl FnOnce(&Chunk)) -> bool {
 pub(super) fn adopt(group: &Arc<Group>) -> Option<ChunkRef> {
     OWNED
         .try_with(|owned| {
-            // The borrow fails if this call is nested: the code below allocates, and the allocator may record metrics
-            // itself. The nested call then gets no chunk.
+            // The borrow fails if this call is nested: the code below allocates, and the allocator
+            // may record metrics itself. The nested call then gets no chunk.
             let mut owned = owned.try_borrow_mut().ok()?;
             owned.free_ended_chunks();
             let chunk = group.adopt();
@@ -77,8 +77,8 @@ pub(super) fn adopt(group: &Arc<Group>) -> Option<ChunkRef> {
             publish(&[]);
             let number = group.number() as usize;
             if owned.entries.len() <= number {
-                // Resizing frees the old list of pointers, and a global allocator that records metrics may read the
-                // table meanwhile.
+                // Resizing frees the old list of pointers, and a global allocator that records
+                // metrics may read the table meanwhile.
                 publish(&[]);
                 owned.entries.resize(number + 1, ptr::null());
             }
@@ -211,7 +211,8 @@ mod tests {
                 drop(own);
                 written.wait();
                 dropped.wait();
-                // Looking for a chunk in the second collector releases the chunks of the first collector.
+                // Looking for a chunk in the second collector releases the chunks of the first
+                // collector.
                 let second = Cells::default();
                 let (number, block) = number_and_block(&second);
                 write(&second, number, block);
@@ -244,7 +245,8 @@ mod tests {
         for _ in 0..2 {
             let cells = Arc::clone(&cells);
             let thread = thread::spawn(move || {
-                // One writer is registered before the thread has a chunk, the other writer afterwards.
+                // One writer is registered before the thread has a chunk, the other writer
+                // afterwards.
                 EARLY.set(Some(Late(Arc::clone(&cells), number, block)));
                 write(&cells, number, block);
                 LATE.set(Some(Late(cells, number, block)));

@@ -13,8 +13,9 @@ use crate::sync::Arc;
 #[test]
 fn a_chunk_that_changes_hands_keeps_every_increment() {
     let mut model = loom::model::Builder::new();
-    // Without a bound on preemptions, this test takes more than a minute. Four preemptions, besides the switches at
-    // contended locks, reach every order in which three threads can start, write and end.
+    // Without a bound on preemptions, this test takes more than a minute. Four preemptions, besides
+    // the switches at contended locks, reach every order in which three threads can start, write
+    // and end.
     model.preemption_bound = Some(4);
     model.check(|| {
         let group = Arc::new(Group::new(None));
@@ -110,7 +111,8 @@ fn a_block_is_never_seen_half_changed() {
     });
 }
 
-/// A stand-in for a mapped file: a group that has a backing keeps the chunks of ended threads instead of merging them.
+/// A stand-in for a mapped file: a group that has a backing keeps the chunks of ended threads
+/// instead of merging them.
 #[derive(Debug)]
 struct File;
 

@@ -18,8 +18,8 @@ impl<'a> SlotReader<'a> {
         Self { cells, group: None, totals: Box::new([0; CHUNK_CELLS]) }
     }
 
-    /// Discards the values read so far. Call it whenever slots may have been reused: a value that was read earlier
-    /// could belong to a removed series.
+    /// Discards the values read so far. Call it whenever slots may have been reused: a value that
+    /// was read earlier could belong to a removed series.
     pub(crate) fn forget(&mut self) {
         self.group = None;
     }

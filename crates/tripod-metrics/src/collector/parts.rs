@@ -1,9 +1,9 @@
-//! Lets parts that were built separately, such as a memory manager and a scheduler, appear in one collector. This is for
-//! Tripod's other crates, and is not a stable interface.
+//! Lets parts that were built separately, such as a memory manager and a scheduler, appear in one
+//! collector. This is for Tripod's other crates, and is not a stable interface.
 //!
-//! A part registers its families when it is built, in the collector that it was given or in one of its own. Another
-//! collector can later show these families as *guests*. A guest is only read, so it never conflicts with a registration,
-//! and the counters of two parts never add up.
+//! A part registers its families when it is built, in the collector that it was given or in one of
+//! its own. Another collector can later show these families as *guests*. A guest is only read, so
+//! it never conflicts with a registration, and the counters of two parts never add up.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -27,8 +27,8 @@ pub struct PartMetrics {
 pub(super) struct IncludedFamilies(Vec<Weak<[Arc<SeriesSet>]>>);
 
 impl PartMetrics {
-    /// Describes a part that has registered its families in `collector`, with names that begin with `prefix`. `is_given`
-    /// says whether the user has chosen that collector.
+    /// Describes a part that has registered its families in `collector`, with names that begin with
+    /// `prefix`. `is_given` says whether the user has chosen that collector.
     #[must_use]
     pub fn new(collector: &MetricsCollector, prefix: &str, is_given: bool) -> Self {
         let registry = read(&collector.inner.registry);
@@ -82,9 +82,11 @@ impl MetricsCollector {
         read(&self.inner.registry).families.contains_key(name)
     }
 
-    /// The registered families and the guests, sorted by name. Of two guests with one name, the earlier one is shown.
+    /// The registered families and the guests, sorted by name. Of two guests with one name, the
+    /// earlier one is shown.
     ///
-    /// A guest is left out if it would make the page invalid, by its name or by a label that is also a constant label.
+    /// A guest is left out if it would make the page invalid, by its name or by a label that is
+    /// also a constant label.
     pub(crate) fn sets(&self) -> Vec<Arc<SeriesSet>> {
         let registry = read(&self.inner.registry);
         let guests: Vec<_> = registry.guests.0.iter().filter_map(Weak::upgrade).collect();
@@ -103,7 +105,8 @@ impl MetricsCollector {
             }
         }
         let sets = sets.into_values().cloned().collect();
-        // `guests` may have the last reference to a family, whose observers must not be dropped under the lock.
+        // `guests` may have the last reference to a family, whose observers must not be dropped
+        // under the lock.
         drop(registry);
         sets
     }

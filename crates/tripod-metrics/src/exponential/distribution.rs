@@ -13,7 +13,8 @@ pub(crate) struct Distribution {
     pub(crate) zero: u64,
     /// The index and count of each bucket of positive values.
     pub(crate) positive: Vec<(i32, u64)>,
-    /// The index and count of each bucket of negative values. The index is computed from the absolute value.
+    /// The index and count of each bucket of negative values. The index is computed from the
+    /// absolute value.
     pub(crate) negative: Vec<(i32, u64)>,
     /// The total of the values.
     pub(crate) sum: f64,
@@ -147,7 +148,8 @@ fn unpack_side(bytes: &mut impl Iterator<Item = u8>) -> Vec<(i32, u64)> {
     buckets
 }
 
-/// Reads a number written by [`put`]. The bytes never come from outside the process, so they are not validated.
+/// Reads a number written by [`put`]. The bytes never come from outside the process, so they are
+/// not validated.
 fn get(bytes: &mut impl Iterator<Item = u8>) -> u64 {
     let mut number = 0;
     for (place, byte) in bytes.take(10).enumerate() {

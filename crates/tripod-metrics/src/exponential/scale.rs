@@ -70,8 +70,8 @@ impl Scale {
         let mut slices = [Slice::default(); 1 << SLICE_BITS];
         for (place, slice) in slices.iter_mut().enumerate() {
             let first = place as u64 * slice_width;
-            // The bounds 1 to n-1 are inside the doubling. Count the bounds that are at or below `first`, the start of
-            // this slice.
+            // The bounds 1 to n-1 are inside the doubling. Count the bounds that are at or below
+            // `first`, the start of this slice.
             let passed = (1..per_doubling).filter(|bucket| bound(*bucket) <= first).count();
             let next = (passed + 1 < per_doubling).then(|| bound(passed + 1));
             *slice = Slice { threshold: next.unwrap_or(u64::MAX), bucket: passed as u64 };
@@ -127,7 +127,8 @@ impl Scale {
         within.exp2() * f64::from(index.div_euclid(n)).exp2()
     }
 
-    /// The value that represents a bucket: it has the smallest worst-case relative error for the values in the bucket.
+    /// The value that represents a bucket: it has the smallest worst-case relative error for the
+    /// values in the bucket.
     pub(crate) fn middle(&self, index: i32) -> f64 {
         let low = self.bound(index - 1);
         let high = self.bound(index);

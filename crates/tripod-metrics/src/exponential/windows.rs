@@ -93,8 +93,8 @@ impl Windows {
         self.push(0, newest);
     }
 
-    /// Adds a span to the level at this index, and passes the span that drops out of this level, if any, to the next
-    /// level.
+    /// Adds a span to the level at this index, and passes the span that drops out of this level, if
+    /// any, to the next level.
     fn push(&mut self, place: usize, span: Distribution) {
         let mut arriving = Some((span, 0));
         for level in &mut self.levels[place..] {
@@ -130,7 +130,8 @@ impl Windows {
         self.within_each(state).nth(window).unwrap_or_default()
     }
 
-    /// The values within each window, shortest first; each includes the values of the previous window.
+    /// The values within each window, shortest first; each includes the values of the previous
+    /// window.
     pub(crate) fn within_each(
         &self,
         state: &Distribution,
@@ -155,8 +156,8 @@ impl Windows {
 }
 
 impl Level {
-    /// Adds a span of the previous level (`ms` long) or a whole span of this level (`ms` is 0). If the oldest span then
-    /// drops out of the level, returns that span and its length.
+    /// Adds a span of the previous level (`ms` long) or a whole span of this level (`ms` is 0). If
+    /// the oldest span then drops out of the level, returns that span and its length.
     fn push(&mut self, span: Distribution, ms: u64) -> Option<(Distribution, u64)> {
         if ms > 0 {
             let mut filling = self.filling.unpack();

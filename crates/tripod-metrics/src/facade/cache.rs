@@ -11,12 +11,12 @@ use metrics::Key;
 use super::Kind;
 use super::handle::Handle;
 
-/// The most entries per thread and recorder, at about 200 bytes each. A full cache drops its unused entries, or all
-/// entries if most are in use.
+/// The most entries per thread and recorder, at about 200 bytes each. A full cache drops its unused
+/// entries, or all entries if most are in use.
 const ENTRIES_MAX: usize = 16_384;
 
-/// The most recorders for which a thread has a cache; most programs have one. A further recorder replaces the oldest
-/// cache.
+/// The most recorders for which a thread has a cache; most programs have one. A further recorder
+/// replaces the oldest cache.
 const RECORDERS_MAX: usize = 8;
 
 /// The arguments of a look-up in the cache.
@@ -25,8 +25,8 @@ pub(super) struct LookUp<'a> {
     pub(super) recorder: u64,
     pub(super) kind: Kind,
     pub(super) key: &'a Key,
-    /// The number of times that the collector has looked for idle series. When it changes, the cache drops unused
-    /// entries.
+    /// The number of times that the collector has looked for idle series. When it changes, the
+    /// cache drops unused entries.
     pub(super) moment: u64,
 }
 
@@ -45,7 +45,8 @@ struct Cache {
     entries: HashTable<CachedHandle>,
     /// How many times the collector had looked for idle series at the last look-up in this cache.
     moment: u64,
-    /// The number of sweeps so far. A sweep drops the entries that were not used since the previous sweep.
+    /// The number of sweeps so far. A sweep drops the entries that were not used since the previous
+    /// sweep.
     round: u64,
 }
 
@@ -123,8 +124,9 @@ impl Cache {
     }
 }
 
-/// Hashes a key by mixing the facade's own hash, which does not depend on the order of labels. The mixing is needed
-/// because the high bits of the facade's hash are weak, and the table uses some of them.
+/// Hashes a key by mixing the facade's own hash, which does not depend on the order of labels. The
+/// mixing is needed because the high bits of the facade's hash are weak, and the table uses some of
+/// them.
 #[inline]
 fn hash(key: &Key) -> u64 {
     let product = u128::from(key.get_hash()) * 0x9e37_79b9_7f4a_7c15;

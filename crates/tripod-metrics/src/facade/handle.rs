@@ -68,8 +68,8 @@ impl CounterFn for RaisedCounter {
         self.counter.add(value);
     }
 
-    /// Raises the counter to `value` by reading it and adding the difference. An increment between these two steps
-    /// counts as if it came after both.
+    /// Raises the counter to `value` by reading it and adding the difference. An increment between
+    /// these two steps counts as if it came after both.
     fn absolute(&self, value: u64) {
         let _raising = lock(&self.raising);
         let missing = value.saturating_sub(self.counter.get());

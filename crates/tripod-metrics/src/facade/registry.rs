@@ -1,6 +1,7 @@
 //! Maps facade names to families.
 //!
-//! The recorder protects the registry with a lock. A thread uses the registry when a key is not in its own cache.
+//! The recorder protects the registry with a lock. A thread uses the registry when a key is not in
+//! its own cache.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,8 +18,8 @@ use crate::metric::Metric;
 use crate::series::{OwnedCell, SeriesRef, SeriesSet};
 use crate::summary::Summary;
 
-/// The most label names per family, to bound memory. More indicate a mistake, so a series with a further name is
-/// refused.
+/// The most label names per family, to bound memory. More indicate a mistake, so a series with a
+/// further name is refused.
 const LABEL_NAMES_MAX: usize = 256;
 
 /// Why a facade call was refused.
@@ -31,8 +32,8 @@ pub(super) enum FacadeRefusal {
     /// A family that was registered outside of the facade uses the name, or has a line of that
     /// name.
     Taken,
-    /// A label name occurs twice, two labels would be exported under the same name, or the family would have too many
-    /// label names.
+    /// A label name occurs twice, two labels would be exported under the same name, or the family
+    /// would have too many label names.
     Labels,
     /// The description came after the first series was created.
     Description,
@@ -155,8 +156,8 @@ impl Registry {
 }
 
 impl Family {
-    /// Reserves the exported label `name` for the facade's label `facade_name`. Fails if another facade label has that
-    /// name, or if the family has too many label names.
+    /// Reserves the exported label `name` for the facade's label `facade_name`. Fails if another
+    /// facade label has that name, or if the family has too many label names.
     fn own_label(&mut self, name: String, facade_name: &str) -> Result<String, FacadeRefusal> {
         match self.labels.get(&name) {
             Some(owner) if owner == facade_name => Ok(name),
@@ -170,8 +171,8 @@ impl Family {
     }
 }
 
-/// Returns the help text and the unit of a family. If the name does not end in the unit, the unit goes into the help
-/// text instead.
+/// Returns the help text and the unit of a family. If the name does not end in the unit, the unit
+/// goes into the help text instead.
 fn help_and_unit(description: Option<&Description>, name: &str) -> (String, Option<String>) {
     let text = description.map_or("", |description| description.text.trim());
     let mut help = if text.is_empty() { DEFAULT_HELP } else { text }.to_owned();

@@ -18,8 +18,8 @@ use crate::sampler::Sampler;
 pub const SUBSCRIBERS_MAX: usize = 100;
 
 const CONTENT: HeaderValue = HeaderValue::from_static("application/octet-stream");
-/// The `Cache-Control` value that forbids proxies to change the stream. A proxy that compresses would hold frames back
-/// while it waits for more bytes.
+/// The `Cache-Control` value that forbids proxies to change the stream. A proxy that compresses
+/// would hold frames back while it waits for more bytes.
 const UNCHANGED: HeaderValue = HeaderValue::from_static("no-store, no-transform");
 /// Tells nginx to forward each part immediately.
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
@@ -48,10 +48,11 @@ async fn serve(State(sampler): State<Arc<Sampler>>, method: Method) -> Response 
     }
 }
 
-/// Answers a request for the live stream. Each frame is preceded by its length, in 4 bytes, little-endian.
+/// Answers a request for the live stream. Each frame is preceded by its length, in 4 bytes,
+/// little-endian.
 ///
-/// The response ends when the sampler stops. If [`SUBSCRIBERS_MAX`] clients are subscribed already, the status is 503.
-/// See [`stream`](crate::stream) for the frames.
+/// The response ends when the sampler stops. If [`SUBSCRIBERS_MAX`] clients are subscribed already,
+/// the status is 503. See [`stream`](crate::stream) for the frames.
 #[must_use]
 pub fn follow(sampler: &Sampler) -> Response {
     if sampler.subscriber_count() >= SUBSCRIBERS_MAX {

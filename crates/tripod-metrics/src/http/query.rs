@@ -23,10 +23,10 @@ use crate::wire::unix_ms;
 /// are empty. See [`tripod_history::http`] for the routes and limits. There is no authentication:
 /// bind it to a loopback address or add a layer that authenticates.
 ///
-/// Series look as if a Prometheus server had scraped them, so that common dashboards work. They have the labels `job`
-/// (the name of the program) and `instance` (the name of the machine), unless the collector has [constant labels][own]
-/// of these names. Bucket bounds are written as `1.0`, and a query may also write them as `1`. The series `up` exists
-/// too.
+/// Series look as if a Prometheus server had scraped them, so that common dashboards work. They
+/// have the labels `job` (the name of the program) and `instance` (the name of the machine), unless
+/// the collector has [constant labels][own] of these names. Bucket bounds are written as `1.0`, and
+/// a query may also write them as `1`. The series `up` exists too.
 ///
 /// [own]: crate::MetricsCollectorBuilder::constant_label
 ///

@@ -34,8 +34,8 @@ pub(super) fn write(point: &mut MessageWriter<'_>, series: &SeriesSnapshot, time
     }
 }
 
-/// Writes a counter's value as an exact integer. OTLP's integers are signed, so a value of 2^63 or more is written as a
-/// double.
+/// Writes a counter's value as an exact integer. OTLP's integers are signed, so a value of 2^63 or
+/// more is written as a double.
 fn write_count(point: &mut MessageWriter<'_>, count: u64) {
     if count <= i64::MAX as u64 {
         point.fixed64(6, count);
@@ -63,8 +63,8 @@ fn write_histogram(point: &mut MessageWriter<'_>, histogram: &HistogramSnapshot)
     }
 }
 
-/// Writes the sum of a histogram, unless it includes negative values. The specification asks for that, since receivers
-/// treat the sum as a counter.
+/// Writes the sum of a histogram, unless it includes negative values. The specification asks for
+/// that, since receivers treat the sum as a counter.
 fn write_sum(point: &mut MessageWriter<'_>, sum: f64, has_negative: bool) {
     if !has_negative && sum >= 0.0 {
         point.double(5, sum);

@@ -17,12 +17,13 @@ const MESSAGE_BYTES_MAX: u64 = 1024;
 
 /// Sends requests over HTTP, with persistent connections.
 ///
-/// With the feature `https`, an address may begin with `https://`. The server's certificate must then come from an
-/// authority that the system trusts, or from one in the file that `SSL_CERT_FILE` names. For proxies, implement
-/// [`Transport`].
+/// With the feature `https`, an address may begin with `https://`. The server's certificate must
+/// then come from an authority that the system trusts, or from one in the file that `SSL_CERT_FILE`
+/// names. For proxies, implement [`Transport`].
 ///
-/// An address may hold a user name and a password, as in `https://me:secret@host`. They are percent-decoded as by curl:
-/// `%2F` is a slash, and a `%` without two hexadecimal digits is itself. A header `Authorization` takes precedence.
+/// An address may hold a user name and a password, as in `https://me:secret@host`. They are
+/// percent-decoded as by curl: `%2F` is a slash, and a `%` without two hexadecimal digits is
+/// itself. A header `Authorization` takes precedence.
 #[derive(Debug)]
 pub struct HttpTransport {
     agent: ureq::Agent,
@@ -39,7 +40,8 @@ impl HttpTransport {
         Self { agent: config.build().new_agent() }
     }
 
-    /// Like [`new`](Self::new), but trusts only the authorities in `pem`, the contents of a file of certificates.
+    /// Like [`new`](Self::new), but trusts only the authorities in `pem`, the contents of a file of
+    /// certificates.
     ///
     /// # Errors
     /// If `pem` is damaged or contains no certificate.
@@ -111,9 +113,9 @@ fn authorization_in(url: &str) -> Option<String> {
     Some(basic_authorization(Vec::from_iter(percent_decode_str(&format!("{user}:{password}")))))
 }
 
-/// Parses the delay in a `Retry-After` header, which gives seconds or a date (RFC 9110, 10.2.3). A date is compared
-/// with the response's `Date` header, so that the receiver's own clock is used. Without that header, it is compared
-/// with `now`.
+/// Parses the delay in a `Retry-After` header, which gives seconds or a date (RFC 9110, 10.2.3). A
+/// date is compared with the response's `Date` header, so that the receiver's own clock is used.
+/// Without that header, it is compared with `now`.
 fn retry_after(text: &str, date: Option<&str>, now: SystemTime) -> Option<Duration> {
     let text = text.trim();
     if let Ok(seconds) = text.parse() {

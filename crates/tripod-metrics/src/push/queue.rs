@@ -195,8 +195,8 @@ impl RetryQueue {
         self.waiting_bytes -= body.map_or(0, |body| body.len());
     }
 
-    /// Returns the delay before the next attempt. The full delay doubles with each failure, up to a limit. The result
-    /// is a random time between half of the full delay and all of it.
+    /// Returns the delay before the next attempt. The full delay doubles with each failure, up to a
+    /// limit. The result is a random time between half of the full delay and all of it.
     fn backoff(&mut self) -> Duration {
         let factor = 2_u32.saturating_pow(self.failures_in_a_row.min(31));
         let whole = self.limits.backoff_first.saturating_mul(factor).min(self.limits.backoff_max);

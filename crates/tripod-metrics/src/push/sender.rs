@@ -104,14 +104,14 @@ impl<T: Transport> Pusher<T> {
         Self { url: url.into(), headers, is_retryable, queue, transport }
     }
 
-    /// Authenticates all requests with a token. Blanks and line ends around the token are removed, as is a byte-order mark,
-    /// so it may be the contents of a file.
+    /// Authenticates all requests with a token. Blanks and line ends around the token are removed,
+    /// as is a byte-order mark, so it may be the contents of a file.
     pub fn set_bearer_token(&mut self, token: &str) {
         self.set_authorization(format!("Bearer {}", trimmed(token)));
     }
 
-    /// Authenticates all requests with a user name and a password. Grafana Cloud expects its token as the password. Both
-    /// are trimmed like [a token](Self::set_bearer_token).
+    /// Authenticates all requests with a user name and a password. Grafana Cloud expects its token
+    /// as the password. Both are trimmed like [a token](Self::set_bearer_token).
     pub fn set_basic_auth(&mut self, user: &str, password: &str) {
         let credentials = format!("{}:{}", trimmed(user), trimmed(password));
         self.set_authorization(basic_authorization(credentials));

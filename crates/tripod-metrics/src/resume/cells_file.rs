@@ -17,7 +17,8 @@ use crate::sync::Arc;
 /// The file name, to which the generation is appended.
 pub(super) const NAME: &str = "tripod-metrics.cells.";
 
-/// The minimum and maximum number of pages to add at once. Between these limits, each step doubles the file.
+/// The minimum and maximum number of pages to add at once. Between these limits, each step doubles
+/// the file.
 const STEP_MIN: u32 = 8;
 const STEP_MAX: u32 = 256;
 
@@ -26,7 +27,8 @@ const STEP_MAX: u32 = 256;
 pub(super) struct CellsFile {
     file: File,
     pages: u32,
-    /// The pages that were mapped last, the number of the first of them, and how many of them are in use.
+    /// The pages that were mapped last, the number of the first of them, and how many of them are
+    /// in use.
     newest: Option<(Arc<Extent>, u32, u32)>,
 }
 

@@ -1,10 +1,12 @@
 //! Opens a directory: reads the files of the previous process, combines them and writes new ones.
 //!
-//! The old files are only read until complete new ones replace them, so a process that is killed here changes nothing.
+//! The old files are only read until complete new ones replace them, so a process that is killed
+//! here changes nothing.
 //!
-//! Counting starts from zero if the file is void, or if the boot, the version, an inode or the constant labels differ.
-//! If a checksum is wrong, a file is too short or missing, or cells overlap or contradict each other, the files are
-//! also set aside, as `tripod-metrics.series.damaged` and `tripod-metrics.damaged-cells`.
+//! Counting starts from zero if the file is void, or if the boot, the version, an inode or the
+//! constant labels differ. If a checksum is wrong, a file is too short or missing, or cells overlap
+//! or contradict each other, the files are also set aside, as `tripod-metrics.series.damaged` and
+//! `tripod-metrics.damaged-cells`.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
@@ -109,8 +111,8 @@ fn take_lock(directory: &Path) -> Result<File, ResumeError> {
     Ok(file)
 }
 
-/// Locks a file. A process that was killed holds its locks for as long as the kernel needs to free its memory, so
-/// this waits for up to a second.
+/// Locks a file. A process that was killed holds its locks for as long as the kernel needs to free
+/// its memory, so this waits for up to a second.
 fn lock_with_retries(file: &File) -> Result<(), TryLockError> {
     for _ in 0..100 {
         match file.try_lock() {

@@ -31,8 +31,9 @@ impl KeptFamily {
         Self { persistent: Arc::clone(persistent), name: name.to_owned(), layout, ids: Vec::new() }
     }
 
-    /// Records a new series in the files, before other threads can use it. The callback `place` receives the values
-    /// that the previous process left, if any. It stores them in the cells, and returns the positions of all blocks.
+    /// Records a new series in the files, before other threads can use it. The callback `place`
+    /// receives the values that the previous process left, if any. It stores them in the cells, and
+    /// returns the positions of all blocks.
     ///
     /// Returns the time of creation of the series.
     pub(crate) fn enrol(
@@ -55,8 +56,8 @@ impl KeptFamily {
         created_ms
     }
 
-    /// Records that this family's name now belongs to series that are not resumed, such as gauges. Recovered values
-    /// under that name are discarded.
+    /// Records that this family's name now belongs to series that are not resumed, such as gauges.
+    /// Recovered values under that name are discarded.
     pub(crate) fn supersede(&self, text: &str) {
         drop(self.persistent.take(&self.name, &self.layout, text));
     }
@@ -68,8 +69,8 @@ impl KeptFamily {
         }
     }
 
-    /// Returns the handle through which the series at `position` records further blocks in the files; `None` if that
-    /// series is not stored in them.
+    /// Returns the handle through which the series at `position` records further blocks in the
+    /// files; `None` if that series is not stored in them.
     pub(crate) fn series(&self, position: u32) -> Option<KeptSeries> {
         let id = self.ids.get(position as usize).copied().flatten()?;
         Some(KeptSeries { persistent: Arc::clone(&self.persistent), id })

@@ -1,4 +1,5 @@
-//! The first page of the series file: it says which boot and process wrote the file, and where the valid records end.
+//! The first page of the series file: it says which boot and process wrote the file, and where the
+//! valid records end.
 //!
 //! The first part is written once, with a checksum. Two words after it change while the file is in
 //! use, each with a single store: [`COMMITTED`] is the end of the records, and [`VOID`] marks the
@@ -22,8 +23,8 @@ use crate::cells::PAGE_BYTES;
 /// The index of the header word that holds the position at which the valid records end.
 pub(super) const COMMITTED: usize = 8;
 
-/// The index of the header word that marks the file as void, so that the next process starts from zero. It is 0 while
-/// the file is complete.
+/// The index of the header word that marks the file as void, so that the next process starts from
+/// zero. It is 0 while the file is complete.
 pub(super) const VOID: usize = 9;
 
 const MAGIC: [u8; 8] = *b"TRPDCTRS";
@@ -116,7 +117,8 @@ impl HeaderPage {
     }
 }
 
-/// Encodes `end`, the end of the records, as one word: 40 bits hold `end`, and 24 bits hold its checksum.
+/// Encodes `end`, the end of the records, as one word: 40 bits hold `end`, and 24 bits hold its
+/// checksum.
 pub(super) fn committed(end: u64) -> u64 {
     let checksum = crc32c::crc32c(&end.to_le_bytes());
     end << CHECKSUM_BITS | u64::from(checksum) & ((1 << CHECKSUM_BITS) - 1)

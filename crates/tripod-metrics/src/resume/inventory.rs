@@ -150,8 +150,9 @@ impl Inventory {
         out
     }
 
-    /// Copies all values from the cells file into the inventory, so that the inventory no longer refers to cells.
-    /// `page` reads one page of that file. Also deletes the series that several processes in a row have not registered.
+    /// Copies all values from the cells file into the inventory, so that the inventory no longer
+    /// refers to cells. `page` reads one page of that file. Also deletes the series that several
+    /// processes in a row have not registered.
     pub(super) fn settle(
         &mut self,
         mut page: impl FnMut(u32) -> io::Result<[u64; CHUNK_CELLS]>,
@@ -209,8 +210,9 @@ impl Inventory {
         Err(Unusable::Contradiction("two series share a cell"))
     }
 
-    /// Counts one more absence for each series that the previous process did not register, and resets the count of the
-    /// others. A process that registered nothing is ignored, since it ended during startup.
+    /// Counts one more absence for each series that the previous process did not register, and
+    /// resets the count of the others. A process that registered nothing is ignored, since it ended
+    /// during startup.
     fn count_absent(&mut self, located: &[Located]) {
         if located.is_empty() {
             return;

@@ -20,7 +20,8 @@ pub(crate) const KEY_ONLY: u32 = 0;
 /// The key of the zero bucket of an exponential series.
 pub(crate) const KEY_ZERO: u32 = 2 << 16;
 
-/// The key of a page of an exponential series; `side` is 0 for positive values, 1 for negative ones.
+/// The key of a page of an exponential series; `side` is 0 for positive values, 1 for negative
+/// ones.
 pub(crate) fn page_key(side: u32, page: usize) -> u32 {
     side << 16 | page as u32
 }
@@ -58,8 +59,8 @@ pub(super) fn of(shape: &SeriesType) -> Vec<u8> {
     }
 }
 
-/// The layout of exponential buckets: `kind`, then every parameter of the scale that determines the bucket and page of
-/// a value.
+/// The layout of exponential buckets: `kind`, then every parameter of the scale that determines the
+/// bucket and page of a value.
 fn scaled(kind: u8, scale: &Scale) -> Vec<u8> {
     let bytes = [scale.per_doubling() as u8, scale.page_buckets() as u8];
     let pages = (scale.pages() as u16).to_le_bytes();

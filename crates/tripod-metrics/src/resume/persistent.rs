@@ -2,8 +2,8 @@
 //!
 //! A process may be killed after any store, so the order of operations matters:
 //! - a page is assigned to a group before a thread stores in it;
-//! - the previous values of a resumed series are stored in its cells before the record that points to those cells is
-//!   written, and the values remain in the series file until then;
+//! - the previous values of a resumed series are stored in its cells before the record that points
+//!   to those cells is written, and the values remain in the series file until then;
 //! - a series is recorded as removed before its cells are cleared, and therefore before another
 //!   series uses them.
 //!
@@ -41,7 +41,8 @@ pub(crate) struct PersistentCells {
 
 #[derive(Debug)]
 struct Journal {
-    /// The open files. `None` after a failed write has made them void, so that nothing more is recorded.
+    /// The open files. `None` after a failed write has made them void, so that nothing more is
+    /// recorded.
     files: Option<Files>,
     families: HashMap<String, Family>,
     next_family: u32,
@@ -75,7 +76,8 @@ pub(super) struct RecoveredSeries {
     pub(super) blocks: Vec<(u32, Vec<u64>)>,
 }
 
-/// The result of `take` for a series that is being registered: the ID of its family, and its recovered values, if any.
+/// The result of `take` for a series that is being registered: the ID of its family, and its
+/// recovered values, if any.
 #[derive(Debug)]
 pub(super) struct Taken {
     family: u32,
@@ -83,8 +85,8 @@ pub(super) struct Taken {
 }
 
 impl PersistentCells {
-    /// Creates the persistent cells from open files. `inventory` describes the content of the series file, and must not
-    /// refer to cells.
+    /// Creates the persistent cells from open files. `inventory` describes the content of the
+    /// series file, and must not refer to cells.
     pub(super) fn new(
         directory: PathBuf,
         inventory: Inventory,
@@ -120,8 +122,8 @@ impl PersistentCells {
         }
     }
 
-    /// Called when the collector is dropped. Unlocks the directory for the next collector. Threads that still own
-    /// chunks keep those chunks and the files alive.
+    /// Called when the collector is dropped. Unlocks the directory for the next collector. Threads
+    /// that still own chunks keep those chunks and the files alive.
     pub(crate) fn end(&self) {
         lock(&self.journal).lock = None;
     }
@@ -220,8 +222,8 @@ impl PersistentCells {
         }
     }
 
-    /// Stops recording after a failure, and counts that failure. The file is marked as void, so that the next process
-    /// starts from zero.
+    /// Stops recording after a failure, and counts that failure. The file is marked as void, so
+    /// that the next process starts from zero.
     fn give_up(&self, journal: &mut Journal) {
         if let Some(Files { series, .. }) = journal.files.take() {
             series.make_void();
@@ -234,7 +236,8 @@ impl Files {
     fn append(&mut self, directory: &std::path::Path, records: &[u8]) -> io::Result<()> {
         self.series.append(records)?;
         if self.series.length() >= self.rewrite_at {
-            // If there is no space for the rewritten file, records are still appended to the old file.
+            // If there is no space for the rewritten file, records are still appended to the old
+            // file.
             let _rewritten = self.rewrite(directory);
             self.rewrite_at = rewrite_at(self.series.length());
         }

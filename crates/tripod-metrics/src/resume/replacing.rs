@@ -1,4 +1,5 @@
-//! Replaces a file that may be mapped. Windows refuses that, but lets the old file be renamed first.
+//! Replaces a file that may be mapped. Windows refuses that, but lets the old file be renamed
+//! first.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,8 +20,8 @@ impl FileSystem for MappedFiles {
     }
 }
 
-/// Renames `new` to `path`. If the process is killed meanwhile, `path` is either the old or the new file once
-/// [`finish`] has run.
+/// Renames `new` to `path`. If the process is killed meanwhile, `path` is either the old or the new
+/// file once [`finish`] has run.
 pub(super) fn replace(new: &Path, path: &Path) -> io::Result<()> {
     match fs::rename(new, path) {
         Err(_) if cfg!(windows) && path.exists() => {}
@@ -32,7 +33,8 @@ pub(super) fn replace(new: &Path, path: &Path) -> io::Result<()> {
     fs::rename(new, path).inspect_err(|_| _ = fs::rename(&aside, path))
 }
 
-/// Completes a replacement that was interrupted, and removes replaced files that are no longer mapped.
+/// Completes a replacement that was interrupted, and removes replaced files that are no longer
+/// mapped.
 pub(super) fn finish(new: &Path, path: &Path) {
     if !path.exists() && replaced(path).next().is_some() {
         // If this rename fails, there is no series file, and counting starts from zero.

@@ -67,7 +67,8 @@ impl SeriesFile {
         Ok(())
     }
 
-    /// Marks the file as void, permanently. The next process then ignores its records and starts from zero.
+    /// Marks the file as void, permanently. The next process then ignores its records and starts
+    /// from zero.
     pub(super) fn make_void(&self) {
         self.head.word(VOID).store(void(true), Ordering::SeqCst);
     }

@@ -1,5 +1,5 @@
-//! Assigns the numbers of each successive scan to the columns of a reader. The reader is the history or the live
-//! stream.
+//! Assigns the numbers of each successive scan to the columns of a reader. The reader is the
+//! history or the live stream.
 //!
 //! Names and labels are looked up only for new series.
 
@@ -33,7 +33,8 @@ pub(crate) trait ColumnReader {
 #[derive(Debug)]
 pub(crate) struct Columns<C> {
     constant_labels: Vec<(String, String)>,
-    /// The known series of each family, by the family's ID. The series are in order of their positions.
+    /// The known series of each family, by the family's ID. The series are in order of their
+    /// positions.
     families: HashMap<u64, Vec<Known<C>>>,
 }
 
@@ -87,7 +88,8 @@ impl<C: Copy> Columns<C> {
     }
 }
 
-/// Retires the columns of each `known` series that is missing from the scan of its family, and forgets that series.
+/// Retires the columns of each `known` series that is missing from the scan of its family, and
+/// forgets that series.
 fn retire_ended<R: ColumnReader>(
     known: &mut Vec<Known<R::Column>>,
     family: &FamilyScan,
@@ -105,8 +107,9 @@ fn retire_ended<R: ColumnReader>(
 }
 
 impl<C: Copy> Known<C> {
-    /// Gives each sample a column, and stops at the first sample that the reader refuses. The samples of a series can
-    /// change: an exponential histogram gets further buckets for extreme values.
+    /// Gives each sample a column, and stops at the first sample that the reader refuses. The
+    /// samples of a series can change: an exponential histogram gets further buckets for extreme
+    /// values.
     fn register(
         &mut self,
         family: &Definition,

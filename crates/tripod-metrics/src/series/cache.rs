@@ -83,7 +83,8 @@ pub(super) fn with_remembered<F: FnOnce(&OwnedCell)>(
             fence(Ordering::SeqCst);
         }
         let is_right = family.generation.load(Ordering::Acquire) == entry.generation;
-        // The series must not be removed at this point. Yielding here makes it likely that tests notice such a removal.
+        // The series must not be removed at this point. Yielding here makes it likely that tests
+        // notice such a removal.
         #[cfg(all(test, not(loom)))]
         if family.removes {
             std::thread::yield_now();

@@ -26,13 +26,14 @@ impl SeriesSet {
         removed
     }
 
-    /// Removes the idle series, as [`expire`](Self::expire) does. For each, calls `removed` with its last fingerprint,
-    /// a number that changes whenever a value is recorded.
+    /// Removes the idle series, as [`expire`](Self::expire) does. For each, calls `removed` with
+    /// its last fingerprint, a number that changes whenever a value is recorded.
     fn expire_each(&self, now_ms: u64, removed: impl FnMut(u64)) {
         let Some(timeout) = self.definition.idle_timeout else { return };
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        // Only one thread removes series at a time. Otherwise another thread could mark a series after our check of the
-        // busy flags, and we could remove that series while it is still being written to.
+        // Only one thread removes series at a time. Otherwise another thread could mark a series
+        // after our check of the busy flags, and we could remove that series while it is still
+        // being written to.
         let _alone = lock(&self.expiring);
         if self.mark_idle(now_ms, timeout_ms) && cache::no_thread_is_writing() {
             self.remove_marked(now_ms, removed);
@@ -51,8 +52,8 @@ impl SeriesSet {
             // If the clock went back, the wait restarts, since the idle time is unknown.
             let since_ms = if is_changed { now_ms } else { idle.since_ms.min(now_ms) };
             let is_over = now_ms - since_ms >= timeout_ms;
-            // A gauge that is counted up and down is kept unless it is 0. If it were removed, its next change would
-            // start from 0 again.
+            // A gauge that is counted up and down is kept unless it is 0. If it were removed, its
+            // next change would start from 0 again.
             let is_open_sum =
                 self.is_summed.load(Ordering::Relaxed) && f64::from_bits(fingerprint) != 0.0;
             let is_retiring = is_over && !is_open_sum && !is_changed && !table.is_held(position);

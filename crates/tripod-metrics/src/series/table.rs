@@ -27,10 +27,11 @@ pub(super) struct Idle {
 #[derive(Debug)]
 struct Record {
     text: TextRef,
-    /// The number of handles. The number only changes under the table's lock, so no handle can be created while the
-    /// series is removed.
+    /// The number of handles. The number only changes under the table's lock, so no handle can be
+    /// created while the series is removed.
     holders: AtomicU32,
-    /// A serial number that distinguishes this series from every other series that was at this position.
+    /// A serial number that distinguishes this series from every other series that was at this
+    /// position.
     birth: u32,
     created_ms: u64,
 }
@@ -44,7 +45,8 @@ pub(super) struct SeriesTable {
     texts: Texts,
     cells: Column,
     observers: BTreeMap<u32, Observer>,
-    /// The idle state of each series, indexed like `records`. Empty if the family never removes idle series.
+    /// The idle state of each series, indexed like `records`. Empty if the family never removes
+    /// idle series.
     idle: Vec<Idle>,
     free: Vec<u32>,
     /// The number of series ever added, modulo 2^32.
@@ -129,7 +131,8 @@ impl SeriesTable {
         position
     }
 
-    /// Removes an observed series, and returns its observer. No handle or cache can refer to an observed series.
+    /// Removes an observed series, and returns its observer. No handle or cache can refer to an
+    /// observed series.
     pub(super) fn remove_observed(&mut self, text: &str) -> Option<Observer> {
         let position = self.find(text)?;
         let observer = self.observers.remove(&position)?;
@@ -185,8 +188,8 @@ impl SeriesTable {
         self.holders(position).fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts one handle less. The `Release` pairs with the load in [`is_held`](Self::is_held), so a thread that finds
-    /// no handles also sees everything that was written through them.
+    /// Counts one handle less. The `Release` pairs with the load in [`is_held`](Self::is_held), so
+    /// a thread that finds no handles also sees everything that was written through them.
     pub(super) fn release_hold(&self, position: u32) {
         self.holders(position).fetch_sub(1, Ordering::Release);
     }

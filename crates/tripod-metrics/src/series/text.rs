@@ -8,7 +8,8 @@ const BLOCK_BYTES: usize = 16 * 1024;
 pub(super) struct TextRef {
     block: u32,
     start: u16,
-    /// The length of a text that shares its block. `u16::MAX` marks a long text that fills a block of its own.
+    /// The length of a text that shares its block. `u16::MAX` marks a long text that fills a block
+    /// of its own.
     len: u16,
 }
 

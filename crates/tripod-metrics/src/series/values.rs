@@ -56,8 +56,8 @@ impl WindowedSummary {
         Self { distribution, windows: Mutex::new(Windows::new(windows, now_ms)) }
     }
 
-    /// Restores the values of a previous process, and returns their positions. These values count as older than all
-    /// windows.
+    /// Restores the values of a previous process, and returns their positions. These values count
+    /// as older than all windows.
     fn resume(&self, blocks: &[(u32, Vec<u64>)]) -> Vec<(u32, Slot)> {
         let places = self.distribution.resume(blocks);
         lock(&self.windows).begin_at(&self.distribution.read());
@@ -99,7 +99,8 @@ pub(super) struct Column {
     shared: Arc<CollectorState>,
     shape: SeriesType,
     stored: Stored,
-    /// Records this family's series for the next process. `None` if the collector does not store its values in files.
+    /// Records this family's series for the next process. `None` if the collector does not store
+    /// its values in files.
     kept: Option<KeptFamily>,
 }
 
@@ -219,7 +220,8 @@ impl Column {
                 let slot = Slot::from_raw(*slots.get(position));
                 self.shared.cells.free(slot, width(&self.shape));
             }
-            // A gauge's cell is freed with its last reference, which is in this column or in the cache of a thread.
+            // A gauge's cell is freed with its last reference, which is in this column or in the
+            // cache of a thread.
             Stored::Gauges(_) => {}
             // Replace the series by an empty one, which stays there until the position is reused.
             Stored::Exponentials(_) | Stored::Summaries(_) => self.renew(position, 0),

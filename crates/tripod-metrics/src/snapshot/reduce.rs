@@ -69,7 +69,8 @@ fn join_pairs(buckets: &mut Vec<(i32, u64)>) {
 /// difference from the previous one.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Spans {
-    /// For each run: its distance from the end of the previous run (from index 0 for the first run), and its length.
+    /// For each run: its distance from the end of the previous run (from index 0 for the first
+    /// run), and its length.
     pub(crate) spans: Vec<(i32, u32)>,
     pub(crate) deltas: Vec<i64>,
 }
@@ -77,7 +78,8 @@ pub(crate) struct Spans {
 /// Gaps of up to this many empty buckets are written out, since a new run takes more bytes.
 const GAP_MAX: i64 = 2;
 
-/// Converts buckets to the encoding of Prometheus. `buckets` must be ascending by index, and none may be empty.
+/// Converts buckets to the encoding of Prometheus. `buckets` must be ascending by index, and none
+/// may be empty.
 pub(crate) fn spans(buckets: &[(i32, u64)]) -> Spans {
     let mut result = Spans::default();
     let mut next_index = 0_i64;

@@ -10,8 +10,8 @@ use crate::wire::unix_ms;
 
 /// An [`Encoder`] for whole snapshots, which detects added, changed and removed series itself.
 ///
-/// A histogram becomes the same series as in the text format. The buckets of an exponential histogram are merged to
-/// powers of two.
+/// A histogram becomes the same series as in the text format. The buckets of an exponential
+/// histogram are merged to powers of two.
 ///
 /// # Examples
 /// ```
@@ -140,7 +140,8 @@ impl Feed {
     }
 }
 
-/// Joins name and labels with their lengths, so that two keys are equal only if the name and all labels are equal.
+/// Joins name and labels with their lengths, so that two keys are equal only if the name and all
+/// labels are equal.
 fn write_key<'a>(
     key: &mut Vec<u8>,
     name: &str,

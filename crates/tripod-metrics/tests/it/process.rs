@@ -40,8 +40,8 @@ fn the_numbers_are_those_of_this_process() {
         assert!(before.contains_key("process_major_page_faults_total"));
     }
 
-    // Repeat until the values have grown as expected, since a reading is reused for a while. The loop
-    // does not pause, because it also uses the processor time that it waits for.
+    // Repeat until the values have grown as expected, since a reading is reused for a while. The
+    // loop does not pause, because it also uses the processor time that it waits for.
     let files: Vec<_> = (0..300).map(|_| std::fs::File::open("Cargo.toml").unwrap()).collect();
     let memory = vec![1_u8; 64 << 20];
     let deadline = Instant::now() + std::time::Duration::from_secs(60);

@@ -62,8 +62,8 @@ fn free_address() -> String {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }
 
-/// A Prometheus that scrapes `target` every second; `None` if it is not installed, which is an error
-/// under `CI`.
+/// A Prometheus that scrapes `target` every second; `None` if it is not installed, which is an
+/// error under `CI`.
 fn prometheus(place: &Path, target: &str) -> Option<(Killed, String)> {
     let config = place.join("prometheus.yml");
     let address = free_address();

@@ -1,12 +1,12 @@
-//! The file `confirmed`: a separate record of the vote and the last log entry that a member has promised to the others.
-//! It reveals when the log or the file `marks` has lost data.
+//! The file `confirmed`: a separate record of the vote and the last log entry that a member has
+//! promised to the others. It reveals when the log or the file `marks` has lost data.
 //!
-//! The file is written before the other members get their answer, and synced soon after. A second sync in each round
-//! would double the time of a round.
+//! The file is written before the other members get their answer, and synced soon after. A second
+//! sync in each round would double the time of a round.
 //!
-//! A copy of the file may be out of date, so copies must be detected. For that, the file records the sum of two
-//! creation times: its own and the one of the symbolic link `confirmed.link`. `cp` creates the link again even when it
-//! overwrites the file in place.
+//! A copy of the file may be out of date, so copies must be detected. For that, the file records
+//! the sum of two creation times: its own and the one of the symbolic link `confirmed.link`. `cp`
+//! creates the link again even when it overwrites the file in place.
 
 use std::io;
 use std::path::Path;
@@ -37,7 +37,8 @@ pub(super) struct Promises {
     pub(super) last: Option<LogId>,
     /// Whether the member may have made promises that this record does not show.
     pub(super) has_forgotten: bool,
-    /// The highest level of the rules (see `Action::level`) that all members have been seen to support.
+    /// The highest level of the rules (see `Action::level`) that all members have been seen to
+    /// support.
     pub(super) level: u8,
 }
 
@@ -46,10 +47,11 @@ record!(Promises { member, born, vote, last, has_forgotten, level });
 /// Why a member cannot vote as others do.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum VoteRestriction {
-    /// The member has lost confirmed entries up to this one. It votes only for a candidate whose log reaches this
-    /// entry.
+    /// The member has lost confirmed entries up to this one. It votes only for a candidate whose
+    /// log reaches this entry.
     Lacks(LogId),
-    /// The member does not know what it has confirmed. It takes no part until it has asked all other voters.
+    /// The member does not know what it has confirmed. It takes no part until it has asked all
+    /// other voters.
     Forgotten,
 }
 
@@ -164,8 +166,8 @@ impl Confirmed {
         self.change(|promises| promises.last = promises.last.max(last))
     }
 
-    /// Notes that a leader replaces the entries after `last`. If the member has lost entries before, its promise to
-    /// have them is not withdrawn.
+    /// Notes that a leader replaces the entries after `last`. If the member has lost entries
+    /// before, its promise to have them is not withdrawn.
     pub(super) fn withdraw(&self, last: Option<LogId>) -> io::Result<()> {
         let is_whole = self.doubt().is_none();
         let mut state = locked(&self.state);
@@ -177,7 +179,8 @@ impl Confirmed {
         self.change(|promises| promises.last = promises.last.min(last))
     }
 
-    /// Saves the list of members, since a member that loses its snapshot must still know the keys of the others.
+    /// Saves the list of members, since a member that loses its snapshot must still know the keys
+    /// of the others.
     pub(super) fn note_members(&self, members: &StoredMembership) -> io::Result<()> {
         MEMBERS.write(&*self.file, members)
     }

@@ -1,6 +1,7 @@
-//! The health of the members. Each member is probed every second, and the leader reports the members to which it cannot
-//! replicate entries. Raft does not depend on this module. A member that answers may still be of no use, so it counts
-//! as healthy only if it is also up to date and saves entries.
+//! The health of the members. Each member is probed every second, and the leader reports the
+//! members to which it cannot replicate entries. Raft does not depend on this module. A member that
+//! answers may still be of no use, so it counts as healthy only if it is also up to date and saves
+//! entries.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -85,11 +86,13 @@ pub(super) struct MemberReport {
 
 record!(MemberReport { commands, clock, is_full, version });
 
-/// A member's report of its own health. The leader's report also lists the members that are stalled.
+/// A member's report of its own health. The leader's report also lists the members that are
+/// stalled.
 #[derive(Debug, Default)]
 pub(super) struct Health {
     report: MemberReport,
-    /// The level of the rules that the member supports, and the level that it has seen all members support.
+    /// The level of the rules that the member supports, and the level that it has seen all members
+    /// support.
     levels: (u8, u8),
     trouble: Option<Arc<str>>,
     /// Whether the member has been out of date for too long.
@@ -139,8 +142,8 @@ pub(super) async fn run(node: Arc<Node>) {
             tracing::warn!("{} saves no changes", member.name);
         }
         stalled = now;
-        // This member's own disk has stalled. The others can commit without it only until its log needs a new file, so
-        // another member should lead.
+        // This member's own disk has stalled. The others can commit without it only until its log
+        // needs a new file, so another member should lead.
         if stalled.contains(&node.own.id()) {
             roster::hand_over(&node).await;
         }
@@ -149,8 +152,8 @@ pub(super) async fn run(node: Arc<Node>) {
     }
 }
 
-/// Measures the round trip to silent members, with a longer timeout than a probe has. Otherwise, on a slow network,
-/// every call would time out before the delay could be measured.
+/// Measures the round trip to silent members, with a longer timeout than a probe has. Otherwise, on
+/// a slow network, every call would time out before the delay could be measured.
 pub(super) async fn measure_silent_members(node: Arc<Node>) {
     let measure_one = async |member: &Member| {
         let ask = async || {
@@ -158,7 +161,8 @@ pub(super) async fn measure_silent_members(node: Arc<Node>) {
                 .send_within::<MemberReport>(SILENT_MEMBER_TIMEOUT, &node.pace, member)
                 .await
         };
-        // The first call is not timed, because it also waits for a connection and for the end of an outage.
+        // The first call is not timed, because it also waits for a connection and for the end of an
+        // outage.
         ask().await.ok()?;
         let begin = Instant::now();
         ask().await.ok().map(|_| node.pace.delays.add(begin.elapsed()))
@@ -252,8 +256,8 @@ async fn probe_one(node: &Node, member: &Member) {
 }
 
 impl Contact {
-    /// Why the member does not work, if so. `stalled` is the number of seconds for which the leader has seen it save no
-    /// entries.
+    /// Why the member does not work, if so. `stalled` is the number of seconds for which the leader
+    /// has seen it save no entries.
     fn trouble(&self, stalled: Option<u64>, is_led: bool) -> Option<String> {
         if let Some((since, why)) = &self.silence {
             return Some(format!("no answer for {} ({why})", span(since.elapsed())));
@@ -271,8 +275,8 @@ impl Contact {
     }
 }
 
-/// The members to which the leader cannot replicate entries, according to its last answer, each with the seconds of the
-/// stall.
+/// The members to which the leader cannot replicate entries, according to its last answer, each
+/// with the seconds of the stall.
 fn stalled(node: &Node, contacts: &BTreeMap<u64, Contact>) -> BTreeMap<u64, u64> {
     let leader = node.leader().and_then(|id| contacts.get(&id));
     let leader = leader.filter(|contact| contact.silence.is_none());
@@ -316,8 +320,8 @@ pub(super) fn check(node: &Node) -> Result<(), QueueError> {
     let is_removed = locked(&node.replica.machine).removed.contains(&node.own.id());
     let contacts = locked(&node.contacts.all);
     let stalled = stalled(node, &contacts);
-    // This does not use the members' `trouble`, which shows that a member has stopped waiting for a leader only after
-    // the next probe.
+    // This does not use the members' `trouble`, which shows that a member has stopped waiting for a
+    // leader only after the next probe.
     let saves = |id| {
         !stalled.contains_key(&id) && contacts.get(&id).is_none_or(|own| own.silence.is_none())
     };
@@ -340,7 +344,8 @@ fn span(time: Duration) -> String {
     }
 }
 
-/// Builds the error that explains why this member cannot serve requests, with a line for each member in trouble.
+/// Builds the error that explains why this member cannot serve requests, with a line for each
+/// member in trouble.
 pub(super) fn outage(node: &Node) -> QueueError {
     let status = status(node);
     let (working, all) = status.voters();

@@ -1,9 +1,10 @@
-//! Makes a directory a member: the first one of a cluster, a further one, or the first one after a disaster.
+//! Makes a directory a member: the first one of a cluster, a further one, or the first one after a
+//! disaster.
 //!
-//! The directory of a member holds only the header of a segment with version 2, so that a single queue refuses it. The
-//! folder `cluster` has the rest: segments, snapshots, and the files [`marks`](super::marks) and
-//! [`confirmed`](super::confirmed). A start renames what it cannot use to `*.damaged` or `*.cut-N`; such files may be
-//! deleted once the member is healthy.
+//! The directory of a member holds only the header of a segment with version 2, so that a single
+//! queue refuses it. The folder `cluster` has the rest: segments, snapshots, and the files
+//! [`marks`](super::marks) and [`confirmed`](super::confirmed). A start renames what it cannot use
+//! to `*.damaged` or `*.cut-N`; such files may be deleted once the member is healthy.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -26,24 +27,26 @@ use crate::log::{self, LogOptions, SegmentLog};
 use crate::shared::Engine;
 use crate::{OpenError, Table, open, renumber, snapshot};
 
-/// The contents of a directory, read to make it a member or to back it up. The directory is locked while this value
-/// exists.
+/// The contents of a directory, read to make it a member or to back it up. The directory is locked
+/// while this value exists.
 pub struct Seed {
     directory: PathBuf,
     image: Image,
     findings: Findings,
-    /// The index of the last entry that any of the member's files mentions; `None` if the image was not read from a
-    /// member's files.
+    /// The index of the last entry that any of the member's files mentions; `None` if the image was
+    /// not read from a member's files.
     end: Option<u64>,
     _lock: Box<dyn Send>,
 }
 
 impl Seed {
-    /// Reads a directory that is new, or belongs to a single queue or to a member. From a member's log it applies all
-    /// entries, even those not known to be committed, since the other members may have committed them.
+    /// Reads a directory that is new, or belongs to a single queue or to a member. From a member's
+    /// log it applies all entries, even those not known to be committed, since the other members
+    /// may have committed them.
     ///
     /// # Errors
-    /// [`OpenError`], for example if another process uses the directory, or damage has destroyed a part of its data.
+    /// [`OpenError`], for example if another process uses the directory, or damage has destroyed a
+    /// part of its data.
     pub fn read(directory: &Path) -> Result<Self, OpenError> {
         match Standing::of(directory) {
             Standing::Member | Standing::Unmarked => return Self::salvage(directory)?.if_whole(),
@@ -62,12 +65,12 @@ impl Seed {
         Ok(Self::new(directory, image, Box::new(log)))
     }
 
-    /// Reads whatever is intact in the directory of a member. [`findings`](Self::findings) lists the damage and the
-    /// losses.
+    /// Reads whatever is intact in the directory of a member. [`findings`](Self::findings) lists
+    /// the damage and the losses.
     ///
     /// # Errors
-    /// [`OpenError`], for example if another process uses the directory, or it has neither the log nor a snapshot of a
-    /// member.
+    /// [`OpenError`], for example if another process uses the directory, or it has neither the log
+    /// nor a snapshot of a member.
     pub fn salvage(directory: &Path) -> Result<Self, OpenError> {
         let lock = log::lock(&RealDisk, directory)?;
         let Remnants { image, findings, end, .. } =
@@ -113,9 +116,9 @@ impl Seed {
         self.image.commands
     }
 
-    /// Returns the term and the index of a member's last entry. The most complete of several directories is the one
-    /// with the highest term, and then the highest index. A longer log of an older term ends in entries that were never
-    /// acknowledged.
+    /// Returns the term and the index of a member's last entry. The most complete of several
+    /// directories is the one with the highest term, and then the highest index. A longer log of an
+    /// older term ends in entries that were never acknowledged.
     #[must_use]
     pub fn rank(&self) -> (u64, u64) {
         self.image.machine.meta.last_log_id.map_or((0, 0), |id| (id.leader_id.term, id.index))
@@ -127,8 +130,8 @@ impl Seed {
         &self.image.machine.settings
     }
 
-    /// Turns the contents into a backup instead of a member, as [`DurableQueue::backup`](crate::DurableQueue::backup)
-    /// does.
+    /// Turns the contents into a backup instead of a member, as
+    /// [`DurableQueue::backup`](crate::DurableQueue::backup) does.
     #[must_use]
     pub fn into_backup(self, notes: &[u8]) -> Backup {
         let Image { table, commands, .. } = self.image;
@@ -140,16 +143,16 @@ impl Seed {
         self.image.machine.settings = settings.into();
     }
 
-    /// Gives a queue a [reserved](super::Cluster::reserve_queue) name, if the queue exists and no other queue has that
-    /// name.
+    /// Gives a queue a [reserved](super::Cluster::reserve_queue) name, if the queue exists and no
+    /// other queue has that name.
     pub fn rename_queue(&mut self, old: &str, new: &str) {
         if self.image.table.queue(new).is_none() {
             self.image.table.rename_queue(old, new);
         }
     }
 
-    /// Returns the folder in which [`found`](Self::found) and [`join`](Self::join) keep the present files of a member,
-    /// or `None` if these files hold nothing beyond the data that was read.
+    /// Returns the folder in which [`found`](Self::found) and [`join`](Self::join) keep the present
+    /// files of a member, or `None` if these files hold nothing beyond the data that was read.
     #[must_use]
     pub fn keeps_files_in(&self) -> Option<PathBuf> {
         let folder = self.directory.join(FOLDER);
@@ -167,8 +170,8 @@ impl Seed {
         names.find(|name| !name.exists()).filter(|_| has_more)
     }
 
-    /// Makes the directory the only member of a new cluster, with all its tasks. A directory that was a member before
-    /// needs a new key.
+    /// Makes the directory the only member of a new cluster, with all its tasks. A directory that
+    /// was a member before needs a new key.
     ///
     /// # Errors
     /// If the directory cannot be written. No task is lost then, and the call can be tried again.
@@ -191,8 +194,8 @@ impl Seed {
         mark(&self.directory)
     }
 
-    /// Makes the directory an empty member, which gets its tasks from the others. The tasks that the directory had are
-    /// dropped.
+    /// Makes the directory an empty member, which gets its tasks from the others. The tasks that
+    /// the directory had are dropped.
     ///
     /// # Errors
     /// If the directory cannot be written, or is a member already.
@@ -208,8 +211,8 @@ impl Seed {
         mark(&self.directory)
     }
 
-    /// Links or copies the member's files into a folder for safe keeping. The originals stay until a snapshot has
-    /// replaced them.
+    /// Links or copies the member's files into a folder for safe keeping. The originals stay until
+    /// a snapshot has replaced them.
     fn keep_files(&self, folder: &Path) -> io::Result<()> {
         let Some(kept) = self.keeps_files_in() else { return Ok(()) };
         RealDisk.create_dir(&kept)?;
@@ -230,8 +233,8 @@ impl Seed {
     }
 }
 
-/// Gives a member that is [unmarked](Standing::Unmarked) its mark again: the file that keeps single queues out of its
-/// directory. The mark holds no data, so nothing is lost.
+/// Gives a member that is [unmarked](Standing::Unmarked) its mark again: the file that keeps single
+/// queues out of its directory. The mark holds no data, so nothing is lost.
 ///
 /// # Errors
 /// If the directory is in use or cannot be written, or if a single queue has used it meanwhile.
@@ -262,7 +265,8 @@ fn clear(host: &Host) -> io::Result<()> {
     remove_data(&host.folder, ownership::is_data, None)
 }
 
-/// Removes the files with the vote and the confirmed entries, because those promises were made under another key.
+/// Removes the files with the vote and the confirmed entries, because those promises were made
+/// under another key.
 fn forget_promises(host: &Host) -> io::Result<()> {
     let paths = ownership::PROMISES.map(|name| host.folder.join(name));
     paths.iter().filter(|path| path.exists()).try_for_each(fs::remove_file)
@@ -273,11 +277,12 @@ pub(super) fn prepare(host: &Host) -> io::Result<()> {
     MarksFile::create(host, PersistentState::default())
 }
 
-/// The index of the first entry of a new cluster. A recovered cluster continues after its old entries instead.
+/// The index of the first entry of a new cluster. A recovered cluster continues after its old
+/// entries instead.
 pub(super) const FIRST_INDEX: u64 = 2;
 
-/// Writes the first snapshot of a cluster whose only member is `member`. Its term and index are above all earlier
-/// entries.
+/// Writes the first snapshot of a cluster whose only member is `member`. Its term and index are
+/// above all earlier entries.
 pub(super) fn found(host: &Host, image: &mut Image, member: &Member) -> io::Result<()> {
     let last = image.machine.meta.last_log_id;
     let (term, index) =
@@ -303,8 +308,8 @@ pub(super) fn found(host: &Host, image: &mut Image, member: &Member) -> io::Resu
     MarksFile::create(host, PersistentState { vote: Some(Vote::new(term, id)), purged: first })
 }
 
-/// Writes the mark that keeps single queues out of a directory, in one atomic step. Then removes the files that a
-/// single queue has left there.
+/// Writes the mark that keeps single queues out of a directory, in one atomic step. Then removes
+/// the files that a single queue has left there.
 fn mark(directory: &Path) -> io::Result<()> {
     let ((path, mark), unfinished) = (log::member_mark(directory), directory.join("mark.tmp"));
     let file = RealDisk.create(&unfinished)?;

@@ -1,8 +1,10 @@
-//! Keeps a member with a damaged disk from corrupting the cluster. Raft itself assumes that no member ever loses data.
+//! Keeps a member with a damaged disk from corrupting the cluster. Raft itself assumes that no
+//! member ever loses data.
 //!
-//! A member that has lost entries which it had confirmed is "in doubt". It votes as if it still had them, and does not
-//! stand for election until a leader has sent them again. A member that does not even know what it has confirmed first
-//! asks all others. Any entry that was committed with its help is also on one of them.
+//! A member that has lost entries which it had confirmed is "in doubt". It votes as if it still had
+//! them, and does not stand for election until a leader has sent them again. A member that does not
+//! even know what it has confirmed first asks all others. Any entry that was committed with its
+//! help is also on one of them.
 
 use std::cmp::Ordering;
 use std::convert::Infallible;
@@ -23,8 +25,8 @@ use crate::codec::record;
 
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// The error with which a member stops when the leader's log contradicts its own. The leader gets this text as the
-/// answer.
+/// The error with which a member stops when the leader's log contradicts its own. The leader gets
+/// this text as the answer.
 pub(super) const CONTRADICTED: &str = "the leader lacks changes that this member has applied, so the other members \
     have lost data or were restored from a copy. This directory is unchanged, and may be the only one with those \
     changes: keep it. Stop all members, and run `tripod cluster recover` on the one whose tasks should stay";
@@ -68,8 +70,8 @@ pub(super) fn may_support(node: &Node, last: Option<LogId>) -> bool {
     }
 }
 
-/// Resolves the doubt with which a member may have started, and syncs the files `marks` and `confirmed` regularly.
-/// Returns only after an error, which stops the member.
+/// Resolves the doubt with which a member may have started, and syncs the files `marks` and
+/// `confirmed` regularly. Returns only after an error, which stops the member.
 pub(super) async fn run(node: Arc<Node>) {
     let Err(error) = tokio::try_join!(settle(&node), keep(&node));
     node.replica.engine.fail(error.to_string());
@@ -95,7 +97,8 @@ async fn keep(node: &Node) -> io::Result<Infallible> {
         if noted.replace(*members.log_id()) != Some(*members.log_id()) {
             node.store.note_members(&members)?;
         }
-        // The pause grows with the time of the sync, since a slow disk should spend its time on the log.
+        // The pause grows with the time of the sync, since a slow disk should spend its time on the
+        // log.
         let took = node.store.sync_notes().await?;
         sleep(UPKEEP + 2 * took).await;
     }
@@ -123,8 +126,8 @@ async fn inquire(node: &Node) -> io::Result<()> {
     if node.store.doubt() != Some(VoteRestriction::Forgotten) {
         last = last.min(own.owes);
     } else {
-        // This member may have voted in any of these terms. A vote for nobody in the highest term keeps it from voting
-        // there twice.
+        // This member may have voted in any of these terms. A vote for nobody in the highest term
+        // keeps it from voting there twice.
         let term = others.iter().map(|other| other.term).fold(own.term, u64::max);
         let vote = Vote::new(term, NOBODY);
         vote_without_lease(node, VoteRequest::new(vote, own.has)).await?;
@@ -135,7 +138,8 @@ async fn inquire(node: &Node) -> io::Result<()> {
     })
 }
 
-/// The last entry that may have been committed with the help of `own`, by the answers of all other voters.
+/// The last entry that may have been committed with the help of `own`, by the answers of all other
+/// voters.
 fn owed(own: &LogReport, others: &[LogReport]) -> Option<LogId> {
     let newest = others.iter().map(|other| other.has).fold(own.has, Option::max);
     let voters = others.len() + 1;
@@ -148,8 +152,8 @@ fn owed(own: &LogReport, others: &[LogReport]) -> Option<LogId> {
     }
 }
 
-/// Stops this member if a leader with `vote` and the entries `theirs` would overwrite entries that the member has
-/// applied.
+/// Stops this member if a leader with `vote` and the entries `theirs` would overwrite entries that
+/// the member has applied.
 pub(super) fn check_leader(
     node: &Node,
     vote: &Vote,

@@ -1,10 +1,10 @@
-//! Decides when to start an election, and which candidate to support. `openraft` counts the votes. Its own timers
-//! cannot be changed after the start, so they are switched off.
+//! Decides when to start an election, and which candidate to support. `openraft` counts the votes.
+//! Its own timers cannot be changed after the start, so they are switched off.
 //!
-//! A member stands for election only if a majority says that it would vote for it (a pre-vote; Ongaro, "Consensus:
-//! Bridging Theory and Practice", 9.6). Members refuse while their leader works, which means that its messages arrive
-//! and that it answers their requests. A follower checks the latter with regular reads, since the network may work in
-//! only one direction.
+//! A member stands for election only if a majority says that it would vote for it (a pre-vote;
+//! Ongaro, "Consensus: Bridging Theory and Practice", 9.6). Members refuse while their leader
+//! works, which means that its messages arrive and that it answers their requests. A follower
+//! checks the latter with regular reads, since the network may work in only one direction.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -36,7 +36,8 @@ pub(super) struct Signs {
     served: Option<Instant>,
     /// When this member has last voted, for itself or another.
     voted: Option<Instant>,
-    /// When this member first granted a pre-vote to another, since its own last attempt to stand for election.
+    /// When this member first granted a pre-vote to another, since its own last attempt to stand
+    /// for election.
     yielded: Option<Instant>,
     /// Whether this member waits for the answers to its own pre-vote.
     is_asking: bool,
@@ -58,8 +59,8 @@ impl Signs {
     }
 }
 
-/// An answer that this member owes to the leader. The leader sends nothing more until it has the answer, so its silence
-/// counts only from the moment at which this value is dropped.
+/// An answer that this member owes to the leader. The leader sends nothing more until it has the
+/// answer, so its silence counts only from the moment at which this value is dropped.
 pub(super) struct OwedAnswer<'a> {
     node: &'a Node,
     vote: Vote,
@@ -80,8 +81,8 @@ impl Drop for OwedAnswer<'_> {
     }
 }
 
-/// Notes a message from the leader with `vote`, and resets this member's election attempts. The message is ignored if
-/// this member has a later vote.
+/// Notes a message from the leader with `vote`, and resets this member's election attempts. The
+/// message is ignored if this member has a later vote.
 fn heard(node: &Node, vote: Vote) {
     if node.store.vote().is_some_and(|own| own > vote) {
         return;
@@ -94,7 +95,8 @@ fn heard(node: &Node, vote: Vote) {
     signs.forget_elections();
 }
 
-/// Notes that the leader has answered a question that needs a majority, and resets this member's election attempts.
+/// Notes that the leader has answered a question that needs a majority, and resets this member's
+/// election attempts.
 pub(super) fn served(node: &Node) {
     let mut signs = locked(&node.elections);
     signs.served = Some(Instant::now());
@@ -167,7 +169,8 @@ pub(super) async fn run(node: Arc<Node>) {
             sleep(HEARTBEAT_MAX / 2).await;
             continue;
         }
-        // Wait for a random time, so that members that lose their leader together do not split the vote.
+        // Wait for a random time, so that members that lose their leader together do not split the
+        // vote.
         let dice = crc32c::crc32c(&bytes_of(&(node.replica.host.session, turn))) % 256;
         let spread = if node.is_alone() { HEARTBEAT_MAX / 10 } else { node.pace.silence() / 2 };
         sleep(spread * (dice + 16) / 272).await;
@@ -191,16 +194,16 @@ async fn would_win(node: &Node) -> bool {
     let members = node.membership();
     let own = node.own.id();
     let Ok((_, last_log_id)) = node.position().await else { return false };
-    // No member stores this vote. It has the highest term, because a member that runs the first release could refuse
-    // any lower one.
+    // No member stores this vote. It has the highest term, because a member that runs the first
+    // release could refuse any lower one.
     let vote = Vote::new(u64::MAX, own);
     let ask = async |id: u64| {
         let request = VoteRequest::new(vote, last_log_id);
         let answer = node.ask(members.get_node(&id)?, Message::PreVote { request }).await;
         answer.is_ok_and(|answer: VoteResponse| answer.vote_granted).then_some(id)
     };
-    // A member that is being removed may still stand until the removal is committed, since it may have the only copy of
-    // that entry.
+    // A member that is being removed may still stand until the removal is committed, since it may
+    // have the only copy of that entry.
     let committed =
         Arc::clone(&node.raft.server_metrics().borrow_watched().committed_membership_config);
     if !members.voter_ids().chain(committed.voter_ids()).any(|id| id == own) {
@@ -226,7 +229,8 @@ pub(super) async fn pre_vote(node: &Node, request: VoteRequest) -> io::Result<Vo
         && request.last_log_id >= last
         && doubt::may_support(node, request.last_log_id);
     let mut signs = locked(&node.elections);
-    // If the pre-votes of two members cross, only one may hold back. On a slow network, they cross nearly every time.
+    // If the pre-votes of two members cross, only one may hold back. On a slow network, they cross
+    // nearly every time.
     let goes_first = signs.is_asking
         && (last, node.own.id()) > (request.last_log_id, request.vote.leader_id.voted_for);
     if is_granted && !goes_first {
@@ -250,8 +254,8 @@ pub(super) async fn vote(node: &Node, request: VoteRequest) -> io::Result<VoteRe
     Ok(answer)
 }
 
-/// Lets `openraft` answer a vote request as if the leader had handed over. This bypasses the leader lease of
-/// `openraft`, which [`has_leader`] replaces.
+/// Lets `openraft` answer a vote request as if the leader had handed over. This bypasses the leader
+/// lease of `openraft`, which [`has_leader`] replaces.
 pub(super) async fn vote_without_lease(
     node: &Node,
     request: VoteRequest,

@@ -1,8 +1,10 @@
-//! Takes the requests of this member's callers, proposes them to the leader, and answers from this member's table.
+//! Takes the requests of this member's callers, proposes them to the leader, and answers from this
+//! member's table.
 //!
-//! One proposal is under way at a time. The requests that arrive meanwhile form the next proposal, which may
-//! [wait](crate::group_commit) briefly for the callers who just got an answer. Workers without a task wait here, and
-//! their request is proposed again when this member's table has a task for them.
+//! One proposal is under way at a time. The requests that arrive meanwhile form the next proposal,
+//! which may [wait](crate::group_commit) briefly for the callers who just got an answer. Workers
+//! without a task wait here, and their request is proposed again when this member's table has a
+//! task for them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -38,7 +40,8 @@ struct Front {
     node: Arc<Node>,
     operations: mpsc::UnboundedReceiver<(Operation, ReplySender)>,
     next: VecDeque<Caller>,
-    /// The waiting workers, grouped by the queues and kinds that they ask for, each group in order of arrival.
+    /// The waiting workers, grouped by the queues and kinds that they ask for, each group in order
+    /// of arrival.
     waiting: BTreeMap<LeaseFilter, VecDeque<Caller>>,
     group_commit: GroupCommit,
     last_number: u64,
@@ -60,7 +63,8 @@ pub(super) async fn run(
         last_number: 0,
     };
     while !engine.has_failed() {
-        // Drop the answers to a proposal that was given up, so that any tasks leased by it return to their queues.
+        // Drop the answers to a proposal that was given up, so that any tasks leased by it return
+        // to their queues.
         let unclaimed = locked(&front.node.replica.answers).take();
         drop(unclaimed);
         let is_closed = engine.is_closed();
@@ -79,7 +83,8 @@ pub(super) async fn run(
 }
 
 impl Front {
-    /// A semaphore that gains a permit for each request or applied entry since the last sleep or round.
+    /// A semaphore that gains a permit for each request or applied entry since the last sleep or
+    /// round.
     fn news(&self) -> &Semaphore {
         self.node.replica.engine.front.get().expect("the replica has set it")
     }
@@ -134,8 +139,8 @@ impl Front {
         });
     }
 
-    /// Moves as many waiting workers into the next proposal as there are ready tasks. Returns the time until more tasks
-    /// are due.
+    /// Moves as many waiting workers into the next proposal as there are ready tasks. Returns the
+    /// time until more tasks are due.
     fn wake_workers(&mut self) -> Duration {
         let tasks_max = |caller: &Caller| match &caller.operation {
             Operation::Act { action } => action.tasks_max(),
@@ -179,7 +184,8 @@ impl Front {
         }
         let answers = self.propose(operations.into()).await;
         self.news().forget_permits(usize::MAX);
-        // Count the callers before answering, so that a caller who returns at once is not counted twice.
+        // Count the callers before answering, so that a caller who returns at once is not counted
+        // twice.
         self.take_all();
         let took = begin.elapsed();
         let all = callers.len() + self.next.len();
@@ -221,8 +227,8 @@ impl Front {
         // The bytes travel twice: to the leader, and from there to the other members.
         let effort = (node.pace.with_election(PATIENCE), 2 * operations.len());
         let attempts = async {
-            // Another proposal of this member may take effect first: one that was given up, or one from an earlier
-            // process. This proposal must then be sent again.
+            // Another proposal of this member may take effect first: one that was given up, or one
+            // from an earlier process. This proposal must then be sent again.
             while last() != ticket {
                 let after = last();
                 let proposal =
@@ -248,7 +254,8 @@ impl Front {
     }
 }
 
-/// Keeps sending a proposal to the current leader. Returns only if the proposal is certain not to take effect.
+/// Keeps sending a proposal to the current leader. Returns only if the proposal is certain not to
+/// take effect.
 async fn send_until_refused(
     node: &Node,
     proposal: &Proposal,

@@ -21,7 +21,8 @@ pub(super) struct Host {
     pub(super) watch: Arc<dyn ClockSource + Sync>,
     /// A random number that distinguishes this process from earlier ones of the same member.
     pub(super) session: u64,
-    /// Set in the simulation, which has no threads: returns how long the next piece of blocking work takes.
+    /// Set in the simulation, which has no threads: returns how long the next piece of blocking
+    /// work takes.
     pub(super) latency: Option<Arc<dyn Fn() -> Duration + Send + Sync>>,
 }
 

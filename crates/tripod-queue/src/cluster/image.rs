@@ -1,4 +1,5 @@
-//! The whole state of a member as a snapshot: one block with its `ClusterState`, then the blocks of its table.
+//! The whole state of a member as a snapshot: one block with its `ClusterState`, then the blocks of
+//! its table.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use crate::table::Table;
 #[derive(Debug, Default)]
 pub(super) struct Image {
     pub(super) machine: ClusterState,
-    /// The number of the last command. It differs from the index in Raft's log, where one entry holds many commands.
+    /// The number of the last command. It differs from the index in Raft's log, where one entry
+    /// holds many commands.
     pub(super) commands: u64,
     pub(super) table: Table,
     /// The number of blocks loaded so far.
@@ -24,7 +26,8 @@ pub(super) struct Image {
 /// The contents of a snapshot.
 #[derive(Debug)]
 pub(super) enum SnapshotSource {
-    /// The file of the snapshot after the entry with this index. It is opened only once the receiver has answered.
+    /// The file of the snapshot after the entry with this index. It is opened only once the
+    /// receiver has answered.
     Stored(Host, u64),
     Received(Box<Image>),
 }
@@ -64,8 +67,8 @@ impl Image {
     }
 }
 
-/// The first two blocks of a snapshot. Until the rest is written, the table keeps the old state of each task that
-/// changes.
+/// The first two blocks of a snapshot. Until the rest is written, the table keeps the old state of
+/// each task that changes.
 #[derive(Debug)]
 pub(super) struct Frozen {
     index: u64,
@@ -104,8 +107,8 @@ pub(super) async fn open(host: &Host, index: u64) -> io::Result<SnapshotReader> 
 pub(super) fn plain(error: SnapshotError) -> io::Error {
     match &error {
         SnapshotError::Io { source, .. } => io::Error::new(source.kind(), error),
-        // The error's own text advises restoring an old copy. That is wrong for a member, since the copy would lack
-        // confirmed entries.
+        // The error's own text advises restoring an old copy. That is wrong for a member, since the
+        // copy would lack confirmed entries.
         SnapshotError::Damaged { file, .. } => {
             io::Error::other(format!("{} is damaged", file.display()))
         }

@@ -1,8 +1,9 @@
-//! The leader's work on top of Raft: it gathers the proposals of all members into *rounds*, each one entry of the log,
-//! and gives each round its timestamp.
+//! The leader's work on top of Raft: it gathers the proposals of all members into *rounds*, each
+//! one entry of the log, and gives each round its timestamp.
 //!
-//! One round is under way at a time. So the leader decides from a table that has every earlier entry, as the writer of
-//! a single queue does. A round is only written in the term in which it was planned.
+//! One round is under way at a time. So the leader decides from a table that has every earlier
+//! entry, as the writer of a single queue does. A round is only written in the term in which it was
+//! planned.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +22,13 @@ use crate::command::{Action, Command};
 use crate::task::whole_ms;
 use crate::timekeeper::{ClockAdvance, Timekeeper};
 
-/// How often the time is logged while tasks are leased. The next leader extends leases by all the time since the last
-/// logged time. Also the longest time between two checks for actions that are due.
+/// How often the time is logged while tasks are leased. The next leader extends leases by all the
+/// time since the last logged time. Also the longest time between two checks for actions that are
+/// due.
 const TIME_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The timeout for committing a round, which is one log entry with a batch of proposals. A round that takes longer
-/// counts as an outage, during which no worker could renew its lease.
+/// The timeout for committing a round, which is one log entry with a batch of proposals. A round
+/// that takes longer counts as an outage, during which no worker could renew its lease.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What became of a proposal.
@@ -35,7 +37,8 @@ pub(super) enum Verdict {
     Committed {},
     /// The proposal was not logged; another leader may take it.
     Declined {},
-    /// The proposal was not logged, because the leader's disk is full and no other member can take over.
+    /// The proposal was not logged, because the leader's disk is full and no other member can take
+    /// over.
     Full {},
     Unknown {},
 }
@@ -79,7 +82,8 @@ pub(super) async fn run(node: Arc<Node>, mut proposed: mpsc::UnboundedReceiver<W
     }
 }
 
-/// Commits a round, if there is anything to do. Returns the leadership, unless the round took as long as an outage.
+/// Commits a round, if there is anything to do. Returns the leadership, unless the round took as
+/// long as an outage.
 async fn lead(
     node: &Node,
     office: Option<Leadership>,
@@ -92,8 +96,8 @@ async fn lead(
         Some(office) => office,
         None => Leadership::begin(node).await?,
     };
-    // Drop proposals that were sent again while their round was under way. They need not cross the network a second
-    // time.
+    // Drop proposals that were sent again while their round was under way. They need not cross the
+    // network a second time.
     proposals.retain(|proposal| locked(&node.replica.machine).is_next(proposal));
     let round = office.plan(node, proposals);
     let begin = Instant::now();
@@ -136,14 +140,15 @@ impl Leadership {
         let table = &replica.engine.state().table;
         let ClockAdvance { now, adjusted_at, mut adjustments } =
             self.timekeeper.advance(reading, table);
-        // After a change of leader, the gap in time may be an outage or a difference between clocks. Extend leases by
-        // the whole gap, so that they end late, never early.
+        // After a change of leader, the gap in time may be an outage or a difference between
+        // clocks. Extend leases by the whole gap, so that they end late, never early.
         if std::mem::take(&mut self.is_new) && now > table.now() {
             adjustments = vec![Action::ClockSet { forward_ms: whole_ms(now.since(table.now())) }];
         }
         let mut actions = self.timekeeper.duties(now, reading.steady, table);
         actions.extend(replica.engine.shed_action(table));
-        // The other members learn the time only from rounds, so log one even if nothing else is to be done.
+        // The other members learn the time only from rounds, so log one even if nothing else is to
+        // be done.
         if (table.has_leases() && now.since(table.now()) >= TIME_LOG_INTERVAL)
             || now.since(replica.now()) >= JUMP_MIN
         {

@@ -1,5 +1,5 @@
-//! What members agree on besides the table, and how an entry of the log changes both. Like the table, it has no clock,
-//! no files and no random numbers.
+//! What members agree on besides the table, and how an entry of the log changes both. Like the
+//! table, it has no clock, no files and no random numbers.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,9 +17,9 @@ use crate::shared::CommandResult;
 use crate::syncer::PendingResponses;
 use crate::time::Timestamp;
 
-/// The highest level of the rules (see `Action::level`) that this version knows. A request that an earlier version does
-/// not know, or applies differently, needs a new level. Such a request is only proposed once all members have reported
-/// that they support its level.
+/// The highest level of the rules (see `Action::level`) that this version knows. A request that an
+/// earlier version does not know, or applies differently, needs a new level. Such a request is only
+/// proposed once all members have reported that they support its level.
 pub(super) const LEVEL: u8 = 7;
 
 /// The refusal of a removal that must be checked again, because another removal came first.
@@ -28,14 +28,16 @@ pub(super) const OVERTAKEN: &str = "another member was removed meanwhile";
 const INVITATION_MS: u64 = 3_600_000;
 const MEMBERS_MAX: usize = 9;
 
-/// An entry of the log: all proposals that the leader gathered while the previous entry was being committed.
+/// An entry of the log: all proposals that the leader gathered while the previous entry was being
+/// committed.
 #[derive(Debug)]
 pub(super) struct Round {
     pub(super) level: u8,
     /// The leader's [`ClusterState::checksum`] before this round.
     pub(super) checksum: u32,
     pub(super) now: Timestamp,
-    /// Commands that time has made due, such as ending expired leases. They are applied before the proposals.
+    /// Commands that time has made due, such as ending expired leases. They are applied before the
+    /// proposals.
     pub(super) duties: Vec<Command>,
     pub(super) proposals: Vec<Proposal>,
 }
@@ -44,8 +46,9 @@ record!(Round { level, checksum, now, duties, proposals });
 
 /// The requests that one member has gathered.
 ///
-/// A proposal takes effect only if `after` names the last proposal of its member that took effect. So it can be sent
-/// any number of times, and a proposal that was given up cannot take effect after a later one.
+/// A proposal takes effect only if `after` names the last proposal of its member that took effect.
+/// So it can be sent any number of times, and a proposal that was given up cannot take effect after
+/// a later one.
 #[derive(Clone, Debug)]
 pub(super) struct Proposal {
     pub(super) member: u64,
@@ -86,7 +89,8 @@ pub(super) enum Operation {
     Remove {
         member: u64,
     },
-    /// Removes a member, unless the number of removals so far has changed. Needs level 2 of the rules.
+    /// Removes a member, unless the number of removals so far has changed. Needs level 2 of the
+    /// rules.
     RemoveAfter {
         member: u64,
         removals: u64,
@@ -108,7 +112,8 @@ pub(super) struct ClusterState {
     pub(super) meta: SnapshotMeta,
     /// A checksum of the effects of all commands so far.
     pub(super) checksum: u32,
-    /// The members that the cluster should have. The leader changes Raft's list of members to match.
+    /// The members that the cluster should have. The leader changes Raft's list of members to
+    /// match.
     pub(super) roster: Vec<Member>,
     pub(super) removed: BTreeSet<u64>,
     /// The last proposal of each member.
@@ -206,7 +211,8 @@ impl ClusterState {
         is_next
     }
 
-    /// Carries out the operations of a proposal. Consecutive actions on the table are passed to `act` as one batch.
+    /// Carries out the operations of a proposal. Consecutive actions on the table are passed to
+    /// `act` as one batch.
     fn carry_out(
         &mut self,
         now: Timestamp,

@@ -1,7 +1,8 @@
 //! The file `marks`: a member's vote, where its log begins, and how far it is committed.
 //!
-//! Its pages are overwritten in place, so a member can vote with a full disk. The first two have the same contents and
-//! are written one after the other, so one is whole after a power failure and damage to one loses nothing.
+//! Its pages are overwritten in place, so a member can vote with a full disk. The first two have
+//! the same contents and are written one after the other, so one is whole after a power failure and
+//! damage to one loses nothing.
 
 use std::io;
 use std::sync::Arc;
@@ -78,13 +79,14 @@ impl MarksFile {
         let marks = COPIES.into_iter().find_map(|slot| slot.read(&*file.0));
         let marks = marks
             .ok_or_else(|| lost(io::Error::new(io::ErrorKind::InvalidData, "it is damaged")))?;
-        // Write both copies again, since the last process may have ended after writing only the first.
+        // Write both copies again, since the last process may have ended after writing only the
+        // first.
         file.save(marks)?;
         Ok((file, marks))
     }
 
-    /// Reads the last entry that the file knows of and [`has_confirmed`](Self::has_confirmed), without writing to it;
-    /// `None` if it is damaged or gone.
+    /// Reads the last entry that the file knows of and [`has_confirmed`](Self::has_confirmed),
+    /// without writing to it; `None` if it is damaged or gone.
     pub(super) fn peek(host: &Host) -> Option<(Option<LogId>, bool)> {
         let file = Self(host.disk.open_to_read(&host.folder.join(NAME)).ok()?.into());
         let marks: PersistentState = COPIES.into_iter().find_map(|slot| slot.read(&*file.0))?;
@@ -101,7 +103,8 @@ impl MarksFile {
         self.0.sync_data()
     }
 
-    /// Writes the last committed entry without a sync. If a power failure loses it, the leader sends it again.
+    /// Writes the last committed entry without a sync. If a power failure loses it, the leader
+    /// sends it again.
     pub(super) fn note_committed(&self, committed: Option<LogId>) -> io::Result<()> {
         COMMITTED.write(&*self.0, &committed)
     }

@@ -56,7 +56,8 @@ pub(super) enum Message {
     HandOver {
         to: u64,
     },
-    /// Asks for a member's health. Members of level 1 know neither this message nor the following ones.
+    /// Asks for a member's health. Members of level 1 know neither this message nor the following
+    /// ones.
     Health {},
     LogReport {},
     /// Asks for the room on a member's disk. Older members do not know this message.
@@ -200,7 +201,8 @@ pub(super) async fn handle(node: &Node, sender: u64, message: Message) -> io::Re
     })
 }
 
-/// Takes the snapshot that is being received, if its sender and index match `whose` and it has exactly `blocks` blocks.
+/// Takes the snapshot that is being received, if its sender and index match `whose` and it has
+/// exactly `blocks` blocks.
 fn incoming(node: &Node, whose: (u64, u64), blocks: u64) -> io::Result<Image> {
     let taken =
         locked(&node.incoming).take_if(|(own, image)| *own == whose && image.blocks == blocks);

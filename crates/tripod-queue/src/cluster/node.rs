@@ -30,19 +30,21 @@ use crate::shared::{PANICKED, ReplySender};
 use crate::telemetry::Telemetry;
 use crate::{DurableQueueBuilder, OpenError, QueueError};
 
-/// How long a request waits for a majority before it fails. The time is long enough for a few elections.
+/// How long a request waits for a majority before it fails. The time is long enough for a few
+/// elections.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A member that has not been up to date for this long reports itself as stale. The leader likewise counts a member as
-/// stalled if it lacks entries and saves none for this long. Also how long a leader may leave this member's reads
-/// unanswered before it counts as gone, and the timeout for taking over the leadership.
+/// A member that has not been up to date for this long reports itself as stale. The leader likewise
+/// counts a member as stalled if it lacks entries and saves none for this long. Also how long a
+/// leader may leave this member's reads unanswered before it counts as gone, and the timeout for
+/// taking over the leadership.
 pub(super) const STALE: Duration = Duration::from_secs(3);
 
 /// The pause before the same leader is asked again.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The interval between checks of whether a snapshot or a change of members is due. Also the shortest pause between
-/// background syncs of the files `marks` and `confirmed`.
+/// The interval between checks of whether a snapshot or a change of members is due. Also the
+/// shortest pause between background syncs of the files `marks` and `confirmed`.
 pub(super) const UPKEEP: Duration = Duration::from_millis(200);
 
 /// The error of a member that cannot start, because it has lost entries and knows no other member.
@@ -51,8 +53,8 @@ pub(super) const LOST: &str = "this member has lost changes, and knows no other 
 
 pub(super) struct Node {
     pub(super) own: Member,
-    /// The list of members to use while this member's log has no reliable one. It comes from the admission, from the
-    /// last run, or from another member.
+    /// The list of members to use while this member's log has no reliable one. It comes from the
+    /// admission, from the last run, or from another member.
     remembered: Mutex<Arc<StoredMembership>>,
     pub(super) pace: Arc<ElectionTiming>,
     pub(super) elections: Elections,
@@ -68,7 +70,8 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Opens the member. It works while the future is polled, which ends when its queue is closed or has failed.
+    /// Opens the member. It works while the future is polled, which ends when its queue is closed
+    /// or has failed.
     pub(super) async fn start(
         host: Host,
         settings: &DurableQueueBuilder,
@@ -92,7 +95,8 @@ impl Node {
             Arc::clone(&replica),
         );
         let raft = raft.await.map_err(|error| OpenError::Member(io::Error::other(error)))?;
-        // Metrics are registered only now, so that the entries replayed at the start are not counted.
+        // Metrics are registered only now, so that the entries replayed at the start are not
+        // counted.
         let telemetry = settings
             .metrics
             .as_ref()
@@ -141,8 +145,8 @@ impl Node {
         Ok((own(), own().work(tasks)))
     }
 
-    /// Waits until one of the member's background `tasks` ends. Then hands over the leadership if this member has it,
-    /// aborts the other tasks, and shuts Raft down.
+    /// Waits until one of the member's background `tasks` ends. Then hands over the leadership if
+    /// this member has it, aborts the other tasks, and shuts Raft down.
     async fn work(self: Arc<Self>, mut tasks: Vec<JoinHandleOf<Types, ()>>) {
         if futures_util::future::select_all(&mut tasks).await.0.is_err() {
             self.replica.engine.fail(PANICKED.to_owned());
@@ -150,8 +154,8 @@ impl Node {
         roster::hand_over(&self).await;
         tasks.iter().for_each(|task| task.abort());
         self.replica.engine.leave();
-        // The shutdown has a timeout, since it never ends while Raft waits for room on the disk. It runs as a task,
-        // since other calls of Raft panic if its future is dropped.
+        // The shutdown has a timeout, since it never ends while Raft waits for room on the disk. It
+        // runs as a task, since other calls of Raft panic if its future is dropped.
         let shutdown = Types::spawn(async move {
             let _ = self.raft.shutdown().await;
             self.store.sync_notes().await
@@ -184,8 +188,8 @@ impl Node {
         Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config)
     }
 
-    /// Whether the log has no reliable list of members, because it does not reach this member's admission yet or has
-    /// lost its end.
+    /// Whether the log has no reliable list of members, because it does not reach this member's
+    /// admission yet or has lost its end.
     fn log_lacks_members(&self) -> bool {
         let committed = self.raft.server_metrics();
         let committed = &committed.borrow_watched().committed_membership_config;
@@ -206,8 +210,8 @@ impl Node {
         *locked(&self.remembered) = Arc::new(members);
     }
 
-    /// Whether this member's list of members can be trusted to be complete: it comes from the log, and the member has
-    /// been up to date at least once.
+    /// Whether this member's list of members can be trusted to be complete: it comes from the log,
+    /// and the member has been up to date at least once.
     pub(super) fn has_all_members(&self) -> bool {
         !self.log_lacks_members() && self.reads.staleness().is_some()
     }
@@ -229,8 +233,8 @@ impl Node {
         position.await.map_err(io::Error::other)
     }
 
-    /// The time since a long message has last moved between this member and a member that its requests depend on: the
-    /// leader, or any voter if this member leads.
+    /// The time since a long message has last moved between this member and a member that its
+    /// requests depend on: the leader, or any voter if this member leads.
     pub(super) fn since_flow(&self) -> Option<Duration> {
         let members = self.membership();
         let leader = self.leader()?;
@@ -238,8 +242,8 @@ impl Node {
         self.pace.since_flow(needed.filter_map(|id| members.get_node(&id)))
     }
 
-    /// Awaits `work` with a timeout, and returns `None` if it expires. The timeout is `time`, extended for the `bytes`
-    /// to transfer and for slow or busy members.
+    /// Awaits `work` with a timeout, and returns `None` if it expires. The timeout is `time`,
+    /// extended for the `bytes` to transfer and for slow or busy members.
     pub(super) async fn with_timeout<T>(
         &self,
         (time, bytes): (Duration, usize),
@@ -253,13 +257,14 @@ impl Node {
         self.store.confirmed.promises().level.max(1)
     }
 
-    /// Converts an action to the level of the rules that all members know, if it has a form at that level.
+    /// Converts an action to the level of the rules that all members know, if it has a form at that
+    /// level.
     pub(super) fn fit(&self, action: Action) -> Action {
         action.at_level(self.level())
     }
 
-    /// Finds a member. A member that is being removed counts until its removal is committed, since it may be the
-    /// leader.
+    /// Finds a member. A member that is being removed counts until its removal is committed, since
+    /// it may be the leader.
     fn find(&self, is_it: impl Fn(&Member) -> bool) -> Option<Member> {
         if self.log_lacks_members()
             && let Some((_, peer)) = locked(&self.remembered).nodes().find(|(_, peer)| is_it(peer))
@@ -268,7 +273,8 @@ impl Node {
         }
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        // A new member replays lists from before its admission, whose members may be gone. Ignore those lists.
+        // A new member replays lists from before its admission, whose members may be gone. Ignore
+        // those lists.
         let lists = [&metrics.membership_config, &metrics.committed_membership_config].into_iter();
         let lists = lists.filter(|list| list.get_node(&self.own.id()).is_some());
         lists
@@ -304,8 +310,8 @@ impl Node {
         }
     }
 
-    /// Sends a message to the leader, and gives up when the leader changes. Returns `None` if no leader is known, so
-    /// that nothing was sent.
+    /// Sends a message to the leader, and gives up when the leader changes. Returns `None` if no
+    /// leader is known, so that nothing was sent.
     pub(super) async fn ask_leader<T: Decode>(&self, message: Message) -> Option<io::Result<T>> {
         let id = self.leader();
         let leader = self.find(|member| Some(member.id()) == id)?;

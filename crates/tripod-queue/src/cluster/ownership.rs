@@ -1,8 +1,9 @@
-//! Finds out whether a directory belongs to a single queue or to a member, even if some of its files are gone. It
-//! changes nothing.
+//! Finds out whether a directory belongs to a single queue or to a member, even if some of its
+//! files are gone. It changes nothing.
 //!
-//! Single queues are kept out of a member's directory by its *mark*, a log segment of a version that they refuse. If
-//! the mark were lost, they would take the directory for empty. So the member's folder counts as evidence too.
+//! Single queues are kept out of a member's directory by its *mark*, a log segment of a version
+//! that they refuse. If the mark were lost, they would take the directory for empty. So the
+//! member's folder counts as evidence too.
 
 use std::fs;
 use std::io::{self, Read};
@@ -32,10 +33,11 @@ pub enum Standing {
     Single,
     /// The directory belongs to a member of a cluster.
     Member,
-    /// The directory belongs to a member whose mark is damaged or gone; [`restore_mark`](super::restore_mark) mends it.
+    /// The directory belongs to a member whose mark is damaged or gone;
+    /// [`restore_mark`](super::restore_mark) mends it.
     Unmarked,
-    /// The directory has too few files to start a member. The member has lost most of its files, or has not finished
-    /// joining.
+    /// The directory has too few files to start a member. The member has lost most of its files, or
+    /// has not finished joining.
     Remains,
 }
 
@@ -52,7 +54,8 @@ impl Standing {
         let names = names(&folder);
         let has = |name: &str| names.iter().any(|own| own == name);
         let has_run = has("log.lock") || names.iter().any(|name| name.starts_with("log-"));
-        // An empty folder, such as a mount point, or a dangling link still shows that a member was here.
+        // An empty folder, such as a mount point, or a dangling link still shows that a member was
+        // here.
         let is_hollow = names.is_empty() && (folder.is_dir() || folder.is_symlink());
         let standing = if has_run && (has(MARKS) || has(IDENTITY)) {
             Self::Unmarked
@@ -63,10 +66,12 @@ impl Standing {
         } else if is_hollow || has_run || has(IDENTITY) || names.iter().any(|name| is_data(name)) {
             Self::Remains
         } else {
-            // A log that is damaged beyond recognition counts as a single queue, so that opening it reports the damage.
+            // A log that is damaged beyond recognition counts as a single queue, so that opening it
+            // reports the damage.
             return if path.exists() { Self::Single } else { Self::Empty };
         };
-        // A mark of a later version also counts as a single queue, so that opening it reports the newer format.
+        // A mark of a later version also counts as a single queue, so that opening it reports the
+        // newer format.
         let is_newer = !is_single && matches!(log::check(directory), Err(LogError::Newer { .. }));
         if is_newer { Self::Single } else { standing }
     }
@@ -92,7 +97,8 @@ pub fn is_in_member(path: &Path) -> bool {
     path.ancestors().take(2).any(is_folder)
 }
 
-/// Fails if a single queue would open a directory that has files of a member but no mark to protect them.
+/// Fails if a single queue would open a directory that has files of a member but no mark to protect
+/// them.
 pub(crate) fn keep_out(directory: &Path) -> Result<(), OpenError> {
     let shown = directory.display();
     let folder = directory.join(FOLDER);
@@ -111,8 +117,8 @@ pub(crate) fn keep_out(directory: &Path) -> Result<(), OpenError> {
     Err(OpenError::Member(io::Error::other(text)))
 }
 
-/// Whether the directory itself has a log or a snapshot. A member's mark, which is only the header of a segment, does
-/// not count.
+/// Whether the directory itself has a log or a snapshot. A member's mark, which is only the header
+/// of a segment, does not count.
 pub(super) fn has_single_queue(directory: &Path) -> bool {
     let (mark, header) = log::member_mark(directory);
     let paths = names(directory).into_iter().filter(|name| is_live_data(name));

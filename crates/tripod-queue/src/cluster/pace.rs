@@ -1,5 +1,5 @@
-//! Adaptive timeouts. A timeout grows with the recent delays of disk and network, and does not expire while bytes are
-//! flowing.
+//! Adaptive timeouts. A timeout grows with the recent delays of disk and network, and does not
+//! expire while bytes are flowing.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,15 +20,15 @@ const ASSUMED_BYTES_PER_MS: u64 = 1_000;
 /// A message that flows more slowly than this times out, even though its bytes still move.
 const FLOW_BYTES_PER_MS_MIN: u64 = 8;
 
-/// The longest time by which the flow of other messages may extend the timeout of a message. Also how long flowing
-/// bytes may keep a member that saves no entries from counting as stalled.
+/// The longest time by which the flow of other messages may extend the timeout of a message. Also
+/// how long flowing bytes may keep a member that saves no entries from counting as stalled.
 pub(super) const CROWDED_MAX: Duration = Duration::from_secs(60);
 
 /// The longest of recent delays.
 #[derive(Debug, Default)]
 pub(super) struct Delays {
-    /// Each delay that is longer than all later delays, and when it was measured. The first is the oldest and the
-    /// longest; when it is forgotten, the next takes its place.
+    /// Each delay that is longer than all later delays, and when it was measured. The first is the
+    /// oldest and the longest; when it is forgotten, the next takes its place.
     peaks: Mutex<VecDeque<(Duration, Instant)>>,
     syncing_since: Mutex<Option<Instant>>,
 }
@@ -71,8 +71,8 @@ pub(super) struct ElectionTiming {
 }
 
 impl ElectionTiming {
-    /// The silence after which a leader counts as gone. It includes recent delays, since the leader may be waiting for
-    /// this member's last answer.
+    /// The silence after which a leader counts as gone. It includes recent delays, since the leader
+    /// may be waiting for this member's last answer.
     pub(super) fn silence(&self) -> Duration {
         self.election_timeout + 2 * self.delays.longest()
     }
@@ -82,8 +82,8 @@ impl ElectionTiming {
         time + 4 * self.delays.longest()
     }
 
-    /// Extends a timeout that outlasts an election with the default setting, to allow for a longer `election_timeout`.
-    /// Health reports do not use this extension.
+    /// Extends a timeout that outlasts an election with the default setting, to allow for a longer
+    /// `election_timeout`. Health reports do not use this extension.
     pub(super) fn with_election(&self, time: Duration) -> Duration {
         time + 2 * self.election_timeout.saturating_sub(ELECTION_TIMEOUT)
     }
@@ -96,8 +96,8 @@ impl ElectionTiming {
         members.into_iter().filter_map(|member| self.transport.since_flow(member)).min()
     }
 
-    /// Awaits `work`, which transfers `bytes`, with a timeout. The stretched `time` counts from the start, or from the
-    /// last moment at which bytes flowed.
+    /// Awaits `work`, which transfers `bytes`, with a timeout. The stretched `time` counts from the
+    /// start, or from the last moment at which bytes flowed.
     pub(super) async fn wait<T>(
         &self,
         (time, bytes): (Duration, usize),

@@ -1,4 +1,5 @@
-//! The leader's view of replication. It finds the members that save no new entries, even though they may answer probes.
+//! The leader's view of replication. It finds the members that save no new entries, even though
+//! they may answer probes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,13 +11,14 @@ use tokio::time::Instant;
 use super::node::{Node, STALE};
 use super::pace::CROWDED_MAX;
 
-/// For each member that lacks entries: how many entries it has, and since when that number is unchanged.
+/// For each member that lacks entries: how many entries it has, and since when that number is
+/// unchanged.
 #[derive(Debug, Default)]
 pub(super) struct ReplicationProgress(BTreeMap<u64, (u64, Instant)>);
 
 impl ReplicationProgress {
-    /// The members that have made no progress for too long, each with the seconds since its last progress. Empty unless
-    /// this member leads.
+    /// The members that have made no progress for too long, each with the seconds since its last
+    /// progress. Empty unless this member leads.
     pub(super) fn stalled(&mut self, node: &Node) -> Vec<(u64, u64)> {
         let metrics = node.raft.metrics().borrow_watched().clone();
         let matched = metrics.replication.unwrap_or_default().into_iter();

@@ -1,7 +1,8 @@
-//! The types of `openraft`, and their encoding. Disk and network carry only our own encoding, so an upgrade of
-//! `openraft` cannot change the formats.
+//! The types of `openraft`, and their encoding. Disk and network carry only our own encoding, so an
+//! upgrade of `openraft` cannot change the formats.
 //!
-//! An entry is a term, an index, and a tag: 0 for an empty entry, 1 before a round, or 2 before the members.
+//! An entry is a term, an index, and a tag: 0 for an empty entry, 1 before a round, or 2 before the
+//! members.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -41,8 +42,8 @@ pub(super) const NOBODY: u64 = u64::MAX;
 
 pub(super) fn config() -> Config {
     Config {
-        // The module `election` has the timers. These times only limit calls, and the timeouts of `pace` end calls
-        // sooner.
+        // The module `election` has the timers. These times only limit calls, and the timeouts of
+        // `pace` end calls sooner.
         enable_elect: false,
         enable_heartbeat: false,
         heartbeat_interval: 60_000,
@@ -52,10 +53,11 @@ pub(super) fn config() -> Config {
         allow_log_reversion: Some(true),
         max_payload_entries: 4_096,
         backoff: Some("50ms 100ms ...400ms".to_owned()),
-        // A restarted leader must be elected again, since a power failure may have lost entries that it had already
-        // sent.
+        // A restarted leader must be elected again, since a power failure may have lost entries
+        // that it had already sent.
         enable_leader_restore: Some(false),
-        // The module `node` triggers snapshots by the size of the log, and purges the log after them.
+        // The module `node` triggers snapshots by the size of the log, and purges the log after
+        // them.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         ..Config::default()
@@ -90,8 +92,8 @@ pub(super) fn parse<T: Decode>(what: &str, bytes: &[u8]) -> std::io::Result<T> {
     T::decode_all(bytes).map_err(|error| foreign(what, error))
 }
 
-/// The end of the error for bytes that cannot be decoded. Members send errors as text, and recognize this one by its
-/// end, so these words are part of the protocol.
+/// The end of the error for bytes that cannot be decoded. Members send errors as text, and
+/// recognize this one by its end, so these words are part of the protocol.
 pub(super) const NEWER_VERSION: &str = "newer version of tripod";
 
 pub(super) fn foreign(what: &str, error: DecodeError) -> std::io::Error {
@@ -141,8 +143,8 @@ converted!(Vote, |vote| ((vote.leader_id.term, vote.leader_id.voted_for), vote.c
 )| {
     Vote { committed, ..Vote::new(term, member) }
 });
-// The encoding says only whether a leader has handed over, not which leader. The voter fills in its own current vote:
-// see `election`.
+// The encoding says only whether a leader has handed over, not which leader. The voter fills in its
+// own current vote: see `election`.
 converted!(
     VoteRequest,
     |request| ((request.vote, request.last_log_id), request.leadership_transfer_from.is_some()),

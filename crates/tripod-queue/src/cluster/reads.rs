@@ -1,5 +1,6 @@
-//! Linearizable reads: the leader names its last committed entry once a majority has confirmed that it still leads, and
-//! this member waits until it has applied that (Ongaro, "Consensus: Bridging Theory and Practice", 6.4).
+//! Linearizable reads: the leader names its last committed entry once a majority has confirmed that
+//! it still leads, and this member waits until it has applied that (Ongaro, "Consensus: Bridging
+//! Theory and Practice", 6.4).
 //!
 //! All readers that arrived before a request to the leader share the answer to that request.
 
@@ -16,7 +17,8 @@ use super::node::{Node, PATIENCE};
 use super::{contacts, election, locked};
 use crate::error::QueueError;
 
-/// How often a member checks that it is up to date when no reader asks. Also the timeout for each step of a check.
+/// How often a member checks that it is up to date when no reader asks. Also the timeout for each
+/// step of a check.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 type Reader = oneshot::Sender<Result<(), QueueError>>;
@@ -86,7 +88,8 @@ async fn check(node: &Node) -> Option<()> {
     timeout(node.pace.stretch(CHECK_EVERY), caught_up).await.ok()?.ok().map(drop)
 }
 
-/// Runs on the leader: returns the index that a reader must wait for, once a majority has confirmed the leadership.
+/// Runs on the leader: returns the index that a reader must wait for, once a majority has confirmed
+/// the leadership.
 pub(super) async fn read_index(node: &Node) -> io::Result<u64> {
     let linearizer = node.raft.get_read_linearizer(ReadPolicy::ReadIndex);
     let linearizer =

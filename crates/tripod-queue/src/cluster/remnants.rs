@@ -1,9 +1,9 @@
-//! Reads the state of a member that is not running from the intact files in its folder, and reports the damage. It
-//! changes nothing.
+//! Reads the state of a member that is not running from the intact files in its folder, and reports
+//! the damage. It changes nothing.
 //!
-//! The state is a snapshot and the entries after it, up to the first missing entry, on which the later ones depend.
-//! Files that an earlier start has set aside are read too, since that start may never have found a leader to replace
-//! them.
+//! The state is a snapshot and the entries after it, up to the first missing entry, on which the
+//! later ones depend. Files that an earlier start has set aside are read too, since that start may
+//! never have found a leader to replace them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -56,8 +56,8 @@ pub(super) struct Remnants {
     pub(super) findings: Findings,
     /// The index of the last entry that any file mentions.
     pub(super) end: u64,
-    /// Whether the image lacks parts of its snapshot, so that replayed entries may have other effects than they had
-    /// originally.
+    /// Whether the image lacks parts of its snapshot, so that replayed entries may have other
+    /// effects than they had originally.
     is_partial: bool,
 }
 
@@ -151,8 +151,8 @@ impl Remnants {
         } else {
             Vec::new()
         };
-        // The second block of a snapshot holds the queues. If the newest snapshot has lost that block, an older intact
-        // snapshot is worth more.
+        // The second block of a snapshot holds the queues. If the newest snapshot has lost that
+        // block, an older intact snapshot is worth more.
         if let Some(reader) = intact.filter(|_| !matches!(blocks.get(1), Some(Some(_)))) {
             let index = reader.index();
             self.image = Image::read(reader)?;
@@ -162,7 +162,8 @@ impl Remnants {
         Ok(newest)
     }
 
-    /// Records that the member has no snapshot, and returns the index before the first entry of the log.
+    /// Records that the member has no snapshot, and returns the index before the first entry of the
+    /// log.
     fn lack_snapshot(&mut self, host: &Host, entries: &Entries) -> u64 {
         let before = entries.keys().next().map_or(self.end, |first| first.saturating_sub(1));
         // A member that has just joined has nothing yet.
@@ -207,7 +208,8 @@ impl Remnants {
         self.findings.losses.push(text);
     }
 
-    /// Applies the entries that follow `after` without a gap, and returns the index of the last one.
+    /// Applies the entries that follow `after` without a gap, and returns the index of the last
+    /// one.
     fn replay(&mut self, host: &Host, mut entries: Entries, after: u64) -> io::Result<u64> {
         let Image { mut machine, commands, table, .. } = std::mem::take(&mut self.image);
         let engine = Arc::new(Engine::new(table, commands, u64::MAX));
@@ -253,8 +255,8 @@ impl Remnants {
     }
 }
 
-/// The entries of segments that were set aside. If several entries have the same index, the one with the latest term
-/// wins.
+/// The entries of segments that were set aside. If several entries have the same index, the one
+/// with the latest term wins.
 fn read_set_aside(host: &Host) -> io::Result<Entries> {
     let mut entries = Entries::new();
     let is_aside = |name: &String| name.starts_with("log-") && name.contains(".tql.");
@@ -271,8 +273,8 @@ fn read_set_aside(host: &Host) -> io::Result<Entries> {
     Ok(entries)
 }
 
-/// Rebuilds parts of a lost `ClusterState` from a round: the last ticket of each proposing member, and the earlier
-/// settings.
+/// Rebuilds parts of a lost `ClusterState` from a round: the last ticket of each proposing member,
+/// and the earlier settings.
 fn infer(machine: &mut ClusterState, round: &Round) {
     for proposal in &round.proposals {
         if machine.tickets.iter().all(|(member, _)| *member != proposal.member) {

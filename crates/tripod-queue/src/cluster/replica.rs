@@ -1,7 +1,7 @@
 //! A member's copy of the state, as the state machine of `openraft`.
 //!
-//! `machine`, the `ClusterState`, is locked before the table. A thread that holds both locks sees the state between two
-//! entries.
+//! `machine`, the `ClusterState`, is locked before the table. A thread that holds both locks sees
+//! the state between two entries.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +23,8 @@ use crate::shared::{CommandResult, Engine};
 use crate::snapshot_thread::BLOCK_BYTES;
 use crate::time::Timestamp;
 
-/// After applying this many bytes of entries, a member that is catching up yields, so that it can answer messages.
+/// After applying this many bytes of entries, a member that is catching up yields, so that it can
+/// answer messages.
 const TURN_BYTES: usize = 256 << 10;
 
 /// A value for `logged_bytes` that forces a snapshot: more than any log has between two snapshots.
@@ -35,7 +36,8 @@ pub(super) struct Replica {
     pub(super) engine: Arc<Engine>,
     pub(super) machine: Mutex<ClusterState>,
     pub(super) applier: Mutex<Applier>,
-    /// A copy of the settings in `machine`, so that readers need not wait while an entry is applied.
+    /// A copy of the settings in `machine`, so that readers need not wait while an entry is
+    /// applied.
     pub(super) settings: Mutex<Arc<[u8]>>,
     /// The last entry that was applied.
     pub(super) applied: watch::Sender<u64>,
@@ -79,8 +81,8 @@ impl Replica {
         time + since.elapsed()
     }
 
-    /// Whether the log since the last snapshot has at least `bytes_min` bytes, and at least twice the size of that
-    /// snapshot.
+    /// Whether the log since the last snapshot has at least `bytes_min` bytes, and at least twice
+    /// the size of that snapshot.
     pub(super) fn needs_snapshot(&self, bytes_min: u64) -> bool {
         self.logged_bytes.load(Ordering::Relaxed)
             >= bytes_min.max(2 * locked(&self.snapshot).1.bytes)
@@ -250,7 +252,8 @@ pub(super) struct Builder {
 impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = SnapshotSource;
 
-    /// Returns the previous snapshot if the new one cannot be written, since an error would end the member.
+    /// Returns the previous snapshot if the new one cannot be written, since an error would end the
+    /// member.
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let Some((meta, frozen, _writing)) = self.begun.take() else {
             return Ok(self.replica.current());

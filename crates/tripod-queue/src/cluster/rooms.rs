@@ -1,8 +1,8 @@
 //! The [room](crate::room) on the disks of the members.
 //!
-//! New tasks are refused once no majority has room for them. A single member with a full disk thus drops out, and the
-//! others go on. That member cannot take the entries that it has missed, so the leader replaces them by a snapshot as
-//! soon as one fits there.
+//! New tasks are refused once no majority has room for them. A single member with a full disk thus
+//! drops out, and the others go on. That member cannot take the entries that it has missed, so the
+//! leader replaces them by a snapshot as soon as one fits there.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -91,8 +91,8 @@ pub(super) async fn run(node: Arc<Node>) {
     }
 }
 
-/// Looks at this member's disk, and publishes the room that a majority of the cluster has. Returns whether to write a
-/// snapshot.
+/// Looks at this member's disk, and publishes the room that a majority of the cluster has. Returns
+/// whether to write a snapshot.
 pub(super) async fn review(node: &Node) -> bool {
     let engine = &node.replica.engine;
     let need = DiskNeed::of(&engine.state().table);

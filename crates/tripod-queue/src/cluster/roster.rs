@@ -1,9 +1,10 @@
-//! Changes of members. A request only changes the roster, the list of members that the cluster should have. The current
-//! leader then changes Raft's list to match, so a change survives the leader that began it.
+//! Changes of members. A request only changes the roster, the list of members that the cluster
+//! should have. The current leader then changes Raft's list to match, so a change survives the
+//! leader that began it.
 //!
-//! A member's ID comes from its key. A removed member is refused for ever, because a reused ID could split the cluster.
-//! Each removal states how many removals came before it, so it is checked against the members that the earlier removals
-//! leave.
+//! A member's ID comes from its key. A removed member is refused for ever, because a reused ID
+//! could split the cluster. Each removal states how many removals came before it, so it is checked
+//! against the members that the earlier removals leave.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,13 +39,15 @@ pub(super) async fn run(node: Arc<Node>) {
     }
 }
 
-/// The next change that brings Raft's list of members closer to the roster; `None` unless this member leads.
+/// The next change that brings Raft's list of members closer to the roster; `None` unless this
+/// member leads.
 fn next_change(
     metrics: &RaftMetrics<Types>,
     machine: &ClusterState,
 ) -> Option<ChangeMembers<u64, Member>> {
     let matched = metrics.replication.as_ref()?;
-    // Wait until Raft's latest list of members has been applied. Before that, the roster may be older than that list.
+    // Wait until Raft's latest list of members has been applied. Before that, the roster may be
+    // older than that list.
     let stored =
         Some(&machine.meta.last_membership).filter(|own| **own == *metrics.membership_config)?;
     let members = stored.membership();
@@ -80,8 +83,8 @@ pub(super) async fn admit(
     secret: &[u8],
     member: Member,
 ) -> Result<Vec<Member>, QueueError> {
-    // Try the admission on a copy of the `ClusterState` first, so that a caller without an invitation can neither fill
-    // the log nor learn who the members are.
+    // Try the admission on a copy of the `ClusterState` first, so that a caller without an
+    // invitation can neither fill the log nor learn who the members are.
     let caught_up = node.reads.catch_up(node).await;
     locked(&node.replica.machine).clone().admit(node.replica.now(), secret, member.clone())?;
     caught_up?;
@@ -139,7 +142,8 @@ pub(super) async fn remove(node: &Node, leaving: &Member) -> Result<(), QueueErr
             struck => break struck?,
         }
     }
-    // A member that removes itself does not wait, since it may never receive the entry that completes its removal.
+    // A member that removes itself does not wait, since it may never receive the entry that
+    // completes its removal.
     let is_done = |_: &u64| {
         member == node.own.id()
             || locked(&node.replica.machine).meta.last_membership.get_node(&member).is_none()
@@ -164,7 +168,8 @@ pub(super) async fn lead(node: &Node, name: &str) -> Result<(), QueueError> {
     }
 }
 
-/// If this member leads, hands the leadership to another. Returns whether a suitable member was found and asked.
+/// If this member leads, hands the leadership to another. Returns whether a suitable member was
+/// found and asked.
 pub(super) async fn hand_over(node: &Node) -> bool {
     let members = contacts::status(node).members;
     let metrics = node.raft.metrics().borrow_watched().clone();

@@ -1,8 +1,8 @@
 //! Opens the files of a member, whatever has happened to them.
 //!
-//! Unreadable files are set aside, and the rest becomes a consistent but older state. Before that, the file `confirmed`
-//! records which entries the member should have, so that it does not [vote](super::doubt) as if the older state were
-//! complete.
+//! Unreadable files are set aside, and the rest becomes a consistent but older state. Before that,
+//! the file `confirmed` records which entries the member should have, so that it does not
+//! [vote](super::doubt) as if the older state were complete.
 
 use std::io;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! The segmented log as the store of `openraft`. Entry `n` of Raft is entry `n + 1` of the segmented log.
+//! The segmented log as the store of `openraft`. Entry `n` of Raft is entry `n + 1` of the
+//! segmented log.
 //!
-//! An append returns at once, and a task syncs. Votes, truncations and purges first wait for the syncs under way. A
-//! full disk makes the store wait, since `openraft` would end at an error. To avoid that wait, a follower with a full
-//! disk refuses entries, and a leader hands over.
+//! An append returns at once, and a task syncs. Votes, truncations and purges first wait for the
+//! syncs under way. A full disk makes the store wait, since `openraft` would end at an error. To
+//! avoid that wait, a follower with a full disk refuses entries, and a leader hands over.
 
 use std::collections::VecDeque;
 use std::io;
@@ -43,8 +44,8 @@ pub(super) struct Store {
     /// A cache of the newest entries. `older` caches the entries that were last read from the disk.
     recent: Mutex<Window>,
     older: Mutex<Window>,
-    /// The size of each of the two caches. A read scans a segment from its start, so this size is a fixed fraction of a
-    /// segment.
+    /// The size of each of the two caches. A read scans a segment from its start, so this size is a
+    /// fixed fraction of a segment.
     window_bytes: usize,
     syncs: mpsc::UnboundedSender<Flush>,
     is_full: AtomicBool,
@@ -82,7 +83,8 @@ impl Window {
         let mut window = Self::default();
         let read = log.read((from + 1).max(log.first()), &mut |_, entry| {
             window.push(parse("an entry of the log", entry)?);
-            // `log.read` can only be stopped by an error, so return a dummy one when the window is full.
+            // `log.read` can only be stopped by an error, so return a dummy one when the window is
+            // full.
             if window.bytes < bytes { Ok(()) } else { Err(LogError::Broken(String::new())) }
         });
         if window.bytes < bytes { read.map(|()| window) } else { Ok(window) }
@@ -131,7 +133,8 @@ impl Store {
         self.confirmed.note_members(members)
     }
 
-    /// Syncs the files `marks` and `confirmed` if they have changed, and returns how long that took.
+    /// Syncs the files `marks` and `confirmed` if they have changed, and returns how long that
+    /// took.
     pub(super) async fn sync_notes(&self) -> io::Result<Duration> {
         let begin = Instant::now();
         let notes = (self.file.committed(), self.confirmed.promises());
@@ -174,8 +177,8 @@ impl Store {
         self.host.run_blocking(move || work(&mut log).map_err(plain)).await
     }
 
-    /// Truncates or empties the log by calling `cut`, and clears the caches of entries. If the disk has no room for a
-    /// new segment, waits until it has.
+    /// Truncates or empties the log by calling `cut`, and clears the caches of entries. If the disk
+    /// has no room for a new segment, waits until it has.
     async fn cut(
         &self,
         cut: impl Fn(&mut SegmentLog) -> Result<(), LogError> + Copy + Send + 'static,
@@ -224,8 +227,8 @@ impl Store {
     async fn entries(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let mut found = Window::default();
         let mut index = range.start.max(self.first());
-        // Once an entry must be read from the disk, the log stays locked until the end, so that it cannot be truncated
-        // in between.
+        // Once an entry must be read from the disk, the log stays locked until the end, so that it
+        // cannot be truncated in between.
         let mut held = None;
         while index < range.end && found.bytes < bytes_max {
             let known = locked(&self.recent).get(index).or_else(|| locked(&self.older).get(index));
@@ -283,7 +286,8 @@ pub(super) fn id_in(log: &mut SegmentLog, index: u64) -> io::Result<Option<LogId
 pub(super) fn plain(error: LogError) -> io::Error {
     match error {
         LogError::Full(error) | LogError::Io(error) => error,
-        // The error's own text advises a repair. That is wrong for a member, since it would drop confirmed entries.
+        // The error's own text advises a repair. That is wrong for a member, since it would drop
+        // confirmed entries.
         LogError::Damaged(damage) => io::Error::other(format!(
             "{} is damaged at byte {}; start this member again, and it gets the rest from the others",
             damage.file.display(),
@@ -344,8 +348,8 @@ impl RaftLogStorage<Types> for Arc<Store> {
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let Some(committed) = self.file.committed() else { return Ok(None) };
-        // The log may end before the committed entry, and the member is then in doubt. Earlier entries of the same term
-        // are committed too.
+        // The log may end before the committed entry, and the member is then in doubt. Earlier
+        // entries of the same term are committed too.
         let last = self.get_log_state().await?.last_log_id.map_or(0, |id| id.index);
         Ok(self
             .id_at(committed.index.min(last))
@@ -361,7 +365,8 @@ impl RaftLogStorage<Types> for Arc<Store> {
         let mut batch = Batch::default();
         entries.iter().for_each(|entry| batch.push(|out| entry.encode(out)));
         let next = self.log.lock().await.next();
-        // The new entries do not continue the log, because a snapshot has replaced the entries in between.
+        // The new entries do not continue the log, because a snapshot has replaced the entries in
+        // between.
         if let Some(first) =
             entries.first().map(|entry| entry.log_id.index + 1).filter(|first| *first != next)
         {
@@ -385,8 +390,8 @@ impl RaftLogStorage<Types> for Arc<Store> {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        // Withdraw the promise before truncating. Otherwise, after a crash, the truncation would look like a loss of
-        // entries.
+        // Withdraw the promise before truncating. Otherwise, after a crash, the truncation would
+        // look like a loss of entries.
         self.settle().await?;
         self.confirmed.withdraw(last)?;
         let confirmed = Arc::clone(&self.confirmed);

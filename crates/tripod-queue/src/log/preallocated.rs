@@ -1,8 +1,9 @@
 //! Preallocated files for the next segments.
 //!
-//! Appending to a preallocated and zeroed file is 1.5 to 1.8 times as fast as growing one (measured on ext4). So a
-//! background thread always prepares one ahead, and released segments are reused. The old records in a reused file have
-//! another key, so they cannot pass for new ones. The prepared file is also the log's [reserve](crate::room).
+//! Appending to a preallocated and zeroed file is 1.5 to 1.8 times as fast as growing one (measured
+//! on ext4). So a background thread always prepares one ahead, and released segments are reused.
+//! The old records in a reused file have another key, so they cannot pass for new ones. The
+//! prepared file is also the log's [reserve](crate::room).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,12 +13,12 @@ use std::thread::{self, JoinHandle};
 
 use crate::disk::Disk;
 
-/// The maximum number of spare files that are kept ready to become segments. Further files are removed, since a log
-/// rarely needs them.
+/// The maximum number of spare files that are kept ready to become segments. Further files are
+/// removed, since a log rarely needs them.
 const READY_MAX: usize = 4;
 
-/// The number of bytes zeroed between two syncs of a new file. It bounds the data that a sync of the log may have to
-/// wait for.
+/// The number of bytes zeroed between two syncs of a new file. It bounds the data that a sync of
+/// the log may have to wait for.
 const ZEROED_BYTES: usize = 1 << 20;
 
 /// Prepares files, and holds the finished ones.
@@ -30,8 +31,8 @@ pub(super) struct PreallocatedFiles {
     preparing: Option<JoinHandle<io::Result<PathBuf>>>,
     /// Whether the disk had no room for a file when one was last wanted.
     lacks_room: bool,
-    /// Whether the last attempt to prepare a file failed although the disk seemed to have room, as happens with a
-    /// quota.
+    /// Whether the last attempt to prepare a file failed although the disk seemed to have room, as
+    /// happens with a quota.
     has_failed: bool,
     /// Whether a background thread may be used.
     in_background: bool,
@@ -99,7 +100,8 @@ impl PreallocatedFiles {
         self.preparing = thread.spawn(move || maker.make_ordinary(number)).ok();
     }
 
-    /// Whether a spare file is ready or is expected soon. If none is ready, this also tries again to prepare one.
+    /// Whether a spare file is ready or is expected soon. If none is ready, this also tries again
+    /// to prepare one.
     pub(super) fn has_spare(&mut self) -> bool {
         if let Some(thread) = self.preparing.take_if(|thread| thread.is_finished()) {
             let made = thread.join().ok().and_then(Result::ok);
@@ -122,7 +124,8 @@ impl PreallocatedFiles {
         }
     }
 
-    /// Creates a file with half of the free space, but at most half a segment. Fails if that is less than `bytes`.
+    /// Creates a file with half of the free space, but at most half a segment. Fails if that is
+    /// less than `bytes`.
     pub(super) fn take_rest(&mut self, bytes: u64) -> io::Result<PathBuf> {
         let half_bytes = self.maker.free_bytes().unwrap_or(0).min(self.maker.segment_bytes) / 2;
         if half_bytes < bytes {
@@ -144,8 +147,8 @@ impl PreallocatedFiles {
         }
         match self.preparing.take().map(JoinHandle::join) {
             Some(Ok(Ok(path))) => Ok(path),
-            // Try again on this thread. The cause of an earlier failure may be gone, for example because there is free
-            // space again.
+            // Try again on this thread. The cause of an earlier failure may be gone, for example
+            // because there is free space again.
             _ => {
                 let number = self.take_number();
                 self.maker.make_ordinary(number)
@@ -195,8 +198,8 @@ impl Maker {
         Some(self.disk.capacity(&self.directory)?.free_bytes)
     }
 
-    /// Fails unless a file of `bytes` would leave half a segment free, for a snapshot and for the small files of the
-    /// directory.
+    /// Fails unless a file of `bytes` would leave half a segment free, for a snapshot and for the
+    /// small files of the directory.
     fn check_room(&self, bytes: u64) -> io::Result<()> {
         match self.free_bytes() {
             Some(free_bytes) if free_bytes < bytes + self.segment_bytes / 2 => {
@@ -217,8 +220,8 @@ impl Maker {
         Ok(path)
     }
 
-    /// Allocates a file and, if `is_zeroed`, fills it with zeros. The zeros extend the file, so its length shows
-    /// whether it is finished.
+    /// Allocates a file and, if `is_zeroed`, fills it with zeros. The zeros extend the file, so its
+    /// length shows whether it is finished.
     fn fill(&self, path: &Path, bytes: u64, is_zeroed: bool) -> io::Result<()> {
         let file = self.disk.create(path)?;
         file.reserve(bytes)?;

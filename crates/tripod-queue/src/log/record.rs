@@ -1,7 +1,8 @@
 //! The format of a record: a header of 32 bytes and the entry.
 //!
-//! The header has its own checksum, so its length field can be trusted even if the entry is damaged. Both checksums are
-//! CRC-32C. The checksum of an entry is computed when the entry is pushed, while it is still in the CPU cache.
+//! The header has its own checksum, so its length field can be trusted even if the entry is
+//! damaged. Both checksums are CRC-32C. The checksum of an entry is computed when the entry is
+//! pushed, while it is still in the CPU cache.
 //!
 //! ```text
 //!  0  u32  checksum of the bytes 4 to 31, followed by the salt of the segment
@@ -23,12 +24,14 @@ pub(super) const EPOCH_OFFSET: usize = 24;
 /// The value of the length field in an end mark.
 const MARK: u32 = u32::MAX;
 
-/// Identifies the records of one segment, so that old records in a reused file are not mistaken for new ones.
+/// Identifies the records of one segment, so that old records in a reused file are not mistaken for
+/// new ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentKey {
     /// Increases with each opening and each truncation, so that old records never match.
     pub(super) epoch: u64,
-    /// A random number that is part of each header's checksum, so that bytes inside an entry cannot pass for a record.
+    /// A random number that is part of each header's checksum, so that bytes inside an entry cannot
+    /// pass for a record.
     pub(super) salt: u64,
 }
 
@@ -43,8 +46,8 @@ pub(super) struct RecordHeader {
 }
 
 impl RecordHeader {
-    /// Creates an end mark. It says that the log ends before `index`, and that all but the last `pending` entries are
-    /// durable.
+    /// Creates an end mark. It says that the log ends before `index`, and that all but the last
+    /// `pending` entries are durable.
     pub(super) fn mark(index: u64, pending: u32) -> Self {
         Self { body_crc: 0, length: MARK, pending, index }
     }

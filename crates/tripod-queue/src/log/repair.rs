@@ -43,7 +43,8 @@ impl Report {
 /// A log that is in use may appear to have an incomplete end.
 ///
 /// # Errors
-/// [`LogError::Newer`] if the log has the format of a newer version, and [`LogError::Io`] if it cannot be read.
+/// [`LogError::Newer`] if the log has the format of a newer version, and [`LogError::Io`] if it
+/// cannot be read.
 pub fn check(directory: impl AsRef<Path>) -> Result<Report, LogError> {
     check_on(&RealDisk, directory.as_ref())
 }
@@ -75,8 +76,9 @@ pub struct Repaired {
 
 /// Removes the first damaged entry of the log in `directory`, and everything after it.
 ///
-/// The removed data is kept next to the log, in files ending in `.cut-N`. Returns `None` if there is no damage. For the
-/// log of a queue, call [`repair`](crate::repair), which also keeps IDs unique.
+/// The removed data is kept next to the log, in files ending in `.cut-N`. Returns `None` if there
+/// is no damage. For the log of a queue, call [`repair`](crate::repair), which also keeps IDs
+/// unique.
 ///
 /// # Errors
 /// As [`SegmentLog::open`], except for damage.

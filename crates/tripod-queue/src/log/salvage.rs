@@ -8,7 +8,8 @@ use super::segment::{self, RECORDS_START, Records};
 use super::{Damage, LogError, Visit};
 use crate::disk::Disk;
 
-/// Visits every intact entry, even after a damaged one, so the indices may have gaps. Returns the first damage.
+/// Visits every intact entry, even after a damaged one, so the indices may have gaps. Returns the
+/// first damage.
 pub(crate) fn salvage(
     disk: &dyn Disk,
     directory: &Path,
@@ -30,8 +31,8 @@ pub(crate) fn salvage(
 
 /// Visits the intact entries of one segment, whatever its name.
 pub(crate) fn salvage_file(disk: &dyn Disk, path: &Path, visit: Visit<'_>) -> Result<(), LogError> {
-    // Take the key from the header without checking the header. Damage to its other fields does not matter, and each
-    // record confirms the key.
+    // Take the key from the header without checking the header. Damage to its other fields does not
+    // matter, and each record confirms the key.
     let file = disk.open_to_read(path)?;
     let mut header = [0; 40];
     file.read_at(&mut header, 0)?;

@@ -1,12 +1,14 @@
 //! Scans the directory of a log without changing anything.
 //!
-//! Which segments are valid: segments are sorted by first index. A truncation starts a new segment with a higher epoch,
-//! so a segment with a lower epoch than an earlier one is obsolete. Each valid segment ends at the first index of the
-//! next one. `Log::restart` marks its new segment, and no earlier segment is valid.
+//! Which segments are valid: segments are sorted by first index. A truncation starts a new segment
+//! with a higher epoch, so a segment with a lower epoch than an earlier one is obsolete. Each valid
+//! segment ends at the first index of the next one. `Log::restart` marks its new segment, and no
+//! earlier segment is valid.
 //!
-//! What counts as damage: the first index of a segment proves that all earlier entries were durable. In the last
-//! segment, each record proves that the entries before it were durable, except those that it counts as pending. A
-//! missing entry without such a proof was never acknowledged, so the log ends there.
+//! What counts as damage: the first index of a segment proves that all earlier entries were
+//! durable. In the last segment, each record proves that the entries before it were durable, except
+//! those that it counts as pending. A missing entry without such a proof was never acknowledged, so
+//! the log ends there.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -110,9 +112,9 @@ fn headers(disk: &dyn Disk, directory: &Path) -> Result<Vec<SegmentFile>, LogErr
     Ok(found)
 }
 
-/// Syncs a file and drops its cached pages, so that it is read from the medium. After a failed sync, the system may
-/// keep pages in memory that never reached the medium, and treat them as clean. Entries that exist only in such pages
-/// are not valid.
+/// Syncs a file and drops its cached pages, so that it is read from the medium. After a failed
+/// sync, the system may keep pages in memory that never reached the medium, and treat them as
+/// clean. Entries that exist only in such pages are not valid.
 fn settle_file(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     // Windows syncs only files that are open for writing.
     let file = disk.open_to_write(path)?;

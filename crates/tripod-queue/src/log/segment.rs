@@ -1,10 +1,10 @@
 //! A segment: a file with consecutive entries, all written with one key.
 //!
-//! A segment's header is written and synced before the file gets its segment name, and never changes. All earlier
-//! entries were durable at that time.
+//! A segment's header is written and synced before the file gets its segment name, and never
+//! changes. All earlier entries were durable at that time.
 //!
-//! The file is `log-FIRST.tql`, with the index of its first entry in 20 digits. [Records](record) begin at byte 4096,
-//! and the header is:
+//! The file is `log-FIRST.tql`, with the index of its first entry in 20 digits. [Records](record)
+//! begin at byte 4096, and the header is:
 //!
 //! ```text
 //!  0  "TRPDQLOG"
@@ -110,8 +110,9 @@ impl SegmentHeader {
     }
 }
 
-/// The path and contents of the mark in the directory of a member of a cluster: a segment that is only a header, of
-/// version 2. A single queue refuses that version, so it cannot write to the directory behind the cluster's back.
+/// The path and contents of the mark in the directory of a member of a cluster: a segment that is
+/// only a header, of version 2. A single queue refuses that version, so it cannot write to the
+/// directory behind the cluster's back.
 #[cfg(feature = "cluster")]
 pub(crate) fn member_mark(directory: &Path) -> (PathBuf, [u8; SEGMENT_HEADER_BYTES]) {
     let mut bytes =

@@ -1,7 +1,8 @@
 //! The log on disk: a directory of segments; entries are appended to the last one.
 //!
-//! An opened log never appends to existing segments. The first append starts a new segment with a higher epoch, and so
-//! does a truncation. Both take effect when that segment gets its name, and no valid data is ever overwritten.
+//! An opened log never appends to existing segments. The first append starts a new segment with a
+//! higher epoch, and so does a truncation. Both take effect when that segment gets its name, and no
+//! valid data is ever overwritten.
 
 use std::io;
 use std::ops::Range;
@@ -31,7 +32,8 @@ pub struct LogOptions {
     ///
     /// On a small disk, a segment takes at most a sixteenth of the disk.
     ///
-    /// A batch is never split across segments. A batch that is larger than `segment_bytes` gets a file of its own size.
+    /// A batch is never split across segments. A batch that is larger than `segment_bytes` gets a
+    /// file of its own size.
     pub segment_bytes: u64,
 }
 
@@ -114,8 +116,8 @@ impl SegmentLog {
         lock: FileLock,
         found: Scan,
     ) -> Result<Self, LogError> {
-        // Round down to a power of two, so that the segment size stays the same if the reported size of the disk varies
-        // a little.
+        // Round down to a power of two, so that the segment size stays the same if the reported
+        // size of the disk varies a little.
         let disk_bytes = disk.capacity(directory).map_or(u64::MAX, |it| it.total_bytes);
         let part_bytes = 1 << (disk_bytes / SEGMENTS_PER_DISK_MIN).max(1).ilog2();
         let segment_bytes = options.segment_bytes.min(part_bytes).max(2 * RECORDS_START);
@@ -181,8 +183,8 @@ impl SegmentLog {
         Ok(())
     }
 
-    /// Creates a smaller file on a full disk, when the log must start a new segment although the last one is not full.
-    /// The unused end of the last segment is freed first.
+    /// Creates a smaller file on a full disk, when the log must start a new segment although the
+    /// last one is not full. The unused end of the last segment is freed first.
     fn take_rest(&mut self, bytes: u64) -> io::Result<PathBuf> {
         if let Some(last) = self.segments.last_mut() {
             // Keep room for the end mark.
@@ -345,8 +347,8 @@ impl SegmentLog {
         Ok(())
     }
 
-    /// Creates the error for damage that a read has found. Scans the log again, to count the later entries that are
-    /// intact.
+    /// Creates the error for damage that a read has found. Scans the log again, to count the later
+    /// entries that are intact.
     fn damaged(&self, file: PathBuf, offset: u64, index: u64) -> LogError {
         let found = scan(&*self.disk, &self.directory, false).ok().and_then(|found| found.damage);
         LogError::Damaged(found.unwrap_or(Damage { file, offset, index, intact_after: 0 }))
@@ -367,7 +369,8 @@ impl SegmentLog {
 impl Drop for SegmentLog {
     fn drop(&mut self) {
         if !self.progress.has_failed() {
-            // An error can be ignored: without the mark, the log is in the same state as after a power failure.
+            // An error can be ignored: without the mark, the log is in the same state as after a
+            // power failure.
             let _ = self.mark_end();
         }
     }

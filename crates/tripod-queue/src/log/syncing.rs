@@ -12,7 +12,8 @@ use crate::disk::DiskFile;
 #[derive(Debug)]
 pub(super) struct SyncProgress {
     directory: PathBuf,
-    /// All entries before this index are durable. It orders no other memory, so all accesses are Relaxed.
+    /// All entries before this index are durable. It orders no other memory, so all accesses are
+    /// Relaxed.
     durable: AtomicU64,
     /// Why the log accepts no more entries.
     failure: OnceLock<String>,

@@ -9,19 +9,23 @@ use crate::function::Function;
 use crate::time::Timestamp;
 
 impl DurableQueue {
-    /// Declares the options and the schedules of functions. Returns for each whether this version of it applies.
+    /// Declares the options and the schedules of functions. Returns for each whether this version
+    /// of it applies.
     ///
-    /// A task gets each option of its function that its caller has not given, however it is added. Tasks that wait
-    /// already get these options too. The function's schedules replace those of its earlier versions.
+    /// A task gets each option of its function that its caller has not given, however it is added.
+    /// Tasks that wait already get these options too. The function's schedules replace those of its
+    /// earlier versions.
     ///
-    /// A worker calls this before it leases tasks, and then every 15 s. A newer version of a function applies at once.
-    /// An older version applies only once no worker has repeated the present one for a minute. A version is the newer
-    /// one if it was first declared later, unless its [code](Function::code) was written earlier.
+    /// A worker calls this before it leases tasks, and then every 15 s. A newer version of a
+    /// function applies at once. An older version applies only once no worker has repeated the
+    /// present one for a minute. A version is the newer one if it was first declared later, unless
+    /// its [code](Function::code) was written earlier.
     ///
     /// # Errors
-    /// [`QueueError::Refused`] if a queue does not exist, or if another schedule has the name of one of these;
-    /// [`QueueError::Recurrence`]; [`QueueError::TooLarge`]; [`QueueError::NotUpgraded`]. After these, nothing has
-    /// changed. Also the errors of every call.
+    /// [`QueueError::Refused`] if a queue does not exist, or if another schedule has the name of
+    /// one of these; [`QueueError::Recurrence`]; [`QueueError::TooLarge`];
+    /// [`QueueError::NotUpgraded`]. After these, nothing has changed. Also the errors of every
+    /// call.
     pub async fn declare(&self, functions: Vec<Function>) -> Result<Vec<bool>, QueueError> {
         let now = Timestamp::from(SystemTime::now()).max(self.look(|table| table.now()));
         let mut all = Vec::new();

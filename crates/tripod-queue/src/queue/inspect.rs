@@ -13,8 +13,8 @@ use crate::task::{TaskId, TaskState};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reach {
-    /// The number of other tasks that would be cancelled, because they wait for the given tasks or are their children,
-    /// directly or indirectly.
+    /// The number of other tasks that would be cancelled, because they wait for the given tasks or
+    /// are their children, directly or indirectly.
     pub dependents: u32,
     /// For each queue, the number of its affected tasks: the given ones plus their dependents.
     pub queues: BTreeMap<Arc<str>, u32>,
@@ -90,8 +90,8 @@ impl DurableQueue {
 
     /// Returns the newest task of each schedule that is still kept, by the name of the schedule.
     ///
-    /// Any task with the queue, kind and payload of a schedule counts. Checks each task at most once. Other calls can
-    /// use the table in between.
+    /// Any task with the queue, kind and payload of a schedule counts. Checks each task at most
+    /// once. Other calls can use the table in between.
     #[must_use]
     pub fn last_runs(&self) -> BTreeMap<Arc<str>, TaskId> {
         let mut runs = self.look(LastRuns::new);
@@ -108,8 +108,8 @@ impl DurableQueue {
         self.ask_disk(|| engine.disk.check(engine.memory.bytes())).await
     }
 
-    /// Returns what is going wrong with queues, schedules and memory. A paused queue is never reported as failing or as
-    /// falling behind.
+    /// Returns what is going wrong with queues, schedules and memory. A paused queue is never
+    /// reported as failing or as falling behind.
     ///
     /// Checks each task at most twice. Other calls can use the table in between.
     #[must_use]

@@ -11,17 +11,19 @@ use crate::table::{TASK_BYTES, TEXT_BYTES};
 use crate::task::{TaskId, TaskState};
 
 impl DurableQueue {
-    /// Saves the results of steps under their names, and renews or ends the attempt with the same entry of the log.
-    /// Returns the new state of the task.
+    /// Saves the results of steps under their names, and renews or ends the attempt with the same
+    /// entry of the log. Returns the new state of the task.
     ///
-    /// Later leases of the task have [its steps](crate::Lease::steps). Saving a step resets the task's attempt counter
-    /// to one. Saving the same result again has no effect. A result can be as large as a payload. A task can have up to
-    /// 10,000 steps of 8 MiB in total, up to 100,000 children, and up to 100 ancestors.
+    /// Later leases of the task have [its steps](crate::Lease::steps). Saving a step resets the
+    /// task's attempt counter to one. Saving the same result again has no effect. A result can be
+    /// as large as a payload. A task can have up to 10,000 steps of 8 MiB in total, up to 100,000
+    /// children, and up to 100 ancestors.
     ///
     /// # Errors
-    /// [`QueueError::Refused`] if the lease is no longer valid, a name is taken, a limit is exceeded, or another queue
-    /// refuses a child; [`QueueError::TooLarge`]; [`QueueError::MemoryFull`]; [`QueueError::NotUpgraded`]. After these,
-    /// nothing has changed. Also the errors of every call.
+    /// [`QueueError::Refused`] if the lease is no longer valid, a name is taken, a limit is
+    /// exceeded, or another queue refuses a child; [`QueueError::TooLarge`];
+    /// [`QueueError::MemoryFull`]; [`QueueError::NotUpgraded`]. After these, nothing has changed.
+    /// Also the errors of every call.
     ///
     /// # Examples
     /// ```
@@ -81,7 +83,8 @@ impl DurableQueue {
         self.one(Action::Save { held: claim, results, then: Box::new(then) }).await
     }
 
-    /// Checks the children of a request against the limits. `bytes` is the size of the request without the children.
+    /// Checks the children of a request against the limits. `bytes` is the size of the request
+    /// without the children.
     fn check_children(
         &self,
         id: TaskId,

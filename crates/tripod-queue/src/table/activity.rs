@@ -1,4 +1,5 @@
-//! The activity of workers: the leases that they hold, and the leases that the last command has ended.
+//! The activity of workers: the leases that they hold, and the leases that the last command has
+//! ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +47,8 @@ impl Table {
         })
     }
 
-    /// Returns the kind of the task that `claim` holds; `None` if the lease has ended or does not exist.
+    /// Returns the kind of the task that `claim` holds; `None` if the lease has ended or does not
+    /// exist.
     #[must_use]
     pub fn kind_of(&self, claim: Claim) -> Option<&Arc<str>> {
         self.tasks
@@ -55,11 +57,11 @@ impl Table {
             .map(|task| &task.kind)
     }
 
-    /// Returns the kinds of a queue whose tasks could start at `now`, each with the time since which its oldest task
-    /// has been due.
+    /// Returns the kinds of a queue whose tasks could start at `now`, each with the time since
+    /// which its oldest task has been due.
     ///
-    /// The result is empty for a paused queue. It is also empty until a worker has leased from the queue by kind, which
-    /// builds the index of kinds.
+    /// The result is empty for a paused queue. It is also empty until a worker has leased from the
+    /// queue by kind, which builds the index of kinds.
     pub fn due_kinds(
         &self,
         queue: &str,
@@ -70,7 +72,8 @@ impl Table {
         index.into_iter().flat_map(KindIndex::next_due).filter(move |(_, due_at)| *due_at <= now)
     }
 
-    /// When a leased task has last shown progress: by its start, a new report of progress, or a step.
+    /// When a leased task has last shown progress: by its start, a new report of progress, or a
+    /// step.
     pub(super) fn progressed_at(&self, id: TaskId, task: &Task) -> Option<Timestamp> {
         let reported_after = self.progressed_after.get(&id).copied().unwrap_or_default();
         let reported_at = task.lease.as_ref()?.started_at + reported_after;
@@ -81,8 +84,9 @@ impl Table {
         &self.ended_leases
     }
 
-    /// Records the duration and outcome of a task's lease for the metrics, just before the lease ends. A success also
-    /// updates how long tasks of this kind usually take, which is used to detect hung tasks.
+    /// Records the duration and outcome of a task's lease for the metrics, just before the lease
+    /// ends. A success also updates how long tasks of this kind usually take, which is used to
+    /// detect hung tasks.
     pub(super) fn note_lease_end(&mut self, id: TaskId, outcome: LeaseOutcome) {
         let Some(task) = self.tasks.get(id) else { return };
         let Some(lease) = &task.lease else { return };

@@ -1,8 +1,9 @@
-//! The answers to the calls that clients may still send again, by their [numbered keys](crate::numbered_key). These are
-//! rules of level 7 (see `Action::level`).
+//! The answers to the calls that clients may still send again, by their [numbered
+//! keys](crate::numbered_key). These are rules of level 7 (see `Action::level`).
 //!
-//! For example, call 8 adds tasks 100 to 199, and says that call 7 is still unanswered. The table then keeps two entries:
-//! the answers to calls 7 and 8. If call 6 arrives late, as from a member that was frozen, it is refused.
+//! For example, call 8 adds tasks 100 to 199, and says that call 7 is still unanswered. The table
+//! then keeps two entries: the answers to calls 7 and 8. If call 6 arrives late, as from a member
+//! that was frozen, it is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,7 +76,8 @@ impl Calls {
         }
     }
 
-    /// Stores that `key` has added the task `id`, and forgets the calls that the key declares as answered.
+    /// Stores that `key` has added the task `id`, and forgets the calls that the key declares as
+    /// answered.
     pub(super) fn add(&mut self, key: NumberedKey, id: u64, until: Timestamp) {
         let call = (key.client, (key.call, key.salt));
         self.answers.entry(call).or_insert(Answer { first: id, count: 0 }).count += 1;

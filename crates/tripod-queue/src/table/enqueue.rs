@@ -61,7 +61,8 @@ impl Table {
         Ok(())
     }
 
-    /// Checks that a queue exists, is open, and has room for all of the `tasks` that belong to it and do not exist yet.
+    /// Checks that a queue exists, is open, and has room for all of the `tasks` that belong to it
+    /// and do not exist yet.
     fn has_room<'a>(&self, name: &Arc<str>, tasks: &'a [NewTask]) -> Result<(), Refusal> {
         let id = self.queue_id(name)?;
         let queue = &self.queues[id as usize];
@@ -171,7 +172,8 @@ impl Table {
         self.numbered_key(new).is_some_and(|key| self.calls.find(key).is_some())
     }
 
-    /// Returns how a task has ended that the queue no longer keeps. That is known only while clients number their calls.
+    /// Returns how a task has ended that the queue no longer keeps. That is known only while
+    /// clients number their calls.
     #[must_use]
     pub fn state_of_forgotten(&self, id: TaskId) -> Option<TaskState> {
         self.forgotten.state_of(id)
@@ -182,7 +184,8 @@ impl Table {
         self.find(*self.names.get(&new.queue)?, new.unique.as_ref()?)
     }
 
-    /// Returns the kind of the task in `queue` that has this unique key, if the key is still in effect.
+    /// Returns the kind of the task in `queue` that has this unique key, if the key is still in
+    /// effect.
     #[must_use]
     pub fn kind_with_key(&self, queue: &str, key: &str) -> Option<&Arc<str>> {
         let id = *self.queues[*self.names.get(queue)? as usize].unique.get(key)?;
@@ -200,8 +203,8 @@ impl Table {
         self.tasks.get(id)?.is_unique_at(self.now, self.has_level_7).then_some(id)
     }
 
-    /// Builds the rarely used fields of a new task, and registers the task with its dependencies. Returns `None` if the
-    /// task has no key, unique key, labels or dependencies.
+    /// Builds the rarely used fields of a new task, and registers the task with its dependencies.
+    /// Returns `None` if the task has no key, unique key, labels or dependencies.
     fn cold(&mut self, id: TaskId, new: &NewTask, earlier: &[TaskId]) -> Option<Box<ColdFields>> {
         let is_plain = new.key.is_none()
             && new.unique.is_none()
@@ -226,8 +229,9 @@ impl Table {
         }))
     }
 
-    /// Registers `id` with each dependency in `after` that has not succeeded yet; returns these dependencies. A
-    /// dependency that is no longer kept counts as succeeded, so callers check that first.
+    /// Registers `id` with each dependency in `after` that has not succeeded yet; returns these
+    /// dependencies. A dependency that is no longer kept counts as succeeded, so callers check that
+    /// first.
     pub(super) fn wait_for(&mut self, id: TaskId, after: &[TaskId]) -> BTreeSet<TaskId> {
         let mut waits_for = BTreeSet::new();
         for needed in after {

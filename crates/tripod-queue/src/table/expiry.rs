@@ -14,7 +14,8 @@ impl Task {
         self.past()?.expires_at
     }
 
-    /// The task has started or ended, so it no longer expires. The caller keeps the index up to date.
+    /// The task has started or ended, so it no longer expires. The caller keeps the index up to
+    /// date.
     pub(super) fn forget_expiry(&mut self) {
         if let Some(cold) = &mut self.cold {
             cold.past.iter_mut().for_each(|past| past.expires_at = None);

@@ -9,7 +9,8 @@ use crate::codec::record;
 use crate::task::{TaskId, whole_ms};
 use crate::time::Timestamp;
 
-/// How many failed attempts a task keeps: the first, which often has the cause, and the latest ones.
+/// How many failed attempts a task keeps: the first, which often has the cause, and the latest
+/// ones.
 const FAILURES_MAX: usize = 10;
 
 /// The error of a failed attempt has at most this many bytes in the task's list of failures.
@@ -19,7 +20,8 @@ pub(super) const ERROR_BYTES_MAX: usize = 1 << 10;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FailedAttempt {
-    /// The number of the attempt, from 1. The count begins again when the task saves a step or is retried by hand.
+    /// The number of the attempt, from 1. The count begins again when the task saves a step or is
+    /// retried by hand.
     pub attempt: u32,
     /// The name of its worker.
     pub worker: Arc<str>,
@@ -29,14 +31,16 @@ pub struct FailedAttempt {
     pub duration_ms: u64,
     /// Its error, shortened to 1 KiB.
     pub error: Arc<str>,
-    /// Its peak of memory; 0 if that is unknown. It is encoded with the task's other fields of level 6.
+    /// Its peak of memory; 0 if that is unknown. It is encoded with the task's other fields of
+    /// level 6.
     pub(super) peak_kib: u32,
 }
 
 record!(FailedAttempt { attempt, worker, at, duration_ms, error } without peak_kib);
 
-/// Cuts the middle out of a text that is too long, and adds a note at its end. Both ends stay, because some tracebacks
-/// have their error first, and others last. The rules of level 6 use this, so its output must not change.
+/// Cuts the middle out of a text that is too long, and adds a note at its end. Both ends stay,
+/// because some tracebacks have their error first, and others last. The rules of level 6 use this,
+/// so its output must not change.
 pub(crate) fn shortened(text: &str, bytes_max: usize) -> Arc<str> {
     if text.len() <= bytes_max {
         return text.into();
@@ -60,7 +64,8 @@ impl Task {
         self.cold.as_ref().map_or(&[], |cold| &cold.failures)
     }
 
-    /// Records the failure of the attempt that has the lease. Returns the earlier failure that had to make room.
+    /// Records the failure of the attempt that has the lease. Returns the earlier failure that had
+    /// to make room.
     pub(super) fn note_failure(
         &mut self,
         now: Timestamp,
@@ -90,8 +95,8 @@ impl Task {
 }
 
 impl Table {
-    /// Returns the failed attempts of a task in their order: the first and the last nine. `None` if there is no such
-    /// task.
+    /// Returns the failed attempts of a task in their order: the first and the last nine. `None` if
+    /// there is no such task.
     #[must_use]
     pub fn failures(&self, id: TaskId) -> Option<&[FailedAttempt]> {
         self.tasks.get(id).map(Task::failures)

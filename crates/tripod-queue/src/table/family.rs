@@ -1,8 +1,8 @@
 //! Parents and their children.
 //!
-//! A parent is neither queued nor leased while a child is unfinished, so its worker sees outcomes that do not change.
-//! It [needs](super::needs) all its children. A child has no dependencies and no unique key, so nothing outside its
-//! family can block it, and no wait is circular.
+//! A parent is neither queued nor leased while a child is unfinished, so its worker sees outcomes
+//! that do not change. It [needs](super::needs) all its children. A child has no dependencies and
+//! no unique key, so nothing outside its family can block it, and no wait is circular.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use crate::step::{Step, StepChildren, StepContent};
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
-/// The maximum number of ancestors of a task. A task at this depth is refused when it adds children. The limit stops
-/// endless nesting, and bounds the recursive functions in this module.
+/// The maximum number of ancestors of a task. A task at this depth is refused when it adds
+/// children. The limit stops endless nesting, and bounds the recursive functions in this module.
 const DEPTH_MAX: u32 = 100;
 
 /// The fields of a task that has steps or a parent, or has slept.
@@ -25,8 +25,8 @@ pub(super) struct FlowFields {
     /// The number of the task's ancestors.
     depth: u32,
     pub(super) steps: Vec<Step>,
-    /// The number of steps that were saved before the last save. The task has seen their outcomes and continued, so a
-    /// retry leaves their children alone.
+    /// The number of steps that were saved before the last save. The task has seen their outcomes
+    /// and continued, so a retry leaves their children alone.
     pub(super) settled: u32,
     /// The number of the task's children that have not ended.
     unfinished: u32,
@@ -72,8 +72,8 @@ impl Task {
             && self.failures().last().is_none_or(|failure| failure.at <= slept_at)
     }
 
-    /// Checks a task from a snapshot, whose ID is `id`: its parent must have a lower ID, and its children must have
-    /// higher IDs and be within their limit.
+    /// Checks a task from a snapshot, whose ID is `id`: its parent must have a lower ID, and its
+    /// children must have higher IDs and be within their limit.
     pub(super) fn has_possible_family(&self, id: TaskId) -> bool {
         self.child_count() <= super::steps::CHILDREN_MAX
             && self.parent().is_none_or(|parent| parent < id)
@@ -84,7 +84,8 @@ impl Task {
 impl Table {
     /// Checks everything that could prevent children from being added.
     ///
-    /// The parent's own queue accepts children even if it is closed or full. Otherwise the parent could never end.
+    /// The parent's own queue accepts children even if it is closed or full. Otherwise the parent
+    /// could never end.
     pub(super) fn may_adopt(&self, parent: &Task, groups: &[StepChildren]) -> Result<(), Refusal> {
         let mut elsewhere = Vec::new();
         for (step, tasks) in groups.iter().filter(|(_, tasks)| !tasks.is_empty()) {
@@ -104,8 +105,9 @@ impl Table {
 
     /// Adds checked children to a leased task.
     ///
-    /// In the parent's queue, the children are placed in line just before the parent's own position. So a family that
-    /// has begun ends before later families begin, and only a few families take memory at a time.
+    /// In the parent's queue, the children are placed in line just before the parent's own
+    /// position. So a family that has begun ends before later families begin, and only a few
+    /// families take memory at a time.
     pub(super) fn adopt(&mut self, id: TaskId, (name, tasks): StepChildren) -> Vec<Effect> {
         let first = TaskId::new(self.last_id + 1);
         let count = tasks.len() as u32;
@@ -144,7 +146,8 @@ impl Table {
         }
     }
 
-    /// Counts a retried child of the parent `id` as unfinished again, and blocks the parent if it is queued.
+    /// Counts a retried child of the parent `id` as unfinished again, and blocks the parent if it
+    /// is queued.
     pub(super) fn child_is_retried(&mut self, id: TaskId, consequences: &mut Vec<Effect>) {
         let Some(parent) = self.tasks.get_mut(id).filter(|parent| !parent.is_stub()) else {
             return;
@@ -170,7 +173,8 @@ impl Table {
         children.filter(|child| self.is_unfinished(*child)).collect()
     }
 
-    /// Cancels the children of a task that has just been cancelled. The task itself may already have been removed.
+    /// Cancels the children of a task that has just been cancelled. The task itself may already
+    /// have been removed.
     pub(super) fn cancel_children(
         &mut self,
         children: Vec<TaskId>,
@@ -182,8 +186,8 @@ impl Table {
         }
     }
 
-    /// The dead and cancelled children that the task's last save has added. Earlier children are left out, since later
-    /// steps may have handled their failure.
+    /// The dead and cancelled children that the task's last save has added. Earlier children are
+    /// left out, since later steps may have handled their failure.
     pub(super) fn children_to_retry(&self, id: TaskId) -> Vec<TaskId> {
         let Some(family) = self.tasks.get(id).and_then(Task::family) else { return Vec::new() };
         let children = family.steps.iter().skip(family.settled as usize).flat_map(Step::children);
@@ -192,8 +196,8 @@ impl Table {
             .collect()
     }
 
-    /// Refuses to retry a task while its parent is running, or if one of its children is no longer kept or is still
-    /// stopping.
+    /// Refuses to retry a task while its parent is running, or if one of its children is no longer
+    /// kept or is still stopping.
     pub(super) fn may_retry_family(&self, id: TaskId) -> Result<(), Refusal> {
         let Some(task) = self.tasks.get(id) else { return Ok(()) };
         let is_leased =
@@ -211,7 +215,8 @@ impl Table {
         self.children_to_retry(id).into_iter().try_for_each(|child| self.may_retry_family(child))
     }
 
-    /// Refuses to remove a child that its parent needs, unless the parent is dead and is removed too, as one of `all`.
+    /// Refuses to remove a child that its parent needs, unless the parent is dead and is removed
+    /// too, as one of `all`.
     pub(super) fn may_prune_child(&self, id: TaskId, all: &[TaskId]) -> Result<(), Refusal> {
         let task = self.tasks.get(id).filter(|task| task.state.is_final());
         let Some(parent) = task.and_then(Task::parent) else { return Ok(()) };

@@ -13,9 +13,10 @@ use crate::task::{EndInfo, TaskId, TaskState};
 use crate::time::Timestamp;
 
 impl Table {
-    /// Ends a task that is neither queued nor leased, and updates the tasks that wait for it. Its dependents are
-    /// unblocked if it succeeded, and cancelled if it was cancelled. Its parent is queued if this was the last
-    /// unfinished child. The oldest ended tasks are removed if the queue now keeps too many.
+    /// Ends a task that is neither queued nor leased, and updates the tasks that wait for it. Its
+    /// dependents are unblocked if it succeeded, and cancelled if it was cancelled. Its parent is
+    /// queued if this was the last unfinished child. The oldest ended tasks are removed if the
+    /// queue now keeps too many.
     pub(super) fn end(
         &mut self,
         id: TaskId,
@@ -50,8 +51,8 @@ impl Table {
         let needed_by = task.cold.as_mut().map(|cold| match state {
             // Dependent tasks keep waiting, since the dead task may be retried.
             TaskState::Dead => Default::default(),
-            // Dependent tasks are cancelled too. The links stay, so that they are unblocked if all are retried and this
-            // task succeeds.
+            // Dependent tasks are cancelled too. The links stay, so that they are unblocked if all
+            // are retried and this task succeeds.
             TaskState::Cancelled if needs == Needs::Kept => cold.needed_by.clone(),
             _ => std::mem::take(&mut cold.needed_by),
         });
@@ -91,8 +92,8 @@ impl Table {
         }
     }
 
-    /// Removes the dependency `needed`, which has succeeded, from the tasks that task `id` waits for. Queues task `id`
-    /// if it waits for nothing else.
+    /// Removes the dependency `needed`, which has succeeded, from the tasks that task `id` waits
+    /// for. Queues task `id` if it waits for nothing else.
     fn unblock(&mut self, id: TaskId, needed: TaskId, consequences: &mut Vec<Effect>) {
         let Some(task) = self.tasks.get_mut(id) else { return };
         let Some(cold) = &mut task.cold else { return };
@@ -126,8 +127,8 @@ impl Table {
         EndInfo::new(self.now, 0, Arc::clone(&self.no_bytes), error)
     }
 
-    /// Removes the oldest tasks from the retention list for `state`, until the limit of the queue is met. Succeeded and
-    /// cancelled tasks share a list.
+    /// Removes the oldest tasks from the retention list for `state`, until the limit of the queue
+    /// is met. Succeeded and cancelled tasks share a list.
     pub(super) fn keep_at_most(&mut self, queue: u32, state: TaskState, effects: &mut Vec<Effect>) {
         loop {
             let (kept, retention) = retention_list(&mut self.queues[queue as usize], state);
@@ -140,8 +141,9 @@ impl Table {
         }
     }
 
-    /// The action that removes the oldest ended tasks of a queue whose limits have been lowered. Pruning would drop a
-    /// unique key that is still in effect, so a dead task with such a key stays until the next task dies.
+    /// The action that removes the oldest ended tasks of a queue whose limits have been lowered.
+    /// Pruning would drop a unique key that is still in effect, so a dead task with such a key
+    /// stays until the next task dies.
     pub(crate) fn surplus(&self, name: &str) -> Option<Action> {
         let queue = &self.queues[*self.names.get(name)? as usize];
         let oldest = |retention_list: &RetentionList, retention: Retention| {
@@ -230,7 +232,8 @@ impl Table {
         if self.calls.is_empty() {
             self.forgotten = Forgotten::default();
         }
-        // `prune_at` ignores the tasks that others need, so it cannot be trusted when those are removed too.
+        // `prune_at` ignores the tasks that others need, so it cannot be trusted when those are
+        // removed too.
         if self.prune_at <= self.now || self.needs == Needs::Ignored {
             self.forget_old(&mut effects);
         }
@@ -261,8 +264,8 @@ impl Table {
         }
     }
 
-    /// How long the removal of the oldest ended task is overdue. This is close to zero, unless removals were suspended
-    /// because the clock was not trusted.
+    /// How long the removal of the oldest ended task is overdue. This is close to zero, unless
+    /// removals were suspended because the clock was not trusted.
     pub(crate) fn overdue(&self) -> Duration {
         let retention_lists = self.queues.iter().flat_map(|queue| {
             let history = queue.settings.history;

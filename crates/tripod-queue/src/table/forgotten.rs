@@ -1,7 +1,9 @@
-//! How the tasks have ended that the table no longer keeps. These are rules of level 7 (see `Action::level`).
+//! How the tasks have ended that the table no longer keeps. These are rules of level 7 (see
+//! `Action::level`).
 //!
-//! A program that adds 50,000 tasks can ask about the first one after the queue has removed it, or let another task depend
-//! on it. Tasks mostly end in the order of their IDs, so a few ranges of IDs say which have succeeded.
+//! A program that adds 50,000 tasks can ask about the first one after the queue has removed it, or
+//! let another task depend on it. Tasks mostly end in the order of their IDs, so a few ranges of
+//! IDs say which have succeeded.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,10 @@
-//! The options and schedules that workers declare for kinds of tasks. These are rules of level 6 (see `Action::level`).
+//! The options and schedules that workers declare for kinds of tasks. These are rules of level 6
+//! (see `Action::level`).
 //!
-//! During a deploy, workers with old and with new code declare the same function. **The newest code that a running worker
-//! has decides.** So a newer version replaces the present one at once. An older version challenges the present one, and
-//! replaces it only if no worker repeats the present one for a minute, as after a rollback.
+//! During a deploy, workers with old and with new code declare the same function. **The newest code
+//! that a running worker has decides.** So a newer version replaces the present one at once. An
+//! older version challenges the present one, and replaces it only if no worker repeats the present
+//! one for a minute, as after a rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,7 +47,8 @@ pub(super) struct Declared {
 record!(Declared { options, schedules, version, changed_at, versions, challenged_at });
 
 impl Declared {
-    /// Takes note of a declaration, and returns whether its version is the one that applies from now on.
+    /// Takes note of a declaration, and returns whether its version is the one that applies from
+    /// now on.
     fn record_declaration(&mut self, new: &Declaration, now: Timestamp) -> bool {
         let rank = |versions: &[u32], version| versions.iter().position(|it| *it == version);
         if rank(&self.versions, new.version).is_none() {
@@ -152,10 +155,12 @@ impl Table {
             .is_none_or(|it| it.version == new.version)
     }
 
-    /// Whether declaring this would change the table. Workers repeat their declarations, and most repetitions do not.
+    /// Whether declaring this would change the table. Workers repeat their declarations, and most
+    /// repetitions do not.
     pub(crate) fn is_news(&self, new: &Declaration, now: Timestamp) -> bool {
         let Some(old) = self.declared(&new.options.queue, &new.options.kind) else {
-            // Programs that declare nothing name their kinds only to take them over from programs that did.
+            // Programs that declare nothing name their kinds only to take them over from programs
+            // that did.
             return new.changed_at > Timestamp::default()
                 || !new.schedules.is_empty()
                 || !new.options.is_plain();
@@ -284,8 +289,8 @@ impl Table {
         self.index_expiry(id, true);
     }
 
-    /// Writes the functions of all queues, if there are any. They begin with an empty name, where the policies have the
-    /// name of a queue.
+    /// Writes the functions of all queues, if there are any. They begin with an empty name, where
+    /// the policies have the name of a queue.
     pub(super) fn encode_functions(&self, out: &mut Vec<u8>) {
         if self.queues.iter().any(|queue| !queue.functions.is_empty()) {
             out.push(0);

@@ -1,10 +1,12 @@
-//! The line of an error that tells what went wrong. The crate `tripod-headline` finds it, for the dashboard too.
+//! The line of an error that tells what went wrong. The crate `tripod-headline` finds it, for the
+//! dashboard too.
 
 use std::borrow::Cow;
 
 pub(crate) use tripod_headline::{CAUSED_BY, LEFT_OUT, with_cause};
 
-/// Sums up an error in one line: the exception of a traceback with its root cause, or else the first line.
+/// Sums up an error in one line: the exception of a traceback with its root cause, or else the
+/// first line.
 ///
 /// # Examples
 /// ```

@@ -1,7 +1,8 @@
 //! Every start of a task, and why it has ended. These are rules of level 6 (see `Action::level`).
 //!
-//! Most tasks start once and succeed, so that start is kept in 16 bytes, as a [`SuccessfulStart`]. The latest failures are the task's
-//! [failed attempts](super::failures). All other starts are in its [`Past`].
+//! Most tasks start once and succeed, so that start is kept in 16 bytes, as a [`SuccessfulStart`].
+//! The latest failures are the task's [failed attempts](super::failures). All other starts are in
+//! its [`Past`].
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -195,8 +196,8 @@ impl Task {
 }
 
 impl Table {
-    /// Returns the starts of a task; `None` if there is no such task. Of the starts under releases that kept no history,
-    /// it has only the failures.
+    /// Returns the starts of a task; `None` if there is no such task. Of the starts under releases
+    /// that kept no history, it has only the failures.
     #[must_use]
     pub fn history(&self, id: TaskId) -> Option<History> {
         let task = self.tasks.get(id)?;
@@ -207,7 +208,8 @@ impl Table {
         Some(History { starts, omitted, expires_at })
     }
 
-    /// What the current command says about the end of the task's lease; `None` if the command is below level 6.
+    /// What the current command says about the end of the task's lease; `None` if the command is
+    /// below level 6.
     fn remark(&self, id: TaskId) -> Option<Remark> {
         Some(self.remarks.as_ref()?.ends.get(&id).cloned().unwrap_or_default())
     }
@@ -249,7 +251,8 @@ impl Table {
         if task.state == TaskState::Stopping {
             return self.note_release(id);
         }
-        // Earlier levels keep only the beginning of a long error, and so lose the exception of a traceback.
+        // Earlier levels keep only the beginning of a long error, and so lose the exception of a
+        // traceback.
         let is_long = remark.is_some() && error.len() > ERROR_BYTES_MAX;
         let error = if is_long { &shortened(error, ERROR_BYTES_MAX) } else { error };
         let removed = task.note_failure(now, error, remark.as_ref().map_or(0, |it| it.peak_kib));

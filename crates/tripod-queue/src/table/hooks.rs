@@ -1,7 +1,8 @@
-//! Adds the hook of a task that has ended: a second task, which gets the outcome of the first. These are rules of level 7
-//! (see `Action::level`).
+//! Adds the hook of a task that has ended: a second task, which gets the outcome of the first.
+//! These are rules of level 7 (see `Action::level`).
 //!
-//! One entry of the log both ends the task and adds its hook. So there is one hook for each end, even after a crash.
+//! One entry of the log both ends the task and adds its hook. So there is one hook for each end,
+//! even after a crash.
 
 use std::sync::Arc;
 
@@ -15,19 +16,22 @@ use crate::effect::Effect;
 use crate::queue::is_queue_name;
 use crate::task::{NewTask, TaskId};
 
-/// The beginning of the label that names the hook of a task: `tripod.on_end.KIND` with the value `QUEUE/KIND`. The name has
-/// the task's own kind, because children inherit labels.
+/// The beginning of the label that names the hook of a task: `tripod.on_end.KIND` with the value
+/// `QUEUE/KIND`. The name has the task's own kind, because children inherit labels.
 ///
-/// The queue adds the hook when the task succeeds, dies or is cancelled, even if the hook's queue is closed or full. Its
-/// payload is `{"outcome": {...}}`, with the fields `task`, `queue`, `kind`, `state`, `attempts`, `arguments`, `result` and
-/// `error`. A payload or result that is not JSON becomes `null`. A hook has no hook of its own.
+/// The queue adds the hook when the task succeeds, dies or is cancelled, even if the hook's queue
+/// is closed or full. Its payload is `{"outcome": {...}}`, with the fields `task`, `queue`, `kind`,
+/// `state`, `attempts`, `arguments`, `result` and `error`. A payload or result that is not JSON
+/// becomes `null`. A hook has no hook of its own.
 pub const HOOK_LABEL: &str = "tripod.on_end.";
 /// The beginning of the label that marks a hook. Its value is the ID of the task that has ended.
 const END_LABEL: &str = "tripod.end_of.";
-/// The label with the context of a trace. It is the only one of Tripod's own labels that a hook inherits.
+/// The label with the context of a trace. It is the only one of Tripod's own labels that a hook
+/// inherits.
 const TRACE_LABEL: &str = "tripod.trace";
 
-/// The text of `bytes` if they are JSON. It is not parsed into a value, which could change its numbers.
+/// The text of `bytes` if they are JSON. It is not parsed into a value, which could change its
+/// numbers.
 fn json_or_null(bytes: &[u8]) -> &str {
     let is_json = |text: &&str| serde_json::from_str::<IgnoredAny>(text).is_ok();
     str::from_utf8(bytes).ok().filter(is_json).unwrap_or("null")
@@ -68,7 +72,8 @@ impl Table {
         ]
         .map(|(name, value)| format!(r#""{name}":{value}"#));
         let payload = format!(r#"{{"outcome":{{{}}}}}"#, fields.join(","));
-        // If the hook's queue does not exist, the hook waits in the task's own queue, where an operator can see it.
+        // If the hook's queue does not exist, the hook waits in the task's own queue, where an
+        // operator can see it.
         let found = self.names.get_key_value(queue).filter(|_| is_queue_name(queue));
         let queue = found.map_or(own_queue, |(name, _)| name);
         let mut hook = NewTask::new(Arc::clone(queue), payload).kind(kind);

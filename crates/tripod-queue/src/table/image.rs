@@ -4,10 +4,11 @@
 //! rate limits. Ready queues, leases by time, and counts are rebuilt. Equal states always have
 //! equal bytes, including a table that was restored.
 //!
-//! The first block is a [`Frame`], followed by the names of the paused schedules, the [state of level 7](Table::encode_level_7), the
-//! [functions](Table::encode_functions) and the [policies](Table::encode_policies). Each further block has tasks in the order of their IDs,
-//! each as its ID and a [`Task`]. Version 1 has neither paused schedules nor failed attempts; it is
-//! read as it is, and the next snapshot has version 2.
+//! The first block is a [`Frame`], followed by the names of the paused schedules, the [state of
+//! level 7](Table::encode_level_7), the [functions](Table::encode_functions) and the
+//! [policies](Table::encode_policies). Each further block has tasks in the order of their IDs, each
+//! as its ID and a [`Task`]. Version 1 has neither paused schedules nor failed attempts; it is read
+//! as it is, and the next snapshot has version 2.
 
 use std::sync::Arc;
 
@@ -20,14 +21,16 @@ use crate::command::{QueueSettings, Schedule};
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
-/// A snapshot whose last task ID is higher than this is refused as invalid, so that there are always IDs left.
+/// A snapshot whose last task ID is higher than this is refused as invalid, so that there are
+/// always IDs left.
 const LAST_ID_MAX: u64 = u64::MAX >> 1;
 
-/// The reader ID that is used for the queue's own snapshots. Each backup reads the table under another ID.
+/// The reader ID that is used for the queue's own snapshots. Each backup reads the table under
+/// another ID.
 const SNAPSHOT: u64 = 0;
 
-/// The bytes before the state of level 7. An earlier version reads them as the name of a queue that cannot exist, and
-/// refuses the snapshot.
+/// The bytes before the state of level 7. An earlier version reads them as the name of a queue that
+/// cannot exist, and refuses the snapshot.
 const LEVEL_7: &[u8] = b"\x07level 7";
 
 /// Everything except the tasks.
@@ -54,14 +57,14 @@ record!(QueueImage { name, settings, paused, closed, pace_us, key_paces_us });
 impl Table {
     /// Starts a snapshot of the current table, and returns its first block.
     ///
-    /// The time of this call grows with the number of queues and keys. [`next_block`](Self::next_block) returns the
-    /// tasks, while the table can change.
+    /// The time of this call grows with the number of queues and keys.
+    /// [`next_block`](Self::next_block) returns the tasks, while the table can change.
     pub(crate) fn freeze(&mut self) -> Vec<u8> {
         self.freeze_for(SNAPSHOT)
     }
 
-    /// Starts a snapshot for `reader`, and returns its first block. Several readers, such as backups, can read at the
-    /// same time.
+    /// Starts a snapshot for `reader`, and returns its first block. Several readers, such as
+    /// backups, can read at the same time.
     pub(crate) fn freeze_for(&mut self, reader: u64) -> Vec<u8> {
         self.tasks.freeze(reader, self.last_id);
         let queues = self.queues.iter().map(|queue| {
@@ -96,7 +99,8 @@ impl Table {
         out
     }
 
-    /// Writes the calls, the forgotten tasks and the windows of the rate limits, once the table has level 7.
+    /// Writes the calls, the forgotten tasks and the windows of the rate limits, once the table has
+    /// level 7.
     fn encode_level_7(&self, out: &mut Vec<u8>) {
         if !self.has_level_7 {
             return;
@@ -152,7 +156,8 @@ impl Table {
         self.tasks.cancel_snapshot(reader);
     }
 
-    /// The memory of the old task states that are kept for unfinished snapshots and backups, added up for all readers.
+    /// The memory of the old task states that are kept for unfinished snapshots and backups, added
+    /// up for all readers.
     pub(crate) fn kept_bytes(&self) -> u64 {
         self.tasks.kept_bytes()
     }
@@ -210,7 +215,8 @@ impl Table {
             self.intern_worker(&mut task);
             self.add_to_indexes(id, &task);
             if let Some(lease) = task.lease.as_ref().filter(|lease| !lease.progress.is_empty()) {
-                // A snapshot does not record when progress was reported, so assume that it was just now.
+                // A snapshot does not record when progress was reported, so assume that it was just
+                // now.
                 self.progressed_after.insert(id, self.now.since(lease.started_at));
             }
             if task.parent().is_some() {
@@ -233,7 +239,8 @@ impl Table {
         self.last_id = self.last_id.max(last_id.min(LAST_ID_MAX));
     }
 
-    /// Pauses all queues for the next snapshot, and returns the names of the queues that were not paused before.
+    /// Pauses all queues for the next snapshot, and returns the names of the queues that were not
+    /// paused before.
     pub(crate) fn pause_all(&mut self) -> Vec<Arc<str>> {
         let mut names = Vec::new();
         for queue in self.queues.iter_mut().filter(|queue| !queue.paused) {

@@ -1,7 +1,8 @@
 //! The queued tasks of a queue by kind, for workers that know only some kinds.
 //!
-//! Each kind has a ready queue and a line per key, just as the [whole queue](super::queue) has. The index is built when
-//! a worker first names kinds, so other queues do not pay for it. It is not part of the state.
+//! Each kind has a ready queue and a line per key, just as the [whole queue](super::queue) has. The
+//! index is built when a worker first names kinds, so other queues do not pay for it. It is not
+//! part of the state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use super::record::Task;
 use crate::task::TaskId;
 use crate::time::Timestamp;
 
-/// The lines of one key, one for each kind of its tasks. Most keys have only one kind, for which a map would take
-/// kilobytes.
+/// The lines of one key, one for each kind of its tasks. Most keys have only one kind, for which a
+/// map would take kilobytes.
 type Lines = Vec<(Arc<str>, KeyLine)>;
 
 #[derive(Debug, Default)]
@@ -57,8 +58,8 @@ impl KindIndex {
         change(&mut lines[place].1.ready);
     }
 
-    /// Updates which tasks of a key are in the ready queue of each kind: its first tasks if it `is_open` (below its
-    /// limits), and otherwise none.
+    /// Updates which tasks of a key are in the ready queue of each kind: its first tasks if it
+    /// `is_open` (below its limits), and otherwise none.
     pub(super) fn show(&mut self, key: &str, is_open: bool) {
         let Some(lines) = self.keys.get_mut(key) else { return };
         lines.retain_mut(|(kind, line)| {

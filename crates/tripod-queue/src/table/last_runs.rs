@@ -8,7 +8,8 @@ use super::trouble::schedule_identity;
 use super::{Search, Table};
 use crate::task::{NewTask, TaskId};
 
-/// A search for the newest task of each schedule. It works in parts, so that the table can be unlocked in between.
+/// A search for the newest task of each schedule. It works in parts, so that the table can be
+/// unlocked in between.
 #[derive(Debug)]
 pub(crate) struct LastRuns {
     /// The schedules whose task was not seen yet, sorted by [`schedule_identity`].

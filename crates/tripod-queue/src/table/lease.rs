@@ -1,7 +1,7 @@
 //! Leasing tasks, renewing leases, and ending attempts.
 //!
-//! A lease is identified by its task and its token, the index of the log entry that granted it. Requests with any other
-//! token are refused, because that worker has lost the task.
+//! A lease is identified by its task and its token, the index of the log entry that granted it.
+//! Requests with any other token are refused, because that worker has lost the task.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -56,8 +56,8 @@ impl Table {
         effects
     }
 
-    /// The next task to start in any of `queues`. The queue whose first task is furthest ahead wins. If that queue is
-    /// fair, it then picks a task by the turns of its keys.
+    /// The next task to start in any of `queues`. The queue whose first task is furthest ahead
+    /// wins. If that queue is fair, it then picks a task by the turns of its keys.
     fn first_due(&self, queues: &[u32], kinds: AcceptedKinds<'_>) -> Option<TaskId> {
         let firsts = queues.iter().filter_map(|place| {
             Some((self.queues[*place as usize].first_due(self.now, kinds)?, *place))
@@ -131,7 +131,8 @@ impl Table {
         answers.collect()
     }
 
-    /// Extends a lease to at least `duration_ms` from now, as far as the [timeout](super::timeouts) of the attempt allows.
+    /// Extends a lease to at least `duration_ms` from now, as far as the [timeout](super::timeouts)
+    /// of the attempt allows.
     fn extend(
         &mut self,
         held: Claim,
@@ -183,8 +184,8 @@ impl Table {
         effects
     }
 
-    /// Ends one task as succeeded, and unblocks the tasks that waited only for it. Repeating the call with the same
-    /// token, for example after a lost response, has no effect.
+    /// Ends one task as succeeded, and unblocks the tasks that waited only for it. Repeating the
+    /// call with the same token, for example after a lost response, has no effect.
     fn complete_one(
         &mut self,
         held: Claim,
@@ -229,7 +230,8 @@ impl Table {
         consequences
     }
 
-    /// Fails the attempt of `held` if it has timed out. The report of its worker then says only that it has stopped.
+    /// Fails the attempt of `held` if it has timed out. The report of its worker then says only
+    /// that it has stopped.
     fn refuse_if_overtime(
         &mut self,
         held: Claim,
@@ -245,8 +247,9 @@ impl Table {
         Err(lost(held))
     }
 
-    /// Ends a failed attempt of a leased task, and queues the task for a retry after a delay. The task is dead instead
-    /// if it may not be retried, and cancelled if it was asked to stop. Returns the new state.
+    /// Ends a failed attempt of a leased task, and queues the task for a retry after a delay. The
+    /// task is dead instead if it may not be retried, and cancelled if it was asked to stop.
+    /// Returns the new state.
     fn fail_attempt(
         &mut self,
         id: TaskId,
@@ -324,8 +327,8 @@ impl Table {
         Ok(self.put_in_line(held.task))
     }
 
-    /// Returns a leased task that has not begun to its queue. The task counts as having waited all along, so it can
-    /// still be late, and the metrics of its kind leave the lease out.
+    /// Returns a leased task that has not begun to its queue. The task counts as having waited all
+    /// along, so it can still be late, and the metrics of its kind leave the lease out.
     fn decline_one(
         &mut self,
         held: Claim,
@@ -405,7 +408,8 @@ impl Table {
         }
     }
 
-    /// Ends the lease of a worker that no longer answers. A task that has not begun keeps its attempt.
+    /// Ends the lease of a worker that no longer answers. A task that has not begun keeps its
+    /// attempt.
     fn take_back(&mut self, id: TaskId, error: Arc<str>, effects: &mut Vec<Effect>) {
         let task = self.tasks.get(id).expect("a leased task exists");
         let state = match task.lease.as_ref().filter(|_| task.marks.has(TaskFlags::TENTATIVE)) {
@@ -461,7 +465,8 @@ pub(super) fn backoff_ms(rule: Attempts, failed: u32, id: TaskId) -> u64 {
     u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The finalizer of SplitMix64 (Steele, Lea and Flood, 2014): each output bit depends on all input bits.
+/// The finalizer of SplitMix64 (Steele, Lea and Flood, 2014): each output bit depends on all input
+/// bits.
 fn mixed(value: u64) -> u64 {
     let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

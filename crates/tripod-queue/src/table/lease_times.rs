@@ -6,14 +6,16 @@ use std::time::Duration;
 
 const KINDS_MAX: usize = 1_000;
 
-/// Each success shortens the longest time of its kind by one part in this many, so that an outlier is gradually
-/// forgotten.
+/// Each success shortens the longest time of its kind by one part in this many, so that an outlier
+/// is gradually forgotten.
 const FADING_PARTS: u32 = 256;
 
-/// A task counts as hung after it has shown no progress for this multiple of the longest time of its kind.
+/// A task counts as hung after it has shown no progress for this multiple of the longest time of
+/// its kind.
 const MARGIN: u32 = 3;
 const PATIENCE_MIN: Duration = Duration::from_secs(60);
-/// How long a task may go without progress if no task of its kind has succeeded since the queue was opened.
+/// How long a task may go without progress if no task of its kind has succeeded since the queue was
+/// opened.
 const PATIENCE_IF_UNKNOWN: Duration = Duration::from_secs(600);
 
 /// For each kind, the duration of the longest recent lease that ended in success.

@@ -26,7 +26,8 @@ impl Table {
             }
             TaskState::Queued => queue.remove(now, id, task),
             TaskState::Blocked => {}
-            // Only the unique key of this task is kept, so it counts as unknown, as it does for a retry.
+            // Only the unique key of this task is kept, so it counts as unknown, as it does for a
+            // retry.
             TaskState::Dead if task.is_stub() => return Err(Refusal::UnknownTask { task: id }),
             // Dead tasks can be cancelled too, which also cancels their dependents.
             TaskState::Dead => {
@@ -76,7 +77,8 @@ impl Table {
         Ok(self.revive(id, consequences))
     }
 
-    /// Retries a task that has passed the checks, together with the dead and cancelled children of its last save.
+    /// Retries a task that has passed the checks, together with the dead and cancelled children of
+    /// its last save.
     fn revive(&mut self, id: TaskId, consequences: &mut Vec<Effect>) -> TaskState {
         for child in self.children_to_retry(id) {
             let state = self.revive(child, consequences);
@@ -89,8 +91,8 @@ impl Table {
             queue.unique.insert(Arc::clone(&unique.key), id);
         }
         task.attempts = 0;
-        // A task that is in the middle of a sleep keeps its due time. The sleep's step is already saved, so the task
-        // would otherwise skip the rest of it.
+        // A task that is in the middle of a sleep keeps its due time. The sleep's step is already
+        // saved, so the task would otherwise skip the rest of it.
         if task.due <= now || !task.has_slept_last() {
             task.due = now;
             task.marks.set(TaskFlags::DELAYED, false);
@@ -134,8 +136,9 @@ impl Table {
         Ok(task.state)
     }
 
-    /// Removes an ended task before its retention is over, and cancels the tasks that then can no longer start. Refuses
-    /// if another task still needs this task, unless the other task is dead and is removed too, as one of `all`.
+    /// Removes an ended task before its retention is over, and cancels the tasks that then can no
+    /// longer start. Refuses if another task still needs this task, unless the other task is dead
+    /// and is removed too, as one of `all`.
     pub(super) fn prune(
         &mut self,
         id: TaskId,
@@ -228,7 +231,8 @@ impl Table {
     }
 }
 
-/// Removes an ended task from the retention list of its queue. Returns whether the task was on that list.
+/// Removes an ended task from the retention list of its queue. Returns whether the task was on that
+/// list.
 fn take_from_retention_list(
     queue: &mut super::queue::Queue,
     state: TaskState,

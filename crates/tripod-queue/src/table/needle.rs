@@ -1,4 +1,5 @@
-//! Finds a text as people see and type it: in either case, with or without the escapes and the spacing of JSON.
+//! Finds a text as people see and type it: in either case, with or without the escapes and the
+//! spacing of JSON.
 
 use std::str::Chars;
 
@@ -10,10 +11,11 @@ const FOLD_COST: usize = 16;
 /// A text to search for.
 pub(super) struct Needle {
     exact: Finder<'static>,
-    /// Finds the longest word of the text. An ASCII text without escapes that lacks this word cannot match in any
-    /// spacing.
+    /// Finds the longest word of the text. An ASCII text without escapes that lacks this word
+    /// cannot match in any spacing.
     word: Finder<'static>,
-    /// The folded text in two forms: with its backslashes taken literally, and read as JSON escapes.
+    /// The folded text in two forms: with its backslashes taken literally, and read as JSON
+    /// escapes.
     folded: [String; 2],
     buffer: Vec<u8>,
     /// The work so far, in bytes searched.
@@ -52,8 +54,8 @@ impl Needle {
     }
 }
 
-/// Normalizes a text for comparison: lower case, one space for each run of whitespace, and no space beside the
-/// punctuation of JSON.
+/// Normalizes a text for comparison: lower case, one space for each run of whitespace, and no space
+/// beside the punctuation of JSON.
 fn fold(letters: impl Iterator<Item = char>) -> String {
     const PUNCTUATION: [char; 6] = ['{', '}', '[', ']', ':', ','];
     let mut out = String::new();

@@ -1,8 +1,8 @@
 //! Keeps the tasks that others need.
 //!
-//! A task needs its children and its dependencies, since it may read their results. It needs them while it is
-//! unfinished, and while it is dead and can be retried. The index can be derived from the tasks, so snapshots do not
-//! contain it. It is maintained under commands of every level.
+//! A task needs its children and its dependencies, since it may read their results. It needs them
+//! while it is unfinished, and while it is dead and can be retried. The index can be derived from
+//! the tasks, so snapshots do not contain it. It is maintained under commands of every level.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +17,8 @@ use crate::task::{TaskId, TaskState};
 pub(super) struct NeedIndex {
     /// Pairs of a needed task and a task that needs it.
     pairs: BTreeSet<(TaskId, TaskId)>,
-    /// The number of pairs that are a child and its parent. These are the only pairs in which the first task has the
-    /// higher ID.
+    /// The number of pairs that are a child and its parent. These are the only pairs in which the
+    /// first task has the higher ID.
     children: usize,
 }
 
@@ -59,8 +59,8 @@ impl Task {
         cold.after.iter().copied().chain(self.children()).collect()
     }
 
-    /// Whether this task still needs its dependencies and children, because it is unfinished, or is dead and can be
-    /// retried.
+    /// Whether this task still needs its dependencies and children, because it is unfinished, or is
+    /// dead and can be retried.
     pub(super) fn has_needs(&self) -> bool {
         !self.state.is_final() || (self.state == TaskState::Dead && !self.is_stub())
     }
@@ -95,8 +95,8 @@ impl Table {
         }
     }
 
-    /// Moves an ended task between the needed and the spare part of its retention list. Returns its queue and state if
-    /// it is on such a list.
+    /// Moves an ended task between the needed and the spare part of its retention list. Returns its
+    /// queue and state if it is on such a list.
     fn update_retention_list(&mut self, id: TaskId) -> Option<(u32, TaskState)> {
         let task = self.tasks.get(id).filter(|task| task.state.is_final())?;
         let queue = task.queue;
@@ -109,8 +109,8 @@ impl Table {
         })
     }
 
-    /// Refuses to remove a result that another task may still read, unless that task is dead and is removed too, as one
-    /// of `all`.
+    /// Refuses to remove a result that another task may still read, unless that task is dead and is
+    /// removed too, as one of `all`.
     pub(super) fn may_prune(&self, id: TaskId, all: &[TaskId]) -> Result<(), Refusal> {
         let has_result = |task: &Task| task.state == TaskState::Succeeded && !task.is_stub();
         if self.needs == Needs::Ignored || !self.tasks.get(id).is_some_and(has_result) {

@@ -1,8 +1,9 @@
 //! Adds notices: tasks that report dead and late tasks.
 //!
-//! A death is counted by the entry that causes it, and stays counted until the entry that adds its notice. The second
-//! entry contains the notice's payload, so a new version can word notices differently, or send them at other times,
-//! without a new level of the rules (see `Action::level`).
+//! A death is counted by the entry that causes it, and stays counted until the entry that adds its
+//! notice. The second entry contains the notice's payload, so a new version can word notices
+//! differently, or send them at other times, without a new level of the rules (see
+//! `Action::level`).
 
 use std::sync::Arc;
 
@@ -38,8 +39,8 @@ impl Table {
         due.filter_map(move |(_, queue, topic)| self.compose(now, queue, topic))
     }
 
-    /// Adds a notice about `count` tasks. The recipient's limits do not apply, since only one notice per queue and
-    /// topic waits at a time.
+    /// Adds a notice about `count` tasks. The recipient's limits do not apply, since only one
+    /// notice per queue and topic waits at a time.
     pub(super) fn notify(
         &mut self,
         name: Arc<str>,

@@ -1,5 +1,5 @@
-//! Reduces an error to a pattern, so that errors that differ only in numbers and IDs form one group:
-//! `order … not found`.
+//! Reduces an error to a pattern, so that errors that differ only in numbers and IDs form one
+//! group: `order … not found`.
 
 use super::headline::{CAUSED_BY, with_cause};
 
@@ -12,7 +12,8 @@ pub(super) const CHARS_MAX: usize = 200;
 /// The number of characters of a pattern that are reserved for the error's cause, if it has one.
 const CAUSE_CHARS_MIN: usize = 80;
 
-/// Words after which a number is an error code. Such a number distinguishes errors, so it is not masked.
+/// Words after which a number is an error code. Such a number distinguishes errors, so it is not
+/// masked.
 const CODES: [&str; 9] =
     ["exit", "exited", "exitcode", "returncode", "rc", "signal", "errno", "sqlstate", "winerror"];
 
@@ -46,7 +47,8 @@ const REASONS: [&str; 10] = [
 /// Words that are skipped between the name of a code and its number, as in `exit code was 3`.
 const FILLERS: [&str; 6] = ["a", "is", "of", "value", "was", "with"];
 
-/// Returns the headline of an error with numbers and IDs masked. Exit codes, signals and statuses stay.
+/// Returns the headline of an error with numbers and IDs masked. Exit codes, signals and statuses
+/// stay.
 pub(super) fn pattern(error: &str) -> String {
     let (line, cause) = with_cause(error);
     let Some(cause) = cause else { return masked(line, CHARS_MAX) };
@@ -87,7 +89,8 @@ fn is_letter(letter: char) -> bool {
     letter.is_ascii_alphanumeric()
 }
 
-/// The length of the first word. A whole UUID counts as one word, since some of its groups may have no digit.
+/// The length of the first word. A whole UUID counts as one word, since some of its groups may have
+/// no digit.
 fn word_len(text: &str) -> usize {
     let fits = |(place, byte): (usize, &u8)| match place {
         8 | 13 | 18 | 23 => *byte == b'-',
@@ -111,8 +114,8 @@ fn is_name(word: &str) -> bool {
         && !is_hex(word)
 }
 
-/// Whether `number` is a code that distinguishes errors. This is judged by the two words before the number, and by the
-/// `rest` of its line.
+/// Whether `number` is a code that distinguishes errors. This is judged by the two words before the
+/// number, and by the `rest` of its line.
 fn is_code([first, last]: [&str; 2], gap: &str, number: &str, rest: &str) -> bool {
     let goes_on = |rest: &str| rest.starts_with(|letter: char| letter.is_ascii_digit());
     let value = number.parse::<u32>().ok().filter(|_| !rest.strip_prefix('.').is_some_and(goes_on));
@@ -130,8 +133,8 @@ fn is_code([first, last]: [&str; 2], gap: &str, number: &str, rest: &str) -> boo
         || (400..600).contains(&value) && is_status()
 }
 
-/// Replaces a word with a mask. A single mask covers all parts of a number such as `-1,204.5`, of a time or of an
-/// address.
+/// Replaces a word with a mask. A single mask covers all parts of a number such as `-1,204.5`, of a
+/// time or of an address.
 fn push_mask(out: &mut String, word: &str) {
     let stem = word.trim_end_matches(|letter: char| letter.is_ascii_digit());
     if !stem.is_empty() && stem.bytes().all(|byte| byte.is_ascii_lowercase()) && !is_hex(word) {

@@ -12,8 +12,8 @@ use crate::policy::{Policy, Topic};
 use crate::task::TaskState;
 
 impl Table {
-    /// Replaces the policy of a queue. Parts of the policy that stay switched on keep their state, so a program can set
-    /// its policy at each start.
+    /// Replaces the policy of a queue. Parts of the policy that stay switched on keep their state,
+    /// so a program can set its policy at each start.
     pub(super) fn set_policy(&mut self, name: &Arc<str>, policy: Policy) -> Result<(), Refusal> {
         let place = self.queue_id(name)?;
         self.check_recipients(&policy)?;
@@ -27,7 +27,8 @@ impl Table {
         watch.deaths = policy.on_dead.as_ref().map(|_| watch.deaths.take().unwrap_or_default());
         watch.waits = policy.on_late.as_ref().map(|_| watch.waits.take().unwrap_or_default());
         for topic in Topic::ALL {
-            // A notice that the old recipient never takes must not hold up notices for the new recipient.
+            // A notice that the old recipient never takes must not hold up notices for the new
+            // recipient.
             if policy.recipient(topic) != queue.policy.recipient(topic) {
                 watch.set_last(topic, None);
             }
@@ -64,8 +65,9 @@ impl Table {
         self.watched = (0..self.queues.len()).filter(is_watched).collect();
     }
 
-    /// Writes the name, the [`Policy`], the [`NoticeState`] and, if it is fair, the [`KeyUsage`] of each queue that has a
-    /// policy. If no queue has a policy, nothing is written, so versions without policies can read the snapshot.
+    /// Writes the name, the [`Policy`], the [`NoticeState`] and, if it is fair, the [`KeyUsage`] of
+    /// each queue that has a policy. If no queue has a policy, nothing is written, so versions
+    /// without policies can read the snapshot.
     pub(super) fn encode_policies(&self, out: &mut Vec<u8>) {
         for queue in self.queues.iter().filter(|queue| queue.policy != Policy::default()) {
             queue.name.encode(out);
@@ -75,8 +77,8 @@ impl Table {
         }
     }
 
-    /// Reads the policies that `encode_policies` has written. Call it after the queues are restored, and before the
-    /// tasks are loaded.
+    /// Reads the policies that `encode_policies` has written. Call it after the queues are
+    /// restored, and before the tasks are loaded.
     pub(super) fn restore_policies(&mut self, mut input: &[u8]) -> Result<(), DecodeError> {
         const INVALID: DecodeError = DecodeError::Invalid("policy");
         while !input.is_empty() {

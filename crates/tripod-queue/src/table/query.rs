@@ -60,8 +60,8 @@ pub struct QueueInfo {
     pub closed: bool,
     /// The number of tasks in each state.
     pub counts: [(TaskState, u32); TaskState::ALL.len()],
-    /// The time, past or future, from which the queue's next task can start; `None` if no task is queued, or if a pause
-    /// or a concurrency limit holds all back.
+    /// The time, past or future, from which the queue's next task can start; `None` if no task is
+    /// queued, or if a pause or a concurrency limit holds all back.
     pub ready_at: Option<Timestamp>,
 }
 
@@ -112,8 +112,8 @@ pub(crate) fn next_time(
     Ok(next.map_or(Timestamp::MAX, Timestamp::from))
 }
 
-/// The first time after `now` at which a stored schedule is due; `Timestamp::MAX` if there is none, or if its cron
-/// expression or time zone cannot be read.
+/// The first time after `now` at which a stored schedule is due; `Timestamp::MAX` if there is none,
+/// or if its cron expression or time zone cannot be read.
 fn next_time_of(schedule: &Schedule, now: Timestamp) -> Timestamp {
     let recurrence = Recurrence::stored_cron(&schedule.cron, &schedule.zone).ok();
     recurrence
@@ -169,7 +169,8 @@ impl Table {
         Some((&self.queues[task.queue as usize].name, task.state))
     }
 
-    /// Returns the state of a task, and its result or error if it has ended; `None` if these are no longer kept.
+    /// Returns the state of a task, and its result or error if it has ended; `None` if these are no
+    /// longer kept.
     #[must_use]
     pub fn outcome(&self, id: TaskId) -> Option<(TaskState, Option<EndInfo>)> {
         let task = self.tasks.get(id).filter(|task| !task.is_stub())?;
@@ -211,8 +212,8 @@ impl Table {
         self.search(&filter.clone().into(), below, tasks_max, looks_max)
     }
 
-    /// Returns a page of up to `tasks_max` tasks that match `search` and have an ID lower than `below`, the newest
-    /// first. The page ends early once `looks_max` tasks were checked.
+    /// Returns a page of up to `tasks_max` tasks that match `search` and have an ID lower than
+    /// `below`, the newest first. The page ends early once `looks_max` tasks were checked.
     pub(crate) fn search(
         &self,
         search: &Search,
@@ -252,8 +253,8 @@ impl Table {
         })
     }
 
-    /// Returns the earliest time at which a worker could get a task from one of `queues`. Returns `None` if waiting
-    /// alone would not make any task available.
+    /// Returns the earliest time at which a worker could get a task from one of `queues`. Returns
+    /// `None` if waiting alone would not make any task available.
     ///
     /// # Errors
     /// [`Refusal::UnknownQueue`] if a queue does not exist.
@@ -261,8 +262,8 @@ impl Table {
         self.ready_for(&LeaseFilter { queues: queues.to_vec(), kinds: None })
     }
 
-    /// The earliest time at which a worker could get one of the `wanted` tasks. If the worker names kinds, the time may
-    /// be too early until its first lease request has built the index of kinds.
+    /// The earliest time at which a worker could get one of the `wanted` tasks. If the worker names
+    /// kinds, the time may be too early until its first lease request has built the index of kinds.
     pub(crate) fn ready_for(&self, wanted: &LeaseFilter) -> Result<Option<Timestamp>, Refusal> {
         let mut earliest = None;
         for name in &wanted.queues {
@@ -273,8 +274,8 @@ impl Table {
         Ok(earliest)
     }
 
-    /// The number of wanted tasks that could be leased now, up to `most`. Limits per key can make the real number
-    /// differ.
+    /// The number of wanted tasks that could be leased now, up to `most`. Limits per key can make
+    /// the real number differ.
     pub(crate) fn count_ready(&self, wanted: &LeaseFilter, now: Timestamp, most: usize) -> usize {
         let kinds = wanted.kinds.as_deref();
         let places = wanted.queues.iter().filter_map(|name| self.names.get(name));
@@ -286,8 +287,8 @@ impl Table {
         !self.leases.is_empty()
     }
 
-    /// If task `id` or its attempt ended at the table's current time, returns the task's queue and whether an attempt
-    /// ended.
+    /// If task `id` or its attempt ended at the table's current time, returns the task's queue and
+    /// whether an attempt ended.
     pub(crate) fn ended_now(&self, id: TaskId) -> Option<(&Arc<str>, bool)> {
         let (queue, is_attempt) = match self.tasks.get(id) {
             Some(task) => task.ended_at(self.now)?,

@@ -70,7 +70,8 @@ pub(super) struct KeyTasks {
 enum Wake {
     /// The key's rate limit will then let one of its tasks start.
     Open,
-    /// The key has no tasks, and its rate limit will then have no effect, so the key can be removed.
+    /// The key has no tasks, and its rate limit will then have no effect, so the key can be
+    /// removed.
     Idle,
 }
 
@@ -166,8 +167,8 @@ impl Queue {
         }
     }
 
-    /// Charges a starting task to the rate limits and to its key. If the key is now at a limit, its other tasks are
-    /// held back.
+    /// Charges a starting task to the rate limits and to its key. If the key is now at a limit, its
+    /// other tasks are held back.
     pub(super) fn started(&mut self, now: Timestamp, key: Option<&Arc<str>>, has_level_7: bool) {
         if let Some(turns) = &mut self.turns {
             turns.started(now, key.cloned());
@@ -185,8 +186,8 @@ impl Queue {
         }
     }
 
-    /// Refunds the rate limits and the key's usage for a lease that lasted `held_ms` and whose task never began.
-    /// [`stopped`](Self::stopped) must follow.
+    /// Refunds the rate limits and the key's usage for a lease that lasted `held_ms` and whose task
+    /// never began. [`stopped`](Self::stopped) must follow.
     pub(super) fn refund(&mut self, now: Timestamp, key: Option<&Arc<str>>, held_ms: u64) {
         if let Some(turns) = &mut self.turns {
             turns.usage.refund(now, &key.cloned(), held_ms);
@@ -201,7 +202,8 @@ impl Queue {
         }
     }
 
-    /// Stops counting a task as running for its key. If the key is now below its limits, its next task can start.
+    /// Stops counting a task as running for its key. If the key is now below its limits, its next
+    /// task can start.
     pub(super) fn stopped(&mut self, now: Timestamp, key: Option<&Arc<str>>) {
         if let Some(turns) = &mut self.turns {
             turns.stopped(now, key.cloned());
@@ -231,8 +233,8 @@ impl Queue {
         }
     }
 
-    /// The ready queues for these kinds. Until a lease has built the index by kind, this is the one ready queue with
-    /// all tasks.
+    /// The ready queues for these kinds. Until a lease has built the index by kind, this is the one
+    /// ready queue with all tasks.
     fn lines(&self, kinds: AcceptedKinds<'_>) -> impl Iterator<Item = &ReadyQueue> {
         let known = self.by_kind.as_ref().zip(kinds);
         let own = known
@@ -241,8 +243,8 @@ impl Queue {
         known.is_none().then_some(&self.ready).into_iter().chain(own)
     }
 
-    /// The first task in line, if one can start now. Among several queues, the one that returns the greatest value goes
-    /// first.
+    /// The first task in line, if one can start now. Among several queues, the one that returns the
+    /// greatest value goes first.
     pub(super) fn first_due(
         &self,
         now: Timestamp,
@@ -255,7 +257,8 @@ impl Queue {
         if kinds.is_none() { first(&self.ready) } else { self.lines(kinds).filter_map(first).max() }
     }
 
-    /// The number of tasks that can start now, up to `most`. Limits per key can make the real number differ.
+    /// The number of tasks that can start now, up to `most`. Limits per key can make the real
+    /// number differ.
     pub(super) fn count_ready(
         &self,
         now: Timestamp,
@@ -317,7 +320,8 @@ impl Queue {
         turns.why(now, id, task, key.map(|key| &key.line.ready))
     }
 
-    /// The earliest time at which a task can start; `None` if waiting alone would not let any task start.
+    /// The earliest time at which a task can start; `None` if waiting alone would not let any task
+    /// start.
     pub(super) fn ready_at(&self, kinds: AcceptedKinds<'_>) -> Option<Timestamp> {
         let open_at = self.open_at()?;
         let woken = self.wakes[Wake::Open as usize].first().map(|(at, _)| *at);
@@ -325,8 +329,8 @@ impl Queue {
         Some(due.max(open_at))
     }
 
-    /// Updates the keys whose time to be checked has come. A key whose rate limit allows a start again gets its tasks
-    /// back in the ready queue, and a key with no state left is removed.
+    /// Updates the keys whose time to be checked has come. A key whose rate limit allows a start
+    /// again gets its tasks back in the ready queue, and a key with no state left is removed.
     pub(super) fn wake(&mut self, now: Timestamp) {
         if let Some(turns) = &mut self.turns {
             turns.wake(now);

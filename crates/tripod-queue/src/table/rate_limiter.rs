@@ -1,11 +1,12 @@
 //! Rate limits: no period has more starts than the rate says.
 //!
-//! Each start takes a slot in the [`Window`], which is free again a period later. For example, at 10 a minute, ten tasks
-//! start at once. Their slots are 6 s apart, so the next tasks start after about 60 s, 66 s, 72 s and so on. A second burst would
-//! be allowed too, but a small delay of the first one would then put 20 starts into one minute.
+//! Each start takes a slot in the [`Window`], which is free again a period later. For example, at
+//! 10 a minute, ten tasks start at once. Their slots are 6 s apart, so the next tasks start after
+//! about 60 s, 66 s, 72 s and so on. A second burst would be allowed too, but a small delay of the
+//! first one would then put 20 starts into one minute.
 //!
-//! Below level 7 (see `Action::level`), the limit is the generic cell rate algorithm of ITU-T I.371, with one number. It allows
-//! up to twice the rate in the first period.
+//! Below level 7 (see `Action::level`), the limit is the generic cell rate algorithm of ITU-T
+//! I.371, with one number. It allows up to twice the rate in the first period.
 
 mod window;
 
@@ -15,8 +16,8 @@ use window::Window;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RateLimiter {
-    /// When the past starts no longer have any effect, in microseconds since 1970. Below level 7, this is the theoretical
-    /// arrival time of the next start.
+    /// When the past starts no longer have any effect, in microseconds since 1970. Below level 7,
+    /// this is the theoretical arrival time of the next start.
     pub(super) idle_at_us: u64,
     /// It is empty below level 7.
     pub(super) window: Window,
@@ -65,7 +66,8 @@ impl RateLimiter {
         }
         self.window.remove_before(counted_from_us(rate, now_us), interval_us);
         self.window.add(now_us, interval_us);
-        // With the extra interval, a task that has waited for the end of the period does not begin another burst.
+        // With the extra interval, a task that has waited for the end of the period does not begin
+        // another burst.
         self.idle_at_us = now_us.saturating_add(hold_us(rate)).saturating_add(interval_us);
     }
 
@@ -115,8 +117,9 @@ fn counted_from_us(rate: Rate, now_us: u64) -> u64 {
     now_us.saturating_add(1).saturating_sub(hold_us(rate))
 }
 
-/// How long a slot stays taken. A task begins a moment after its lease, and the moments differ. So the slot is held a fiftieth
-/// longer than the period, but at most a quarter of a second: by then `tripod work` has begun a task or returned it.
+/// How long a slot stays taken. A task begins a moment after its lease, and the moments differ. So
+/// the slot is held a fiftieth longer than the period, but at most a quarter of a second: by then
+/// `tripod work` has begun a task or returned it.
 fn hold_us(rate: Rate) -> u64 {
     period_us(rate).saturating_add((period_us(rate) / 50).min(250_000))
 }

@@ -93,8 +93,8 @@ pub(super) struct KeyLine {
 }
 
 impl KeyLine {
-    /// Updates the tasks of this key in `shared`. If the key `is_open` (below its limits), its first task of each
-    /// priority is there; otherwise none is.
+    /// Updates the tasks of this key in `shared`. If the key `is_open` (below its limits), its
+    /// first task of each priority is there; otherwise none is.
     pub(super) fn show(&mut self, is_open: bool, shared: &mut ReadyQueue) {
         for priority in Priority::ALL {
             let wanted = is_open.then(|| self.ready.first_of(priority)).flatten();

@@ -111,7 +111,8 @@ pub(super) struct ColdFields {
     pub(super) waits_for: BTreeSet<TaskId>,
     /// The tasks that wait for this one to succeed. Emptied when it does.
     pub(super) needed_by: BTreeSet<TaskId>,
-    /// The task's retention is over, and it is kept only for its unique key, without payload or result.
+    /// The task's retention is over, and it is kept only for its unique key, without payload or
+    /// result.
     pub(super) is_stub: bool,
     pub(super) failures: Vec<FailedAttempt>,
     pub(super) family: Option<Box<FlowFields>>,
@@ -119,12 +120,14 @@ pub(super) struct ColdFields {
     pub(super) past: Option<Box<Past>>,
 }
 
-/// A tag in the encoding of `ColdFields`, the fields that few tasks have. The tag says which optional data follows, and
-/// this value means none. Snapshots of version 1 have a flag in its place, so they use only `NOTHING` and `STUB`.
+/// A tag in the encoding of `ColdFields`, the fields that few tasks have. The tag says which
+/// optional data follows, and this value means none. Snapshots of version 1 have a flag in its
+/// place, so they use only `NOTHING` and `STUB`.
 const NOTHING: u8 = 0;
 const STUB: u8 = 1;
 const FAILURES: u8 = 2;
-/// The tag that says that the failures and then the family follow. Only commands of level 3 give a task a family.
+/// The tag that says that the failures and then the family follow. Only commands of level 3 give a
+/// task a family.
 const FAMILY: u8 = 3;
 
 impl Encode for ColdFields {
@@ -212,8 +215,8 @@ impl Task {
         self.cold.as_ref()?.unique.as_ref()
     }
 
-    /// Whether its unique key still blocks other tasks. From level 7 on, a cancel frees the key at once. A new task would
-    /// otherwise be taken for the cancelled one, and never run.
+    /// Whether its unique key still blocks other tasks. From level 7 on, a cancel frees the key at
+    /// once. A new task would otherwise be taken for the cancelled one, and never run.
     pub(super) fn is_unique_at(&self, now: Timestamp, has_level_7: bool) -> bool {
         let has_ended = self.state.is_final() || (has_level_7 && self.state == TaskState::Stopping);
         !has_ended || self.unique_until() > now
@@ -233,8 +236,8 @@ impl Task {
         self.is_stub() && self.state != TaskState::Succeeded
     }
 
-    /// If the task or its last attempt ended exactly `at` this time, returns the index of its queue and whether an
-    /// attempt ended.
+    /// If the task or its last attempt ended exactly `at` this time, returns the index of its queue
+    /// and whether an attempt ended.
     pub(super) fn ended_at(&self, at: Timestamp) -> Option<(u32, bool)> {
         let end = self.end.as_ref().filter(|end| end.at == at)?;
         Some((self.queue, end.token > 0))

@@ -14,8 +14,8 @@ use crate::task::{TaskId, TaskState};
 /// Searching this many bytes takes about as long as looking at a task.
 const BYTES_PER_LOOK: usize = 128;
 
-/// Up to this many dead tasks are taken from the retention lists, without scanning all tasks. The limit exists because
-/// each portion of a search sorts them.
+/// Up to this many dead tasks are taken from the retention lists, without scanning all tasks. The
+/// limit exists because each portion of a search sorts them.
 const FEW_DEAD_MAX: usize = 4096;
 
 /// Selects queues by their names.
@@ -49,30 +49,31 @@ impl From<Filter> for Search {
 }
 
 impl Search {
-    /// Requires a text in the kind, a key, a label (also as `name=value`), the payload, the progress, the result, or
-    /// the worker or error of an attempt. Letter case and the escapes and spacing of JSON do not matter.
+    /// Requires a text in the kind, a key, a label (also as `name=value`), the payload, the
+    /// progress, the result, or the worker or error of an attempt. Letter case and the escapes and
+    /// spacing of JSON do not matter.
     #[must_use]
     pub fn containing(self, text: &str) -> Self {
         Self { text: text.to_owned(), ..self }
     }
 
-    /// Requires that a task's last error is in the same group as `error`. `error` is either any error of that group, or
-    /// an [`ErrorCount::error`](super::ErrorCount::error).
+    /// Requires that a task's last error is in the same group as `error`. `error` is either any
+    /// error of that group, or an [`ErrorCount::error`](super::ErrorCount::error).
     #[must_use]
     pub fn failed_with(self, error: &str) -> Self {
         let is_pattern = error.contains(MASK) && !error.contains('\n');
         Self { pattern: Some(if is_pattern { error.to_owned() } else { pattern(error) }), ..self }
     }
 
-    /// Does not look into the payloads of the queues whose names match. A caller who may not read them could otherwise
-    /// guess them letter by letter.
+    /// Does not look into the payloads of the queues whose names match. A caller who may not read
+    /// them could otherwise guess them letter by letter.
     #[must_use]
     pub fn except_payloads_of(self, is_secret: fn(&str) -> bool) -> Self {
         Self { secret_queues: Some(is_secret), ..self }
     }
 
-    /// Also searches the text that `show` makes of each payload in the queues whose names match. This applies even to
-    /// queues whose raw payloads are excluded from the search.
+    /// Also searches the text that `show` makes of each payload in the queues whose names match.
+    /// This applies even to queues whose raw payloads are excluded from the search.
     #[must_use]
     pub fn showing_payloads_of(
         self,
@@ -89,8 +90,8 @@ struct Matcher<'a> {
     search: &'a Search,
     queue: Option<u32>,
     needle: Needle,
-    /// Whether the search text may have been copied from a summary of errors, so that headlines and patterns must be
-    /// searched too.
+    /// Whether the search text may have been copied from a summary of errors, so that headlines and
+    /// patterns must be searched too.
     is_summary: bool,
     looks: usize,
 }
@@ -156,14 +157,16 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// The cost of finding the group of an error, as the number of tasks that could be checked in that time.
+/// The cost of finding the group of an error, as the number of tasks that could be checked in that
+/// time.
 pub(super) fn looks_of_error(error: &str) -> usize {
     4 + error.len() / 16
 }
 
 impl Table {
-    /// Calls `visit` for matching tasks with an ID lower than `below`, the newest first, until it breaks or `looks_max`
-    /// tasks were checked; long texts count as several. Returns where to continue; `None` at the end.
+    /// Calls `visit` for matching tasks with an ID lower than `below`, the newest first, until it
+    /// breaks or `looks_max` tasks were checked; long texts count as several. Returns where to
+    /// continue; `None` at the end.
     pub(super) fn visit(
         &self,
         search: &Search,
@@ -194,7 +197,8 @@ impl Table {
         Ok(self.tasks.down_from(top).find_map(look))
     }
 
-    /// The IDs of all dead tasks in ascending order; `None` if they can only be found by scanning all tasks.
+    /// The IDs of all dead tasks in ascending order; `None` if they can only be found by scanning
+    /// all tasks.
     fn few_dead(&self) -> Option<Vec<TaskId>> {
         let count: usize =
             self.queues.iter().map(|queue| queue.count(TaskState::Dead) as usize).sum();
@@ -203,7 +207,8 @@ impl Table {
         }
         let mut ids = Vec::from_iter(self.queues.iter().flat_map(|queue| queue.dead.ids()));
         ids.sort_unstable();
-        // The list may be incomplete: a dead task that is kept only for its unique key is on no retention list.
+        // The list may be incomplete: a dead task that is kept only for its unique key is on no
+        // retention list.
         (ids.len() == count).then_some(ids)
     }
 
@@ -221,8 +226,8 @@ impl Table {
         })
     }
 
-    /// Adds each of `ids` that matches to `found`, until `looks_max` tasks were checked. Returns the IDs that were not
-    /// checked.
+    /// Adds each of `ids` that matches to `found`, until `looks_max` tasks were checked. Returns
+    /// the IDs that were not checked.
     pub(crate) fn match_ids<'a>(
         &self,
         search: &Search,
@@ -238,8 +243,8 @@ impl Table {
         Ok(ids)
     }
 
-    /// Whether there is a task in `queue` with one of `states`. `None` stands for all queues, and empty `states` for
-    /// all states.
+    /// Whether there is a task in `queue` with one of `states`. `None` stands for all queues, and
+    /// empty `states` for all states.
     fn has_any(&self, queue: Option<u32>, states: &[TaskState]) -> bool {
         let states = if states.is_empty() { &TaskState::ALL } else { states };
         let queues = queue

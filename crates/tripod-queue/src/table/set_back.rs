@@ -22,8 +22,8 @@ pub(super) struct Stamps {
     /// The window of its unique key, counted from when the task was added; 0 without a key.
     pub(super) window_ms: u64,
     pub(super) is_final: bool,
-    /// Whether the task's due time has no delay in it, because a user retried the task or it took its parent's place in
-    /// line.
+    /// Whether the task's due time has no delay in it, because a user retried the task or it took
+    /// its parent's place in line.
     pub(super) was_due: bool,
 }
 
@@ -33,7 +33,8 @@ impl Stamps {
         self.added_at.max(self.ended_at.unwrap_or_default()).max(self.slept_at)
     }
 
-    /// The due time of a task that waits for a delay, after the clock has gone back by `by_ms`, to `now`.
+    /// The due time of a task that waits for a delay, after the clock has gone back by `by_ms`, to
+    /// `now`.
     fn end_of_delay(
         self,
         now: Timestamp,
@@ -43,7 +44,8 @@ impl Stamps {
         if self.touched_at() > jumped_at.min(now) {
             self.due.minus_ms(if self.due > now { by_ms } else { 0 })
         } else if self.due > now.plus_ms(by_ms) {
-            // The delay began before the clock jumped forward. Undoing that jump makes it no longer.
+            // The delay began before the clock jumped forward. Undoing that jump makes it no
+            // longer.
             self.due.minus_ms(by_ms.saturating_sub(jump_ms))
         } else {
             self.due
@@ -54,12 +56,13 @@ impl Stamps {
     pub(super) fn set_back(self, now: Timestamp, by_ms: u64) -> Self {
         let back = |at: Timestamp| if at > now { at.minus_ms(by_ms) } else { at };
         let touched_at = self.touched_at();
-        // A due time that is further from the task's last change than `by_ms` counts as a date chosen by a user, not as
-        // a delay.
+        // A due time that is further from the task's last change than `by_ms` counts as a date
+        // chosen by a user, not as a delay.
         let is_delay = touched_at > now
             && self.due >= touched_at
             && self.due.since(touched_at).as_millis() <= u128::from(by_ms);
-        // A retried task is recognized by its due time, since the time of the retry is recorded nowhere else.
+        // A retried task is recognized by its due time, since the time of the retry is recorded
+        // nowhere else.
         let is_retry = self.was_due && self.due > now && self.due <= now.plus_ms(by_ms);
         let added_at = back(self.added_at);
         // A key whose window had ended may have been reused, so it stays free.
@@ -82,8 +85,8 @@ impl Stamps {
 }
 
 impl Table {
-    /// Decides which time is wrong when the clock reads `now`, which is `by_ms` behind the table's time. Returns true
-    /// if the table's time was ahead, and false if the clock is behind.
+    /// Decides which time is wrong when the clock reads `now`, which is `by_ms` behind the table's
+    /// time. Returns true if the table's time was ahead, and false if the clock is behind.
     ///
     /// If the clock was temporarily ahead, there is a gap: nothing happened between `now` and the
     /// time when it was set forward. If the clock is behind now, such as one without a battery,
@@ -101,7 +104,8 @@ impl Table {
         self.tasks.from(0).any(|(_, task)| task.marks.has(TaskFlags::DELAYED))
     }
 
-    /// Moves the time back by `by_ms`. Level 6 knows the clock's `last_jump` forward, as its time and its length.
+    /// Moves the time back by `by_ms`. Level 6 knows the clock's `last_jump` forward, as its time
+    /// and its length.
     pub(super) fn set_back(
         &mut self,
         by_ms: u64,

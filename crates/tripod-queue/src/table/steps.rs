@@ -1,6 +1,7 @@
 //! Saves the steps of a task: all of a request, or none.
 //!
-//! The limits here are rules of level 3 (see `Action::level`), so they can only change with a new level.
+//! The limits here are rules of level 3 (see `Action::level`), so they can only change with a new
+//! level.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,11 +19,13 @@ use crate::task_flags::TaskFlags;
 const STEPS_MAX: usize = 10_000;
 /// The maximum size of all steps of a task together. A step that would exceed it is refused.
 const STEPS_BYTES_MAX: usize = 8 << 20;
-/// The maximum number of children of a task, over all its steps. A step that would exceed it is refused.
+/// The maximum number of children of a task, over all its steps. A step that would exceed it is
+/// refused.
 pub(super) const CHILDREN_MAX: usize = 100_000;
 
 impl Table {
-    /// Returns the steps of a task in the order in which they were saved; `None` if there is no such task.
+    /// Returns the steps of a task in the order in which they were saved; `None` if there is no
+    /// such task.
     #[must_use]
     pub fn steps(&self, id: TaskId) -> Option<&[Step]> {
         self.tasks.get(id).map(Task::steps)
@@ -71,7 +74,8 @@ impl Table {
     fn suspend(&mut self, held: Claim, delay_ms: u64, children: Vec<StepChildren>) -> Vec<Effect> {
         // The release is refused, and ends an attempt that has timed out.
         let Some(task) = self.held_in_time(held) else { return self.release(&[held]) };
-        // A cancelled task gets its sleep and children too, since a retry would otherwise skip them.
+        // A cancelled task gets its sleep and children too, since a retry would otherwise skip
+        // them.
         let is_cancelled = task.state == TaskState::Stopping;
         let added =
             Vec::from_iter(children.into_iter().flat_map(|group| self.adopt(held.task, group)));
@@ -88,8 +92,8 @@ impl Table {
     }
 }
 
-/// Leaves out the results that were saved before, as happens when a worker repeats a request. Refuses any other use of
-/// a name that is taken.
+/// Leaves out the results that were saved before, as happens when a worker repeats a request.
+/// Refuses any other use of a name that is taken.
 fn unsaved(task: &Task, mut results: Results, groups: &[StepChildren]) -> Result<Results, Refusal> {
     let taken = |name: &Arc<str>| Refusal::StepTaken { step: Arc::clone(name) };
     let given = results.iter().map(|(name, bytes)| (name, Some(Arc::clone(bytes))));

@@ -13,7 +13,8 @@ use crate::effect::Refusal;
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
-/// The maximum number of groups of errors in a summary. Once it is reached, an error with a new pattern gets no group.
+/// The maximum number of groups of errors in a summary. Once it is reached, an error with a new
+/// pattern gets no group.
 const ERRORS_MAX: usize = 10_000;
 
 /// How many tasks match a filter.
@@ -28,13 +29,13 @@ pub struct Summary {
     pub obstacles: Vec<(Obstacle, u32)>,
 }
 
-/// How many tasks have failed with the same error: with the same [headline](super::headline()), apart from numbers and
-/// IDs. Exit codes, signals and statuses tell errors apart.
+/// How many tasks have failed with the same error: with the same [headline](super::headline()),
+/// apart from numbers and IDs. Exit codes, signals and statuses tell errors apart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ErrorCount {
-    /// The headline, in at most 200 characters; `…` stands for numbers and IDs if they differ. [`Search::failed_with`]
-    /// accepts this text to find the tasks.
+    /// The headline, in at most 200 characters; `…` stands for numbers and IDs if they differ.
+    /// [`Search::failed_with`] accepts this text to find the tasks.
     pub error: Arc<str>,
     /// The number of tasks.
     pub tasks: u32,
@@ -88,8 +89,8 @@ impl Summarizer {
     }
 }
 
-/// The text that stands for an error's group: its headline if a search for the headline finds the same group, and
-/// otherwise its pattern.
+/// The text that stands for an error's group: its headline if a search for the headline finds the
+/// same group, and otherwise its pattern.
 pub(super) fn label(error: &str) -> String {
     let line = headline(error);
     let own = pattern(error);
@@ -107,8 +108,8 @@ impl Summary {
 }
 
 impl Table {
-    /// Adds matching tasks with an ID lower than `below` to a summary, after checking `looks_max` tasks at most.
-    /// Returns where to continue; `None` at the end.
+    /// Adds matching tasks with an ID lower than `below` to a summary, after checking `looks_max`
+    /// tasks at most. Returns where to continue; `None` at the end.
     ///
     /// # Errors
     /// [`Refusal::UnknownQueue`] if the filter names a queue that does not exist.

@@ -13,8 +13,8 @@ use super::weight::{Weight, Weights};
 use crate::codec::Encode;
 use crate::task::TaskId;
 
-/// The number of task IDs per page. Tasks are added and removed in about the same order, so most pages are either full
-/// or gone.
+/// The number of task IDs per page. Tasks are added and removed in about the same order, so most
+/// pages are either full or gone.
 const PAGE_LEN: u64 = 64;
 
 #[derive(Debug, Default)]
@@ -24,7 +24,8 @@ pub(super) struct Tasks {
     weights: Weights,
     /// Tasks whose weight may have changed.
     changed: Vec<TaskId>,
-    /// The snapshots under way, by the ID of their reader. A backup may run at the same time as a snapshot.
+    /// The snapshots under way, by the ID of their reader. A backup may run at the same time as a
+    /// snapshot.
     frozen: BTreeMap<u64, Frozen>,
 }
 
@@ -40,7 +41,8 @@ struct Page {
 struct Frozen {
     next: u64,
     last: u64,
-    /// The old bytes of tasks that have changed since the snapshot began. Readers share these bytes.
+    /// The old bytes of tasks that have changed since the snapshot began. Readers share these
+    /// bytes.
     kept: BTreeMap<u64, Arc<[u8]>>,
     kept_bytes: u64,
 }

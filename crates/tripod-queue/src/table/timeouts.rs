@@ -1,7 +1,8 @@
 //! What happens to an attempt after its timeout.
 //!
-//! From level 7 on (see `Action::level`), the lease outlasts the timeout, so that no retry begins while the first attempt
-//! still cleans up. The worker's renewals are refused meanwhile, which tells it to stop. Any report confirms that it has.
+//! From level 7 on (see `Action::level`), the lease outlasts the timeout, so that no retry begins
+//! while the first attempt still cleans up. The worker's renewals are refused meanwhile, which
+//! tells it to stop. Any report confirms that it has.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +13,13 @@ use crate::task::TaskId;
 use crate::task_flags::TaskFlags;
 use crate::time::Timestamp;
 
-/// How long after its timeout an attempt fails although its worker has not reported. `tripod work` kills a process 3 s
-/// after the timeout.
+/// How long after its timeout an attempt fails although its worker has not reported. `tripod work`
+/// kills a process 3 s after the timeout.
 const STOP_MS: u64 = 5_000;
 
 impl Task {
-    /// When the present attempt times out. The time of a tentative lease runs only once the task begins.
+    /// When the present attempt times out. The time of a tentative lease runs only once the task
+    /// begins.
     pub(super) fn times_out_at(&self) -> Option<Timestamp> {
         let has_limit = self.timeout_ms > 0 && !self.marks.has(TaskFlags::TENTATIVE);
         self.lease.as_ref().filter(|_| has_limit).map(|it| it.started_at.plus_ms(self.timeout_ms))
@@ -42,7 +44,8 @@ impl Task {
 }
 
 impl Table {
-    /// Whether the task has timed out at `now`, and its worker has yet to confirm that it has stopped.
+    /// Whether the task has timed out at `now`, and its worker has yet to confirm that it has
+    /// stopped.
     pub(super) fn is_overtime(&self, id: TaskId, now: Timestamp) -> bool {
         self.has_level_7
             && self.tasks.get(id).and_then(Task::times_out_at).is_some_and(|at| at <= now)

@@ -1,8 +1,8 @@
 //! Finds the queues and schedules that need an operator's attention.
 //!
-//! The check uses only the stored tasks, so all members of a cluster agree, and a restart forgets only [how long tasks
-//! take](super::lease_times). The first pass over the tasks finds the periods to compare, and the second counts within
-//! them.
+//! The check uses only the stored tasks, so all members of a cluster agree, and a restart forgets
+//! only [how long tasks take](super::lease_times). The first pass over the tasks finds the periods
+//! to compare, and the second counts within them.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -20,17 +20,19 @@ use crate::time::Timestamp;
 /// A queue with fewer failed attempts than this never counts as failing.
 const FAILURES_MIN: u32 = 3;
 
-/// With this many failures since the last success, a queue counts as failing at once. With fewer, it does so only once
-/// the failures have lasted for [`PERIOD`].
+/// With this many failures since the last success, a queue counts as failing at once. With fewer,
+/// it does so only once the failures have lasted for [`PERIOD`].
 const STREAK_MIN: u32 = 20;
 
-/// Failures are compared with the successes in a period of this length, which ends at the last success.
+/// Failures are compared with the successes in a period of this length, which ends at the last
+/// success.
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// A queue has a backlog if a task has been due for this long.
 const BACKLOG_AGE: Duration = Duration::from_secs(30);
 
-/// If a queue keeps fewer ended tasks than this, its successes may be removed before they can be counted.
+/// If a queue keeps fewer ended tasks than this, its successes may be removed before they can be
+/// counted.
 const HISTORY_TASKS_MIN: u32 = 100;
 
 /// A problem with a queue, a schedule or the memory that will not resolve itself.
@@ -78,7 +80,8 @@ pub enum Trouble {
         /// Why the schedule's task would be refused.
         refusal: Refusal,
     },
-    /// The most recent run of a schedule has failed: its task is dead, or has failed more than once.
+    /// The most recent run of a schedule has failed: its task is dead, or has failed more than
+    /// once.
     ScheduleFails {
         /// The schedule.
         schedule: Arc<str>,
@@ -87,8 +90,8 @@ pub enum Trouble {
         /// The task's error, as in [`ErrorCount`](super::ErrorCount).
         error: Option<Arc<str>>,
     },
-    /// Workers hold tasks that have shown no progress for far longer than their kinds usually take, while other tasks
-    /// wait.
+    /// Workers hold tasks that have shown no progress for far longer than their kinds usually take,
+    /// while other tasks wait.
     Hung {
         /// The queue.
         queue: Arc<str>,
@@ -150,13 +153,14 @@ struct Tally {
     departed: u64,
 }
 
-/// The queue, kind and payload of a task. Tasks do not record their schedule, so these fields are used to match them to
-/// it.
+/// The queue, kind and payload of a task. Tasks do not record their schedule, so these fields are
+/// used to match them to it.
 pub(super) fn schedule_identity(task: &NewTask) -> (&str, &str, &[u8]) {
     (&task.queue, &task.kind, &task.payload)
 }
 
-/// The number of attempts that an unfinished task has failed since it was added, saved a step or was retried by hand.
+/// The number of attempts that an unfinished task has failed since it was added, saved a step or
+/// was retried by hand.
 fn failed_attempts(task: &Task) -> u32 {
     match task.state {
         TaskState::Queued => task.attempts,
@@ -216,7 +220,8 @@ impl Survey {
     fn look(&mut self, table: &Table, id: TaskId, task: &Task) -> usize {
         let queue = &*table.queues[task.queue as usize].name;
         self.note_schedule(queue, id, task);
-        // Compare the name too, since the index of a queue changes if another queue is removed during the survey.
+        // Compare the name too, since the index of a queue changes if another queue is removed
+        // during the survey.
         let tally = self.tallies.get_mut(task.queue as usize).and_then(Option::as_mut);
         let Some(tally) = tally.filter(|tally| *tally.name == *queue) else { return 0 };
         if !self.is_second_round {
@@ -228,7 +233,8 @@ impl Survey {
         tally.count_attempts(id, task)
     }
 
-    /// Reports a schedule as failing if its newest task with an outcome has failed. Tasks are visited newest first.
+    /// Reports a schedule as failing if its newest task with an outcome has failed. Tasks are
+    /// visited newest first.
     fn note_schedule(&mut self, queue: &str, id: TaskId, task: &Task) {
         let has_failed = task.state == TaskState::Dead || failed_attempts(task) > 1;
         if !has_failed && task.state != TaskState::Succeeded {
@@ -321,7 +327,8 @@ impl Tally {
         self.due_at.filter(|at| now.since(*at) >= BACKLOG_AGE)
     }
 
-    /// Counts the tasks that have recently joined the backlog, and the tasks that have recently left it.
+    /// Counts the tasks that have recently joined the backlog, and the tasks that have recently
+    /// left it.
     fn count_flow(&mut self, now: Timestamp, task: &Task) {
         let Some(due_at) = self.backlog_at(now) else { return };
         let from = (due_at + now.since(due_at) / 2).max(self.known_from);
@@ -335,14 +342,14 @@ impl Tally {
         }
     }
 
-    /// Whether arrivals exceed departures by more than chance explains: three standard deviations of the difference of
-    /// two Poisson processes.
+    /// Whether arrivals exceed departures by more than chance explains: three standard deviations
+    /// of the difference of two Poisson processes.
     fn is_growing(&self) -> bool {
         self.arrived.saturating_sub(self.departed).pow(2) > 9 * (self.arrived + self.departed)
     }
 
-    /// Counts the recent successes and failures of one task. Returns the extra cost of that, as a number of tasks
-    /// checked.
+    /// Counts the recent successes and failures of one task. Returns the extra cost of that, as a
+    /// number of tasks checked.
     fn count_attempts(&mut self, id: TaskId, task: &Task) -> usize {
         let succeeded_at = self.succeeded_at.unwrap_or_default();
         let is_recent = |at: Timestamp| succeeded_at.since(at) <= PERIOD;

@@ -1,7 +1,8 @@
 //! The order of the keys of a fair queue.
 //!
-//! The [queue](super::queue) decides whether a task can start, and of which priority. This index then chooses among the
-//! first tasks of the keys, by their [`KeyUsage`]. Only the usage is part of the state; the rest is derived.
+//! The [queue](super::queue) decides whether a task can start, and of which priority. This index
+//! then chooses among the first tasks of the keys, by their [`KeyUsage`]. Only the usage is part of
+//! the state; the rest is derived.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,8 @@ type Head = (Line, Priority, ReadyKey);
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     pub(super) usage: KeyUsage,
-    /// The queued tasks without a key. They take turns as one key, but the queue keeps no separate line for them.
+    /// The queued tasks without a key. They take turns as one key, but the queue keeps no separate
+    /// line for them.
     keyless: ReadyQueue,
     keyless_by_kind: BTreeMap<Arc<str>, ReadyQueue>,
     /// The keys with queued tasks.
@@ -45,7 +47,8 @@ struct QueuedKey {
     wake_at: Option<Timestamp>,
 }
 
-/// The first task of a key in each line and priority. `all` has all its queued tasks, and `by_kind` has them by kind.
+/// The first task of a key in each line and priority. `all` has all its queued tasks, and `by_kind`
+/// has them by kind.
 pub(super) fn heads<'a>(
     all: &'a ReadyQueue,
     by_kind: impl Iterator<Item = (&'a Arc<str>, &'a ReadyQueue)>,
@@ -121,7 +124,8 @@ impl Turns {
         first.map(|(_, (_, id))| id)
     }
 
-    /// Explains the wait of a due task that no limit holds. `own` has the tasks of its key, if it has one.
+    /// Explains the wait of a due task that no limit holds. `own` has the tasks of its key, if it
+    /// has one.
     pub(super) fn why(
         &self,
         now: Timestamp,

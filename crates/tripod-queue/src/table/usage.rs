@@ -1,12 +1,14 @@
-//! The time for which the keys of a fair queue have held workers. These are rules of level 4 (see `Action::level`).
+//! The time for which the keys of a fair queue have held workers. These are rules of level 4 (see
+//! `Action::level`).
 //!
-//! This is start-time fair queueing. Each key has an account of the time that its tasks have run. The *floor* is the
-//! account of the key that started a task last. When a key starts a task, its account is raised to the floor, so a key
-//! earns no credit while it has no tasks. The amount by which an account exceeds the floor is the key's *lead*.
+//! This is start-time fair queueing. Each key has an account of the time that its tasks have run.
+//! The *floor* is the account of the key that started a task last. When a key starts a task, its
+//! account is raised to the floor, so a key earns no credit while it has no tasks. The amount by
+//! which an account exceeds the floor is the key's *lead*.
 //!
-//! A stream of new keys would never raise the floor. So a key without running tasks also loses its lead once the others
-//! have had enough time to catch up. This is measured by the running time of their tasks, so time in which nothing runs
-//! does not count.
+//! A stream of new keys would never raise the floor. So a key without running tasks also loses its
+//! lead once the others have had enough time to catch up. This is measured by the running time of
+//! their tasks, so time in which nothing runs does not count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,11 +16,13 @@ use std::sync::Arc;
 use crate::codec::{Decode, DecodeError, Encode};
 use crate::time::Timestamp;
 
-/// The maximum number of accounts that are kept for keys without running tasks, in addition to one for each key with
-/// queued tasks. Beyond it, accounts are closed early, so the time that their keys have used is forgotten.
+/// The maximum number of accounts that are kept for keys without running tasks, in addition to one
+/// for each key with queued tasks. Beyond it, accounts are closed early, so the time that their
+/// keys have used is forgotten.
 const SPARE_ACCOUNTS_MAX: usize = 1_000;
 
-/// The time that each start is charged, so that keys take turns even if their tasks are too short to measure.
+/// The time that each start is charged, so that keys take turns even if their tasks are too short
+/// to measure.
 const START_MS: u64 = 1;
 
 /// A key, or `None` for all tasks without one.
@@ -26,12 +30,13 @@ pub(super) type FairKey = Option<Arc<str>>;
 
 /// The position of a key in the order of turns. The key with the lowest rank goes first.
 ///
-/// Keys with the same number of running tasks use up time at the same rate. So their order changes only when a task
-/// starts or stops, even though the time of running tasks counts.
+/// Keys with the same number of running tasks use up time at the same rate. So their order changes
+/// only when a task starts or stops, even though the time of running tasks counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
     pub(super) running: u32,
-    /// The key's used time, extrapolated back to when the clock was 0, so that it stays constant while tasks run.
+    /// The key's used time, extrapolated back to when the clock was 0, so that it stays constant
+    /// while tasks run.
     origin_ms: i128,
 }
 
@@ -41,12 +46,14 @@ impl Rank {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct KeyAccount {
-    /// The number of the key's running tasks. Not stored in snapshots, since it can be derived from the tasks.
+    /// The number of the key's running tasks. Not stored in snapshots, since it can be derived from
+    /// the tasks.
     running: u32,
     /// The time that the key had used when the clock was at `clock_ms`.
     used_ms: u64,
     clock_ms: u64,
-    /// An account without running tasks is closed when the used time of all keys together reaches this value.
+    /// An account without running tasks is closed when the used time of all keys together reaches
+    /// this value.
     closes_ms: u64,
 }
 
@@ -68,8 +75,8 @@ impl KeyAccount {
 
 #[derive(Debug, Default)]
 pub(super) struct KeyUsage {
-    /// The account of all keys together. Its clock is the clock of all accounts, and leaves out the jumps of the
-    /// table's time.
+    /// The account of all keys together. Its clock is the clock of all accounts, and leaves out the
+    /// jumps of the table's time.
     total: KeyAccount,
     /// The table's time when `total` was last brought up to date.
     settled_at: Timestamp,
@@ -115,8 +122,8 @@ impl KeyUsage {
         self.total.running += 1;
     }
 
-    /// Counts the end of a lease of `fair_key`. `others` is the number of other keys with queued tasks. Returns the
-    /// keys whose accounts were closed.
+    /// Counts the end of a lease of `fair_key`. `others` is the number of other keys with queued
+    /// tasks. Returns the keys whose accounts were closed.
     pub(super) fn stop(
         &mut self,
         now: Timestamp,
@@ -134,8 +141,8 @@ impl KeyUsage {
         if let Some(account) =
             self.accounts.get_mut(fair_key).filter(|account| account.running == 0)
         {
-            // Allow twice the time that the other keys need to catch up, since one long task can take a key far beyond
-            // this one.
+            // Allow twice the time that the other keys need to catch up, since one long task can
+            // take a key far beyond this one.
             let owed_ms = account.used_ms.saturating_sub(self.floor_ms).saturating_mul(2 * rivals);
             account.closes_ms = self.total.used_ms.saturating_add(owed_ms);
             self.resting.insert((account.closes_ms, fair_key.clone()));
@@ -167,7 +174,8 @@ impl KeyUsage {
         account
     }
 
-    /// Closes the accounts without running tasks that are due, and the next ones until at most `kept_max` are left.
+    /// Closes the accounts without running tasks that are due, and the next ones until at most
+    /// `kept_max` are left.
     fn close(&mut self, kept_max: usize) -> Vec<FairKey> {
         let mut closed = Vec::new();
         while let Some((closes_ms, _)) = self.resting.first()

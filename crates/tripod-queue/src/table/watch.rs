@@ -1,4 +1,5 @@
-//! The state that a queue keeps for its [notices](super::notice). These are rules of level 4 (see `Action::level`).
+//! The state that a queue keeps for its [notices](super::notice). These are rules of level 4 (see
+//! `Action::level`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +9,8 @@ use crate::policy::Topic;
 use crate::task::TaskId;
 use crate::time::Timestamp;
 
-/// The name of the label that marks a notice. Its value is the queue that the notice is about. Children of a notice
-/// inherit the label.
+/// The name of the label that marks a notice. Its value is the queue that the notice is about.
+/// Children of a notice inherit the label.
 pub(super) const NOTICE_LABEL: &str = "tripod.notice";
 
 /// The maximum number of task IDs that a notice lists. Further tasks are only counted.
@@ -20,15 +21,15 @@ impl Task {
         self.cold.iter().flat_map(|cold| &cold.labels).any(|(name, _)| **name == *NOTICE_LABEL)
     }
 
-    /// When the task began to wait, unless it was queued again later. A child's due time can be earlier than the time
-    /// it was added, so the later time counts.
+    /// When the task began to wait, unless it was queued again later. A child's due time can be
+    /// earlier than the time it was added, so the later time counts.
     fn first_ready_at(&self) -> Timestamp {
         self.due.max(self.added_at)
     }
 }
 
-/// The state for the notices of one queue. `deaths` and `waits` are each present while the policy has a recipient for
-/// that topic.
+/// The state for the notices of one queue. `deaths` and `waits` are each present while the policy
+/// has a recipient for that topic.
 #[derive(Debug, Default)]
 pub(super) struct NoticeState {
     pub(super) deaths: Option<Deaths>,
@@ -53,7 +54,8 @@ impl NoticeState {
         self.waits.as_ref()?.requeued.get(&id).copied()
     }
 
-    /// Sets or clears the time at which a task was queued again. The task must not be queued during this call.
+    /// Sets or clears the time at which a task was queued again. The task must not be queued during
+    /// this call.
     pub(super) fn set_requeued_at(&mut self, id: TaskId, at: Option<Timestamp>) {
         if let Some(waits) = &mut self.waits {
             waits.requeued.remove(&id);
@@ -102,16 +104,18 @@ impl Deaths {
 /// Since when the queued tasks have been ready.
 #[derive(Debug, Default)]
 pub(super) struct ReadyTimes {
-    /// For tasks that were queued again but keep an earlier place in line, the time at which they were queued. An
-    /// example is a parent whose children have ended. The time is kept during a lease, since the lease may be declined.
+    /// For tasks that were queued again but keep an earlier place in line, the time at which they
+    /// were queued. An example is a parent whose children have ended. The time is kept during a
+    /// lease, since the lease may be declined.
     requeued: BTreeMap<TaskId, Timestamp>,
-    /// The queued tasks, ordered by the time since which they have been ready. Not stored in snapshots, since it can be
-    /// derived from the tasks.
+    /// The queued tasks, ordered by the time since which they have been ready. Not stored in
+    /// snapshots, since it can be derived from the tasks.
     pub(super) line: BTreeSet<(Timestamp, TaskId)>,
 }
 
 impl ReadyTimes {
-    /// Notes that a task has been blocked or running until now. [`insert`](Self::insert) must follow.
+    /// Notes that a task has been blocked or running until now. [`insert`](Self::insert) must
+    /// follow.
     pub(super) fn requeue(&mut self, now: Timestamp, id: TaskId, task: &Task) {
         if task.first_ready_at() < now && !task.is_notice() {
             self.requeued.insert(id, now);

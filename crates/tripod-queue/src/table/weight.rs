@@ -1,4 +1,5 @@
-//! The memory of tasks, estimated from the lengths of their texts. Allocators round up, and some texts are shared.
+//! The memory of tasks, estimated from the lengths of their texts. Allocators round up, and some
+//! texts are shared.
 
 use std::collections::BTreeSet;
 
@@ -10,21 +11,21 @@ use crate::task::{TaskId, TaskState};
 /// The memory of a task without its texts: the record, and its entries in the indexes of the table.
 pub(crate) const TASK_BYTES: u64 = 400;
 
-/// The memory of a failed attempt or another start, without its texts. It includes a share of the box that holds a task's rarely used
-/// fields (`ColdFields`).
+/// The memory of a failed attempt or another start, without its texts. It includes a share of the
+/// box that holds a task's rarely used fields (`ColdFields`).
 const FAILURE_BYTES: usize = 160;
 
 /// The memory that a text takes beyond its length.
 pub(crate) const TEXT_BYTES: usize = 24;
 
-/// The memory of a `FlowFields` without its steps. It includes a share of the box that holds a task's rarely used fields
-/// (`ColdFields`).
+/// The memory of a `FlowFields` without its steps. It includes a share of the box that holds a
+/// task's rarely used fields (`ColdFields`).
 const FAMILY_BYTES: usize = 200;
 /// The memory of a step without its name and result.
 const STEP_BYTES: usize = 100;
 
-/// The memory of a task, and whether it belongs to the history: the tasks that succeeded or were cancelled, and that no
-/// other task needs.
+/// The memory of a task, and whether it belongs to the history: the tasks that succeeded or were
+/// cancelled, and that no other task needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Weight {
     pub(super) bytes: u32,
@@ -91,8 +92,8 @@ impl Table {
         self.tasks.weights().history_bytes
     }
 
-    /// Returns the oldest tasks that succeeded or were cancelled and that no other task needs, enough of them to free
-    /// `bytes`, but at most a thousand.
+    /// Returns the oldest tasks that succeeded or were cancelled and that no other task needs,
+    /// enough of them to free `bytes`, but at most a thousand.
     pub(crate) fn oldest_history(&self, bytes: u64) -> Vec<TaskId> {
         let mut ids = Vec::new();
         let mut found_bytes = 0;
@@ -114,7 +115,8 @@ impl Table {
         ids
     }
 
-    /// Removes tasks that succeeded or were cancelled. A unique key that is still in effect outlasts its task.
+    /// Removes tasks that succeeded or were cancelled. A unique key that is still in effect
+    /// outlasts its task.
     pub(super) fn shed(&mut self, ids: &[TaskId]) -> Vec<Effect> {
         let mut effects = Vec::new();
         for id in ids {

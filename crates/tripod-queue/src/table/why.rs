@@ -8,7 +8,8 @@ use super::record::Task;
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
-/// Counting stops at this number: for the tasks and keys ahead of a waiting task, and for the late tasks in a notice.
+/// Counting stops at this number: for the tasks and keys ahead of a waiting task, and for the late
+/// tasks in a notice.
 pub(super) const AHEAD_MAX: usize = 100_000;
 
 /// A reason why a task does not run.
@@ -60,8 +61,8 @@ pub enum Reason {
     },
     /// The task waits for a worker, behind other tasks.
     InLine {
-        /// The number of due tasks ahead of this task, counted up to 100,000. In a fair queue, only tasks with the same
-        /// key count.
+        /// The number of due tasks ahead of this task, counted up to 100,000. In a fair queue, only
+        /// tasks with the same key count.
         ahead: usize,
     },
     /// The task waits for its children to end.
@@ -77,12 +78,13 @@ pub enum Reason {
         key: Option<Arc<str>>,
         /// The number of running tasks with that key.
         running: u32,
-        /// How much more worker time this key has used than the keys that go first, in milliseconds. It is compared
-        /// with the key that has used least.
+        /// How much more worker time this key has used than the keys that go first, in
+        /// milliseconds. It is compared with the key that has used least.
         lead_ms: u64,
         /// The number of keys that go first. At most 100,000 keys are checked.
         keys_ahead: usize,
-        /// The number of due tasks with the same key that are ahead of this task, counted up to 100,000.
+        /// The number of due tasks with the same key that are ahead of this task, counted up to
+        /// 100,000.
         ahead: usize,
     },
     /// The attempt has timed out, and its worker has not yet confirmed that it has stopped.
@@ -217,8 +219,9 @@ impl Table {
         }
     }
 
-    /// Returns the tasks that a task waits for, directly or through others, and that wait for no task themselves: the
-    /// first `tasks_max` of them. A task that is not blocked gives only itself.
+    /// Returns the tasks that a task waits for, directly or through others, and that wait for no
+    /// task themselves: the first `tasks_max` of them. A task that is not blocked gives only
+    /// itself.
     #[must_use]
     pub fn awaited(&self, id: TaskId, tasks_max: usize) -> Vec<TaskId> {
         let (mut open, mut seen, mut found) =

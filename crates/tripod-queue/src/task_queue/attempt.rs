@@ -69,9 +69,9 @@ pub(super) struct AttemptShared {
 }
 
 impl AttemptShared {
-    /// Runs a change of the queue on the lease thread. Memory is charged to the task that allocates it until it is
-    /// freed. If the handler's task made the change, the data that the queue keeps would fill the budget long after the
-    /// task has ended.
+    /// Runs a change of the queue on the lease thread. Memory is charged to the task that allocates
+    /// it until it is freed. If the handler's task made the change, the data that the queue keeps
+    /// would fill the budget long after the task has ended.
     pub(super) async fn write<T, W>(
         &self,
         change: impl FnOnce(TaskSource) -> W,
@@ -119,15 +119,16 @@ impl Attempt {
             .await
     }
 
-    /// Returns the task as it was when the attempt began. A server does not send `added_at`, `run_at`, `lease`, `end`
-    /// and `unique_key`, so they are zero or `None` for its tasks.
+    /// Returns the task as it was when the attempt began. A server does not send `added_at`,
+    /// `run_at`, `lease`, `end` and `unique_key`, so they are zero or `None` for its tasks.
     #[must_use]
     pub fn task(&self) -> &TaskInfo {
         &self.held.lease.task
     }
 
-    /// Returns the proof that this attempt has the lease. Its token increases with each lease, so other systems can use
-    /// it as a fencing token: they refuse any token that is smaller than one they have already seen.
+    /// Returns the proof that this attempt has the lease. Its token increases with each lease, so
+    /// other systems can use it as a fencing token: they refuse any token that is smaller than one
+    /// they have already seen.
     #[must_use]
     pub fn claim(&self) -> Claim {
         self.held.lease.claim
@@ -140,12 +141,12 @@ impl Attempt {
         &self.context
     }
 
-    /// Returns the results of the tasks that this one comes [after](NewTask::after), in the order in which they were
-    /// given.
+    /// Returns the results of the tasks that this one comes [after](NewTask::after), in the order
+    /// in which they were given.
     ///
     /// # Errors
-    /// If a result cannot be deserialized as `T`, or is no longer kept. If the handler returns that failure, the task
-    /// is dead at once.
+    /// If a result cannot be deserialized as `T`, or is no longer kept. If the handler returns that
+    /// failure, the task is dead at once.
     pub fn inputs<T: DeserializeOwned>(&self) -> Result<Vec<T>, Failure> {
         self.held.lease.outcomes.inputs.iter().map(|input| input.parse("an input")).collect()
     }
@@ -153,7 +154,8 @@ impl Attempt {
     /// Returns the durable queue.
     ///
     /// # Panics
-    /// If the task comes from a server, through a `RemoteQueue`. [`enqueue`](Self::enqueue) works there too.
+    /// If the task comes from a server, through a `RemoteQueue`. [`enqueue`](Self::enqueue) works
+    /// there too.
     #[must_use]
     pub fn queue(&self) -> &DurableQueue {
         self.held

@@ -11,8 +11,8 @@ use crate::task::whole_ms;
 
 /// Why an attempt has failed, and whether to retry.
 ///
-/// Any error converts into a `Failure` by `?` or `into`, and its causes become part of the message. That conversion is
-/// the reason why `Failure` does not implement `Error` itself.
+/// Any error converts into a `Failure` by `?` or `into`, and its causes become part of the message.
+/// That conversion is the reason why `Failure` does not implement `Error` itself.
 ///
 /// # Examples
 /// ```
@@ -44,7 +44,8 @@ impl Failure {
         Self { message: message.into(), retry: AfterFailure::Backoff }
     }
 
-    /// Creates a failure from anything that can be printed, such as an `anyhow::Error` with its causes.
+    /// Creates a failure from anything that can be printed, such as an `anyhow::Error` with its
+    /// causes.
     ///
     /// # Examples
     /// ```
@@ -83,8 +84,8 @@ impl Failure {
         &self.message
     }
 
-    /// Creates the failure for data that the queue has not saved; `what` names the data. The task is not retried if a
-    /// retry would be refused for the same reason.
+    /// Creates the failure for data that the queue has not saved; `what` names the data. The task
+    /// is not retried if a retry would be refused for the same reason.
     pub(super) fn unsaved(what: &str, error: &QueueError) -> Self {
         let message = match error.to_string() {
             message if message.starts_with("cannot save step") => message,

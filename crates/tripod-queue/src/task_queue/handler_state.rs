@@ -10,32 +10,37 @@ use tripod_scheduler::Priority;
 use super::lease_worker::{Handler, LeaseEvent, LeaseEventSender, tell};
 use super::vacancies::Vacancies;
 
-/// A handler leases as many extra tasks as it is expected to start within this time, so that it need not wait for the
-/// queue between tasks. An urgent task that arrives later waits up to this long behind them.
+/// A handler leases as many extra tasks as it is expected to start within this time, so that it
+/// need not wait for the queue between tasks. An urgent task that arrives later waits up to this
+/// long behind them.
 const AHEAD: Duration = Duration::from_millis(20);
 
-/// The maximum number of extra tasks that a handler leases in advance, beyond its concurrency limit.
+/// The maximum number of extra tasks that a handler leases in advance, beyond its concurrency
+/// limit.
 const AHEAD_MAX: u128 = 1_000;
 
-/// The time within which a leased task is expected to start. The other kinds of its queue wait this long before they
-/// lease tasks ahead of it, and it waits at least this long in the scheduler before it counts as late.
+/// The time within which a leased task is expected to start. The other kinds of its queue wait this
+/// long before they lease tasks ahead of it, and it waits at least this long in the scheduler
+/// before it counts as late.
 pub(super) const STARTS_WITHIN: Duration = Duration::from_millis(50);
 /// A handler that has got no task for this long does not limit the size of requests.
 const ACTIVE_FOR: Duration = Duration::from_secs(1);
 /// For this long after a handler was registered, more handlers for the same queue are expected.
 const REGISTERED_WITHIN: Duration = Duration::from_secs(1);
 
-/// A request number that no real request has. It means that the handler waits for room in the scheduler.
+/// A request number that no real request has. It means that the handler waits for room in the
+/// scheduler.
 pub(super) const FOR_ROOM: u64 = 0;
 
-/// A request for the tasks of one queue. It names all kinds that can start soon, so that the queue decides their order.
+/// A request for the tasks of one queue. It names all kinds that can start soon, so that the queue
+/// decides their order.
 pub(super) struct TaskDemand {
     pub(super) queue: Arc<str>,
     pub(super) kinds: Option<Vec<Arc<str>>>,
     pub(super) lease: Duration,
     pub(super) tasks_max: u32,
-    /// Whether the request may lack one of the queue's kinds, because the tasks of that kind cannot start or its
-    /// handler is not registered yet.
+    /// Whether the request may lack one of the queue's kinds, because the tasks of that kind cannot
+    /// start or its handler is not registered yet.
     pub(super) may_overtake: bool,
     /// Whether the request waits if no task is ready.
     pub(super) waits: bool,
@@ -61,8 +66,8 @@ pub(super) struct HandlerState {
     pub(super) handler: Arc<Handler>,
     /// The number of the lease request whose answer this handler waits for, or [`FOR_ROOM`].
     pub(super) waits: Option<u64>,
-    /// The number of the last request that was sent before this handler returned tasks that had waited too long in the
-    /// scheduler.
+    /// The number of the last request that was sent before this handler returned tasks that had
+    /// waited too long in the scheduler.
     pub(super) declined_after: u64,
     registered: Instant,
     leased: Option<Instant>,
@@ -72,8 +77,8 @@ pub(super) struct HandlerState {
     pub(super) request: Option<AbortHandle>,
     pub(super) vacancies: Vacancies,
     held: u32,
-    /// The number of the handler's leased tasks that have not started. It is decremented when a task starts or is
-    /// returned.
+    /// The number of the handler's leased tasks that have not started. It is decremented when a
+    /// task starts or is returned.
     unstarted: Arc<AtomicU32>,
     /// The moving average of the duration of attempts; `None` before the first one has ended.
     run_time: Option<Duration>,
@@ -108,8 +113,8 @@ impl HandlerState {
     fn room(&self) -> u32 {
         let ahead = self.ahead();
         let room = (self.handler.concurrency + ahead).saturating_sub(self.held);
-        // Wait until there is room for half of the tasks that may be leased ahead. Otherwise each result would cause a
-        // request for a single task.
+        // Wait until there is room for half of the tasks that may be leased ahead. Otherwise each
+        // result would cause a request for a single task.
         if self.is_crowded() || room < ahead / 2 { 0 } else { room }
     }
 
@@ -133,8 +138,8 @@ impl HandlerState {
         self.unstarted.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether this handler has more tasks than it asked for. That happens when a request made for another kind returns
-    /// tasks of this kind.
+    /// Whether this handler has more tasks than it asked for. That happens when a request made for
+    /// another kind returns tasks of this kind.
     pub(super) fn is_overfull(&self) -> bool {
         self.handler.kind.is_some()
             && self.is_crowded()
@@ -179,10 +184,11 @@ impl HandlerState {
 
 /// Decides whether an attempt starts or is returned to the queue; the first decision holds.
 pub(super) struct StartDecision {
-    /// When the attempt started; `None` if it was returned to the queue. Unset until that is decided.
+    /// When the attempt started; `None` if it was returned to the queue. Unset until that is
+    /// decided.
     at: OnceLock<Option<Instant>>,
-    /// Whether the task has begun its only attempt. It orders no other memory: the scheduler reports the end of the
-    /// attempt before this is read.
+    /// Whether the task has begun its only attempt. It orders no other memory: the scheduler
+    /// reports the end of the attempt before this is read.
     is_final: AtomicBool,
     unstarted: Arc<AtomicU32>,
     events: LeaseEventSender,
@@ -194,8 +200,8 @@ impl StartDecision {
         self.decide(Some(Instant::now()))
     }
 
-    /// Marks the attempt as returned, so that it never starts. Returns false if it had already started or been
-    /// returned.
+    /// Marks the attempt as returned, so that it never starts. Returns false if it had already
+    /// started or been returned.
     pub(super) fn give_back(&self) -> bool {
         self.decide(None)
     }

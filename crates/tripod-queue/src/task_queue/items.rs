@@ -15,8 +15,8 @@ pub(super) fn note_name(step: &str) -> Arc<str> {
     format!("{}items of {step}", Step::NOTE_PREFIX).into()
 }
 
-/// The JSON of the note that records the digests of the items. A worker in another language writes its JSON
-/// differently, so each language uses its own keys in the note.
+/// The JSON of the note that records the digests of the items. A worker in another language writes
+/// its JSON differently, so each language uses its own keys in the note.
 pub(super) fn note(children: &[NewTask]) -> Vec<u8> {
     let items = items(children);
     let each: String = items.iter().map(|item| hex(digest(item, true))).collect();
@@ -25,8 +25,8 @@ pub(super) fn note(children: &[NewTask]) -> Vec<u8> {
         .into_bytes()
 }
 
-/// For each item of the current attempt, the index of its child among the `count` children that were added earlier;
-/// `None` if the items have changed.
+/// For each item of the current attempt, the index of its child among the `count` children that
+/// were added earlier; `None` if the items have changed.
 pub(super) fn places(
     note: Option<&[u8]>,
     children: &[NewTask],
@@ -45,8 +45,8 @@ pub(super) fn places(
     let items = items(children);
     let place_of = |item| unused.get_mut(hex(digest(item, true)).as_bytes())?.pop_front();
     let paired: Option<Vec<_>> = items.iter().map(place_of).collect();
-    // Fall back to a digest that ignores order within items, since a `HashSet` in an item is written in another order
-    // each time.
+    // Fall back to a digest that ignores order within items, since a `HashSet` in an item is
+    // written in another order each time.
     paired.or_else(|| unchanged.filter(|_| note["rust_unordered"] == hex(unordered_digest(&items))))
 }
 
@@ -62,13 +62,14 @@ fn hex(digest: u64) -> String {
     format!("{:0DIGITS$x}", digest >> (64 - 4 * DIGITS))
 }
 
-/// A digest of all items that depends on their order, but ignores the order of arrays within each item.
+/// A digest of all items that depends on their order, but ignores the order of arrays within each
+/// item.
 fn unordered_digest(items: &[Value]) -> u64 {
     combine(0, items.iter().map(|item| digest(item, false)).collect())
 }
 
-/// The digest of a JSON value. The order of array elements counts only if `is_ordered`. The order of an object's keys
-/// never counts.
+/// The digest of a JSON value. The order of array elements counts only if `is_ordered`. The order
+/// of an object's keys never counts.
 fn digest(value: &Value, is_ordered: bool) -> u64 {
     let (tag, mut parts) = match value {
         Value::Array(items) => (1, Vec::from_iter(items.iter().map(|it| digest(it, is_ordered)))),
@@ -90,7 +91,8 @@ fn combine(tag: u64, parts: Vec<u64>) -> u64 {
     hash([tag].into_iter().chain(parts).flat_map(u64::to_le_bytes))
 }
 
-/// The FNV-1a hash, which is the same in every release. A final mixing step spreads the last bytes over the upper bits.
+/// The FNV-1a hash, which is the same in every release. A final mixing step spreads the last bytes
+/// over the upper bits.
 fn hash(bytes: impl Iterator<Item = u8>) -> u64 {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325, step);

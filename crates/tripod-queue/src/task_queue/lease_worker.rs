@@ -1,8 +1,8 @@
 //! The thread that leases tasks for the handlers, renews the leases, and records results.
 //!
-//! It has its own runtime, in which no handler runs, so leases are renewed even if handlers block their threads. It
-//! receives everything as an [`LeaseEvent`], in batches, so a thousand results can be one log entry. Its loop never waits
-//! for the disk or a server.
+//! It has its own runtime, in which no handler runs, so leases are renewed even if handlers block
+//! their threads. It receives everything as an [`LeaseEvent`], in batches, so a thousand results
+//! can be one log entry. Its loop never waits for the disk or a server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -34,15 +34,16 @@ mod late;
 /// The maximum number of events to process before writing the results.
 const EVENTS_MAX: usize = 1024;
 
-/// Once the collected results have this size, they are written at once, so that one log entry does not grow too large.
+/// Once the collected results have this size, they are written at once, so that one log entry does
+/// not grow too large.
 const RESULTS_BYTES_MAX: usize = 8 << 20;
 
-/// The longest time between two renewals at a server. It is short, because the server reports cancelled tasks in its
-/// answers to renewals.
+/// The longest time between two renewals at a server. It is short, because the server reports
+/// cancelled tasks in its answers to renewals.
 const SERVER_RENEWAL_MAX: Duration = Duration::from_secs(1);
 
-/// How long closing waits for the answers of a server. Then it gives up with a warning, and the unreported tasks run
-/// again after their leases expire.
+/// How long closing waits for the answers of a server. Then it gives up with a warning, and the
+/// unreported tasks run again after their leases expire.
 const SERVER_CLOSE_MAX: Duration = Duration::from_secs(5);
 
 /// The maximum sleep while no task is leased.
@@ -73,12 +74,14 @@ impl Handler {
 /// An event for the lease thread.
 pub(super) enum LeaseEvent {
     Register(Arc<Handler>),
-    /// The answer to the lease request with this number. With `FOR_ROOM`, it says that the scheduler has room again.
+    /// The answer to the lease request with this number. With `FOR_ROOM`, it says that the
+    /// scheduler has room again.
     Leased(u64, Vec<Leased>),
-    /// Wakes the thread, since it may lease more: a handler has no unstarted tasks left, or the scheduler has started a
-    /// vacant place.
+    /// Wakes the thread, since it may lease more: a handler has no unstarted tasks left, or the
+    /// scheduler has started a vacant place.
     Room,
-    /// An attempt is over, but its task keeps its slot and its memory in the scheduler until the sender is dropped.
+    /// An attempt is over, but its task keeps its slot and its memory in the scheduler until the
+    /// sender is dropped.
     Leaving(TaskId, oneshot::Sender<()>),
     Ended(TaskId, Result<Measured, TaskError>),
     /// The answer to a check for the [`Vacancies`] of this handler.
@@ -128,8 +131,8 @@ struct PendingResults {
 }
 
 impl PendingResults {
-    /// Returns an unfinished task to its queue, unless it has begun its only attempt. The queue will not start a
-    /// task again that was cancelled or lost.
+    /// Returns an unfinished task to its queue, unless it has begun its only attempt. The queue
+    /// will not start a task again that was cancelled or lost.
     fn interrupt(&mut self, ended: ReportedAttempt, held: &Held) {
         if held.start.is_final() && !held.is_told {
             let failure = Failure::new("it was stopped with its worker, and has only one attempt");
@@ -156,7 +159,8 @@ pub(super) struct LeaseWorker {
     declining: usize,
     renew_at: Instant,
     requests: u64,
-    /// When to retry a lease request that was put off because leased tasks of its queue are about to start.
+    /// When to retry a lease request that was put off because leased tasks of its queue are about
+    /// to start.
     ask_at: Option<Instant>,
     /// Leased tasks may have been cancelled, so check them.
     is_cancelled_sought: bool,
@@ -310,11 +314,13 @@ impl LeaseWorker {
         let source = self.source.clone();
         let events = self.events.clone();
         let number = self.requests;
-        // A request to a server is never aborted, since each task in an unread answer would lose an attempt.
+        // A request to a server is never aborted, since each task in an unread answer would lose an
+        // attempt.
         let is_abortable = source.local().is_some();
         self.writing += usize::from(!is_abortable);
-        // Wait for pending reports before asking a server, so that it sees those tasks as ended. A local queue gets
-        // reports and requests in order anyway, and short tasks would lose too much time by waiting.
+        // Wait for pending reports before asking a server, so that it sees those tasks as ended. A
+        // local queue gets reports and requests in order anyway, and short tasks would lose too
+        // much time by waiting.
         let follows_reports = !is_abortable && free.iter().all(|state| state.ahead() == 0);
         let reported = follows_reports.then(|| self.reports.arrival());
         let asked = tokio::spawn(async move {
@@ -348,8 +354,8 @@ impl LeaseWorker {
     }
 
     fn start_all(&mut self, leases: Vec<Leased>, origin: LeaseOrigin) {
-        // Decline tasks from a request that was sent before earlier tasks were returned, so that they do not overtake
-        // those tasks.
+        // Decline tasks from a request that was sent before earlier tasks were returned, so that
+        // they do not overtake those tasks.
         let accepts = |state: &HandlerState| match origin {
             LeaseOrigin::Request(number) => number > state.declined_after && !state.is_overfull(),
             LeaseOrigin::Look | LeaseOrigin::Turn => true,
@@ -442,9 +448,9 @@ impl LeaseWorker {
         }
     }
 
-    /// Stops tracking an attempt that the scheduler has ended, and arranges for its outcome to be reported to the
-    /// queue: the task has succeeded, has failed, waits, or is returned. If `id` held no attempt, only forgets that
-    /// place in the scheduler.
+    /// Stops tracking an attempt that the scheduler has ended, and arranges for its outcome to be
+    /// reported to the queue: the task has succeeded, has failed, waits, or is returned. If `id`
+    /// held no attempt, only forgets that place in the scheduler.
     fn end(&mut self, id: TaskId, end: Result<Measured, TaskError>) {
         let Some(held) = self.held.remove(&id) else {
             return self.stations.values_mut().for_each(|state| state.vacancies.forget(id));
@@ -590,8 +596,8 @@ impl LeaseWorker {
             // Aborting a request releases the leases that are still on their way.
             handler_state.request.take().inspect(|request| request.abort());
         }
-        // The aborted leases have been released by the time the queue answers this later, empty request. Closing the
-        // queue earlier would leave them leased.
+        // The aborted leases have been released by the time the queue answers this later, empty
+        // request. Closing the queue earlier would leave them leased.
         if let Some(queue) = self.source.local().cloned() {
             self.write(async move { queue.release(&[]).await.map(drop) });
         }
@@ -603,8 +609,8 @@ impl LeaseWorker {
         }
     }
 
-    /// Makes the lease thread end as soon as all results are written. Attempts that the scheduler could not end go back
-    /// to the queue; with `all`, every attempt does.
+    /// Makes the lease thread end as soon as all results are written. Attempts that the scheduler
+    /// could not end go back to the queue; with `all`, every attempt does.
     fn close(&mut self, all: bool) {
         self.is_closing = true;
         if self.source.local().is_none_or(DurableQueue::is_member) {
@@ -615,7 +621,8 @@ impl LeaseWorker {
             all || scheduler.status(held.place.id).is_some_and(|status| !status.is_final())
         });
         for (_, held) in given_up {
-            // This keeps the task from running, even if the scheduler's shutdown report hands it out.
+            // This keeps the task from running, even if the scheduler's shutdown report hands it
+            // out.
             held.start.give_back();
             self.ends
                 .interrupt(ReportedAttempt { claim: held.claim, heap_peak_bytes: None }, &held);

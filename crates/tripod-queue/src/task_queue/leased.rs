@@ -1,4 +1,5 @@
-//! The data that an attempt gets from its queue and reports back to it, whether the queue is local or on a server.
+//! The data that an attempt gets from its queue and reports back to it, whether the queue is local
+//! or on a server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ pub(super) struct Leased {
     pub(super) task: TaskInfo,
     pub(super) steps: BTreeMap<Arc<str>, Arc<[u8]>>,
     pub(super) outcomes: Outcomes,
-    /// Whether the outcomes of the task's inputs and children must still be read. The attempt then reads them itself,
-    /// so that their memory counts against the task.
+    /// Whether the outcomes of the task's inputs and children must still be read. The attempt then
+    /// reads them itself, so that their memory counts against the task.
     pub(super) omits_outcomes: bool,
 }
 
@@ -77,7 +78,8 @@ impl ChildOutcome {
         Self { task, result }
     }
 
-    /// Deserializes the result. `role` describes this task in an error message, for example as "an input".
+    /// Deserializes the result. `role` describes this task in an error message, for example as "an
+    /// input".
     pub(super) fn parse<R: DeserializeOwned>(&self, role: &str) -> Result<R, Failure> {
         let parsed = match self.result.as_deref() {
             Ok(json) if let Some(why) = why_unkept(json) => {

@@ -1,5 +1,6 @@
-//! Reports the results and the waits of attempts to the queue. If the queue refuses a wait, or has no memory for a
-//! result, the attempt fails. A result that can never be stored is replaced by a note, since the work is done.
+//! Reports the results and the waits of attempts to the queue. If the queue refuses a wait, or has
+//! no memory for a result, the attempt fails. A result that can never be stored is replaced by a
+//! note, since the work is done.
 
 use std::time::Duration;
 
@@ -12,16 +13,18 @@ use super::source::TaskSource;
 use crate::error::QueueError;
 use crate::typed::unkept_result;
 
-/// How long a request for new tasks waits for the reports of ended attempts to reach the queue. Then it is sent anyway.
+/// How long a request for new tasks waits for the reports of ended attempts to reach the queue.
+/// Then it is sent anyway.
 const ARRIVAL_MAX: Duration = Duration::from_secs(1);
 
-/// The reports that are on their way. Until they arrive, a fair queue counts their tasks as running, and lets other
-/// keys go first.
+/// The reports that are on their way. Until they arrive, a fair queue counts their tasks as
+/// running, and lets other keys go first.
 #[derive(Default)]
 pub(super) struct Reports(Vec<watch::Receiver<()>>);
 
 impl Reports {
-    /// Registers a report that is on its way. It counts as arrived when the returned guard is dropped.
+    /// Registers a report that is on its way. It counts as arrived when the returned guard is
+    /// dropped.
     pub(super) fn add(&mut self) -> impl Send + use<> {
         if self.0.len() == self.0.capacity() {
             self.forget_arrived();
@@ -101,7 +104,8 @@ pub(super) async fn suspend(
     let steps = Vec::from_iter(names.map(|name| format!("step {name:?}"))).join(" and ");
     match source.suspend(ended, wait).await {
         Ok(()) => Ok(()),
-        // If the wait was saved and only the answer was lost, the lease has ended, so this failure has no effect.
+        // If the wait was saved and only the answer was lost, the lease has ended, so this failure
+        // has no effect.
         Err(error) => source.fail(ended, &Failure::unsaved(&steps, &error)).await,
     }
 }

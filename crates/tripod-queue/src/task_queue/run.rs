@@ -1,8 +1,9 @@
-//! One run of a handler: the step names that it has used, and the waits and failures that end it before it returns.
+//! One run of a handler: the step names that it has used, and the waits and failures that end it
+//! before it returns.
 //!
-//! A wait, for a sleep or for children, is not an error that the handler could catch or ignore. The wait is recorded
-//! here, and the handler is dropped when it next yields. So each of several joined futures can add a wait of its own.
-//! Steps that run concurrently with a wait may finish first.
+//! A wait, for a sleep or for children, is not an error that the handler could catch or ignore. The
+//! wait is recorded here, and the handler is dropped when it next yields. So each of several joined
+//! futures can add a wait of its own. Steps that run concurrently with a wait may finish first.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -18,8 +19,9 @@ use tokio::task::JoinSet;
 use super::failure::Failure;
 use super::leased::AttemptEnding;
 
-/// Once a handler has asked to sleep or to wait for children, its running steps get this long to finish. Then the
-/// attempt ends without them. The limit exists because a step may depend on the code that waits.
+/// Once a handler has asked to sleep or to wait for children, its running steps get this long to
+/// finish. Then the attempt ends without them. The limit exists because a step may depend on the
+/// code that waits.
 const BESIDE_WAIT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -33,20 +35,21 @@ pub(super) struct HandlerRun {
 struct State {
     names: BTreeSet<Box<str>>,
     ending: Option<AttemptEnding>,
-    /// Whether the run is ending. Unlike `ending`, this stays set after `drive` has taken the ending.
+    /// Whether the run is ending. Unlike `ending`, this stays set after `drive` has taken the
+    /// ending.
     is_ending: bool,
     /// The number of running steps that can still finish.
     steps: usize,
     /// The number of calls that have blocked because the run is ending.
     halts: u64,
-    /// The waker of the task that polls the handler. It is needed because the handler may have passed its `Attempt` to
-    /// another task.
+    /// The waker of the task that polls the handler. It is needed because the handler may have
+    /// passed its `Attempt` to another task.
     waker: Option<Waker>,
 }
 
 impl HandlerRun {
-    /// Polls the handler until it returns or the run is ended. Timers run on the runtime `timers`, since the handler's
-    /// own runtime may have none.
+    /// Polls the handler until it returns or the run is ended. Timers run on the runtime `timers`,
+    /// since the handler's own runtime may have none.
     pub(super) async fn drive(
         &self,
         timers: &Handle,
@@ -99,13 +102,14 @@ impl HandlerRun {
         .await?;
         match running {
             Some(running) => Ok((result, running)),
-            // The step's code has reached a wait and returned anyway, so its result is incomplete and must not be
-            // saved.
+            // The step's code has reached a wait and returned anyway, so its result is incomplete
+            // and must not be saved.
             None => self.until_over().await,
         }
     }
 
-    /// Records the name of a step. If this run has used the name before, fails the task without a retry.
+    /// Records the name of a step. If this run has used the name before, fails the task without a
+    /// retry.
     pub(super) async fn take_name(&self, name: &str) -> Result<(), Failure> {
         if self.state().names.insert(name.into()) {
             return Ok(());
@@ -119,8 +123,8 @@ impl HandlerRun {
         if self.state().is_ending { self.until_over().await } else { Ok(()) }
     }
 
-    /// Ends the run with `ending`. Several waits are merged. Any other ending replaces the waits, and the first such
-    /// ending wins.
+    /// Ends the run with `ending`. Several waits are merged. Any other ending replaces the waits,
+    /// and the first such ending wins.
     pub(super) async fn end<T>(&self, ending: AttemptEnding) -> Result<T, Failure> {
         let waker = {
             let mut state = self.state();
@@ -141,8 +145,8 @@ impl HandlerRun {
         self.until_over().await
     }
 
-    /// Blocks until the run is over, and then fails. The handler is dropped by then, so only code that outlives it sees
-    /// the error.
+    /// Blocks until the run is over, and then fails. The handler is dropped by then, so only code
+    /// that outlives it sees the error.
     async fn until_over<T>(&self) -> Result<T, Failure> {
         self.state().halts += 1;
         self.over.wait().await;

@@ -1,8 +1,8 @@
 //! A leased task as a task of the scheduler.
 //!
-//! A *place* ([`SchedulerPlace`]) is a task of the scheduler that runs one leased task, its *occupant*. An occupant
-//! that waits for long goes back to its queue. Its place stays, *vacant*, for the next lease. Otherwise smaller tasks
-//! could overtake it for ever.
+//! A *place* ([`SchedulerPlace`]) is a task of the scheduler that runs one leased task, its
+//! *occupant*. An occupant that waits for long goes back to its queue. Its place stays, *vacant*,
+//! for the next lease. Otherwise smaller tasks could overtake it for ever.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -17,8 +17,9 @@ use super::lease_worker::{Handler, LeaseEvent, LeaseEventSender, tell};
 use super::leased::{AttemptEnding, Leased};
 use super::source::TaskSource;
 
-/// Only a task that has run for at least this long announces its end by [`LeaseEvent::Leaving`], so that a place in the
-/// scheduler is kept for the next task. After shorter tasks, the next ones have been leased in advance.
+/// Only a task that has run for at least this long announces its end by [`LeaseEvent::Leaving`], so
+/// that a place in the scheduler is kept for the next task. After shorter tasks, the next ones have
+/// been leased in advance.
 const ANNOUNCES_AFTER: Duration = Duration::from_millis(1);
 
 /// The state that all places of one lease thread share.
@@ -54,8 +55,8 @@ pub(super) struct Occupant {
 
 impl Occupant {
     pub(super) fn new(lease: Leased, start: Arc<StartDecision>) -> Self {
-        // The timeout counts from the lease, not from the start, as it does in the table. So the attempt ends before
-        // the table can lease the task to another worker.
+        // The timeout counts from the lease, not from the start, as it does in the table. So the
+        // attempt ends before the table can lease the task to another worker.
         let deadline = lease.task.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         Self { lease, start, deadline }
     }
@@ -77,8 +78,8 @@ impl Slot {
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Marks the place as started, and waits for its occupant. Returns `None` if the place is cancelled while it is
-    /// vacant.
+    /// Marks the place as started, and waits for its occupant. Returns `None` if the place is
+    /// cancelled while it is vacant.
     async fn take(&self, context: &TaskContext, events: &LeaseEventSender) -> Option<Occupant> {
         self.lock().ready_since = Some(Instant::now());
         loop {
@@ -105,8 +106,8 @@ pub(super) struct SchedulerPlace {
 }
 
 impl SchedulerPlace {
-    /// Submits a place to the scheduler, with or without an occupant. The lease thread gets [`LeaseEvent::Ended`] when the
-    /// place ends.
+    /// Submits a place to the scheduler, with or without an occupant. The lease thread gets
+    /// [`LeaseEvent::Ended`] when the place ends.
     pub(super) fn submit(
         scheduler: &TaskScheduler,
         handler: Arc<Handler>,
@@ -172,12 +173,14 @@ impl SchedulerPlace {
         self.slot.lock().ready_since
     }
 
-    /// Whether the attempt in this place had returned by `time`. [`LeaseEvent::Ended`] comes a little later.
+    /// Whether the attempt in this place had returned by `time`. [`LeaseEvent::Ended`] comes a
+    /// little later.
     pub(super) fn has_returned_by(&self, time: Instant) -> bool {
         self.slot.returned.get().is_some_and(|returned| *returned <= time)
     }
 
-    /// Removes the occupant. Returns false if there is none, or if the scheduler has already started the place.
+    /// Removes the occupant. Returns false if there is none, or if the scheduler has already
+    /// started the place.
     pub(super) fn vacate(&self) -> bool {
         let mut content = self.slot.lock();
         content.ready_since.is_none() && content.occupant.take().is_some()

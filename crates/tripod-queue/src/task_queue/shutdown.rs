@@ -55,8 +55,8 @@ impl Shutdown {
         self.configure(|scheduler| scheduler.within(time))
     }
 
-    /// Lets running handlers and other tasks submit tasks to the scheduler during [`Drain::Finish`]. See
-    /// [`tripod_scheduler::Shutdown::allow_subtasks`].
+    /// Lets running handlers and other tasks submit tasks to the scheduler during
+    /// [`Drain::Finish`]. See [`tripod_scheduler::Shutdown::allow_subtasks`].
     ///
     /// Durable tasks that they add do not start, but stay in the queue.
     pub fn allow_subtasks(self) -> Self {
@@ -82,7 +82,8 @@ async fn run(
     drain: Drain,
     scheduler: tripod_scheduler::Shutdown,
 ) -> ShutdownReport {
-    // Drain the lease thread first, so that the scheduler's report does not list durable tasks as unfinished.
+    // Drain the lease thread first, so that the scheduler's report does not list durable tasks as
+    // unfinished.
     owner.ask(|reply| LeaseEvent::Drain(drain, reply)).await;
     let report = scheduler.await;
     owner.ask(LeaseEvent::Close).await;

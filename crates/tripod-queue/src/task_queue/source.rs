@@ -1,4 +1,5 @@
-//! Where tasks come from: a queue in this process, or a server. Handlers and the lease thread treat both alike.
+//! Where tasks come from: a queue in this process, or a server. Handlers and the lease thread treat
+//! both alike.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,8 +67,8 @@ impl TaskSource {
         }
     }
 
-    /// Leases tasks. A request that waits does so only briefly at a server. Returns `None` if a local queue is closed
-    /// or fails the request.
+    /// Leases tasks. A request that waits does so only briefly at a server. Returns `None` if a
+    /// local queue is closed or fails the request.
     pub(super) async fn lease(&self, wanted: TaskDemand) -> Option<Vec<Leased>> {
         if wanted.may_overtake && self.keeps_order(&wanted.queue).await {
             tokio::time::sleep(STARTS_WITHIN).await;
@@ -80,8 +81,8 @@ impl TaskSource {
         }
     }
 
-    /// Leases only tasks of `kinds`. If that could break the order of a key's tasks, leases all the kinds in `wanted`
-    /// instead.
+    /// Leases only tasks of `kinds`. If that could break the order of a key's tasks, leases all the
+    /// kinds in `wanted` instead.
     pub(super) async fn lease_preferring(
         &self,
         kinds: Option<Vec<Arc<str>>>,
@@ -245,8 +246,8 @@ impl TaskSource {
     }
 }
 
-/// Returns a deep copy of `value`. The original's memory is charged to the task that allocated it, so the queue must
-/// not keep it.
+/// Returns a deep copy of `value`. The original's memory is charged to the task that allocated it,
+/// so the queue must not keep it.
 fn reallocated<T: Encode + Decode>(value: T) -> T {
     let mut bytes = Vec::new();
     value.encode(&mut bytes);

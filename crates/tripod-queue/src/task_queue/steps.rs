@@ -18,21 +18,21 @@ use crate::error::QueueError;
 use crate::task::{NewTask, TaskState, whole_ms};
 use crate::typed::to_json;
 
-/// The maximum number of children of one step. A step with more is refused. A server has the same limit, so a handler
-/// can move to a server unchanged.
+/// The maximum number of children of one step. A step with more is refused. A server has the same
+/// limit, so a handler can move to a server unchanged.
 const CHILDREN_MAX: usize = 10_000;
 
 impl Attempt {
-    /// Runs `code` and saves its result, unless an earlier attempt has saved one under `name`. Either way, returns the
-    /// result as read back from JSON.
+    /// Runs `code` and saves its result, unless an earlier attempt has saved one under `name`.
+    /// Either way, returns the result as read back from JSON.
     ///
-    /// The process can die just before it saves, so `code` gets an idempotency key for other services: `ID:NAME`, with
-    /// the ID of the task. If `code` itself waits by [`map`](Self::map) or [`sleep`](Self::sleep), it runs again
-    /// afterwards.
+    /// The process can die just before it saves, so `code` gets an idempotency key for other
+    /// services: `ID:NAME`, with the ID of the task. If `code` itself waits by [`map`](Self::map)
+    /// or [`sleep`](Self::sleep), it runs again afterwards.
     ///
-    /// The handler is dropped here if the task was cancelled, or the result cannot be saved. The task is dead at once
-    /// if this attempt has used `name` before, or the result is beyond [a limit](crate::DurableQueue::save) or cannot
-    /// be read back as a `T`. Earlier steps stay.
+    /// The handler is dropped here if the task was cancelled, or the result cannot be saved. The
+    /// task is dead at once if this attempt has used `name` before, or the result is beyond [a
+    /// limit](crate::DurableQueue::save) or cannot be read back as a `T`. Earlier steps stay.
     ///
     /// # Errors
     /// The error of `code`; nothing is saved then.
@@ -75,7 +75,8 @@ impl Attempt {
     ) -> Result<T, AttemptEnding> {
         let json = to_json("its result", &result).map_err(|error| unsaved(name, &error))?;
         drop(result);
-        // Read the result back before saving it, so that nothing is saved that later attempts could not read.
+        // Read the result back before saving it, so that nothing is saved that later attempts could
+        // not read.
         let result = read_back(name, &json)?;
         let claim = self.claim();
         let step = name.to_owned();
@@ -91,20 +92,21 @@ impl Attempt {
         }
     }
 
-    /// Adds a child task for each of up to 10,000 items, waits for all, and returns their results in the order of the
-    /// items.
+    /// Adds a child task for each of up to 10,000 items, waits for all, and returns their results
+    /// in the order of the items.
     ///
     /// `handler` is the children's kind in this task's queue, if this task's handler has a
-    /// [kind](crate::Registration::kind). Otherwise `handler` is the name of their queue. The children inherit the
-    /// priority, key and labels.
+    /// [kind](crate::Registration::kind). Otherwise `handler` is the name of their queue. The
+    /// children inherit the priority, key and labels.
     ///
-    /// The task waits as in [`sleep`](Self::sleep), unless there are no items. Later attempts must come with the same
-    /// items, in any order, and get each result in the place of its item. With other items the task is dead at once, so
-    /// produce items that could change inside a step. Names and limits are as for a [`step`](Self::step).
+    /// The task waits as in [`sleep`](Self::sleep), unless there are no items. Later attempts must
+    /// come with the same items, in any order, and get each result in the place of its item. With
+    /// other items the task is dead at once, so produce items that could change inside a step.
+    /// Names and limits are as for a [`step`](Self::step).
     ///
     /// # Errors
-    /// A failure that names the first child that is dead or cancelled, or whose result cannot be read as an `R`. If the
-    /// handler returns this failure, the task is dead at once.
+    /// A failure that names the first child that is dead or cancelled, or whose result cannot be
+    /// read as an `R`. If the handler returns this failure, the task is dead at once.
     ///
     /// # Examples
     /// ```
@@ -152,14 +154,15 @@ impl Attempt {
 
     /// Sleeps for `duration`, unless an earlier attempt has slept under `name`.
     ///
-    /// The handler is dropped, so the task holds no worker and no memory, and uses up no attempt. Afterwards the
-    /// handler runs again from the top, perhaps in another process. A sleep takes effect once it is polled, and joined
-    /// sleeps run concurrently. A step that is running at the same time has 30 s to finish. The handler must await the
-    /// sleep rather than block its thread on it.
+    /// The handler is dropped, so the task holds no worker and no memory, and uses up no attempt.
+    /// Afterwards the handler runs again from the top, perhaps in another process. A sleep takes
+    /// effect once it is polled, and joined sleeps run concurrently. A step that is running at the
+    /// same time has 30 s to finish. The handler must await the sleep rather than block its thread
+    /// on it.
     ///
     /// # Errors
-    /// Fails only when it is called from code that outlives the handler, such as a spawned task. The attempt has then
-    /// ended.
+    /// Fails only when it is called from code that outlives the handler, such as a spawned task.
+    /// The attempt has then ended.
     pub async fn sleep(&self, name: &str, duration: Duration) -> Result<(), Failure> {
         self.held.run.take_name(name).await?;
         if self.held.lease.steps.contains_key(name) {
@@ -184,7 +187,8 @@ pub struct Children<R> {
 }
 
 impl<R: DeserializeOwned> Children<R> {
-    /// Sets the options of each child, such as its attempts. A child can have no unique key and no dependencies.
+    /// Sets the options of each child, such as its attempts. A child can have no unique key and no
+    /// dependencies.
     pub fn each(self, options: impl FnMut(NewTask) -> NewTask) -> Self {
         Self { tasks: self.tasks.map(|tasks| tasks.into_iter().map(options).collect()), ..self }
     }

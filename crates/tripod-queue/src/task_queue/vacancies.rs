@@ -1,11 +1,12 @@
 //! The places in the scheduler whose tasks have gone back to their queue.
 //!
-//! While a handler has such vacant places, it leases tasks only for them, by a request that is called a *check*. A
-//! check is made when the scheduler starts a vacant place. Otherwise it is made once a second, since the returned task
-//! may be gone or a more urgent one may have arrived.
+//! While a handler has such vacant places, it leases tasks only for them, by a request that is
+//! called a *check*. A check is made when the scheduler starts a vacant place. Otherwise it is made
+//! once a second, since the returned task may be gone or a more urgent one may have arrived.
 //!
-//! A check names all kinds that could start instead, so the queue decides whose turn it is. Only a kind that lacks
-//! memory, or is at its own limit, is checked alone, and lets the others lease meanwhile.
+//! A check names all kinds that could start instead, so the queue decides whose turn it is. Only a
+//! kind that lacks memory, or is at its own limit, is checked alone, and lets the others lease
+//! meanwhile.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -15,8 +16,9 @@ use tripod_scheduler::{Priority, TaskId, TaskScheduler, TaskStatus};
 use super::scheduled::SchedulerPlace;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A vacant place is a task of the scheduler that has no leased task to run. If the scheduler has started one and the
-/// queue supplies no task within this time, the place is cancelled, which frees its memory.
+/// A vacant place is a task of the scheduler that has no leased task to run. If the scheduler has
+/// started one and the queue supplies no task within this time, the place is cancelled, which frees
+/// its memory.
 const READY_LASTS: Duration = Duration::from_secs(2);
 
 /// What a check has found.
@@ -31,7 +33,8 @@ pub(super) enum CheckResult {
 
 pub(super) struct Vacancies {
     scheduler: TaskScheduler,
-    /// The scheduler tasks that have no leased task to run: the highest priority first, and then the oldest.
+    /// The scheduler tasks that have no leased task to run: the highest priority first, and then
+    /// the oldest.
     places: Vec<SchedulerPlace>,
     /// When the last check ended, or began if it is still under way.
     checked: Instant,
@@ -43,12 +46,14 @@ impl Vacancies {
         Self { scheduler, places: Vec::new(), checked: Instant::now(), is_checking: false }
     }
 
-    /// Whether the handler has vacant places or a check under way, so that it leases only by checks.
+    /// Whether the handler has vacant places or a check under way, so that it leases only by
+    /// checks.
     pub(super) fn are_waiting(&self) -> bool {
         self.is_checking || !self.places.is_empty()
     }
 
-    /// Whether the first place has started, or waits only for a slot that any other kind would need too.
+    /// Whether the first place has started, or waits only for a slot that any other kind would need
+    /// too.
     pub(super) fn are_for_any_kind(&self) -> bool {
         let status = self.places.first().and_then(|place| self.scheduler.status(place.id));
         self.count_ready() > 0
@@ -86,7 +91,8 @@ impl Vacancies {
         }
     }
 
-    /// Removes and returns a place for which `suits` is true, preferring one that has already started.
+    /// Removes and returns a place for which `suits` is true, preferring one that has already
+    /// started.
     pub(super) fn take(
         &mut self,
         suits: impl Fn(&SchedulerPlace) -> bool,
@@ -101,29 +107,31 @@ impl Vacancies {
         self.places.retain(|place| place.id != id);
     }
 
-    /// Cancels the places that started long ago and still have no task. Returns when to review the places again.
+    /// Cancels the places that started long ago and still have no task. Returns when to review the
+    /// places again.
     pub(super) fn review(&mut self, now: Instant) -> Option<Instant> {
         self.cancel(|place| place.ready_since().is_some_and(|since| now >= since + READY_LASTS));
         let due = Some(self.checked + CHECK_EVERY).filter(|due| *due > now);
         (!self.places.is_empty()).then(|| due.unwrap_or(now + CHECK_EVERY))
     }
 
-    /// The urgency of the next check, or `None` if no check is due. The lowest value is the most urgent.
+    /// The urgency of the next check, or `None` if no check is due. The lowest value is the most
+    /// urgent.
     pub(super) fn urgency(&self) -> Option<impl Ord + use<>> {
         let is_ready = self.count_ready() > 0;
         let is_due = is_ready || (!self.places.is_empty() && self.checked.elapsed() >= CHECK_EVERY);
         is_due.then_some((!is_ready, self.checked))
     }
 
-    /// Records that a check begins. Returns the number of places that have started, and the task that last occupied the
-    /// first place.
+    /// Records that a check begins. Returns the number of places that have started, and the task
+    /// that last occupied the first place.
     pub(super) fn begin_check(&mut self) -> (usize, crate::TaskId) {
         (self.is_checking, self.checked) = (true, Instant::now());
         (self.count_ready(), self.places[0].task)
     }
 
-    /// Ends a check, after its leased tasks have filled their places. Cancels the remaining places that the check has
-    /// shown to be useless.
+    /// Ends a check, after its leased tasks have filled their places. Cancels the remaining places
+    /// that the check has shown to be useless.
     pub(super) fn end_check(&mut self, found: CheckResult) {
         let begun = std::mem::replace(&mut self.checked, Instant::now());
         self.is_checking = false;

@@ -1,4 +1,5 @@
-//! Counts leases by the kind of their task. Users choose the kinds, so only some get series of their own.
+//! Counts leases by the kind of their task. Users choose the kinds, so only some get series of
+//! their own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,7 +69,8 @@ impl KindMetrics {
         Ok(())
     }
 
-    /// Creates the series of a new kind if there is room. Otherwise returns the series that all further kinds share.
+    /// Creates the series of a new kind if there is room. Otherwise returns the series that all
+    /// further kinds share.
     fn admit(&mut self, now: Timestamp, kind: &str) -> Result<&mut Series, LabelError> {
         if self.kinds.len() >= KINDS_MAX && now.since(self.swept_at) >= SWEEP {
             self.kinds.retain(|_, series| now.since(series.used_at) < IDLE);

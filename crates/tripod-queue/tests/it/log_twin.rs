@@ -1,4 +1,5 @@
-//! Compares the segmented log with a map: after the same operations, both must have the same entries.
+//! Compares the segmented log with a map: after the same operations, both must have the same
+//! entries.
 
 use std::collections::BTreeMap;
 

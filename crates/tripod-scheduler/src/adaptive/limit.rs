@@ -1,13 +1,16 @@
-//! Finds the best concurrency for tasks that wait for an external service, from the gradient of their latency.
+//! Finds the best concurrency for tasks that wait for an external service, from the gradient of
+//! their latency.
 //!
-//! While the service has capacity, tasks take as long as a single one would: the *floor*. Beyond that they queue at
-//! the service, and more concurrency gains nothing. So the limit follows the ratio of the floor to the current
-//! latency, as in Netflix's `Gradient2Limit` and Envoy's gradient controller. The floor is measured by lowering the
-//! limit: if latency does not improve, no task had to wait. Every decrease for high latency is such a trial, and there
-//! are periodic ones as well.
+//! While the service has capacity, tasks take as long as a single one would: the *floor*. Beyond
+//! that they queue at the service, and more concurrency gains nothing. So the limit follows the
+//! ratio of the floor to the current latency, as in Netflix's `Gradient2Limit` and Envoy's gradient
+//! controller. The floor is measured by lowering the limit: if latency does not improve, no task
+//! had to wait. Every decrease for high latency is such a trial, and there are periodic ones as
+//! well.
 //!
-//! The algorithm needs constant space, and uses no clock and no randomness. `bench/results` has measurements. The
-//! limit settles slightly above the best one, and too low where durations vary widely.
+//! The algorithm needs constant space, and uses no clock and no randomness. `bench/results` has
+//! measurements. The limit settles slightly above the best one, and too low where durations vary
+//! widely.
 
 mod window;
 
@@ -17,11 +20,11 @@ use window::LatencyWindow;
 
 /// The default initial limit, the same as in Netflix's library.
 const START: u32 = 20;
-/// Latencies up to this many times the floor (the latency without queueing) count as noise. A higher latency lowers the
-/// limit. Envoy needed this much at Lyft (envoy#9038).
+/// Latencies up to this many times the floor (the latency without queueing) count as noise. A
+/// higher latency lowers the limit. Envoy needed this much at Lyft (envoy#9038).
 const NOISE_FACTOR: f64 = 1.25;
-/// In one step, the limit never falls below this share of its value, so that one bad moment has little effect. Netflix
-/// does the same.
+/// In one step, the limit never falls below this share of its value, so that one bad moment has
+/// little effect. Netflix does the same.
 const FALL_MAX: f64 = 0.5;
 /// Failures up to this share do not affect the limit.
 const FAILURES_USUAL: f64 = 0.1;
@@ -29,8 +32,9 @@ const FAILURES_USUAL: f64 = 0.1;
 const FAILURES_MAX: f64 = 5.0;
 /// After too many failures the limit falls to this share of its value, as in Netflix's `AIMDLimit`.
 const BACK_OFF: f64 = 0.9;
-/// After this many windows of measurements, the floor (the latency without queueing) is measured again. In total a
-/// steady service loses 2 % of the throughput of the best fixed limit (`tripod-bench adaptive`).
+/// After this many windows of measurements, the floor (the latency without queueing) is measured
+/// again. In total a steady service loses 2 % of the throughput of the best fixed limit
+/// (`tripod-bench adaptive`).
 const PROBE_WINDOWS: u32 = 50;
 
 /// An ended task, as reported to a [`ConcurrencyLimit`].
@@ -42,7 +46,8 @@ pub struct Sample {
     pub ran: Duration,
     /// How many tasks were running when the task ended, including the task itself.
     pub running: u32,
-    /// Whether the task succeeded. Several errors or timeouts count as a sign of too much concurrency.
+    /// Whether the task succeeded. Several errors or timeouts count as a sign of too much
+    /// concurrency.
     pub is_success: bool,
 }
 
@@ -58,10 +63,11 @@ struct Trial {
 
 /// A concurrency limit that adapts to a database, a disk or a web service.
 ///
-/// Pass it to [`KindLimits::adaptive`](crate::KindLimits::adaptive), or report each ended task yourself. The limit
-/// rises by about its square root while it is fully used and tasks are as fast as with little concurrency. It falls
-/// when tasks are slower, or when more than a tenth of them fail. It does not change while fewer tasks run than it
-/// allows. The limit compares tasks with each other, so they should be similar.
+/// Pass it to [`KindLimits::adaptive`](crate::KindLimits::adaptive), or report each ended task
+/// yourself. The limit rises by about its square root while it is fully used and tasks are as fast
+/// as with little concurrency. It falls when tasks are slower, or when more than a tenth of them
+/// fail. It does not change while fewer tasks run than it allows. The limit compares tasks with
+/// each other, so they should be similar.
 ///
 /// # Examples
 /// ```
@@ -93,16 +99,17 @@ pub struct ConcurrencyLimit {
     windows: u32,
     /// Failures beyond the usual share.
     failures: f64,
-    /// Whether there were too many failures since `floor_s` was last measured. If so, the limit rises by only one task
-    /// at a time.
+    /// Whether there were too many failures since `floor_s` was last measured. If so, the limit
+    /// rises by only one task at a time.
     is_careful: bool,
 }
 
 impl ConcurrencyLimit {
-    /// Creates a limit between `least` and `most`; 0 counts as 1. It starts at 20, or at the nearest allowed number.
+    /// Creates a limit between `least` and `most`; 0 counts as 1. It starts at 20, or at the
+    /// nearest allowed number.
     ///
-    /// For short periods the limit drops below `least`, to measure how long tasks take when none has to wait. With
-    /// equal bounds it never changes.
+    /// For short periods the limit drops below `least`, to measure how long tasks take when none
+    /// has to wait. With equal bounds it never changes.
     pub fn between(least: u32, most: u32) -> Self {
         let least = least.max(1);
         let limit = Self {
@@ -180,12 +187,13 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// Adjusts the limit by comparing the current latency with `floor_s`, the latency without queueing. Tries a lower
-    /// limit if tasks are clearly slower, and raises the limit if few tasks queue at the service.
+    /// Adjusts the limit by comparing the current latency with `floor_s`, the latency without
+    /// queueing. Tries a lower limit if tasks are clearly slower, and raises the limit if few tasks
+    /// queue at the service.
     fn follow(&mut self, floor_s: f64, latency_s: f64) {
         let gradient = floor_s / latency_s;
-        // The number of tasks that wait at the service, by Little's law. A few tasks should wait, so that the service
-        // is never idle.
+        // The number of tasks that wait at the service, by Little's law. A few tasks should wait,
+        // so that the service is never idle.
         let waiting = self.tasks * (1.0 - gradient);
         let allowance = self.tasks.sqrt();
         if gradient > NOISE_FACTOR {
@@ -199,7 +207,8 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// Starts to measure the latency without queueing: the limit is halved for as long as tasks become faster.
+    /// Starts to measure the latency without queueing: the limit is halved for as long as tasks
+    /// become faster.
     fn probe(&mut self, latency_s: f64) {
         self.windows = 0;
         self.is_careful = false;
@@ -217,10 +226,11 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// Ends a trial. Restores the earlier limit unless the trial shows that tasks had to wait under that limit.
+    /// Ends a trial. Restores the earlier limit unless the trial shows that tasks had to wait under
+    /// that limit.
     fn judge(&mut self, before: Trial, latency_s: f64) {
-        // If all tasks had waited, latency would fall with the limit; if none had, it would not change. The threshold
-        // is halfway between these two cases.
+        // If all tasks had waited, latency would fall with the limit; if none had, it would not
+        // change. The threshold is halfway between these two cases.
         let is_faster = latency_s < before.latency_s * (self.tasks / before.tasks).sqrt();
         if !is_faster {
             self.floor_s = Some(latency_s);

@@ -1,8 +1,9 @@
 //! Simulates the scheduler's order on a recorded log.
 //!
-//! A log contains when tasks arrived and how long they ran. All decisions are made by the code of the running
-//! [`TaskScheduler`](crate::TaskScheduler). Each task uses one worker for its recorded time, regardless of other
-//! tasks. If tasks slow each other down in reality, the results are estimates.
+//! A log contains when tasks arrived and how long they ran. All decisions are made by the code of
+//! the running [`TaskScheduler`](crate::TaskScheduler). Each task uses one worker for its recorded
+//! time, regardless of other tasks. If tasks slow each other down in reality, the results are
+//! estimates.
 
 mod comparison;
 mod service;
@@ -115,8 +116,8 @@ impl Log {
         &self.tasks
     }
 
-    /// Scales the time between arrivals, so that the tasks keep `load` of the workers busy. Above 1 the workers
-    /// cannot keep up.
+    /// Scales the time between arrivals, so that the tasks keep `load` of the workers busy. Above 1
+    /// the workers cannot keep up.
     ///
     /// # Examples
     /// ```
@@ -166,8 +167,8 @@ impl Log {
         Outcome { waits: run.waits, responses: run.responses }
     }
 
-    /// Measures how long the choice of the next task takes on this machine, from the moment that a worker is free.
-    /// Otherwise like [`replay`](Self::replay) with learned forecasts.
+    /// Measures how long the choice of the next task takes on this machine, from the moment that a
+    /// worker is free. Otherwise like [`replay`](Self::replay) with learned forecasts.
     ///
     /// # Examples
     /// ```

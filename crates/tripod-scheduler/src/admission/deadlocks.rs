@@ -1,13 +1,14 @@
-//! Resolves deadlocks among waits for buffers and reservations. This requires knowing which task waits, which the memory
-//! manager does not know.
+//! Resolves deadlocks among waits for buffers and reservations. This requires knowing which task
+//! waits, which the memory manager does not know.
 //!
-//! A task keeps its reservation while it waits for more, and so do the tasks that await it. If those reservations leave too
-//! little for the first request of the queue, the request of a task that holds a reservation goes ahead. If they leave too
-//! little for every such request, the youngest of these requests fails.
+//! A task keeps its reservation while it waits for more, and so do the tasks that await it. If
+//! those reservations leave too little for the first request of the queue, the request of a task
+//! that holds a reservation goes ahead. If they leave too little for every such request, the
+//! youngest of these requests fails.
 //!
-//! Code can also hold memory that the scheduler does not see. So while the queue stands still, a request that fits may at
-//! times also overtake requests of its own priority. It never overtakes a request of the same task, since the task may
-//! depend on their order.
+//! Code can also hold memory that the scheduler does not see. So while the queue stands still, a
+//! request that fits may at times also overtake requests of its own priority. It never overtakes a
+//! request of the same task, since the task may depend on their order.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,7 +22,8 @@ use crate::queue::{NEVER, TaskId, nanos};
 /// A message names at most this many tasks that hold memory, and only counts the rest.
 const NAMED_TASKS: usize = 5;
 
-/// The task that has polled a request for memory: a task of this scheduler, or any other tokio task.
+/// The task that has polled a request for memory: a task of this scheduler, or any other tokio
+/// task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum PollingTask {
     Task(TaskId),
@@ -40,7 +42,8 @@ struct Known {
     changed_ns: u64,
     /// When the next review is due; `None` while no request waits.
     review_ns: Option<u64>,
-    /// Whether the last review let a request overtake others. If so, the next request that waits is reviewed at once.
+    /// Whether the last review let a request overtake others. If so, the next request that waits is
+    /// reviewed at once.
     is_passing: bool,
 }
 
@@ -63,8 +66,8 @@ fn end_deadlock(
     for request in requests.iter().filter(|it| stuck_bytes > it.first_leaves_bytes) {
         queue.let_pass(request.ticket);
     }
-    // A task may wait under a timeout, or shrink its reservation in another branch. So a request fails only after the task
-    // has had a second to do so.
+    // A task may wait under a timeout, or shrink its reservation in another branch. So a request
+    // fails only after the task has had a second to do so.
     if requests.iter().all(|it| stuck_bytes > it.leaves_bytes && it.has_had_a_turn)
         && let Some(youngest) = requests.last()
     {
@@ -78,7 +81,8 @@ pub(crate) fn describe_holders(engine: &impl AdmissionHost) -> Option<String> {
     (!held.is_empty()).then(|| describe(held))
 }
 
-/// The reservations that stay held while a task waits: the task's own, and the reservations of all tasks that await it.
+/// The reservations that stay held while a task waits: the task's own, and the reservations of all
+/// tasks that await it.
 fn reservations_behind(engine: &impl AdmissionHost, id: TaskId) -> Vec<(TaskId, u64)> {
     let family = engine.read_queue(|queue| queue.with_awaiters(id));
     with_reservations(family.into_iter().filter_map(|id| engine.task(id)))
@@ -107,9 +111,9 @@ impl WaitingRequests {
 }
 
 impl Admission {
-    /// Records which task has begun to wait in the budget's queue with `ticket`. Requests an immediate check for
-    /// deadlocks if that task or a task that awaits it holds a reservation, if the last check let a request overtake,
-    /// or if no check is due soon.
+    /// Records which task has begun to wait in the budget's queue with `ticket`. Requests an
+    /// immediate check for deadlocks if that task or a task that awaits it holds a reservation, if
+    /// the last check let a request overtake, or if no check is due soon.
     pub(crate) fn note_wait(&self, engine: &impl AdmissionHost, ticket: Ticket) {
         if engine.is_over() {
             return;
@@ -135,8 +139,8 @@ impl Admission {
         }
     }
 
-    /// Advances the timer of the memory manager's queue, and resolves deadlocks among its requests. Returns when to
-    /// call this again.
+    /// Advances the timer of the memory manager's queue, and resolves deadlocks among its requests.
+    /// Returns when to call this again.
     pub(super) fn review_waits(&self, engine: &impl AdmissionHost) -> u64 {
         let now = engine.now_ns();
         let mut known = self.waits.lock();
@@ -167,8 +171,8 @@ impl Admission {
         let mut known = self.waits.lock();
         ended.iter().for_each(|ticket| _ = known.owners.remove(ticket));
         (known.stopwatch, known.is_passing) = (stopwatch, passed > 0);
-        // The memory queue changes its order at ever longer intervals while it is stuck, so the reviews can become less
-        // frequent too.
+        // The memory queue changes its order at ever longer intervals while it is stuck, so the
+        // reviews can become less frequent too.
         let next = now + nanos(REVIEW_EVERY).max(now.saturating_sub(known.changed_ns) / 8);
         known.review_ns = known.review_ns.or(is_active.then_some(next));
         known.review_ns.unwrap_or(NEVER)
@@ -184,8 +188,8 @@ impl Admission {
         waiting.collect()
     }
 
-    /// Describes who holds the memory, if the task waits in a memory queue that is not moving. The task may be waiting for
-    /// its start, or within a poll.
+    /// Describes who holds the memory, if the task waits in a memory queue that is not moving. The
+    /// task may be waiting for its start, or within a poll.
     pub(crate) fn standstill_for(&self, id: TaskId, waits_to_start: bool) -> Option<String> {
         let queue = QueueOf(self.budget.as_ref()?);
         let own = |(ticket, owner): (&Ticket, &PollingTask)| {

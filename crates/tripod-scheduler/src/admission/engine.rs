@@ -56,7 +56,8 @@ pub(crate) trait AdmissionHost {
 pub(crate) trait Applicant {
     fn id(&self) -> TaskId;
 
-    /// The memory that the task holds; `None` if the task has no options and has needed no full attempt.
+    /// The memory that the task holds; `None` if the task has no options and has needed no full
+    /// attempt.
     fn holdings(&self) -> Option<&Holdings>;
 
     #[inline]

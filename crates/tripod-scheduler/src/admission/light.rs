@@ -8,8 +8,8 @@ use tripod_model::Priority;
 use super::{Admission, AdmissionHost, Applicant, measure, open_attempt};
 use crate::heap::{Class, Heap, Sort};
 
-/// The class of a task that has a route or a kind, and the size by which that class learns. The class is `None` if the task cannot
-/// be light.
+/// The class of a task that has a route or a kind, and the size by which that class learns. The
+/// class is `None` if the task cannot be light.
 #[inline]
 fn named_class(task: &impl Applicant) -> Option<(Option<&Class>, u64)> {
     let of_task = task.task_heap()?;
@@ -43,7 +43,8 @@ pub(super) fn start(heap: &Heap, task: &impl Applicant, priority: Priority, now_
     }
 }
 
-/// Polls a future as a part of a light attempt. Returns `None` without a poll if the attempt is a full one from now on.
+/// Polls a future as a part of a light attempt. Returns `None` without a poll if the attempt is a
+/// full one from now on.
 #[inline]
 pub(super) fn poll<E: AdmissionHost, R>(
     engine: &E,
@@ -66,7 +67,8 @@ pub(super) fn poll<E: AdmissionHost, R>(
     Some(result)
 }
 
-/// Turns a light attempt into a full one. Any thread may do so, even during a poll of the task or at its end.
+/// Turns a light attempt into a full one. Any thread may do so, even during a poll of the task or
+/// at its end.
 #[cold]
 fn promote<E: AdmissionHost>(engine: &E, heap: &Heap, task: &E::Task) {
     uncounted(|| {
@@ -83,7 +85,8 @@ fn promote<E: AdmissionHost>(engine: &E, heap: &Heap, task: &E::Task) {
 }
 
 impl Admission {
-    /// If a task waits for room, promotes the light attempts that have credit, so that the gate knows who holds that memory.
+    /// If a task waits for room, promotes the light attempts that have credit, so that the gate
+    /// knows who holds that memory.
     pub(super) fn recall_credit(&self, engine: &impl AdmissionHost) {
         let Some(heap) = self.counted_heap() else { return };
         let holders = heap.credit_holders();

@@ -13,8 +13,8 @@ use crate::reports::stats::{HeapStats, KindHeapStats, TaskHeapStats};
 const LARGEST: usize = 10;
 
 impl Admission {
-    /// The heap statistics; `None` if the heap is not counted. `kinds` yields the name and the heap class of each
-    /// kind.
+    /// The heap statistics; `None` if the heap is not counted. `kinds` yields the name and the heap
+    /// class of each kind.
     pub(crate) fn heap_stats<'a>(
         &self,
         engine: &impl AdmissionHost,

@@ -1,12 +1,14 @@
 //! Requests memory for waiting tasks, in a task of the user's runtime.
 //!
-//! The first waiting task of each priority has a request in the queue of the memory ledger. The memory of a task must be
-//! free before its end is reported. So the thread that ends a task [cancels](MemoryRequester::cancel) the task's
-//! request, and first waits if the requester is using that request.
+//! The first waiting task of each priority has a request in the queue of the memory ledger. The
+//! memory of a task must be free before its end is reported. So the thread that ends a task
+//! [cancels](MemoryRequester::cancel) the task's request, and first waits if the requester is using
+//! that request.
 //!
-//! Buffers and reservations have the ledger's lowest priority by default. `Normal` tasks queue at that same priority,
-//! because a stream of tasks would otherwise starve such requests. But a request ahead of a task may be waiting for
-//! memory that is freed only after the task has run. So the task goes ahead if any awaited task lacks memory.
+//! Buffers and reservations have the ledger's lowest priority by default. `Normal` tasks queue at
+//! that same priority, because a stream of tasks would otherwise starve such requests. But a
+//! request ahead of a task may be waiting for memory that is freed only after the task has run. So
+//! the task goes ahead if any awaited task lacks memory.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -35,14 +37,16 @@ pub(super) struct MemoryRequester {
 struct Request {
     task: TaskId,
     reserve: Reserve,
-    /// Whether the request queues at the lowest priority, together with ordinary buffers and reservations.
+    /// Whether the request queues at the lowest priority, together with ordinary buffers and
+    /// reservations.
     yields: bool,
 }
 
 #[derive(Debug, Default)]
 struct Requests {
     of_priority: [Option<Request>; Priority::COUNT],
-    /// The task whose request a thread has temporarily taken out of `of_priority`, and the ID of that thread.
+    /// The task whose request a thread has temporarily taken out of `of_priority`, and the ID of
+    /// that thread.
     in_use: Option<(TaskId, ThreadId)>,
 }
 
@@ -104,7 +108,8 @@ impl MemoryRequester {
     pub(super) fn cancel(&self, task: TaskId) {
         let own = thread::current().id();
         let mut requests = self.lock();
-        // Do not wait for this thread itself. It is using the request if it has woken a waker that then ended the task.
+        // Do not wait for this thread itself. It is using the request if it has woken a waker that
+        // then ended the task.
         while requests.in_use.is_some_and(|(at, by)| at == task && by != own) {
             requests = self.released.wait(requests).unwrap_or_else(PoisonError::into_inner);
         }
@@ -132,14 +137,14 @@ impl MemoryRequester {
                 self.lock().of_priority[level].as_ref().map(|it| (it.task, it.yields)).unzip();
             let is_same = has == wanted.map(|wanted| wanted.0);
             let goes_ahead = yields == Some(true) && !may_yield;
-            // Hold back `Low` while a `Normal` task waits. The ledger cannot distinguish `Low` from a `Normal` request
-            // that yields.
+            // Hold back `Low` while a `Normal` task waits. The ledger cannot distinguish `Low` from
+            // a `Normal` request that yields.
             is_held |= wanted.is_some() && level == normal;
             if is_same && !goes_ahead {
                 continue;
             }
-            // Drop the old request without holding the lock. Its granted memory goes to other requests, whose wakers are
-            // user code.
+            // Drop the old request without holding the lock. Its granted memory goes to other
+            // requests, whose wakers are user code.
             self.with_request(level, |_| None);
             let yields = level == normal && may_yield && !is_same;
             self.lock().of_priority[level] = wanted.map(|(task, bytes)| {
@@ -149,7 +154,8 @@ impl MemoryRequester {
         }
     }
 
-    /// Passes granted memory to the waiting tasks. Returns `Ready` if any request was granted or refused.
+    /// Passes granted memory to the waiting tasks. Returns `Ready` if any request was granted or
+    /// refused.
     fn poll(&self, engine: &impl AdmissionHost, budget: &Budget, cx: &mut Context<'_>) -> Poll<()> {
         let mut answer = Poll::Pending;
         for level in (0..Priority::COUNT).rev() {
@@ -168,7 +174,8 @@ impl MemoryRequester {
         answer
     }
 
-    /// Takes out a request, if there is one, and stores what `edit` returns. The lock is not held during the call.
+    /// Takes out a request, if there is one, and stores what `edit` returns. The lock is not held
+    /// during the call.
     fn with_request(&self, level: usize, edit: impl FnOnce(Request) -> Option<Request>) {
         let mut requests = self.lock();
         let Some(request) = requests.of_priority[level].take() else { return };

@@ -31,7 +31,8 @@ pub(crate) struct TaskHeap {
     pub(crate) is_given: bool,
     /// Whether the allocator counts the task's heap. If not, only its resident memory is measured.
     pub(crate) is_counted: bool,
-    /// Whether the task is a request that may start beyond the default of one task for each processor.
+    /// Whether the task is a request that may start beyond the default of one task for each
+    /// processor.
     pub(crate) may_be_extra: bool,
     /// Whether the task has started beyond that default.
     is_extra: AtomicBool,
@@ -75,8 +76,8 @@ impl TaskHeap {
         *self.lock() = Some(attempt);
     }
 
-    /// Goes on with the attempt that `promote` returns, if any. A thread that has seen the effects of `promote` also finds the
-    /// attempt.
+    /// Goes on with the attempt that `promote` returns, if any. A thread that has seen the effects
+    /// of `promote` also finds the attempt.
     pub(super) fn begin_with(&self, promote: impl FnOnce() -> Option<Arc<Attempt>>) {
         let mut current = self.lock();
         if let Some(attempt) = promote() {

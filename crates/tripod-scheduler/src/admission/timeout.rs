@@ -1,4 +1,5 @@
-//! Stops the timeout of a task while the task is paused for its heap. Both functions are called in the task's own polls.
+//! Stops the timeout of a task while the task is paused for its heap. Both functions are called in
+//! the task's own polls.
 
 use std::sync::{MutexGuard, PoisonError};
 use std::task::Context;

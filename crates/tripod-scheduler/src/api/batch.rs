@@ -63,18 +63,22 @@ pub enum BatchError {
 
 /// Adds [`buffer_within`](Self::buffer_within) to streams of futures and of tasks.
 pub trait BatchExt: Stream<Item: IntoTask> + Sized {
-    /// Runs as many items at once as the scheduler's memory budget allows, and yields their results as they end.
+    /// Runs as many items at once as the scheduler's memory budget allows, and yields their results
+    /// as they end.
     ///
-    /// - The next item is taken from the source only when the last one has started, and only while the results are read.
-    ///   While one item with an input size waits, later items may pass it, until a second item has to wait.
-    /// - The items share one forecast, as if they had a [kind](Task::kind). It includes the memory of C libraries. If the heap
-    ///   is [counted](crate::TaskSchedulerBuilder::count_heap) and the sizes differ, give each item its
-    ///   [`input_bytes`](Task::input_bytes).
-    /// - A [concurrency](crate::TaskSchedulerBuilder::concurrency) that you have set applies. Otherwise one item runs for each
-    ///   processor. With a budget, up to 128 run while the processors are idle and memory has room.
-    /// - [`in_order`](BufferWithin::in_order) keeps the order of the inputs, and [`with_index`](BufferWithin::with_index)
-    ///   says which input a result belongs to.
-    /// - As with `tokio::spawn`, items run in parallel, and must own their data. Dropping the stream cancels them.
+    /// - The next item is taken from the source only when the last one has started, and only while
+    ///   the results are read. While one item with an input size waits, later items may pass it,
+    ///   until a second item has to wait.
+    /// - The items share one forecast, as if they had a [kind](Task::kind). It includes the memory
+    ///   of C libraries. If the heap is [counted](crate::TaskSchedulerBuilder::count_heap) and the
+    ///   sizes differ, give each item its [`input_bytes`](Task::input_bytes).
+    /// - A [concurrency](crate::TaskSchedulerBuilder::concurrency) that you have set applies.
+    ///   Otherwise one item runs for each processor. With a budget, up to 128 run while the
+    ///   processors are idle and memory has room.
+    /// - [`in_order`](BufferWithin::in_order) keeps the order of the inputs, and
+    ///   [`with_index`](BufferWithin::with_index) says which input a result belongs to.
+    /// - As with `tokio::spawn`, items run in parallel, and must own their data. Dropping the
+    ///   stream cancels them.
     ///
     /// # Examples
     /// ```
@@ -113,7 +117,8 @@ type ResultOf<S> = Result<<<S as Stream>::Item as IntoTask>::Output, BatchError>
 struct Starting {
     /// Resolves when the task starts, and fails if the task ends without a start.
     started: oneshot::Receiver<TaskId>,
-    /// Whether the item has an input size, so that there may be room for a smaller item while it waits.
+    /// Whether the item has an input size, so that there may be room for a smaller item while it
+    /// waits.
     has_size: bool,
 }
 
@@ -139,8 +144,9 @@ impl<S: Stream<Item: IntoTask>> Unpin for BufferWithin<S> {}
 impl<S: Stream<Item: IntoTask>> BufferWithin<S> {
     /// Yields the results in the order of the inputs, as `buffered` does.
     ///
-    /// Results that wait for a slow earlier item count against the budget. While they fill half of it, no further item is taken,
-    /// and no item goes beyond the budget but the one whose result is next.
+    /// Results that wait for a slow earlier item count against the budget. While they fill half of
+    /// it, no further item is taken, and no item goes beyond the budget but the one whose result is
+    /// next.
     ///
     /// # Panics
     /// If the stream has already taken an item.
@@ -164,7 +170,8 @@ impl<S: Stream<Item: IntoTask>> BufferWithin<S> {
         self
     }
 
-    /// Yields each result with the index of its input, counted from 0. This tells which item has panicked or was stopped.
+    /// Yields each result with the index of its input, counted from 0. This tells which item has
+    /// panicked or was stopped.
     ///
     /// # Examples
     /// ```
@@ -186,7 +193,8 @@ impl<S: Stream<Item: IntoTask>> BufferWithin<S> {
         WithIndex(self)
     }
 
-    /// Whether the next item may be taken from the source. If not, `cx` is woken when that may have changed.
+    /// Whether the next item may be taken from the source. If not, `cx` is woken when that may have
+    /// changed.
     fn has_room(&mut self, cx: &mut Context<'_>) -> bool {
         let shared = self.scheduler.shared();
         let allows_extra = shared.allows_extra();
@@ -214,7 +222,8 @@ impl<S: Stream<Item: IntoTask>> BufferWithin<S> {
         }
         let scheduler = self.scheduler.clone();
         self.starting.push(Starting { started, has_size: task.has_input_size() });
-        // Submit at once if possible, because `tasks` may yield many results before it polls this future.
+        // Submit at once if possible, because `tasks` may yield many results before it polls this
+        // future.
         let submitted = task.try_submit_to(shared, IfFull::Refuse).map(TaskHandle::cancel_on_drop);
         let result = async move {
             let handle = match submitted {
@@ -246,7 +255,8 @@ impl<S: Stream<Item: IntoTask>> BufferWithin<S> {
     }
 
     fn poll_indexed(&mut self, cx: &mut Context<'_>) -> Poll<Option<(usize, ResultOf<S>)>> {
-        // This is often the thread of `main`, which frees the results, and so must never wait in the allocator.
+        // This is often the thread of `main`, which frees the results, and so must never wait in
+        // the allocator.
         tripod_memory::heap::note_async_thread();
         loop {
             // Take an item first, so that the work goes on while the caller handles a result.

@@ -36,7 +36,8 @@ const QUEUE_LIMIT: usize = 1_000_000;
 const REPORT_BLOCKING_AFTER: Duration = Duration::from_millis(100);
 const HISTORY_MAX: u32 = 10_000;
 const HISTORY: Duration = Duration::from_secs(3600);
-/// How long a task of each priority may wait by default before it is overdue, from `Low` to `Emergency`.
+/// How long a task of each priority may wait by default before it is overdue, from `Low` to
+/// `Emergency`.
 const MAX_WAIT: [Duration; Priority::COUNT] = [
     Duration::from_secs(60),
     Duration::from_secs(20),
@@ -68,7 +69,8 @@ pub enum BuildError {
     NoThreads,
 }
 
-/// The memory that a scheduler reserves from: a [`Budget`], or the root budget of a [`MemoryManager`].
+/// The memory that a scheduler reserves from: a [`Budget`], or the root budget of a
+/// [`MemoryManager`].
 ///
 /// # Examples
 /// ```
@@ -137,8 +139,9 @@ pub enum Overflow {
     /// Refuses the new task; the default.
     #[default]
     Reject,
-    /// Drops the oldest queued task of the lowest priority, unless that priority is above the new task's. The dropped task
-    /// ends as [`Expired`](crate::TaskError::Expired). If there is no such task, the new one is refused.
+    /// Drops the oldest queued task of the lowest priority, unless that priority is above the new
+    /// task's. The dropped task ends as [`Expired`](crate::TaskError::Expired). If there is no such
+    /// task, the new one is refused.
     DropOldest,
 }
 
@@ -204,25 +207,28 @@ pub struct TaskSchedulerBuilder {
 }
 
 impl TaskSchedulerBuilder {
-    /// Sets how many async tasks may run at the same time; default: the available parallelism, with no limit for tasks above
-    /// [`Priority::Normal`].
+    /// Sets how many async tasks may run at the same time; default: the available parallelism, with
+    /// no limit for tasks above [`Priority::Normal`].
     ///
-    /// Tasks that wait for a socket or a timer count, too. Use the number of processors for CPU-bound tasks, and
-    /// hundreds for I/O-bound ones. A limit that is set here or by [`emergency_slots`](Self::emergency_slots) is exact: an
-    /// urgent task waits for a permit like any other, even if all running tasks sleep, since the limit may stand for
-    /// connections or memory.
+    /// Tasks that wait for a socket or a timer count, too. Use the number of processors for
+    /// CPU-bound tasks, and hundreds for I/O-bound ones. A limit that is set here or by
+    /// [`emergency_slots`](Self::emergency_slots) is exact: an urgent task waits for a permit like
+    /// any other, even if all running tasks sleep, since the limit may stand for connections or
+    /// memory.
     ///
-    /// With a [budget](Self::memory) and no such limit, requests of a layer and the items of a batch go beyond the default
-    /// while processors are idle and memory has room.
+    /// With a [budget](Self::memory) and no such limit, requests of a layer and the items of a
+    /// batch go beyond the default while processors are idle and memory has room.
     pub fn concurrency(mut self, tasks: NonZeroUsize) -> Self {
         self.concurrency = Some(tasks);
         self
     }
 
     /// Sets how many tasks of [`Priority::Emergency`] may run beyond the
-    /// [concurrency](Self::concurrency) and the number of [threads](Self::blocking_threads); default: 1.
+    /// [concurrency](Self::concurrency) and the number of [threads](Self::blocking_threads);
+    /// default: 1.
     ///
-    /// Emergencies use these slots first, so that they take as few permits as possible from other tasks.
+    /// Emergencies use these slots first, so that they take as few permits as possible from other
+    /// tasks.
     ///
     /// # Examples
     /// ```
@@ -234,8 +240,8 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets how many [blocking tasks](crate::Task::blocking) may run at the same time, each on its own thread;
-    /// default: 4 for each processor. Threads are started on demand.
+    /// Sets how many [blocking tasks](crate::Task::blocking) may run at the same time, each on its
+    /// own thread; default: 4 for each processor. Threads are started on demand.
     ///
     /// # Examples
     /// ```
@@ -248,8 +254,8 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets the pool for [compute tasks](crate::Task::compute); default: rayon's global pool. Requires the feature
-    /// `rayon`.
+    /// Sets the pool for [compute tasks](crate::Task::compute); default: rayon's global pool.
+    /// Requires the feature `rayon`.
     ///
     /// # Examples
     /// ```
@@ -264,8 +270,9 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets how many tasks may wait, not counting running tasks; default: 1 000 000. Tasks that wait for a dependency, a
-    /// time, a limit or their next attempt count too. With 0 every task is refused.
+    /// Sets how many tasks may wait, not counting running tasks; default: 1 000 000. Tasks that
+    /// wait for a dependency, a time, a limit or their next attempt count too. With 0 every task is
+    /// refused.
     pub fn queue_limit(mut self, tasks: usize) -> Self {
         self.queue_limit = Some(tasks);
         self
@@ -289,8 +296,8 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets the learner that forecasts durations, if the [discipline](Self::discipline) uses them; default: a new one
-    /// without data.
+    /// Sets the learner that forecasts durations, if the [discipline](Self::discipline) uses them;
+    /// default: a new one without data.
     ///
     /// # Examples
     /// ```
@@ -314,12 +321,12 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets after how long a waiting task of `priority` is overdue; default: 60, 20, 10, 5 and 1 s from `Low` to
-    /// `Emergency`.
+    /// Sets after how long a waiting task of `priority` is overdue; default: 60, 20, 10, 5 and 1 s
+    /// from `Low` to `Emergency`.
     ///
-    /// An overdue task starts before all others, whatever their priorities. At most every fifth start is an overdue task, so
-    /// overdue tasks get a fifth of the starts even when many urgent tasks wait. The same applies to the polls of started
-    /// tasks.
+    /// An overdue task starts before all others, whatever their priorities. At most every fifth
+    /// start is an overdue task, so overdue tasks get a fifth of the starts even when many urgent
+    /// tasks wait. The same applies to the polls of started tasks.
     ///
     /// # Examples
     /// ```
@@ -333,7 +340,8 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets how many ended tasks are remembered for queries, and for how long; default: 10 000 tasks, 1 h.
+    /// Sets how many ended tasks are remembered for queries, and for how long; default: 10 000
+    /// tasks, 1 h.
     ///
     /// # Examples
     /// ```
@@ -346,29 +354,35 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets the memory that tasks can reserve; default: none, so tasks that need memory are refused.
+    /// Sets the memory that tasks can reserve; default: none, so tasks that need memory are
+    /// refused.
     pub fn memory(mut self, memory: impl Into<TaskMemory>) -> Self {
         self.memory = Some(memory.into());
         self
     }
 
     /// Sets whether the heap of each task is counted; default: true. Counting needs a
-    /// [`CountingAllocator`](tripod_memory::CountingAllocator) as the global allocator, and costs nothing without one.
+    /// [`CountingAllocator`](tripod_memory::CountingAllocator) as the global allocator, and costs
+    /// nothing without one.
     ///
-    /// Memory that a task allocates while it is polled counts for that task until any thread frees it. Each allocation
-    /// counts as at least 32 bytes. With a [budget](Self::memory), the heap of the whole process counts against the budget:
+    /// Memory that a task allocates while it is polled counts for that task until any thread frees
+    /// it. Each allocation counts as at least 32 bytes. With a [budget](Self::memory), the heap of
+    /// the whole process counts against the budget:
     ///
-    /// - A task without [`memory_bytes`](crate::Task::memory_bytes) starts when the recent peak of its
-    ///   [kind](crate::Task::kind) fits, adjusted to the [size of its input](crate::Task::input_bytes) if it has one. While the
-    ///   kind is unknown, the task reserves 128 times its input size, up to half of the budget.
-    /// - A task that needs more is paused at its next `await` until the extra memory fits. No allocation, buffer or
-    ///   reservation fails or waits because the heap fills the budget.
-    /// - Tasks may wait for each other in ways that the scheduler cannot see. So when waiting does not help, one task at a
-    ///   time may grow beyond the budget, unless the heap is [strict](Self::strict_heap).
+    /// - A task without [`memory_bytes`](crate::Task::memory_bytes) starts when the recent peak of
+    ///   its [kind](crate::Task::kind) fits, adjusted to the [size of its
+    ///   input](crate::Task::input_bytes) if it has one. While the kind is unknown, the task
+    ///   reserves 128 times its input size, up to half of the budget.
+    /// - A task that needs more is paused at its next `await` until the extra memory fits. No
+    ///   allocation, buffer or reservation fails or waits because the heap fills the budget.
+    /// - Tasks may wait for each other in ways that the scheduler cannot see. So when waiting does
+    ///   not help, one task at a time may grow beyond the budget, unless the heap is
+    ///   [strict](Self::strict_heap).
     ///
     /// `docs/guide/waiting.md` has the rule, and `docs/reference/heap.md` its details.
     ///
-    /// Turn counting off if the tasks make their own reservations for their heap, or their heap would count twice.
+    /// Turn counting off if the tasks make their own reservations for their heap, or their heap
+    /// would count twice.
     ///
     /// # Examples
     /// ```standalone_crate
@@ -396,11 +410,13 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets whether the [counted heap](Self::count_heap) gets nothing beyond the budget; default: false.
+    /// Sets whether the [counted heap](Self::count_heap) gets nothing beyond the budget; default:
+    /// false.
     ///
-    /// The scheduler cannot tell tasks that wait for a slow database from tasks that wait for each other. By default it
-    /// lends memory after a while, so that every program ends. A strict scheduler waits and warns instead. So a program that
-    /// really needs more than its budget then waits for ever, unless its tasks have a timeout.
+    /// The scheduler cannot tell tasks that wait for a slow database from tasks that wait for each
+    /// other. By default it lends memory after a while, so that every program ends. A strict
+    /// scheduler waits and warns instead. So a program that really needs more than its budget then
+    /// waits for ever, unless its tasks have a timeout.
     ///
     /// # Examples
     /// ```
@@ -414,18 +430,19 @@ impl TaskSchedulerBuilder {
 
     /// Sets whether threads outside the runtime may wait in the allocator; default: true.
     ///
-    /// They wait only in an HTTP service or a [batch](crate::BatchExt)
-    /// whose [counted heap](Self::count_heap) exceeds the budget and nears the limit of its
-    /// container. Turn this off if such threads allocate while they hold locks that your handlers need.
+    /// They wait only in an HTTP service or a [batch](crate::BatchExt) whose [counted
+    /// heap](Self::count_heap) exceeds the budget and nears the limit of its container. Turn this
+    /// off if such threads allocate while they hold locks that your handlers need.
     pub fn allocator_brake(mut self, is_on: bool) -> Self {
         self.heap.has_brake = is_on;
         self
     }
 
-    /// Sets whether the scheduler may turn transparent huge pages off for the process and its children; default: true.
+    /// Sets whether the scheduler may turn transparent huge pages off for the process and its
+    /// children; default: true.
     ///
-    /// It does so if the [heap is counted](Self::count_heap) against a budget of more than half of the container's limit,
-    /// because huge pages can make the heap half as large again.
+    /// It does so if the [heap is counted](Self::count_heap) against a budget of more than half of
+    /// the container's limit, because huge pages can make the heap half as large again.
     pub fn avoid_huge_pages(mut self, avoids: bool) -> Self {
         self.heap.avoids_huge_pages = avoids;
         self
@@ -443,12 +460,14 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets after how long a single poll counts as blocking its thread; default: 100 ms, and [`Duration::MAX`] is never.
+    /// Sets after how long a single poll counts as blocking its thread; default: 100 ms, and
+    /// [`Duration::MAX`] is never.
     ///
-    /// While a task blocks, it is reported with its kind and the place where it was submitted: in an
-    /// [event](TaskScheduler::events), a warning in the log, [`why`](TaskScheduler::why), [`stats`](TaskScheduler::stats)
-    /// and the metrics. A watchdog thread checks every 10 ms while tasks are polled. It cannot distinguish `block_in_place`
-    /// from other blocking, although `block_in_place` holds up no other task; use [`Task::blocking`](crate::Task::blocking)
+    /// While a task blocks, it is reported with its kind and the place where it was submitted: in
+    /// an [event](TaskScheduler::events), a warning in the log, [`why`](TaskScheduler::why),
+    /// [`stats`](TaskScheduler::stats) and the metrics. A watchdog thread checks every 10 ms while
+    /// tasks are polled. It cannot distinguish `block_in_place` from other blocking, although
+    /// `block_in_place` holds up no other task; use [`Task::blocking`](crate::Task::blocking)
     /// instead.
     pub fn report_blocking_after(mut self, time: Duration) -> Self {
         self.report_blocking_after = Some(time);
@@ -457,11 +476,12 @@ impl TaskSchedulerBuilder {
 
     /// Sets where the metrics are registered; default: a collector of its own.
     ///
-    /// The [memory manager](Self::memory) and a durable queue that runs in this scheduler appear in the collector too,
-    /// unless they were given another. Likewise, a scheduler without a collector appears in theirs.
+    /// The [memory manager](Self::memory) and a durable queue that runs in this scheduler appear in
+    /// the collector too, unless they were given another. Likewise, a scheduler without a collector
+    /// appears in theirs.
     ///
-    /// Use a separate collector for each scheduler. If two share one, their counters add up, also in
-    /// [`TaskScheduler::stats`], and the gauges show the scheduler that was built last.
+    /// Use a separate collector for each scheduler. If two share one, their counters add up, also
+    /// in [`TaskScheduler::stats`], and the gauges show the scheduler that was built last.
     ///
     /// # Examples
     /// ```
@@ -488,8 +508,8 @@ impl TaskSchedulerBuilder {
 
     /// Sets the runtime that polls the tasks; default: the runtime that `build` is called in.
     ///
-    /// If the runtime has no time driver, the scheduler logs a warning and starts a thread for the delays and timeouts
-    /// of tasks. [`TaskScheduler::repeat`] needs the time driver.
+    /// If the runtime has no time driver, the scheduler logs a warning and starts a thread for the
+    /// delays and timeouts of tasks. [`TaskScheduler::repeat`] needs the time driver.
     ///
     /// # Examples
     /// ```
@@ -503,14 +523,15 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Adds a value that all tasks can [access](crate::TaskContext::state) by its type; default: none. A second value
-    /// of the same type replaces the first.
+    /// Adds a value that all tasks can [access](crate::TaskContext::state) by its type; default:
+    /// none. A second value of the same type replaces the first.
     pub fn state<S: Any + Send + Sync>(mut self, value: S) -> Self {
         self.user_values.insert(value);
         self
     }
 
-    /// Calls `call` when any task has ended, whatever its outcome; see [`Task::on_complete`](crate::Task::on_complete).
+    /// Calls `call` when any task has ended, whatever its outcome; see
+    /// [`Task::on_complete`](crate::Task::on_complete).
     ///
     /// # Examples
     /// ```
@@ -632,7 +653,8 @@ impl TaskSchedulerBuilder {
         if needs_watchdog && (cfg!(miri) || !patrol::start(&shared)) {
             shared.drivers.stand_ins.expect_blocking();
         }
-        // With a single worker, a driver that spins in search of work would block the tasks that could create work.
+        // With a single worker, a driver that spins in search of work would block the tasks that
+        // could create work.
         let may_search = has_threads && workers > 1;
         for number in 0..workers {
             let turns = PollingTimes::new(self.policy, max_wait);

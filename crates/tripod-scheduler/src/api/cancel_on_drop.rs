@@ -7,7 +7,8 @@ use std::task::{Context, Poll};
 
 use crate::api::handle::TaskHandle;
 
-/// The handle of a task that is cancelled when the handle is dropped; created by [`TaskHandle::cancel_on_drop`].
+/// The handle of a task that is cancelled when the handle is dropped; created by
+/// [`TaskHandle::cancel_on_drop`].
 ///
 /// It has all methods of a [`TaskHandle`].
 ///

@@ -134,8 +134,9 @@ impl TaskContext {
 
     /// Waits until the task is told to stop, by a cancellation or its timeout.
     ///
-    /// Cancel-safe; resolves at once if the task was already told to stop. This needs a [grace](Task::cancel_grace):
-    /// with the default of zero, the task's future is dropped before it can react.
+    /// Cancel-safe; resolves at once if the task was already told to stop. This needs a
+    /// [grace](Task::cancel_grace): with the default of zero, the task's future is dropped before
+    /// it can react.
     ///
     /// # Examples
     /// ```
@@ -209,12 +210,12 @@ impl TaskContext {
         })
     }
 
-    /// Lets this attempt time out after `timeout` from now. Use it if the task begins with a wait that should not
-    /// count towards the timeout.
+    /// Lets this attempt time out after `timeout` from now. Use it if the task begins with a wait
+    /// that should not count towards the timeout.
     ///
-    /// This is meant for a task without a [`timeout`](Task::timeout) of its own. Each call replaces the one before.
-    /// The [total timeout](Task::total_timeout) still applies, and a task that was told to stop keeps its grace. Takes
-    /// the scheduler's lock.
+    /// This is meant for a task without a [`timeout`](Task::timeout) of its own. Each call replaces
+    /// the one before. The [total timeout](Task::total_timeout) still applies, and a task that was
+    /// told to stop keeps its grace. Takes the scheduler's lock.
     ///
     /// # Examples
     /// ```
@@ -237,8 +238,8 @@ impl TaskContext {
 
     /// Returns the memory that was reserved for the task, or `None` if it asked for none.
     ///
-    /// A task that needs more can grow its reservation. All of it is released when the attempt has ended, even if a
-    /// clone of this context still exists.
+    /// A task that needs more can grow its reservation. All of it is released when the attempt has
+    /// ended, even if a clone of this context still exists.
     ///
     /// # Examples
     /// ```
@@ -293,7 +294,8 @@ impl TaskContext {
         }
     }
 
-    /// Returns the value of this type that the scheduler was [built with](crate::TaskSchedulerBuilder::state).
+    /// Returns the value of this type that the scheduler was [built
+    /// with](crate::TaskSchedulerBuilder::state).
     ///
     /// # Examples
     /// ```
@@ -358,8 +360,8 @@ impl TaskContext {
         is_allowed.then(|| retry.delay(self.attempt, shared.random(self.id(), self.attempt)))
     }
 
-    /// Records the error of this attempt. With a `delay`, postpones the task and returns true when its next attempt
-    /// starts. Without one, returns false.
+    /// Records the error of this attempt. With a `delay`, postpones the task and returns true when
+    /// its next attempt starts. Without one, returns false.
     pub(crate) async fn fail(&self, error: String, delay: Option<Duration>) -> bool {
         let Some(extra) = self.task.extra() else { return false };
         extra.fail(error, delay.is_none());
@@ -375,7 +377,8 @@ impl TaskContext {
             extra.postpone(delay);
         }
         let mut is_back = false;
-        // Return `Pending` once. After this poll, the scheduler finds the delay and puts the task back into its queue.
+        // Return `Pending` once. After this poll, the scheduler finds the delay and puts the task
+        // back into its queue.
         std::future::poll_fn(|_| {
             if std::mem::replace(&mut is_back, true) { Poll::Ready(()) } else { Poll::Pending }
         })

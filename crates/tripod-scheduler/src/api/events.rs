@@ -31,7 +31,8 @@ pub enum EventsError {
     Ended,
 }
 
-/// The changes of all tasks from now on; created by [`TaskScheduler::events`](crate::TaskScheduler::events).
+/// The changes of all tasks from now on; created by
+/// [`TaskScheduler::events`](crate::TaskScheduler::events).
 ///
 /// There is an event when a task is submitted, started, postponed, told to stop, and when it has
 /// ended. Quick changes may be reported once, with the latest status. Up to 4096 events are kept; a
@@ -66,7 +67,8 @@ impl TaskEvents {
     /// Waits for the next change. Cancel-safe.
     ///
     /// # Errors
-    /// [`EventsError::Missed`] if events were lost, [`EventsError::Ended`] if there will be no more.
+    /// [`EventsError::Missed`] if events were lost, [`EventsError::Ended`] if there will be no
+    /// more.
     pub async fn next(&mut self) -> Result<TaskEvent, EventsError> {
         self.events.recv().await.map_err(|error| match error {
             broadcast::error::RecvError::Lagged(events) => EventsError::Missed { events },
@@ -115,8 +117,9 @@ impl TaskWatch {
         Self { id, shared: Arc::clone(shared), changed, last: None, _listening }
     }
 
-    /// Returns the status at the first call, and then each time it has changed; `None` after a final status. If the
-    /// status changes several times between two calls, only the latest is returned. Cancel-safe.
+    /// Returns the status at the first call, and then each time it has changed; `None` after a
+    /// final status. If the status changes several times between two calls, only the latest is
+    /// returned. Cancel-safe.
     pub async fn next(&mut self) -> Option<TaskStatus> {
         loop {
             if self.last.as_ref().is_some_and(TaskStatus::is_final) {

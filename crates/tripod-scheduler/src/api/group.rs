@@ -10,7 +10,8 @@ use crate::queue::CancelScope;
 /// A group of tasks that are cancelled or awaited together; created by
 /// [`TaskScheduler::group`](crate::TaskScheduler::group).
 ///
-/// Cheap to clone. A group does not limit its members or keep the scheduler open, and dropping it has no effect.
+/// Cheap to clone. A group does not limit its members or keep the scheduler open, and dropping it
+/// has no effect.
 ///
 /// # Examples
 /// ```
@@ -42,17 +43,18 @@ impl TaskGroup {
         CancelScope::Group(self.number)
     }
 
-    /// Cancels all members that have not ended, and their children. Returns how many tasks this call has cancelled,
-    /// whether they were waiting or running.
+    /// Cancels all members that have not ended, and their children. Returns how many tasks this
+    /// call has cancelled, whether they were waiting or running.
     pub fn cancel(&self) -> usize {
         self.shared.upgrade().map_or(0, |shared| shared.cancel_family(self.family()))
     }
 
-    /// Waits until all members have ended, including members that are added meanwhile. Returns at once if the group is
-    /// empty.
+    /// Waits until all members have ended, including members that are added meanwhile. Returns at
+    /// once if the group is empty.
     ///
-    /// Cancel-safe. A task that calls this method lends its permits to the members, as when it awaits a
-    /// [handle](crate::TaskHandle). That task must not be a member itself, since it would wait for its own end.
+    /// Cancel-safe. A task that calls this method lends its permits to the members, as when it
+    /// awaits a [handle](crate::TaskHandle). That task must not be a member itself, since it would
+    /// wait for its own end.
     ///
     /// # Examples
     /// ```

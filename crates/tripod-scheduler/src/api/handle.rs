@@ -16,14 +16,16 @@ use crate::reports::status::TaskStatus;
 
 /// The handle of an accepted task; awaiting it returns the result.
 ///
-/// When the handle resolves, the future of the task has been dropped, and its permits and memory are free. Dropping
-/// the handle detaches the task: it continues, and its result is dropped. Awaiting is cancel-safe. A handle does not
-/// keep the scheduler open: when the last [`TaskScheduler`](crate::TaskScheduler) is dropped, the handle resolves to
+/// When the handle resolves, the future of the task has been dropped, and its permits and memory
+/// are free. Dropping the handle detaches the task: it continues, and its result is dropped.
+/// Awaiting is cancel-safe. A handle does not keep the scheduler open: when the last
+/// [`TaskScheduler`](crate::TaskScheduler) is dropped, the handle resolves to
 /// [`TaskError::Cancelled`].
 ///
-/// If another task of the scheduler awaits the handle, the awaited task is raised to the awaiting task's priority and
-/// borrows its permits. So a task can await its children even where only one task may run. Memory is not lent. If the
-/// awaited task needs memory that the awaiting task holds, it fails with [`TaskError::MemoryHeld`].
+/// If another task of the scheduler awaits the handle, the awaited task is raised to the awaiting
+/// task's priority and borrows its permits. So a task can await its children even where only one
+/// task may run. Memory is not lent. If the awaited task needs memory that the awaiting task holds,
+/// it fails with [`TaskError::MemoryHeld`].
 ///
 /// # Panics
 /// If polled again after it has resolved.
@@ -60,8 +62,8 @@ impl<T> TaskHandle<T> {
         self.task.task()
     }
 
-    /// Whether the task has ended. If not, the waker of `cx` is woken when it does. Unlike a poll, this leaves the result in
-    /// place, and lends nothing to the task.
+    /// Whether the task has ended. If not, the waker of `cx` is woken when it does. Unlike a poll,
+    /// this leaves the result in place, and lends nothing to the task.
     pub(crate) fn has_ended(&mut self, cx: &Context<'_>) -> bool {
         self.task.is_finalized(cx)
     }
@@ -112,7 +114,8 @@ impl<T> TaskHandle<T> {
 
     /// Returns the status of the task, even after its end.
     ///
-    /// Takes a lock for a short time. For a queued task it may have to read up to a thousand others.
+    /// Takes a lock for a short time. For a queued task it may have to read up to a thousand
+    /// others.
     ///
     /// # Examples
     /// ```
@@ -153,9 +156,9 @@ impl<T> TaskHandle<T> {
     /// Cancels the task; returns true if this call has cancelled it.
     ///
     /// A waiting task ends at once. A running one is told to stop, and ends after at most its
-    /// [grace](crate::Task::cancel_grace). After `true` the handle never resolves to a value. `false` means that the
-    /// task has ended or was told to stop before. Its children are cancelled as well. Costs O(1), apart from
-    /// [deadlines](crate::Task::deadline).
+    /// [grace](crate::Task::cancel_grace). After `true` the handle never resolves to a value.
+    /// `false` means that the task has ended or was told to stop before. Its children are cancelled
+    /// as well. Costs O(1), apart from [deadlines](crate::Task::deadline).
     ///
     /// This call drops the future of a waiting task, so hold no lock that its destructor needs.
     ///
@@ -230,7 +233,8 @@ impl<T> Drop for TaskHandle<T> {
     }
 }
 
-/// The ID of the task that awaits a handle, or `TaskId::NONE` if no such wait is registered with the scheduler.
+/// The ID of the task that awaits a handle, or `TaskId::NONE` if no such wait is registered with
+/// the scheduler.
 #[derive(Debug)]
 pub(crate) struct Awaiter(TaskId);
 
@@ -250,7 +254,8 @@ impl Awaiter {
         }
     }
 
-    /// Clears the awaiting task without telling the scheduler. Called when the awaited task has ended.
+    /// Clears the awaiting task without telling the scheduler. Called when the awaited task has
+    /// ended.
     #[inline]
     pub(crate) fn forget(&mut self) {
         self.0 = TaskId::NONE;

@@ -8,7 +8,8 @@ use crate::engine::kind::KindSettings;
 use crate::queue::{Rate, nanos};
 use crate::reports::status::TaskEnd;
 
-/// Limits for all tasks of a kind; see [`TaskScheduler::limit_kind`](crate::TaskScheduler::limit_kind).
+/// Limits for all tasks of a kind; see
+/// [`TaskScheduler::limit_kind`](crate::TaskScheduler::limit_kind).
 ///
 /// # Examples
 /// ```
@@ -57,8 +58,8 @@ impl KindLimits {
         Self { concurrency, adaptive, rate: None, burst: 1, retry_share_percent: None, callbacks }
     }
 
-    /// Sets how many tasks of the kind may run at once; default: no limit. With 0 none starts until the limit is
-    /// changed.
+    /// Sets how many tasks of the kind may run at once; default: no limit. With 0 none starts until
+    /// the limit is changed.
     ///
     /// # Examples
     /// ```
@@ -74,12 +75,14 @@ impl KindLimits {
     /// Lets the scheduler find how many tasks of the kind should run at once, instead of a fixed
     /// [`concurrency`](Self::concurrency); default: off.
     ///
-    /// This is for tasks that wait for an external service, such as a database. They take longer when too many run at
-    /// once, and the limit follows their latency. Timeouts, panics and failed attempts of a
-    /// [retrying](crate::Task::retrying) task count as failures. For CPU-bound tasks use the number of processors.
-    /// The [concurrency of the scheduler](crate::TaskSchedulerBuilder::concurrency) still applies, and must be as
-    /// high as the limit may become. [`TaskScheduler::kind_concurrency`](crate::TaskScheduler::kind_concurrency) and
-    /// the metric `tripod_scheduler_kind_concurrency_limit` show the current limit.
+    /// This is for tasks that wait for an external service, such as a database. They take longer
+    /// when too many run at once, and the limit follows their latency. Timeouts, panics and failed
+    /// attempts of a [retrying](crate::Task::retrying) task count as failures. For CPU-bound tasks
+    /// use the number of processors. The [concurrency of the
+    /// scheduler](crate::TaskSchedulerBuilder::concurrency) still applies, and must be as high as
+    /// the limit may become.
+    /// [`TaskScheduler::kind_concurrency`](crate::TaskScheduler::kind_concurrency) and the metric
+    /// `tripod_scheduler_kind_concurrency_limit` show the current limit.
     ///
     /// # Examples
     /// ```
@@ -102,7 +105,8 @@ impl KindLimits {
         self
     }
 
-    /// Sets how many tasks of the kind may start in each `period`, evenly spread; default: no limit. 0 counts as 1.
+    /// Sets how many tasks of the kind may start in each `period`, evenly spread; default: no
+    /// limit. 0 counts as 1.
     ///
     /// # Examples
     /// ```
@@ -115,8 +119,8 @@ impl KindLimits {
         self
     }
 
-    /// Sets how many tasks may start at once after a pause, if there is a [rate](Self::rate); default: 1, and 0
-    /// counts as 1.
+    /// Sets how many tasks may start at once after a pause, if there is a [rate](Self::rate);
+    /// default: 1, and 0 counts as 1.
     ///
     /// # Examples
     /// ```
@@ -129,11 +133,12 @@ impl KindLimits {
         self
     }
 
-    /// Sets how many retries are allowed per hundred recent first attempts; default: as many as each task asks for.
+    /// Sets how many retries are allowed per hundred recent first attempts; default: as many as
+    /// each task asks for.
     ///
-    /// This protects a service that is failing: with three attempts each, tasks triple its load just when it can handle
-    /// the least. 20 is a good value. 10 retries per second are always allowed. A task that may not be retried fails with
-    /// the error of its last attempt.
+    /// This protects a service that is failing: with three attempts each, tasks triple its load
+    /// just when it can handle the least. 20 is a good value. 10 retries per second are always
+    /// allowed. A task that may not be retried fails with the error of its last attempt.
     ///
     /// # Examples
     /// ```

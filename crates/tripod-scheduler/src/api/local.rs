@@ -1,7 +1,7 @@
 //! Tasks that cannot leave their thread.
 //!
-//! The scheduler cannot poll such futures, but it decides when they start. For each local future an ordinary task is
-//! queued, which holds the permits until the future has ended.
+//! The scheduler cannot poll such futures, but it decides when they start. For each local future an
+//! ordinary task is queued, which holds the permits until the future has ended.
 
 use std::fmt;
 use std::pin::{Pin, pin};
@@ -76,9 +76,9 @@ impl<T> fmt::Debug for LocalTaskHandle<T> {
 impl TaskScheduler {
     /// Submits a future that is not [`Send`], which runs on this thread.
     ///
-    /// `options` sets everything that a [`Task`] can have: priority, limits, memory, timeouts. The task starts in the
-    /// same order as all others, and holds its permits and memory until it has ended. tokio decides which started
-    /// task is polled next on this thread.
+    /// `options` sets everything that a [`Task`] can have: priority, limits, memory, timeouts. The
+    /// task starts in the same order as all others, and holds its permits and memory until it has
+    /// ended. tokio decides which started task is polled next on this thread.
     ///
     /// # Errors
     /// Like [`submit`](Self::submit).

@@ -1,7 +1,8 @@
 //! Runs a closure over an iterator on threads, within a budget and without a runtime.
 //!
-//! Each item is an attempt of the [rule for the heap](crate::heap), as a blocking item of a batch is. The threads that wait for
-//! memory review the rule themselves, and the calling thread measures the running items while it waits for their results.
+//! Each item is an attempt of the [rule for the heap](crate::heap), as a blocking item of a batch
+//! is. The threads that wait for memory review the rule themselves, and the calling thread measures
+//! the running items while it waits for their results.
 
 use std::collections::BTreeMap;
 use std::mem::needs_drop;
@@ -22,19 +23,22 @@ use crate::queue::{TaskId, nanos};
 
 /// Adds [`map_within`](Self::map_within) to iterators.
 pub trait ParallelExt: Iterator<Item: Send> + Send + Sized {
-    /// Calls `work` for each item on up to one thread for each processor, as many at once as fit into memory. It collects the
-    /// results in the order of the items, as rayon's `par_iter().map(work).collect()` does, and needs no async runtime.
+    /// Calls `work` for each item on up to one thread for each processor, as many at once as fit
+    /// into memory. It collects the results in the order of the items, as rayon's
+    /// `par_iter().map(work).collect()` does, and needs no async runtime.
     ///
     /// - `memory` is a [`MemoryManager`](tripod_memory::MemoryManager) or one of its budgets.
-    /// - The first item runs alone for up to half a second, and shows how much memory an item needs. Later calls
-    ///   from the same place in the source remember that. It includes the memory of
-    ///   C libraries. A [`CountingAllocator`](tripod_memory::CountingAllocator) is not needed, but is more exact, and can hold
-    ///   back an item that is far larger than all before.
-    /// - Collect into `()` if there are no results. Collecting into a `Result` takes no further items after the first `Err`.
+    /// - The first item runs alone for up to half a second, and shows how much memory an item
+    ///   needs. Later calls from the same place in the source remember that. It includes the memory
+    ///   of C libraries. A [`CountingAllocator`](tripod_memory::CountingAllocator) is not needed,
+    ///   but is more exact, and can hold back an item that is far larger than all before.
+    /// - Collect into `()` if there are no results. Collecting into a `Result` takes no further
+    ///   items after the first `Err`.
     /// - Each item costs some microseconds, so give it more work than that.
     ///
     /// # Panics
-    /// If `work` or the iterator panics, once the running items have ended. Also if the system refuses the first thread.
+    /// If `work` or the iterator panics, once the running items have ended. Also if the system
+    /// refuses the first thread.
     ///
     /// # Examples
     /// ```
@@ -85,7 +89,8 @@ struct Run<R> {
     location: &'static Location<'static>,
     /// The index of the next result for the caller.
     next_index: Arc<AtomicUsize>,
-    /// Whether no further item may start, because the caller wants no more results or a thread has panicked.
+    /// Whether no further item may start, because the caller wants no more results or a thread has
+    /// panicked.
     is_over: AtomicBool,
     ended: Mutex<Ended<R>>,
     /// Notified when the next result is there, or a thread has ended.
@@ -149,7 +154,8 @@ impl<R> Run<R> {
         self.has_result.notify_one();
     }
 
-    /// Waits while results that the caller has not taken fill half of the memory. Returns whether the run goes on.
+    /// Waits while results that the caller has not taken fill half of the memory. Returns whether
+    /// the run goes on.
     fn wait_for_reader(&self, initial_resident_bytes: u64) -> bool {
         let is_behind = || {
             // A result can hold much memory only if it has a destructor.
@@ -196,8 +202,8 @@ impl<R> Run<R> {
         }
     }
 
-    /// Waits until the rule starts an attempt; false if the run is over before that. An item cannot fail, so an attempt that the
-    /// rule gives up starts too.
+    /// Waits until the rule starts an attempt; false if the run is over before that. An item cannot
+    /// fail, so an attempt that the rule gives up starts too.
     fn wait_for_room(&self, attempt: &Arc<Attempt>) -> bool {
         while !self.is_over.load(Relaxed) {
             let review = self.heap.review(Awaits::default, self.now_ns());

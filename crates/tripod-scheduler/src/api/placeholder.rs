@@ -1,7 +1,8 @@
 //! A task that holds permits and memory for a future that its caller polls.
 //!
-//! The scheduler decides when such a future starts, counts its heap and can stop it, but does not order its polls. The caller
-//! itself lets the task end, so a driver is needed only if the task has to wait for its start, or is stopped.
+//! The scheduler decides when such a future starts, counts its heap and can stop it, but does not
+//! order its polls. The caller itself lets the task end, so a driver is needed only if the task has
+//! to wait for its start, or is stopped.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -39,7 +40,8 @@ impl Placeholder {
     /// Returns `Ready` when the task has started, or has ended without a start.
     pub(crate) fn poll_start(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TaskError>> {
         if caller(self.0.task()).is_some_and(|caller| caller.has_started(cx.waker())) {
-            // A caller that starts one request after the other must not keep its worker from all other work.
+            // A caller that starts one request after the other must not keep its worker from all
+            // other work.
             return tokio::task::coop::poll_proceed(cx).map(|budget| {
                 budget.made_progress();
                 Ok(())
@@ -49,7 +51,8 @@ impl Placeholder {
         Pin::new(&mut self.0).poll(cx).map(|ended| Err(ended.err().unwrap_or(TaskError::Cancelled)))
     }
 
-    /// Polls a future as a part of the task. Also returns `Ready`, without a poll, if the task was cancelled or has timed out.
+    /// Polls a future as a part of the task. Also returns `Ready`, without a poll, if the task was
+    /// cancelled or has timed out.
     #[inline]
     pub(crate) fn poll(
         &mut self,
@@ -64,7 +67,8 @@ impl Placeholder {
         if is_ready || self.0.has_ended(cx) { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Runs a future as a part of the task. If the task is cancelled or times out, drops the future and returns `None`.
+    /// Runs a future as a part of the task. If the task is cancelled or times out, drops the future
+    /// and returns `None`.
     pub(crate) async fn run<F: Future>(&mut self, future: F) -> Option<F::Output> {
         let mut future = std::pin::pin!(future);
         let mut output = None;
@@ -83,8 +87,8 @@ impl Placeholder {
         self.0.cancel();
     }
 
-    /// Lets the task end, as a failure if there is a `panic`. The returned handle resolves with the outcome once the
-    /// task's permits are free.
+    /// Lets the task end, as a failure if there is a `panic`. The returned handle resolves with the
+    /// outcome once the task's permits are free.
     pub(crate) fn finish(mut self, panic: Option<Panic>) -> TaskHandle<()> {
         self.0.stop_waiting();
         let task = self.0.task();

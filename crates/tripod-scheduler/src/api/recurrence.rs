@@ -1,10 +1,12 @@
 //! When a recurring task runs: by the calendar of a time zone, or at a fixed rate.
 //!
-//! This module is pure: it reads no clock and starts nothing. `plan` gets the last planned time and the current time,
-//! and returns which runs are due and when to call it again. Its caller has the timer.
+//! This module is pure: it reads no clock and starts nothing. `plan` gets the last planned time and
+//! the current time, and returns which runs are due and when to call it again. Its caller has the
+//! timer.
 //!
-//! No planned time of a cron expression runs twice, and none is skipped unless the [`MissedRuns`] policy says so.
-//! This also holds when the clock is set forward or back by up to three hours, and when summer time begins or ends.
+//! No planned time of a cron expression runs twice, and none is skipped unless the [`MissedRuns`]
+//! policy says so. This also holds when the clock is set forward or back by up to three hours, and
+//! when summer time begins or ends.
 //!
 //! Runs that take longer than the interval are not considered here.
 
@@ -19,12 +21,12 @@ use std::time::{Duration, SystemTime};
 
 use calendar::Calendar;
 
-/// The latest due time counts as on time if it is no older than this. An older one counts as missed, and the policy for
-/// missed runs decides whether it runs.
+/// The latest due time counts as on time if it is no older than this. An older one counts as
+/// missed, and the policy for missed runs decides whether it runs.
 const ON_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// If the clock is set back by more than this, it was wrong before, so the calendar is followed from the new time on.
-/// cron(8) uses the same limit.
+/// If the clock is set back by more than this, it was wrong before, so the calendar is followed
+/// from the new time on. cron(8) uses the same limit.
 const CLOCK_BACK_MAX: Duration = Duration::from_secs(3 * 60 * 60);
 
 /// Defines when a recurring task runs, and what happens to missed times.
@@ -57,15 +59,16 @@ enum Cadence {
     Cron(Arc<Calendar>),
 }
 
-/// What happens to planned times that passed while the task could not start, for example because the machine was
-/// asleep or the clock was set forward.
+/// What happens to planned times that passed while the task could not start, for example because
+/// the machine was asleep or the clock was set forward.
 ///
-/// Of the planned times since the last run, the latest is *on time* if it is at most a minute old, and always starts.
-/// All others are *missed*.
+/// Of the planned times since the last run, the latest is *on time* if it is at most a minute old,
+/// and always starts. All others are *missed*.
 ///
 /// # Examples
-/// For example, a task runs every hour, and the machine sleeps from 9:30 to 12:10. Then `Skip` runs nothing until
-/// 13:00, `RunOnce` runs at 12:10 for 12:00, and `RunAll { max: 2 }` runs at 12:10 for 11:00 and for 12:00.
+/// For example, a task runs every hour, and the machine sleeps from 9:30 to 12:10. Then `Skip` runs
+/// nothing until 13:00, `RunOnce` runs at 12:10 for 12:00, and `RunAll { max: 2 }` runs at 12:10
+/// for 11:00 and for 12:00.
 /// ```
 /// use tripod_scheduler::MissedRuns;
 ///
@@ -75,14 +78,14 @@ enum Cadence {
 pub enum MissedRuns {
     /// Skips missed times.
     Skip,
-    /// Runs once, immediately, for all missed times together. If a run is on time, no extra run is added. This is the
-    /// default.
+    /// Runs once, immediately, for all missed times together. If a run is on time, no extra run is
+    /// added. This is the default.
     #[default]
     RunOnce,
     /// Runs once for each missed time, at once and in order.
     RunAll {
-        /// The most missed times to run, 0 to 65,535. If there are more, the latest are used. With 0 it is
-        /// [`Skip`](MissedRuns::Skip).
+        /// The most missed times to run, 0 to 65,535. If there are more, the latest are used. With
+        /// 0 it is [`Skip`](MissedRuns::Skip).
         max: u16,
     },
 }
@@ -166,28 +169,32 @@ pub(crate) struct RecurrenceStep {
 impl Recurrence {
     /// Runs at the times of a cron expression, in a time zone.
     ///
-    /// The fields are minute, hour, day of the month, month and weekday. A sixth field at the beginning is the second.
-    /// Besides numbers, lists, ranges and steps there are names (`MON`, `JAN`), `L` for the last day of the month,
-    /// `15W` for the weekday nearest to the 15th, `FRIL` for the last Friday and `FRI#2` for the second. If both a day
-    /// and a weekday are given, either one is sufficient. If one of these two fields begins with `*`, as in
-    /// `0 0 */2 * TUE`, both must match, as in cron(8). `+FRI` always requires both.
+    /// The fields are minute, hour, day of the month, month and weekday. A sixth field at the
+    /// beginning is the second. Besides numbers, lists, ranges and steps there are names (`MON`,
+    /// `JAN`), `L` for the last day of the month, `15W` for the weekday nearest to the 15th, `FRIL`
+    /// for the last Friday and `FRI#2` for the second. If both a day and a weekday are given,
+    /// either one is sufficient. If one of these two fields begins with `*`, as in `0 0 */2 * TUE`,
+    /// both must match, as in cron(8). `+FRI` always requires both.
     ///
-    /// Ranges can wrap around (`22-4`, `FRI-MON`), `0/5` means every fifth value from 0 on, and a leading
-    /// `CRON_TZ=Europe/Berlin` replaces `zone`.
+    /// Ranges can wrap around (`22-4`, `FRI-MON`), `0/5` means every fifth value from 0 on, and a
+    /// leading `CRON_TZ=Europe/Berlin` replaces `zone`.
     ///
-    /// `zone` is an IANA name such as `Europe/Berlin`, or `UTC`. Its rules are read once, from the system or else
-    /// from a built-in copy.
+    /// `zone` is an IANA name such as `Europe/Berlin`, or `UTC`. Its rules are read once, from the
+    /// system or else from a built-in copy.
     ///
-    /// When summer time begins, runs in the missing hour happen once, right after it. When it ends, runs in the
-    /// repeated hour happen only the first time. An expression with `*` or a step for seconds, minutes or hours
-    /// describes an interval, not a time: it skips the missing hour, and runs both times in the repeated one.
+    /// When summer time begins, runs in the missing hour happen once, right after it. When it ends,
+    /// runs in the repeated hour happen only the first time. An expression with `*` or a step for
+    /// seconds, minutes or hours describes an interval, not a time: it skips the missing hour, and
+    /// runs both times in the repeated one.
     ///
-    /// Takes about 20 µs, and may read a file. Detecting that an expression never matches takes up to 0.1 s.
+    /// Takes about 20 µs, and may read a file. Detecting that an expression never matches takes up
+    /// to 0.1 s.
     ///
     /// # Errors
     /// [`Shape`](RecurrenceError::Shape), [`Field`](RecurrenceError::Field),
-    /// [`AmbiguousWeekday`](RecurrenceError::AmbiguousWeekday) or [`NeverFires`](RecurrenceError::NeverFires) for the
-    /// expression, [`UnknownZone`](RecurrenceError::UnknownZone) for the time zone.
+    /// [`AmbiguousWeekday`](RecurrenceError::AmbiguousWeekday) or
+    /// [`NeverFires`](RecurrenceError::NeverFires) for the expression,
+    /// [`UnknownZone`](RecurrenceError::UnknownZone) for the time zone.
     ///
     /// # Examples
     /// ```
@@ -202,7 +209,8 @@ impl Recurrence {
         Ok(Self::new(Cadence::Cron(Arc::new(Calendar::new(expression, zone)?))))
     }
 
-    /// Like [`cron`](Self::cron), for a stored expression that was accepted before, possibly by an earlier version.
+    /// Like [`cron`](Self::cron), for a stored expression that was accepted before, possibly by an
+    /// earlier version.
     ///
     /// # Errors
     /// Like [`cron`](Self::cron).
@@ -223,11 +231,11 @@ impl Recurrence {
         Ok(Self::new(Cadence::Cron(Arc::new(calendar?))))
     }
 
-    /// Runs at a fixed rate: each planned time is `interval` after the previous one, however long the runs take. The
-    /// first is `interval` after the start.
+    /// Runs at a fixed rate: each planned time is `interval` after the previous one, however long
+    /// the runs take. The first is `interval` after the start.
     ///
-    /// The schedule follows elapsed time, not the calendar: setting the clock back delays the next run by at most one
-    /// interval.
+    /// The schedule follows elapsed time, not the calendar: setting the clock back delays the next
+    /// run by at most one interval.
     ///
     /// # Errors
     /// [`ZeroInterval`](RecurrenceError::ZeroInterval) if `interval` is zero.
@@ -261,9 +269,11 @@ impl Recurrence {
         Self { missed, ..self }
     }
 
-    /// Returns the first planned time later than `after`. For a fixed rate, `after` itself counts as a planned time.
+    /// Returns the first planned time later than `after`. For a fixed rate, `after` itself counts
+    /// as a planned time.
     ///
-    /// `None` if there is none within the range of the clock and the calendar (up to the year 5000).
+    /// `None` if there is none within the range of the clock and the calendar (up to the year
+    /// 5000).
     ///
     /// # Examples
     /// ```
@@ -290,8 +300,8 @@ impl Recurrence {
 }
 
 impl Recurrence {
-    /// Returns which runs start `now`. `previous` is the last planned time that was handled, or at first the time of
-    /// the submission.
+    /// Returns which runs start `now`. `previous` is the last planned time that was handled, or at
+    /// first the time of the submission.
     ///
     /// Costs one search for each run that starts, regardless of the number of missed times.
     pub(crate) fn plan(&self, previous: SystemTime, now: SystemTime) -> RecurrenceStep {
@@ -311,9 +321,9 @@ impl Recurrence {
         RecurrenceStep { runs, previous: newest, next: self.next_after(newest) }
     }
 
-    /// Resets a `previous` that is in the future because the clock was set back, since the task would otherwise pause
-    /// until then. A fixed rate always does this. A calendar does it only beyond [`CLOCK_BACK_MAX`], because its
-    /// times would otherwise run twice.
+    /// Resets a `previous` that is in the future because the clock was set back, since the task
+    /// would otherwise pause until then. A fixed rate always does this. A calendar does it only
+    /// beyond [`CLOCK_BACK_MAX`], because its times would otherwise run twice.
     fn follow_clock(&self, previous: SystemTime, now: SystemTime) -> SystemTime {
         let back_max = match self.cadence {
             Cadence::Every(_) => Duration::ZERO,
@@ -338,7 +348,8 @@ impl Recurrence {
         (newest > previous).then_some(newest)
     }
 
-    /// Returns the planned time that precedes the planned time `time`, if it is later than `previous`.
+    /// Returns the planned time that precedes the planned time `time`, if it is later than
+    /// `previous`.
     fn due_before(&self, time: SystemTime, previous: SystemTime) -> Option<SystemTime> {
         let earlier = match &self.cadence {
             Cadence::Every(interval) => time.checked_sub(*interval)?,

@@ -24,16 +24,16 @@ const SLEEP_MAX: Duration = Duration::from_secs(600);
 pub struct RecurringTask(CancellationToken);
 
 impl RecurringTask {
-    /// Starts no further runs. Runs that wait or have started continue. Returns true if the repetition had not
-    /// already ended.
+    /// Starts no further runs. Runs that wait or have started continue. Returns true if the
+    /// repetition had not already ended.
     pub fn cancel(&self) -> bool {
         let had_ended = self.has_ended();
         self.0.cancel();
         !had_ended
     }
 
-    /// Whether there will be no further runs, because the task was cancelled, the scheduler is shutting down, or the
-    /// recurrence has no more times.
+    /// Whether there will be no further runs, because the task was cancelled, the scheduler is
+    /// shutting down, or the recurrence has no more times.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.0.is_cancelled()
@@ -49,10 +49,10 @@ impl fmt::Debug for RecurringTask {
 impl TaskScheduler {
     /// Submits a new task at each time of `recurrence`; `make` creates it.
     ///
-    /// A run that takes longer than the interval does not delay the next one. Give the tasks a common
-    /// [key](Task::key) if no two may run at once. A run is skipped with a warning in the log if the queue is full or
-    /// `make` panics. Every kind of [shutdown](crate::Drain) ends the repetition. Between runs it only costs a timer
-    /// of the runtime.
+    /// A run that takes longer than the interval does not delay the next one. Give the tasks a
+    /// common [key](Task::key) if no two may run at once. A run is skipped with a warning in the
+    /// log if the queue is full or `make` panics. Every kind of [shutdown](crate::Drain) ends the
+    /// repetition. Between runs it only costs a timer of the runtime.
     ///
     /// # Errors
     /// [`SubmitError::ShuttingDown`] after a [`shutdown`](Self::shutdown) has begun.

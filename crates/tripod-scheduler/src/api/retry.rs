@@ -1,6 +1,7 @@
 //! How often and when a failed task is retried.
 //!
-//! This module is pure: the caller passes in the randomness, and decides which errors are worth a retry.
+//! This module is pure: the caller passes in the randomness, and decides which errors are worth a
+//! retry.
 
 use std::time::Duration;
 
@@ -8,10 +9,11 @@ use crate::queue::nanos;
 
 /// Sets how often a task is attempted, and how long it waits after a failure.
 ///
-/// The wait is exponential with full jitter: a random time below a limit that doubles with each failure, from
-/// `initial` up to `cap` (default: 100 ms and 1 min). Of the usual kinds of jitter this one causes the least load on
-/// a shared service; see Marc Brooker, [Exponential Backoff and
-/// Jitter](https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/), AWS Architecture Blog, 2015.
+/// The wait is exponential with full jitter: a random time below a limit that doubles with each
+/// failure, from `initial` up to `cap` (default: 100 ms and 1 min). Of the usual kinds of jitter
+/// this one causes the least load on a shared service; see Marc Brooker, [Exponential Backoff and
+/// Jitter](https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/), AWS
+/// Architecture Blog, 2015.
 ///
 /// # Examples
 /// ```
@@ -54,8 +56,8 @@ impl Retry {
 
     /// Sets the longest wait after the first failure, and the longest wait of all.
     ///
-    /// With an `initial` of zero there is no wait. An `initial` above `cap` counts as `cap`. Times are limited to 584
-    /// years.
+    /// With an `initial` of zero there is no wait. An `initial` above `cap` counts as `cap`. Times
+    /// are limited to 584 years.
     ///
     /// # Examples
     /// ```
@@ -71,8 +73,8 @@ impl Retry {
         Self { initial_ns: nanos(initial), cap_ns: nanos(cap), ..self }
     }
 
-    /// Always waits for the longest time, which makes tests deterministic. Tasks that fail together are then retried
-    /// together.
+    /// Always waits for the longest time, which makes tests deterministic. Tasks that fail together
+    /// are then retried together.
     ///
     /// # Examples
     /// ```
@@ -105,8 +107,9 @@ impl Retry {
 
     /// Returns how long to wait after `failed_attempts` failures; 0 counts as 1.
     ///
-    /// `random` must be uniformly distributed over `u64`, and new for each call. The result is uniformly distributed
-    /// from zero to below `min(cap, initial * 2^(failed_attempts - 1))`. It never overflows.
+    /// `random` must be uniformly distributed over `u64`, and new for each call. The result is
+    /// uniformly distributed from zero to below `min(cap, initial * 2^(failed_attempts - 1))`. It
+    /// never overflows.
     ///
     /// # Examples
     /// ```

@@ -23,8 +23,8 @@ use crate::reports::stats::SchedulerStats;
 use crate::reports::status::{TaskInfo, TaskStatus};
 use crate::reports::why::Why;
 
-/// Closes the scheduler when the last [`TaskScheduler`] is dropped. Drivers, tasks and handles only hold the shared
-/// state.
+/// Closes the scheduler when the last [`TaskScheduler`] is dropped. Drivers, tasks and handles only
+/// hold the shared state.
 #[derive(Debug)]
 struct CloseOnDrop {
     shared: Arc<SchedulerCore>,
@@ -42,14 +42,15 @@ impl Drop for CloseOnDrop {
 
 /// Runs tasks by priority, within limits of concurrency and memory.
 ///
-/// Among the tasks that can be polled, one of the highest [`Priority`](crate::Priority) is polled next. This applies
-/// to every poll, not only to the start. So an emergency only waits for the current polls, however many tasks have
-/// started before it. An overdue task occasionally goes first, which prevents starvation; see
-/// [`max_wait`](crate::TaskSchedulerBuilder::max_wait).
+/// Among the tasks that can be polled, one of the highest [`Priority`](crate::Priority) is polled
+/// next. This applies to every poll, not only to the start. So an emergency only waits for the
+/// current polls, however many tasks have started before it. An overdue task occasionally goes
+/// first, which prevents starvation; see [`max_wait`](crate::TaskSchedulerBuilder::max_wait).
 ///
-/// The tasks run in the user's tokio runtime, with its timers and sockets. Cheap to clone; all clones are the same
-/// scheduler. When the last one is dropped without a [`shutdown`](Self::shutdown), all tasks that have not ended are
-/// cancelled, with a warning in the log. An idle scheduler uses no CPU time.
+/// The tasks run in the user's tokio runtime, with its timers and sockets. Cheap to clone; all
+/// clones are the same scheduler. When the last one is dropped without a
+/// [`shutdown`](Self::shutdown), all tasks that have not ended are cancelled, with a warning in the
+/// log. An idle scheduler uses no CPU time.
 ///
 /// # Examples
 /// ```
@@ -102,7 +103,8 @@ impl TaskScheduler {
         scheduler
     }
 
-    /// Shows the scheduler, its memory manager and the `other` part in the collector that one of them was given.
+    /// Shows the scheduler, its memory manager and the `other` part in the collector that one of
+    /// them was given.
     #[doc(hidden)]
     pub fn share_metrics(&self, other: Option<&PartMetrics>) {
         let memory = self.shared().admission.budget.as_ref().map(|budget| budget.part_metrics());
@@ -116,14 +118,16 @@ impl TaskScheduler {
 
     /// Queues a task, which starts when it is its turn and its limits allow it.
     ///
-    /// Never blocks, and can be called from any thread. Costs O(1), apart from [deadlines](Task::deadline).
+    /// Never blocks, and can be called from any thread. Costs O(1), apart from
+    /// [deadlines](Task::deadline).
     ///
     /// # Errors
     /// [`SubmitError::QueueFull`] at the queue limit, [`SubmitError::NoMemoryManager`] and
-    /// [`SubmitError::Unsatisfiable`] for memory that can never be available, [`SubmitError::UnknownDependency`],
-    /// [`SubmitError::NameTooLong`] and [`SubmitError::HeapNotCounted`] for invalid options,
-    /// [`SubmitError::ShuttingDown`] once a [`shutdown`](Self::shutdown) has begun, unless it
-    /// [allows subtasks](Shutdown::allow_subtasks) and the caller is a task.
+    /// [`SubmitError::Unsatisfiable`] for memory that can never be available,
+    /// [`SubmitError::UnknownDependency`], [`SubmitError::NameTooLong`] and
+    /// [`SubmitError::HeapNotCounted`] for invalid options, [`SubmitError::ShuttingDown`] once a
+    /// [`shutdown`](Self::shutdown) has begun, unless it [allows
+    /// subtasks](Shutdown::allow_subtasks) and the caller is a task.
     ///
     /// # Examples
     /// ```
@@ -146,9 +150,10 @@ impl TaskScheduler {
 
     /// Like [`submit`](Self::submit), but waits while the queue is full.
     ///
-    /// If less than an eighth of the queue is free, it waits until a quarter is, as long as tasks leave the queue. So
-    /// a fast submitter is not woken for each task that starts. The first to wait is served first. Cancel-safe: if
-    /// the future is dropped before it is ready, the task is dropped without having been submitted.
+    /// If less than an eighth of the queue is free, it waits until a quarter is, as long as tasks
+    /// leave the queue. So a fast submitter is not woken for each task that starts. The first to
+    /// wait is served first. Cancel-safe: if the future is dropped before it is ready, the task is
+    /// dropped without having been submitted.
     ///
     /// # Errors
     /// Like [`submit`](Self::submit), without [`SubmitError::QueueFull`].
@@ -178,7 +183,8 @@ impl TaskScheduler {
             if !shared.is_nearly_full() || is_refused() {
                 task = match task.try_submit_to(shared, IfFull::Refuse) {
                     Ok(handle) => {
-                        // Several tasks may have left the queue at once, so the next waiter may have room too.
+                        // Several tasks may have left the queue at once, so the next waiter may
+                        // have room too.
                         shared.notify_next_waiter();
                         return Ok(handle);
                     }
@@ -190,9 +196,11 @@ impl TaskScheduler {
         }
     }
 
-    /// Changes how many async tasks may run at the same time, as [the builder](TaskSchedulerBuilder::concurrency) sets it.
+    /// Changes how many async tasks may run at the same time, as [the
+    /// builder](TaskSchedulerBuilder::concurrency) sets it.
     ///
-    /// If more tasks are running already, they continue. No other task starts until their number is below the new limit.
+    /// If more tasks are running already, they continue. No other task starts until their number is
+    /// below the new limit.
     pub fn set_concurrency(&self, tasks: NonZeroUsize) {
         let permits = u32::try_from(tasks.get()).unwrap_or(u32::MAX);
         self.shared().forbid_extra();
@@ -246,8 +254,8 @@ impl TaskScheduler {
 
     /// Returns the status of a task, or `None` if it is unknown.
     ///
-    /// Ended tasks are remembered for [a while](crate::TaskSchedulerBuilder::history). A [`TaskHandle`] always knows
-    /// the final status.
+    /// Ended tasks are remembered for [a while](crate::TaskSchedulerBuilder::history). A
+    /// [`TaskHandle`] always knows the final status.
     ///
     /// # Examples
     /// ```
@@ -275,8 +283,8 @@ impl TaskScheduler {
 
     /// Finds tasks that have not ended, and ended ones that are remembered, in no particular order.
     ///
-    /// Reads all tasks in several steps, so that other threads are not blocked. Tasks that arrive or end in the
-    /// meantime may be missing.
+    /// Reads all tasks in several steps, so that other threads are not blocked. Tasks that arrive
+    /// or end in the meantime may be missing.
     ///
     /// # Examples
     /// ```
@@ -321,8 +329,8 @@ impl TaskScheduler {
         self.shared().cancel(id)
     }
 
-    /// Queues a [delayed](Task::run_after) task now, for a caller that decides itself when there is memory for it.
-    /// The delay counts as a wait in the queue.
+    /// Queues a [delayed](Task::run_after) task now, for a caller that decides itself when there is
+    /// memory for it. The delay counts as a wait in the queue.
     #[doc(hidden)]
     pub fn end_delay(&self, id: TaskId, has_waited_for_memory: bool) {
         if has_waited_for_memory {
@@ -343,19 +351,22 @@ impl TaskScheduler {
         TaskEvents::new(self.shared())
     }
 
-    /// Refuses new tasks, ends existing ones as `drain` says, and waits until all have ended and their
-    /// [callbacks](Task::on_complete) have returned.
+    /// Refuses new tasks, ends existing ones as `drain` says, and waits until all have ended and
+    /// their [callbacks](Task::on_complete) have returned.
     ///
-    /// Running tasks cannot submit tasks either, unless you [allow subtasks](Shutdown::allow_subtasks).
+    /// Running tasks cannot submit tasks either, unless you [allow
+    /// subtasks](Shutdown::allow_subtasks).
     ///
-    /// The report counts every task that was ever accepted, and contains the tasks that were not run. A further call waits
-    /// for the same counts. Its `drain` has an effect only if it is stricter. The shutdown begins when the returned future
-    /// is first polled, and continues even if the future is dropped. A task that awaits the shutdown of its own scheduler
-    /// waits for itself.
+    /// The report counts every task that was ever accepted, and contains the tasks that were not
+    /// run. A further call waits for the same counts. Its `drain` has an effect only if it is
+    /// stricter. The shutdown begins when the returned future is first polled, and continues even
+    /// if the future is dropped. A task that awaits the shutdown of its own scheduler waits for
+    /// itself.
     ///
-    /// A shutdown that a callback creates or begins waits for tasks, but not for callbacks. Any other shutdown waits for
-    /// callbacks until its [time limit](Shutdown::within). Without a limit, it stops waiting once no callback has returned
-    /// for 30 seconds, since a callback may be waiting for the shutdown. The report and the log
+    /// A shutdown that a callback creates or begins waits for tasks, but not for callbacks. Any
+    /// other shutdown waits for callbacks until its [time limit](Shutdown::within). Without a
+    /// limit, it stops waiting once no callback has returned for 30 seconds, since a callback may
+    /// be waiting for the shutdown. The report and the log
     /// [count](crate::ShutdownReport::unfinished_callbacks) the callbacks that are left.
     ///
     /// # Examples

@@ -20,7 +20,8 @@ use crate::reports::error::TaskError;
 
 /// Counts how the tasks of a scheduler ended, over its whole life.
 ///
-/// Every task that was ever accepted is in exactly one of the five counts from `finished` to `stuck`.
+/// Every task that was ever accepted is in exactly one of the five counts from `finished` to
+/// `stuck`.
 ///
 /// # Examples
 /// ```
@@ -52,16 +53,17 @@ pub struct ShutdownReport {
     pub aborted: u64,
     /// Tasks that had not started when the shutdown began, and were given back.
     pub returned: u64,
-    /// Tasks that are still running after the [deadline](Shutdown::within) although they were cancelled, because they
-    /// block or are in a long poll.
+    /// Tasks that are still running after the [deadline](Shutdown::within) although they were
+    /// cancelled, because they block or are in a long poll.
     pub stuck: u64,
-    /// Submissions that were refused because of the shutdown, until it returned. A task whose child was refused still
-    /// counts as finished; see [`Shutdown::allow_subtasks`].
+    /// Submissions that were refused because of the shutdown, until it returned. A task whose child
+    /// was refused still counts as finished; see [`Shutdown::allow_subtasks`].
     pub refused: u64,
-    /// [Callbacks](crate::Task::on_complete) of ended tasks that had not returned when the shutdown did. They still run,
-    /// unless the process ends first.
+    /// [Callbacks](crate::Task::on_complete) of ended tasks that had not returned when the shutdown
+    /// did. They still run, unless the process ends first.
     pub unfinished_callbacks: u64,
-    /// The tasks that were given back. If several calls wait for the shutdown, only the first to return gets them.
+    /// The tasks that were given back. If several calls wait for the shutdown, only the first to
+    /// return gets them.
     pub unstarted: Vec<UnstartedTask>,
 }
 
@@ -85,11 +87,12 @@ impl ShutdownReport {
     }
 }
 
-/// At its deadline, a shutdown drops the running tasks and waits this long for them and their callbacks to end. After
-/// that it stops waiting, even if some have not ended.
+/// At its deadline, a shutdown drops the running tasks and waits this long for them and their
+/// callbacks to end. After that it stops waiting, even if some have not ended.
 const WAIT_AFTER_DEADLINE: Duration = Duration::from_millis(100);
 
-/// A shutdown that begins when it is awaited; created by [`TaskScheduler::shutdown`](crate::TaskScheduler::shutdown).
+/// A shutdown that begins when it is awaited; created by
+/// [`TaskScheduler::shutdown`](crate::TaskScheduler::shutdown).
 #[must_use = "a shutdown begins when it is awaited"]
 pub struct Shutdown {
     shared: Arc<SchedulerCore>,
@@ -108,16 +111,18 @@ impl Shutdown {
         }
     }
 
-    /// Lets the scheduler's tasks submit further tasks until all have ended; default: every submission is refused.
+    /// Lets the scheduler's tasks submit further tasks until all have ended; default: every
+    /// submission is refused.
     ///
-    /// A *subtask* is submitted by the code of a running task, whether async, blocking or compute, or through the
-    /// [context](crate::TaskContext::submit) of a running task from any thread. The items of a [batch](crate::BatchExt)
-    /// that a task reads are subtasks, and a subtask may have subtasks of its own. Submissions from anywhere else are still
-    /// refused, including those from callbacks.
+    /// A *subtask* is submitted by the code of a running task, whether async, blocking or compute,
+    /// or through the [context](crate::TaskContext::submit) of a running task from any thread. The
+    /// items of a [batch](crate::BatchExt) that a task reads are subtasks, and a subtask may have
+    /// subtasks of its own. Submissions from anywhere else are still refused, including those from
+    /// callbacks.
     ///
-    /// This applies only to [`Drain::Finish`], since the stricter drains start no tasks. It ends at the
-    /// [time limit](Self::within), or when another shutdown begins without this option. Set a time limit if tasks submit
-    /// their successors until they are refused.
+    /// This applies only to [`Drain::Finish`], since the stricter drains start no tasks. It ends at
+    /// the [time limit](Self::within), or when another shutdown begins without this option. Set a
+    /// time limit if tasks submit their successors until they are refused.
     ///
     /// # Examples
     /// ```
@@ -141,9 +146,10 @@ impl Shutdown {
 
     /// Limits how long the shutdown may take; default: no limit.
     ///
-    /// After that time all remaining tasks are given back or dropped, without grace. A task that still does not end,
-    /// because it blocks its thread, is counted as [stuck](ShutdownReport::stuck). The limit also applies to the wait for
-    /// callbacks. The dropped tasks and all remaining callbacks get another 100 ms.
+    /// After that time all remaining tasks are given back or dropped, without grace. A task that
+    /// still does not end, because it blocks its thread, is counted as
+    /// [stuck](ShutdownReport::stuck). The limit also applies to the wait for callbacks. The
+    /// dropped tasks and all remaining callbacks get another 100 ms.
     ///
     /// # Examples
     /// ```
@@ -173,7 +179,8 @@ impl Shutdown {
         self
     }
 
-    /// Notes that this thread begins the shutdown, for a caller that then awaits it on another thread.
+    /// Notes that this thread begins the shutdown, for a caller that then awaits it on another
+    /// thread.
     #[doc(hidden)]
     pub fn begun_here(mut self) -> Self {
         self.plan.is_of_callback |= self.shared.callback_threads.is_in_callback();
@@ -205,8 +212,8 @@ struct Plan {
     drain: Drain,
     allows_subtasks: bool,
     deadline: Option<Duration>,
-    /// Whether a callback has created or begun the shutdown. Such a shutdown waits for no callback, since the others may be
-    /// waiting for this one: for its thread, or for a lock that it holds.
+    /// Whether a callback has created or begun the shutdown. Such a shutdown waits for no callback,
+    /// since the others may be waiting for this one: for its thread, or for a lock that it holds.
     is_of_callback: bool,
 }
 
@@ -276,9 +283,10 @@ impl fmt::Debug for Shutdown {
 
 /// A task that a shutdown gave back. It is a future that runs the task.
 ///
-/// Polling it to its end resolves the handle of the task: spawn it on tokio, or submit it to another scheduler.
-/// Limits, memory, timeout and callbacks of the task no longer apply, because they belong to the scheduler that has
-/// ended. If it is dropped before it has ended, the handle resolves to [`TaskError::Cancelled`].
+/// Polling it to its end resolves the handle of the task: spawn it on tokio, or submit it to
+/// another scheduler. Limits, memory, timeout and callbacks of the task no longer apply, because
+/// they belong to the scheduler that has ended. If it is dropped before it has ended, the handle
+/// resolves to [`TaskError::Cancelled`].
 ///
 /// # Panics
 /// If polled after it is ready.

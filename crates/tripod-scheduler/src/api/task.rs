@@ -32,8 +32,8 @@ pub(crate) const NAME_BYTES_MAX: usize = 1024;
 
 /// A piece of work with its options: priority, limits, memory, time limits.
 ///
-/// A task runs only after it is [submitted](crate::TaskScheduler::submit); dropping it earlier drops its work. A task with
-/// no options except priority and timeout costs one allocation.
+/// A task runs only after it is [submitted](crate::TaskScheduler::submit); dropping it earlier
+/// drops its work. A task with no options except priority and timeout costs one allocation.
 ///
 /// # Examples
 /// ```
@@ -55,8 +55,8 @@ pub struct Task<T> {
 impl<T> Task<T> {
     /// Creates a task from a future.
     ///
-    /// Every return value counts as success, even an `Err`; see [`fail_on_err`](Self::fail_on_err) and
-    /// [`retrying`](Self::retrying) for work that can fail.
+    /// Every return value counts as success, even an `Err`; see [`fail_on_err`](Self::fail_on_err)
+    /// and [`retrying`](Self::retrying) for work that can fail.
     ///
     /// # Examples
     /// ```
@@ -78,8 +78,8 @@ impl<T> Task<T> {
 
     /// Creates a task from a function that gets a [`TaskContext`] when the task starts.
     ///
-    /// Use it for work that cleans up when it is cancelled, reports its progress, or uses its reservation of memory.
-    /// A panic of `start` counts as a panic of the task.
+    /// Use it for work that cleans up when it is cancelled, reports its progress, or uses its
+    /// reservation of memory. A panic of `start` counts as a panic of the task.
     ///
     /// # Examples
     /// ```
@@ -112,17 +112,20 @@ impl<T> Task<T> {
 
     /// Creates a task from code that blocks its thread: files, databases without async, locks.
     ///
-    /// It runs on one of the scheduler's [blocking threads](crate::TaskSchedulerBuilder::blocking_threads), in the
-    /// same order and under the same limits as other tasks. Such code cannot be stopped from outside: it has to check
+    /// It runs on one of the scheduler's [blocking
+    /// threads](crate::TaskSchedulerBuilder::blocking_threads), in the same order and under the
+    /// same limits as other tasks. Such code cannot be stopped from outside: it has to check
     /// [`is_cancelled`](TaskContext::is_cancelled). A task that was told to stop has the status
-    /// [`Cancelling`](crate::TaskStatus::Cancelling), and holds its permits and memory, until its code returns.
+    /// [`Cancelling`](crate::TaskStatus::Cancelling), and holds its permits and memory, until its
+    /// code returns.
     ///
-    /// Only [`shutdown`](crate::TaskScheduler::shutdown) waits for it. Unlike with `spawn_blocking`, the end of the
-    /// runtime does not.
+    /// Only [`shutdown`](crate::TaskScheduler::shutdown) waits for it. Unlike with
+    /// `spawn_blocking`, the end of the runtime does not.
     ///
-    /// In a test, tokio's paused clock does not advance by itself while blocking or compute tasks run. Since a task may
-    /// be waiting for that clock, it advances again once no such task has begun or ended for 3 seconds of real time, or
-    /// after 12 seconds in all. Each time that happens, both times are halved.
+    /// In a test, tokio's paused clock does not advance by itself while blocking or compute tasks
+    /// run. Since a task may be waiting for that clock, it advances again once no such task has
+    /// begun or ended for 3 seconds of real time, or after 12 seconds in all. Each time that
+    /// happens, both times are halved.
     ///
     /// # Examples
     /// ```
@@ -145,8 +148,9 @@ impl<T> Task<T> {
 
     /// Creates a task from CPU-bound code, which runs on a rayon pool.
     ///
-    /// The pool is rayon's global one, or [the scheduler's](crate::TaskSchedulerBuilder::compute_pool). Within the
-    /// task, `par_iter` and `join` use the same threads. At most as many of these tasks run at once as the pool has
+    /// The pool is rayon's global one, or [the
+    /// scheduler's](crate::TaskSchedulerBuilder::compute_pool). Within the task, `par_iter` and
+    /// `join` use the same threads. At most as many of these tasks run at once as the pool has
     /// threads, so that their order holds. Requires the feature `rayon`.
     ///
     /// # Examples
@@ -187,8 +191,9 @@ impl<T> Task<T> {
 
     /// Sets the kind of the task, such as the name of its function; default: none.
     ///
-    /// Limits, statistics and searches use the kind; see [`limit_kind`](crate::TaskScheduler::limit_kind). Use few
-    /// kinds, and [labels](Self::label) for details of single tasks.
+    /// Limits, statistics and searches use the kind; see
+    /// [`limit_kind`](crate::TaskScheduler::limit_kind). Use few kinds, and [labels](Self::label)
+    /// for details of single tasks.
     ///
     /// # Examples
     /// ```
@@ -226,9 +231,10 @@ impl<T> Task<T> {
         self
     }
 
-    /// Sets how many bytes of memory are reserved before the task starts, and released when it has ended; default: 0,
-    /// which needs no memory budget. If the heap is [counted](crate::TaskSchedulerBuilder::count_heap), 0 reserves as much
-    /// as earlier tasks of its [kind](Self::kind) have needed.
+    /// Sets how many bytes of memory are reserved before the task starts, and released when it has
+    /// ended; default: 0, which needs no memory budget. If the heap is
+    /// [counted](crate::TaskSchedulerBuilder::count_heap), 0 reserves as much as earlier tasks of
+    /// its [kind](Self::kind) have needed.
     ///
     /// # Examples
     /// ```
@@ -240,8 +246,9 @@ impl<T> Task<T> {
         self
     }
 
-    /// Keeps the task from taking [memory](Self::memory_bytes) while a task of higher priority waits for memory. By
-    /// default, up to 16 tasks that fit may overtake the waiting task, which suits only short tasks.
+    /// Keeps the task from taking [memory](Self::memory_bytes) while a task of higher priority
+    /// waits for memory. By default, up to 16 tasks that fit may overtake the waiting task, which
+    /// suits only short tasks.
     ///
     /// # Examples
     /// ```
@@ -255,10 +262,11 @@ impl<T> Task<T> {
 
     /// Limits how many bytes an attempt may have on the heap; default: no limit.
     ///
-    /// No allocation fails. A task that has more at an `await` where it yields is cancelled, and ends as
-    /// [`HeapLimit`](crate::TaskError::HeapLimit). A [blocking](Self::blocking) task is told to stop within a few
-    /// milliseconds. A collection counts in full for the task that makes it grow, even if the collection is shared. The
-    /// task is refused unless the heap is [counted](crate::TaskSchedulerBuilder::count_heap).
+    /// No allocation fails. A task that has more at an `await` where it yields is cancelled, and
+    /// ends as [`HeapLimit`](crate::TaskError::HeapLimit). A [blocking](Self::blocking) task is
+    /// told to stop within a few milliseconds. A collection counts in full for the task that makes
+    /// it grow, even if the collection is shared. The task is refused unless the heap is
+    /// [counted](crate::TaskSchedulerBuilder::count_heap).
     pub fn heap_limit_bytes(mut self, bytes: u64) -> Self {
         self.new_task.extra_mut().holdings.heap.get_or_insert_default().limit_bytes = Some(bytes);
         self
@@ -266,11 +274,13 @@ impl<T> Task<T> {
 
     /// Limits how long an attempt may run, counted from its start; default: no limit.
     ///
-    /// A task that runs longer is stopped like a cancelled one, with the same [grace](Self::cancel_grace), and ends
-    /// as [`TimedOut`](crate::TaskError::TimedOut). Time in the queue does not count, and neither does a pause for
-    /// [heap](crate::TaskSchedulerBuilder::count_heap), unless the scheduler cannot end it. The limit is checked when the
-    /// future awaits: a future that blocks its thread is not interrupted, and one that ends at its first poll never
-    /// times out. With a timeout of zero only such a future succeeds.
+    /// A task that runs longer is stopped like a cancelled one, with the same
+    /// [grace](Self::cancel_grace), and ends as [`TimedOut`](crate::TaskError::TimedOut). Time in
+    /// the queue does not count, and neither does a pause for
+    /// [heap](crate::TaskSchedulerBuilder::count_heap), unless the scheduler cannot end it. The
+    /// limit is checked when the future awaits: a future that blocks its thread is not interrupted,
+    /// and one that ends at its first poll never times out. With a timeout of zero only such a
+    /// future succeeds.
     ///
     /// # Examples
     /// ```
@@ -291,8 +301,8 @@ impl<T> Task<T> {
         self
     }
 
-    /// Limits the total time of the task from its submission, including waiting, all attempts and the time between
-    /// them; default: no limit.
+    /// Limits the total time of the task from its submission, including waiting, all attempts and
+    /// the time between them; default: no limit.
     ///
     /// # Examples
     /// ```
@@ -307,8 +317,8 @@ impl<T> Task<T> {
 
     /// Drops the task if it has not started within this time; default: no limit.
     ///
-    /// For work that is useless when it is late, so that an overloaded scheduler can drop it. It ends as
-    /// [`Expired`](crate::TaskError::Expired).
+    /// For work that is useless when it is late, so that an overloaded scheduler can drop it. It
+    /// ends as [`Expired`](crate::TaskError::Expired).
     ///
     /// # Examples
     /// ```
@@ -324,8 +334,9 @@ impl<T> Task<T> {
     /// Sets when the task should start; default: when it has waited as long as its priority
     /// [allows](crate::TaskSchedulerBuilder::max_wait).
     ///
-    /// Within a priority the task with the earliest deadline goes first. A task that misses its deadline is only
-    /// overdue, and still runs. A deadline in the past means at once, and one later than the default has no effect.
+    /// Within a priority the task with the earliest deadline goes first. A task that misses its
+    /// deadline is only overdue, and still runs. A deadline in the past means at once, and one
+    /// later than the default has no effect.
     ///
     /// # Examples
     /// ```
@@ -352,11 +363,11 @@ impl<T> Task<T> {
         self
     }
 
-    /// Delays the task until the system clock shows `time`, and then queues it; default: no delay. A time in the past
-    /// means at once.
+    /// Delays the task until the system clock shows `time`, and then queues it; default: no delay.
+    /// A time in the past means at once.
     ///
-    /// The delay is computed from the system clock when the task is submitted. Setting the clock later does not
-    /// change it.
+    /// The delay is computed from the system clock when the task is submitted. Setting the clock
+    /// later does not change it.
     ///
     /// # Examples
     /// ```
@@ -372,10 +383,11 @@ impl<T> Task<T> {
 
     /// Sets how long a running task may continue after it was told to stop; default: zero.
     ///
-    /// With zero the future is dropped where it awaits. Otherwise [`TaskContext::cancelled`] resolves, and the future
-    /// is dropped once the grace has passed. Its permits and memory are released only when it has ended. With
-    /// [`Duration::MAX`] the future is never dropped. A value that it returns meanwhile is discarded, and a future that
-    /// was never polled is dropped at once.
+    /// With zero the future is dropped where it awaits. Otherwise [`TaskContext::cancelled`]
+    /// resolves, and the future is dropped once the grace has passed. Its permits and memory are
+    /// released only when it has ended. With [`Duration::MAX`] the future is never dropped. A value
+    /// that it returns meanwhile is discarded, and a future that was never polled is dropped at
+    /// once.
     ///
     /// # Examples
     /// ```
@@ -390,8 +402,8 @@ impl<T> Task<T> {
         self
     }
 
-    /// Limits how many tasks with the same key run at once, to [one](Self::key_limit) by default; default: no key.
-    /// Tasks that wait for their key do not delay others.
+    /// Limits how many tasks with the same key run at once, to [one](Self::key_limit) by default;
+    /// default: no key. Tasks that wait for their key do not delay others.
     ///
     /// # Examples
     /// ```
@@ -404,8 +416,8 @@ impl<T> Task<T> {
         self
     }
 
-    /// Sets how many tasks with the [key](Self::key) may run at once; default: 1, and 0 counts as 1. The latest limit
-    /// applies to all tasks with the key.
+    /// Sets how many tasks with the [key](Self::key) may run at once; default: 1, and 0 counts
+    /// as 1. The latest limit applies to all tasks with the key.
     ///
     /// # Examples
     /// ```
@@ -418,8 +430,9 @@ impl<T> Task<T> {
         self
     }
 
-    /// Limits how often tasks with the [key](Self::key) may start: `tasks` in each `period`, evenly spread; default: no
-    /// limit. The latest rate applies to all tasks with the key. A customer, for example, gets a key and a rate.
+    /// Limits how often tasks with the [key](Self::key) may start: `tasks` in each `period`, evenly
+    /// spread; default: no limit. The latest rate applies to all tasks with the key. A customer,
+    /// for example, gets a key and a rate.
     ///
     /// # Examples
     /// ```
@@ -444,8 +457,8 @@ impl<T> Task<T> {
         self
     }
 
-    /// Sets the tenant for whom the task runs; default: none. All tasks without a tenant are treated as one further
-    /// tenant.
+    /// Sets the tenant for whom the task runs; default: none. All tasks without a tenant are
+    /// treated as one further tenant.
     ///
     /// The tenants of a priority take turns, so a burst from one tenant does not delay the others.
     ///
@@ -459,11 +472,12 @@ impl<T> Task<T> {
         self
     }
 
-    /// Sets features that help to forecast the duration of the task; default: its kind and tenant. The kind and
-    /// tenant of `profile` are ignored.
+    /// Sets features that help to forecast the duration of the task; default: its kind and tenant.
+    /// The kind and tenant of `profile` are ignored.
     ///
-    /// Only a scheduler that [learns](crate::Discipline) forecasts durations. A scheduler that counts the
-    /// [heap](crate::TaskSchedulerBuilder::count_heap) also uses the size of the input, to forecast the task's memory.
+    /// Only a scheduler that [learns](crate::Discipline) forecasts durations. A scheduler that
+    /// counts the [heap](crate::TaskSchedulerBuilder::count_heap) also uses the size of the input,
+    /// to forecast the task's memory.
     ///
     /// # Examples
     /// ```
@@ -479,11 +493,12 @@ impl<T> Task<T> {
         self
     }
 
-    /// Sets the size of the task's input, such as the length of its file; default: none. This is a part of the task's
-    /// [profile](Self::profile).
+    /// Sets the size of the task's input, such as the length of its file; default: none. This is a
+    /// part of the task's [profile](Self::profile).
     ///
-    /// If the [heap is counted](crate::TaskSchedulerBuilder::count_heap), the forecast grows with this size. For example, if
-    /// a file of 1 MiB has needed 10 MiB, a task for a file of 3 MiB starts when 30 MiB are free.
+    /// If the [heap is counted](crate::TaskSchedulerBuilder::count_heap), the forecast grows with
+    /// this size. For example, if a file of 1 MiB has needed 10 MiB, a task for a file of 3 MiB
+    /// starts when 30 MiB are free.
     ///
     /// # Examples
     /// ```
@@ -495,7 +510,8 @@ impl<T> Task<T> {
         self.profile(profile.size_bytes(bytes))
     }
 
-    /// Sets how many turns of its [tenant](Self::tenant) the task costs; default: 1, and 0 counts as 1.
+    /// Sets how many turns of its [tenant](Self::tenant) the task costs; default: 1, and 0 counts
+    /// as 1.
     ///
     /// # Examples
     /// ```
@@ -509,9 +525,10 @@ impl<T> Task<T> {
 
     /// Makes the task wait until another task has succeeded. Can be called several times.
     ///
-    /// If any dependency does not succeed, this task ends as [`DependencyFailed`](crate::TaskError::DependencyFailed),
-    /// unless it [runs anyway](Self::run_anyway). A task can only depend on tasks that were submitted, so there are no
-    /// cycles.
+    /// If any dependency does not succeed, this task ends as
+    /// [`DependencyFailed`](crate::TaskError::DependencyFailed), unless it [runs
+    /// anyway](Self::run_anyway). A task can only depend on tasks that were submitted, so there are
+    /// no cycles.
     ///
     /// # Examples
     /// ```
@@ -530,7 +547,8 @@ impl<T> Task<T> {
         self
     }
 
-    /// Runs the task once the tasks that it [depends on](Self::after) have ended, whatever their outcome.
+    /// Runs the task once the tasks that it [depends on](Self::after) have ended, whatever their
+    /// outcome.
     ///
     /// # Examples
     /// ```
@@ -573,10 +591,11 @@ impl<T> Task<T> {
         self
     }
 
-    /// Calls `call` once when the task has ended, whatever its outcome. Can be called several times.
+    /// Calls `call` once when the task has ended, whatever its outcome. Can be called several
+    /// times.
     ///
-    /// Callbacks run on threads of their own, after the end is visible. Slow callbacks and panics do not affect
-    /// tasks. A [shutdown](crate::TaskScheduler::shutdown) waits for them.
+    /// Callbacks run on threads of their own, after the end is visible. Slow callbacks and panics
+    /// do not affect tasks. A [shutdown](crate::TaskScheduler::shutdown) waits for them.
     ///
     /// # Examples
     /// ```
@@ -620,7 +639,8 @@ impl<T> Task<T> {
         self.new_task.priority()
     }
 
-    /// Marks the task as a placeholder, which only holds permits and memory for a future that is polled elsewhere.
+    /// Marks the task as a placeholder, which only holds permits and memory for a future that is
+    /// polled elsewhere.
     pub(crate) fn into_placeholder(mut self) -> Self {
         self.new_task.extra_mut().caller = Some(Caller::default());
         self
@@ -660,8 +680,8 @@ impl<T> Task<T> {
         self
     }
 
-    /// Has the memory of a batch's item measured, even without a counting allocator. The item `is_extra` if it starts beyond one
-    /// item for each processor.
+    /// Has the memory of a batch's item measured, even without a counting allocator. The item
+    /// `is_extra` if it starts beyond one item for each processor.
     pub(crate) fn measured(mut self, is_extra: bool) -> Self {
         let is_blocking = self.executor != Executor::Driver;
         let heap = self.new_task.extra_mut().holdings.heap.get_or_insert_default();
@@ -672,7 +692,8 @@ impl<T> Task<T> {
         self
     }
 
-    /// Lets a request start beyond the default of one task for each processor, while the processors are idle.
+    /// Lets a request start beyond the default of one task for each processor, while the processors
+    /// are idle.
     #[cfg(feature = "tower")]
     pub(crate) fn may_be_extra(mut self) -> Self {
         self.cold_fields().may_be_extra = true;
@@ -716,7 +737,8 @@ impl<T> Task<T> {
         if shared.admission.counted_heap().is_none() {
             return self.enqueue(shared, if_full);
         }
-        // The scheduler's tables outlive the submitting task, so they must not count as that task's heap.
+        // The scheduler's tables outlive the submitting task, so they must not count as that task's
+        // heap.
         tripod_memory::heap::uncounted(|| self.enqueue(shared, if_full))
     }
 
@@ -789,12 +811,13 @@ where
     T: Send + 'static,
     E: fmt::Display + Send + 'static,
 {
-    /// Makes the task count as [`Failed`](crate::TaskStatus::Failed) if it returns an `Err`; default: every value counts as
-    /// success.
+    /// Makes the task count as [`Failed`](crate::TaskStatus::Failed) if it returns an `Err`;
+    /// default: every value counts as success.
     ///
-    /// The status then has the error's text, the metrics count a failure, [`on_failure`](Self::on_failure) is called, and
-    /// tasks that [depend](Self::after) on this one do not run. The handle still returns the `Err` itself. A task that was
-    /// told to stop ends as cancelled or timed out, whatever it returns.
+    /// The status then has the error's text, the metrics count a failure,
+    /// [`on_failure`](Self::on_failure) is called, and tasks that [depend](Self::after) on this one
+    /// do not run. The handle still returns the `Err` itself. A task that was told to stop ends as
+    /// cancelled or timed out, whatever it returns.
     ///
     /// # Examples
     /// ```
@@ -816,10 +839,11 @@ where
 
     /// Creates a task from work that can fail, and is then retried.
     ///
-    /// `attempt` is called for each attempt. Between two attempts the task holds no permits and no memory. If the
-    /// last one returns an error, the task has [`Failed`](crate::TaskStatus::Failed), and its handle returns that
-    /// error. A kind can limit its retries to a [share](crate::KindLimits::retry_share) of its load. An attempt that
-    /// panics or times out is not retried.
+    /// `attempt` is called for each attempt. Between two attempts the task holds no permits and no
+    /// memory. If the last one returns an error, the task has
+    /// [`Failed`](crate::TaskStatus::Failed), and its handle returns that error. A kind can limit
+    /// its retries to a [share](crate::KindLimits::retry_share) of its load. An attempt that panics
+    /// or times out is not retried.
     ///
     /// # Examples
     /// ```
@@ -846,8 +870,8 @@ where
         Self::retrying_if(retry, |_| true, attempt)
     }
 
-    /// Like [`retrying`](Self::retrying), for code that [blocks](Self::blocking) its thread. Between two attempts it holds
-    /// no thread.
+    /// Like [`retrying`](Self::retrying), for code that [blocks](Self::blocking) its thread.
+    /// Between two attempts it holds no thread.
     ///
     /// # Examples
     /// ```
@@ -874,7 +898,8 @@ where
         task.called_by(Executor::Blocking)
     }
 
-    /// Like [`retrying`](Self::retrying), but retries only errors for which `is_worth_it` returns true.
+    /// Like [`retrying`](Self::retrying), but retries only errors for which `is_worth_it` returns
+    /// true.
     ///
     /// # Examples
     /// ```

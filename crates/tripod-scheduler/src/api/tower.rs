@@ -38,12 +38,14 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Runs each request as a task, so that urgent ones go first. Requires the feature `tower`.
 ///
-/// A request that cannot be queued fails with its [`SubmitError`]; a request that was cancelled or took too long fails
-/// with its [`TaskError`](crate::TaskError). If the caller drops a request, its task is cancelled. The inner service
-/// must be `Clone`: each request gets a clone, and its task waits until the clone is ready.
+/// A request that cannot be queued fails with its [`SubmitError`]; a request that was cancelled or
+/// took too long fails with its [`TaskError`](crate::TaskError). If the caller drops a request, its
+/// task is cancelled. The inner service must be `Clone`: each request gets a clone, and its task
+/// waits until the clone is ready.
 ///
-/// The task ends when the response is ready, and does not see the task-locals of its caller. For axum, tonic and hyper,
-/// use [`http`](Self::http), which holds permit and memory until the body is sent.
+/// The task ends when the response is ready, and does not see the task-locals of its caller. For
+/// axum, tonic and hyper, use [`http`](Self::http), which holds permit and memory until the body is
+/// sent.
 ///
 /// # Examples
 /// ```
@@ -74,7 +76,8 @@ pub struct SchedulerLayer<R> {
 }
 
 impl<R> SchedulerLayer<R> {
-    /// Creates a layer that runs requests on `scheduler`, with [`Priority::Normal`] and without a timeout.
+    /// Creates a layer that runs requests on `scheduler`, with [`Priority::Normal`] and without a
+    /// timeout.
     #[must_use]
     #[track_caller]
     pub fn new(scheduler: &TaskScheduler) -> Self {
@@ -98,7 +101,8 @@ impl<R> SchedulerLayer<R> {
         self
     }
 
-    /// Sets how long a request may run; default: no limit. Unlike with [`Task::timeout`], pauses for memory count.
+    /// Sets how long a request may run; default: no limit. Unlike with [`Task::timeout`], pauses
+    /// for memory count.
     ///
     /// # Examples
     /// ```
@@ -124,8 +128,8 @@ impl<R> SchedulerLayer<R> {
         self
     }
 
-    /// Sets any other task option depending on the request, such as its tenant, its key or its memory; default: none.
-    /// The functions of several calls apply in turn.
+    /// Sets any other task option depending on the request, such as its tenant, its key or its
+    /// memory; default: none. The functions of several calls apply in turn.
     ///
     /// # Examples
     /// ```
@@ -186,7 +190,8 @@ impl<R> SchedulerLayer<R> {
         Ok(handle)
     }
 
-    /// Gives the task of a request its `priority`, and the kind and timeout that are set on this layer.
+    /// Gives the task of a request its `priority`, and the kind and timeout that are set on this
+    /// layer.
     fn with_own<T>(&self, mut task: Task<T>, priority: Priority) -> Task<T> {
         if let Some(kind) = &self.kind {
             task = task.kind(Arc::clone(kind));
@@ -266,7 +271,8 @@ where
             std::future::poll_fn(|cx| service.poll_ready(cx)).await.map_err(Into::into)?;
             service.call(request).await.map_err(Into::into)
         });
-        // Cancel the task when the returned future is dropped, even if the caller never polls that future.
+        // Cancel the task when the returned future is dropped, even if the caller never polls that
+        // future.
         let submitted = self.layer.submit(task).map(TaskHandle::cancel_on_drop);
         Box::pin(async move { submitted?.await? })
     }

@@ -1,5 +1,5 @@
-//! The alarm: a task in the user's runtime that sleeps until the next timer of the queue is due. While the queue has
-//! no timer, the alarm uses no timer of the runtime.
+//! The alarm: a task in the user's runtime that sleeps until the next timer of the queue is due.
+//! While the queue has no timer, the alarm uses no timer of the runtime.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use crate::engine::panics::catch;
 use crate::engine::shared::SchedulerCore;
 use crate::queue::NEVER;
 
-/// The longest single sleep; for a later timer, the alarm wakes up and sleeps again. This stays well below tokio's
-/// limit of about two years.
+/// The longest single sleep; for a later timer, the alarm wakes up and sleeps again. This stays
+/// well below tokio's limit of about two years.
 const SLEEP_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Fires the timers of the queue when they are due.

@@ -1,8 +1,8 @@
-//! Threads for blocking tasks. They are started on demand, up to the limit. If a blocking task awaits another blocking
-//! task, the awaited task gets an extra thread if necessary.
+//! Threads for blocking tasks. They are started on demand, up to the limit. If a blocking task
+//! awaits another blocking task, the awaited task gets an extra thread if necessary.
 //!
-//! The threads take tasks from the same queue as the drivers, so the same order and limits apply. tokio's
-//! `spawn_blocking` has no order, and no limit on waiting tasks.
+//! The threads take tasks from the same queue as the drivers, so the same order and limits apply.
+//! tokio's `spawn_blocking` has no order, and no limit on waiting tasks.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
@@ -46,8 +46,8 @@ impl BlockingPool {
         self.call_thread(threads, self.threads_max);
     }
 
-    /// Runs a task that the queue has already started. This may exceed the limit of threads, since the task that awaits
-    /// it is blocking a thread.
+    /// Runs a task that the queue has already started. This may exceed the limit of threads, since
+    /// the task that awaits it is blocking a thread.
     pub(crate) fn run(&self, token: Token) {
         let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
         threads.started.push(token);
@@ -84,8 +84,8 @@ impl BlockingPool {
         }
     }
 
-    /// Waits until this thread is woken to look for a task. Returns false if the thread has to end, because there are
-    /// too many threads or the scheduler has ended.
+    /// Waits until this thread is woken to look for a task. Returns false if the thread has to end,
+    /// because there are too many threads or the scheduler has ended.
     pub(crate) fn wait(&self) -> bool {
         let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
         while threads.calls == 0 && !threads.is_over {

@@ -1,7 +1,7 @@
 //! Functions that are called when a task has ended.
 //!
-//! They run on threads of their own, so a slow callback delays only other callbacks. Panics are logged. A shutdown
-//! [waits](wait) for them.
+//! They run on threads of their own, so a slow callback delays only other callbacks. Panics are
+//! logged. A shutdown [waits](wait) for them.
 //!
 //! No loom model has callbacks, so this module uses the locks and atomics of the standard library.
 
@@ -72,8 +72,9 @@ struct Calls {
 pub(crate) struct CallbackThreads {
     calls: Mutex<Calls>,
     due: Condvar,
-    /// How many tasks have ended whose callbacks may not be queued yet. An end is recorded under the scheduler's lock, and
-    /// its callbacks are queued after it. In between, another thread can finish the shutdown.
+    /// How many tasks have ended whose callbacks may not be queued yet. An end is recorded under
+    /// the scheduler's lock, and its callbacks are queued after it. In between, another thread can
+    /// finish the shutdown.
     expected: AtomicUsize,
     /// Whether a shutdown has begun to wait for `changed`.
     is_awaited: AtomicBool,

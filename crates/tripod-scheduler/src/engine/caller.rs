@@ -23,7 +23,8 @@ impl Default for Stage {
 }
 
 impl Caller {
-    /// The poll of the task itself, which tells the caller of the start, and ends when the caller is done.
+    /// The poll of the task itself, which tells the caller of the start, and ends when the caller
+    /// is done.
     pub(crate) fn poll_task(&self) -> Poll<()> {
         let mut stage = lock(&self.0);
         if matches!(*stage, Stage::Done) {

@@ -1,7 +1,8 @@
 //! A task in memory: one allocation with its state, its future, and its result.
 //!
 //! # Ownership
-//! The word `state` holds flags and a reference count. Each other part of the cell has one owner at a time:
+//! The word `state` holds flags and a reference count. Each other part of the cell has one owner at
+//! a time:
 //!
 //! | part | owner |
 //! |---|---|
@@ -11,18 +12,21 @@
 //! | `extra` | likewise, but a task that has none can get one later |
 //! | `place` | written under the lock of a shard of credit, before the task's token exists; read-only afterwards |
 //!
-//! In this module, a *reference* is a counted one, as with `Arc`. A *token* is a reference with the right to poll once.
-//! It exists while `SCHEDULED` or `RUNNING` is set, and is in exactly one place: with the queue (for a task that waits
-//! to start), among the woken tasks, in a run queue, or with the thread that polls. The entry in the queue has a
-//! reference of its own. The token's reference and the entry's reference are released when the task is *finalized*,
-//! which is when the queue records its end. Each waker, handle and context has a reference as well.
+//! In this module, a *reference* is a counted one, as with `Arc`. A *token* is a reference with the
+//! right to poll once. It exists while `SCHEDULED` or `RUNNING` is set, and is in exactly one
+//! place: with the queue (for a task that waits to start), among the woken tasks, in a run queue,
+//! or with the thread that polls. The entry in the queue has a reference of its own. The token's
+//! reference and the entry's reference are released when the task is *finalized*, which is when the
+//! queue records its end. Each waker, handle and context has a reference as well.
 //!
 //! # Stopping
-//! `STOP` and `ABORT` are only set while `ENDED` is not. If an ended cell has `STOP`, the request came before the
-//! end, so the value is discarded. This single atomic step decides the race between a cancellation and the end.
+//! `STOP` and `ABORT` are only set while `ENDED` is not. If an ended cell has `STOP`, the request
+//! came before the end, so the value is discarded. This single atomic step decides the race between
+//! a cancellation and the end.
 //!
-//! The design follows the task states of tokio and async-task, which also keep future and result in one cell behind one
-//! atomic word. Using async-task itself would save unsafe code, but its tasks cannot record why they were stopped.
+//! The design follows the task states of tokio and async-task, which also keep future and result in
+//! one cell behind one atomic word. Using async-task itself would save unsafe code, but its tasks
+//! cannot record why they were stopped.
 #![allow(
     unsafe_code,
     reason = "a future and its result share memory, and are accessed without their type"
@@ -70,7 +74,8 @@ pub(crate) use new_task::NewTask;
 use late_extra::LateExtra;
 use timeout::Timeout;
 
-/// The task needs a poll, and has a token for it. Together with `RUNNING`, the task was woken during its poll.
+/// The task needs a poll, and has a token for it. Together with `RUNNING`, the task was woken
+/// during its poll.
 const SCHEDULED: u64 = 1;
 /// A thread polls or drops the future.
 const RUNNING: u64 = 1 << 1;
@@ -95,7 +100,8 @@ const EXPIRED: u64 = 1 << 10;
 const ABORT: u64 = 1 << 9;
 /// `waiter` contains a waker, from the current wait or from an earlier wait.
 const HAS_WAKER: u64 = 1 << 11;
-/// The amount that one reference adds to `state`. The reference count is in the bits from here upward.
+/// The amount that one reference adds to `state`. The reference count is in the bits from here
+/// upward.
 const REFERENCE: u64 = 1 << 16;
 
 /// The part of a cell that is independent of the type of its future.
@@ -110,17 +116,19 @@ pub(crate) struct CellHeader {
     location: UnsafeCell<&'static Location<'static>>,
     /// The time limit of one attempt.
     timeout: UnsafeCell<Timeout>,
-    /// Where the task was recorded, if it has started on credit. The queue may have adopted it since.
+    /// Where the task was recorded, if it has started on credit. The queue may have adopted it
+    /// since.
     place: UnsafeCell<CreditSlot>,
     light: Light,
-    /// Whether the timeout has started. Only the thread that has set `RUNNING` may access this field.
+    /// Whether the timeout has started. Only the thread that has set `RUNNING` may access this
+    /// field.
     is_timed: UnsafeCell<bool>,
     priority: AtomicU8,
     is_long: AtomicBool,
 }
 
-/// Functions that depend on the type of the future. Each has the safety contract of the function of `Cell` that has the same
-/// name.
+/// Functions that depend on the type of the future. Each has the safety contract of the function of
+/// `Cell` that has the same name.
 struct VTable {
     poll: unsafe fn(NonNull<CellHeader>, &mut Context<'_>) -> Result<Poll<()>, Panic>,
     fail: unsafe fn(NonNull<CellHeader>, Box<TaskError>),
@@ -146,7 +154,8 @@ enum Stage<F: Future> {
 struct Cell<F: Future> {
     header: CellHeader,
     stage: UnsafeCell<Stage<F>>,
-    /// The waker of the handle. This field comes last, because a task that is not awaited never touches it.
+    /// The waker of the handle. This field comes last, because a task that is not awaited never
+    /// touches it.
     waiter: Waiter,
 }
 
@@ -156,7 +165,8 @@ type Waiter = UnsafeCell<MaybeUninit<Waker>>;
 impl<F: Future> Drop for Cell<F> {
     fn drop(&mut self) {
         if self.header.state.load(Ordering::Relaxed) & HAS_WAKER != 0 {
-            // SAFETY: `HAS_WAKER` is set, so the waker is initialised, and no other thread has the cell.
+            // SAFETY: `HAS_WAKER` is set, so the waker is initialised, and no other thread has the
+            // cell.
             unsafe { (*self.waiter.get()).assume_init_drop() };
         }
     }
@@ -196,8 +206,8 @@ where
         // SAFETY: this function has the contract of `stage`.
         let stage = unsafe { Self::stage(header) };
         let Stage::Work(future) = stage else { unreachable!("an ended task is not polled") };
-        // SAFETY: the future does not move before it is dropped. The cell stays in place, and its stage is only
-        // replaced as a whole.
+        // SAFETY: the future does not move before it is dropped. The cell stays in place, and its
+        // stage is only replaced as a whole.
         let future = unsafe { Pin::new_unchecked(future) };
         match catch(|| future.poll(cx)) {
             Ok(Poll::Pending) => Ok(Poll::Pending),
@@ -222,7 +232,8 @@ where
             // SAFETY: the stage is valid, and is overwritten before it is read again.
             catch(|| unsafe { std::ptr::drop_in_place(stage) })
         };
-        // SAFETY: the old stage was dropped. If its destructor panicked, it must not be dropped again.
+        // SAFETY: the old stage was dropped. If its destructor panicked, it must not be dropped
+        // again.
         unsafe { std::ptr::write(stage, next) };
         if let Err(panic) = outcome {
             panic.log("the future or the value of a task");
@@ -280,8 +291,8 @@ where
     /// Moves the result to `to`.
     ///
     /// # Safety
-    /// `header` must belong to a live `Cell<F>`, and the caller must own its stage. `to` must point to a valid
-    /// `Poll<Result<F::Output, TaskError>>`.
+    /// `header` must belong to a live `Cell<F>`, and the caller must own its stage. `to` must point
+    /// to a valid `Poll<Result<F::Output, TaskError>>`.
     unsafe fn take(header: NonNull<CellHeader>, to: *mut ()) {
         // SAFETY: the caller owns the stage of this live cell.
         let stage = unsafe { Self::stage(header) };
@@ -311,8 +322,8 @@ where
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TaskPtr(NonNull<CellHeader>);
 
-// SAFETY: a cell can be shared between threads: its state is atomic, and each other part has one owner. `NewTask`
-// accepts only futures that are `Send`.
+// SAFETY: a cell can be shared between threads: its state is atomic, and each other part has one
+// owner. `NewTask` accepts only futures that are `Send`.
 unsafe impl Send for TaskPtr {}
 // SAFETY: as above.
 unsafe impl Sync for TaskPtr {}
@@ -336,8 +347,8 @@ impl TaskPtr {
         unsafe { *self.0.as_ref().place.get() = place };
     }
 
-    /// Lends the task that this thread polls to `with`. Only [`current`] may call this: it contains a task only during its poll,
-    /// which holds a reference.
+    /// Lends the task that this thread polls to `with`. Only [`current`] may call this: it contains
+    /// a task only during its poll, which holds a reference.
     #[inline]
     pub(crate) fn with_current<R>(self, with: impl FnOnce(&TaskRef) -> R) -> R {
         with(&ManuallyDrop::new(TaskRef(self.0)))
@@ -397,7 +408,8 @@ impl TaskRef {
         unsafe { self.0.as_ref() }
     }
 
-    /// Lowers the reference count by `count` references that the caller owns, and frees the cell if none is left.
+    /// Lowers the reference count by `count` references that the caller owns, and frees the cell if
+    /// none is left.
     #[inline]
     fn release(&self, count: u64) {
         let header = self.header();
@@ -484,7 +496,8 @@ impl TaskRef {
         self.header().priority.store(priority.index() as u8, Ordering::Relaxed);
     }
 
-    /// Returns the error message of the latest failed attempt. The message of a panic is in the task's result instead.
+    /// Returns the error message of the latest failed attempt. The message of a panic is in the
+    /// task's result instead.
     pub(crate) fn error(&self) -> Option<Arc<str>> {
         self.extra().and_then(Extra::error)
     }
@@ -532,21 +545,21 @@ impl TaskRef {
         self.header().state.load(Ordering::Acquire) & ENDED != 0
     }
 
-    /// Tells the task to stop. Returns false if it has already ended, and a token if the task needs a poll. The caller must
-    /// schedule that token.
+    /// Tells the task to stop. Returns false if it has already ended, and a token if the task needs
+    /// a poll. The caller must schedule that token.
     pub(crate) fn request_stop(&self, outcome: LifecycleEnd) -> (bool, Option<Token>) {
         let flag = if outcome == LifecycleEnd::TimedOut { TIMED_OUT } else { CANCELLED };
         self.signal(flag)
     }
 
-    /// Asks for one more poll, and returns the token that the caller must schedule. Returns `None` if the task already
-    /// has a token, or has ended.
+    /// Asks for one more poll, and returns the token that the caller must schedule. Returns `None`
+    /// if the task already has a token, or has ended.
     pub(crate) fn wake(&self) -> Option<Token> {
         self.schedule(|_| 0)
     }
 
-    /// Ends the grace period of a task that was told to stop, so that its next poll drops the future. If this returns a
-    /// token, the caller must schedule it.
+    /// Ends the grace period of a task that was told to stop, so that its next poll drops the
+    /// future. If this returns a token, the caller must schedule it.
     pub(crate) fn abort(&self) -> Option<Token> {
         self.signal(ABORT).1
     }
@@ -570,7 +583,8 @@ impl TaskRef {
                 return None;
             }
             if now & SCHEDULED != 0 && now & wanted == wanted {
-                // Write the unchanged value anyway, so that the next poll sees everything that this thread wrote before.
+                // Write the unchanged value anyway, so that the next poll sees everything that this
+                // thread wrote before.
                 match state.compare_exchange_weak(now, now, Ordering::AcqRel, Ordering::Relaxed) {
                     Ok(_) => return None,
                     Err(changed) => now = changed,
@@ -609,8 +623,8 @@ pub(crate) enum PollOutcome {
     Woken(Token),
     /// The task asks to be postponed for the given number of nanoseconds.
     Postponed(Token, u64),
-    /// The task has ended and must be finalized. If it has a handle, the extra reference lets the caller check whether the
-    /// task is awaited, even after another thread has finalized the task.
+    /// The task has ended and must be finalized. If it has a handle, the extra reference lets the
+    /// caller check whether the task is awaited, even after another thread has finalized the task.
     Ended(EndedTask, Option<TaskRef>),
 }
 
@@ -643,8 +657,9 @@ impl Token {
 
     /// Polls the task, or ends it if it must stop at once.
     ///
-    /// `on_pending` is called if the task has neither ended nor asked to be postponed, before other threads may poll it
-    /// again. It gets the flag that says whether the attempt's timeout has started.
+    /// `on_pending` is called if the task has neither ended nor asked to be postponed, before other
+    /// threads may poll it again. It gets the flag that says whether the attempt's timeout has
+    /// started.
     pub(crate) fn run(self, on_pending: impl FnOnce(&TaskRef, &mut bool)) -> PollOutcome {
         let state = self.begin();
         let task = &self.0;
@@ -660,7 +675,8 @@ impl Token {
             Ok(poll) => poll.map(Ok),
             Err(panic) => Poll::Ready(Err(panic)),
         };
-        // A light task gets its `extra` before it ceases to be light, so the order of these checks matters.
+        // A light task gets its `extra` before it ceases to be light, so the order of these checks
+        // matters.
         let is_measured = task.light().is_on() || task.task_heap().is_some();
         let polled = if is_measured && task.extra().is_none_or(|extra| extra.caller.is_none()) {
             task.shared().poll_within(task, &mut cx, poll)
@@ -689,7 +705,8 @@ impl Token {
         }
     }
 
-    /// Whether a task whose future has returned counts as failed. If its value decides that, this records the error.
+    /// Whether a task whose future has returned counts as failed. If its value decides that, this
+    /// records the error.
     fn has_failed(&self, extra: &Extra) -> bool {
         // A task that was told to stop often returns an error for that very reason.
         if let Some(describe) = extra.describe_error.filter(|_| self.0.stop().is_none()) {
@@ -709,8 +726,8 @@ impl Token {
         state & ABORT != 0 || grace != Some(true)
     }
 
-    /// Gives up the right to poll after a pending poll, so that the task sleeps until it is woken. If the task was
-    /// woken during the poll, returns the token instead.
+    /// Gives up the right to poll after a pending poll, so that the task sleeps until it is woken.
+    /// If the task was woken during the poll, returns the token instead.
     fn pause(self) -> PollOutcome {
         let state = &self.0.header().state;
         let mut now = state.load(Ordering::Relaxed);
@@ -720,7 +737,8 @@ impl Token {
             match state.compare_exchange_weak(now, next, Ordering::AcqRel, Ordering::Relaxed) {
                 Ok(_) if is_woken => return PollOutcome::Woken(self),
                 Ok(_) => {
-                    // The exchange above has released the token's reference. The entry in the queue still has a reference.
+                    // The exchange above has released the token's reference. The entry in the queue
+                    // still has a reference.
                     std::mem::forget(self);
                     return PollOutcome::Pending;
                 }
@@ -729,7 +747,8 @@ impl Token {
         }
     }
 
-    /// Polls a task that a shutdown has given back, and keeps the right to poll until the task has ended.
+    /// Polls a task that a shutdown has given back, and keeps the right to poll until the task has
+    /// ended.
     pub(crate) fn run_elsewhere(&self, cx: &mut Context<'_>, has_begun: bool) -> Poll<()> {
         let task = &self.0;
         let begin_attempt = || {
@@ -796,7 +815,8 @@ impl Token {
 
     /// Stores an error in place of the future.
     fn fail(&self, error: TaskError) {
-        // SAFETY: the caller has set `RUNNING`, or has the only token of a task that has not started.
+        // SAFETY: the caller has set `RUNNING`, or has the only token of a task that has not
+        // started.
         unsafe { (self.0.header().vtable.fail)(self.0.0, Box::new(error)) };
     }
 
@@ -839,8 +859,8 @@ impl Token {
     }
 }
 
-/// A task that has ended, but whose end the queue has not recorded yet. It holds two references: the token's, and the
-/// one of the task's entry in the queue.
+/// A task that has ended, but whose end the queue has not recorded yet. It holds two references:
+/// the token's, and the one of the task's entry in the queue.
 #[derive(Debug)]
 pub(crate) struct EndedTask(TaskRef);
 
@@ -878,8 +898,9 @@ impl EndedTask {
         }
     }
 
-    /// Passes the result to the handle. The queue must already have recorded the end. The handle is woken when the
-    /// returned value is dropped, which must not happen under the lock of the scheduler state.
+    /// Passes the result to the handle. The queue must already have recorded the end. The handle is
+    /// woken when the returned value is dropped, which must not happen under the lock of the
+    /// scheduler state.
     pub(crate) fn finalize(self) -> Finalized {
         let state = &self.0.header().state;
         let now = state.load(Ordering::Relaxed);
@@ -932,7 +953,8 @@ impl Drop for Finalized {
     }
 }
 
-/// Wakes a task that a shutdown has given back when its next attempt may begin; at once if there is no runtime.
+/// Wakes a task that a shutdown has given back when its next attempt may begin; at once if there is
+/// no runtime.
 fn wake_after(delay: Duration, waker: Waker) {
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => {

@@ -1,7 +1,7 @@
 //! The time of a scheduler, in nanoseconds since it was built.
 //!
-//! The time is read for every poll, so it comes from the [`fast_clock`]. Once tokio's clock is paused, the scheduler
-//! follows tokio's clock, so that tests can advance it.
+//! The time is read for every poll, so it comes from the [`fast_clock`]. Once tokio's clock is
+//! paused, the scheduler follows tokio's clock, so that tests can advance it.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -13,9 +13,11 @@ use crate::sync::{AtomicBool, Ordering};
 #[derive(Debug)]
 pub(crate) struct Clock {
     source: TimeSource,
-    /// Whether tokio's clock was paused after the scheduler was built, in which case `source` is ignored.
+    /// Whether tokio's clock was paused after the scheduler was built, in which case `source` is
+    /// ignored.
     is_paused: AtomicBool,
-    /// The moment of nanosecond 0. The next two fields hold the same moment on tokio's clock and on the system clock.
+    /// The moment of nanosecond 0. The next two fields hold the same moment on tokio's clock and on
+    /// the system clock.
     epoch: Instant,
     tokio_epoch: tokio::time::Instant,
     system_epoch: SystemTime,
@@ -80,8 +82,8 @@ impl Clock {
         self.epoch.checked_add(Duration::from_nanos(ns)).unwrap_or(self.epoch)
     }
 
-    /// Notes that a sleep of `slept` on tokio's clock, begun at `begin_ns`, has ended. If much less time has passed
-    /// on this clock, tokio's clock must be paused, and is followed from now on.
+    /// Notes that a sleep of `slept` on tokio's clock, begun at `begin_ns`, has ended. If much less
+    /// time has passed on this clock, tokio's clock must be paused, and is followed from now on.
     pub(crate) fn note_sleep(&self, begin_ns: u64, slept: Duration) {
         let passed_ns = self.now_ns().saturating_sub(begin_ns);
         if matches!(self.source, TimeSource::Counter { .. }) && passed_ns < nanos(slept) / 2 {
@@ -89,8 +91,8 @@ impl Clock {
         }
     }
 
-    /// Returns the time of the system clock. While tokio's clock is paused, the result advances with that clock
-    /// instead.
+    /// Returns the time of the system clock. While tokio's clock is paused, the result advances
+    /// with that clock instead.
     pub(crate) fn system_now(&self) -> SystemTime {
         match self.source {
             TimeSource::Counter { .. } if !self.is_paused.load(Ordering::Relaxed) => {
@@ -105,7 +107,8 @@ impl Clock {
         now_ns.saturating_add(nanos(after))
     }
 
-    /// Converts an instant to the scheduler's time. An instant from before the scheduler was built becomes 0.
+    /// Converts an instant to the scheduler's time. An instant from before the scheduler was built
+    /// becomes 0.
     pub(crate) fn at(&self, instant: Instant) -> u64 {
         nanos(instant.saturating_duration_since(self.epoch))
     }

@@ -1,9 +1,10 @@
 //! Keeps tokio's paused clock from jumping ahead while blocking or compute tasks are at work.
 //!
-//! tokio does not advance a paused clock while a `spawn_blocking` runs. So one such job, the *holder*, lasts for as long
-//! as our own threads have work. But a task may itself wait for the clock, for example for its timeout. That cannot be
-//! told from work, so the holder gives up after some real time. Each time it does, its patience is halved, which bounds
-//! the time that a test can lose.
+//! tokio does not advance a paused clock while a `spawn_blocking` runs. So one such job, the
+//! *holder*, lasts for as long as our own threads have work. But a task may itself wait for the
+//! clock, for example for its timeout. That cannot be told from work, so the holder gives up after
+//! some real time. Each time it does, its patience is halved, which bounds the time that a test can
+//! lose.
 //!
 //! No loom model pauses the clock, so this module uses the locks of the standard library.
 
@@ -19,8 +20,8 @@ use crate::engine::panics::catch;
 
 /// How long the first holder waits for any task to begin or end.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Tasks may follow each other until a timer fires. So the clock is held at one instant for at most this many times the
-/// patience.
+/// Tasks may follow each other until a timer fires. So the clock is held at one instant for at most
+/// this many times the patience.
 const PATIENCES_PER_INSTANT: u32 = 4;
 
 #[derive(Debug, Default)]
@@ -80,20 +81,22 @@ impl ClockHold {
         let Some(job) = self.jobs.next() else { return };
         let mut state = self.change();
         if !state.has_holder && !state.is_over && !state.patience().is_zero() {
-            // Spawn under the lock, so that no other caller returns before the clock is held. tokio panics if the system
-            // refuses a thread.
+            // Spawn under the lock, so that no other caller returns before the clock is held. tokio
+            // panics if the system refuses a thread.
             state.has_holder = catch(|| runtime.spawn_blocking(job)).is_ok();
         }
     }
 
-    /// Counts this thread as at work. The count must last from before it takes a task until it has woken the handle.
+    /// Counts this thread as at work. The count must last from before it takes a task until it has
+    /// woken the handle.
     pub(crate) fn work(&self) -> Option<Work<'_>> {
         let mut state = self.is_enabled.load(Relaxed).then(|| self.change())?;
         state.working += 1;
         Some(Work { hold: self, expiries: state.expiries })
     }
 
-    /// Blocks until no thread is at work and no task is about to run, or until the patience is used up.
+    /// Blocks until no thread is at work and no task is about to run, or until the patience is used
+    /// up.
     pub(crate) fn hold(&self, is_any_about_to_run: impl Fn() -> bool) {
         let mut state = loop {
             let began = Instant::now();

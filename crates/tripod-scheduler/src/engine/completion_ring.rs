@@ -1,7 +1,8 @@
-//! Tasks that have ended at a driver, but are not finalized: the queue has not yet recorded their end or freed their
-//! permits.
+//! Tasks that have ended at a driver, but are not finalized: the queue has not yet recorded their
+//! end or freed their permits.
 //!
-//! The driver writes the ring without a lock. Every thread may read it, under the lock of the scheduler state.
+//! The driver writes the ring without a lock. Every thread may read it, under the lock of the
+//! scheduler state.
 #![allow(unsafe_code, reason = "ended tasks are in atomic pointers")]
 
 #[cfg(all(test, loom))]
@@ -47,10 +48,11 @@ impl CompletionRing {
         self.put.load(Ordering::SeqCst) == self.taken.load(Ordering::Acquire)
     }
 
-    /// Puts a task in. Only the driver may call this, and only while the ring [is not full](Self::is_full).
+    /// Puts a task in. Only the driver may call this, and only while the ring [is not
+    /// full](Self::is_full).
     ///
-    /// A thread that waits for a task or a permit sets a flag first and then reads the rings. So the driver has to
-    /// check for such flags after this call.
+    /// A thread that waits for a task or a permit sets a flag first and then reads the rings. So
+    /// the driver has to check for such flags after this call.
     pub(crate) fn put(&self, ended: EndedTask, now_ns: u64) {
         let put = self.put.load(Ordering::Relaxed);
         let (slot, time) = &self.slots[put as usize % BATCH_MAX];

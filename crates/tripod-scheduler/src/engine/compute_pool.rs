@@ -12,8 +12,8 @@ pub(crate) struct ComputePool {
     pub(crate) jobs: Jobs,
 }
 
-/// Starts rayon's global pool if necessary, and returns whether rayon has a pool for this thread. Rayon would start the
-/// global pool on first use too, but would panic if that fails.
+/// Starts rayon's global pool if necessary, and returns whether rayon has a pool for this thread.
+/// Rayon would start the global pool on first use too, but would panic if that fails.
 pub(crate) fn start_default_pool() -> bool {
     static IS_RUNNING: OnceLock<bool> = OnceLock::new();
     // An error without a source says that the pool was started before.
@@ -34,7 +34,8 @@ impl ComputePool {
         Self { pool, jobs: Jobs::default() }
     }
 
-    /// Makes a thread of the pool look for a task. After each task, the thread looks for the next one.
+    /// Makes a thread of the pool look for a task. After each task, the thread looks for the next
+    /// one.
     pub(crate) fn wake(&self) {
         let Some(job) = self.jobs.next() else { return };
         match &self.pool {

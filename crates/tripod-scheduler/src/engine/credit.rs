@@ -1,7 +1,9 @@
-//! The permits and IDs that each thread has drawn from the queue, and the tasks that it has started with them.
+//! The permits and IDs that each thread has drawn from the queue, and the tasks that it has started
+//! with them.
 //!
-//! A thread starts and ends such tasks under the lock of its own shard, which no other thread takes until the credit is
-//! [recalled](super::shared). Lock order: the scheduler's state, then a shard, then the inbox.
+//! A thread starts and ends such tasks under the lock of its own shard, which no other thread takes
+//! until the credit is [recalled](super::shared). Lock order: the scheduler's state, then a shard,
+//! then the inbox.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -37,7 +39,8 @@ impl CreditSlot {
 #[derive(Debug)]
 pub(crate) struct Credits {
     shards: Box<[CachePadded<Mutex<Credit>>]>,
-    /// When the credit is recalled at the latest, so that the queue learns of timeouts before they are due.
+    /// When the credit is recalled at the latest, so that the queue learns of timeouts before they
+    /// are due.
     pub(crate) recall_ns: AtomicU64,
 }
 
@@ -78,7 +81,8 @@ pub(crate) struct Credit {
     pub(crate) ids: VecDeque<TaskId>,
     running: Vec<Option<StartedOnCredit<TaskPtr>>>,
     vacant: Vec<usize>,
-    /// The ended tasks, each with the index of its kind in `kinds`. So a batch of them takes one reference to the name.
+    /// The ended tasks, each with the index of its kind in `kinds`. So a batch of them takes one
+    /// reference to the name.
     ended: Vec<(EndedOnCredit, Option<usize>)>,
     kinds: Vec<Arc<str>>,
 }
@@ -112,7 +116,8 @@ impl Credit {
         self.running.get_mut(place.index())?.as_mut().filter(|task| task.id == id)
     }
 
-    /// Takes out the record of a task, unless the queue has adopted the task. Its permit is unused again.
+    /// Takes out the record of a task, unless the queue has adopted the task. Its permit is unused
+    /// again.
     #[inline]
     pub(crate) fn take(
         &mut self,
@@ -136,7 +141,8 @@ impl Credit {
         tasks
     }
 
-    /// Keeps the end of a task for the history. Returns whether there is a batch of ends to [report](Self::report_ends).
+    /// Keeps the end of a task for the history. Returns whether there is a batch of ends to
+    /// [report](Self::report_ends).
     #[inline]
     pub(crate) fn note_end(&mut self, task: EndedOnCredit, kind: Option<&Arc<str>>) -> bool {
         let kind = kind.map(|kind| {

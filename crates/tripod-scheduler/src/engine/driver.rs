@@ -1,11 +1,12 @@
 //! A driver: a tokio task that polls the scheduler's tasks one by one, in order of priority.
 //!
-//! Each worker of the user's runtime has one, so timers and sockets work inside tasks as usual. A driver takes
-//! several tasks with one lock. Before each poll it checks for more urgent tasks. It yields often enough for the
-//! runtime to do its other work.
+//! Each worker of the user's runtime has one, so timers and sockets work inside tasks as usual. A
+//! driver takes several tasks with one lock. Before each poll it checks for more urgent tasks. It
+//! yields often enough for the runtime to do its other work.
 //!
-//! A driver never touches the queue or its lock. It starts new tasks on [credit](super::credit), or trades completed tasks for
-//! them in [`SchedulerCore::exchange`]. It gets the token for the first poll of each from [`SchedulerCore::begin`].
+//! A driver never touches the queue or its lock. It starts new tasks on [credit](super::credit), or
+//! trades completed tasks for them in [`SchedulerCore::exchange`]. It gets the token for the first
+//! poll of each from [`SchedulerCore::begin`].
 
 #[cfg(all(test, loom))]
 mod model;
@@ -26,20 +27,21 @@ use crate::queue::policy::PollingTimes;
 use crate::sync::{Ordering, fence};
 pub(crate) use stand_in::stand_in;
 
-/// How long a driver runs before it yields, while another driver sleeps. A worker of the runtime is then free to
-/// handle sockets and timers.
+/// How long a driver runs before it yields, while another driver sleeps. A worker of the runtime is
+/// then free to handle sockets and timers.
 const SLICE_NS: u64 = 100_000;
-/// How long a driver runs before it yields, while all drivers are awake. The runtime checks sockets and timers at every
-/// 61st yield.
+/// How long a driver runs before it yields, while all drivers are awake. The runtime checks sockets
+/// and timers at every 61st yield.
 const SLICE_BUSY_NS: u64 = 16_000;
 const SLICE_POLLS: u32 = 2_000;
 /// The tasks that a driver takes at once should need no more than this time to be polled.
 const BATCH_NS: u64 = 50_000;
-/// If a driver last got fewer than `GATHER_MIN` new tasks, it waits for `GATHER_NS` before it takes the lock again.
+/// If a driver last got fewer than `GATHER_MIN` new tasks, it waits for `GATHER_NS` before it takes
+/// the lock again.
 const GATHER_MIN: usize = 8;
 const GATHER_NS: u64 = 1_000;
-/// A poll that takes longer than this counts as long. It delays other tasks on its worker, so the task then queues behind
-/// other tasks of its priority.
+/// A poll that takes longer than this counts as long. It delays other tasks on its worker, so the
+/// task then queues behind other tasks of its priority.
 pub(crate) const LONG_POLL_NS: u64 = 1_000_000;
 /// How long a driver searches for work before it sleeps. Only one driver searches at a time.
 const SEARCH_NS: u64 = 30_000;
@@ -62,13 +64,15 @@ pub(crate) struct Driver {
     /// The value of `polls` when the driver last took new tasks from the queue.
     last_visit: u32,
     last_started: usize,
-    /// How many tasks may start at once while the heap is limited. It doubles as long as all of them are [light](crate::heap::Light).
+    /// How many tasks may start at once while the heap is limited. It doubles as long as all of
+    /// them are [light](crate::heap::Light).
     light_room: usize,
-    /// A bit for each row of the run queue into which this driver has [put a task back](Self::requeue).
+    /// A bit for each row of the run queue into which this driver has [put a task
+    /// back](Self::requeue).
     requeued_rows: u8,
     search_policy: SearchPolicy,
-    /// Whether a completed task has to be reported soon. Other completed tasks can wait, since a thread that asks about a
-    /// task finalizes it anyway.
+    /// Whether a completed task has to be reported soon. Other completed tasks can wait, since a
+    /// thread that asks about a task finalizes it anyway.
     must_report: bool,
     starts: Vec<TaskStart<TaskPtr>>,
     deferred: DeferredActions,
@@ -76,8 +80,8 @@ pub(crate) struct Driver {
 
 /// Decides whether to search for work before sleeping, by the success of earlier searches.
 ///
-/// Searching pays off while another thread submits tasks in a row. It does not pay off while tasks wait for sockets,
-/// timers, or work that the runtime does on this worker once the driver sleeps.
+/// Searching pays off while another thread submits tasks in a row. It does not pay off while tasks
+/// wait for sockets, timers, or work that the runtime does on this worker once the driver sleeps.
 #[derive(Debug)]
 struct SearchPolicy {
     is_possible: bool,
@@ -163,9 +167,11 @@ impl Driver {
         while let Some(token) = self.next() {
             self.run(token);
             polls_left -= 1;
-            // Count polls as well as time, because a paused clock never reaches the end of the slice.
+            // Count polls as well as time, because a paused clock never reaches the end of the
+            // slice.
             if self.now >= end || polls_left == 0 || !has_budget_remaining() {
-                // Check for completed tasks first, because `is_cancelled` takes a lock that all drivers share.
+                // Check for completed tasks first, because `is_cancelled` takes a lock that all
+                // drivers share.
                 let has_completed = !self.remote().completed.is_empty();
                 if self.must_report || (has_completed && self.shared.closing.is_cancelled()) {
                     self.finalize();
@@ -194,7 +200,8 @@ impl Driver {
                 if self.shared.work(Ordering::SeqCst) != 0 {
                     continue;
                 }
-                // Call for help, because the poll may take a long time and the other driver may have left more tasks.
+                // Call for help, because the poll may take a long time and the other driver may
+                // have left more tasks.
                 return self.steal().inspect(|_| {
                     self.shared.drivers.call_stand_in();
                     self.shared.wake_for_work();
@@ -208,7 +215,8 @@ impl Driver {
             let remote = &self.shared.drivers.remotes()[self.number];
             if let Some(token) = remote.run_queue.next(&mut self.cursor, row) {
                 if self.cursor.rows | shared != 0 {
-                    // The poll may take a long time, so another driver should take the remaining tasks.
+                    // The poll may take a long time, so another driver should take the remaining
+                    // tasks.
                     self.shared.drivers.wake_helper();
                 }
                 return Some(token);
@@ -238,11 +246,13 @@ impl Driver {
         fence(Ordering::SeqCst);
     }
 
-    /// Takes the scheduler's lock once, to hand in this driver's completed tasks and to start new ones.
+    /// Takes the scheduler's lock once, to hand in this driver's completed tasks and to start new
+    /// ones.
     fn start_new(&mut self, priority: Priority, fair: usize) {
         let Self { shared, cursor, starts, deferred, .. } = self;
         let remote = &shared.drivers.remotes()[self.number];
-        // The first poll of a task shows how much heap it needs, and so whether the next task may start.
+        // The first poll of a task shows how much heap it needs, and so whether the next task may
+        // start.
         let limits_heap = shared.admission.limits_heap();
         let is_one_by_one = limits_heap && self.light_room == 1;
         let room = if limits_heap { fair.min(self.light_room) } else { fair }
@@ -250,8 +260,9 @@ impl Driver {
         if room == 0 || remote.run_queue.room(cursor, priority.index()) == 0 {
             return;
         }
-        // A small batch suggests that another thread is submitting tasks one by one. Wait a moment, because taking each
-        // task at once would move the lock and the state between two processors every time.
+        // A small batch suggests that another thread is submitting tasks one by one. Wait a moment,
+        // because taking each task at once would move the lock and the state between two processors
+        // every time.
         let gathered_ns = if self.last_started < GATHER_MIN && !is_one_by_one {
             self.last_visit_ns + GATHER_NS
         } else {
@@ -266,8 +277,8 @@ impl Driver {
                 break;
             }
         }
-        // If there are few tasks of this priority, tasks of lower priorities are taken too. The run queue keeps the
-        // priorities apart.
+        // If there are few tasks of this priority, tasks of lower priorities are taken too. The run
+        // queue keeps the priorities apart.
         let room_at = |level, taken: usize| room.min(taken + remote.run_queue.room(cursor, level));
         let room_at_all = || (0..Priority::COUNT).map(|level| room_at(level, 0)).min().unwrap_or(0);
         if shared.has_queued() || !shared.start_on_credit(self.now, room_at_all(), starts) {
@@ -294,13 +305,15 @@ impl Driver {
             None => {}
         }
         starts.clear();
-        // Read the clock again, so that the time spent here does not count as part of the next poll.
+        // Read the clock again, so that the time spent here does not count as part of the next
+        // poll.
         self.now = shared.clock.now_ns();
         (self.last_visit_ns, self.last_visit) = (self.now, self.polls);
         shared.telemetry.dispatched(self.last_started as u64, self.now.saturating_sub(begin));
     }
 
-    /// Takes an overdue task of a lower priority into this driver's run queue, if there is such a task.
+    /// Takes an overdue task of a lower priority into this driver's run queue, if there is such a
+    /// task.
     #[cold]
     fn check_lower_priorities(&mut self) {
         self.give_up_passed_tasks();
@@ -316,7 +329,8 @@ impl Driver {
             return;
         }
         if self.shared.inbox.arrived(Ordering::Relaxed) != 0 {
-            // Move new tasks from the inbox into the queue, because only tasks in the queue can become overdue.
+            // Move new tasks from the inbox into the queue, because only tasks in the queue can
+            // become overdue.
             self.shared.finalize_all();
         }
         let pending = self.shared.pending();
@@ -326,8 +340,9 @@ impl Driver {
         }
     }
 
-    /// Moves the requeued tasks that more urgent ones keep waiting to the woken tasks, where they can become overdue. Rows with only
-    /// new tasks stay. Otherwise the driver would start further tasks of their priority, until these hold all permits.
+    /// Moves the requeued tasks that more urgent ones keep waiting to the woken tasks, where they
+    /// can become overdue. Rows with only new tasks stay. Otherwise the driver would start further
+    /// tasks of their priority, until these hold all permits.
     fn give_up_passed_tasks(&mut self) {
         let Self { shared, cursor, number, requeued_rows, .. } = self;
         *requeued_rows &= cursor.rows;
@@ -372,7 +387,8 @@ impl Driver {
         }
     }
 
-    /// Queues a task that was woken during its own poll. It stays with this driver, unless other tasks have to go first.
+    /// Queues a task that was woken during its own poll. It stays with this driver, unless other
+    /// tasks have to go first.
     fn requeue(&mut self, token: Token) {
         let level = token.task().priority().index();
         let run_queue = &self.shared.drivers.remotes()[self.number].run_queue;
@@ -387,8 +403,8 @@ impl Driver {
         }
     }
 
-    /// Puts an ended task into this driver's completion ring, so that the queue records its end later. If its result or
-    /// permits are awaited, the end is recorded at once.
+    /// Puts an ended task into this driver's completion ring, so that the queue records its end
+    /// later. If its result or permits are awaited, the end is recorded at once.
     fn end(&mut self, ended: EndedTask, watch: Option<TaskRef>) {
         let Err(ended) = self.shared.end_on_credit(ended, self.now) else { return };
         self.must_report |= ended.task().extra().is_some() || self.shared.reports_all();
@@ -446,8 +462,8 @@ impl Driver {
     }
 }
 
-/// Polls a task once, beginning at `begin_ns`. Returns the outcome and the time after the poll. If the task has ended,
-/// its memory is released.
+/// Polls a task once, beginning at `begin_ns`. Returns the outcome and the time after the poll. If
+/// the task has ended, its memory is released.
 #[inline]
 pub(crate) fn poll(
     shared: &SchedulerCore,

@@ -1,8 +1,8 @@
 //! The drivers of a scheduler, as other threads see them: which ones sleep, and how to wake them.
 //!
-//! A thread that adds work calls [`DriverPool::wake_one`] afterwards. A driver without work first registers as a
-//! sleeper and then checks for work once more. Fences between the two steps on each side ensure that at least one
-//! side notices the other.
+//! A thread that adds work calls [`DriverPool::wake_one`] afterwards. A driver without work first
+//! registers as a sleeper and then checks for work once more. Fences between the two steps on each
+//! side ensure that at least one side notices the other.
 
 #[cfg(all(test, loom))]
 mod model;
@@ -66,8 +66,8 @@ impl DriverPool {
         &self.remotes
     }
 
-    /// Wakes a driver, unless one is already searching. If no driver sleeps, all may be blocked, so a stand-in is
-    /// called.
+    /// Wakes a driver, unless one is already searching. If no driver sleeps, all may be blocked, so
+    /// a stand-in is called.
     #[inline]
     pub(crate) fn wake_one(&self) {
         // Pairs with the fences in `add_sleeper` and `stop_search`.
@@ -75,8 +75,8 @@ impl DriverPool {
         self.wake_helper();
     }
 
-    /// Like [`wake_one`](Self::wake_one), for a driver that is about to poll one task while it holds further tasks.
-    /// The driver must have run a fence after it took these tasks.
+    /// Like [`wake_one`](Self::wake_one), for a driver that is about to poll one task while it
+    /// holds further tasks. The driver must have run a fence after it took these tasks.
     #[inline]
     pub(crate) fn wake_helper(&self) {
         if self.sleeping.load(Ordering::Relaxed) == 0 {
@@ -86,15 +86,16 @@ impl DriverPool {
         }
     }
 
-    /// Spawns a stand-in if the drivers may all be blocked. A stand-in is an extra tokio task that polls one task in
-    /// their place.
+    /// Spawns a stand-in if the drivers may all be blocked. A stand-in is an extra tokio task that
+    /// polls one task in their place.
     #[inline]
     pub(crate) fn call_stand_in(&self) {
         self.stand_ins.call(&self.runtime);
     }
 
-    /// Called when a stand-in (an extra tokio task that polls in place of blocked drivers) begins. Returns true if all
-    /// drivers are busy, so that it is needed. The answer also decides whether further stand-ins are spawned.
+    /// Called when a stand-in (an extra tokio task that polls in place of blocked drivers) begins.
+    /// Returns true if all drivers are busy, so that it is needed. The answer also decides whether
+    /// further stand-ins are spawned.
     pub(crate) fn begin_stand_in(&self) -> bool {
         self.stand_ins.note_begin();
         let is_needed = self.are_all_working();
@@ -116,15 +117,16 @@ impl DriverPool {
         };
         if let Some(number) = sleeper {
             self.remotes[number].notify.notify_one();
-            // If a worker wakes a tokio task, that task gets the worker's next turn, which other workers cannot
-            // steal. Without this call, the woken driver would not run until the current poll ends.
+            // If a worker wakes a tokio task, that task gets the worker's next turn, which other
+            // workers cannot steal. Without this call, the woken driver would not run until the
+            // current poll ends.
             self.wake_runtime();
         }
     }
 
-    /// Makes tokio wake a worker, if the calling thread is within the scheduler's runtime. It spawns two empty tokio
-    /// tasks. The first pushes the task in this worker's LIFO slot into the queue from which all workers steal. The
-    /// second causes the wake-up.
+    /// Makes tokio wake a worker, if the calling thread is within the scheduler's runtime. It
+    /// spawns two empty tokio tasks. The first pushes the task in this worker's LIFO slot into the
+    /// queue from which all workers steal. The second causes the wake-up.
     fn wake_runtime(&self) {
         if Handle::try_current().is_ok_and(|current| current.id() == self.runtime.id()) {
             self.runtime.spawn(async {});
@@ -132,14 +134,15 @@ impl DriverPool {
         }
     }
 
-    /// Counts the calling driver as polling tasks. Also wakes a parked worker of the runtime if another driver is awake
-    /// but has no worker to run on.
+    /// Counts the calling driver as polling tasks. Also wakes a parked worker of the runtime if
+    /// another driver is awake but has no worker to run on.
     pub(crate) fn start_work(&self) {
         let working = self.working.0.fetch_add(1, Ordering::SeqCst) + 1;
         let is_awaited = working + self.sleeping.load(Ordering::Relaxed) < self.remotes.len();
         if is_awaited && self.has_parked_worker() {
-            // Another driver is awake but does not poll yet. It may wait for this very worker while other workers
-            // sleep, because tokio lets a worker sleep if enough others are searching.
+            // Another driver is awake but does not poll yet. It may wait for this very worker while
+            // other workers sleep, because tokio lets a worker sleep if enough others are
+            // searching.
             self.wake_runtime();
         }
     }
@@ -167,7 +170,8 @@ impl DriverPool {
         }
     }
 
-    /// Registers the calling driver as the one that searches for work; false if there is one already.
+    /// Registers the calling driver as the one that searches for work; false if there is one
+    /// already.
     pub(crate) fn start_search(&self) -> bool {
         !self.is_searching.load(Ordering::Relaxed)
             && !self.is_searching.swap(true, Ordering::SeqCst)
@@ -188,7 +192,8 @@ impl DriverPool {
         fence(Ordering::SeqCst);
     }
 
-    /// Removes a driver that does not sleep after all. If it was woken already, its next sleep ends at once.
+    /// Removes a driver that does not sleep after all. If it was woken already, its next sleep ends
+    /// at once.
     pub(crate) fn remove_sleeper(&self, number: usize) {
         let mut sleepers = lock(&self.sleepers);
         sleepers.retain(|sleeper| *sleeper != number);
@@ -202,10 +207,10 @@ impl DriverPool {
 
     /// Lets the runtime run other tasks, and continues.
     ///
-    /// With several workers this does not use `yield_now`. After `yield_now`, tokio resumes a task only when its
-    /// worker has nothing else to do, and no other worker can take the task over. A long poll of another driver on
-    /// this worker would then block this driver. The driver could also be resumed during its sleep, where it cannot
-    /// be woken.
+    /// With several workers this does not use `yield_now`. After `yield_now`, tokio resumes a task
+    /// only when its worker has nothing else to do, and no other worker can take the task over. A
+    /// long poll of another driver on this worker would then block this driver. The driver could
+    /// also be resumed during its sleep, where it cannot be woken.
     pub(crate) async fn yield_to_runtime(&self) {
         if self.remotes.len() == 1 {
             return yield_now().await;
@@ -224,8 +229,8 @@ impl DriverPool {
     /// Sleeps until this driver is woken.
     pub(crate) async fn sleep(&self, number: usize) {
         self.remotes[number].notify.notified().await;
-        // The wake-up may have been for an earlier sleep. The driver would then still be registered, and would be
-        // woken in place of another driver.
+        // The wake-up may have been for an earlier sleep. The driver would then still be
+        // registered, and would be woken in place of another driver.
         self.remove_sleeper(number);
     }
 }

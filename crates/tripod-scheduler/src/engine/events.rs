@@ -12,8 +12,8 @@ use crate::queue::TaskId;
 use crate::reports::status::TaskEvent;
 use crate::sync::{AtomicUsize, Mutex, Ordering, lock};
 
-/// How many events are kept for a slow listener. A listener that falls further behind loses the oldest events, and is
-/// told how many.
+/// How many events are kept for a slow listener. A listener that falls further behind loses the
+/// oldest events, and is told how many.
 const EVENTS_MAX: usize = if cfg!(any(loom, miri)) { 1 } else { 4096 };
 
 /// A guard that counts as one listener until it is dropped.
@@ -29,7 +29,8 @@ impl Drop for Listener {
 #[derive(Default)]
 pub(crate) struct Events {
     listeners: Arc<AtomicUsize>,
-    /// The channel for the events of all tasks. It takes 600 KiB, so it is created only for the first listener.
+    /// The channel for the events of all tasks. It takes 600 KiB, so it is created only for the
+    /// first listener.
     sender: OnceLock<broadcast::Sender<TaskEvent>>,
     watches: Mutex<HashMap<TaskId, Arc<Notify>>>,
 }
@@ -55,8 +56,8 @@ impl Events {
 
     pub(crate) fn unwatch(&self, id: TaskId, changed: &Arc<Notify>) {
         let mut watches = lock(&self.watches);
-        // One reference is in the map, and the other belongs to the caller. More references mean that there are other
-        // watchers.
+        // One reference is in the map, and the other belongs to the caller. More references mean
+        // that there are other watchers.
         if Arc::strong_count(changed) <= 2 {
             watches.remove(&id);
         }

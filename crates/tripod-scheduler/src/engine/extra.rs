@@ -45,7 +45,8 @@ pub(crate) struct Extra {
     pub(crate) caller: Option<Caller>,
     /// The task's spans, if tracing is on.
     spans: Option<Box<Spans>>,
-    /// Whether the task has been polled. Only then does it get its grace period when it is told to stop.
+    /// Whether the task has been polled. Only then does it get its grace period when it is told to
+    /// stop.
     has_begun: AtomicBool,
     /// The token that is cancelled when the task is told to stop. It is created on first use.
     stop: OnceLock<CancellationToken>,
@@ -85,7 +86,8 @@ impl Default for Extra {
 }
 
 impl Extra {
-    /// The fields for a task without options that needs a full attempt. The task `is_new` if it has not started yet.
+    /// The fields for a task without options that needs a full attempt. The task `is_new` if it has
+    /// not started yet.
     pub(crate) fn of_counted_task(is_new: bool) -> Self {
         let mut extra = Self { attempt: AtomicU32::new(u32::from(!is_new)), ..Self::default() };
         extra.holdings.heap = Some(TaskHeap::counted());
@@ -106,12 +108,14 @@ impl Extra {
         }
     }
 
-    /// Chooses the parent of the task's spans. `submitter` belongs to the task that this thread polls.
+    /// Chooses the parent of the task's spans. `submitter` belongs to the task that this thread
+    /// polls.
     pub(crate) fn trace(&mut self, submitter: Option<&Self>) {
         self.spans = Some(Box::new(Spans::new(submitter.and_then(|extra| extra.spans.as_deref()))));
     }
 
-    /// Called before each poll. Records that the task has been polled, and enters the attempt's span if there is one.
+    /// Called before each poll. Records that the task has been polled, and enters the attempt's
+    /// span if there is one.
     pub(crate) fn enter(&self) -> Option<tracing::span::EnteredSpan> {
         if !self.has_begun.load(Ordering::Relaxed) {
             self.has_begun.store(true, Ordering::Relaxed);

@@ -1,9 +1,10 @@
 //! Submitted tasks that are not in the queue yet.
 //!
-//! A thread that submits many tasks would need the lock of the scheduler state for each, and the state would move
-//! between two processors every time. So the queue reserves IDs for each submitting thread. The thread puts its tasks
-//! into a shard under those IDs. A driver starts them from there if it has [credit](super::credit). Otherwise the next thread
-//! that locks the state adds them to the queue.
+//! A thread that submits many tasks would need the lock of the scheduler state for each, and the
+//! state would move between two processors every time. So the queue reserves IDs for each
+//! submitting thread. The thread puts its tasks into a shard under those IDs. A driver starts them
+//! from there if it has [credit](super::credit). Otherwise the next thread that locks the state
+//! adds them to the queue.
 
 #[cfg(all(test, loom))]
 mod model;
@@ -20,7 +21,8 @@ use crate::sync::{AtomicU32, CachePadded, Mutex, MutexGuard, Ordering, lock};
 
 /// How many threads can submit without contention.
 const SHARDS: usize = if cfg!(loom) { 2 } else { 8 };
-/// The index of the first bit in [`Inbox::arrived`] that stands for a shard. The lower bits stand for priorities.
+/// The index of the first bit in [`Inbox::arrived`] that stands for a shard. The lower bits stand
+/// for priorities.
 const SHARD_SHIFT: usize = 8;
 
 /// How many IDs are reserved for each shard.
@@ -53,8 +55,9 @@ type OpenShards<'a, P> = [Option<MutexGuard<'a, ShardContents<P>>>; SHARDS];
 #[derive(Debug)]
 pub(crate) struct Inbox<P> {
     shards: [SubmitShard<P>; SHARDS],
-    /// A bit for each priority at which tasks may have arrived, and a bit for each shard that is not empty. A shard's bit
-    /// changes only under the lock of that shard. No priority's bit is cleared while any shard's bit remains set.
+    /// A bit for each priority at which tasks may have arrived, and a bit for each shard that is
+    /// not empty. A shard's bit changes only under the lock of that shard. No priority's bit is
+    /// cleared while any shard's bit remains set.
     arrived: CachePadded<AtomicU32>,
 }
 
@@ -75,8 +78,8 @@ impl<P> Inbox<P> {
         self.arrived.0.load(order) as u8
     }
 
-    /// Adds the task that `make` creates for an ID; `None` if no ID is reserved. Also returns whether the inbox had no task
-    /// of the same or a higher priority.
+    /// Adds the task that `make` creates for an ID; `None` if no ID is reserved. Also returns
+    /// whether the inbox had no task of the same or a higher priority.
     pub(crate) fn push<R>(
         &self,
         shard: usize,
@@ -92,8 +95,8 @@ impl<P> Inbox<P> {
         Some((result, is_first))
     }
 
-    /// Sets the bits of a task, and returns whether no task of its priority or a higher one was here before. Called
-    /// under the lock of the shard.
+    /// Sets the bits of a task, and returns whether no task of its priority or a higher one was
+    /// here before. Called under the lock of the shard.
     #[inline]
     fn announce(&self, shard: usize, priority: Priority) -> bool {
         let own = 1 << (SHARD_SHIFT + shard);
@@ -105,9 +108,10 @@ impl<P> Inbox<P> {
         !is_known(self.arrived.0.fetch_or(own | 1 << priority.index(), Ordering::SeqCst))
     }
 
-    /// Takes out all tasks, the oldest first. For each emptied shard that is running low on IDs, calls `lacks_ids` with the
-    /// shard and the number of missing IDs. The shard is not locked during that call, so its thread can keep submitting. The
-    /// caller must hold the lock of the scheduler state.
+    /// Takes out all tasks, the oldest first. For each emptied shard that is running low on IDs,
+    /// calls `lacks_ids` with the shard and the number of missing IDs. The shard is not locked
+    /// during that call, so its thread can keep submitting. The caller must hold the lock of the
+    /// scheduler state.
     ///
     /// If a call takes a task, it also takes every task that any thread submitted earlier.
     pub(crate) fn take_all(
@@ -153,8 +157,9 @@ impl<P> Inbox<P> {
         }
     }
 
-    /// Takes out up to `room` tasks that come before all remaining ones, and passes them to `each`, the oldest first. Takes none if
-    /// only the queue can tell which tasks these are, or if `may_take` returns false once the tasks cannot change any more.
+    /// Takes out up to `room` tasks that come before all remaining ones, and passes them to `each`,
+    /// the oldest first. Takes none if only the queue can tell which tasks these are, or if
+    /// `may_take` returns false once the tasks cannot change any more.
     pub(crate) fn take_next(
         &self,
         room: usize,
@@ -195,7 +200,8 @@ impl<P> Inbox<P> {
         merged.into_iter().for_each(each);
     }
 
-    /// Locks the shards that have a bit in `arrived`. Several threads may do so at once, so the order is that of the numbers.
+    /// Locks the shards that have a bit in `arrived`. Several threads may do so at once, so the
+    /// order is that of the numbers.
     #[inline]
     fn lock_shards(&self, arrived: u32) -> OpenShards<'_, P> {
         std::array::from_fn(|number| {

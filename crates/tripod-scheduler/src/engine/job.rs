@@ -1,4 +1,5 @@
-//! Lets a part of the engine run work of the scheduler on another thread, without depending on the scheduler's type.
+//! Lets a part of the engine run work of the scheduler on another thread, without depending on the
+//! scheduler's type.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -6,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 /// One piece of work. It keeps the scheduler alive until it has run.
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Creates the jobs for one part of the engine. It does not keep the scheduler alive itself, since the scheduler owns
-/// the part.
+/// Creates the jobs for one part of the engine. It does not keep the scheduler alive itself, since
+/// the scheduler owns the part.
 #[derive(Default)]
 pub(crate) struct Jobs(OnceLock<Box<dyn Fn() -> Option<Job> + Send + Sync>>);
 

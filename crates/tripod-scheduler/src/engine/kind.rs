@@ -14,7 +14,8 @@ use crate::queue::lifecycle::LifecycleEnd;
 use crate::queue::{EndedAttempt, Rate};
 use crate::sync::{AtomicBool, Mutex, Ordering, lock};
 
-/// Retries per second that a kind with limited retries always has, so that a kind with little load can retry at all.
+/// Retries per second that a kind with limited retries always has, so that a kind with little load
+/// can retry at all.
 const RETRIES_PER_S: u32 = 10;
 
 /// The limits of a kind, and the callbacks for its tasks.
@@ -107,8 +108,8 @@ impl Kind {
         Arc::clone(&self.callbacks.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Records how long a task of this kind waited for its start. A first attempt also adds to the kind's budget for
-    /// retries.
+    /// Records how long a task of this kind waited for its start. A first attempt also adds to the
+    /// kind's budget for retries.
     pub(crate) fn note_start(&self, now_ns: u64, attempt: u32, waited_ns: u64) {
         if attempt == 1
             && self.is_limited()

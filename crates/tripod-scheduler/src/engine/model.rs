@@ -1,8 +1,8 @@
 //! Shared parts of the loom models: threads that wait like drivers.
 //!
-//! `xtask/loom` explains how to run them. loom tries every interleaving up to a number of preemptions, and every
-//! value that a read may return. The models use the real state, cells, run queues and drivers, but with smaller run
-//! queues and a clock that stands still.
+//! `xtask/loom` explains how to run them. loom tries every interleaving up to a number of
+//! preemptions, and every value that a read may return. The models use the real state, cells, run
+//! queues and drivers, but with smaller run queues and a clock that stands still.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
@@ -29,7 +29,8 @@ pub(crate) fn check_for(
     preemptions: usize,
     run: impl Fn() + Send + Sync + 'static,
 ) {
-    // Static data is created outside of the model, because every run of a model must do the same things.
+    // Static data is created outside of the model, because every run of a model must do the same
+    // things.
     fixture::prepare();
     let mut model = loom::model::Builder::new();
     model.preemption_bound = Some(preemptions);

@@ -1,7 +1,8 @@
 //! Catches panics of user code: futures, destructors and results.
 //!
-//! A caught panic contains its message but not its location, which only the panic hook knows. So the first scheduler
-//! installs a hook that records the location while the thread polls a task, and then calls the previous hook.
+//! A caught panic contains its message but not its location, which only the panic hook knows. So
+//! the first scheduler installs a hook that records the location while the thread polls a task, and
+//! then calls the previous hook.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -18,7 +19,8 @@ thread_local! {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Panic {
     pub(crate) message: String,
-    /// File, line and column; `None` for a panic outside of a task's poll, or if another hook has replaced ours.
+    /// File, line and column; `None` for a panic outside of a task's poll, or if another hook has
+    /// replaced ours.
     pub(crate) location: Option<String>,
 }
 
@@ -68,8 +70,8 @@ fn message(payload: Box<dyn Any + Send>) -> String {
         (_, Some(text)) => text.clone(),
         _ => "the panic carries no text".to_owned(),
     };
-    // The destructor of the payload may panic too. The payload of that panic is leaked, because its destructor could
-    // panic again.
+    // The destructor of the payload may panic too. The payload of that panic is leaked, because its
+    // destructor could panic again.
     if let Err(second) = catch_unwind(AssertUnwindSafe(|| drop(payload))) {
         std::mem::forget(second);
     }

@@ -1,9 +1,9 @@
 //! The watchdog's thread, which does the work that a blocked worker cannot do.
 //!
-//! The thread makes the [watchdog](super::watchdog) check for long polls, and reports them. It also measures the heap of
-//! blocking tasks and the resident memory, starts extra requests, and updates the metric series of single tasks. It warns if the
-//! line for permits stands still.
-//! It sleeps while nothing is polled.
+//! The thread makes the [watchdog](super::watchdog) check for long polls, and reports them. It also
+//! measures the heap of blocking tasks and the resident memory, starts extra requests, and updates
+//! the metric series of single tasks. It warns if the line for permits stands still. It sleeps
+//! while nothing is polled.
 
 use std::collections::HashMap;
 use std::panic::Location;
@@ -15,8 +15,8 @@ use crate::engine::watchdog::TICK;
 use crate::heap::Heap;
 use crate::reports::stats::LongPoll;
 
-/// After this many ticks without work, the thread sleeps. The metric series of the largest tasks are also renewed at this
-/// interval.
+/// After this many ticks without work, the thread sleeps. The metric series of the largest tasks
+/// are also renewed at this interval.
 const IDLE_TICKS: u32 = 20;
 /// The log reports blocking tasks from the same place in the source at most this often.
 const LOG_EVERY: Duration = Duration::from_secs(10);
@@ -89,7 +89,8 @@ impl PatrolState {
         let working_heap = shared.admission.heap.as_ref().filter(|heap| heap.working() > 0);
         let has_grown = working_heap.is_some_and(|heap| heap.read_meter(shared.clock.now_ns()));
         if !shared.clock.follows_tokio() {
-            // Light attempts do not read the meter, and long ones may have no full attempt beside them.
+            // Light attempts do not read the meter, and long ones may have no full attempt beside
+            // them.
             shared.admission.heap.as_ref().inspect(|heap| heap.review_calm(shared.clock.now_ns()));
             shared.start_extra_request();
         }

@@ -1,8 +1,9 @@
-//! Decides when to warn that the line for the permits of `concurrency` stands still, and when to check whether a line that moves
-//! is needlessly long.
+//! Decides when to warn that the line for the permits of `concurrency` stands still, and when to
+//! check whether a line that moves is needlessly long.
 //!
-//! Tasks that wait for each other look like tasks that are merely long. So each warning doubles the time for the next
-//! one: long tasks soon cause none, and a hang is still reported. This is a plain state machine without clock or lock.
+//! Tasks that wait for each other look like tasks that are merely long. So each warning doubles the
+//! time for the next one: long tasks soon cause none, and a hang is still reported. This is a plain
+//! state machine without clock or lock.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::queue::NEVER;
 /// How long the line stands still before the first warning.
 const PATIENCE_NS: u64 = 5_000_000_000;
 
-/// A task that has waited this long for the default concurrency has waited long. A line is checked at this interval.
+/// A task that has waited this long for the default concurrency has waited long. A line is checked
+/// at this interval.
 pub(crate) const LONG_WAIT_NS: u64 = 1_000_000_000;
 
 #[derive(Debug)]
@@ -72,7 +74,8 @@ impl PermitWatch {
         (self.is_checked, self.check_ns) = (false, NEVER);
     }
 
-    /// Returns how long the line has stood still, if a warning is due. That happens once for each standstill.
+    /// Returns how long the line has stood still, if a warning is due. That happens once for each
+    /// standstill.
     pub(crate) fn take_due(&mut self, now_ns: u64) -> Option<Duration> {
         if now_ns < self.due_ns {
             return None;

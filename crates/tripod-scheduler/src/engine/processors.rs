@@ -1,7 +1,8 @@
 //! Finds out whether the process leaves processors idle.
 //!
-//! The measure is the number of threads that are ready to run. Processor time would mislead on a busy machine, where a thread
-//! that computes gets little of it. A runtime may have fewer workers than there are processors, so its workers count too.
+//! The measure is the number of threads that are ready to run. Processor time would mislead on a
+//! busy machine, where a thread that computes gets little of it. A runtime may have fewer workers
+//! than there are processors, so its workers count too.
 //!
 //! No loom model has a budget with a limit, so this module uses the locks of the standard library.
 
@@ -31,7 +32,8 @@ struct Looks {
     working: usize,
     /// When the time that counting has taken so far is earned back.
     earned_ns: u64,
-    /// How often the workers had parked or woken at the last look, and when that number was last seen to change.
+    /// How often the workers had parked or woken at the last look, and when that number was last
+    /// seen to change.
     parks: u64,
     parked_ns: u64,
 }
@@ -45,9 +47,9 @@ impl Processors {
         self.count
     }
 
-    /// How many threads beside the calling one run or are ready to run; 0 where the system does not say.
-    /// `working` gives the number of tasks that are being polled or await work that they have handed off. When counting would cost
-    /// too much, each further task counts as one more thread.
+    /// How many threads beside the calling one run or are ready to run; 0 where the system does not
+    /// say. `working` gives the number of tasks that are being polled or await work that they have
+    /// handed off. When counting would cost too much, each further task counts as one more thread.
     pub(crate) fn runnable_threads(&self, working: impl Fn() -> usize) -> usize {
         let mut looks = self.looks.lock().unwrap_or_else(PoisonError::into_inner);
         let began_ns = fast_clock::now_ns();
@@ -63,8 +65,9 @@ impl Processors {
         (looks.runnable + working()).saturating_sub(looks.working) + waiting_threads()
     }
 
-    /// How many threads compute for the `working` tasks, if that can be one for each processor; otherwise their number. Other work of
-    /// the process does not count, since it need not keep tasks from waiting side by side.
+    /// How many threads compute for the `working` tasks, if that can be one for each processor;
+    /// otherwise their number. Other work of the process does not count, since it need not keep
+    /// tasks from waiting side by side.
     pub(crate) fn busy_with(&self, working: impl Fn() -> usize) -> usize {
         let tasks = working();
         if tasks < self.count { tasks } else { tasks.min(self.runnable_threads(working)) }

@@ -1,7 +1,7 @@
 //! Limits the retries of a kind of task to a share of its load.
 //!
-//! With this limit, clients that wait for a failing service do not keep it overloaded with their retries. The counts
-//! are kept per second in a ring of fixed size.
+//! With this limit, clients that wait for a failing service do not keep it overloaded with their
+//! retries. The counts are kept per second in a ring of fixed size.
 
 /// The length of the window in seconds, including the current second.
 const WINDOW_S: u64 = 10;
@@ -13,8 +13,9 @@ const NANOS_PER_S: u64 = 1_000_000_000;
 
 /// Limits the retries of a kind of task to a share of its first attempts.
 ///
-/// In the 10 s before any retry the number of retries is at most `share_percent` of the first attempts in these 10 s,
-/// plus `floor_per_s` for each second. The idea comes from Finagle, which uses 20 % and 10 per second: see [Retry
+/// In the 10 s before any retry the number of retries is at most `share_percent` of the first
+/// attempts in these 10 s, plus `floor_per_s` for each second. The idea comes from Finagle, which
+/// uses 20 % and 10 per second: see [Retry
 /// Budgets](https://finagle.github.io/blog/2016/02/08/retry-budgets).
 #[derive(Clone, Debug)]
 pub(crate) struct RetryBudget {
@@ -35,8 +36,8 @@ struct Counts {
 }
 
 impl RetryBudget {
-    /// Allows `share_percent` retries per 100 first attempts, plus `floor_per_s` retries each second, so that a quiet
-    /// kind can retry.
+    /// Allows `share_percent` retries per 100 first attempts, plus `floor_per_s` retries each
+    /// second, so that a quiet kind can retry.
     ///
     /// All values are valid: 200 % allows two retries for each task, and zero for both allows none.
     #[must_use]
@@ -53,8 +54,8 @@ impl RetryBudget {
 
     /// Counts the first attempt of a task.
     ///
-    /// `now_ns` counts from any fixed moment, which is the same for all calls. If it is earlier than in a previous
-    /// call, that call's time is used.
+    /// `now_ns` counts from any fixed moment, which is the same for all calls. If it is earlier
+    /// than in a previous call, that call's time is used.
     pub(crate) fn note_attempt(&mut self, now_ns: u64) {
         let slot = self.advance(now_ns);
         self.ring[slot].attempts += 1;
@@ -86,9 +87,9 @@ impl RetryBudget {
         slot(self.newest_s)
     }
 
-    /// Clears the counts that are too old at `now_s`. The current second has only begun, so the window covers 9 to 10
-    /// s and the ring 10 to 11 s. Attempts are summed over the window and retries over the ring. Both err towards
-    /// fewer retries, so the limit holds for exactly 10 s.
+    /// Clears the counts that are too old at `now_s`. The current second has only begun, so the
+    /// window covers 9 to 10 s and the ring 10 to 11 s. Attempts are summed over the window and
+    /// retries over the ring. Both err towards fewer retries, so the limit holds for exactly 10 s.
     #[cold]
     fn forget_until(&mut self, now_s: u64) {
         let passed_s = (now_s - self.newest_s).min(RING_S);

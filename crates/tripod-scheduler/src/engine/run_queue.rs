@@ -1,7 +1,8 @@
 //! A driver's local run queue: tasks that it has taken with one lock, and polls one by one.
 //!
-//! Other drivers can steal from the queue during a long poll. The queue has a row of slots for each priority. Only
-//! the owner puts a token into a slot; the owner or a thief takes it out, by swapping it for null.
+//! Other drivers can steal from the queue during a long poll. The queue has a row of slots for each
+//! priority. Only the owner puts a token into a slot; the owner or a thief takes it out, by
+//! swapping it for null.
 #![allow(
     unsafe_code,
     reason = "tokens are in atomic pointers, for the thread that takes them first"
@@ -26,7 +27,8 @@ pub(crate) const BATCH_MAX: usize = if cfg!(loom) { 2 } else { 64 };
 pub(crate) const OVERDUE: usize = Priority::COUNT;
 const ROWS: usize = Priority::COUNT + 1;
 
-/// A row of slots. The owner fills it from the first slot to the last, and starts again once it is empty.
+/// A row of slots. The owner fills it from the first slot to the last, and starts again once it is
+/// empty.
 #[derive(Debug)]
 struct Row([AtomicPtr<CellHeader>; BATCH_MAX]);
 
@@ -104,7 +106,8 @@ impl RunQueue {
         self.rows.iter().enumerate().filter(move |(number, _)| used & 1 << number != 0)
     }
 
-    /// Takes the first token of the highest row, and returns it with the row's number. Any thread may call this.
+    /// Takes the first token of the highest row, and returns it with the row's number. Any thread
+    /// may call this.
     pub(crate) fn steal(&self) -> Option<(usize, Token)> {
         self.used_rows().rev().find_map(|(number, row)| {
             let slots = row.0.iter().filter(|slot| !slot.load(Ordering::Relaxed).is_null());

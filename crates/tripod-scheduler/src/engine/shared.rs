@@ -1,11 +1,12 @@
 //! The state that the scheduler, its drivers, tasks and handles share.
 //!
-//! One lock guards the [`SchedulerState`]. No user code runs under it: no future, destructor, waker or callback. The
-//! actions that follow from a change are collected in [`DeferredActions`] and run after the lock is released.
+//! One lock guards the [`SchedulerState`]. No user code runs under it: no future, destructor, waker
+//! or callback. The actions that follow from a change are collected in [`DeferredActions`] and run
+//! after the lock is released.
 //!
-//! A driver takes the lock once for up to 64 tasks, so the state lags behind the drivers. A thread that needs the permits
-//! or results of completed tasks therefore empties the drivers' completion rings first. While no task waits, tasks start on
-//! [`credit`] and do not need the lock at all.
+//! A driver takes the lock once for up to 64 tasks, so the state lags behind the drivers. A thread
+//! that needs the permits or results of completed tasks therefore empties the drivers' completion
+//! rings first. While no task waits, tasks start on [`credit`] and do not need the lock at all.
 #![allow(unsafe_code, reason = "the queue hands out pointers, whose references it owns")]
 
 mod credit;
@@ -78,7 +79,8 @@ pub(crate) struct SchedulerState {
     submissions: Vec<Submission<TaskPtr>>,
     /// IDs that are about to enter the inbox.
     new_ids: VecDeque<TaskId>,
-    /// The shards of credit that a recall has to visit, and those that may have reserved IDs, each as a set of bits.
+    /// The shards of credit that a recall has to visit, and those that may have reserved IDs, each
+    /// as a set of bits.
     open_shards: u64,
     shards_with_ids: u64,
     /// When the alarm goes off.
@@ -109,13 +111,13 @@ impl SchedulerState {
     }
 }
 
-/// How often to try the lock before sleeping for it. A driver holds it for some microseconds, which is less than a
-/// sleep costs.
+/// How often to try the lock before sleeping for it. A driver holds it for some microseconds, which
+/// is less than a sleep costs.
 #[cfg(not(loom))]
 const LOCK_TRIES: u32 = 40;
 
-/// The state that all parts of a scheduler share. It is aligned so that the reference count, which changes with each task,
-/// has its own cache line.
+/// The state that all parts of a scheduler share. It is aligned so that the reference count, which
+/// changes with each task, has its own cache line.
 #[repr(align(128))]
 pub(crate) struct SchedulerCore {
     state: CachePadded<Mutex<SchedulerState>>,
@@ -125,8 +127,8 @@ pub(crate) struct SchedulerCore {
     overdue_ns: AtomicU64,
     /// Whether the queue is almost full; see [`SchedulerCore::has_room`].
     is_nearly_full: AtomicBool,
-    /// Whether tasks wait for a permit, or for the limit of a kind or key. If so, the end of each task is recorded at
-    /// once, since it may let one of them start.
+    /// Whether tasks wait for a permit, or for the limit of a kind or key. If so, the end of each
+    /// task is recorded at once, since it may let one of them start.
     is_scarce: AtomicBool,
     /// Whether async tasks are queued, or are on their way from the inbox into the queue.
     has_queued: AtomicBool,
@@ -216,7 +218,8 @@ pub(crate) struct Parts {
     pub(crate) compute_pool: Option<Arc<rayon::ThreadPool>>,
 }
 
-/// Learns from a task that ended by itself. The run time of a stopped task says nothing about its real duration.
+/// Learns from a task that ended by itself. The run time of a stopped task says nothing about its
+/// real duration.
 #[cold]
 fn learn(learner: &Learner, task: &TaskRef, ran_ns: u64, outcome: LifecycleEnd) {
     let profile = task.extra().and_then(|extra| extra.profile.as_ref());
@@ -291,7 +294,8 @@ impl SchedulerCore {
         state
     }
 
-    /// Locks the state for a caller that is not concerned with tasks on credit. Their permits count as running tasks.
+    /// Locks the state for a caller that is not concerned with tasks on credit. Their permits count
+    /// as running tasks.
     pub(crate) fn state_without_recall(&self) -> MutexGuard<'_, SchedulerState> {
         #[cfg(not(loom))]
         for _ in 0..LOCK_TRIES {
@@ -345,8 +349,8 @@ impl SchedulerCore {
         of_queue.min(recall_ns).min(state.review_ns).min(state.permit_alarm_ns)
     }
 
-    /// Updates the atomic fields that tell the drivers which tasks could start. Returns true if a priority has newly
-    /// become able to start.
+    /// Updates the atomic fields that tell the drivers which tasks could start. Returns true if a
+    /// priority has newly become able to start.
     #[inline]
     fn publish(&self, state: &mut SchedulerState) -> bool {
         if state.queue.needs_credit() {
@@ -398,8 +402,8 @@ impl SchedulerCore {
         result
     }
 
-    /// Ends a change: applies its effects, releases the lock, and runs the deferred actions. Returns the tasks that the
-    /// change has told to stop, but that had already ended.
+    /// Ends a change: applies its effects, releases the lock, and runs the deferred actions.
+    /// Returns the tasks that the change has told to stop, but that had already ended.
     fn conclude(&self, mut state: MutexGuard<'_, SchedulerState>, now: u64) -> Vec<TaskId> {
         let mut deferred = DeferredActions::default();
         self.apply(&mut state, now, &mut deferred);
@@ -409,13 +413,14 @@ impl SchedulerCore {
         missed
     }
 
-    /// Applies the queue's effects, updates the fields that the drivers read, and collects the deferred actions.
+    /// Applies the queue's effects, updates the fields that the drivers read, and collects the
+    /// deferred actions.
     fn apply(&self, state: &mut SchedulerState, now: u64, deferred: &mut DeferredActions) {
         self.apply_effects(state, now, deferred);
         deferred.wakes |= self.publish(state);
         if self.is_scarce.load(Ordering::Relaxed) {
-            // Tasks wait for permits, which completed tasks still hold. The rings are read after `is_scarce` was set,
-            // so a driver that adds a task later sees the flag.
+            // Tasks wait for permits, which completed tasks still hold. The rings are read after
+            // `is_scarce` was set, so a driver that adds a task later sees the flag.
             for remote in self.drivers.remotes() {
                 self.finalize_completed(state, &remote.completed, deferred);
             }
@@ -502,8 +507,8 @@ impl SchedulerCore {
         }
     }
 
-    /// Empties a driver's ring of completed tasks. For each task, the queue frees its permits and unblocks its
-    /// dependents; waking its handle is added to `deferred`. Called under the lock.
+    /// Empties a driver's ring of completed tasks. For each task, the queue frees its permits and
+    /// unblocks its dependents; waking its handle is added to `deferred`. Called under the lock.
     fn finalize_completed(
         &self,
         state: &mut SchedulerState,
@@ -539,8 +544,8 @@ impl SchedulerCore {
         });
     }
 
-    /// Makes the queue record the end of all tasks that the drivers have completed, which frees their permits and wakes
-    /// their handles.
+    /// Makes the queue record the end of all tasks that the drivers have completed, which frees
+    /// their permits and wakes their handles.
     pub(crate) fn finalize_all(&self) {
         let now = self.clock.now_ns();
         let mut state = self.state_with_submissions();
@@ -553,8 +558,8 @@ impl SchedulerCore {
         self.run_deferred(&mut deferred);
     }
 
-    /// Records the end of a task in the queue, frees its permits and wakes its handle. This is for threads other than
-    /// drivers, which have no completion ring.
+    /// Records the end of a task in the queue, frees its permits and wakes its handle. This is for
+    /// threads other than drivers, which have no completion ring.
     pub(crate) fn finalize_one(&self, ended: EndedTask, now: u64) {
         let Err(ended) = self.end_on_credit(ended, now) else { return };
         let mut state = self.state_without_recall();
@@ -590,8 +595,8 @@ impl SchedulerCore {
         }
     }
 
-    /// Lets a kind with an adaptive concurrency limit learn from an ended attempt, and passes a changed limit to the
-    /// queue. Takes the lock only in that case.
+    /// Lets a kind with an adaptive concurrency limit learn from an ended attempt, and passes a
+    /// changed limit to the queue. Takes the lock only in that case.
     #[cold]
     fn adapt(&self, kind: &Kind, attempt: EndedAttempt, outcome: LifecycleEnd) {
         if kind.learn(attempt, outcome) {
@@ -679,8 +684,8 @@ impl SchedulerCore {
     }
 
     fn discard(&self, token: Token, outcome: LifecycleEnd, cause: Option<Cause>) {
-        // Enter the runtime, because any thread can cancel a task and the task's destructors may need the runtime.
-        // tokio also drops an aborted task within its runtime.
+        // Enter the runtime, because any thread can cancel a task and the task's destructors may
+        // need the runtime. tokio also drops an aborted task within its runtime.
         let is_outside = Handle::try_current().is_err_and(|error| error.is_missing_context());
         let _runtime = is_outside.then(|| self.runtime.enter());
         let task = token.task().clone();
@@ -706,14 +711,16 @@ impl SchedulerCore {
         !self.callbacks.is_empty() || self.events.has_listeners()
     }
 
-    /// Whether a task's end may have callbacks. The answer never changes, although a kind can get callbacks at any time.
+    /// Whether a task's end may have callbacks. The answer never changes, although a kind can get
+    /// callbacks at any time.
     #[inline]
     fn may_have_callbacks(&self, task: &TaskRef) -> bool {
         !self.callbacks.is_empty()
             || task.extra().is_some_and(|extra| extra.kind.is_some() || !extra.callbacks.is_empty())
     }
 
-    /// Makes a shutdown wait for the [report](Self::report_end) of an end. Called under the lock that records the end.
+    /// Makes a shutdown wait for the [report](Self::report_end) of an end. Called under the lock
+    /// that records the end.
     #[inline]
     fn expect_report(&self, task: &TaskRef) {
         if self.may_have_callbacks(task) {
@@ -760,8 +767,8 @@ impl SchedulerCore {
     pub(crate) fn wake(&self, token: Token) {
         if self.woken.push(token) {
             self.drivers.wake_one();
-            // Either `end_with_runtime` finds the token, or this thread sees that the runtime has ended, because both use
-            // the lock of the woken queue.
+            // Either `end_with_runtime` finds the token, or this thread sees that the runtime has
+            // ended, because both use the lock of the woken queue.
             if self.has_runtime_ended.load(Ordering::Relaxed) {
                 self.drop_woken();
             }
@@ -782,19 +789,22 @@ impl SchedulerCore {
         }
     }
 
-    /// Cancels a task and its children. Returns false if the task had already ended or been told to stop.
+    /// Cancels a task and its children. Returns false if the task had already ended or been told to
+    /// stop.
     pub(crate) fn cancel(&self, id: TaskId) -> bool {
         let now = self.clock.now_ns();
         let mut state = self.state_with_submissions();
         self.recall(&mut state);
         let SchedulerState { queue, effects, .. } = &mut *state;
         let is_stopped = queue.stop(now, id, LifecycleEvent::CancelRequested, effects);
-        // Conclude even if nothing was stopped, because new tasks may have entered the queue from the inbox.
+        // Conclude even if nothing was stopped, because new tasks may have entered the queue from
+        // the inbox.
         let missed = self.conclude(state, now);
         is_stopped && !missed.contains(&id)
     }
 
-    /// Notes that the task `awaiter` awaits the task `awaited`, and so lends its permits to that task.
+    /// Notes that the task `awaiter` awaits the task `awaited`, and so lends its permits to that
+    /// task.
     #[cold]
     pub(crate) fn add_await(&self, awaiter: TaskId, awaited: TaskId) {
         self.change(|state, _| state.queue.add_await(awaiter, awaited));
@@ -806,8 +816,9 @@ impl SchedulerCore {
         self.state_without_recall().queue.remove_await(awaited);
     }
 
-    /// Frees the permit of a request that waits for its client or is paused, so that another task can have it. This is
-    /// done only if the heap is limited, because nothing else would bound the number of such requests.
+    /// Frees the permit of a request that waits for its client or is paused, so that another task
+    /// can have it. This is done only if the heap is limited, because nothing else would bound the
+    /// number of such requests.
     #[cfg(feature = "tower")]
     pub(crate) fn free_permit(&self, task: &TaskRef) {
         if self.admission.limits_heap() && !self.free_permit_on_credit(task) {

@@ -1,8 +1,9 @@
 //! The `tracing` spans of a task, and the choice of their parent.
 //!
-//! A span keeps all its ancestors alive, and subscribers close them by recursion. If each task of a chain had its span
-//! within that of the previous task, the chain would fill the memory and then overflow the stack. So the nesting has a
-//! limit, at which it begins again within the span in which the chain began.
+//! A span keeps all its ancestors alive, and subscribers close them by recursion. If each task of a
+//! chain had its span within that of the previous task, the chain would fill the memory and then
+//! overflow the stack. So the nesting has a limit, at which it begins again within the span in
+//! which the chain began.
 
 use tracing::span::EnteredSpan;
 use tracing::{Span, info_span};
@@ -13,7 +14,8 @@ use crate::sync::{Mutex, lock};
 
 /// How many spans of tasks may lie within each other.
 const DEPTH_MAX: u8 = 32;
-/// The target of the spans. Users name it in their filters, so it does not follow the name of this module.
+/// The target of the spans. Users name it in their filters, so it does not follow the name of this
+/// module.
 const TARGET: &str = "tripod_scheduler::engine::extra";
 
 #[derive(Debug)]
@@ -27,7 +29,8 @@ pub(crate) struct Spans {
 }
 
 impl Spans {
-    /// Chooses the parent for a task that is submitted now. `submitter` belongs to the task that this thread polls.
+    /// Chooses the parent for a task that is submitted now. `submitter` belongs to the task that
+    /// this thread polls.
     pub(crate) fn new(submitter: Option<&Self>) -> Self {
         let (parent, origin, depth) = match submitter {
             Some(Self { origin, depth, .. }) if depth + 1 < DEPTH_MAX => {
@@ -71,8 +74,8 @@ impl Spans {
 
 /// Returns the parent and the depth for a task that no task submits.
 ///
-/// A task can pass its span on to a thread or a tokio task, which continues the chain. The depth of a nested span is
-/// unknown there, so the chain begins again without a parent.
+/// A task can pass its span on to a thread or a tokio task, which continues the chain. The depth of
+/// a nested span is unknown there, so the chain begins again without a parent.
 fn parent_outside_of_tasks() -> (Span, u8) {
     match Span::current() {
         span if !is_of_task(&span) => (span, 0),

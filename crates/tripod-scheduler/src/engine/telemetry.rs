@@ -13,8 +13,8 @@ use crate::queue::lifecycle::LifecycleEnd;
 use crate::reports::error::TelemetryError;
 use crate::reports::stats::SchedulerStats;
 
-/// Upper bounds in seconds, from 10 microseconds to an hour: tasks can be shorter than a request and as long as a
-/// build.
+/// Upper bounds in seconds, from 10 microseconds to an hour: tasks can be shorter than a request
+/// and as long as a build.
 const SECONDS: [f64; 16] = [
     0.00001, 0.00005, 0.0001, 0.0005, 0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 10.0, 60.0,
     600.0, 3600.0,
@@ -136,7 +136,8 @@ impl Telemetry {
     /// Exports the heap of a kind.
     pub(crate) fn observe_heap(&self, kind: &str, total: &Arc<HeapTotal>) {
         let total = Arc::downgrade(total);
-        // This fails only for a wrong number of labels, which cannot happen here or in `observe_limit`.
+        // This fails only for a wrong number of labels, which cannot happen here or in
+        // `observe_limit`.
         let _ =
             self.kind_heap_bytes.observe(&[kind], move || Some(total.upgrade()?.bytes() as f64));
     }
@@ -154,7 +155,8 @@ impl Telemetry {
         let _ = self.kind_limits.observe(&[kind], read);
     }
 
-    /// Returns the metrics of a kind. Beyond the collector's limit of series, kinds share one series.
+    /// Returns the metrics of a kind. Beyond the collector's limit of series, kinds share one
+    /// series.
     pub(crate) fn of_kind(&self, kind: &str) -> KindNumbers {
         let histogram =
             |family: &Family<Histogram>| family.with(&[kind]).unwrap_or_else(|_| family.plain());
@@ -254,7 +256,8 @@ impl Telemetry {
 
 #[inline]
 pub(crate) fn seconds(ns: u64) -> f64 {
-    // Multiply instead of dividing. This is precise enough for histogram buckets, at a quarter of the cost.
+    // Multiply instead of dividing. This is precise enough for histogram buckets, at a quarter of
+    // the cost.
     ns as f64 * 1e-9
 }
 

@@ -8,7 +8,8 @@ use crate::engine::cell::Token;
 use crate::queue::lifecycle::LifecycleEnd;
 use crate::sync::{AtomicBool, Mutex, Ordering, lock};
 
-/// How many tasks have ended in each way. A [`ShutdownReport`](crate::ShutdownReport) shows these counts.
+/// How many tasks have ended in each way. A [`ShutdownReport`](crate::ShutdownReport) shows these
+/// counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OutcomeCounts {
     pub(crate) finished: u64,
@@ -53,11 +54,11 @@ pub(crate) struct Termination {
 }
 
 impl Termination {
-    /// Marks the scheduler as ended, and passes the final counts to the callers that wait for the shutdown. Called when
-    /// the last task has ended.
+    /// Marks the scheduler as ended, and passes the final counts to the callers that wait for the
+    /// shutdown. Called when the last task has ended.
     pub(crate) fn finish(&self, tally: OutcomeCounts) {
-        // Setting fails for a second shutdown of a drained scheduler. That is harmless, since the counts are the
-        // same.
+        // Setting fails for a second shutdown of a drained scheduler. That is harmless, since the
+        // counts are the same.
         let _ = self.tally.set(tally);
         self.is_over.store(true, Ordering::SeqCst);
     }

@@ -1,7 +1,8 @@
 //! Finds long polls while they last, since the worker that is blocked cannot report them.
 //!
-//! A thread that polls writes the task and a count into a [`CurrentPoll`]. The [patrol](super::patrol) makes the watchdog
-//! read these values a hundred times a second. If they have not changed, the same poll is still running.
+//! A thread that polls writes the task and a count into a [`CurrentPoll`]. The
+//! [patrol](super::patrol) makes the watchdog read these values a hundred times a second. If they
+//! have not changed, the same poll is still running.
 //!
 //! No loom model starts the watchdog, so this module uses the atomics of the standard library.
 
@@ -19,8 +20,8 @@ use crate::reports::stats::LongPoll;
 /// How often the watchdog checks the polling threads.
 pub(crate) const TICK: Duration = Duration::from_millis(10);
 
-/// The task that one thread is polling, and a count of that thread's polls. Only that thread writes these values. An
-/// inconsistent reading is corrected at the next tick.
+/// The task that one thread is polling, and a count of that thread's polls. Only that thread writes
+/// these values. An inconsistent reading is corrected at the next tick.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct CurrentPoll {
@@ -62,8 +63,8 @@ impl CurrentPoll {
 struct Watched {
     current: Arc<CurrentPoll>,
     seen: (TaskId, u64),
-    /// When the poll in `seen` was first seen. `ticks` counts the ticks since then, and so leaves out times in which
-    /// the process was suspended.
+    /// When the poll in `seen` was first seen. `ticks` counts the ticks since then, and so leaves
+    /// out times in which the process was suspended.
     since: Instant,
     ticks: u32,
     is_reported: bool,
@@ -102,7 +103,8 @@ impl Watchdog {
         let _ = self.thread.set(thread);
     }
 
-    /// Notes that the watchdog's thread is about to park. It must check for work once more before it does.
+    /// Notes that the watchdog's thread is about to park. It must check for work once more before
+    /// it does.
     pub(crate) fn fall_asleep(&self) {
         self.is_asleep.store(true, SeqCst);
     }
@@ -116,8 +118,8 @@ impl Watchdog {
         self.polls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts watching one more polling thread. Returns the record into which that thread writes the task that it
-    /// polls.
+    /// Starts watching one more polling thread. Returns the record into which that thread writes
+    /// the task that it polls.
     pub(crate) fn add(&self) -> Arc<CurrentPoll> {
         let current = Arc::<CurrentPoll>::default();
         let seen = current.read();
@@ -172,8 +174,8 @@ impl Watchdog {
         own
     }
 
-    /// Wakes the watchdog's thread if it sleeps. Call this after a change that gives the thread work. The change must be
-    /// sequentially consistent, or made under the lock.
+    /// Wakes the watchdog's thread if it sleeps. Call this after a change that gives the thread
+    /// work. The change must be sequentially consistent, or made under the lock.
     #[inline]
     pub(crate) fn wake(&self) {
         if self.is_asleep.load(SeqCst) && self.is_asleep.swap(false, SeqCst) {
@@ -197,7 +199,8 @@ impl Watchdog {
         self.lock().longest.clone()
     }
 
-    /// The tasks whose poll was reported and has not ended, and how long each poll has taken so far.
+    /// The tasks whose poll was reported and has not ended, and how long each poll has taken so
+    /// far.
     pub(crate) fn blocking(&self) -> Vec<(TaskId, Duration)> {
         let polls = self.lock();
         let lasting =
@@ -205,7 +208,8 @@ impl Watchdog {
         lasting.map(|it| (it.seen.0, it.since.elapsed())).collect()
     }
 
-    /// Checks all polling threads. Returns whether a poll has lasted for a tick, and the tasks to report now.
+    /// Checks all polling threads. Returns whether a poll has lasted for a tick, and the tasks to
+    /// report now.
     pub(crate) fn look(&self) -> (bool, Vec<(TaskId, Duration)>) {
         let now = Instant::now();
         let mut is_any_long = false;

@@ -11,15 +11,15 @@ use crate::sync::{AtomicU32, Mutex, Ordering, lock};
 /// Tasks with long polls get one in this many turns, while other woken tasks wait too.
 const LONG_EVERY: u32 = 4;
 
-/// How many successors, which are tasks that another task has woken, may overtake other woken tasks in a row. After
-/// that, one of the overtaken tasks goes next.
+/// How many successors, which are tasks that another task has woken, may overtake other woken tasks
+/// in a row. After that, one of the overtaken tasks goes next.
 const SUCCESSORS_MAX: u32 = 3;
 
 /// The woken tasks of one priority.
 #[derive(Debug, Default)]
 struct WokenQueue {
-    /// Tasks that another task has woken. They go first: most were handed a lock, a permit or memory, which is unused
-    /// until they are polled.
+    /// Tasks that another task has woken. They go first: most were handed a lock, a permit or
+    /// memory, which is unused until they are polled.
     successors: VecDeque<Token>,
     short: VecDeque<Token>,
     /// Tasks whose last poll was long. They queue behind the others, but do not starve.

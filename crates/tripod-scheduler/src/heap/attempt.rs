@@ -1,5 +1,5 @@
-//! One attempt of a task: the heap that it has allocated, the heap that it is expected to need, and the memory that it
-//! has reserved.
+//! One attempt of a task: the heap that it has allocated, the heap that it is expected to need, and
+//! the memory that it has reserved.
 
 mod native;
 mod need;
@@ -35,7 +35,8 @@ pub(crate) struct TaskFacts {
     pub(crate) is_given: bool,
     /// The size of the task's input, if that is known beforehand.
     pub(crate) size_bytes: Option<u64>,
-    /// Whether the task is a request whose handler may change something, and so is not refused once it has begun.
+    /// Whether the task is a request whose handler may change something, and so is not refused once
+    /// it has begun.
     pub(crate) has_effects: bool,
     /// The task's place in a stream of similar tasks, which count as a kind.
     pub(crate) batch: Option<BatchPlace>,
@@ -54,7 +55,8 @@ pub(crate) struct BatchPlace {
 }
 
 impl BatchPlace {
-    /// Whether the item's result is the next one to be handed out; `None` if the order does not matter.
+    /// Whether the item's result is the next one to be handed out; `None` if the order does not
+    /// matter.
     fn is_next(&self) -> Option<bool> {
         Some(self.next_index.as_ref()?.load(Relaxed) >= self.index)
     }
@@ -111,14 +113,15 @@ pub(super) enum GateStatus {
     Ended,
 }
 
-/// The mutable state of an attempt. Lock order: first the gate, then this state, then the attempt's class.
+/// The mutable state of an attempt. Lock order: first the gate, then this state, then the attempt's
+/// class.
 #[derive(Debug, Default)]
 pub(super) struct AttemptState {
     pub(super) status: GateStatus,
     /// The attempt's reservation in the budget, which the task can change.
     pub(super) given_bytes: u64,
-    /// The memory that the gate has granted. `kept_bytes` is the part for the attempt's own heap that stays reserved
-    /// between polls.
+    /// The memory that the gate has granted. `kept_bytes` is the part for the attempt's own heap
+    /// that stays reserved between polls.
     reserved: HeapNeed,
     kept_bytes: u64,
     /// The memory that the body of the task's response is expected to hold.
@@ -139,9 +142,11 @@ pub(super) struct AttemptState {
     polled_age_ns: u64,
     /// Whether any poll was pending for a reason other than waiting for the request's body.
     has_awaited: bool,
-    /// Whether the attempt has been polled as a [light](super::light) one. Its probe has then missed the work that it awaited.
+    /// Whether the attempt has been polled as a [light](super::light) one. Its probe has then
+    /// missed the work that it awaited.
     was_light: bool,
-    /// Whether the attempt waits for the trials of its class with its permits, so that the scheduler counts it as started.
+    /// Whether the attempt waits for the trials of its class with its permits, so that the
+    /// scheduler counts it as started.
     pub(super) keeps_permits: bool,
     /// When the attempt was first polled. Each pause moves this time on by its length.
     pub(super) began_ns: Option<u64>,
@@ -151,26 +156,31 @@ pub(super) struct AttemptState {
     pub(super) growth: Growth,
     /// Whether the attempt is a request that has grown beyond the usual need of its route.
     is_outlier: bool,
-    /// Whether the attempt has outgrown its forecast while other code frees its memory. Its heap then shows the speed of that
-    /// code, and not a need.
+    /// Whether the attempt has outgrown its forecast while other code frees its memory. Its heap
+    /// then shows the speed of that code, and not a need.
     is_producer: bool,
-    /// The attempt's heap after the last poll, and the peak that was last reported to the attempt's class.
+    /// The attempt's heap after the last poll, and the peak that was last reported to the attempt's
+    /// class.
     used_bytes: u64,
     taught_bytes: u64,
-    /// Whether the last poll has grown the heap to a new high beyond the reservation. Returning to an earlier size does
-    /// not count, because such a task may be a consumer that frees the memory of others.
+    /// Whether the last poll has grown the heap to a new high beyond the reservation. Returning to
+    /// an earlier size does not count, because such a task may be a consumer that frees the memory
+    /// of others.
     has_outgrown: bool,
-    /// The size up to which the attempt may grow without asking the gate again, if that is less than its reservation.
+    /// The size up to which the attempt may grow without asking the gate again, if that is less
+    /// than its reservation.
     checked_bytes: Option<u64>,
     pub(super) share: Share,
     /// The attempt's native memory at the last measurement, and its peak.
     native_bytes: u64,
     native_peak_bytes: u64,
-    /// How much memory the process had touched before the first poll for which the attempt had a native forecast.
+    /// How much memory the process had touched before the first poll for which the attempt had a
+    /// native forecast.
     pub(super) touched_before_bytes: Option<u64>,
     /// Whether the peak has passed the reservation since the attempt last asked the gate.
     has_outgrown_native: bool,
-    /// The holdings that were last reported to the gate; `None` if the gate does not track the attempt.
+    /// The holdings that were last reported to the gate; `None` if the gate does not track the
+    /// attempt.
     pub(super) reported: Option<HeldMemory>,
     pub(super) exchange: Exchange,
 }
@@ -181,7 +191,8 @@ pub(super) struct Exchange {
     pub(super) received_bytes: u64,
     pub(super) waits_for_sender: bool,
     pub(super) is_sending: bool,
-    /// The length of the response's body, if that was complete in memory from the start, so that sending only frees memory.
+    /// The length of the response's body, if that was complete in memory from the start, so that
+    /// sending only frees memory.
     pub(super) whole_bytes: Option<u64>,
     /// How much of a complete response body was allocated by other threads.
     pub(super) body_outside_bytes: u64,
@@ -198,7 +209,8 @@ impl AttemptState {
             || (self.status == GateStatus::Unstarted && self.keeps_permits)
     }
 
-    /// Whether a forecast exceeds the heap or the native memory that the attempt has or has reserved.
+    /// Whether a forecast exceeds the heap or the native memory that the attempt has or has
+    /// reserved.
     fn lacks_memory_for(&self, need: HeapNeed) -> bool {
         need.own_bytes > with_tolerance(self.reserved.own_bytes.max(self.used_bytes))
             || need.native_bytes > with_tolerance(self.reserved.native_bytes.max(self.native_bytes))
@@ -250,8 +262,8 @@ impl Attempt {
         self.probe.wake_task();
     }
 
-    /// Whether this is an async task without a kind. Such tasks may differ widely, so their forecast only decides when
-    /// they start, and does not stay reserved.
+    /// Whether this is an async task without a kind. Such tasks may differ widely, so their
+    /// forecast only decides when they start, and does not stay reserved.
     fn is_async_without_kind(&self) -> bool {
         self.task.kind.is_none() && self.task.sort == Sort::Async && self.task.batch.is_none()
     }
@@ -284,14 +296,16 @@ impl Attempt {
         if state.exchange.whole_bytes.is_some() || self.task.sort == Sort::Blocking {
             return false;
         }
-        // The tasks that were resumed together with this one may have raised the forecast before its turn has come.
+        // The tasks that were resumed together with this one may have raised the forecast before
+        // its turn has come.
         if state.status == GateStatus::Resumed {
             return state.lacks_memory_for(need);
         }
         self.may_grow(state, need) || (state.trial.is_none() && self.is_untried(state, need))
     }
 
-    /// Whether the next poll of a started attempt is expected to take memory that the gate has not granted.
+    /// Whether the next poll of a started attempt is expected to take memory that the gate has not
+    /// granted.
     fn may_grow(&self, state: &AttemptState, need: HeapNeed) -> bool {
         state.has_outgrown
             || state.has_outgrown_native
@@ -341,7 +355,8 @@ impl Attempt {
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
     }
 
-    /// Marks the attempt as one that has run as a [light](super::light) one, with `credit_bytes` as its reservation.
+    /// Marks the attempt as one that has run as a [light](super::light) one, with `credit_bytes` as
+    /// its reservation.
     pub(super) fn take_over(
         &self,
         state: &mut AttemptState,
@@ -363,15 +378,16 @@ impl Attempt {
         }
     }
 
-    /// Lowers the attempt's reservation to `own_bytes`. The attempt asks the gate again before a poll that needs more.
+    /// Lowers the attempt's reservation to `own_bytes`. The attempt asks the gate again before a
+    /// poll that needs more.
     pub(super) fn release_to(&self, state: &mut AttemptState, own_bytes: u64) {
         state.kept_bytes = state.kept_bytes.min(own_bytes);
         (state.reserved.outside_bytes, state.reserved.native_bytes, state.trial) = (0, 0, None);
         self.reserve(state, state.kept_bytes);
     }
 
-    /// Releases the memory that is reserved for the attempt's own heap. The memory for its work on other threads stays
-    /// reserved, because a pause would not stop that work.
+    /// Releases the memory that is reserved for the attempt's own heap. The memory for its work on
+    /// other threads stays reserved, because a pause would not stop that work.
     pub(super) fn release_own(&self, state: &mut AttemptState) {
         state.kept_bytes = 0;
         self.reserve(state, 0);
@@ -386,8 +402,8 @@ impl Attempt {
         }
     }
 
-    /// Measures the attempt's heap. Reports a new peak to its class at once, so that similar tasks need not wait for
-    /// this attempt to end to learn of it.
+    /// Measures the attempt's heap. Reports a new peak to its class at once, so that similar tasks
+    /// need not wait for this attempt to end to learn of it.
     pub(super) fn measure(&self, state: &mut AttemptState, is_pending: bool, now_ns: u64) {
         let is_first_poll = !state.has_awaited;
         if is_pending
@@ -407,8 +423,8 @@ impl Attempt {
             && usage.bytes
                 >= state.checked_bytes.unwrap_or(state.reserved.own_bytes).max(state.given_bytes)
                     + STEP_BYTES;
-        // A task without a kind outgrows its reservation with every step. Once it has its usual size, a pause would only keep
-        // its memory in use for longer.
+        // A task without a kind outgrows its reservation with every step. Once it has its usual
+        // size, a pause would only keep its memory in use for longer.
         if state.has_outgrown && self.is_async_without_kind() {
             state.has_outgrown = self.unforeseen_bytes(state) > 0;
         }
@@ -423,8 +439,8 @@ impl Attempt {
         state.is_producer |= state.has_outgrown
             && self.task.sort == Sort::Async
             && state.growth.passed_on_bytes > self.limits.budget_bytes / SMALL_PARTS;
-        // If the forecast has risen since the attempt started, the higher amount stays reserved only if the task really
-        // grows.
+        // If the forecast has risen since the attempt started, the higher amount stays reserved
+        // only if the task really grows.
         if state.is_producer {
             state.kept_bytes = 0;
         } else if has_grown && !self.is_async_without_kind() {
@@ -443,7 +459,8 @@ impl Attempt {
         }
     }
 
-    /// Ends the handler's stage, and keeps only the memory that sending the body is expected to need.
+    /// Ends the handler's stage, and keeps only the memory that sending the body is expected to
+    /// need.
     #[cfg(feature = "tower")]
     pub(super) fn begin_sending(&self, state: &mut AttemptState, ending: super::HandlerEnding) {
         self.teach(state, Some(ending));

@@ -1,9 +1,10 @@
 //! Whether memory is so plentiful that small tasks need not ask for it.
 //!
-//! The heap is *calm* while no task waits for room, and half of the budget, the container and the machine are free. Finding that
-//! out takes locks and system calls. So a review turns the room that is left into a mark for the
-//! [level](tripod_memory::heap::HeapLoad::rough_level_bytes) of the heap, with which each poll can compare at no cost. Buffers, reservations
-//! and native memory count from the next review on. Until then, only tasks start that would skip the line in any case.
+//! The heap is *calm* while no task waits for room, and half of the budget, the container and the
+//! machine are free. Finding that out takes locks and system calls. So a review turns the room that
+//! is left into a mark for the [level](tripod_memory::heap::HeapLoad::rough_level_bytes) of the
+//! heap, with which each poll can compare at no cost. Buffers, reservations and native memory count
+//! from the next review on. Until then, only tasks start that would skip the line in any case.
 //!
 //! The atomics here synchronise no other memory, so all accesses are Relaxed.
 
@@ -39,7 +40,8 @@ impl Calm {
         self.set_mark(NO_MARK);
     }
 
-    /// Notes that the gate has granted memory. The level shows only what is reserved for a task's own heap.
+    /// Notes that the gate has granted memory. The level shows only what is reserved for a task's
+    /// own heap.
     pub(super) fn note_grant(&self, need: HeapNeed) {
         let bytes = need.outside_bytes.saturating_add(need.native_bytes);
         self.set_mark(self.mark_bytes.load(Relaxed).saturating_sub_unsigned(bytes));
@@ -72,7 +74,8 @@ impl Heap {
             self.is_counted && self.is_limited() && now_ns >= self.calm.due_ns.load(Relaxed);
         let Some((load, _)) = self.budget.as_ref().filter(|_| is_due) else { return };
         self.calm.due_ns.store(now_ns + REVIEW_NS, Relaxed);
-        // The level is read first, so that memory which is taken during the review counts twice, and is not missed.
+        // The level is read first, so that memory which is taken during the review counts twice,
+        // and is not missed.
         let level_bytes = load.rough_level_bytes();
         let resident_bytes = self.resident_bytes(now_ns);
         let gate = self.gate();

@@ -1,5 +1,5 @@
-//! A class is a set of tasks that share a forecast. Tasks are grouped by route, or else by kind, or else by priority
-//! and place in the source.
+//! A class is a set of tasks that share a forecast. Tasks are grouped by route, or else by kind, or
+//! else by priority and place in the source.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,15 +13,15 @@ use super::lock;
 
 /// A kind has at most this many routes. Further routes share the forecast of the kind.
 const ROUTES_MAX: usize = 1000;
-/// A request body that is shorter than this says nothing about the work of the request, and is treated as having this
-/// length.
+/// A request body that is shorter than this says nothing about the work of the request, and is
+/// treated as having this length.
 pub(super) const BODY_BYTES_MIN: u64 = 1024;
 
 /// Only tasks whose input is smaller than 2 to this power can be light.
 const LIGHT_SIZE_BITS: usize = 23;
 
-/// What a class expects of its next task, for [light](super::light) attempts. It exists only if that task is likely to need nothing
-/// but heap of its own.
+/// What a class expects of its next task, for [light](super::light) attempts. It exists only if
+/// that task is likely to need nothing but heap of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LightForecast(u16);
 
@@ -53,7 +53,8 @@ impl LightForecast {
         self.0 & Self::MAY_AWAIT != 0
     }
 
-    /// Whether the task takes so little processor time that a wait for an idle processor would not be worth its cost.
+    /// Whether the task takes so little processor time that a wait for an idle processor would not
+    /// be worth its cost.
     #[cfg(feature = "tower")]
     pub(crate) fn is_brief(self) -> bool {
         self.0 & Self::IS_BRIEF != 0
@@ -76,7 +77,8 @@ struct Published {
 pub(crate) struct Class {
     published: Published,
     pub(crate) total: Arc<HeapTotal>,
-    /// Whether the process fills half of the room for native memory. The meter sets this for all classes.
+    /// Whether the process fills half of the room for native memory. The meter sets this for all
+    /// classes.
     pub(super) is_half_full: Arc<AtomicBool>,
     /// How many attempts run or wait for room.
     pub(super) members: AtomicU64,
@@ -100,10 +102,11 @@ pub(crate) struct Forecasts {
     pub(super) ended: u64,
     /// The highest heap that a task has had in its first poll.
     pub(super) first_poll_bytes: u64,
-    /// How many tasks that await something have to end without a [handoff](super::handoff) before the class has an outlook again.
-    /// A light attempt cannot measure the work that it hands off.
+    /// How many tasks that await something have to end without a [handoff](super::handoff) before
+    /// the class has an outlook again. A light attempt cannot measure the work that it hands off.
     pub(super) handoff_doubts: u32,
-    /// Whether each of the last two tasks was brief. One slow task proves nothing, because its thread may have lost the processor.
+    /// Whether each of the last two tasks was brief. One slow task proves nothing, because its
+    /// thread may have lost the processor.
     pub(super) were_brief: [bool; 2],
 }
 
@@ -146,8 +149,8 @@ impl Class {
         lock(&self.forecasts)
     }
 
-    /// Changes the forecasts by what a task with an input of `size_bytes` has shown, and publishes the result. `matters` says
-    /// whether a forecast of native memory is large enough to count.
+    /// Changes the forecasts by what a task with an input of `size_bytes` has shown, and publishes
+    /// the result. `matters` says whether a forecast of native memory is large enough to count.
     pub(super) fn learn<R>(
         &self,
         size_bytes: u64,
@@ -184,7 +187,8 @@ impl Class {
         self.published.sample_ns.fetch_update(Relaxed, Relaxed, next).is_ok()
     }
 
-    /// Whether recent tasks have handed off work, and the work for an input of `size_bytes` has needed less than a step.
+    /// Whether recent tasks have handed off work, and the work for an input of `size_bytes` has
+    /// needed less than a step.
     pub(crate) fn hands_off_little(&self, size_bytes: u64) -> bool {
         let forecasts = self.forecasts();
         let need = forecasts.work.need(size_bytes);
@@ -204,7 +208,8 @@ impl Class {
             return Arc::clone(route);
         }
         if routes.len() >= ROUTES_MAX {
-            // Clients can make up paths, so routes have to be forgotten. Rarely requested routes are forgotten first.
+            // Clients can make up paths, so routes have to be forgotten. Rarely requested routes
+            // are forgotten first.
             routes.retain(|_, (route, requests)| {
                 *requests /= 2;
                 *requests > 0 || Arc::strong_count(route) > 1
@@ -217,8 +222,8 @@ impl Class {
         Arc::clone(&routes.entry(name.to_owned()).or_insert((route, 1)).0)
     }
 
-    /// The heap that a task of this class is expected to need if it has no input size. For a class with routes, it is
-    /// the highest need of any route for a request without a body.
+    /// The heap that a task of this class is expected to need if it has no input size. For a class
+    /// with routes, it is the highest need of any route for a request without a body.
     pub(crate) fn learned_bytes(&self) -> Option<u64> {
         let routes = lock(&self.routes);
         let of_routes =

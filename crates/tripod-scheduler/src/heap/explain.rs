@@ -60,7 +60,8 @@ impl Heap {
         }
     }
 
-    /// Warns if the heap is far beyond the budget for whatever reason, or if threads wait in the allocator, which cannot log.
+    /// Warns if the heap is far beyond the budget for whatever reason, or if threads wait in the
+    /// allocator, which cannot log.
     pub(crate) fn log_excess(&self, now_ns: u64) {
         let Some((load, _)) = &self.budget else { return };
         let is_excess = |spare_bytes| {
@@ -111,7 +112,8 @@ impl Heap {
         self.total.bytes().saturating_sub(held_bytes)
     }
 
-    /// Describes which tasks hold how much memory, if the line of the first waiter has stopped moving.
+    /// Describes which tasks hold how much memory, if the line of the first waiter has stopped
+    /// moving.
     pub(crate) fn standstill(&self, now_ns: u64) -> Option<String> {
         let (lacking_bytes, since_ns) = self.first_wait(now_ns)?;
         let still_ns = now_ns.checked_sub(since_ns).filter(|ns| *ns >= STALL_NS)?;
@@ -134,7 +136,8 @@ impl Heap {
         Some(parts.join("; "))
     }
 
-    /// Logs the standstill that began at `since_ns`, unless a warning was already logged during this standstill.
+    /// Logs the standstill that began at `since_ns`, unless a warning was already logged during
+    /// this standstill.
     pub(super) fn log_standstill(&self, since_ns: u64, now_ns: u64) {
         if since_ns >= self.logged_ns.load(Relaxed)
             && let Some(report) = self.standstill(now_ns)

@@ -1,14 +1,17 @@
 //! How much heap the next task of a [class](super::class) will need.
 //!
-//! The [`Learner`](crate::adaptive::Learner) is made for commands, which are killed if they outgrow their reservation: it
-//! adds 50 MiB, and never forgets a peak. A task that outgrows its reservation only waits, and a service runs for months. So
-//! this forecast has no margin, rises at once, and fades.
+//! The [`Learner`](crate::adaptive::Learner) is made for commands, which are killed if they outgrow
+//! their reservation: it adds 50 MiB, and never forgets a peak. A task that outgrows its
+//! reservation only waits, and a service runs for months. So this forecast has no margin, rises at
+//! once, and fades.
 
 use std::collections::BTreeMap;
 
-/// After each task that needs less than the forecast, the forecast falls by this share of the difference.
+/// After each task that needs less than the forecast, the forecast falls by this share of the
+/// difference.
 const FADES_BY: f64 = 1.0 / 16.0;
-/// A task gets a forecast from tasks with smaller inputs only if its own input is at most this many doublings larger.
+/// A task gets a forecast from tasks with smaller inputs only if its own input is at most this many
+/// doublings larger.
 const DOUBLINGS_MAX: u32 = 2;
 /// A value counts as *usual* if at least `USUAL_RANK` of the last `RECENT` tasks have reached it.
 pub(super) const RECENT: usize = 8;
@@ -21,14 +24,15 @@ pub(crate) struct HeapNeed {
     pub(crate) own_bytes: u64,
     /// The usual peak of the task's own heap, which ignores outliers.
     pub(crate) usual_bytes: u64,
-    /// The heap that outliers have after the poll in which they pass the usual peak. The highest outlier is ignored.
+    /// The heap that outliers have after the poll in which they pass the usual peak. The highest
+    /// outlier is ignored.
     pub(crate) leap_bytes: u64,
     /// The heap of the work that the task passes to other threads or tokio tasks, and awaits.
     pub(crate) outside_bytes: u64,
     /// The part of `outside_bytes` that only outliers need.
     pub(crate) rare_outside_bytes: u64,
-    /// The peak of the task's [native](super::share) memory. It counts against the container and the machine, and not against
-    /// the budget.
+    /// The peak of the task's [native](super::share) memory. It counts against the container and
+    /// the machine, and not against the budget.
     pub(crate) native_bytes: u64,
     /// Whether the task leaves a spawned tokio task behind, whose size cannot be measured.
     pub(crate) spawns: bool,
@@ -42,8 +46,8 @@ pub(crate) struct HeapNeed {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PeakSample {
     pub(crate) own_bytes: u64,
-    /// The heap of the task's work on other threads. It is `None` if the task has awaited nothing, as after a cache hit,
-    /// because a hit says nothing about the work that a miss needs.
+    /// The heap of the task's work on other threads. It is `None` if the task has awaited nothing,
+    /// as after a cache hit, because a hit says nothing about the work that a miss needs.
     pub(crate) outside_bytes: Option<u64>,
     /// The part of `outside_bytes` that cannot be the work of another task.
     pub(crate) sure_outside_bytes: u64,
@@ -58,7 +62,8 @@ pub(crate) struct HandlerEnding {
     pub(crate) is_instant: bool,
 }
 
-/// How far a task has come. Similar tasks differ in their number of polls, but rarely in their number of handoffs.
+/// How far a task has come. Similar tasks differ in their number of polls, but rarely in their
+/// number of handoffs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TaskProgress {
     handoffs: u64,
@@ -83,7 +88,8 @@ impl TaskProgress {
 #[derive(Debug, Default)]
 pub(crate) struct Forecast(BTreeMap<Option<u32>, MagnitudeForecast>);
 
-/// The forecast for inputs of one magnitude. Its sizes are per byte of input, or per task if the tasks have no input size.
+/// The forecast for inputs of one magnitude. Its sizes are per byte of input, or per task if the
+/// tasks have no input size.
 #[derive(Debug, Default)]
 struct MagnitudeForecast {
     peak: f64,
@@ -91,13 +97,15 @@ struct MagnitudeForecast {
     /// The two highest leaps, with the highest first.
     leaps: [f64; 2],
     own: Recent,
-    /// Other work in the process can distort `outside` and `spawns`, so only their usual values count.
+    /// Other work in the process can distort `outside` and `spawns`, so only their usual values
+    /// count.
     outside: Recent,
     spawns: Recent,
     takes_time: Recent,
     /// Whether a task is awaiting something, and no task that awaited something has ended yet.
     is_in_doubt: bool,
-    /// While the need is unknown: the first step that no task has completed, and the most that completed handoffs have taken.
+    /// While the need is unknown: the first step that no task has completed, and the most that
+    /// completed handoffs have taken.
     tried: TaskProgress,
     tried_outside: f64,
 }
@@ -112,8 +120,9 @@ struct Recent {
 
 /// The peak of the [native](super::share) memory of a class.
 ///
-/// An encoder may take as much for a small input as for a large one, so a peak counts for inputs of all sizes. But a small
-/// input that takes little says nothing about large ones, so each magnitude also has a peak that only its own tasks lower.
+/// An encoder may take as much for a small input as for a large one, so a peak counts for inputs of
+/// all sizes. But a small input that takes little says nothing about large ones, so each magnitude
+/// also has a peak that only its own tasks lower.
 #[derive(Debug, Default)]
 pub(super) struct NativeForecast {
     peak_bytes: u64,
@@ -138,8 +147,8 @@ impl NativeForecast {
 pub(super) struct RunTime {
     /// The longest recent run.
     longest_ns: Option<f64>,
-    /// The shortest run of a task for which others have waited in vain. Such a task may itself have waited for their exemption, so
-    /// its run counts only while no other is known.
+    /// The shortest run of a task for which others have waited in vain. Such a task may itself have
+    /// waited for their exemption, so its run counts only while no other is known.
     doubtful_ns: Option<u64>,
 }
 
@@ -235,7 +244,8 @@ impl Forecast {
         entry.tried_outside = entry.tried_outside.max(bytes as f64 / size_bytes.max(1) as f64);
     }
 
-    /// Whether a task with an input of this magnitude has ended after it had awaited something; `None` if none has ended at all.
+    /// Whether a task with an input of this magnitude has ended after it had awaited something;
+    /// `None` if none has ended at all.
     pub(super) fn has_awaited(&self, size_bytes: u64) -> Option<bool> {
         let entry = self.0.get(&size_bytes.checked_ilog2())?;
         entry.own.values.map(|_| entry.outside.values.is_some())
@@ -248,8 +258,8 @@ impl Forecast {
             .map_or_else(TaskProgress::default, |entry| entry.tried)
     }
 
-    /// Notes that a task was polled at the step `at`. A handoff is complete only when its task is woken, and other tasks may
-    /// reach that handoff in any of their polls.
+    /// Notes that a task was polled at the step `at`. A handoff is complete only when its task is
+    /// woken, and other tasks may reach that handoff in any of their polls.
     pub(super) fn note_tried(&mut self, size_bytes: u64, at: TaskProgress, is_handoff: bool) {
         let tried = &mut self.0.entry(size_bytes.checked_ilog2()).or_default().tried;
         if !is_handoff {
@@ -274,7 +284,8 @@ impl Forecast {
         }
     }
 
-    /// Notes that a task awaits something. If no earlier task of this size has done so, the need counts as unknown again.
+    /// Notes that a task awaits something. If no earlier task of this size has done so, the need
+    /// counts as unknown again.
     pub(crate) fn note_await(&mut self, size_bytes: u64) {
         if let Some(entry) = self.0.get_mut(&size_bytes.checked_ilog2()) {
             entry.is_in_doubt = entry.outside.values.is_none();

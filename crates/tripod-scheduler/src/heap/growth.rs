@@ -15,13 +15,13 @@ pub(super) struct Growth {
     /// How much memory of other tasks the attempt has freed, in all and since its last step.
     pub(super) consumed_bytes: u64,
     credit_bytes: u64,
-    /// How much the last step has added to the heap of the process. It is 0 after the first step, since one allocation does
-    /// not foretell another.
+    /// How much the last step has added to the heap of the process. It is 0 after the first step,
+    /// since one allocation does not foretell another.
     pub(super) step_bytes: u64,
     /// The time of the last step. Like `gap_ns`, it leaves out pauses.
     stepped_ns: Option<u64>,
-    /// Whether the last step has brought the task nearer to its full size. Refilling a channel does not, and neither does a
-    /// trickle that is far slower than the task's growth so far.
+    /// Whether the last step has brought the task nearer to its full size. Refilling a channel does
+    /// not, and neither does a trickle that is far slower than the task's growth so far.
     pub(super) is_headway: bool,
     /// The longest time before a step that was headway.
     pub(super) gap_ns: u64,
@@ -33,7 +33,8 @@ impl Growth {
         self.credit_bytes += bytes;
     }
 
-    /// Returns whether the heap has reached a new high, which is a *step*. The attempt has run for `age_ns`.
+    /// Returns whether the heap has reached a new high, which is a *step*. The attempt has run for
+    /// `age_ns`.
     pub(super) fn measure(&mut self, usage: HeapUsage, age_ns: u64) -> bool {
         self.high_bytes =
             self.high_bytes.saturating_sub(usage.consumed_bytes - self.passed_on_bytes);

@@ -1,12 +1,14 @@
-//! Notices a *handoff*: a poll that passes work to `tokio::spawn`, `spawn_blocking` or a new thread. Pausing the task does
-//! not stop such work.
+//! Notices a *handoff*: a poll that passes work to `tokio::spawn`, `spawn_blocking` or a new
+//! thread. Pausing the task does not stop such work.
 //!
 //! tokio does not announce a spawn, but two signs show it:
 //!
-//! - tokio allocates each task as a block that is padded to cache lines, which a counting allocator sees at no cost. The only
-//!   other common blocks of that sort belong to channels, whose sizes are measured once.
-//! - tokio numbers its tasks in order. That number and the number of threads show the remaining handoffs, but cost some
-//!   microseconds. Other threads change them too, so a poll can be mistaken for a handoff, which only delays similar tasks.
+//! - tokio allocates each task as a block that is padded to cache lines, which a counting allocator
+//!   sees at no cost. The only other common blocks of that sort belong to channels, whose sizes are
+//!   measured once.
+//! - tokio numbers its tasks in order. That number and the number of threads show the remaining
+//!   handoffs, but cost some microseconds. Other threads change them too, so a poll can be mistaken
+//!   for a handoff, which only delays similar tasks.
 
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex};
@@ -41,7 +43,8 @@ impl Hasher for IdNumber {
     }
 }
 
-/// How many tokio tasks the process has spawned. This spawns a task that never runs, and leaves such tasks out.
+/// How many tokio tasks the process has spawned. This spawns a task that never runs, and leaves
+/// such tasks out.
 fn spawned_tasks() -> u64 {
     static PROBES: Mutex<u64> = Mutex::new(0);
     let mut number = IdNumber::default();
@@ -62,7 +65,8 @@ impl Handoffs {
         Self { channel_sizes: take_padded_sizes(), is_counted }
     }
 
-    /// Runs a poll, and also returns whether it is pending after a handoff. A watch that `is_thorough` uses both signs.
+    /// Runs a poll, and also returns whether it is pending after a handoff. A watch that
+    /// `is_thorough` uses both signs.
     #[inline]
     pub(super) fn watch<R>(
         &self,

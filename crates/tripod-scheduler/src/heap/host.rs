@@ -1,5 +1,5 @@
-//! The two measures that affect the whole process in a container: the brake in the allocator, and turning huge pages off.
-//! Each has a switch, and a line in the log.
+//! The two measures that affect the whole process in a container: the brake in the allocator, and
+//! turning huge pages off. Each has a switch, and a line in the log.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,7 +21,8 @@ impl Heap {
     pub(super) fn take_measures(&self, task: &TaskFacts, now_ns: u64) {
         let Some((load, room)) = self.budget.as_ref().filter(|_| self.is_counted) else { return };
         let Some(container_bytes) = lock(room).limit_bytes(now_ns) else { return };
-        // Huge pages can make the heap half as large again. Once the container is full, it is too late to get rid of them.
+        // Huge pages can make the heap half as large again. Once the container is full, it is too
+        // late to get rid of them.
         if self.options.avoids_huge_pages
             && load.limit_bytes() > container_bytes / 2
             && !self.measures.avoids_huge_pages.swap(true, Relaxed)

@@ -1,12 +1,14 @@
 //! *Light* attempts, which do not ask the gate.
 //!
-//! While the heap is [calm](super::calm), the gate would let every small task through. So an attempt starts light if similar
-//! attempts have needed little, as the [`LightForecast`] of its class says. Such an attempt has an account and nothing else, and its
-//! polls write nothing that other threads share. If it is expected to need a [step](STEP_BYTES) or more, it takes these bytes
-//! from its thread's part of a *credit*, which the gate counts as reserved.
+//! While the heap is [calm](super::calm), the gate would let every small task through. So an
+//! attempt starts light if similar attempts have needed little, as the [`LightForecast`] of its
+//! class says. Such an attempt has an account and nothing else, and its polls write nothing that
+//! other threads share. If it is expected to need a [step](STEP_BYTES) or more, it takes these
+//! bytes from its thread's part of a *credit*, which the gate counts as reserved.
 //!
-//! A light attempt is *promoted* to a full [`Attempt`] as soon as it surprises: it outgrows the outlook, hands off work, or
-//! finds the calm gone. Only full attempts teach their class, so one attempt in each [`SAMPLE_NS`] is full from the start.
+//! A light attempt is *promoted* to a full [`Attempt`] as soon as it surprises: it outgrows the
+//! outlook, hands off work, or finds the calm gone. Only full attempts teach their class, so one
+//! attempt in each [`SAMPLE_NS`] is full from the start.
 
 use std::collections::BTreeMap;
 use std::panic::Location;
@@ -24,10 +26,12 @@ use super::rule::LITTLE_PARTS;
 use super::{Attempt, Class, Heap, lock};
 use crate::queue::TaskId;
 
-/// A class that has fewer tasks than one in this time has no light ones. A full attempt takes about a thousandth of this time.
+/// A class that has fewer tasks than one in this time has no light ones. A full attempt takes about
+/// a thousandth of this time.
 const SAMPLE_NS: u64 = 10_000_000;
 
-/// The bits of [`Light::state`]. The steps of credit follow in the upper half, and the number of the shard below them.
+/// The bits of [`Light::state`]. The steps of credit follow in the upper half, and the number of
+/// the shard below them.
 const ON: u32 = 1;
 const HAS_AWAITED: u32 = 1 << 1;
 const WAITS_FOR_SENDER: u32 = 1 << 2;
@@ -40,7 +44,8 @@ const STEPS_SHIFT: u32 = 16;
 /// The part of a task that holds its first attempt, while that attempt is light.
 #[derive(Debug, Default)]
 pub(crate) struct Light {
-    /// The account stays here after the attempt, because the task of a request can end on another thread during its poll.
+    /// The account stays here after the attempt, because the task of a request can end on another
+    /// thread during its poll.
     account: OnceLock<HeapAccount>,
     state: AtomicU32,
 }
@@ -59,9 +64,11 @@ pub(crate) struct Surprise {
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(super) struct Shard {
-    /// The classes of tasks without a kind, by the address of their location. This is a copy of a part of [`Heap::places`].
+    /// The classes of tasks without a kind, by the address of their location. This is a copy of a
+    /// part of [`Heap::places`].
     places: Mutex<BTreeMap<(usize, Priority), Arc<Class>>>,
-    /// The light attempts that have credit. `credit_bytes` is its sum, and changes only under this lock.
+    /// The light attempts that have credit. `credit_bytes` is its sum, and changes only under this
+    /// lock.
     holders: Mutex<Vec<TaskId>>,
     credit_bytes: AtomicU64,
 }
@@ -143,7 +150,8 @@ impl Light {
 }
 
 impl Heap {
-    /// Calls `with` with the class of the tasks without a kind that come from one place in the source.
+    /// Calls `with` with the class of the tasks without a kind that come from one place in the
+    /// source.
     #[inline]
     pub(crate) fn with_class_of<R>(
         &self,
@@ -161,7 +169,8 @@ impl Heap {
         }
     }
 
-    /// Starts a light attempt; false if the attempt has to be a full one. `size_bytes` is the size by which the class has learned.
+    /// Starts a light attempt; false if the attempt has to be a full one. `size_bytes` is the size
+    /// by which the class has learned.
     #[inline]
     pub(crate) fn start_light(
         &self,
@@ -226,8 +235,9 @@ impl Heap {
         self.shards.iter().flat_map(|shard| lock(&shard.holders).clone()).collect()
     }
 
-    /// Polls a future as a part of a light attempt. `outlook` is the current one of its class; it is `None` for an async task without
-    /// a kind, whose forecast only decides about its start. Returns `None` without a poll if the attempt has to be promoted first.
+    /// Polls a future as a part of a light attempt. `outlook` is the current one of its class; it
+    /// is `None` for an async task without a kind, whose forecast only decides about its start.
+    /// Returns `None` without a poll if the attempt has to be promoted first.
     #[inline]
     pub(crate) fn poll_light<R>(
         &self,
@@ -242,7 +252,8 @@ impl Heap {
         if !self.is_calm() || outlook.is_some_and(|outlook| !outlook.is_some_and(is_covered)) {
             return None;
         }
-        // Another thread may promote the attempt at any time, and has to know whether it can still be kept from beginning.
+        // Another thread may promote the attempt at any time, and has to know whether it can still
+        // be kept from beginning.
         if !state.has(HAS_BEGUN) && light.state.fetch_or(HAS_BEGUN, Acquire) & ON == 0 {
             return None;
         }
@@ -261,8 +272,9 @@ impl Heap {
         Some((result, is_surprise.then_some(Surprise { is_handoff })))
     }
 
-    /// Lets a new attempt go on where a light one has left off. The attempt keeps the credit as its reservation. If the task has not been polled
-    /// yet, it asks the gate as for a start instead, and keeps its permits while it waits.
+    /// Lets a new attempt go on where a light one has left off. The attempt keeps the credit as its
+    /// reservation. If the task has not been polled yet, it asks the gate as for a start instead,
+    /// and keeps its permits while it waits.
     pub(crate) fn take_over(&self, attempt: &Arc<Attempt>, light: LightState, now_ns: u64) {
         let mut state = attempt.state();
         if !light.has(HAS_BEGUN) {
@@ -282,7 +294,8 @@ impl Heap {
         self.end_light(attempt.task.id, light);
     }
 
-    /// Tells a promoted attempt about the poll that has surprised. The caller must then [`measure`](Self::measure) it.
+    /// Tells a promoted attempt about the poll that has surprised. The caller must then
+    /// [`measure`](Self::measure) it.
     pub(crate) fn note_surprise(&self, attempt: &Arc<Attempt>, surprise: Surprise, now_ns: u64) {
         if surprise.is_handoff && self.is_limited() {
             let mut state = attempt.state();

@@ -1,10 +1,13 @@
-//! Measures the resident memory of the process, and gives each change to the attempts that were at work meanwhile.
+//! Measures the resident memory of the process, and gives each change to the attempts that were at
+//! work meanwhile.
 //!
-//! The kernel does not say which task has touched a page. But a task grows only while it is polled, or awaits a
-//! [handoff](super::handoff). So these attempts share each change, and keep the sum as their [`Share`](super::share::Share).
-//! The result is exact for a task that works alone, as a trial does, and a mean for similar tasks that work together.
+//! The kernel does not say which task has touched a page. But a task grows only while it is polled,
+//! or awaits a [handoff](super::handoff). So these attempts share each change, and keep the sum as
+//! their [`Share`](super::share::Share). The result is exact for a task that works alone, as a
+//! trial does, and a mean for similar tasks that work together.
 //!
-//! Each thread lists its polls in a shard of its own. Lock order: the handoffs, then a shard, then the state of an attempt.
+//! Each thread lists its polls in a shard of its own. Lock order: the handoffs, then a shard, then
+//! the state of an attempt.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,7 +22,8 @@ use super::rule::{LITTLE_PARTS, SETTLE_NS, Seniority};
 use super::share::ProcessSize;
 use super::{Attempt, Heap, lock};
 
-/// The kernel is asked at most this often, on the real clock. A thread touches at most a few MiB in this time.
+/// The kernel is asked at most this often, on the real clock. A thread touches at most a few MiB in
+/// this time.
 const READ_EVERY_NS: u64 = 1_000_000;
 
 #[derive(Debug)]
@@ -68,7 +72,8 @@ pub(super) struct MeteredPoll<'a> {
 }
 
 impl MeteredPoll<'_> {
-    /// An attempt that was seen to grow may have freed that memory since, so its poll ends with a reading.
+    /// An attempt that was seen to grow may have freed that memory since, so its poll ends with a
+    /// reading.
     pub(super) fn end(self, now_ns: u64) {
         let is_own = |worker: &&Worker| Arc::ptr_eq(&worker.attempt, self.attempt);
         let has_changed =
@@ -109,9 +114,10 @@ impl Meter {
 
     /// Divides a change among the attempts at work, and returns those that get a part.
     ///
-    /// A poll certainly runs, whereas handed off work may be asleep. So the polls share the whole change, and the handoffs share
-    /// what would remain for them beside the polls. A trial is the likeliest cause, so trials share the whole change too. That
-    /// counts some growth twice, which only makes forecasts higher.
+    /// A poll certainly runs, whereas handed off work may be asleep. So the polls share the whole
+    /// change, and the handoffs share what would remain for them beside the polls. A trial is the
+    /// likeliest cause, so trials share the whole change too. That counts some growth twice, which
+    /// only makes forecasts higher.
     fn divide(
         &self,
         workers: &mut Workers,
@@ -161,7 +167,8 @@ impl Heap {
         MeteredPoll { heap: self, polls, attempt }
     }
 
-    /// Notes whether an attempt awaits a handoff from now on. Like a poll, a handoff that was seen to grow ends with a reading.
+    /// Notes whether an attempt awaits a handoff from now on. Like a poll, a handoff that was seen
+    /// to grow ends with a reading.
     pub(super) fn note_handoff(&self, attempt: &Arc<Attempt>, awaits: bool, now_ns: u64) {
         let has_changed = |workers: &Workers| {
             workers.handoffs.get(&attempt.seniority).is_some_and(|it| it.has_changed)
@@ -177,8 +184,8 @@ impl Heap {
         });
     }
 
-    /// Reads the size of the process if that is due, so that long polls and handoffs are measured while they last. Returns
-    /// whether attempts were at work while the size has changed.
+    /// Reads the size of the process if that is due, so that long polls and handoffs are measured
+    /// while they last. Returns whether attempts were at work while the size has changed.
     pub(crate) fn read_meter(&self, now_ns: u64) -> bool {
         self.is_limited() && self.meter.is_due() && self.read_then(now_ns, |_| false, |_| ())
     }
@@ -196,13 +203,15 @@ impl Heap {
         self.meter.resident_bytes.load(Relaxed)
     }
 
-    /// The room for native memory: the container or the machine, and without a counting allocator no more than the budget.
+    /// The room for native memory: the container or the machine, and without a counting allocator
+    /// no more than the budget.
     pub(super) fn native_room_bytes(&self) -> u64 {
         let budget_bytes = if self.is_counted { u64::MAX } else { self.limit_bytes() };
         self.meter.capacity_bytes().min(budget_bytes)
     }
 
-    /// Whether the last reading was above three quarters of what the container and the machine can hold.
+    /// Whether the last reading was above three quarters of what the container and the machine can
+    /// hold.
     pub(crate) fn is_near_limit(&self) -> bool {
         self.meter.resident_bytes.load(Relaxed) > self.meter.capacity_bytes() / 4 * 3
     }

@@ -1,14 +1,16 @@
 //! Notices when the line of a route has become longer than its clients' patience.
 //!
-//! Each request then starts just before its client leaves, and almost no answer arrives. The length of a line proves
-//! nothing, because its clients may be patient. So the evidence is a row of clients that leave, while no client stays longer.
-//! This is a plain state machine without clock or lock.
+//! Each request then starts just before its client leaves, and almost no answer arrives. The length
+//! of a line proves nothing, because its clients may be patient. So the evidence is a row of
+//! clients that leave, while no client stays longer. This is a plain state machine without clock or
+//! lock.
 
 use super::forecast::RECENT;
 use super::rule::SETTLE_NS;
 
-/// A row of clients is evidence only if they have arrived over this time. Each waiting request reports its age twice as
-/// often. An overload is over when no request had to be refused for this time.
+/// A row of clients is evidence only if they have arrived over this time. Each waiting request
+/// reports its age twice as often. An overload is over when no request had to be refused for this
+/// time.
 const LASTING_NS: u64 = 2 * SETTLE_NS;
 
 #[derive(Debug, Default)]
@@ -31,12 +33,14 @@ impl Disconnects {
         self.count >= RECENT && self.last_arrival_ns >= self.first_arrival_ns + LASTING_NS
     }
 
-    /// How long a request may wait. That leaves its handler most of the client's time, and the line does not run empty.
+    /// How long a request may wait. That leaves its handler most of the client's time, and the line
+    /// does not run empty.
     fn wait_ns(&self) -> u64 {
         self.patience_ns / 10
     }
 
-    /// Refused clients cannot show that they have become patient, so even a lasting overload has to be proved anew at times.
+    /// Refused clients cannot show that they have become patient, so even a lasting overload has to
+    /// be proved anew at times.
     fn is_over(&self, now_ns: u64) -> bool {
         let quiet_ns = if self.is_evidence() { self.wait_ns() } else { self.patience_ns };
         now_ns > self.seen_ns + quiet_ns + LASTING_NS
@@ -66,7 +70,8 @@ impl Overload {
         self.0.take_if(|row| age_ns > row.patience_ns);
     }
 
-    /// How much longer a request of this age may wait to start, where 0 refuses it; `None` without an overload.
+    /// How much longer a request of this age may wait to start, where 0 refuses it; `None` without
+    /// an overload.
     pub(crate) fn time_left_ns(&mut self, age_ns: u64, now_ns: u64) -> Option<u64> {
         self.0.take_if(|row| row.is_over(now_ns));
         let row = self.0.as_mut().filter(|row| row.is_evidence())?;

@@ -1,7 +1,9 @@
-//! Measures the work that a task passes to `spawn_blocking`, `tokio::spawn` or a thread, and awaits.
+//! Measures the work that a task passes to `spawn_blocking`, `tokio::spawn` or a thread, and
+//! awaits.
 //!
-//! Such work is not tagged with the task. But when the work is done, the same thread frees its memory and wakes the task. So
-//! the task's waker checks how much its thread has just freed, and how much it has kept as the result.
+//! Such work is not tagged with the task. But when the work is done, the same thread frees its
+//! memory and wakes the task. So the task's waker checks how much its thread has just freed, and
+//! how much it has kept as the result.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -14,8 +16,8 @@ use tripod_memory::heap::{allocated_outside_bytes, take_outside_changes};
 use super::lock;
 
 thread_local! {
-    /// Whether this thread polls tasks. Such a thread mixes the work of many tasks, so the memory that it has freed may
-    /// belong to another task.
+    /// Whether this thread polls tasks. Such a thread mixes the work of many tasks, so the memory
+    /// that it has freed may belong to another task.
     static POLLS_TASKS: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -27,17 +29,18 @@ pub(super) fn note_polling_thread() {
 #[derive(Debug, Default)]
 pub(super) struct Probe {
     waker: Mutex<Option<Arc<Waker>>>,
-    /// The value of [`allocated_outside_bytes`], the count of bytes allocated outside of tasks, at the task's first
-    /// poll. Freed memory that exceeds the growth of this count since then belongs to older work.
+    /// The value of [`allocated_outside_bytes`], the count of bytes allocated outside of tasks, at
+    /// the task's first poll. Freed memory that exceeds the growth of this count since then belongs
+    /// to older work.
     began_at_bytes: AtomicU64,
     peak_bytes: AtomicU64,
-    /// Like `peak_bytes`, but measured only on threads that do one job at a time, where the memory certainly belongs to this
-    /// task.
+    /// Like `peak_bytes`, but measured only on threads that do one job at a time, where the memory
+    /// certainly belongs to this task.
     sure_bytes: AtomicU64,
     /// Whether the last poll was pending, and nothing has woken the task since that poll began.
     is_asleep: AtomicBool,
-    /// Whether memory that the waking thread has kept counts as a result. For a request it does not, because that memory is
-    /// mostly the buffers of connections.
+    /// Whether memory that the waking thread has kept counts as a result. For a request it does
+    /// not, because that memory is mostly the buffers of connections.
     counts_results: bool,
 }
 
@@ -58,8 +61,8 @@ impl Probe {
         let _previous = lock(&self.waker).replace(waker);
     }
 
-    /// Polls with the probe as the waker. A result that was allocated outside of the task and is freed in the poll counts
-    /// too.
+    /// Polls with the probe as the waker. A result that was allocated outside of the task and is
+    /// freed in the poll counts too.
     pub(super) fn poll<R>(
         self: &Arc<Self>,
         poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,

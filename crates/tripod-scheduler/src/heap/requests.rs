@@ -1,4 +1,5 @@
-//! The calls through which the HTTP layer informs the heap accounting about a request and its client.
+//! The calls through which the HTTP layer informs the heap accounting about a request and its
+//! client.
 
 use std::sync::{Arc, MutexGuard};
 
@@ -9,8 +10,9 @@ use super::explain::mib;
 use super::overload::Overload;
 use super::{Attempt, Class, HandlerEnding, Heap, lock};
 
-/// A handler that returns at its first poll and within this time counts as instant. Routes with instant handlers that
-/// need almost no memory are treated like health checks: their requests may use an emergency slot.
+/// A handler that returns at its first poll and within this time counts as instant. Routes with
+/// instant handlers that need almost no memory are treated like health checks: their requests may
+/// use an emergency slot.
 const INSTANT_NS: u64 = 1_000_000;
 
 impl Class {
@@ -29,8 +31,8 @@ impl Class {
 }
 
 impl Attempt {
-    /// Notes that the handler has received `bytes` more of the request's body. `None` means that it has to wait for
-    /// the client.
+    /// Notes that the handler has received `bytes` more of the request's body. `None` means that it
+    /// has to wait for the client.
     pub(crate) fn note_input(&self, bytes: Option<u64>) {
         let exchange = &mut self.state().exchange;
         exchange.received_bytes += bytes.unwrap_or(0);
@@ -41,15 +43,15 @@ impl Attempt {
         self.state().exchange.waits_for_sender
     }
 
-    /// Whether the input received so far has raised the attempt's need, so that it has to yield and ask for more
-    /// memory.
+    /// Whether the input received so far has raised the attempt's need, so that it has to yield and
+    /// ask for more memory.
     pub(crate) fn lacks_room_for_input(&self) -> bool {
         let state = self.state();
         self.must_ask(&state, self.need(&state))
     }
 
-    /// Notes the length of a response body that is complete in memory. Any part that the task has not allocated
-    /// itself was allocated by other threads.
+    /// Notes the length of a response body that is complete in memory. Any part that the task has
+    /// not allocated itself was allocated by other threads.
     pub(crate) fn note_length(&self, bytes: u64) {
         let exchange = &mut self.state().exchange;
         exchange.whole_bytes = Some(bytes);
@@ -57,16 +59,17 @@ impl Attempt {
             self.probe.newer_part(bytes.saturating_sub(self.usage().bytes));
     }
 
-    /// Notes that this poll hands a frame to the server, which asks for the next frame when the client has read
-    /// enough.
+    /// Notes that this poll hands a frame to the server, which asks for the next frame when the
+    /// client has read enough.
     pub(crate) fn note_output(&self) {
         self.state().exchange.waits_for_reader = true;
     }
 }
 
 impl Heap {
-    /// Called when the handler has returned a response. Ends the handler's stage of the attempt, and releases all
-    /// reserved memory except the amount that sending the body is expected to need.
+    /// Called when the handler has returned a response. Ends the handler's stage of the attempt,
+    /// and releases all reserved memory except the amount that sending the body is expected to
+    /// need.
     pub(crate) fn note_response(&self, attempt: &Arc<Attempt>, ending: HandlerEnding, now_ns: u64) {
         let mut state = attempt.state();
         let ending =
@@ -81,14 +84,14 @@ impl Heap {
         }
     }
 
-    /// A number that changes whenever the line in which a request waits for memory advances; `None` if the request does
-    /// not wait. A caller compares two values to detect a stalled line.
+    /// A number that changes whenever the line in which a request waits for memory advances; `None`
+    /// if the request does not wait. A caller compares two values to detect a stalled line.
     pub(crate) fn moves_for(&self, attempt: &Attempt) -> Option<u64> {
         self.gate().moves_for(attempt.seniority)
     }
 
-    /// Whether the process is near the limit of its container or machine, and no task holds the memory that a waiting request
-    /// lacks.
+    /// Whether the process is near the limit of its container or machine, and no task holds the
+    /// memory that a waiting request lacks.
     pub(crate) fn can_never_fit(&self, attempt: &Attempt, now_ns: u64) -> bool {
         self.is_near_limit() && {
             let gate = self.gate();

@@ -7,8 +7,9 @@ use super::attempt::GateStatus;
 use super::forecast::with_tolerance;
 use super::{Attempt, Awaits, Heap, SETTLE_NS, STALL_NS, Sort};
 
-/// The shortest interval between two reviews. Reviews are periodic, because nothing announces that memory was freed outside
-/// of a task. The interval is an eighth of the time for which nothing has changed, but at least this long.
+/// The shortest interval between two reviews. Reviews are periodic, because nothing announces that
+/// memory was freed outside of a task. The interval is an eighth of the time for which nothing has
+/// changed, but at least this long.
 const REVIEW_NS: u64 = 10_000_000;
 
 /// What the caller of a review has to do.
@@ -17,14 +18,15 @@ pub(crate) struct Review {
     pub(crate) started: Vec<Arc<Attempt>>,
     /// The paused tasks that have to be woken.
     pub(crate) woken: Vec<Arc<Attempt>>,
-    /// A task that has to fail, because the container or the machine cannot hold the bytes that it needs.
+    /// A task that has to fail, because the container or the machine cannot hold the bytes that it
+    /// needs.
     pub(crate) hopeless: Option<(Arc<Attempt>, u64)>,
     pub(crate) next_ns: Option<u64>,
 }
 
 impl Heap {
-    /// Checks which of the tasks that wait for room for their heap may start or continue now, and grants them their
-    /// memory.
+    /// Checks which of the tasks that wait for room for their heap may start or continue now, and
+    /// grants them their memory.
     pub(crate) fn review(&self, awaits: impl FnOnce() -> Awaits, now_ns: u64) -> Review {
         let mut review = Review::default();
         let first_wait = self.first_wait(now_ns);
@@ -78,16 +80,17 @@ impl Heap {
     fn make_room(&self, lacking_bytes: Option<u64>) {
         let Some((load, _)) = &self.budget else { return };
         let Some(lacking_bytes) = lacking_bytes else { return load.set_wanted(0) };
-        // If the control group is full, the room that is left in the budget cannot be used, so it is added to the wanted
-        // bytes.
+        // If the control group is full, the room that is left in the budget cannot be used, so it
+        // is added to the wanted bytes.
         let useless = self.lacks_room().then(|| load.now());
         let useless_bytes =
             useless.map_or(0, |it| it.limit_bytes.saturating_sub(it.used_bytes + it.outside_bytes));
         load.set_wanted(useless_bytes.saturating_add(lacking_bytes.max(1)));
     }
 
-    /// Releases the memory that idle async tasks have reserved by forecast but not allocated. A long-lived task could
-    /// otherwise hold the forecast of one outlier for ever. It is safe, because each task asks again before its next poll.
+    /// Releases the memory that idle async tasks have reserved by forecast but not allocated. A
+    /// long-lived task could otherwise hold the forecast of one outlier for ever. It is safe,
+    /// because each task asks again before its next poll.
     fn release_idle_forecasts(&self, now_ns: u64) {
         let idle = Vec::from_iter(self.gate().idle_holders(now_ns).cloned());
         for attempt in idle.iter().filter(|it| it.task.sort == Sort::Async) {

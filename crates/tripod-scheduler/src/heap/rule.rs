@@ -1,11 +1,13 @@
-//! Decides which task may start or continue while the heap is counted. `docs/guide/waiting.md` has the rule in words.
+//! Decides which task may start or continue while the heap is counted. `docs/guide/waiting.md` has
+//! the rule in words.
 //!
-//! A task starts, and is polled, only while its forecast fits into the budget. Tasks that do not fit wait in a line for
-//! their class and input size. The most senior task of all lines goes next. The first task of another line may overtake it,
-//! if enough room remains for the senior task.
+//! A task starts, and is polled, only while its forecast fits into the budget. Tasks that do not
+//! fit wait in a line for their class and input size. The most senior task of all lines goes next.
+//! The first task of another line may overtake it, if enough room remains for the senior task.
 //!
-//! Waiting frees no memory by itself, and the holders may be waiting for a task in a line, on a channel or a lock. So in the
-//! end one task may grow beyond the budget, by an [exemption], and a request is refused.
+//! Waiting frees no memory by itself, and the holders may be waiting for a task in a line, on a
+//! channel or a lock. So in the end one task may grow beyond the budget, by an [exemption], and a
+//! request is refused.
 //!
 //! This is a plain state machine without clock, lock or waker.
 
@@ -30,25 +32,26 @@ mod model;
 mod native;
 mod safe_limit;
 
-/// Up to `1 / SMALL_PARTS` of the budget counts as *small*. For example, a task with a small need may skip the queue,
-/// and a small change of the heap counts as no change.
+/// Up to `1 / SMALL_PARTS` of the budget counts as *small*. For example, a task with a small need
+/// may skip the queue, and a small change of the heap counts as no change.
 pub(super) const SMALL_PARTS: u64 = 64;
-/// Up to `1 / LITTLE_PARTS` of the budget counts as *little*. For example, tasks with small needs skip the queue only
-/// while their class holds no more than this.
+/// Up to `1 / LITTLE_PARTS` of the budget counts as *little*. For example, tasks with small needs
+/// skip the queue only while their class holds no more than this.
 pub(super) const LITTLE_PARTS: u64 = 16;
-/// An unknown class has one *trial* at a time: a step that may take any amount of memory, and that no pause would stop. The
-/// number doubles each time this interval passes, since the trials may be long and need nothing.
+/// An unknown class has one *trial* at a time: a step that may take any amount of memory, and that
+/// no pause would stop. The number doubles each time this interval passes, since the trials may be
+/// long and need nothing.
 const TRIAL_NS: u64 = SETTLE_NS / 2;
 
 /// The order of tasks: by priority, then by arrival. The lowest value is the most senior.
 pub(crate) type Seniority = (Reverse<Priority>, u64);
 
-/// Identifies a line of waiting tasks by their class and the binary logarithm of their input size, and by whether they are
-/// outliers.
+/// Identifies a line of waiting tasks by their class and the binary logarithm of their input size,
+/// and by whether they are outliers.
 type LineId = (usize, Option<u32>, bool);
 
-/// The permission for a task to start or continue. The caller reserves the task's need, and then [reports](Gate::update) how
-/// much the task holds.
+/// The permission for a task to start or continue. The caller reserves the task's need, and then
+/// [reports](Gate::update) how much the task holds.
 #[derive(Debug)]
 pub(crate) struct RunPermission<T> {
     pub(crate) task: T,
@@ -88,10 +91,11 @@ struct Waiter<T> {
 #[derive(Debug, Default)]
 struct Line {
     keys: BTreeSet<Seniority>,
-    /// The paused tasks by priority, then by the memory that they hold with the most first, then by arrival.
+    /// The paused tasks by priority, then by the memory that they hold with the most first, then by
+    /// arrival.
     paused_by_hold: BTreeSet<(Reverse<Priority>, Reverse<u64>, u64)>,
-    /// When the line last moved. It moves when its first task, or any task that arrived earlier, starts or finishes its
-    /// work.
+    /// When the line last moved. It moves when its first task, or any task that arrived earlier,
+    /// starts or finishes its work.
     moved_ns: u64,
     /// The smallest heap since a task last left the line, and when the heap fell to that size.
     low_bytes: Option<u64>,
@@ -122,7 +126,8 @@ pub(crate) struct Gate<T> {
     /// The waiters that have already started, and so are paused.
     paused: BTreeSet<Seniority>,
     exempt_task: Option<Seniority>,
-    /// The class whose wait at the safe limit was in vain, until one of its tasks fits below the safe limit again.
+    /// The class whose wait at the safe limit was in vain, until one of its tasks fits below the
+    /// safe limit again.
     class_past_safe_limit: Option<usize>,
     consumer: Consumer,
     classes: BTreeMap<usize, ClassSums>,
@@ -136,7 +141,8 @@ pub(crate) struct Gate<T> {
     /// The heap outside of tasks that no forecast explains.
     foreign_bytes: u64,
     last_arrival: u64,
-    /// The latest request that started as the first of an unknown class, although the budget was full.
+    /// The latest request that started as the first of an unknown class, although the budget was
+    /// full.
     last_trial_beyond_budget: Option<Seniority>,
     /// When a task last began or ended a wait.
     changed_ns: u64,
@@ -180,8 +186,8 @@ impl<T> Default for Gate<T> {
 
 /// The methods that decide which task may start or continue.
 impl<T: GatedTask> Gate<T> {
-    /// Grants a task its memory, or queues the task. `given_bytes` is the reservation of a task that has not started, and
-    /// `None` for a task that has.
+    /// Grants a task its memory, or queues the task. `given_bytes` is the reservation of a task
+    /// that has not started, and `None` for a task that has.
     pub(crate) fn ask(
         &mut self,
         key: Seniority,
@@ -229,7 +235,8 @@ impl<T: GatedTask> Gate<T> {
         }
         let in_turn =
             heads.iter().find(|it| self.skips_the_line(it, at) || self.has_turn(it, &heads, at));
-        // An awaited task goes first, because the task that awaits it cannot free its memory until then.
+        // An awaited task goes first, because the task that awaits it cannot free its memory until
+        // then.
         let awaited =
             self.first_awaited(awaits, at).filter(|it| self.fits(it, it.lacking_bytes, at));
         if let Some(candidate) = awaited.or(in_turn.copied()) {
@@ -240,7 +247,8 @@ impl<T: GatedTask> Gate<T> {
         Some(self.grant(candidate, true, at))
     }
 
-    /// The first task of each line, by seniority. Tasks that the limits of their own class hold back are left out.
+    /// The first task of each line, by seniority. Tasks that the limits of their own class hold
+    /// back are left out.
     fn heads(&self, at: &HeapSituation<'_>) -> Vec<Candidate> {
         let heads =
             self.lines.values().filter_map(|line| Some(self.candidate(*line.keys.first()?, at)));
@@ -272,9 +280,9 @@ impl<T: GatedTask> Gate<T> {
         Candidate { lacks_native_room: self.lacks_native_room(&it, at), ..it }
     }
 
-    /// Whether the limits of its class allow a task to proceed. An unknown class starts only a few trials at a time. The
-    /// slow clients of one class get at most half of the budget. No request may spawn more work while threads wait in the
-    /// allocator.
+    /// Whether the limits of its class allow a task to proceed. An unknown class starts only a few
+    /// trials at a time. The slow clients of one class get at most half of the budget. No request
+    /// may spawn more work while threads wait in the allocator.
     fn is_eligible(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let trial_ns = at.now_ns.saturating_sub(it.class.first_trial.began_ns);
         let doublings = (trial_ns / TRIAL_NS).min(32);
@@ -292,9 +300,9 @@ impl<T: GatedTask> Gate<T> {
             || (is_new_trial && it.class.trials >= 1 << doublings))
     }
 
-    /// Whether a waiter has not started, and the slow clients of its class hold half of the budget. It is not known
-    /// beforehand which clients will read slowly, so the response bodies of all running requests of a class may take only
-    /// three quarters of the budget.
+    /// Whether a waiter has not started, and the slow clients of its class hold half of the budget.
+    /// It is not known beforehand which clients will read slowly, so the response bodies of all
+    /// running requests of a class may take only three quarters of the budget.
     pub(crate) fn has_too_many_clients(&self, key: Seniority, limit_bytes: u64) -> bool {
         let waiter = self.waiters.get(&key).filter(|_| !self.paused.contains(&key));
         waiter.is_some_and(|it| {
@@ -305,8 +313,8 @@ impl<T: GatedTask> Gate<T> {
         })
     }
 
-    /// Whether a task may proceed without queueing. Tasks with small needs may, and so may the first request or emergency of
-    /// an unknown class.
+    /// Whether a task may proceed without queueing. Tasks with small needs may, and so may the
+    /// first request or emergency of an unknown class.
     fn skips_the_line(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let GateFacts { need, class_bytes, may_refuse, .. } = it.claim;
         if it.lacking_bytes == 0 && (it.claim.only_tries || self.fits(it, 0, at)) {
@@ -334,8 +342,8 @@ impl<T: GatedTask> Gate<T> {
             let needs_nothing = need.is_known && it.lacking_bytes == 0;
             return is_small && (needs_nothing || has_headroom());
         }
-        // A request of an unknown class may be the first health check, so let it run. Beyond the headroom, only one such
-        // request runs at a time.
+        // A request of an unknown class may be the first health check, so let it run. Beyond the
+        // headroom, only one such request runs at a time.
         let has_trial_beyond_budget =
             self.last_trial_beyond_budget.is_some_and(|key| self.is_trial(key));
         it.class.trials + it.class.held_bytes == 0
@@ -347,8 +355,8 @@ impl<T: GatedTask> Gate<T> {
         self.holders.get(&key).is_some_and(|it| it.hold.trial.is_some())
     }
 
-    /// Whether the candidate fits into the budget without delaying the most senior waiter, the first of `heads`. That
-    /// waiter must still fit once the tasks senior to it have ended.
+    /// Whether the candidate fits into the budget without delaying the most senior waiter, the
+    /// first of `heads`. That waiter must still fit once the tasks senior to it have ended.
     fn has_turn(&self, it: &Candidate, heads: &[Candidate], at: &HeapSituation<'_>) -> bool {
         let mut earlier = heads.iter().take_while(|head| head.key < it.key);
         let kept_bytes = earlier.find(|first| self.could_run_alone(first, at)).map_or(0, |first| {
@@ -362,8 +370,8 @@ impl<T: GatedTask> Gate<T> {
         self.fits(it, it.lacking_bytes + kept_bytes, at)
     }
 
-    /// Whether the candidate could proceed alone, after all working tasks have ended. If a request could not, it is refused
-    /// rather than put the process at risk.
+    /// Whether the candidate could proceed alone, after all working tasks have ended. If a request
+    /// could not, it is refused rather than put the process at risk.
     fn could_run_alone(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         self.could_run_after(self.at_work().map(|(_, holder)| holder.hold.bytes()).sum(), it, at)
     }
@@ -371,7 +379,8 @@ impl<T: GatedTask> Gate<T> {
     /// Whether the candidate could proceed once tasks have freed `working_bytes`.
     fn could_run_after(&self, working_bytes: u64, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let beside_bytes = self.used_bytes(it, at).saturating_sub(working_bytes);
-        // A paused request is exempt from the headroom, because it frees its memory only by continuing.
+        // A paused request is exempt from the headroom, because it frees its memory only by
+        // continuing.
         let has_headroom = self.paused.contains(&it.key)
             || beside_bytes + it.usual_bytes() <= self.headroom_bytes(it, at);
         let coming_bytes = (it.usual_bytes() + self.promised_bytes(at)).checked_sub(working_bytes);
@@ -380,9 +389,9 @@ impl<T: GatedTask> Gate<T> {
             || (has_headroom && coming_bytes.is_none_or(|bytes| (at.fits_group)(bytes, margin)))
     }
 
-    /// Whether a request that has not started waits in vain near the limit of the container or the machine, because it would not
-    /// fit even after all tasks have ended. While it waits, its connection takes memory too. The process `is_full` if it
-    /// is at the safe limit.
+    /// Whether a request that has not started waits in vain near the limit of the container or the
+    /// machine, because it would not fit even after all tasks have ended. While it waits, its
+    /// connection takes memory too. The process `is_full` if it is at the safe limit.
     #[cfg(feature = "tower")]
     pub(crate) fn can_never_fit(
         &self,
@@ -390,7 +399,8 @@ impl<T: GatedTask> Gate<T> {
         is_full: bool,
         at: &HeapSituation<'_>,
     ) -> bool {
-        // The work that a trial has handed off frees its memory too, but nothing says how much that is.
+        // The work that a trial has handed off frees its memory too, but nothing says how much that
+        // is.
         let has_trials = self.classes.values().any(|class| class.trials > 0);
         self.waiters.contains_key(&key)
             && !self.paused.contains(&key)
@@ -402,8 +412,8 @@ impl<T: GatedTask> Gate<T> {
             )
     }
 
-    /// Whether a request is of a route that leaves tasks behind, as websockets do, and the heap outside of tasks has grown. An exemption
-    /// to such a request would never come back.
+    /// Whether a request is of a route that leaves tasks behind, as websockets do, and the heap
+    /// outside of tasks has grown. An exemption to such a request would never come back.
     fn leaves_memory(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         it.claim.need.spawns
             && self.foreign_bytes.saturating_sub(at.initial_bytes) > at.little_bytes()
@@ -413,14 +423,15 @@ impl<T: GatedTask> Gate<T> {
         at.headroom_bytes(!self.leaves_memory(it, at))
     }
 
-    /// The margin to keep below the limit of the control group, for the one request that goes beyond the budget. It is
-    /// narrower if the request's need is known, and comes back.
+    /// The margin to keep below the limit of the control group, for the one request that goes
+    /// beyond the budget. It is narrower if the request's need is known, and comes back.
     fn margin_beyond(&self, it: &Candidate, at: &HeapSituation<'_>) -> Margin {
         let is_safe = it.claim.need.is_known && !self.leaves_memory(it, at);
         if is_safe { Margin::Narrow } else { Margin::Usual }
     }
 
-    /// The holders that will free their memory by themselves, because they are neither paused nor waiting for a client.
+    /// The holders that will free their memory by themselves, because they are neither paused nor
+    /// waiting for a client.
     fn at_work(&self) -> impl Iterator<Item = (Seniority, &Holder<T>)> {
         let working = self
             .holders
@@ -441,7 +452,8 @@ impl<T: GatedTask> Gate<T> {
         (at.fits_group)(bytes + self.promised_bytes(at), margin)
     }
 
-    /// The memory that started tasks have reserved and not yet allocated, including reservations for work outside of tasks.
+    /// The memory that started tasks have reserved and not yet allocated, including reservations
+    /// for work outside of tasks.
     fn promised_bytes(&self, at: &HeapSituation<'_>) -> u64 {
         at.promised_bytes.saturating_sub(self.given_bytes)
             + (self.foreign_bytes + self.outside_bytes).saturating_sub(at.load.outside_bytes)
@@ -457,7 +469,8 @@ impl<T: GatedTask> Gate<T> {
         at.load.used_bytes.saturating_sub(self.given_bytes) + self.outside_bytes + foreign_bytes
     }
 
-    /// The part of the lasting heap outside of tasks that does not count for a task, so that tasks keep a share of the budget.
+    /// The part of the lasting heap outside of tasks that does not count for a task, so that tasks
+    /// keep a share of the budget.
     fn discount_bytes(&self, it: &Candidate, at: &HeapSituation<'_>) -> u64 {
         if it.claim.is_request || at.is_strict {
             return 0;
@@ -466,7 +479,8 @@ impl<T: GatedTask> Gate<T> {
     }
 
     fn note_load(&mut self, at: &HeapSituation<'_>) {
-        // Work outside of tasks is reserved before it allocates. Its heap must not count again when it appears.
+        // Work outside of tasks is reserved before it allocates. Its heap must not count again when
+        // it appears.
         let bytes = at.load.outside_bytes;
         self.foreign_bytes =
             self.foreign_bytes.clamp(bytes.saturating_sub(self.outside_bytes), bytes);
@@ -476,8 +490,8 @@ impl<T: GatedTask> Gate<T> {
 }
 
 impl Candidate {
-    /// The memory that the task lacks if outliers are ignored. Refused requests teach the forecast nothing, so one outlier
-    /// could otherwise close a route for ever.
+    /// The memory that the task lacks if outliers are ignored. Refused requests teach the forecast
+    /// nothing, so one outlier could otherwise close a route for ever.
     fn usual_bytes(&self) -> u64 {
         let need = self.claim.need;
         self.lacking_bytes

@@ -1,7 +1,9 @@
-//! The share of one attempt in the growth of the process. This is a plain state machine without clock or lock.
+//! The share of one attempt in the growth of the process. This is a plain state machine without
+//! clock or lock.
 //!
-//! The *native* memory of an attempt is what it adds to the process beyond its counted heap: the memory of C libraries, stacks,
-//! and the waste of the allocator. Without a counting allocator, it is all that the attempt adds.
+//! The *native* memory of an attempt is what it adds to the process beyond its counted heap: the
+//! memory of C libraries, stacks, and the waste of the allocator. Without a counting allocator, it
+//! is all that the attempt adds.
 
 use tripod_memory::heap::STEP_BYTES;
 
@@ -28,7 +30,8 @@ pub(super) struct Share {
     sum: ProcessSize,
     resident_peak_bytes: u64,
     native_peak_bytes: u64,
-    /// How far the share of the counted heap is above its lowest point, and the most that it has been.
+    /// How far the share of the counted heap is above its lowest point, and the most that it has
+    /// been.
     counted_bytes: u64,
     counted_peak_bytes: u64,
 }
@@ -49,14 +52,14 @@ impl Share {
         self.native_peak_bytes = self.native_peak_bytes.max(self.growth_bytes());
     }
 
-    /// Growth is native only if both figures show it. A block that is touched late raises only the resident bytes, and a free
-    /// page that the allocator keeps raises only the uncounted bytes.
+    /// Growth is native only if both figures show it. A block that is touched late raises only the
+    /// resident bytes, and a free page that the allocator keeps raises only the uncounted bytes.
     fn growth_bytes(&self) -> u64 {
         self.sum.resident_bytes.min(self.sum.uncounted_bytes).try_into().unwrap_or(0)
     }
 
-    /// The part of `resident_bytes` that the counted heap does not explain, the attempt's own or that of tasks beside it. The
-    /// allocator's rounding can make that heap half as large again.
+    /// The part of `resident_bytes` that the counted heap does not explain, the attempt's own or
+    /// that of tasks beside it. The allocator's rounding can make that heap half as large again.
     pub(super) fn unexplained_bytes(&self, resident_bytes: u64, heap_peak_bytes: u64) -> u64 {
         let heap_bytes = heap_peak_bytes.max(self.counted_peak_bytes);
         resident_bytes.saturating_sub(heap_bytes + heap_bytes / 2)

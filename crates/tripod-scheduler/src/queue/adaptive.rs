@@ -1,19 +1,20 @@
 //! Decides whether the shortest or the oldest task goes first.
 //!
-//! Shortest first minimises the mean time in the system, if the forecasts are good enough. So both orders are
-//! [simulated](SimulatedSchedule) with the real tasks, and the order in use is compared with the other one all the
-//! time:
+//! Shortest first minimises the mean time in the system, if the forecasts are good enough. So both
+//! orders are [simulated](SimulatedSchedule) with the real tasks, and the order in use is compared
+//! with the other one all the time:
 //!
-//! - shortest first stays in use while tasks spend at most 5 % more time in the real scheduler than in order of
-//!   arrival;
-//! - order of arrival stays in use until shortest first would save 5 %. This threshold doubles each time that
-//!   shortest first is given up.
+//! - shortest first stays in use while tasks spend at most 5 % more time in the real scheduler than
+//!   in order of arrival;
+//! - order of arrival stays in use until shortest first would save 5 %. This threshold doubles each
+//!   time that shortest first is given up.
 //!
-//! A task that has waited twice as long as the longest recent wait in order of arrival goes before all others of its
-//! priority. Ageing the forecasts, or a regular turn for the oldest task, would lose more of the gain for the same
-//! longest wait.
+//! A task that has waited twice as long as the longest recent wait in order of arrival goes before
+//! all others of its priority. Ageing the forecasts, or a regular turn for the oldest task, would
+//! lose more of the gain for the same longest wait.
 //!
-//! The simulation models permits and priorities, but not memory, limits by kind, or tasks that slow each other down.
+//! The simulation models permits and priorities, but not memory, limits by kind, or tasks that slow
+//! each other down.
 
 mod observed_durations;
 mod peak;
@@ -29,14 +30,17 @@ use observed_durations::ObservedDurations;
 use peak::Peak;
 use simulated_schedule::{SimulatedSchedule, SimulatedTask};
 
-/// The comparison of the two orders covers about this many ended tasks; older tasks gradually lose their weight.
+/// The comparison of the two orders covers about this many ended tasks; older tasks gradually lose
+/// their weight.
 const WINDOW: f64 = 2000.0;
-/// Shortest first is chosen once it would save this share of the tasks' total time. It is given up once it costs this
-/// share more than the order of arrival.
+/// Shortest first is chosen once it would save this share of the tasks' total time. It is given up
+/// once it costs this share more than the order of arrival.
 const MARGIN: f64 = 0.05;
-/// How many tasks must end before the order can change for the first time, and before shortest first is tried again.
+/// How many tasks must end before the order can change for the first time, and before shortest
+/// first is tried again.
 const ENDS_MIN: u32 = 200;
-/// A task goes first once it has waited this many times as long as the longest recent wait in order of arrival.
+/// A task goes first once it has waited this many times as long as the longest recent wait in order
+/// of arrival.
 const LONGEST_WAIT_FACTOR: u64 = 2;
 
 const ARRIVAL: usize = 0;
@@ -53,12 +57,14 @@ struct Record {
     /// How long the task really ran, once it has ended.
     ran_ns: Option<u64>,
     places: [SimulatedTask; 2],
-    /// The number of schedules in which the task has not ended yet, out of the real schedule and the two simulations.
+    /// The number of schedules in which the task has not ended yet, out of the real schedule and
+    /// the two simulations.
     left: u8,
 }
 
 impl Record {
-    /// Returns the time up to which the task certainly runs in a simulation, if it has not really ended.
+    /// Returns the time up to which the task certainly runs in a simulation, if it has not really
+    /// ended.
     fn ends_after_ns(&self, run: usize, now: u64) -> u64 {
         let started_ns = self.places[run].started_ns;
         match self.ran_ns {
@@ -114,7 +120,8 @@ impl IndexMut<u32> for Records {
     }
 }
 
-/// Compares the time that tasks really spend in the scheduler with the time in the simulations. Older values fade.
+/// Compares the time that tasks really spend in the scheduler with the time in the simulations.
+/// Older values fade.
 #[derive(Clone, Copy, Debug, Default)]
 struct Comparison {
     /// The time that tasks spend in each simulation, in seconds.
@@ -134,8 +141,8 @@ impl Comparison {
         self.ends = self.ends.saturating_add(1);
     }
 
-    /// Returns how much more time tasks really spend than in the simulation `run`, as a share of the simulated time
-    /// over a whole window. `coming_s` is further excess time that is expected.
+    /// Returns how much more time tasks really spend than in the simulation `run`, as a share of
+    /// the simulated time over a whole window. `coming_s` is further excess time that is expected.
     fn excess(&self, run: usize, coming_s: f64) -> f64 {
         if self.ends < ENDS_MIN {
             return 0.0;
@@ -159,8 +166,8 @@ pub(super) struct Adaptive {
     is_forced: bool,
     /// The share of the time that shortest first must save before it is tried again.
     proof: f64,
-    /// How many more tasks were present in reality than in the simulated order of arrival, when the order last
-    /// changed.
+    /// How many more tasks were present in reality than in the simulated order of arrival, when the
+    /// order last changed.
     late_before: u64,
 }
 
@@ -187,8 +194,8 @@ impl Adaptive {
         self.simulations.iter_mut().for_each(|simulation| simulation.servers = permits as usize);
     }
 
-    /// Returns a time such that tasks queued before it go ahead of shorter tasks; [`NEVER`] if all tasks go in order
-    /// of arrival.
+    /// Returns a time such that tasks queued before it go ahead of shorter tasks; [`NEVER`] if all
+    /// tasks go in order of arrival.
     pub(super) fn late_ns(&mut self, now: u64, priority: Priority) -> u64 {
         self.advance(now);
         match self.is_shortest_first {
@@ -207,8 +214,8 @@ impl Adaptive {
         (place.started_ns != NEVER).then_some(place.started_ns)
     }
 
-    /// Converts a forecast to a step on the logarithmic scale of durations. Without a forecast, the mean duration of
-    /// all tasks is used.
+    /// Converts a forecast to a step on the logarithmic scale of durations. Without a forecast, the
+    /// mean duration of all tasks is used.
     pub(super) fn length(&self, expected_ns: Option<u64>) -> Magnitude {
         Magnitude::of(expected_ns.unwrap_or_else(|| self.observed.mean_ns()))
     }
@@ -235,14 +242,15 @@ impl Adaptive {
         self.conclude(record, 0);
     }
 
-    /// Records that a task that was about to start went back to waiting. It counts as having run for no time.
+    /// Records that a task that was about to start went back to waiting. It counts as having run
+    /// for no time.
     pub(super) fn turn_back(&mut self, now: u64, record: u32) {
         self.advance(now);
         self.conclude(record, 0);
     }
 
-    /// Learns the run time of a task that has ended, and switches between shortest first and order of arrival if the
-    /// other order has become better.
+    /// Learns the run time of a task that has ended, and switches between shortest first and order
+    /// of arrival if the other order has become better.
     pub(super) fn end(&mut self, now: u64, record: u32) {
         self.advance(now);
         let Record { length, started_ns, .. } = self.records[record];
@@ -291,15 +299,16 @@ impl Adaptive {
         }
     }
 
-    /// Returns how many more tasks are really waiting or running than there would be in order of arrival.
+    /// Returns how many more tasks are really waiting or running than there would be in order of
+    /// arrival.
     fn late(&self) -> u64 {
         self.present.saturating_sub(self.simulations[ARRIVAL].present())
     }
 
-    /// Returns the recent cost of shortest first, plus an estimate of its future cost: tasks that would have ended by
-    /// now still wait, for about half of the longest wait. Tasks that were already late when the order last changed
-    /// do not count. The simulations lag behind when durations change, so counting these tasks would end shortest
-    /// first at once.
+    /// Returns the recent cost of shortest first, plus an estimate of its future cost: tasks that
+    /// would have ended by now still wait, for about half of the longest wait. Tasks that were
+    /// already late when the order last changed do not count. The simulations lag behind when
+    /// durations change, so counting these tasks would end shortest first at once.
     fn excess_over_arrival(&self) -> f64 {
         let arrival = &self.simulations[ARRIVAL];
         let longest_ns: u64 =

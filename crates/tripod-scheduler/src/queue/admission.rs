@@ -13,11 +13,12 @@ use super::wheel::Timer;
 use super::{Cause, Queue, TaskEffect, TaskStart};
 use crate::queue::lifecycle::{LifecycleEvent, LifecycleState};
 
-/// The bit that marks a timer's key as the number of a limiter. Keys without this bit are the slots of tasks.
+/// The bit that marks a timer's key as the number of a limiter. Keys without this bit are the slots
+/// of tasks.
 pub(super) const LIMITER_TIMER: u32 = 1 << 31;
 
-/// How many smaller tasks may overtake the task that has waited longest for memory. After that, only tasks of a higher
-/// priority may.
+/// How many smaller tasks may overtake the task that has waited longest for memory. After that,
+/// only tasks of a higher priority may.
 pub(super) const OVERTAKES_MAX: u32 = 16;
 
 /// How many tasks a limiter admits at once. Each of them admits more when it starts.
@@ -51,8 +52,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Puts a task into the ready queue, and counts it as queued at the limiters of its kind and key. At those limiters
-    /// it counts with the priority `rank`.
+    /// Puts a task into the ready queue, and counts it as queued at the limiters of its kind and
+    /// key. At those limiters it counts with the priority `rank`.
     pub(super) fn enqueue_as(&mut self, slot: u32, rank: Priority) {
         let candidate = Candidate { priority: rank, ..self.slots[slot].candidate() };
         self.limiters.for_each(self.slots[slot].limiter_ids(), |limit| limit.add_queued(candidate));
@@ -92,8 +93,8 @@ impl<P: Copy> Queue<P> {
         (cold.lacks_memory() && !self.may_ask_for_memory(slot)).then_some(ThrottleCause::Memory)
     }
 
-    /// Throttles a task that cannot start now: it waits outside of the ready queue for the reason in `hold`. Other
-    /// tasks may be queued in its place.
+    /// Throttles a task that cannot start now: it waits outside of the ready queue for the reason
+    /// in `hold`. Other tasks may be queued in its place.
     pub(super) fn throttle(&mut self, now: u64, slot: u32, hold: ThrottleCause) {
         self.step(now, slot, LifecycleEvent::Refused);
         self.hold_at(now, slot, hold);
@@ -151,8 +152,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Frees the permits that a running task had at the limiters of its kind and key, and queues throttled tasks that
-    /// now have room.
+    /// Frees the permits that a running task had at the limiters of its kind and key, and queues
+    /// throttled tasks that now have room.
     pub(super) fn leave_limiters(&mut self, now: u64, slot: u32) {
         let limiter_ids = self.slots[slot].limiter_ids();
         self.limiters.for_each(limiter_ids, Limit::leave);
@@ -219,8 +220,9 @@ impl<P: Copy> Queue<P> {
         if let Some(cold) = self.slots[slot].cold.as_deref_mut() {
             cold.hold = None;
         }
-        // Count an overdue task as at least `Critical`, so that more urgent tasks cannot take its room. Emergencies still
-        // can: they have permits that other tasks cannot use, so they must not wait for other tasks.
+        // Count an overdue task as at least `Critical`, so that more urgent tasks cannot take its
+        // room. Emergencies still can: they have permits that other tasks cannot use, so they must
+        // not wait for other tasks.
         let priority = self.slots[slot].priority;
         self.enqueue_as(slot, if is_overdue { priority.max(Priority::Critical) } else { priority });
     }
@@ -234,8 +236,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Handles the timer of a limiter: queues the tasks that its rate allows now, or removes the limiter if it belongs
-    /// to a key without tasks.
+    /// Handles the timer of a limiter: queues the tasks that its rate allows now, or removes the
+    /// limiter if it belongs to a key without tasks.
     pub(super) fn on_limiter_timer(&mut self, now: u64, limiter: u32) {
         *self.limiters.timer(limiter) = Timer::NONE;
         if !self.limiters.is_of_key(limiter) {
@@ -270,8 +272,8 @@ impl<P: Copy> Queue<P> {
         limiter
     }
 
-    /// Removes a task from the limiter of its key. After its last task the key is forgotten, as soon as its rate would no
-    /// longer delay a new task.
+    /// Removes a task from the limiter of its key. After its last task the key is forgotten, as
+    /// soon as its rate would no longer delay a new task.
     pub(super) fn leave_key(&mut self, now: u64, limiter: u32) {
         let Some(due_ns) = self.limiters.leave_key(limiter) else { return };
         self.wheel.remove(std::mem::replace(self.limiters.timer(limiter), Timer::NONE));
@@ -335,7 +337,8 @@ impl<P: Copy> Queue<P> {
 
     /// Undoes the start of a task because its memory is not free. The task now waits for memory.
     ///
-    /// Returns false if the task was told to stop in the meantime. It must then be polled, so that it ends.
+    /// Returns false if the task was told to stop in the meantime. It must then be polled, so that
+    /// it ends.
     pub(crate) fn return_for_memory(
         &mut self,
         now: u64,
@@ -345,8 +348,8 @@ impl<P: Copy> Queue<P> {
         self.take_start_back(now, id, ThrottleCause::Memory, effects)
     }
 
-    /// Undoes the start of a task that has its reservation but no room for its heap. The task now waits for that room.
-    /// Returns false if the task was told to stop in the meantime.
+    /// Undoes the start of a task that has its reservation but no room for its heap. The task now
+    /// waits for that room. Returns false if the task was told to stop in the meantime.
     pub(crate) fn return_for_heap(
         &mut self,
         now: u64,
@@ -356,8 +359,8 @@ impl<P: Copy> Queue<P> {
         self.take_start_back(now, id, ThrottleCause::Heap, effects)
     }
 
-    /// Undoes a start, so that the task is the next one of its priority again. Returns false if the task was told to stop in the
-    /// meantime.
+    /// Undoes a start, so that the task is the next one of its priority again. Returns false if the
+    /// task was told to stop in the meantime.
     pub(crate) fn put_back(
         &mut self,
         now: u64,
@@ -441,13 +444,14 @@ impl<P: Copy> Queue<P> {
         })
     }
 
-    /// The line in which a task waits, and a number that changes whenever that line moves. Returns `None` for any other
-    /// wait, such as a wait for the limit of the task's kind.
+    /// The line in which a task waits, and a number that changes whenever that line moves. Returns
+    /// `None` for any other wait, such as a wait for the limit of the task's kind.
     #[cfg(feature = "tower")]
     pub(crate) fn line_of(&self, id: TaskId) -> Option<(WaitingLine, u64)> {
         let entry = &self.slots[self.slots.find(id)?];
         match entry.state {
-            // Emergencies have permits of their own, so their starts do not count as progress for other tasks.
+            // Emergencies have permits of their own, so their starts do not count as progress for
+            // other tasks.
             LifecycleState::Queued if entry.priority < Priority::Emergency => Some((
                 WaitingLine::Permits,
                 self.started[0].wrapping_sub(self.started[Priority::Emergency.index()]).into(),
@@ -473,7 +477,8 @@ impl<P: Copy> Queue<P> {
         std::mem::take(&mut self.have_memory_waiters_changed)
     }
 
-    /// Queues a task that got its memory, before all others of its priority; false if it no longer waits for memory.
+    /// Queues a task that got its memory, before all others of its priority; false if it no longer
+    /// waits for memory.
     pub(crate) fn got_memory(&mut self, now: u64, id: TaskId) -> bool {
         self.memory_grants += 1;
         self.end_hold(now, id, ThrottleCause::Memory)

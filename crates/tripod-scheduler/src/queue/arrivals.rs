@@ -1,11 +1,13 @@
 //! Tasks in order of arrival.
 //!
-//! A task gets the next ticket, and can leave from any place. Slots are stored side by side, so the next tasks are
-//! known in advance, and a task that leaves touches no other task. The structure guarantees that
+//! A task gets the next ticket, and can leave from any place. Slots are stored side by side, so the
+//! next tasks are known in advance, and a task that leaves touches no other task. The structure
+//! guarantees that
 //!
 //! - finding the first task, joining and leaving cost O(1);
 //! - counting the tasks before another one costs O(tickets / 1024);
-//! - a task that leaves from the middle leaves a gap, and gaps are closed when there are more of them than tasks.
+//! - a task that leaves from the middle leaves a gap, and gaps are closed when there are more of
+//!   them than tasks.
 
 use std::collections::VecDeque;
 
@@ -14,15 +16,16 @@ use super::slots::NONE;
 const BLOCK_BITS: u32 = 10;
 const BLOCK: usize = 1 << BLOCK_BITS;
 
-/// Gaps are the places of tasks that have left from the middle of the queue. Once there are this many more gaps than
-/// tasks, the tasks are moved together.
+/// Gaps are the places of tasks that have left from the middle of the queue. Once there are this
+/// many more gaps than tasks, the tasks are moved together.
 const GAPS_FREE: usize = 4 * BLOCK;
 
 #[derive(Debug)]
 struct Block {
     /// The task's slot for each ticket of this block; [`NONE`] for tasks that have left.
     slots: [u32; BLOCK],
-    /// How many tickets of this block are gaps, left by tasks that have gone while an earlier task remains.
+    /// How many tickets of this block are gaps, left by tasks that have gone while an earlier task
+    /// remains.
     gaps: usize,
 }
 
@@ -64,7 +67,8 @@ impl Arrivals {
         (self.tickets > ahead).then(|| self.slot(ahead)).filter(|slot| *slot != NONE)
     }
 
-    /// Appends a task, and returns its ticket. `now` must not be less than [`latest_ns`](Self::latest_ns).
+    /// Appends a task, and returns its ticket. `now` must not be less than
+    /// [`latest_ns`](Self::latest_ns).
     #[inline]
     pub(super) fn push(&mut self, slot: u32, now: u64) -> u32 {
         let (block, place) = self.place(self.tickets);
@@ -78,8 +82,8 @@ impl Arrivals {
         self.first.wrapping_add(self.tickets as u32 - 1)
     }
 
-    /// Takes out the task with this ticket. If there are many gaps, the others get new tickets: `renew` is called
-    /// with each slot and its ticket.
+    /// Takes out the task with this ticket. If there are many gaps, the others get new tickets:
+    /// `renew` is called with each slot and its ticket.
     #[inline]
     pub(super) fn leave(&mut self, ticket: u32, renew: impl FnMut(u32, u32)) {
         let index = self.index(ticket);
@@ -140,8 +144,8 @@ impl Arrivals {
         self.members_before(self.index(ticket))
     }
 
-    /// Returns how many tasks are before the first task for which `is_before` is false. `is_before` must be true for
-    /// all earlier tasks, and false for all later tasks.
+    /// Returns how many tasks are before the first task for which `is_before` is false. `is_before`
+    /// must be true for all earlier tasks, and false for all later tasks.
     pub(super) fn count_while(&self, is_before: impl Fn(u32) -> bool) -> u64 {
         let mut low = 0;
         let mut high = self.tickets;
@@ -172,7 +176,8 @@ impl Arrivals {
         ticket.wrapping_sub(self.first) as usize
     }
 
-    /// Returns the block of the ticket that is `index` tickets behind the first, and its place within that block.
+    /// Returns the block of the ticket that is `index` tickets behind the first, and its place
+    /// within that block.
     #[inline]
     fn place(&self, index: usize) -> (usize, usize) {
         let place = self.first as usize % BLOCK + index;

@@ -1,7 +1,7 @@
 //! Tasks in order of expected length, and of arrival where that is similar.
 //!
-//! The shortest task is found from the set of lengths in use, the oldest from the first task of each length. So both
-//! searches cost the same for ten tasks and for a million.
+//! The shortest task is found from the set of lengths in use, the oldest from the first task of
+//! each length. So both searches cost the same for ten tasks and for a million.
 
 use tripod_model::Magnitude;
 
@@ -9,9 +9,9 @@ use super::NEVER;
 use super::arrivals::Arrivals;
 use super::slots::Slots;
 
-/// A task can overtake the oldest task only if it is expected to take at most half as long, which is this many steps
-/// of length. Otherwise small changes of a mean would let newer tasks overtake older tasks of the same kind, without
-/// any gain.
+/// A task can overtake the oldest task only if it is expected to take at most half as long, which
+/// is this many steps of length. Otherwise small changes of a mean would let newer tasks overtake
+/// older tasks of the same kind, without any gain.
 const OVERTAKE_STEPS_MIN: usize = 4;
 
 /// A sort key that is greater than the queueing time of every task.
@@ -20,8 +20,8 @@ const LAST: (u64, u32) = (NEVER, u32::MAX);
 #[derive(Debug)]
 pub(super) struct ByLength {
     queues: [Option<Box<Arrivals>>; Magnitude::COUNT],
-    /// When the first task of each length was queued, and its number among the tasks that were queued at the same
-    /// time.
+    /// When the first task of each length was queued, and its number among the tasks that were
+    /// queued at the same time.
     firsts: [(u64, u32); Magnitude::COUNT],
     /// A bit for each length that has tasks.
     occupied: u128,
@@ -67,8 +67,8 @@ impl ByLength {
         }
     }
 
-    /// Returns the shortest task, or the oldest if it was queued before `late_ns` or is expected to take only a
-    /// little longer. With a `late_ns` of 0 the result is always the shortest.
+    /// Returns the shortest task, or the oldest if it was queued before `late_ns` or is expected to
+    /// take only a little longer. With a `late_ns` of 0 the result is always the shortest.
     pub(super) fn first(&self, late_ns: u64) -> Option<u32> {
         let shortest = self.occupied.trailing_zeros() as usize;
         let (oldest, queued_ns) = self.oldest()?;
@@ -93,8 +93,8 @@ impl ByLength {
         Some((oldest?, first.0))
     }
 
-    /// Returns how many tasks were queued before `queued` and are expected to take longer than `length`. Without a
-    /// `length`, because the task is not queued any more, all lengths count.
+    /// Returns how many tasks were queued before `queued` and are expected to take longer than
+    /// `length`. Without a `length`, because the task is not queued any more, all lengths count.
     pub(super) fn passed<P>(
         &self,
         slots: &Slots<P>,
@@ -106,7 +106,8 @@ impl ByLength {
         queues.map(|queue| queue.count_while(|slot| slots[slot].queued() < queued)).sum()
     }
 
-    /// Returns how many tasks are expected to take less time than this task, or equally long and arrived earlier.
+    /// Returns how many tasks are expected to take less time than this task, or equally long and
+    /// arrived earlier.
     pub(super) fn before(&self, length: Magnitude, ticket: u32) -> u64 {
         let shorter = self.queues[..length.index()].iter().flatten();
         let shorter: usize = shorter.map(|queue| queue.len()).sum();

@@ -62,8 +62,8 @@ pub(crate) struct ColdFields {
     /// The forecast of the task's duration, if there is one.
     pub(crate) expected_ns: Option<u64>,
 
-    /// The task's expected duration, while it is queued by that duration. `record` identifies the task in the
-    /// simulations that compare shortest first with order of arrival.
+    /// The task's expected duration, while it is queued by that duration. `record` identifies the
+    /// task in the simulations that compare shortest first with order of arrival.
     pub(super) length: Option<Magnitude>,
     pub(super) record: u32,
     /// The number of the queue of the task's tenant.
@@ -71,7 +71,8 @@ pub(crate) struct ColdFields {
     pub(super) position: QueuePosition,
     /// Orders tasks that were queued at the same time.
     pub(super) arrival: u32,
-    /// Whether the task was throttled. If so, it goes before other tasks that were queued at the same time.
+    /// Whether the task was throttled. If so, it goes before other tasks that were queued at the
+    /// same time.
     pub(super) was_held: bool,
     /// The priority with which the task counts at its limiters while it is queued.
     pub(super) rank: Priority,

@@ -1,8 +1,9 @@
 //! Permits that threads draw in advance, and the tasks that they start with these permits.
 //!
-//! Drawn permits count as running tasks, so no limit is exceeded whether or not they are in use. A task *on credit* has a
-//! [reserved ID](super::reserved_ids). The queue learns of it later: it adopts the task while that runs, or records its end.
-//! The caller has to [return](Queue::return_credit) all credit as soon as the queue [needs](Queue::needs_credit) it.
+//! Drawn permits count as running tasks, so no limit is exceeded whether or not they are in use. A
+//! task *on credit* has a [reserved ID](super::reserved_ids). The queue learns of it later: it
+//! adopts the task while that runs, or records its end. The caller has to
+//! [return](Queue::return_credit) all credit as soon as the queue [needs](Queue::needs_credit) it.
 
 use std::sync::Arc;
 
@@ -50,7 +51,8 @@ pub(crate) struct EndedOnCredit {
 }
 
 impl ColdFields {
-    /// Whether these options let a task start at once if a permit is free, and leave only its kind in the history.
+    /// Whether these options let a task start at once if a permit is free, and leave only its kind
+    /// in the history.
     #[cfg(feature = "tower")]
     pub(crate) fn is_unconditional(&self) -> bool {
         (self.memory_bytes, self.run_at_ns) == (0, 0)
@@ -63,7 +65,8 @@ impl ColdFields {
 }
 
 impl<P: Copy> Queue<P> {
-    /// The permits that remain once all queued async tasks have started; `None` if there are too few for these tasks.
+    /// The permits that remain once all queued async tasks have started; `None` if there are too
+    /// few for these tasks.
     fn spare_permits(&self) -> Option<u32> {
         let drivers = &self.executors[Executor::Driver as usize];
         let taken = drivers.running - drivers.urgent.min(drivers.reserve);
@@ -82,7 +85,8 @@ impl<P: Copy> Queue<P> {
         self.spare_permits() >= Some(2)
     }
 
-    /// Draws up to `wanted` permits. At most half of the spare ones are given, so that some remain for other threads.
+    /// Draws up to `wanted` permits. At most half of the spare ones are given, so that some remain
+    /// for other threads.
     pub(crate) fn draw_credit(&mut self, wanted: u32) -> u32 {
         let permits = wanted.min(self.spare_permits().unwrap_or(0) / 2);
         self.credit += permits;
@@ -90,7 +94,8 @@ impl<P: Copy> Queue<P> {
         permits
     }
 
-    /// Takes drawn permits back. The tasks that run with them have to be [adopted](Self::adopt) afterwards.
+    /// Takes drawn permits back. The tasks that run with them have to be [adopted](Self::adopt)
+    /// afterwards.
     pub(crate) fn return_credit(&mut self, permits: u32) {
         self.credit -= permits;
         self.executors[Executor::Driver as usize].running -= permits;

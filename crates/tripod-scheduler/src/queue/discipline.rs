@@ -9,10 +9,11 @@
 /// | `Shadow` | the highest first | arrival, until shortest first would save 5 % |
 /// | `Adaptive` | the highest first | shortest first, until that costs 5 % |
 ///
-/// `Shadow` and `Adaptive` keep comparing the mean time from submission to end under both orders, and switch whenever
-/// the other order is better. No task waits much longer than twice the longest wait in order of arrival. A decision
-/// takes less than a microsecond, and learning from an ended task about two microseconds. `bench/results` has
-/// measurements. Without kinds there is nothing to learn, and tasks start in order of arrival.
+/// `Shadow` and `Adaptive` keep comparing the mean time from submission to end under both orders,
+/// and switch whenever the other order is better. No task waits much longer than twice the longest
+/// wait in order of arrival. A decision takes less than a microsecond, and learning from an ended
+/// task about two microseconds. `bench/results` has measurements. Without kinds there is nothing to
+/// learn, and tasks start in order of arrival.
 ///
 /// # Examples
 /// ```
@@ -33,13 +34,13 @@ pub enum Discipline {
     /// The highest priority first, and its oldest task; the default.
     #[default]
     Priority,
-    /// Like [`Priority`](Self::Priority), but learns. It switches to the order of [`Adaptive`](Self::Adaptive) when
-    /// that pays off.
+    /// Like [`Priority`](Self::Priority), but learns. It switches to the order of
+    /// [`Adaptive`](Self::Adaptive) when that pays off.
     Shadow,
     /// The highest priority first, and the task with the shortest forecast.
     Adaptive,
-    /// The highest priority first, and always the task with the shortest forecast, so long tasks can starve. For
-    /// comparisons only.
+    /// The highest priority first, and always the task with the shortest forecast, so long tasks
+    /// can starve. For comparisons only.
     Shortest,
 }
 

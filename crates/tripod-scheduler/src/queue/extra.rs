@@ -1,7 +1,8 @@
 //! *Extra* requests, which start without a permit.
 //!
-//! The default of one task for each processor suits tasks that compute, and most requests only wait. So while the user has set no
-//! concurrency, the caller may start further requests. The limits of kinds and keys still apply.
+//! The default of one task for each processor suits tasks that compute, and most requests only
+//! wait. So while the user has set no concurrency, the caller may start further requests. The
+//! limits of kinds and keys still apply.
 
 use super::slots::{Executor, TaskId};
 use super::{Queue, TaskEffect, TaskStart};
@@ -19,7 +20,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// The slot of the oldest queued request of a priority. Requests that have left the ready queue are forgotten.
+    /// The slot of the oldest queued request of a priority. Requests that have left the ready queue
+    /// are forgotten.
     fn first_request(&mut self, level: usize) -> Option<u32> {
         loop {
             let id: TaskId = *self.requests[level].front()?;

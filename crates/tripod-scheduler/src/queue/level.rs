@@ -1,13 +1,14 @@
 //! The order of the tasks of one priority.
 //!
-//! A task is *due* when it has waited as long as its priority allows, or at its deadline if that is earlier. Within a
-//! tenant's queue the task that is due first goes next. Without deadlines this is the order of arrival. With
-//! deadlines it is earliest deadline first, in which tasks without a deadline do not starve. Tenants take turns by
-//! deficit round robin (Shreedhar & Varghese 1995), so a burst from one tenant does not delay the others. Rounds in
-//! which no tenant has enough credit are skipped: each queue knows the round in which it will have enough.
+//! A task is *due* when it has waited as long as its priority allows, or at its deadline if that is
+//! earlier. Within a tenant's queue the task that is due first goes next. Without deadlines this is
+//! the order of arrival. With deadlines it is earliest deadline first, in which tasks without a
+//! deadline do not starve. Tenants take turns by deficit round robin (Shreedhar & Varghese 1995),
+//! so a burst from one tenant does not delay the others. Rounds in which no tenant has enough
+//! credit are skipped: each queue knows the round in which it will have enough.
 //!
-//! Inserting, taking and removing a task cost O(1) without deadline and tenant, and O(log n) in the number of
-//! deadlines and tenants.
+//! Inserting, taking and removing a task cost O(1) without deadline and tenant, and O(log n) in the
+//! number of deadlines and tenants.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use super::by_length::ByLength;
 use super::slots::{NONE, SlotList, Slots};
 use super::sorted::Sorted;
 
-/// When the last tenant leaves, the empty queues are kept for reuse if there are at most this many. Otherwise all are
-/// freed.
+/// When the last tenant leaves, the empty queues are kept for reuse if there are at most this many.
+/// Otherwise all are freed.
 const TENANTS_KEPT: usize = 64;
 
 /// How many tasks ahead the processor prefetches.
@@ -124,9 +125,11 @@ impl TenantQueue {
         self.arrivals.leave(ticket, |slot, ticket| slots[slot].ticket = ticket);
     }
 
-    /// Returns the next task and when it is due. Of several that are due at the same time, the oldest goes first.
+    /// Returns the next task and when it is due. Of several that are due at the same time, the
+    /// oldest goes first.
     ///
-    /// Where tasks are ordered by length, the next task is the shortest, unless a task was queued before `late_ns`.
+    /// Where tasks are ordered by length, the next task is the shortest, unless a task was queued
+    /// before `late_ns`.
     #[inline]
     fn front<P>(&self, slots: &Slots<P>, late_ns: u64) -> Option<(u64, u32)> {
         let by_length = self.by_length.as_ref().and_then(|queue| queue.first(late_ns));
@@ -190,7 +193,8 @@ impl TenantQueue {
         let end_ns = match due_ns.checked_sub(max_wait_ns) {
             _ if due_ns == NEVER => queued_ns,
             None => return 0,
-            // A task that was queued at that time is due at the same time, and the older one goes first.
+            // A task that was queued at that time is due at the same time, and the older one goes
+            // first.
             Some(at) if at < queued_ns => at + 1,
             Some(at) => at,
         };
@@ -275,7 +279,8 @@ impl Tenants {
 #[derive(Debug, Default)]
 pub(super) struct Level {
     first: SlotList,
-    /// Tasks without a tenant. They take turns with the tenants as if they belonged to one more tenant.
+    /// Tasks without a tenant. They take turns with the tenants as if they belonged to one more
+    /// tenant.
     common: TenantQueue,
     /// The queues of the tenants. They are created for the first task that has a tenant.
     tenants: Option<Box<Tenants>>,
@@ -308,8 +313,8 @@ impl Level {
         self.common.push(slots, slot);
     }
 
-    /// Appends a new task that has none of the rarely used options in `ColdFields`. Returns its ticket, which is its
-    /// place in the order of arrival.
+    /// Appends a new task that has none of the rarely used options in `ColdFields`. Returns its
+    /// ticket, which is its place in the order of arrival.
     #[inline]
     pub(super) fn join(&mut self, slot: u32, now: u64) -> u32 {
         self.len += 1;
@@ -319,8 +324,8 @@ impl Level {
         self.common.arrivals.push(slot, now)
     }
 
-    /// Takes out the next task. Where tasks are ordered by length, a task that was queued before `late_ns` goes
-    /// before shorter ones.
+    /// Takes out the next task. Where tasks are ordered by length, a task that was queued before
+    /// `late_ns` goes before shorter ones.
     #[inline]
     pub(super) fn pop<P>(&mut self, slots: &mut Slots<P>, late_ns: u64) -> Option<u32> {
         if let Some(slot) = self.first.first() {
@@ -393,7 +398,8 @@ impl Level {
         self.common.remove(slots, slot);
     }
 
-    /// Moves a task whose position is [`QueuePosition::First`] before all others with that position.
+    /// Moves a task whose position is [`QueuePosition::First`] before all others with that
+    /// position.
     pub(super) fn move_to_front<P>(&mut self, slots: &mut Slots<P>, slot: u32) {
         self.first.remove(slots, slot);
         self.first.push_front(slots, slot);
@@ -415,8 +421,8 @@ impl Level {
         by_length.map_or(0, |queue| queue.passed(slots, length, slots[slot].queued()))
     }
 
-    /// Returns how many tasks go before this task: the earlier tasks of its tenant, and the tasks that go before all
-    /// queues because they hold memory.
+    /// Returns how many tasks go before this task: the earlier tasks of its tenant, and the tasks
+    /// that go before all queues because they hold memory.
     pub(super) fn before<P>(&self, slots: &Slots<P>, slot: u32) -> u64 {
         let first = u64::from(self.first.len);
         match (slots[slot].cold.as_deref(), &self.tenants) {

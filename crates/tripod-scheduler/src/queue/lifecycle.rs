@@ -1,7 +1,7 @@
 //! The life of a task: its states, and the events that change them.
 //!
-//! [`LifecycleState::after`] alone defines which state follows which. A test compares it with the table in the documentation of
-//! [`TaskStatus`](crate::TaskStatus).
+//! [`LifecycleState::after`] alone defines which state follows which. A test compares it with the
+//! table in the documentation of [`TaskStatus`](crate::TaskStatus).
 
 /// Why a running task was told to stop.
 ///
@@ -100,7 +100,8 @@ pub(crate) enum LifecycleEvent {
     CancelRequested,
     /// The task exceeded its time limit.
     TimeoutPassed,
-    /// The task did not start in time, a newer task replaced it in a full queue, or it cannot get its memory.
+    /// The task did not start in time, a newer task replaced it in a full queue, or it cannot get
+    /// its memory.
     Expired,
     /// The task returned a value, and had not been told to stop before.
     Returned,
@@ -113,9 +114,10 @@ pub(crate) enum LifecycleEvent {
 impl LifecycleState {
     /// Returns the state that follows when `event` happens; `None` if the event changes nothing.
     ///
-    /// The task itself decides, in one atomic step, whether it was told to stop before it returned. The result
-    /// arrives here as [`LifecycleEvent::Returned`] or [`LifecycleEvent::Stopped`]. So a task that returns just before the stop request
-    /// reaches it has succeeded, although it was in the state `Stopping` here.
+    /// The task itself decides, in one atomic step, whether it was told to stop before it returned.
+    /// The result arrives here as [`LifecycleEvent::Returned`] or [`LifecycleEvent::Stopped`]. So a
+    /// task that returns just before the stop request reaches it has succeeded, although it was in
+    /// the state `Stopping` here.
     #[inline]
     pub(crate) fn after(self, event: LifecycleEvent) -> Option<Self> {
         use LifecycleEvent as E;

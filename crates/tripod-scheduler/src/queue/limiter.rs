@@ -1,13 +1,14 @@
 //! Limits for tasks with the same kind or key.
 //!
-//! A limiter bounds how many tasks run at a time, and can also bound how many start per second. A task that is
-//! blocked by a limiter waits at that limiter, in the same order as in the ready queue, and delays no other task.
-//! Queued tasks count as if they had started, so that no more are admitted than can start.
+//! A limiter bounds how many tasks run at a time, and can also bound how many start per second. A
+//! task that is blocked by a limiter waits at that limiter, in the same order as in the ready
+//! queue, and delays no other task. Queued tasks count as if they had started, so that no more are
+//! admitted than can start.
 //!
-//! A task with a kind and a key first waits for its key, together with the other tasks of that kind and key. When the
-//! key has room, only one of these tasks moves on to wait for the kind. So even if thousands of tasks have the same
-//! key, only one moves when something changes. And a full kind does not block tasks of other kinds that have the same
-//! key.
+//! A task with a kind and a key first waits for its key, together with the other tasks of that kind
+//! and key. When the key has room, only one of these tasks moves on to wait for the kind. So even
+//! if thousands of tasks have the same key, only one moves when something changes. And a full kind
+//! does not block tasks of other kinds that have the same key.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -35,8 +36,8 @@ struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Returns when one more start is allowed after `ahead` other starts. A time that is not after `now` means at
-    /// once.
+    /// Returns when one more start is allowed after `ahead` other starts. A time that is not after
+    /// `now` means at once.
     fn allowed_ns(&self, now: u64, ahead: u32) -> u64 {
         let Rate { interval_ns, burst } = self.rate;
         let due_ns = match ahead {
@@ -46,8 +47,8 @@ impl RateLimiter {
         due_ns.saturating_sub(interval_ns.saturating_mul(u64::from(burst.max(1) - 1)))
     }
 
-    /// Converts `due_ns` to a new `rate`, so that the next start is as many intervals away as it is at the current
-    /// rate.
+    /// Converts `due_ns` to a new `rate`, so that the next start is as many intervals away as it is
+    /// at the current rate.
     fn at_rate(&self, now: u64, rate: Rate) -> u64 {
         let ahead_ns = u128::from(self.due_ns.saturating_sub(now));
         let ahead_ns =
@@ -101,8 +102,8 @@ impl Limit {
 
     /// Whether one more task may be queued, behind the queued tasks that will start before it.
     ///
-    /// Tasks of other executors do not count. Their executor may be full, and the first task that can start may do
-    /// so.
+    /// Tasks of other executors do not count. Their executor may be full, and the first task that
+    /// can start may do so.
     pub(super) fn check_queued(&self, now: u64, candidate: Candidate) -> Result<(), LimitReached> {
         let queued = &self.queued[candidate.executor as usize];
         self.check_behind(now, queued[candidate.priority.index()..].iter().sum())
@@ -134,7 +135,8 @@ impl Limit {
         self.running >= self.tasks_max
     }
 
-    /// Whether there is a rate, and room for another running task. A task that waits here then waits for the rate.
+    /// Whether there is a rate, and room for another running task. A task that waits here then
+    /// waits for the rate.
     pub(super) fn is_rate_limited(&self) -> bool {
         !self.is_full() && self.rate_limiter.is_some()
     }
@@ -158,13 +160,14 @@ impl Limit {
         self.running -= 1;
     }
 
-    /// Counts a running task again, after it had [left](Self::leave) to lend its permit to another task.
+    /// Counts a running task again, after it had [left](Self::leave) to lend its permit to another
+    /// task.
     pub(super) fn resume(&mut self) {
         self.running += 1;
     }
 
-    /// Frees the permit of a task that did not start after all. Unlike [`leave`](Self::leave), it also refunds the
-    /// start to the rate limit.
+    /// Frees the permit of a task that did not start after all. Unlike [`leave`](Self::leave), it
+    /// also refunds the start to the rate limit.
     pub(super) fn turn_back(&mut self) {
         self.running -= 1;
         if let Some(rate_limiter) = &mut self.rate_limiter {
@@ -201,8 +204,8 @@ struct WaiterGroup {
     kind: Option<u32>,
     executor: Executor,
     held: PriorityQueue,
-    /// A bit for each priority at which one task of this group has moved on to wait for the kind. The other tasks of
-    /// that priority wait behind it.
+    /// A bit for each priority at which one task of this group has moved on to wait for the kind.
+    /// The other tasks of that priority wait behind it.
     sent: u8,
 }
 
@@ -214,8 +217,8 @@ impl WaiterGroup {
             limit.check_queued(now, Candidate { executor: self.executor, priority }).is_ok()
         };
         match top(open) {
-            // An overdue task of any priority goes before the queued tasks. So all priorities are open only if there
-            // is room beyond all queued tasks.
+            // An overdue task of any priority goes before the queued tasks. So all priorities are
+            // open only if there is room beyond all queued tasks.
             Some(_) if has_room(Priority::Low) => open,
             Some(priority) if has_room(priority) => bit(priority),
             _ => 0,
@@ -228,7 +231,8 @@ struct Limiter {
     limit: Limit,
     groups: Vec<WaiterGroup>,
     overdue_rule: OverdueRule,
-    /// The timer that fires when the rate allows the next start, or when a key without tasks can be forgotten.
+    /// The timer that fires when the rate allows the next start, or when a key without tasks can be
+    /// forgotten.
     timer: Timer,
     /// How many tasks have this limiter's key and have not ended.
     users: u32,
@@ -261,7 +265,8 @@ impl Limiter {
         &mut self.groups[number]
     }
 
-    /// Whether one more task has to wait, because there is no room or because others wait before it.
+    /// Whether one more task has to wait, because there is no room or because others wait before
+    /// it.
     fn must_wait(&self, now: u64, kind: Option<u32>, candidate: Candidate) -> bool {
         let Candidate { executor, priority } = candidate;
         let is_behind = self.group(kind, executor).is_some_and(|group| {
@@ -304,7 +309,8 @@ impl Limiter {
     }
 }
 
-/// All limiters. The limiter of a key exists as long as the key has tasks, or its rate would delay the next task.
+/// All limiters. The limiter of a key exists as long as the key has tasks, or its rate would delay
+/// the next task.
 #[derive(Debug, Default)]
 pub(super) struct Limiters {
     /// The limiters by number; `None` where a number is free.
@@ -387,8 +393,8 @@ impl Limiters {
         self.get_mut(limiter).group_mut(kind, executor)
     }
 
-    /// For a task that has a key and waits for its kind, returns the `sent` bits of its group at the key's limiter. A
-    /// set bit holds back the group's other tasks of that priority.
+    /// For a task that has a key and waits for its kind, returns the `sent` bits of its group at
+    /// the key's limiter. A set bit holds back the group's other tasks of that priority.
     fn sent_from<P>(
         &mut self,
         slots: &Slots<P>,
@@ -408,7 +414,8 @@ impl Limiters {
         }
     }
 
-    /// Takes out the next task that waits at a limiter, if there is room, and returns whether it is overdue.
+    /// Takes out the next task that waits at a limiter, if there is room, and returns whether it is
+    /// overdue.
     pub(super) fn take<P>(
         &mut self,
         slots: &mut Slots<P>,
@@ -465,8 +472,8 @@ impl Limiters {
         self.get_mut(limiter).limit.rate_limiter = rate.map(|rate| RateLimiter { rate, due_ns: 0 });
     }
 
-    /// Adds a task to the limiter of a key, and returns the limiter's number and whether its rate has changed. The
-    /// latest limit and the latest rate apply to all tasks with the key.
+    /// Adds a task to the limiter of a key, and returns the limiter's number and whether its rate
+    /// has changed. The latest limit and the latest rate apply to all tasks with the key.
     pub(super) fn join_key(
         &mut self,
         now: u64,
@@ -491,8 +498,9 @@ impl Limiters {
         (number, has_changed)
     }
 
-    /// Removes a task from the limiter of a key. If it was the last task, returns until when the limiter has to be
-    /// kept. Removing the limiter sooner would let later tasks with the key start too early.
+    /// Removes a task from the limiter of a key. If it was the last task, returns until when the
+    /// limiter has to be kept. Removing the limiter sooner would let later tasks with the key start
+    /// too early.
     pub(super) fn leave_key(&mut self, number: u32) -> Option<u64> {
         let limiter = self.get_mut(number);
         limiter.users -= 1;

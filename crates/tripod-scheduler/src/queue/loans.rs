@@ -1,13 +1,15 @@
 //! Permits that a task lends to the task that it awaits.
 //!
-//! A task that awaits another task does nothing itself. If the awaited task waits to start, it starts at once with the
-//! permits of the awaiting task: the executor's permit, and the permits of the kind and key if both tasks share them.
-//! Without this, tasks that await their children could hold all permits, and no child would ever start. A lender gets
-//! its permits back when the borrower stops running, so the number of tasks that do something stays within all limits.
-//! Freeing the permits for any task would be simpler, but parents that wake up together would then exceed the limits.
+//! A task that awaits another task does nothing itself. If the awaited task waits to start, it
+//! starts at once with the permits of the awaiting task: the executor's permit, and the permits of
+//! the kind and key if both tasks share them. Without this, tasks that await their children could
+//! hold all permits, and no child would ever start. A lender gets its permits back when the
+//! borrower stops running, so the number of tasks that do something stays within all limits.
+//! Freeing the permits for any task would be simpler, but parents that wake up together would then
+//! exceed the limits.
 //!
-//! Compute tasks neither lend nor borrow: the threads of their pool are not ours, and a waiting compute task blocks its
-//! thread.
+//! Compute tasks neither lend nor borrow: the threads of their pool are not ours, and a waiting
+//! compute task blocks its thread.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -18,9 +20,9 @@ use super::slots::{Executor, TaskId};
 use super::{Cause, Queue, TaskEffect};
 use crate::queue::lifecycle::{LifecycleEvent, LifecycleState};
 
-/// The search for a task that can start with lent permits follows a chain of awaited tasks to this depth, and then
-/// gives up. That is harmless: every task on the way has started, so it looks for a permit itself when it awaits
-/// another task.
+/// The search for a task that can start with lent permits follows a chain of awaited tasks to this
+/// depth, and then gives up. That is harmless: every task on the way has started, so it looks for a
+/// permit itself when it awaits another task.
 const DEPTH_MAX: u32 = 32;
 
 /// A permit that a task needs to run, and that no other task can use meanwhile.
@@ -44,7 +46,8 @@ pub(super) struct Loans {
     awaited: HashMap<TaskId, BTreeSet<TaskId>>,
     /// The task that awaits all members of a family.
     families: HashMap<CancelScope, TaskId>,
-    /// The borrower of each lent permit, by lender. It is `TaskId::NONE` if a request has given its permit up.
+    /// The borrower of each lent permit, by lender. It is `TaskId::NONE` if a request has given its
+    /// permit up.
     borrowers: HashMap<(TaskId, Permit), TaskId>,
     /// The permits that each task has borrowed, each with its lender.
     borrowed: HashMap<TaskId, Vec<(TaskId, Permit)>>,
@@ -100,7 +103,8 @@ impl Loans {
         self.families.retain(|_, awaiter| *awaiter != id);
     }
 
-    /// The chain of tasks that wait for the task `id`: its awaiter, the awaiter of that task, and so on.
+    /// The chain of tasks that wait for the task `id`: its awaiter, the awaiter of that task, and
+    /// so on.
     fn ancestors(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
         let next = |id: &TaskId| self.awaiters.get(id).copied();
         // Limit the length of the chain, because two tasks can await each other's handles.
@@ -139,15 +143,16 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Called when a task joins a family (a group, or the children of a task). If a task awaits the whole family, it
-    /// now awaits the new member too.
+    /// Called when a task joins a family (a group, or the children of a task). If a task awaits the
+    /// whole family, it now awaits the new member too.
     pub(super) fn note_member(&mut self, family: CancelScope, member: TaskId) {
         if let Some(awaiter) = self.loans.families.get(&family) {
             self.add_await(*awaiter, member);
         }
     }
 
-    /// Marks a task that waits to start, so that [`lend`](Self::lend) checks it if the task is awaited.
+    /// Marks a task that waits to start, so that [`lend`](Self::lend) checks it if the task is
+    /// awaited.
     #[inline]
     pub(super) fn note_waiting(&mut self, slot: u32) {
         if !self.loans.is_empty() {
@@ -158,7 +163,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Starts awaited tasks with the permits of the tasks that await them. Called after every other change.
+    /// Starts awaited tasks with the permits of the tasks that await them. Called after every other
+    /// change.
     #[inline]
     pub(crate) fn lend(&mut self, now: u64, effects: &mut Vec<TaskEffect<P>>) {
         while let Some(id) = self.loans.due.pop() {
@@ -166,7 +172,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Starts the task `id` with a loan, or else a task that it awaits. Returns false if no such task can start.
+    /// Starts the task `id` with a loan, or else a task that it awaits. Returns false if no such
+    /// task can start.
     fn lend_to(
         &mut self,
         now: u64,
@@ -185,7 +192,8 @@ impl<P: Copy> Queue<P> {
                 }
             }
             (LifecycleState::Throttled, Some(ThrottleCause::Memory | ThrottleCause::Heap)) => {
-                // The caller has to check whether the tasks that await this task leave it enough memory.
+                // The caller has to check whether the tasks that await this task leave it enough
+                // memory.
                 self.have_memory_waiters_changed = true;
                 false
             }
@@ -314,7 +322,8 @@ impl<P: Copy> Queue<P> {
         self.loans.borrowers.get(&(self.slots.id(slot), permit)).copied()
     }
 
-    /// Gives the permits that a task has borrowed back to their lenders, which may then lend them to other tasks.
+    /// Gives the permits that a task has borrowed back to their lenders, which may then lend them
+    /// to other tasks.
     fn give_back(&mut self, borrower: TaskId) {
         for (lender, permit) in self.loans.borrowed.remove(&borrower).unwrap_or_default() {
             self.loans.borrowers.remove(&(lender, permit));
@@ -323,8 +332,9 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Settles the loans of a task that is about to stop running: the task returns the permits that it has borrowed,
-    /// and takes back the permits that it has lent. Its borrowers then run with permits of their own.
+    /// Settles the loans of a task that is about to stop running: the task returns the permits that
+    /// it has borrowed, and takes back the permits that it has lent. Its borrowers then run with
+    /// permits of their own.
     #[inline]
     pub(super) fn settle_loans(&mut self, slot: u32) {
         if !self.loans.is_empty() {
@@ -355,8 +365,9 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Returns two lists. The first has the awaited tasks that wait for memory, in order of arrival, each with the
-    /// bytes that it needs. The second has the running tasks that await them, which may hold memory.
+    /// Returns two lists. The first has the awaited tasks that wait for memory, in order of
+    /// arrival, each with the bytes that it needs. The second has the running tasks that await
+    /// them, which may hold memory.
     pub(crate) fn awaited_memory(&self) -> (Vec<(TaskId, u64)>, Vec<P>) {
         let lacks_memory = |id: &TaskId| {
             let slot = self.slots.find(*id)?;
@@ -379,9 +390,9 @@ impl<P: Copy> Queue<P> {
         (waiting, holders.into_iter().filter_map(payload).collect())
     }
 
-    /// Resolves a deadlock over memory. `free_bytes` is the most memory that can be free before one of the awaited
-    /// `waiting` tasks has ended. If the task that gets memory next needs more, a `waiting` task that fits goes first.
-    /// If none fits, the last one is ended.
+    /// Resolves a deadlock over memory. `free_bytes` is the most memory that can be free before one
+    /// of the awaited `waiting` tasks has ended. If the task that gets memory next needs more, a
+    /// `waiting` task that fits goes first. If none fits, the last one is ended.
     pub(crate) fn resolve_memory_waits(
         &mut self,
         now: u64,
@@ -402,7 +413,8 @@ impl<P: Copy> Queue<P> {
             }
             return;
         };
-        // The task that gets memory next has to wait for the task that fits, so that task inherits its priority.
+        // The task that gets memory next has to wait for the task that fits, so that task inherits
+        // its priority.
         self.raise(now, *fits, self.slots[next].priority, effects);
         if let Some(slot) = self.slots.find(*fits) {
             self.serve_first(slot);
@@ -414,8 +426,9 @@ impl<P: Copy> Queue<P> {
         self.loans.ancestors(id).chain([id]).collect()
     }
 
-    /// Returns the tasks that await others, and a list of awaited tasks. For each awaiter, that list has all awaited
-    /// tasks that run, and the first awaited task that waits for room for its heap.
+    /// Returns the tasks that await others, and a list of awaited tasks. For each awaiter, that
+    /// list has all awaited tasks that run, and the first awaited task that waits for room for its
+    /// heap.
     pub(crate) fn awaits(&self) -> (Vec<TaskId>, Vec<TaskId>) {
         let runs = |id: &&TaskId| {
             self.slots.find(**id).is_some_and(|slot| !self.slots[slot].state.is_waiting())
@@ -428,8 +441,8 @@ impl<P: Copy> Queue<P> {
         (self.loans.awaited.keys().copied().collect(), awaited.copied().collect())
     }
 
-    /// Frees the executor's permit of a running async task, so that a queued task can start. The running task continues
-    /// without that permit for the rest of its attempt.
+    /// Frees the executor's permit of a running async task, so that a queued task can start. The
+    /// running task continues without that permit for the rest of its attempt.
     pub(crate) fn free_permit(&mut self, id: TaskId) {
         self.extras.remove(&id);
         let entry = self.slots.find(id).map(|slot| &self.slots[slot]);

@@ -26,11 +26,13 @@ pub enum Policy {
     /// See [`max_wait`](crate::TaskSchedulerBuilder::max_wait).
     #[default]
     Strict,
-    /// Each priority gets processor time in proportion to its weight, in the order of [`Priority::ALL`].
+    /// Each priority gets processor time in proportion to its weight, in the order of
+    /// [`Priority::ALL`].
     ///
-    /// This follows EEVDF: among the priorities with work, the next one is the one with the least time in proportion
-    /// to its weight. Unused time is not saved up. So between two polls of a priority with weight `w` the others get
-    /// at most `sum / w` times as much as it gets, plus one poll each. A weight of 0 counts as 1.
+    /// This follows EEVDF: among the priorities with work, the next one is the one with the least
+    /// time in proportion to its weight. Unused time is not saved up. So between two polls of a
+    /// priority with weight `w` the others get at most `sum / w` times as much as it gets, plus one
+    /// poll each. A weight of 0 counts as 1.
     Weighted([u32; Priority::ALL.len()]),
 }
 
@@ -47,7 +49,8 @@ pub(crate) struct PollingTimes {
     served_ns: [u64; Priority::COUNT],
 }
 
-/// The factor by which `spent` is scaled, so that dividing by a weight keeps fractions of a nanosecond.
+/// The factor by which `spent` is scaled, so that dividing by a weight keeps fractions of a
+/// nanosecond.
 const SCALE: u64 = 1 << 10;
 
 impl PollingTimes {
@@ -61,8 +64,8 @@ impl PollingTimes {
         }
     }
 
-    /// Picks the row of the run queue to poll next, among those whose bits are set. Each priority has a row. The row
-    /// above them has the overdue tasks, and always goes first.
+    /// Picks the row of the run queue to poll next, among those whose bits are set. Each priority
+    /// has a row. The row above them has the overdue tasks, and always goes first.
     #[inline]
     pub(crate) fn pick(&mut self, rows: u8) -> usize {
         let top = 7 - rows.leading_zeros() as usize;
@@ -95,10 +98,11 @@ impl PollingTimes {
         }
     }
 
-    /// Returns a priority whose woken tasks have waited too long, because a higher priority keeps going first.
+    /// Returns a priority whose woken tasks have waited too long, because a higher priority keeps
+    /// going first.
     ///
-    /// `woken` has a bit for each priority with woken tasks, and `busy` for each priority at which tasks are being
-    /// polled.
+    /// `woken` has a bit for each priority with woken tasks, and `busy` for each priority at which
+    /// tasks are being polled.
     pub(crate) fn overdue(&mut self, woken: u8, busy: u8, now: u64) -> Option<usize> {
         let top = 7_usize.checked_sub((woken | busy).leading_zeros() as usize);
         let mut found = None;

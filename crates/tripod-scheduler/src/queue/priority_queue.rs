@@ -1,8 +1,8 @@
 //! Tasks in the order in which they start or are admitted.
 //!
-//! The highest priority goes first; [`level`](super::level) defines the order within a priority. Every
-//! [`OVERDUE_EVERY`]th task may be the task that has been overdue longest, whatever its priority, which prevents
-//! starvation.
+//! The highest priority goes first; [`level`](super::level) defines the order within a priority.
+//! Every [`OVERDUE_EVERY`]th task may be the task that has been overdue longest, whatever its
+//! priority, which prevents starvation.
 
 use tripod_model::Priority;
 
@@ -43,8 +43,8 @@ pub(super) struct OverdueRule {
 impl OverdueRule {
     /// Whether an overdue task may go before a task of `priority`.
     ///
-    /// An overdue task may go before an emergency only if several emergencies went before, so a single emergency
-    /// never waits.
+    /// An overdue task may go before an emergency only if several emergencies went before, so a
+    /// single emergency never waits.
     #[inline]
     pub(super) fn is_open(&self, priority: Priority) -> bool {
         let is_emergency = priority == Priority::Emergency;
@@ -102,8 +102,8 @@ impl PriorityQueue {
         self.adaptive.as_deref()
     }
 
-    /// Adds a task that is about to be queued to the simulations of the adaptive order, and stores its expected
-    /// duration. Does nothing if the order is not adaptive.
+    /// Adds a task that is about to be queued to the simulations of the adaptive order, and stores
+    /// its expected duration. Does nothing if the order is not adaptive.
     fn register<P>(&mut self, slots: &mut Slots<P>, slot: u32) {
         let Some(adaptive) = &mut self.adaptive else { return };
         let entry = &mut slots[slot];
@@ -141,15 +141,16 @@ impl PriorityQueue {
         self.register(slots, slot);
         let priority = slots[slot].priority;
         if self.occupied & bit(priority) == 0 || slots[slot].cold.is_some() {
-            // In all other cases the new task is the last of its priority, and another task is due before it.
+            // In all other cases the new task is the last of its priority, and another task is due
+            // before it.
             self.overdue_ns = self.overdue_ns.min(slots.due_ns(slot));
         }
         self.occupied |= bit(priority);
         self.levels[priority.index()].get_or_insert_default().push(slots, slot);
     }
 
-    /// Appends a new task that is due at `due_ns` and has none of the rarely used options in `ColdFields`. Returns its
-    /// ticket, which is its place in the order of arrival.
+    /// Appends a new task that is due at `due_ns` and has none of the rarely used options in
+    /// `ColdFields`. Returns its ticket, which is its place in the order of arrival.
     #[inline]
     pub(super) fn join(&mut self, slot: u32, priority: Priority, now: u64, due_ns: u64) -> u32 {
         if self.occupied & bit(priority) == 0 {
@@ -203,7 +204,8 @@ impl PriorityQueue {
         result
     }
 
-    /// Returns when the first task is or was due, and its priority. Considers only priorities in `allowed`.
+    /// Returns when the first task is or was due, and its priority. Considers only priorities in
+    /// `allowed`.
     pub(super) fn first_due<P>(&self, slots: &Slots<P>, allowed: u8) -> Option<(u64, Priority)> {
         let allowed = Priority::ALL.into_iter().filter(|priority| allowed & bit(*priority) != 0);
         allowed.filter_map(|p| Some((self.level(p)?.first_due(slots)?.0, p))).min()
@@ -220,8 +222,8 @@ impl PriorityQueue {
         self.overdue_rule = turns;
     }
 
-    /// Takes out the next task of a priority, or the task that has been overdue longest if it may go first. Also
-    /// returns whether it is overdue. Considers only priorities in `allowed`.
+    /// Takes out the next task of a priority, or the task that has been overdue longest if it may
+    /// go first. Also returns whether it is overdue. Considers only priorities in `allowed`.
     #[inline]
     pub(super) fn take<P>(
         &mut self,
@@ -244,8 +246,8 @@ impl PriorityQueue {
         self.pop(slots, now, priority).map(|slot| (slot, false))
     }
 
-    /// Returns the bit of `priority` if its tasks have no fixed longest wait, which is the case when the queue orders
-    /// tasks by length. Otherwise returns 0.
+    /// Returns the bit of `priority` if its tasks have no fixed longest wait, which is the case
+    /// when the queue orders tasks by length. Otherwise returns 0.
     fn exempt_from_overdue(&self, priority: Priority) -> u8 {
         if self.adaptive.is_some() { bit(priority) } else { 0 }
     }

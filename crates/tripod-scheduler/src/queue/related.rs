@@ -16,7 +16,8 @@ impl<P: Copy> Queue<P> {
         unknown.map_or(Ok(()), |id| Err(SubmitRefusal::Unknown(*id)))
     }
 
-    /// Links a new task to its key, its families and the tasks that it depends on, then queues or blocks it.
+    /// Links a new task to its key, its families and the tasks that it depends on, then queues or
+    /// blocks it.
     pub(super) fn link_related(&mut self, now: u64, slot: u32, effects: &mut Vec<TaskEffect<P>>) {
         let id = self.slots.id(slot);
         let Some(mut cold) = self.slots[slot].cold.take() else { return };
@@ -68,7 +69,8 @@ impl<P: Copy> Queue<P> {
         let mut dependents =
             std::mem::take(&mut self.slots[slot].cold.get_or_insert_default().dependents);
         if dependents.len() == dependents.capacity() {
-            // Cancelled tasks are still in the list. Removing them only when it is full costs O(1) on average.
+            // Cancelled tasks are still in the list. Removing them only when it is full costs O(1)
+            // on average.
             dependents.retain(|id| self.slots.find(*id).is_some_and(|slot| self.is_blocked(slot)));
             dependents.reserve(dependents.len().max(4));
         }
@@ -91,8 +93,8 @@ impl<P: Copy> Queue<P> {
         self.set_timer(slot, self.waiting_ns(slot));
     }
 
-    /// Unlinks an ended task from its key and its families, and adds it to the history. Tasks that depend on it are
-    /// unblocked, or cancelled if they needed it to succeed.
+    /// Unlinks an ended task from its key and its families, and adds it to the history. Tasks that
+    /// depend on it are unblocked, or cancelled if they needed it to succeed.
     pub(super) fn unlink_related(
         &mut self,
         now: u64,
@@ -145,7 +147,8 @@ impl<P: Copy> Queue<P> {
         }
         let dependents = std::mem::take(&mut cold.dependents);
         cold.after = Vec::new();
-        // Keep the task's `ColdFields` only if they hold something that a search can show: an error, a kind or labels.
+        // Keep the task's `ColdFields` only if they hold something that a search can show: an
+        // error, a kind or labels.
         let is_remarkable =
             cold.error.is_some() || cold.kind_name.is_some() || !cold.labels.is_empty();
         self.slots[slot].cold = is_remarkable.then_some(cold);

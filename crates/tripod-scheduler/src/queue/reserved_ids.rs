@@ -16,8 +16,8 @@ impl<P: Copy> Queue<P> {
 
     /// Reserves IDs until there are `count`, or fewer if the queue limit does not allow more.
     pub(crate) fn reserve_ids(&mut self, ids: &mut VecDeque<TaskId>, count: usize) {
-        // Reserve no IDs during a shutdown, or if new tasks may replace older tasks. Such tasks must enter the queue
-        // at once.
+        // Reserve no IDs during a shutdown, or if new tasks may replace older tasks. Such tasks
+        // must enter the queue at once.
         if self.drain.is_some() || self.rules.drops_oldest {
             return;
         }
@@ -42,7 +42,8 @@ impl<P: Copy> Queue<P> {
         self.slots.prefetch(id.slot());
     }
 
-    /// Queues a task under an ID that was reserved earlier. The task has none of the rare options in `ColdFields`.
+    /// Queues a task under an ID that was reserved earlier. The task has none of the rare options
+    /// in `ColdFields`.
     #[inline]
     pub(crate) fn submit_reserved(&mut self, now: u64, priority: Priority, id: TaskId, payload: P) {
         self.reserved -= 1;

@@ -1,8 +1,8 @@
 //! The entries of tasks, in slots that are reused under new IDs.
 //!
-//! Slots are allocated in chunks, so a growing queue never moves its entries. A chunk is freed once none of its slots
-//! is used. Each slot counts how many tasks have used it. An ID consists of the slot and that count, so the ID
-//! becomes invalid when another task gets the slot.
+//! Slots are allocated in chunks, so a growing queue never moves its entries. A chunk is freed once
+//! none of its slots is used. Each slot counts how many tasks have used it. An ID consists of the
+//! slot and that count, so the ID becomes invalid when another task gets the slot.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -19,8 +19,8 @@ use crate::queue::prefetch::prefetch;
 
 /// Identifies a task within its scheduler; never reused.
 ///
-/// An ID is shown as the number of a slot and, if the slot was reused, a count of the slot's uses: `17`, `17.2`. IDs
-/// do not reflect the order of submission.
+/// An ID is shown as the number of a slot and, if the slot was reused, a count of the slot's uses:
+/// `17`, `17.2`. IDs do not reflect the order of submission.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TaskId(u64);
 
@@ -146,7 +146,8 @@ impl<P> QueueEntry<P> {
     /// Moves the task to the next state.
     ///
     /// # Panics
-    /// If `event` cannot happen in this state, because the queue would be inconsistent from then on.
+    /// If `event` cannot happen in this state, because the queue would be inconsistent from then
+    /// on.
     #[inline]
     pub(super) fn step(&mut self, now: u64, event: LifecycleEvent) {
         let Some(next) = self.state.after(event) else {
@@ -168,8 +169,8 @@ impl<P> QueueEntry<P> {
         self.executor = Executor::Driver;
     }
 
-    /// Stores the task's number among all ended tasks. This reuses the links `previous` and `next`, since an ended
-    /// task is in no list.
+    /// Stores the task's number among all ended tasks. This reuses the links `previous` and `next`,
+    /// since an ended task is in no list.
     #[inline]
     fn set_past(&mut self, number: u64) {
         (self.previous, self.next) = (number as u32, (number >> 32) as u32);
@@ -193,7 +194,8 @@ impl<P> QueueEntry<P> {
         Candidate { executor: self.executor, priority: self.priority }
     }
 
-    /// Returns when the task was queued, and its number among the tasks that were queued at the same time.
+    /// Returns when the task was queued, and its number among the tasks that were queued at the
+    /// same time.
     pub(super) fn queued(&self) -> (u64, u32) {
         (self.queued_at, self.cold.as_ref().map_or(0, |cold| cold.arrival))
     }
@@ -213,11 +215,11 @@ const CHUNK_SLOTS: usize = 1 << CHUNK_BITS;
 struct Chunk<P> {
     /// The entries of the chunk's slots; `None` while the chunk is freed.
     entries: Option<Box<[QueueEntry<P>; CHUNK_SLOTS]>>,
-    /// Free slots. They are not linked through their entries, because taking one would then wait for an entry from
-    /// another processor's cache.
+    /// Free slots. They are not linked through their entries, because taking one would then wait
+    /// for an entry from another processor's cache.
     free: Vec<u16>,
-    /// The highest use count of any of the chunk's slots when the chunk was freed. Counts continue from here, so that
-    /// no ID is reused.
+    /// The highest use count of any of the chunk's slots when the chunk was freed. Counts continue
+    /// from here, so that no ID is reused.
     last_user: u32,
 }
 
@@ -259,10 +261,11 @@ impl<P> Slots<P> {
         self.max_wait_ns[priority.index()]
     }
 
-    /// Returns when a task has waited as long as its priority allows, or its deadline if that is earlier.
+    /// Returns when a task has waited as long as its priority allows, or its deadline if that is
+    /// earlier.
     ///
-    /// A deadline before the submission counts as the time of submission. Otherwise a stream of such tasks could
-    /// starve all others.
+    /// A deadline before the submission counts as the time of submission. Otherwise a stream of
+    /// such tasks could starve all others.
     #[inline]
     pub(super) fn due_ns(&self, slot: u32) -> u64 {
         let entry = &self[slot];
@@ -283,8 +286,8 @@ impl<P> Slots<P> {
         slot
     }
 
-    /// Remembers an ended task. Then forgets all but the latest `count` tasks, and all tasks that ended more than
-    /// `time_ns` ago.
+    /// Remembers an ended task. Then forgets all but the latest `count` tasks, and all tasks that
+    /// ended more than `time_ns` ago.
     ///
     /// Forgetting a task does not read its entry.
     #[inline]
@@ -305,13 +308,14 @@ impl<P> Slots<P> {
                 self[slot].cold = None;
             }
             self.give_back(slot);
-            // Prefetch the entry. It has left the caches, and will be used soon if more tasks arrive.
+            // Prefetch the entry. It has left the caches, and will be used soon if more tasks
+            // arrive.
             self.prefetch(slot);
         }
     }
 
-    /// If the history is full, and the task that it forgets next has nothing but this kind to show, takes that task's fields for
-    /// reuse.
+    /// If the history is full, and the task that it forgets next has nothing but this kind to show,
+    /// takes that task's fields for reuse.
     #[inline]
     pub(super) fn take_oldest_fields(
         &mut self,
@@ -396,8 +400,8 @@ impl<P> Slots<P> {
         }
     }
 
-    /// Returns the number of slots, used or not. Searches use it to go through the slots in parts, releasing the lock
-    /// in between.
+    /// Returns the number of slots, used or not. Searches use it to go through the slots in parts,
+    /// releasing the lock in between.
     pub(super) fn len(&self) -> u32 {
         (self.chunks.len() * CHUNK_SLOTS) as u32
     }

@@ -1,7 +1,7 @@
 //! An ordered set that can count the members before a given one.
 //!
-//! Members are stored in blocks, so inserting or removing one moves at most a few hundred others. Counting adds up
-//! whole blocks.
+//! Members are stored in blocks, so inserting or removing one moves at most a few hundred others.
+//! Counting adds up whole blocks.
 
 use std::collections::VecDeque;
 
@@ -10,8 +10,8 @@ const BLOCK_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Sorted<T> {
-    /// The members, in blocks. No block is empty, and all members of a block are less than the members of the next
-    /// block.
+    /// The members, in blocks. No block is empty, and all members of a block are less than the
+    /// members of the next block.
     blocks: VecDeque<VecDeque<T>>,
 }
 

@@ -11,14 +11,15 @@ use super::{Cause, NEVER, Queue, TaskEffect};
 use crate::queue::drain::Drain;
 use crate::queue::lifecycle::{LifecycleEnd, LifecycleEvent, LifecycleState};
 
-/// How many timers one [`Queue::tick`] may fire or move, which takes about 50 us. The remaining timers are left for the
-/// next call.
+/// How many timers one [`Queue::tick`] may fire or move, which takes about 50 us. The remaining
+/// timers are left for the next call.
 const TICK_WORK_MAX: u32 = 512;
 
 impl<P: Copy> Queue<P> {
     /// Tells a task and its children to stop; true if the task had not been told before.
     ///
-    /// `event` is [`LifecycleEvent::CancelRequested`], [`LifecycleEvent::TimeoutPassed`], or [`LifecycleEvent::Expired`] for a waiting task.
+    /// `event` is [`LifecycleEvent::CancelRequested`], [`LifecycleEvent::TimeoutPassed`], or
+    /// [`LifecycleEvent::Expired`] for a waiting task.
     pub(crate) fn stop(
         &mut self,
         now: u64,
@@ -119,8 +120,8 @@ impl<P: Copy> Queue<P> {
         self.unlink_related(now, slot, outcome, effects);
     }
 
-    /// Ends a waiting task that was already taken out of its list, and asks the caller to discard it. Its links to its
-    /// key, its families and its dependents remain.
+    /// Ends a waiting task that was already taken out of its list, and asks the caller to discard
+    /// it. Its links to its key, its families and its dependents remain.
     pub(super) fn drop_withdrawn(
         &mut self,
         now: u64,
@@ -160,7 +161,8 @@ impl<P: Copy> Queue<P> {
         outcome
     }
 
-    /// Refuses new tasks, and stops existing ones as `drain` says. A second call has no effect unless it is stricter.
+    /// Refuses new tasks, and stops existing ones as `drain` says. A second call has no effect
+    /// unless it is stricter.
     pub(crate) fn close(&mut self, now: u64, drain: Drain, effects: &mut Vec<TaskEffect<P>>) {
         if self.drain.is_some_and(|earlier| earlier >= drain) {
             return;
@@ -178,7 +180,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Ends a task whose first start was taken back after a shutdown has ended all other waiting tasks.
+    /// Ends a task whose first start was taken back after a shutdown has ended all other waiting
+    /// tasks.
     ///
     /// A retry keeps waiting, because its task is allowed to finish.
     pub(super) fn end_if_closing(&mut self, now: u64, slot: u32, effects: &mut Vec<TaskEffect<P>>) {
@@ -191,8 +194,8 @@ impl<P: Copy> Queue<P> {
         self.drain.is_some()
     }
 
-    /// Notes whether a shutdown that is about to [close](Self::close) the queue lets running tasks submit tasks. They may
-    /// do so only if all shutdowns agree.
+    /// Notes whether a shutdown that is about to [close](Self::close) the queue lets running tasks
+    /// submit tasks. They may do so only if all shutdowns agree.
     pub(crate) fn allow_subtasks(&mut self, is_allowed: bool) {
         *self.allows_subtasks.get_or_insert(true) &= is_allowed;
     }
@@ -254,8 +257,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Returns the event for a waiting task that has run out of time: `Expired` if it had to start by now, and
-    /// otherwise `TimeoutPassed`.
+    /// Returns the event for a waiting task that has run out of time: `Expired` if it had to start
+    /// by now, and otherwise `TimeoutPassed`.
     pub(super) fn late_event(&self, now: u64, slot: u32) -> LifecycleEvent {
         match self.slots[slot].cold.as_deref() {
             Some(cold) if cold.expires_ns <= now => LifecycleEvent::Expired,
@@ -263,13 +266,14 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Returns when [`tick`](Self::tick) has something to do, or a little before; `None` if there is no timer.
+    /// Returns when [`tick`](Self::tick) has something to do, or a little before; `None` if there
+    /// is no timer.
     pub(crate) fn next_tick_ns(&self) -> Option<u64> {
         self.wheel.next_ns()
     }
 
-    /// Limits how long a running task may continue. `due_ns` is the end of its timeout, or of its grace period after a
-    /// stop request.
+    /// Limits how long a running task may continue. `due_ns` is the end of its timeout, or of its
+    /// grace period after a stop request.
     pub(crate) fn limit_run(&mut self, id: TaskId, due_ns: u64) {
         if let Some(slot) = self.slots.find(id)
             && matches!(
@@ -293,7 +297,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Stops the timeout of a running task, and returns the time that it has left. Its total timeout goes on.
+    /// Stops the timeout of a running task, and returns the time that it has left. Its total
+    /// timeout goes on.
     pub(crate) fn suspend_timeout(&mut self, now: u64, id: TaskId) -> Option<u64> {
         let slot = self
             .slots
@@ -326,7 +331,8 @@ impl<P: Copy> Queue<P> {
         self.slots[slot].cold.as_deref().map_or(NEVER, |cold| cold.end_ns)
     }
 
-    /// Returns when the timer of a waiting task has to fire next: when the task expires, times out, or ends its delay.
+    /// Returns when the timer of a waiting task has to fire next: when the task expires, times out,
+    /// or ends its delay.
     pub(super) fn waiting_ns(&self, slot: u32) -> u64 {
         let entry = &self.slots[slot];
         let Some(cold) = entry.cold.as_deref() else { return NEVER };
@@ -346,7 +352,8 @@ impl<P: Copy> Queue<P> {
         };
     }
 
-    /// Raises the priority of a task to at least `priority`, and likewise that of the dependencies that it waits for.
+    /// Raises the priority of a task to at least `priority`, and likewise that of the dependencies
+    /// that it waits for.
     pub(crate) fn raise(
         &mut self,
         now: u64,
@@ -392,8 +399,8 @@ impl<P: Copy> Queue<P> {
         }
         self.unlist_oldest(slot);
         self.slots[slot].priority = priority;
-        // Give the task `ColdFields`, even empty ones, because the queue assumes that a task without them is younger
-        // than all queued tasks.
+        // Give the task `ColdFields`, even empty ones, because the queue assumes that a task
+        // without them is younger than all queued tasks.
         self.slots[slot].cold.get_or_insert_default();
         self.waiting[earlier.index()] -= 1;
         self.waiting[priority.index()] += 1;

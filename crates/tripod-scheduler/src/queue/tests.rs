@@ -240,7 +240,8 @@ fn no(is_done: bool) -> Option<String> {
     (!is_done).then(|| "no".into())
 }
 
-/// Starts tasks until there are `room` of them or none can start. Always asks for the highest startable priority.
+/// Starts tasks until there are `room` of them or none can start. Always asks for the highest
+/// startable priority.
 fn start<P: Copy + std::fmt::Display>(
     queue: &mut Queue<P>,
     now: u64,

@@ -79,14 +79,15 @@ pub(crate) struct TaskPosition {
     pub(crate) before: u64,
     /// Tasks of the same or a higher priority that have started since this task was queued.
     pub(crate) started_since: u32,
-    /// Tasks of the same priority and without a tenant that arrived before this task but go after it.
+    /// Tasks of the same priority and without a tenant that arrived before this task but go after
+    /// it.
     pub(crate) passed: u64,
     /// All queued tasks of the task's executor.
     pub(crate) queued: u64,
     /// When the task would have started in order of arrival, if that time has passed and is known.
     pub(crate) fifo_start_ns: Option<u64>,
-    /// The number of running tasks on the task's executor, not counting tasks that have lent their permit. `permits`
-    /// is the limit.
+    /// The number of running tasks on the task's executor, not counting tasks that have lent their
+    /// permit. `permits` is the limit.
     pub(crate) running: u32,
     pub(crate) permits: u32,
 }
@@ -145,8 +146,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Returns which limit blocks a task. A task may wait at the limiter of its key although the limit of its kind is
-    /// the real cause.
+    /// Returns which limit blocks a task. A task may wait at the limiter of its key although the
+    /// limit of its kind is the real cause.
     fn blocking_limit(&self, limiter_ids: LimiterIds, blocked_by: BlockedBy) -> WaitReason {
         let key = limiter_ids.key.map(|key| self.limiters.limit(key));
         let is_kind_full = limiter_ids.kind.is_some_and(|kind| self.limiters.limit(kind).is_full());

@@ -1,32 +1,35 @@
 //! A hierarchical timer wheel.
 //!
-//! The wheel is pure: it has no clock and no lock. Times are nanoseconds since an epoch of the caller, and the
-//! wheel's own time changes only in [`Wheel::pop_due`]. It guarantees that
+//! The wheel is pure: it has no clock and no lock. Times are nanoseconds since an epoch of the
+//! caller, and the wheel's own time changes only in [`Wheel::pop_due`]. It guarantees that
 //!
 //! - a timer never fires early, and the first call at or after its time finds it;
-//! - timers fire in the order of their times. Timers with equal times, or that were overdue when they were inserted,
-//!   fire in any order;
+//! - timers fire in the order of their times. Timers with equal times, or that were overdue when
+//!   they were inserted, fire in any order;
 //! - inserting and removing a timer cost O(1) and leave nothing behind;
 //! - a timer moves at most once per level before it fires, however far the time jumps.
 //!
-//! It follows Varghese and Lauck, "Hashed and hierarchical timing wheels" (SOSP 1987): the later a timer is due, the
-//! wider is its slot. When the time reaches a slot, its timers move to finer ones. This wheel does not advance tick
-//! by tick: each slot knows its earliest time, and bitmaps lead to the next slot with timers. The finest slots are
-//! one nanosecond wide. With wider slots each call would have to search the current slot.
+//! It follows Varghese and Lauck, "Hashed and hierarchical timing wheels" (SOSP 1987): the later a
+//! timer is due, the wider is its slot. When the time reaches a slot, its timers move to finer
+//! ones. This wheel does not advance tick by tick: each slot knows its earliest time, and bitmaps
+//! lead to the next slot with timers. The finest slots are one nanosecond wide. With wider slots
+//! each call would have to search the current slot.
 //!
-//! The work of one call is limited. A slot with a million timers is moved over several calls, because moving it at
-//! once would take 20 ms or more.
+//! The work of one call is limited. A slot with a million timers is moved over several calls,
+//! because moving it at once would take 20 ms or more.
 //!
 //! Memory is reused but never freed.
 
 use std::mem;
 
-/// The number of bits in one digit of a time. Each level handles one digit, and has a slot for each of its values.
+/// The number of bits in one digit of a time. Each level handles one digit, and has a slot for each
+/// of its values.
 const DIGIT_BITS: u32 = 6;
 const SLOTS_PER_LEVEL: usize = 1 << DIGIT_BITS;
 const LEVELS: usize = u64::BITS.div_ceil(DIGIT_BITS) as usize;
 
-/// The index of no node. The node with this index is a sentinel, whose links are written but never followed.
+/// The index of no node. The node with this index is a sentinel, whose links are written but never
+/// followed.
 const NONE: u32 = 0;
 /// The value of `slot` in a node that holds no timer.
 const FREE: u32 = u32::MAX;
@@ -43,7 +46,8 @@ impl Timer {
 /// The pending timers. Without timers the wheel has allocated nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Wheel {
-    /// The wheel's current time: the time of the latest call, or of the timer that the call has reached.
+    /// The wheel's current time: the time of the latest call, or of the timer that the call has
+    /// reached.
     elapsed_ns: u64,
     /// One bit for each slot that has a timer, by level.
     occupied: [u64; LEVELS],
@@ -108,8 +112,8 @@ impl Wheel {
         }
     }
 
-    /// Removes the next timer due at or before `now_ns`, and returns its key; `None` if all are later, or if `work`
-    /// is used up.
+    /// Removes the next timer due at or before `now_ns`, and returns its key; `None` if all are
+    /// later, or if `work` is used up.
     ///
     /// Each timer that fires or moves to a finer slot takes one off `work`. When it is used up,
     /// [`next_ns`](Self::next_ns) is not after `now_ns`, and the next call continues from there.
@@ -137,9 +141,10 @@ impl Wheel {
 
     /// Returns when to call again; `None` if there is no timer. No timer is due before.
     ///
-    /// This is the time of the next timer, or earlier if a timer before it was removed, or if the last call ran out
-    /// of work. A call at that time moves the timers of a slot down a level, and the next answer is later. Waiting
-    /// for a single timer takes at most one call per level and one more.
+    /// This is the time of the next timer, or earlier if a timer before it was removed, or if the
+    /// last call ran out of work. A call at that time moves the timers of a slot down a level, and
+    /// the next answer is later. Waiting for a single timer takes at most one call per level and
+    /// one more.
     pub(crate) fn next_ns(&self) -> Option<u64> {
         self.first_slot().map(|first| self.slots[first].earliest_ns)
     }
@@ -165,9 +170,9 @@ impl Wheel {
 
     /// Moves timers of a slot to finer levels. The wheel's time must be within the slot.
     ///
-    /// Timers that are left when `work` is used up keep the slot's earliest time, which is now the wheel's time. So
-    /// they move before any later timer fires. No timer is added to them, because the slot of the wheel's time takes
-    /// no new timers.
+    /// Timers that are left when `work` is used up keep the slot's earliest time, which is now the
+    /// wheel's time. So they move before any later timer fires. No timer is added to them, because
+    /// the slot of the wheel's time takes no new timers.
     fn cascade(&mut self, slot: usize, work: &mut u32) {
         let mut index = self.slots[slot].head;
         while index != NONE && *work > 0 {
@@ -189,7 +194,8 @@ impl Wheel {
         let mut level = ((due_ns - self.elapsed_ns) | 1).ilog2() / DIGIT_BITS;
         let shift = level * DIGIT_BITS;
         let slots_ahead = (due_ns >> shift) - (self.elapsed_ns >> shift);
-        // A timer that is a full turn ahead would land in the slot of the wheel's own time, so it goes one level up.
+        // A timer that is a full turn ahead would land in the slot of the wheel's own time, so it
+        // goes one level up.
         level += u32::from(slots_ahead >= SLOTS_PER_LEVEL as u64);
         let digit = (due_ns >> (level * DIGIT_BITS)) as usize % SLOTS_PER_LEVEL;
         let place = level as usize * SLOTS_PER_LEVEL + digit;
@@ -402,8 +408,8 @@ mod tests {
             assert_eq!(wheel.pop_due(start_ns, &mut { WORK }), None);
             let due_ns = start_ns + (1 << bit) + (1 << bit) / 3;
             wheel.insert(due_ns, 7);
-            // Each of these removed timers leaves its time behind as the earliest time of a slot, which the remaining
-            // timer may share.
+            // Each of these removed timers leaves its time behind as the earliest time of a slot,
+            // which the remaining timer may share.
             let earlier =
                 (0..=bit).map(|bit| wheel.insert(due_ns - (1 << bit), 0)).collect::<Vec<_>>();
             earlier.into_iter().for_each(|timer| wheel.remove(timer));

@@ -63,26 +63,27 @@ pub enum SubmitError {
         /// The limit in bytes.
         limit: usize,
     },
-    /// The scheduler does not accept tasks any more, because of a shutdown or because the tokio runtime that it was built
-    /// in has ended.
+    /// The scheduler does not accept tasks any more, because of a shutdown or because the tokio
+    /// runtime that it was built in has ended.
     #[error(
         "the scheduler accepts no tasks any more: it is shutting down, or its runtime has ended"
     )]
     ShuttingDown,
-    /// The task has a [limit for its heap](crate::Task::heap_limit_bytes), but the heap is not counted, so the limit
-    /// cannot be enforced.
+    /// The task has a [limit for its heap](crate::Task::heap_limit_bytes), but the heap is not
+    /// counted, so the limit cannot be enforced.
     #[error(
         "the task has a limit for its heap, but that is not counted; install `CountingAllocator` as the global allocator"
     )]
     HeapNotCounted,
-    /// The bodies of waiting HTTP/2 requests have reached their memory limit. Only the layer for HTTP reports this.
+    /// The bodies of waiting HTTP/2 requests have reached their memory limit. Only the layer for
+    /// HTTP reports this.
     #[error("the bodies of waiting requests exceed {limit_bytes} bytes")]
     BodiesFull {
         /// The memory limit for these bodies, in bytes.
         limit_bytes: u64,
     },
-    /// The queue in which a request waits has stopped moving, or its clients leave before their turn.
-    /// Only the layer for HTTP reports this.
+    /// The queue in which a request waits has stopped moving, or its clients leave before their
+    /// turn. Only the layer for HTTP reports this.
     #[error("the service is overloaded: {cause}")]
     Overloaded {
         /// A readable description of the resource that the request lacks.
@@ -121,11 +122,12 @@ pub enum TaskError {
     /// The task exceeded its time limit, for one attempt or in total.
     #[error("the task exceeded its time limit{}", limit(.timeout))]
     TimedOut {
-        /// The task's [timeout](crate::Task::timeout) for one attempt. `None` if the task has exceeded its
-        /// [total timeout](crate::Task::total_timeout).
+        /// The task's [timeout](crate::Task::timeout) for one attempt. `None` if the task has
+        /// exceeded its [total timeout](crate::Task::total_timeout).
         timeout: Option<Duration>,
     },
-    /// The task did not start in time, or was dropped from a full queue to make room for a newer task.
+    /// The task did not start in time, or was dropped from a full queue to make room for a newer
+    /// task.
     #[error("the task did not start in time")]
     Expired,
     /// The task panicked.
@@ -133,10 +135,12 @@ pub enum TaskError {
     Panicked {
         /// The message of the panic.
         message: String,
-        /// File, line and column; `None` if the program replaced the panic hook after the first scheduler was built.
+        /// File, line and column; `None` if the program replaced the panic hook after the first
+        /// scheduler was built.
         location: Option<String>,
     },
-    /// The task could never have started, because the tasks that await it hold the memory that it needs.
+    /// The task could never have started, because the tasks that await it hold the memory that it
+    /// needs.
     #[error("the task needs {needed_bytes} bytes, and the tasks that await it leave less")]
     MemoryHeld {
         /// How many bytes the task needs.
@@ -158,8 +162,8 @@ pub enum TaskError {
         /// The new limit of the scheduler's memory budget.
         budget_bytes: u64,
     },
-    /// The queue for memory has not moved for the manager's `stall_timeout`, or the task has waited in vain for more heap
-    /// than the container or the machine can hold.
+    /// The queue for memory has not moved for the manager's `stall_timeout`, or the task has waited
+    /// in vain for more heap than the container or the machine can hold.
     #[error("the task needs {needed_bytes} bytes, and the wait for them has stalled")]
     Stalled {
         /// How many bytes the task needs.

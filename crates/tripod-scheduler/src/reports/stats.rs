@@ -10,7 +10,8 @@ use crate::queue::TaskId;
 
 /// The state of a scheduler at one moment, and what it has done so far.
 ///
-/// `submitted` is the sum of `queued`, `running` and the five outcomes, plus tasks that a shutdown gave back.
+/// `submitted` is the sum of `queued`, `running` and the five outcomes, plus tasks that a shutdown
+/// gave back.
 ///
 /// # Examples
 /// ```
@@ -39,8 +40,8 @@ pub struct SchedulerStats {
     pub cancelling: usize,
     /// The share of the concurrency for async tasks that is in use, from 0 to 1.
     pub saturation: f64,
-    /// The average cost of starting and finalizing an async task, which includes taking the lock, choosing the task
-    /// and checking its limits.
+    /// The average cost of starting and finalizing an async task, which includes taking the lock,
+    /// choosing the task and checking its limits.
     pub dispatch_overhead: Duration,
     /// Tasks that returned a result.
     pub succeeded: u64,
@@ -50,7 +51,8 @@ pub struct SchedulerStats {
     pub cancelled: u64,
     /// Tasks that exceeded their time limit.
     pub timed_out: u64,
-    /// Tasks that did not start in time, were dropped from a full queue, or could not get their memory.
+    /// Tasks that did not start in time, were dropped from a full queue, or could not get their
+    /// memory.
     pub expired: u64,
     /// Attempts that failed and were followed by another.
     pub retries: u64,
@@ -62,7 +64,8 @@ pub struct SchedulerStats {
     pub long_polls_by_kind: Vec<(Arc<str>, u64)>,
     /// The longest poll among the long polls.
     pub longest_poll: Option<LongPoll>,
-    /// The tasks that [block their threads](crate::TaskSchedulerBuilder::report_blocking_after) now.
+    /// The tasks that [block their threads](crate::TaskSchedulerBuilder::report_blocking_after)
+    /// now.
     pub blocking: Vec<LongPoll>,
     /// The heap that tasks have allocated; `None` unless the heap is
     /// [counted](crate::TaskSchedulerBuilder::count_heap).
@@ -83,23 +86,27 @@ pub struct LongPoll {
     pub duration: Duration,
 }
 
-/// The heap of a scheduler's tasks. The figures may be off by up to 128 KiB for each other thread that is busy.
+/// The heap of a scheduler's tasks. The figures may be off by up to 128 KiB for each other thread
+/// that is busy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HeapStats {
-    /// The bytes that tasks have allocated and that are not yet freed. This includes allocations of tasks that have
-    /// ended.
+    /// The bytes that tasks have allocated and that are not yet freed. This includes allocations of
+    /// tasks that have ended.
     pub bytes: u64,
-    /// The part of `bytes` that is charged to the budget in addition to the reservations of the tasks.
+    /// The part of `bytes` that is charged to the budget in addition to the reservations of the
+    /// tasks.
     pub charged_bytes: u64,
-    /// The heap of the process outside of tasks and of an `AllocationAccount`, beyond its first 2 MiB. It also counts
-    /// against the budget.
+    /// The heap of the process outside of tasks and of an `AllocationAccount`, beyond its first
+    /// 2 MiB. It also counts against the budget.
     pub outside_bytes: u64,
-    /// Tasks that are not polled, because they need more than they have reserved, and the budget is full.
+    /// Tasks that are not polled, because they need more than they have reserved, and the budget is
+    /// full.
     pub paused: usize,
     /// The heap of each kind, the largest first.
     pub by_kind: Vec<KindHeapStats>,
-    /// Up to ten running tasks, the largest first. A task with neither a reservation nor 64 KiB may be missing.
+    /// Up to ten running tasks, the largest first. A task with neither a reservation nor 64 KiB may
+    /// be missing.
     pub largest: Vec<TaskHeapStats>,
 }
 

@@ -12,13 +12,14 @@ use crate::reports::stats::LongPoll;
 
 /// The status of a task.
 ///
-/// The last five variants are final. When a task ends, its future, permits and memory are released, and its dependents
-/// are unblocked or cancelled, before its handle resolves.
+/// The last five variants are final. When a task ends, its future, permits and memory are released,
+/// and its dependents are unblocked or cancelled, before its handle resolves.
 ///
 /// # Transitions
-/// A task begins as *Queued*, or as *Blocked* if it depends on others. *Blocked*, *Delayed* and *Throttled* are the
-/// forms of [`WaitingFor`](Self::WaitingFor): for a dependency, for a time, and for a limit or memory. *Stopping* is
-/// [`Cancelling`](Self::Cancelling). Each cell has the state after the event of its row; an empty cell means no change.
+/// A task begins as *Queued*, or as *Blocked* if it depends on others. *Blocked*, *Delayed* and
+/// *Throttled* are the forms of [`WaitingFor`](Self::WaitingFor): for a dependency, for a time, and
+/// for a limit or memory. *Stopping* is [`Cancelling`](Self::Cancelling). Each cell has the state
+/// after the event of its row; an empty cell means no change.
 ///
 /// | | Blocked | Delayed | Queued | Throttled | Running | Stopping |
 /// |---|---|---|---|---|---|---|
@@ -36,15 +37,17 @@ use crate::reports::stats::LongPoll;
 /// | **failed** |  |  |  |  | Failed | Failed |
 /// | **stopped** |  |  |  |  | Cancelled | Cancelled or TimedOut |
 ///
-/// - *refused*: its kind or key is at a limit, or its memory is not free. Once *admitted*, it has its old place in the
-///   queue again; if it has waited for memory, it holds that memory and goes first.
-/// - *cancel*: the task, its group or its parent was cancelled, a dependency did not succeed, or the scheduler shuts
-///   down or was dropped.
-/// - *returned*: it returned a value before the request to stop reached it. The value counts, even if the status was
-///   `Cancelling` for a moment.
-/// - *failed*: it panicked, or its last attempt returned an error. A panic in a destructor is only logged.
-/// - *stopped*: its future was dropped, or returned after the request to stop. The first reason to stop decides the
-///   final state.
+/// - *refused*: its kind or key is at a limit, or its memory is not free. Once *admitted*, it has
+///   its old place in the queue again; if it has waited for memory, it holds that memory and goes
+///   first.
+/// - *cancel*: the task, its group or its parent was cancelled, a dependency did not succeed, or
+///   the scheduler shuts down or was dropped.
+/// - *returned*: it returned a value before the request to stop reached it. The value counts, even
+///   if the status was `Cancelling` for a moment.
+/// - *failed*: it panicked, or its last attempt returned an error. A panic in a destructor is only
+///   logged.
+/// - *stopped*: its future was dropped, or returned after the request to stop. The first reason to
+///   stop decides the final state.
 ///
 /// # Examples
 /// ```
@@ -59,8 +62,9 @@ use crate::reports::stats::LongPoll;
 pub enum TaskStatus {
     /// The task is ready to start, and waits for its turn.
     Queued {
-        /// How many tasks start before this task: all tasks of higher priorities, and the tasks of the same priority
-        /// that are due earlier. With tenants, only tasks of the same tenant count.
+        /// How many tasks start before this task: all tasks of higher priorities, and the tasks of
+        /// the same priority that are due earlier. With tenants, only tasks of the same tenant
+        /// count.
         position: u64,
     },
     /// The task cannot start yet.
@@ -192,8 +196,8 @@ pub struct TaskInfo {
     pub status: TaskStatus,
     /// When the task was submitted, or when its latest wait for a delay or a dependency ended.
     pub queued_at: Instant,
-    /// The bytes that the task has allocated and that are not yet freed, if the task is running and the heap is
-    /// counted.
+    /// The bytes that the task has allocated and that are not yet freed, if the task is running and
+    /// the heap is counted.
     pub heap_bytes: Option<u64>,
 }
 
@@ -239,7 +243,8 @@ pub struct TaskEvent {
     pub priority: Priority,
     /// The task's new status.
     pub status: TaskStatus,
-    /// Set if the event says that the task [blocks its thread](crate::TaskSchedulerBuilder::report_blocking_after).
+    /// Set if the event says that the task [blocks its
+    /// thread](crate::TaskSchedulerBuilder::report_blocking_after).
     pub blocking: Option<LongPoll>,
 }
 

@@ -39,7 +39,8 @@ pub struct Why {
     pub priority: Priority,
     /// The task's status.
     pub status: TaskStatus,
-    /// Queued tasks that compete for the same permits and have a higher priority; 0 unless this task is queued.
+    /// Queued tasks that compete for the same permits and have a higher priority; 0 unless this
+    /// task is queued.
     pub higher: u64,
     /// Queued tasks that have the same priority and tenant as this task, and are due earlier.
     pub earlier: u64,
@@ -51,31 +52,35 @@ pub struct Why {
     pub concurrency: u32,
     /// Queued tasks that compete for the same permits.
     pub in_line: u64,
-    /// The forecast for the task, if the scheduler [learns](crate::Discipline) and knows similar tasks.
+    /// The forecast for the task, if the scheduler [learns](crate::Discipline) and knows similar
+    /// tasks.
     pub forecast: Option<Forecast>,
     /// Tasks of the same priority that arrived earlier and still wait, because they take longer.
     pub passed: u64,
-    /// When the task would have started in order of arrival; `None` if it would still wait, has ended, or the
-    /// scheduler does not learn.
+    /// When the task would have started in order of arrival; `None` if it would still wait, has
+    /// ended, or the scheduler does not learn.
     pub fifo_start: Option<Instant>,
     /// Where the task was submitted; `None` once it has ended.
     pub location: Option<&'static Location<'static>>,
-    /// For how long the task has been [blocking its thread](crate::TaskSchedulerBuilder::report_blocking_after), if it
-    /// does.
+    /// For how long the task has been [blocking its
+    /// thread](crate::TaskSchedulerBuilder::report_blocking_after), if it does.
     pub blocking_for: Option<Duration>,
-    /// The bytes that the task has allocated and that are not yet freed, if the task is running and the heap is
-    /// counted.
+    /// The bytes that the task has allocated and that are not yet freed, if the task is running and
+    /// the heap is counted.
     pub heap_bytes: Option<u64>,
-    /// Whether the task is paused, because it needs more than it has reserved, and the budget is full.
+    /// Whether the task is paused, because it needs more than it has reserved, and the budget is
+    /// full.
     pub is_paused: bool,
     /// How much of the budget the heap of all tasks takes beyond their reservations.
     pub charged_heap_bytes: u64,
-    /// Whether the process is so near the limit of its control group that tasks with a learned need wait.
+    /// Whether the process is so near the limit of its control group that tasks with a learned need
+    /// wait.
     pub is_group_full: bool,
     /// The heap of the process outside of tasks, in bytes; 0 if the heap is not counted.
     pub outside_heap_bytes: u64,
-    /// A description of who holds the memory, if the task waits for memory in a queue that has stopped moving: for 8
-    /// seconds if it waits for a reservation or a buffer, and for 5 seconds if it waits for room for its heap.
+    /// A description of who holds the memory, if the task waits for memory in a queue that has
+    /// stopped moving: for 8 seconds if it waits for a reservation or a buffer, and for 5 seconds
+    /// if it waits for room for its heap.
     pub standstill: Option<String>,
     /// The time of the query.
     pub(crate) asked: Instant,

@@ -1,10 +1,11 @@
 //! The types that loom models use in place of the standard library's.
 //!
-//! loom treats `SeqCst` as `AcqRel`, except for fences. So here a fence follows each `SeqCst` write, as compilers
-//! emit it for x86. A `SeqCst` write that relies on the order of a weaker read after it is still not modelled.
+//! loom treats `SeqCst` as `AcqRel`, except for fences. So here a fence follows each `SeqCst`
+//! write, as compilers emit it for x86. A `SeqCst` write that relies on the order of a weaker read
+//! after it is still not modelled.
 //!
-//! A store is implemented as a swap here. Otherwise loom does not know that a thread's store comes after a value that
-//! another thread has swapped in, and would return that value for ever.
+//! A store is implemented as a swap here. Otherwise loom does not know that a thread's store comes
+//! after a value that another thread has swapped in, and would return that value for ever.
 
 use std::fmt;
 use std::ops::Deref;

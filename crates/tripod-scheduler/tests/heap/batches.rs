@@ -174,7 +174,8 @@ fn items_that_compute_run_one_for_each_processor() {
         };
         let items = stream::repeat((peak.clone(), all_wait)).take(60).enumerate().map(item);
         items.buffer_within(&scheduler).count().await;
-        // Workers can poll items at the same moment, and a thread that waits for a lock looks like an idle processor.
+        // Workers can poll items at the same moment, and a thread that waits for a lock looks like
+        // an idle processor.
         let most = peak.take() as usize;
         assert!(most <= processors() + 4, "{most} items have computed at once");
     });

@@ -26,7 +26,8 @@ enum Producer {
 
 const PRODUCERS: [Producer; 3] = [Producer::ManyTasks, Producer::OneTask, Producer::SpawnedWork];
 
-/// Sends 120 rows of 30 MiB to a writer whose sixth write is slow. Returns the peaks before and after the 80th write.
+/// Sends 120 rows of 30 MiB to a writer whose sixth write is slow. Returns the peaks before and
+/// after the 80th write.
 async fn pipeline(scheduler: &TaskScheduler, producer: Producer, slow_write: Duration) -> [u64; 2] {
     let (peak, (sender, mut receiver)) = (Peak::default(), mpsc::channel(32));
     let tasks = if matches!(producer, Producer::OneTask) { 1 } else { 120 };
@@ -336,7 +337,8 @@ async fn the_exemption_goes_to_the_paused_task_that_has_come_furthest() {
     let ((scheduler, _memory), peak) = (within(256), Peak::default());
     let task = |(download, mib)| Task::new(parse_after(peak.clone(), download, mib)).kind("parse");
     peak.of(&scheduler, [task((MS, 30))].into_iter()).await;
-    // The last task raises the forecast so far that no task fits. The first has allocated nothing by then.
+    // The last task raises the forecast so far that no task fits. The first has allocated nothing
+    // by then.
     let tasks = [(SECOND, 100), (MS, 25), (MS, 25), (MS, 25), (MS, 25), (2 * MS, 130)];
     assert_eq!(peak.of(&scheduler, tasks.map(task).into_iter()).await, 230);
 }
@@ -346,7 +348,8 @@ async fn tasks_that_are_resumed_together_heed_what_the_first_of_them_needs() {
     let ((scheduler, memory), peak) = (within(256), Peak::default());
     let task = |(download, mib)| Task::new(parse_after(peak.clone(), download, mib)).kind("parse");
     peak.of(&scheduler, [task((MS, 1))].into_iter()).await;
-    // The first task raises the forecast a little, so the others pause while the reservation fills the budget.
+    // The first task raises the forecast a little, so the others pause while the reservation fills
+    // the budget.
     let tasks = std::iter::once((2 * MS, 8)).chain([(SECOND, 100); 10]).map(task);
     let fill = async {
         sleep(MS).await;

@@ -29,7 +29,8 @@ fn send(service: &Router, path: &str) -> JoinHandle<Response<()>> {
     tokio::spawn(async { response.await.unwrap().map(drop) })
 }
 
-/// Sends requests at once, and returns how many get the status 200, and when the last has its answer.
+/// Sends requests at once, and returns how many get the status 200, and when the last has its
+/// answer.
 async fn burst(service: &Router, path: &str, count: usize) -> (usize, Duration) {
     let began = Instant::now();
     let answers = soon(join_all((0..count).map(|_| send(service, path)))).await;

@@ -1,4 +1,5 @@
-//! Small tasks and requests that start without asking for memory, and what happens when they or the memory change.
+//! Small tasks and requests that start without asking for memory, and what happens when they or the
+//! memory change.
 
 use std::future::pending;
 
@@ -16,7 +17,8 @@ use support::poll_again;
 
 const KIB: u64 = 1 << 10;
 
-/// Runs `once` so often that the next runs are light, as long as the paused clock does not move by 10 ms.
+/// Runs `once` so often that the next runs are light, as long as the paused clock does not move by
+/// 10 ms.
 async fn warm_up(once: impl AsyncFn()) {
     for _ in 0..3 {
         sleep(20 * MS).await;

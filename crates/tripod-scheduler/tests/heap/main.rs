@@ -1,4 +1,5 @@
-//! Tests of the heap of tasks. They need an allocator that counts, which the tests in `it` must not have.
+//! Tests of the heap of tasks. They need an allocator that counts, which the tests in `it` must not
+//! have.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -76,8 +77,8 @@ fn take_turn() -> Turn {
     static TURN: Mutex<Option<PathBuf>> = Mutex::new(None);
     let mut turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let own = std::fs::read_link("/proc/thread-self").map(|path| Path::new("/proc").join(path));
-    // A thread reports the last memory that it has freed only after it has given up its turn. A waiting task would take
-    // that for the work of a consumer, and wait longer.
+    // A thread reports the last memory that it has freed only after it has given up its turn. A
+    // waiting task would take that for the work of a consumer, and wait longer.
     if let Some(previous) = std::mem::replace(&mut *turn, own.ok()) {
         while previous.exists() {
             std::thread::yield_now();

@@ -171,7 +171,8 @@ async fn a_program_that_ends_on_tokio_ends_with_the_same_result() {
         let host = Host { scheduler: Some(builder.build().unwrap()), ..Host::default() };
         let results = tokio::time::timeout(24 * 3600 * SECOND, run(&host)).await;
         assert_eq!(results, Ok(expected), "seed {seed}: {groups:?}");
-        // Tasks without a kind have no forecast once they have started, so all may allocate at the same moment.
+        // Tasks without a kind have no forecast once they have started, so all may allocate at the
+        // same moment.
         let has_forecasts = groups.iter().all(|group| group.kind.is_some());
         assert!(!has_forecasts || host.peak.take() <= container_mib, "seed {seed}: {groups:?}");
     }

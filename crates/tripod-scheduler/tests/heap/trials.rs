@@ -1,4 +1,5 @@
-//! The first tasks of a kind: those that take no memory are not held back, and the others keep the budget of 256 MiB.
+//! The first tasks of a kind: those that take no memory are not held back, and the others keep the
+//! budget of 256 MiB.
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -7,8 +8,9 @@ use super::*;
 
 type Work = fn() -> BoxFuture<'static, ()>;
 
-/// How long 200 such tasks take in a new scheduler, at best. Resident memory is measured for the whole process, so the
-/// thread of another test can make a trial seem to grow. A fault of the rule holds the tasks back both times.
+/// How long 200 such tasks take in a new scheduler, at best. Resident memory is measured for the
+/// whole process, so the thread of another test can make a trial seem to grow. A fault of the rule
+/// holds the tasks back both times.
 async fn time_of_200(task: impl Fn() -> Task<()>) -> Duration {
     let mut shortest = Duration::MAX;
     for _ in 0..2 {
@@ -115,7 +117,8 @@ async fn tasks_that_read_a_little_before_they_grow_keep_the_budget() {
     assert!(peak.of(&scheduler, std::iter::repeat_n(peak.clone(), 48).map(file)).await <= 256);
 }
 
-/// Each of these ways to hand off work has to be noticed, also when the blocking pool has idle threads.
+/// Each of these ways to hand off work has to be noticed, also when the blocking pool has idle
+/// threads.
 #[tokio::test]
 async fn a_second_task_waits_while_the_first_awaits_work_on_another_thread() {
     type Job = Box<dyn FnOnce() + Send>;

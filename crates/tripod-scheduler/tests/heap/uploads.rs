@@ -34,7 +34,8 @@ async fn an_upload_counts_for_its_request_and_a_stream_keeps_no_learned_reservat
     assert!(memory.stats().reserved_bytes < MIB && streams.len() == 5);
 }
 
-/// The most requests that are past the end of their upload at once. Each then allocates 40 MiB in one poll.
+/// The most requests that are past the end of their upload at once. Each then allocates 40 MiB in
+/// one poll.
 async fn most_at_once(
     scheduler: TaskScheduler,
     has_length: bool,
@@ -108,8 +109,8 @@ async fn stalled_uploads_are_parsed_within_the_room_of_the_control_group() {
     assert_eq!(tokio::join!(most_at_once(scheduler, true, 15_000 * MS, true), fill).0, 1);
 }
 
-/// Sends uploads of 2 MiB without a length, and returns the time until all are answered. A frame can be sent only while few
-/// are unread, as on one HTTP/2 connection.
+/// Sends uploads of 2 MiB without a length, and returns the time until all are answered. A frame
+/// can be sent only while few are unread, as on one HTTP/2 connection.
 async fn time_of_uploads(budget_mib: u64, count: usize) -> Duration {
     let layer = tripod_scheduler::SchedulerLayer::new(&within(budget_mib).0).http();
     let handler = async |upload: Bytes| {

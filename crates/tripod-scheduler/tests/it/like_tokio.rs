@@ -1,4 +1,5 @@
-//! Patterns of tokio's documentation. Each runs under `tokio::spawn` and as tasks, and must end with the same result.
+//! Patterns of tokio's documentation. Each runs under `tokio::spawn` and as tasks, and must end
+//! with the same result.
 
 use std::pin::Pin;
 use std::sync::mpsc::{self, RecvTimeoutError};

@@ -239,7 +239,8 @@ async fn a_task_for_the_whole_budget_starts_however_long_clients_hold_their_buff
     }
 }
 
-/// A task that holds a multiple of 3 MiB. So in 16 MiB, there is always room for one buffer of 1 MiB beside all such tasks.
+/// A task that holds a multiple of 3 MiB. So in 16 MiB, there is always room for one buffer of
+/// 1 MiB beside all such tasks.
 #[derive(Debug, Clone)]
 struct Holder {
     arrival: Duration,

@@ -1,8 +1,9 @@
 //! The order on recorded logs. `tripod-bench adaptive` measures all targets; these tests cover the
 //! most sensitive ones, and the content of logs.
 //!
-//! `cargo xtask verify real-logs` needs the files of [`REAL_LOGS`] in the folder that `TRIPOD_TRACES` names. They are
-//! in Dror Feitelson's Parallel Workloads Archive, <https://www.cs.huji.ac.il/labs/parallel/workload/>.
+//! `cargo xtask verify real-logs` needs the files of [`REAL_LOGS`] in the folder that
+//! `TRIPOD_TRACES` names. They are in Dror Feitelson's Parallel Workloads Archive,
+//! <https://www.cs.huji.ac.il/labs/parallel/workload/>.
 
 use std::fs::File;
 use std::io::Read;

@@ -368,7 +368,8 @@ async fn a_shutdown_waits_for_the_tasks_that_another_thread_is_giving_back() {
     let mut next = pin!(watch.next());
     assert!(next.as_mut().poll(&mut Context::from_waker(&Arc::clone(&slow).into())).is_pending());
 
-    // This thread takes the task out of the queue, wakes the watch, and only then gives the task back.
+    // This thread takes the task out of the queue, wakes the watch, and only then gives the task
+    // back.
     let (first, runtime) = (scheduler.shutdown(Drain::Now), tokio::runtime::Handle::current());
     let first = std::thread::spawn(move || runtime.block_on(first));
     slow.0.wait();

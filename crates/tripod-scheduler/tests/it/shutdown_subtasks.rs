@@ -1,4 +1,5 @@
-//! Tasks that submit tasks during a shutdown: refused and counted by default, and accepted on request.
+//! Tasks that submit tasks during a shutdown: refused and counted by default, and accepted on
+//! request.
 
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ async fn begin(mut shutdown: Shutdown) -> JoinHandle<ShutdownReport> {
     tokio::spawn(shutdown)
 }
 
-/// Starts a task that makes 50 pages in a batch once the gate is open, and returns how many it has made.
+/// Starts a task that makes 50 pages in a batch once the gate is open, and returns how many it has
+/// made.
 async fn export(scheduler: &TaskScheduler, gate: &Gate) -> TaskHandle<usize> {
     let (inner, passed) = (scheduler.clone(), gate.clone());
     let handle = scheduler.submit(Task::new(async move {
@@ -62,7 +64,8 @@ async fn a_batch_within_a_task_makes_all_its_pages() {
     assert_eq!(warnings.try_iter().count(), 0);
 }
 
-/// Submits a task in each of four ways without awaiting it, and each of them does the same, `depth` times.
+/// Submits a task in each of four ways without awaiting it, and each of them does the same, `depth`
+/// times.
 fn branch(scheduler: &TaskScheduler, context: &TaskContext, depth: u32) {
     let Some(depth) = depth.checked_sub(1) else { return };
     let task = || {

@@ -24,7 +24,8 @@ pub(crate) fn scheduler(concurrency: usize) -> TaskScheduler {
     TaskScheduler::builder().concurrency(tasks(concurrency)).build().unwrap()
 }
 
-/// Only a test on threads has the collector. A paused clock would jump while that thread updates the budget.
+/// Only a test on threads has the collector. A paused clock would jump while that thread updates
+/// the budget.
 pub(crate) fn memory(budget_bytes: u64) -> MemoryManager {
     let may_pause = tokio::runtime::Handle::try_current()
         .is_ok_and(|it| it.runtime_flavor() == tokio::runtime::RuntimeFlavor::CurrentThread);
@@ -197,7 +198,8 @@ impl Log {
 /// Collects the warnings of this thread until the first value is dropped.
 pub(crate) fn warnings() -> (impl Sized, mpsc::Receiver<String>) {
     let (warn, warnings) = mpsc::channel();
-    // While there is only one subscriber, a thread without it can disable a warning for all threads.
+    // While there is only one subscriber, a thread without it can disable a warning for all
+    // threads.
     let second = tracing::Dispatch::new(Warnings(warn.clone()));
     ((second, tracing::subscriber::set_default(Warnings(warn))), warnings)
 }

@@ -1,5 +1,6 @@
-//! Batches and services in a program without a counting allocator, in a container of 256 MiB. The tasks and threads of
-//! the whole process count there, so a test of batches or requests has a process of its own.
+//! Batches and services in a program without a counting allocator, in a container of 256 MiB. The
+//! tasks and threads of the whole process count there, so a test of batches or requests has a
+//! process of its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};

@@ -1,11 +1,12 @@
 //! What release 0.1.0 has made public is still there, and does what it did.
 //!
-//! For each crate there is a program as its users wrote it then, with the functions that a list cannot name, and a
-//! [list](lists) of all others. An item that got a better name since keeps the old one, deprecated, and is used here
-//! under `#[expect(deprecated)]`. `tripod-history` and `tripod-api` have files of their own.
+//! For each crate there is a program as its users wrote it then, with the functions that a list
+//! cannot name, and a [list](lists) of all others. An item that got a better name since keeps the
+//! old one, deprecated, and is used here under `#[expect(deprecated)]`. `tripod-history` and
+//! `tripod-api` have files of their own.
 //!
-//! `cargo xtask verify released-library` also compares with each release, but sees neither the types of arguments and
-//! fields, nor re-exports from another crate.
+//! `cargo xtask verify released-library` also compares with each release, but sees neither the
+//! types of arguments and fields, nor re-exports from another crate.
 
 #[macro_use]
 pub(crate) mod lists;

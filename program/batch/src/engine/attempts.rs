@@ -223,8 +223,8 @@ impl<'a> Attempts<'a> {
         })
     }
 
-    /// Waits for the `end` of an attempt, and then writes its output files. After a success, also writes the record for
-    /// the task's up-to-date check.
+    /// Waits for the `end` of an attempt, and then writes its output files. After a success, also
+    /// writes the record for the task's up-to-date check.
     fn follow(
         &self,
         mut job: Job,
@@ -256,8 +256,8 @@ impl<'a> Attempts<'a> {
             }
             EndedAttempt { job, result: Ok(finished) }
         };
-        // The future of `store` is created only when the attempt has ended. It takes kilobytes, and a fleet has tens of
-        // thousands of commands under way.
+        // The future of `store` is created only when the attempt has ended. It takes kilobytes, and
+        // a fleet has tens of thousands of commands under way.
         end.then(|result| store(result).boxed()).boxed()
     }
 }

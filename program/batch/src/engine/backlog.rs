@@ -1,9 +1,10 @@
 //! The queue of commands that are not yet submitted to the scheduler.
 //!
-//! The longest command comes first, because a long one that starts last delays the end of the run. With `--keep-order`
-//! the oldest comes first, because the output of all others waits for its output. The oldest also comes first under
-//! `tripod parallel` and `xargs`, and if the run does not learn estimates. With one job the input order is kept,
-//! because no order is faster than another, and commands may rely on earlier ones.
+//! The longest command comes first, because a long one that starts last delays the end of the run.
+//! With `--keep-order` the oldest comes first, because the output of all others waits for its
+//! output. The oldest also comes first under `tripod parallel` and `xargs`, and if the run does not
+//! learn estimates. With one job the input order is kept, because no order is faster than another,
+//! and commands may rely on earlier ones.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -15,7 +16,8 @@ use tripod_text::units::whole_ms;
 use crate::input::READ_AHEAD_BYTES_MAX;
 use crate::tasks::Job;
 
-/// Once in this many commands, the oldest command is taken, so that a stream of longer commands cannot starve it.
+/// Once in this many commands, the oldest command is taken, so that a stream of longer commands
+/// cannot starve it.
 const OLDEST_EVERY: u32 = 8;
 
 /// How urgent a job is. The lowest comes first.
@@ -27,16 +29,19 @@ pub(crate) enum Order {
     #[default]
     LongestFirst,
     OldestFirst,
-    /// The oldest command of the highest priority. No command starts while another waits for its retry.
+    /// The oldest command of the highest priority. No command starts while another waits for its
+    /// retry.
     OneByOne,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     order: Order,
-    /// Jobs that were taken before and have come back, usually for a rerun. They come before all others.
+    /// Jobs that were taken before and have come back, usually for a rerun. They come before all
+    /// others.
     again: VecDeque<Job>,
-    /// Jobs that wait for a retry or for the port of their service, each with the time at which it is due.
+    /// Jobs that wait for a retry or for the port of their service, each with the time at which it
+    /// is due.
     later: Vec<(Instant, Job)>,
     /// Sorted by rank, the lowest first, then by number.
     jobs: BTreeMap<(Rank, u64), Job>,
@@ -89,8 +94,8 @@ impl Backlog {
             // An earlier run has already done this job; only its output has to be printed.
             _ if job.finished.is_some() => [u64::MAX, 0],
             Some(expected) => {
-                // Rank by the size of the input first. For an input that is larger than all earlier ones, the forecast is
-                // only the mean duration.
+                // Rank by the size of the input first. For an input that is larger than all earlier
+                // ones, the forecast is only the mean duration.
                 let size_bytes =
                     job.need.size_bytes.filter(|_| expected.duration > LONG_COMMAND_MIN);
                 [size_bytes.unwrap_or(0), whole_ms(expected.duration)]
@@ -107,7 +112,8 @@ impl Backlog {
         self.again.push_front(job);
     }
 
-    /// Puts a job back after `delay`. The delay doubles with each attempt that the job has had beyond its first.
+    /// Puts a job back after `delay`. The delay doubles with each attempt that the job has had
+    /// beyond its first.
     pub(crate) fn add_later(&mut self, job: Job, delay: Duration, now: Instant) {
         let doublings = job.attempts.saturating_sub(1).min(16);
         self.later.push((now + delay.saturating_mul(1 << doublings), job));
@@ -162,7 +168,8 @@ impl Backlog {
         all.again.into_iter().chain(later).chain(all.jobs.into_values())
     }
 
-    /// Applies `change` to every job, and sorts the queue again, since the forecasts may have changed.
+    /// Applies `change` to every job, and sorts the queue again, since the forecasts may have
+    /// changed.
     pub(crate) fn reorder(&mut self, change: impl Fn(&mut Job)) {
         for job in self.again.iter_mut().chain(self.later.iter_mut().map(|(_, job)| job)) {
             change(job);

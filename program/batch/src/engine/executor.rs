@@ -1,7 +1,7 @@
 //! Where commands run: on this machine, or on the workers of a fleet.
 //!
-//! The local runner exists in both cases. It learns the estimates, keeps the metrics, and provides the memory for
-//! buffered output.
+//! The local runner exists in both cases. It learns the estimates, keeps the metrics, and provides
+//! the memory for buffered output.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,8 +24,8 @@ use crate::log::event::SampleEvent;
 use crate::log::journal::Sampler;
 use crate::output::{Capture, FinishedJob, ProgressSnapshot, RunningLine, Summary};
 
-/// The most running commands, and the most machines, that the progress display and the dashboard list for a run on other
-/// machines.
+/// The most running commands, and the most machines, that the progress display and the dashboard
+/// list for a run on other machines.
 const SHOWN_MAX: usize = 100;
 
 pub(super) struct Executor {
@@ -96,14 +96,16 @@ impl Executor {
         })
     }
 
-    /// [Drives](Runner::drive) the local runner, or waits until the fleet has new events. Cancel-safe.
+    /// [Drives](Runner::drive) the local runner, or waits until the fleet has new events.
+    /// Cancel-safe.
     pub(super) async fn drive(&mut self) -> Vec<Notice> {
         let Some(fleet) = &self.fleet else { return self.runner.drive().await };
         fleet.changed().await;
         Vec::new()
     }
 
-    /// Takes the new events of the fleet. `backlog` is the number of commands that are still to be submitted.
+    /// Takes the new events of the fleet. `backlog` is the number of commands that are still to be
+    /// submitted.
     pub(super) fn take_events(&self, backlog: usize) -> Vec<FleetEvent> {
         self.fleet.as_ref().map(|fleet| fleet.take_events(backlog)).unwrap_or_default()
     }
@@ -138,8 +140,8 @@ impl Executor {
         RetryDecision { forecasts_changed, again }
     }
 
-    /// Starts no more commands. With `kills`, a fleet also kills its running commands; it has no services that must be
-    /// spared.
+    /// Starts no more commands. With `kills`, a fleet also kills its running commands; it has no
+    /// services that must be spared.
     pub(super) fn close(&mut self, kills: bool) {
         self.runner.close();
         self.fleet.iter().for_each(if kills { Fleet::kill } else { Fleet::close });
@@ -152,7 +154,8 @@ impl Executor {
 
     pub(super) fn set_suspended(&self, is_suspended: bool) {
         match &self.fleet {
-            // Do not tell the local monitor: it would mistake `ssh` or `srun` for processes that a command has left behind.
+            // Do not tell the local monitor: it would mistake `ssh` or `srun` for processes that a
+            // command has left behind.
             Some(fleet) => fleet.set_suspended(is_suspended),
             None => self.runner.monitor().set_suspended(is_suspended),
         }
@@ -180,7 +183,8 @@ impl Executor {
         self.fleet.iter().for_each(|fleet| fleet.for_each_submitted(&mut visit));
     }
 
-    /// The running commands and their memory. With `has_names`, local commands are shown without their numbers.
+    /// The running commands and their memory. With `has_names`, local commands are shown without
+    /// their numbers.
     pub(super) fn progress(&self, has_names: bool) -> ProgressSnapshot {
         let Some(fleet) = &self.fleet else {
             let runner = &self.runner;
@@ -251,8 +255,8 @@ impl Executor {
         (workload, machines.collect())
     }
 
-    /// Adds the measurements to a summary. For a fleet, the jobs and the budget are the highest totals that its workers
-    /// had at one time.
+    /// Adds the measurements to a summary. For a fleet, the jobs and the budget are the highest
+    /// totals that its workers had at one time.
     pub(super) fn complete(&self, summary: Summary) -> Summary {
         let runner = &self.runner;
         let summary = Summary {

@@ -24,7 +24,8 @@ pub enum HaltOn {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum HaltThreshold {
     Commands(u64),
-    /// A share of the commands that are known so far. It applies only after [`PERCENT_COMMANDS_MIN`] commands have ended.
+    /// A share of the commands that are known so far. It applies only after
+    /// [`PERCENT_COMMANDS_MIN`] commands have ended.
     Percent(f64),
     Never,
 }

@@ -25,7 +25,8 @@ pub(super) struct Intake<'a> {
     journal: Journal,
     pub(super) resumption: Resumption<'a>,
     stderr: ConsoleWriter,
-    /// Whether the remark about skipped log files was printed. Each remark about the input is printed only once.
+    /// Whether the remark about skipped log files was printed. Each remark about the input is
+    /// printed only once.
     has_noted_log_file: bool,
     has_noted_blank_line: bool,
     has_noted_words: bool,
@@ -60,7 +61,8 @@ impl<'a> Intake<'a> {
         self.batches.is_some()
     }
 
-    /// Waits for more arguments; there are none at the end of the input. An error ends the input too. Cancel-safe.
+    /// Waits for more arguments; there are none at the end of the input. An error ends the input
+    /// too. Cancel-safe.
     pub(super) async fn read(&mut self) -> io::Result<Vec<Argument>> {
         let Some(batches) = &mut self.batches else { return Ok(Vec::new()) };
         let batch = batches.recv().await;
@@ -73,8 +75,9 @@ impl<'a> Intake<'a> {
         batch.unwrap_or(Ok(Vec::new()))
     }
 
-    /// Removes the files of run logs from `arguments`: `find . | tripod map xz` would compress the log while it is
-    /// written. The same goes for the file by which the workers of `--on` recognise a shared working directory.
+    /// Removes the files of run logs from `arguments`: `find . | tripod map xz` would compress the
+    /// log while it is written. The same goes for the file by which the workers of `--on` recognise
+    /// a shared working directory.
     pub(super) fn remove_log_files(&mut self, arguments: &mut Vec<Argument>) {
         let is_marker = |value: &OsStr| {
             Path::new(value).file_name().is_some_and(|name| {
@@ -89,7 +92,8 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Gives `argument` the next number, and finds its history in the resumed run. A new command is logged.
+    /// Gives `argument` the next number, and finds its history in the resumed run. A new command is
+    /// logged.
     pub(super) fn register(&mut self, argument: &Argument) -> io::Result<JobHistory> {
         self.count += 1;
         self.remark_on(argument);
@@ -133,8 +137,8 @@ impl<'a> Intake<'a> {
 
     /// The paths that this command depends on. A resumed run warns if one of them has changed.
     pub(super) fn paths_of(&self, report: &CommandReport) -> Vec<PathBuf> {
-        // Two kinds of command have no such paths. `tripod parallel` and `xargs` do not resume from the run log, and a task
-        // with an up-to-date check has declared its files.
+        // Two kinds of command have no such paths. `tripod parallel` and `xargs` do not resume from
+        // the run log, and a task with an up-to-date check has declared its files.
         let is_tracked = self.work.task(report.number).is_some_and(|task| task.tracked.is_some());
         if report.composed.is_some() || is_tracked {
             return Vec::new();

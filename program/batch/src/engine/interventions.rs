@@ -1,7 +1,7 @@
 //! Tells at the end of a run where its own kills and pauses may have affected a result.
 //!
-//! Even a quiet run says this. Tripod sees that a killed attempt has written files, but not, for example, the rows that
-//! the attempt has sent to a database server.
+//! Even a quiet run says this. Tripod sees that a killed attempt has written files, but not, for
+//! example, the rows that the attempt has sent to a database server.
 
 use std::collections::HashMap;
 use std::time::SystemTime;
@@ -20,10 +20,12 @@ const LISTED_MAX: usize = 20;
 pub(super) struct Interventions {
     /// For each killed command without a final result, the names of the files that it was writing.
     files: HashMap<u64, String>,
-    /// A line for each of the first commands that have succeeded in a rerun, and the number of all such commands.
+    /// A line for each of the first commands that have succeeded in a rerun, and the number of all
+    /// such commands.
     reruns: Vec<String>,
     rerun_count: usize,
-    /// The start of the earliest attempt that was paused, and the end of the latest command that has failed by itself.
+    /// The start of the earliest attempt that was paused, and the end of the latest command that
+    /// has failed by itself.
     first_pause: Option<SystemTime>,
     last_failure: Option<SystemTime>,
 }

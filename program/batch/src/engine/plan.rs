@@ -117,11 +117,11 @@ pub trait FrontEnd: Debug + Send + Sync {
         true
     }
 
-    /// Tells the front end how many commands the workers can run at once. It is called whenever the state of a worker
-    /// changes.
+    /// Tells the front end how many commands the workers can run at once. It is called whenever the
+    /// state of a worker changes.
     fn set_jobs(&self, _jobs: usize) {}
 
-    /// The exit code of the run. `signal` is the signal that has ended the run, if any. `has_error` says whether the run
-    /// had an error of its own, such as unreadable input.
+    /// The exit code of the run. `signal` is the signal that has ended the run, if any. `has_error`
+    /// says whether the run had an error of its own, such as unreadable input.
     fn exit_code(&self, signal: Option<i32>, has_error: bool) -> u8;
 }

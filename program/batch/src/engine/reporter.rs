@@ -108,14 +108,15 @@ impl<'a> Reporter<'a> {
         FinishedJob::without_a_run(Capture::new(self.memory.clone()), outcome)
     }
 
-    /// The heading to print above the output of a task; `None` in a quiet run, or if each line has a tag.
+    /// The heading to print above the output of a task; `None` in a quiet run, or if each line has
+    /// a tag.
     fn heading(&self, number: u64) -> Option<Arc<str>> {
         let is_wanted = !self.options.is_quiet && !self.options.templates.has_tag();
         self.work.task(number).filter(|_| is_wanted).map(|task| task.name.as_str().into())
     }
 
-    /// Makes the report for a result that was saved in the log. Its files of `--results` are written again if they are
-    /// gone or were replaced.
+    /// Makes the report for a result that was saved in the log. Its files of `--results` are
+    /// written again if they are gone or were replaced.
     pub(super) fn saved_report(&self, job: &mut Job, mut finished: FinishedJob) -> CommandReport {
         if let Some(results) =
             self.options.templates.results.as_ref().filter(|it| !it.has_job_slot())
@@ -184,8 +185,8 @@ impl<'a> Reporter<'a> {
         self.show(JobResult::Omitted(Omission { number, name, cause, failed_dependency }))
     }
 
-    /// The summary for people, with the failures and any advice; `None` if it is not wanted. The run had `count`
-    /// arguments.
+    /// The summary for people, with the failures and any advice; `None` if it is not wanted. The
+    /// run had `count` arguments.
     pub(super) fn conclusion(&self, summary: &Summary, count: u64) -> Option<String> {
         if self.options.is_json || self.options.is_quiet {
             return None;

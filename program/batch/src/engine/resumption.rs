@@ -22,14 +22,15 @@ pub(super) struct Resumption<'a> {
     journal: Journal,
     stderr: ConsoleWriter,
     counts: RunProgress,
-    /// For each task so far, the position in the log at which the task ended. The saved results of the task's dependents
-    /// are valid only if they come after that position.
+    /// For each task so far, the position in the log at which the task ended. The saved results of
+    /// the task's dependents are valid only if they come after that position.
     task_ends: Vec<u64>,
-    /// For each task so far, the last time that another run started the task or one of its dependencies, and the number
-    /// of that run.
+    /// For each task so far, the last time that another run started the task or one of its
+    /// dependencies, and the number of that run.
     other_starts: Vec<Option<(SystemTime, u64)>>,
     superseding_runs: BTreeSet<u64>,
-    /// Whether some task is counted as done although its files have not been checked for changes yet.
+    /// Whether some task is counted as done although its files have not been checked for changes
+    /// yet.
     has_unchecked: bool,
     differences: BTreeSet<Difference>,
     /// The variables that have changed since the commands ran whose saved results are used.
@@ -60,8 +61,9 @@ impl<'a> Resumption<'a> {
         }
     }
 
-    /// Checks whether the saved result of the next job is still valid, and counts the job. The result is dropped if the
-    /// job's work has changed since, or if a later start has superseded the result.
+    /// Checks whether the saved result of the next job is still valid, and counts the job. The
+    /// result is dropped if the job's work has changed since, or if a later start has superseded
+    /// the result.
     pub(super) fn review(
         &mut self,
         number: u64,
@@ -94,7 +96,8 @@ impl<'a> Resumption<'a> {
         self.task_ends.extend(task.map(|_| match saved {
             Some(_) => history.ended_at,
             None if runs_each_time => ready_at,
-            // The task may turn out to be up to date. If it does run, the task graph drops the results of its dependents.
+            // The task may turn out to be up to date. If it does run, the task graph drops the
+            // results of its dependents.
             None if is_tracked => 0,
             None => NOT_YET_ENDED,
         }));
@@ -147,8 +150,8 @@ impl<'a> Resumption<'a> {
         true
     }
 
-    /// Says which run is resumed, and how far that run has got. If the input has not ended yet, its rest is assumed to
-    /// match the log.
+    /// Says which run is resumed, and how far that run has got. If the input has not ended yet, its
+    /// rest is assumed to match the log.
     pub(super) fn announce(&self, has_ended: bool) {
         let Some(name) = &self.previous_run.name else { return };
         let mut counts = self.counts;
@@ -175,8 +178,8 @@ impl<'a> Resumption<'a> {
         }
     }
 
-    /// Warns about the `files` of a saved result that have changed. The command is not run again because of them, since a
-    /// later step of the user's script may have changed them on purpose.
+    /// Warns about the `files` of a saved result that have changed. The command is not run again
+    /// because of them, since a later step of the user's script may have changed them on purpose.
     pub(super) fn check_files(&mut self, files: &FileStamps) {
         let mut changes = files.changes();
         while self.changed_files.len() <= NAMED_MAX

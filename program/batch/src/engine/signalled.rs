@@ -1,9 +1,11 @@
-//! Distinguishes real failures from commands that were ended by a signal to all processes of the run.
+//! Distinguishes real failures from commands that were ended by a signal to all processes of the
+//! run.
 //!
-//! Slurm and systemd signal all processes, in any order, so a command can end before the run itself gets the signal. If a
-//! signal has ended a command, its result is therefore held back for a moment. So is a success that a signal may have
-//! caused. A command that catches the signal and exits with another code looks like any failure. Holding back all
-//! failures would slow a run down, so such a result is retracted from the log afterwards.
+//! Slurm and systemd signal all processes, in any order, so a command can end before the run itself
+//! gets the signal. If a signal has ended a command, its result is therefore held back for a
+//! moment. So is a success that a signal may have caused. A command that catches the signal and
+//! exits with another code looks like any failure. Holding back all failures would slow a run down,
+//! so such a result is retracted from the log afterwards.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -17,11 +19,11 @@ use crate::output::FinishedJob;
 
 #[derive(Default)]
 pub(super) struct SignalledResults {
-    /// The attempts that a signal may have ended, each with the time at which its result counts. They are sorted by that
-    /// time.
+    /// The attempts that a signal may have ended, each with the time at which its result counts.
+    /// They are sorted by that time.
     held: VecDeque<(Instant, EndedAttempt)>,
-    /// The time and the log entry of each failure around the first signal. Before any signal, these are the latest
-    /// failures.
+    /// The time and the log entry of each failure around the first signal. Before any signal, these
+    /// are the latest failures.
     failures: VecDeque<(Instant, u64)>,
     first_signal: Option<Instant>,
 }
@@ -31,15 +33,15 @@ impl SignalledResults {
         self.held.is_empty()
     }
 
-    /// When the first held result is due. This includes a short extra wait, because a SIGTERM may still be on its way to
-    /// the run.
+    /// When the first held result is due. This includes a short extra wait, because a SIGTERM may
+    /// still be on its way to the run.
     pub(super) fn next_due(&self) -> Option<Instant> {
         let (due, _) = self.held.front()?;
         Some(*due + patience_for_success(Duration::ZERO))
     }
 
-    /// Holds back a result if a signal may have ended its command, and otherwise returns it. A command that `had_terminal`
-    /// gets Ctrl-C alone, so the run has no signal to wait for.
+    /// Holds back a result if a signal may have ended its command, and otherwise returns it. A
+    /// command that `had_terminal` gets Ctrl-C alone, so the run has no signal to wait for.
     pub(super) fn hold_if_signalled(
         &mut self,
         ended: EndedAttempt,
@@ -66,8 +68,9 @@ impl SignalledResults {
         None
     }
 
-    /// Returns a held result that is due. Once the run `is_interrupted`, all held results are due, and count as killed. A
-    /// success counts as killed only if SIGTERM was sent to all processes, and not just to this run.
+    /// Returns a held result that is due. Once the run `is_interrupted`, all held results are due,
+    /// and count as killed. A success counts as killed only if SIGTERM was sent to all processes,
+    /// and not just to this run.
     pub(super) fn release(&mut self, now: Instant, is_interrupted: bool) -> Option<EndedAttempt> {
         self.next_due().filter(|due| is_interrupted || *due <= now)?;
         let (_, mut ended) = self.held.pop_front()?;
@@ -80,7 +83,8 @@ impl SignalledResults {
         Some(ended)
     }
 
-    /// The log entries that a resumed run should repeat: the failures around a signal that reached all processes.
+    /// The log entries that a resumed run should repeat: the failures around a signal that reached
+    /// all processes.
     pub(super) fn to_retract(&self, exit_signal: Option<i32>) -> impl Iterator<Item = u64> {
         let hit_all =
             self.first_signal.is_some() && exit_signal.is_some_and(supervisor::has_reached_both);

@@ -14,13 +14,15 @@ use crate::tasks::Job;
 #[derive(Debug)]
 pub(super) struct Statistics {
     pub(super) counts: Summary,
-    /// The forecast of a command that has already ended. It is used for commands that have no forecast of their own.
+    /// The forecast of a command that has already ended. It is used for commands that have no
+    /// forecast of their own.
     pub(super) typical: Option<Forecast>,
     limits: RunnerLimits,
     started: Instant,
     /// The total run time of the ended attempts.
     busy: Duration,
-    /// The highest memory peak of a single command, which is a lower bound for the peak of the whole run.
+    /// The highest memory peak of a single command, which is a lower bound for the peak of the
+    /// whole run.
     largest_peak_bytes: u64,
 }
 

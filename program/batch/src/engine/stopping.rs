@@ -1,5 +1,6 @@
-//! Decides whether a run ends early, and with which exit status: after a signal, `--halt`, an error, or when the
-//! reader of its output has gone. The engine applies the decision to the commands.
+//! Decides whether a run ends early, and with which exit status: after a signal, `--halt`, an
+//! error, or when the reader of its output has gone. The engine applies the decision to the
+//! commands.
 
 use std::io;
 use std::sync::Arc;
@@ -42,7 +43,8 @@ impl Stopping {
         Self { front_end, halt, ..Self::default() }
     }
 
-    /// Whether commands may start. Commands of the cleanup phase may start after any stop except `Stop::Everything`.
+    /// Whether commands may start. Commands of the cleanup phase may start after any stop except
+    /// `Stop::Everything`.
     pub(super) fn may_start(&self, is_in_cleanup: bool) -> bool {
         match self.level {
             None => true,
@@ -70,8 +72,8 @@ impl Stopping {
         matches!(self.halted_on, Some(HaltOn::Successes | HaltOn::Ends))
     }
 
-    /// The stop that `signal` asks for; `None` stands for the death of the supervisor. `running` counts the commands
-    /// that the user would wait for.
+    /// The stop that `signal` asks for; `None` stands for the death of the supervisor. `running`
+    /// counts the commands that the user would wait for.
     pub(super) fn on_signal(
         &mut self,
         signal: Option<i32>,
@@ -118,8 +120,9 @@ impl Stopping {
         Stop::Running
     }
 
-    /// Whether a signal or an error has killed the commands. In that case the reader of the output may have stopped
-    /// reading. After `--halt`, the reader is at worst slow, so the run waits for it.
+    /// Whether a signal or an error has killed the commands. In that case the reader of the output
+    /// may have stopped reading. After `--halt`, the reader is at worst slow, so the run waits for
+    /// it.
     pub(super) fn is_forced(&self) -> bool {
         self.level >= Some(Stop::Running) && (self.exit_signal.is_some() || self.error.is_some())
     }
@@ -142,11 +145,13 @@ impl Stopping {
         }
     }
 
-    /// How the process has to end. After Ctrl-C it ends by SIGINT, so that a loop of the calling shell ends too. If
-    /// another program has sent SIGINT to this process alone, the process exits with `exit_code`.
+    /// How the process has to end. After Ctrl-C it ends by SIGINT, so that a loop of the calling
+    /// shell ends too. If another program has sent SIGINT to this process alone, the process exits
+    /// with `exit_code`.
     pub(super) fn exit_status(&self, exit_code: u8) -> ExitStatus {
         if self.has_taken_ctrl_c {
-            // Send SIGINT to the whole process group, including the calling shell, as the terminal would have done.
+            // Send SIGINT to the whole process group, including the calling shell, as the terminal
+            // would have done.
             signal::send(0, SIGINT);
         }
         let is_ctrl_c = self.has_taken_ctrl_c || supervisor::has_reached_both(SIGINT);

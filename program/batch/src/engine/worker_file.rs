@@ -1,6 +1,7 @@
 //! A file that records the workers of a run that has no run log, but can be resumed from a job log.
 //!
-//! The file has the [`WorkerRecord`]s of the run log as lines of JSON. It is removed once all workers have surely ended.
+//! The file has the [`WorkerRecord`]s of the run log as lines of JSON. It is removed once all
+//! workers have surely ended.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};

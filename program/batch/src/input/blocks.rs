@@ -1,7 +1,8 @@
 //! `--pipe`: divides standard input or a file into blocks of whole records, one for each command.
 //!
-//! `tripod parallel` has a splitter of its own, because it must cut exactly where GNU parallel does. This splitter cannot
-//! change either, because a resumed run recognises its blocks by their positions.
+//! `tripod parallel` has a splitter of its own, because it must cut exactly where GNU parallel
+//! does. This splitter cannot change either, because a resumed run recognises its blocks by their
+//! positions.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -33,7 +34,8 @@ pub struct RecordFormat {
 /// The standard input of a command.
 #[derive(Debug)]
 pub struct Block {
-    /// The data, in a file without a path, so that it does not count towards the memory of this process.
+    /// The data, in a file without a path, so that it does not count towards the memory of this
+    /// process.
     file: File,
     /// When the block is dropped, this permit lets the reader make another block.
     _permit: Slot,
@@ -69,7 +71,8 @@ impl<R: Read> BlockReader<R> {
         Self { input, records, rest, header, is_over: false, position: 0, permits, blocks_max }
     }
 
-    /// The next block. Its name has its position and a checksum, by which a resumed run recognises it.
+    /// The next block. Its name has its position and a checksum, by which a resumed run recognises
+    /// it.
     pub(super) fn next(&mut self) -> io::Result<Option<Argument>> {
         let permit = self.permits.wait_for_one_of(self.blocks_max);
         let mut block = Block { file: files::nameless()?, _permit: permit };
@@ -107,8 +110,8 @@ impl<R: Read> BlockReader<R> {
         Ok(())
     }
 
-    /// Reads until `rest` holds a whole block, and returns the length of the block; 0 at the end of the input. If `count`
-    /// is set, the block has that many records.
+    /// Reads until `rest` holds a whole block, and returns the length of the block; 0 at the end of
+    /// the input. If `count` is set, the block has that many records.
     fn read_block(&mut self, count: Option<usize>) -> io::Result<usize> {
         let mut wanted = if count.is_some() { 1 << 16 } else { self.records.block_bytes };
         let mut searched = 0;
@@ -131,8 +134,8 @@ impl<R: Read> BlockReader<R> {
         }
     }
 
-    /// The end of the last record that fits into a block, or of the first record if none does. The rest of the
-    /// input is one block if it fits.
+    /// The end of the last record that fits into a block, or of the first record if none does. The
+    /// rest of the input is one block if it fits.
     fn last_end(&self) -> Option<usize> {
         let len = self.rest.len();
         let block_bytes = self.records.block_bytes;
@@ -143,10 +146,11 @@ impl<R: Read> BlockReader<R> {
         fitting.or_else(|| (block_bytes + 1..=len).find(|end| self.is_end(*end)))
     }
 
-    /// Finds the end of record number `count`. `searched` and `found` are the bytes and the records that earlier calls
-    /// have already passed.
+    /// Finds the end of record number `count`. `searched` and `found` are the bytes and the records
+    /// that earlier calls have already passed.
     fn nth_end(&self, count: usize, searched: &mut usize, found: &mut usize) -> Option<usize> {
-        // Stop before the end of the buffer, where the beginning of the next record is not yet known.
+        // Stop before the end of the buffer, where the beginning of the next record is not yet
+        // known.
         while *searched + 1 + self.records.start.len() <= self.rest.len() {
             *searched += 1;
             if self.is_end(*searched) {

@@ -12,8 +12,8 @@ pub trait ArgumentList {
 /// An argument of each of several lists.
 type Row = Vec<OsString>;
 
-/// The Cartesian product of groups of linked lists. The last group changes fastest, and each is read only as far as
-/// the next row needs it.
+/// The Cartesian product of groups of linked lists. The last group changes fastest, and each is
+/// read only as far as the next row needs it.
 pub struct Combinations<L> {
     groups: Vec<LinkedLists<L>>,
     has_begun: bool,
@@ -22,18 +22,19 @@ pub struct Combinations<L> {
 /// Lists that advance together.
 struct LinkedLists<L> {
     lists: Vec<L>,
-    /// If set, short lists start over until the longest list has ended, and this field holds the arguments that each list
-    /// has given so far. If `None`, the group ends with its shortest list.
+    /// If set, short lists start over until the longest list has ended, and this field holds the
+    /// arguments that each list has given so far. If `None`, the group ends with its shortest list.
     seen: Option<Vec<Vec<OsString>>>,
-    /// The rows so far. The first group of a product never needs a row again, and so keeps only the current one.
+    /// The rows so far. The first group of a product never needs a row again, and so keeps only the
+    /// current one.
     rows: Vec<Row>,
     /// The index of the current row.
     position: usize,
 }
 
 impl<L: ArgumentList> Combinations<L> {
-    /// Combines `lists`. The flag beside each list says whether it is linked to the previous list. With `links_all`, all
-    /// lists are linked, and short lists start over.
+    /// Combines `lists`. The flag beside each list says whether it is linked to the previous list.
+    /// With `links_all`, all lists are linked, and short lists start over.
     pub fn new(lists: Vec<(L, bool)>, links_all: bool) -> Self {
         let mut seen = (links_all && lists.len() > 1).then(|| vec![Vec::new(); lists.len()]);
         let mut groups: Vec<LinkedLists<L>> = Vec::new();
@@ -85,8 +86,8 @@ impl<L: ArgumentList> Combinations<L> {
         Ok(false)
     }
 
-    /// Whether reading the next row may block, once the inner lists are read. `may_wait` says whether reading from one
-    /// list may block.
+    /// Whether reading the next row may block, once the inner lists are read. `may_wait` says
+    /// whether reading from one list may block.
     pub(super) fn may_wait(&self, may_wait: impl Fn(&L) -> bool) -> bool {
         let Some((first, inner)) = self.groups.split_first() else { return false };
         inner.iter().all(|group| group.position + 1 == group.rows.len())

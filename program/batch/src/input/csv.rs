@@ -1,4 +1,5 @@
-//! The quoting of CSV (RFC 4180). The splitter follows it to find the end of a record, and the columns to find its fields.
+//! The quoting of CSV (RFC 4180). The splitter follows it to find the end of a record, and the
+//! columns to find its fields.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;

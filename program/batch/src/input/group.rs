@@ -10,8 +10,8 @@ use crate::template::Values;
 pub struct Grouping {
     /// The maximum number of arguments.
     pub count_max: Option<NonZeroUsize>,
-    /// If set, a command gets as many arguments as fit, and the last arguments are divided among this many
-    /// commands.
+    /// If set, a command gets as many arguments as fit, and the last arguments are divided among
+    /// this many commands.
     pub fits: Option<NonZeroUsize>,
 }
 
@@ -55,8 +55,8 @@ impl Groups {
         if is_complete { self.take() } else { full }
     }
 
-    /// The groups that remain at the end of the input. If commands get as many rows as fit, these rows are divided evenly
-    /// among the commands that can run at once.
+    /// The groups that remain at the end of the input. If commands get as many rows as fit, these
+    /// rows are divided evenly among the commands that can run at once.
     pub(super) fn finish(&mut self) -> impl Iterator<Item = Values> {
         let size = self.rows.len().div_ceil(self.grouping.fits.map_or(1, NonZeroUsize::get));
         let mut rows = self.rows.drain(..);

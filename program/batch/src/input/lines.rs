@@ -1,6 +1,7 @@
 //! Cleans the lines of a list: removes the CR of CR LF, and blanks that were not meant.
 //!
-//! File names can contain the same characters. So a line stays unchanged if it names an existing file.
+//! File names can contain the same characters. So a line stays unchanged if it names an existing
+//! file.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
@@ -9,8 +10,8 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 /// Removes the CR that Windows programs add to the lines of a list.
 #[derive(Debug, Default)]
 pub(super) struct LineCleaner {
-    /// Whether all lines stay as they are, because the first one ends in CR and names a file. Unknown before the first
-    /// line.
+    /// Whether all lines stay as they are, because the first one ends in CR and names a file.
+    /// Unknown before the first line.
     keeps_all: Option<bool>,
 }
 
@@ -35,7 +36,8 @@ pub(super) fn with_plain_line_ends(row: OsString) -> OsString {
     OsString::from_vec(kept.map(|at| bytes[at]).collect())
 }
 
-/// Removes the line ends after the last `item` of a list with another delimiter. Returns `None` if nothing remains.
+/// Removes the line ends after the last `item` of a list with another delimiter. Returns `None` if
+/// nothing remains.
 pub(super) fn without_line_ends(item: OsString) -> Option<OsString> {
     let mut item = item.into_vec();
     let text_len = item.trim_ascii_end().len();

@@ -47,8 +47,8 @@ pub enum Items {
     EndingIn(u8),
     /// Arguments are separated by blanks and may be quoted, as for `xargs`.
     Words,
-    /// Lines of words that may be quoted, as for `xargs -L`. Blank lines do not count, and a line that ends in a blank
-    /// continues in the next.
+    /// Lines of words that may be quoted, as for `xargs -L`. Blank lines do not count, and a line
+    /// that ends in a blank continues in the next.
     LinesOfWords,
 }
 
@@ -76,8 +76,8 @@ pub(super) struct StreamedList {
     columns: Option<Columns>,
     /// The words of an unfinished line, quoted for [`Columns::Words`].
     words: Vec<u8>,
-    /// The blank lines that were read and not yet returned, each with how often it is repeated. Blank lines at the end of
-    /// the list are not arguments.
+    /// The blank lines that were read and not yet returned, each with how often it is repeated.
+    /// Blank lines at the end of the list are not arguments.
     blank: VecDeque<(OsString, usize)>,
     /// The memory that `blank` has taken since it was last empty.
     blank_bytes: usize,
@@ -166,8 +166,8 @@ impl StreamedList {
         (self.columns, self.skips_blank_rows) = (columns.cloned(), skips_blank_rows);
     }
 
-    /// The line that comes after `index` further lines, without taking any of them. Only for use before
-    /// [`set_table`](Self::set_table).
+    /// The line that comes after `index` further lines, without taking any of them. Only for use
+    /// before [`set_table`](Self::set_table).
     pub(super) fn peek_line(&mut self, index: usize) -> io::Result<Option<OsString>> {
         while self.peeked.len() <= index
             && let Some(line) = self.read_record()?
@@ -260,7 +260,8 @@ impl StreamedList {
         Some(line)
     }
 
-    /// Holds `line` back until a line with text follows. If the blank lines take too much memory, returns it instead.
+    /// Holds `line` back until a line with text follows. If the blank lines take too much memory,
+    /// returns it instead.
     fn hold_blank_line(&mut self, line: OsString) -> Option<OsString> {
         match self.blank.back_mut() {
             Some((last, count)) if *last == line => *count += 1,

@@ -22,8 +22,8 @@ pub fn warn_of_quotes(column: &[u8]) {
     }
 }
 
-/// Suggests `--colsep` if another common separator divides the first `line` of a CSV file as often as `csv` does. That is
-/// so with semicolons, even if a number has a decimal comma.
+/// Suggests `--colsep` if another common separator divides the first `line` of a CSV file as often
+/// as `csv` does. That is so with semicolons, even if a number has a decimal comma.
 pub(super) fn warn_of_separator(line: &OsString, csv: Csv) {
     let columns = |csv| Columns::Csv(csv).split(line).len();
     let usual = [(b',', ","), (b';', "';'"), (b'\t', r"'\t'")];
@@ -38,8 +38,8 @@ pub(super) fn warn_of_separator(line: &OsString, csv: Csv) {
     }
 }
 
-/// Warns about a `line` that ends in a blank, which is invisible in an editor. There is no warning if a file has that
-/// name.
+/// Warns about a `line` that ends in a blank, which is invisible in an editor. There is no warning
+/// if a file has that name.
 pub(super) fn warn_of_last_blank(line: &OsStr) {
     static WARNING: Once = Once::new();
     if line.as_bytes().ends_with(b" ") && !WARNING.is_completed() && !Path::new(line).exists() {

@@ -11,12 +11,14 @@ use super::{ArgumentList, Columns, Csv, Header, Input, InputError, Lack, ListOri
 #[derive(Debug)]
 pub(crate) struct Sheet {
     pub(crate) names: Vec<String>,
-    /// The rows that are not blank, without blanks around their cells. They may be shorter or longer than `names`.
+    /// The rows that are not blank, without blanks around their cells. They may be shorter or
+    /// longer than `names`.
     pub(crate) rows: Vec<Vec<String>>,
 }
 
 impl Sheet {
-    /// Reads up to one row more than `rows_max`. The header is the line whose names satisfy `is_header`, or else the first.
+    /// Reads up to one row more than `rows_max`. The header is the line whose names satisfy
+    /// `is_header`, or else the first.
     pub(crate) fn read(
         path: &Path,
         rows_max: usize,

@@ -1,9 +1,10 @@
-//! Splits a stream of bytes into records: lines, delimited items, rows of CSV, or words. `map`, `parallel` and `xargs` all
-//! read their arguments through it.
+//! Splits a stream of bytes into records: lines, delimited items, rows of CSV, or words. `map`,
+//! `parallel` and `xargs` all read their arguments through it.
 //!
-//! A record is returned whole, as soon as its end has arrived. A record that exceeds the limit is an error, and is never
-//! cut. The time is linear in the input, and the result does not depend on the pieces in which the input arrives.
-//! Encodings, blank lines and columns are left to the callers.
+//! A record is returned whole, as soon as its end has arrived. A record that exceeds the limit is
+//! an error, and is never cut. The time is linear in the input, and the result does not depend on
+//! the pieces in which the input arrives. Encodings, blank lines and columns are left to the
+//! callers.
 
 use std::io::{self, BufRead, ErrorKind};
 use std::path::Path;
@@ -19,17 +20,18 @@ pub mod reference;
 #[cfg(test)]
 mod tests;
 
-/// The limit for a record of `map` and `parallel`. It is far above the limit for an argument, because a command may use
-/// only some columns of a row.
+/// The limit for a record of `map` and `parallel`. It is far above the limit for an argument,
+/// because a command may use only some columns of a row.
 pub const RECORD_BYTES_MAX: usize = 16 << 20;
 
 /// How records are written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SplitFormat {
-    /// Each record ends with `delimiter`, which is not empty. With `csv`, a quoted field may contain the delimiter.
+    /// Each record ends with `delimiter`, which is not empty. With `csv`, a quoted field may
+    /// contain the delimiter.
     Delimited { delimiter: Vec<u8>, csv: Option<Csv> },
-    /// Words as GNU xargs reads them. Quotes protect blanks, and a backslash protects any character; both are removed.
-    /// Without `splits_at_blanks`, only a line end ends a word.
+    /// Words as GNU xargs reads them. Quotes protect blanks, and a backslash protects any
+    /// character; both are removed. Without `splits_at_blanks`, only a line end ends a word.
     Words { splits_at_blanks: bool },
 }
 
@@ -46,7 +48,8 @@ pub enum RecordEnd {
     Delimiter,
     /// A blank after a word.
     Blank,
-    /// The end of a line whose last character is an escaped blank. For xargs, such a line continues in the next.
+    /// The end of a line whose last character is an escaped blank. For xargs, such a line continues
+    /// in the next.
     ContinuedLine,
     /// The end of the input.
     Input,
@@ -76,7 +79,8 @@ pub enum SplitError {
     LongField { place: InputPosition, limit: Size },
     #[error("a quoted field in {place} does not end; quote a quotation mark by another one")]
     UnclosedField { place: InputPosition },
-    /// Most likely the second quotation mark begins a field of its own, and the rows in between would be lost.
+    /// Most likely the second quotation mark begins a field of its own, and the rows in between
+    /// would be lost.
     #[error(
         "a quoted field in {place} ends in the middle of a field in {end}; quote a quotation mark by another one"
     )]
@@ -111,7 +115,8 @@ pub struct Splitter {
 enum State {
     /// Between two words, or in the first line of a delimited record.
     Start,
-    /// In a later line of a row of CSV, which begins at `offset` of the text. Its quotes were opened in `line`.
+    /// In a later line of a row of CSV, which begins at `offset` of the text. Its quotes were
+    /// opened in `line`.
     InField {
         line: u64,
         offset: usize,
@@ -156,8 +161,8 @@ impl Splitter {
         self.state = State::Start;
     }
 
-    /// Reads the next record, and no byte beyond its end. After the end of `input`, it does not read again, because a
-    /// terminal reports its end only once.
+    /// Reads the next record, and no byte beyond its end. After the end of `input`, it does not
+    /// read again, because a terminal reports its end only once.
     pub fn read(
         &mut self,
         input: &mut (impl BufRead + ?Sized),
@@ -177,7 +182,8 @@ impl Splitter {
         Ok(None)
     }
 
-    /// Takes `bytes` up to the end of the next record, or all of them. Returns how many it has taken, and that record.
+    /// Takes `bytes` up to the end of the next record, or all of them. Returns how many it has
+    /// taken, and that record.
     pub(super) fn push(&mut self, bytes: &[u8]) -> Result<(usize, Option<Record>), SplitError> {
         let mut len = 0;
         while len < bytes.len() {
@@ -196,7 +202,8 @@ impl Splitter {
         Ok((len, None))
     }
 
-    /// Appends `more` to a `line` that the caller joins from several records, within the same limit.
+    /// Appends `more` to a `line` that the caller joins from several records, within the same
+    /// limit.
     pub fn join(&self, line: &mut Vec<u8>, more: &[u8]) -> Result<(), SplitError> {
         if line.len() + more.len() > self.bytes_max {
             let place = self.format.place(self.first_line);
@@ -246,8 +253,8 @@ impl Splitter {
         Ok((taken, Some(RecordEnd::Delimiter)))
     }
 
-    /// Ends the current line after `len` bytes of the text. If it ends within a quoted field, returns the number of the
-    /// line in which that field began.
+    /// Ends the current line after `len` bytes of the text. If it ends within a quoted field,
+    /// returns the number of the line in which that field began.
     fn end_line(&mut self, len: usize, csv: Option<Csv>) -> Result<Option<u64>, SplitError> {
         if len > self.bytes_max {
             return Err(self.too_long());
@@ -261,7 +268,8 @@ impl Splitter {
         open
     }
 
-    /// Follows the quotes through the `bytes` of the current line, and returns the first line of a field that stays open.
+    /// Follows the quotes through the `bytes` of the current line, and returns the first line of a
+    /// field that stays open.
     fn open_field(&self, bytes: &[u8], csv: Csv) -> Result<Option<u64>, SplitError> {
         let (mut field, mut opened) = match self.state {
             State::InField { line, .. } => (FieldPosition::Quoted, line),
@@ -358,7 +366,8 @@ impl fmt::Display for InputPosition {
 }
 
 impl ReadError {
-    /// Converts the error for callers that only print it. An error in the contents of a `file` begins with its name.
+    /// Converts the error for callers that only print it. An error in the contents of a `file`
+    /// begins with its name.
     pub fn in_file(self, file: Option<&Path>) -> io::Error {
         match (self, file) {
             (Self::Io(error), _) => error,

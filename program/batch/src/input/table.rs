@@ -1,8 +1,8 @@
 //! Finds the separator and the header of a table as a spreadsheet or a person has saved it.
 //!
-//! The command decides. If the table has the columns that the command uses when it is read as the options say, it is read
-//! that way. Only otherwise are other separators tried, and other lines as the header. So no guess changes a run that
-//! works without it.
+//! The command decides. If the table has the columns that the command uses when it is read as the
+//! options say, it is read that way. Only otherwise are other separators tried, and other lines as
+//! the header. So no guess changes a run that works without it.
 
 use std::ffi::OsString;
 use std::io;
@@ -25,7 +25,8 @@ const TOP_LINES_MAX: usize = 30;
 #[derive(Debug, Default)]
 pub struct Header {
     pub names: Vec<Vec<u8>>,
-    /// Whether a placeholder may differ from its column's name in letter case, blanks and punctuation.
+    /// Whether a placeholder may differ from its column's name in letter case, blanks and
+    /// punctuation.
     pub is_loose: bool,
 }
 
@@ -36,10 +37,12 @@ pub enum Lack {
     Position,
 }
 
-/// Says what the command lacks if the first line of the table has these fields, and the names are compared loosely or not.
+/// Says what the command lacks if the first line of the table has these fields, and the names are
+/// compared loosely or not.
 type Need<'a> = &'a dyn Fn(Vec<OsString>, bool) -> Option<Lack>;
 
-/// Finds the start and the columns of a table among `lists`, and takes the first line of each list if it has names.
+/// Finds the start and the columns of a table among `lists`, and takes the first line of each list
+/// if it has names.
 pub(super) fn read_header(
     lists: &mut [(List, bool)],
     input: &mut Input,
@@ -82,7 +85,8 @@ pub(super) fn read_header(
     Ok(Header { names: as_names(input.split_columns(names)), is_loose })
 }
 
-/// Sets the columns of `input`, and skips the lines of `list` above the table. Returns whether names are compared loosely.
+/// Sets the columns of `input`, and skips the lines of `list` above the table. Returns whether
+/// names are compared loosely.
 fn find(list: &mut StreamedList, input: &mut Input, need: Need<'_>) -> io::Result<bool> {
     let mut is_separator_known = input.has_own_separator;
     while let Some(line) = list.peek_line(0)? {
@@ -127,8 +131,8 @@ fn find(list: &mut StreamedList, input: &mut Input, need: Need<'_>) -> io::Resul
     Ok(false)
 }
 
-/// Looks for the only line that names all columns of the command. Without such a line, the command is
-/// refused for its unknown name.
+/// Looks for the only line that names all columns of the command. Without such a line, the command
+/// is refused for its unknown name.
 fn find_header(
     list: &mut StreamedList,
     input: &mut Input,
@@ -148,8 +152,8 @@ fn find_header(
         headers.extend(best.map(|columns| (index, with_blanks_of(&line, columns.clone()))));
     }
     if headers.is_empty() {
-        // Unless the header has several lines, the command will be refused. With the best separator, the message names
-        // the column that is really missing.
+        // Unless the header has several lines, the command will be refused. With the best
+        // separator, the message names the column that is really missing.
         let first = list.peek_line(0)?.unwrap_or_default();
         let best = candidates.iter().rev().max_by_key(|it| fields(it.as_ref(), &first).len());
         input.columns = best.cloned().flatten();
@@ -164,7 +168,8 @@ fn find_header(
     Ok(true)
 }
 
-/// Makes the blanks after a separator a part of the separator, if the `header` has a blank after each.
+/// Makes the blanks after a separator a part of the separator, if the `header` has a blank after
+/// each.
 fn with_blanks_of(header: &OsString, columns: Option<Columns>) -> Option<Columns> {
     let names = fields(columns.as_ref(), header);
     if names.len() == 1 || !names[1..].iter().all(|name| name.as_bytes().starts_with(b" ")) {

@@ -1,7 +1,8 @@
-//! Reads a list as it was saved on any system, and passes it on as UTF-8 without a byte-order mark, with LF in the place
-//! of a lone CR if that ends its lines. The CR of CR LF is left to `lines.rs`.
+//! Reads a list as it was saved on any system, and passes it on as UTF-8 without a byte-order mark,
+//! with LF in the place of a lone CR if that ends its lines. The CR of CR LF is left to `lines.rs`.
 //!
-//! File names can contain the same bytes. So a list stays unchanged if it begins with the name of an existing file.
+//! File names can contain the same bytes. So a list stays unchanged if it begins with the name of
+//! an existing file.
 
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
 use std::mem;
@@ -14,7 +15,8 @@ const UTF8_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub(super) struct InputText {
     reader: Box<dyn BufRead + Send>,
-    /// Whether `reader` has ended. It must not be asked again, because a terminal reports its end only once.
+    /// Whether `reader` has ended. It must not be asked again, because a terminal reports its end
+    /// only once.
     is_over: bool,
     /// The bytes that were read. Those before `start` are consumed.
     buffer: Vec<u8>,
@@ -76,7 +78,8 @@ impl InputText {
         Ok(false)
     }
 
-    /// Removes a byte-order mark from the start of the buffer. After a mark of UTF-16, the input is converted.
+    /// Removes a byte-order mark from the start of the buffer. After a mark of UTF-16, the input is
+    /// converted.
     fn remove_mark(&mut self) -> io::Result<()> {
         while matches!(self.buffer[..], [0xfe | 0xff | 0xef] | [0xef, 0xbb]) && self.read_more()? {}
         let first_line = self.buffer.split(|byte| *byte == b'\n').next().unwrap_or_default();
@@ -97,8 +100,8 @@ impl InputText {
 
     /// Looks for the first line end in the buffer.
     ///
-    /// A lone CR may also be a part of a long line. So it counts only if no LF follows within the limit for a line, and
-    /// this function reads that far.
+    /// A lone CR may also be a part of a long line. So it counts only if no LF follows within the
+    /// limit for a line, and this function reads that far.
     fn find_line_end(&mut self, is_csv: bool, mut is_quoted: bool) -> io::Result<LineEnd> {
         let mut first_cr = None;
         let mut at = 0;

@@ -1,4 +1,5 @@
-//! Converts a list in UTF-16, as PowerShell and Excel's "Unicode text" write it, to UTF-8 while it is read.
+//! Converts a list in UTF-16, as PowerShell and Excel's "Unicode text" write it, to UTF-8 while it
+//! is read.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead, ErrorKind, Read};

@@ -1,4 +1,5 @@
-//! Lines of words, for `--words -L`. A list passes such a line on as one text, which the columns divide again.
+//! Lines of words, for `--words -L`. A list passes such a line on as one text, which the columns
+//! divide again.
 
 use std::ffi::{OsStr, OsString};
 use std::iter;

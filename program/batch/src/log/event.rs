@@ -1,7 +1,8 @@
 //! The lines of `events.jsonl`.
 //!
-//! They are described in `docs/formats/runs.md`; a change that breaks a reader raises [`VERSION`]. An argument, a
-//! command or a directory has two fields, of which one is present: plain text, or base64 if it is not valid UTF-8.
+//! They are described in `docs/formats/runs.md`; a change that breaks a reader raises [`VERSION`].
+//! An argument, a command or a directory has two fields, of which one is present: plain text, or
+//! base64 if it is not valid UTF-8.
 
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
@@ -50,9 +51,9 @@ pub enum LogEvent<'a> {
     Sample(SampleEvent),
     Summary(Summary),
     Worker(WorkerRecord),
-    /// The result of an ended command does not count, and a resumed run repeats the command. For example, its output is
-    /// gone, its work has changed, another run has started it since, or it failed when all processes of the run
-    /// received a signal.
+    /// The result of an ended command does not count, and a resumed run repeats the command. For
+    /// example, its output is gone, its work has changed, another run has started it since, or it
+    /// failed when all processes of the run received a signal.
     Lost {
         number: u64,
     },
@@ -117,7 +118,8 @@ pub struct Queued<'a> {
     /// Other things that differ from command to command, such as the directory of `--wd {#}`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub details: Vec<String>,
-    /// The size of the command's input: the files that its arguments name, or its block of standard input.
+    /// The size of the command's input: the files that its arguments name, or its block of standard
+    /// input.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<u64>,
     /// The names of the task's dependencies.
@@ -146,7 +148,8 @@ pub struct TaskFlags {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Outdated {
     pub number: u64,
-    /// The first few reasons why the task has to run. `change_count` is the total number of reasons.
+    /// The first few reasons why the task has to run. `change_count` is the total number of
+    /// reasons.
     pub changes: Vec<Change>,
     pub change_count: usize,
 }
@@ -159,7 +162,8 @@ pub struct Started {
     /// How long the attempt has waited for the ledger of the machine.
     #[serde(default)]
     pub others_ms: u64,
-    /// How long the attempt was first in line for the budget of the run, before it asked the ledger.
+    /// How long the attempt was first in line for the budget of the run, before it asked the
+    /// ledger.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_ms: Option<u64>,
     /// How long the attempt has waited because the processors were taken.
@@ -194,7 +198,8 @@ pub struct EndedEvent<'a> {
     pub paused_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused_for: Option<Bound>,
-    /// The files that killed attempts have left. The list replaces that of the command's earlier events.
+    /// The files that killed attempts have left. The list replaces that of the command's earlier
+    /// events.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) partial_files: Option<PartialFiles>,
     /// Whether the command has failed because of such a file, so that a resumed run tries it again.
@@ -211,8 +216,8 @@ pub struct EndedEvent<'a> {
     /// The size and modification time of the files that the command names, as of its end.
     #[serde(default, skip_serializing_if = "FileStamps::is_empty")]
     pub files: FileStamps,
-    /// In a resumed run, the `at_ms` of the `run` event that this result belongs to. If the line of that event is
-    /// damaged, the context of this result is unknown.
+    /// In a resumed run, the `at_ms` of the `run` event that this result belongs to. If the line of
+    /// that event is damaged, the context of this result is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) resumed_ms: Option<u64>,
 }
@@ -248,7 +253,8 @@ impl RunBegan {
         }
     }
 
-    /// How the work in `now` differs from the work of this run. A log that has no `context` shows no changes.
+    /// How the work in `now` differs from the work of this run. A log that has no `context` shows
+    /// no changes.
     pub(crate) fn changes_to(&self, now: &Identity) -> Changes {
         let Some(context) = &self.context else { return Changes::default() };
         let directory = text(self.directory.as_deref(), self.directory_base64.as_deref());

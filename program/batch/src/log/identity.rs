@@ -1,8 +1,8 @@
 //! Decides whether two runs do the same work, so that one may use the results of the other.
 //!
-//! The work consists of the template, the options that change a result, and the variables that a command uses. Each
-//! struct of options has a method `identify` that names all its fields. A new option therefore does not compile until its
-//! author has decided whether it changes the result.
+//! The work consists of the template, the options that change a result, and the variables that a
+//! command uses. Each struct of options has a method `identify` that names all its fields. A new
+//! option therefore does not compile until its author has decided whether it changes the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
@@ -99,8 +99,8 @@ impl Identity {
         }
     }
 
-    /// Compares this run with an earlier run of the same template, which had the context `then` and the working
-    /// `directory`.
+    /// Compares this run with an earlier run of the same template, which had the context `then` and
+    /// the working `directory`.
     pub(crate) fn changes_since(&self, then: &Context, directory: Option<&Path>) -> Changes {
         let mut variables = then.environment.changed(&self.passed_variables);
         variables.retain(|name| !self.ignored_variables.contains(name));
@@ -127,8 +127,9 @@ impl Identity {
         })
     }
 
-    /// Returns a difference if the earlier run had another working directory. Only a named log can be resumed from
-    /// elsewhere. A directory that was moved, or copied together with its log, counts as unchanged.
+    /// Returns a difference if the earlier run had another working directory. Only a named log can
+    /// be resumed from elsewhere. A directory that was moved, or copied together with its log,
+    /// counts as unchanged.
     fn other_directory(&self, directory: &Path, then: &Context) -> Option<Difference> {
         let log = from_here(self.named_log.as_deref()?);
         let is_inside = Path::new(&log).is_relative() && !log.starts_with("..");
@@ -140,8 +141,8 @@ impl Identity {
 }
 
 impl Changes {
-    /// The difference, if any, that affects a command that runs `script` in `directory`. `own` are the variables that the
-    /// command sets itself.
+    /// The difference, if any, that affects a command that runs `script` in `directory`. `own` are
+    /// the variables that the command sets itself.
     pub(crate) fn for_command(
         &self,
         script: &OsStr,

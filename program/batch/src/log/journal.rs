@@ -3,7 +3,8 @@
 //!
 //! The log is consistent at any time, even after `kill -9`: the output of a command is complete in
 //! its files before the event for its end is written. Commands whose end was not yet written run
-//! again. Nothing is synced: after a power failure the last seconds may be missing, which checksums reveal.
+//! again. Nothing is synced: after a power failure the last seconds may be missing, which checksums
+//! reveal.
 
 use std::fs::File;
 use std::io;
@@ -50,14 +51,16 @@ mod room;
 pub mod variables;
 mod writer;
 
-/// How long the end of a run waits for the removal of old run logs. Without this wait, the logs of short runs would pile
-/// up. After this time, the run ends even if the removal is incomplete.
+/// How long the end of a run waits for the removal of old run logs. Without this wait, the logs of
+/// short runs would pile up. After this time, the run ends even if the removal is incomplete.
 const REMOVAL_GRACE: Duration = Duration::from_millis(200);
 
-/// A run that has lasted this long measures all old logs at its end, in case it has skipped that at its start.
+/// A run that has lasted this long measures all old logs at its end, in case it has skipped that at
+/// its start.
 const LONG_RUN_MS: u64 = 1000;
 
-/// The most reasons that are logged for a task that is not up to date. Further reasons are only counted.
+/// The most reasons that are logged for a task that is not up to date. Further reasons are only
+/// counted.
 const CHANGES_MAX: usize = 20;
 
 /// The log of a run, if it has one. Clones write to the same log.
@@ -96,8 +99,8 @@ pub struct AttemptId {
     pub number: u32,
 }
 
-/// The properties that identify a command when a run is resumed. `Argument` and `Command` differ only for an old log
-/// without a `context`; in other logs, the text of the command always counts.
+/// The properties that identify a command when a run is resumed. `Argument` and `Command` differ
+/// only for an old log without a `context`; in other logs, the text of the command always counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Naming {
     Argument,
@@ -120,9 +123,9 @@ impl Journal {
     /// Creates a log in `log_dir`, or continues an existing one and returns its contents.
     ///
     /// # Errors
-    /// If the log cannot be read or written, and the user has asked to resume it or has named its directory. Otherwise
-    /// the run continues without a log, and a note says so. A resumed run also continues without a log if only disk space
-    /// is lacking.
+    /// If the log cannot be read or written, and the user has asked to resume it or has named its
+    /// directory. Otherwise the run continues without a log, and a note says so. A resumed run also
+    /// continues without a log if only disk space is lacking.
     pub fn start(
         log_dir: Option<RunLogDir>,
         naming: Naming,
@@ -167,7 +170,8 @@ impl Journal {
         Ok((journal, previous_run))
     }
 
-    /// Tells the user that the run continues without a log, and returns a journal that writes nothing.
+    /// Tells the user that the run continues without a log, and returns a journal that writes
+    /// nothing.
     fn without_log(path: &Path, error: &io::Error, stderr: &ConsoleWriter) -> Self {
         stderr.line(format!("tripod: no run log, cannot write in {}: {error}", path.display()));
         Self { log: None }
@@ -185,7 +189,8 @@ impl Journal {
         })
     }
 
-    /// Records a new command. `describe` gets its number in the log, and is not called if there is no log.
+    /// Records a new command. `describe` gets its number in the log, and is not called if there is
+    /// no log.
     pub fn queue<'a>(&self, describe: impl FnOnce(u64) -> Queued<'a>) -> JobHistory {
         let Some(log) = &self.log else { return JobHistory::default() };
         let entry = log.last_number.fetch_add(1, Ordering::Relaxed) + 1;
@@ -264,8 +269,9 @@ impl Journal {
         log.writer.add(LogEvent::Started(started));
     }
 
-    /// Writes the output of an attempt to files of its own, if it is long, if the writer thread has fallen behind, or
-    /// if the user has named the log directory. Other output is written with the final result.
+    /// Writes the output of an attempt to files of its own, if it is long, if the writer thread has
+    /// fallen behind, or if the user has named the log directory. Other output is written with the
+    /// final result.
     pub(crate) async fn keep_output(
         &self,
         attempt: AttemptId,
@@ -297,13 +303,15 @@ impl Journal {
         kept.await.expect("writing does not panic, and the runtime ends after it")
     }
 
-    /// Records the end of an attempt of a command that will run again, in this run or after a resume.
+    /// Records the end of an attempt of a command that will run again, in this run or after a
+    /// resume.
     pub fn ended(&self, attempt: AttemptId, finished: &FinishedJob) {
         let Some(log) = &self.log else { return };
         log.writer.add(LogEvent::Ended(log.ended(attempt, finished, false)));
     }
 
-    /// Adds a row to the job log. A saved result gets a row only if its row is missing from the file.
+    /// Adds a row to the job log. A saved result gets a row only if its row is missing from the
+    /// file.
     pub(crate) fn add_row(&self, entry: u64, report: &CommandReport) {
         let Some(log) = &self.log else { return };
         let mut row = Vec::new();
@@ -337,8 +345,8 @@ impl Journal {
                     |checksum| KeptOutput { bytes, at: None, checksum: Some(checksum) };
                 (bytes > 0).then(|| match output.logged_checksums {
                     Some(checksums) => in_own_file(checksums[stream as usize]),
-                    // The output was not kept. The event points to a file that does not exist, so a resumed run repeats
-                    // the command.
+                    // The output was not kept. The event points to a file that does not exist, so a
+                    // resumed run repeats the command.
                     None if output.discarded_bytes.is_some() => in_own_file(0),
                     None => copies.add(output.stream(stream)),
                 })
@@ -386,7 +394,8 @@ fn read_past(
     if log_dir.resume == Resume::Failed {
         past.forget_failures();
     }
-    // The earlier run may have kept answering its workers until its next touch of the lock file was due.
+    // The earlier run may have kept answering its workers until its next touch of the lock file was
+    // due.
     past.workers.passed = log_dir.silent_for.saturating_sub(TOUCH_EVERY);
     if log_dir.resume != Resume::No {
         remark_on(&past, log_dir, stderr);

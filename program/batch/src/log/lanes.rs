@@ -1,6 +1,7 @@
 //! Packs spans of time into lanes, as few as possible.
 
-/// Returns the lane of each span, counted from 0. A span gets the lowest lane that is free at its start.
+/// Returns the lane of each span, counted from 0. A span gets the lowest lane that is free at its
+/// start.
 ///
 /// The spans are given as start and end, in the order of their starts. A span may begin in the very
 /// moment in which another ends.

@@ -15,7 +15,8 @@ pub(crate) struct EventLines {
     reader: BufReader<File>,
     line: Vec<u8>,
     count: u64,
-    /// The length of the lines so far. A last line without its line feed was cut short by a kill, and does not count.
+    /// The length of the lines so far. A last line without its line feed was cut short by a kill,
+    /// and does not count.
     pub(crate) whole_bytes: u64,
     /// The numbers of the lines that were not valid events, from 1.
     damaged: Vec<u64>,
@@ -32,7 +33,8 @@ impl EventLines {
         self.next_with(&[""])
     }
 
-    /// Like [`next`](Self::next), but quickly passes over the lines that contain none of the `texts`.
+    /// Like [`next`](Self::next), but quickly passes over the lines that contain none of the
+    /// `texts`.
     pub(crate) fn next_with(
         &mut self,
         texts: &[&str],
@@ -57,14 +59,14 @@ impl EventLines {
         }
     }
 
-    /// Returns the last event of the file if it lacks only its line feed. Call this after reading to the end. A resumed
-    /// run cuts such a line off.
+    /// Returns the last event of the file if it lacks only its line feed. Call this after reading
+    /// to the end. A resumed run cuts such a line off.
     pub(crate) fn unterminated(&self) -> Option<LogLine<'static>> {
         serde_json::from_slice(&self.line).ok()
     }
 
-    /// A message that names the damaged lines so far; `None` if there are none. `path` is the name of the file in the
-    /// message.
+    /// A message that names the damaged lines so far; `None` if there are none. `path` is the name
+    /// of the file in the message.
     pub(crate) fn damage(&self, path: &Path) -> Option<String> {
         let path = path.display();
         let named = Vec::from_iter(self.damaged.iter().take(NAMED_MAX).map(u64::to_string));

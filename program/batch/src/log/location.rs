@@ -23,7 +23,8 @@ pub enum LogLocation {
 }
 
 impl LogLocation {
-    /// The directory for the `runs` or the `tasks` of the working directory; `None` if the user has no home.
+    /// The directory for the `runs` or the `tasks` of the working directory; `None` if the user has
+    /// no home.
     pub fn directory(self, name: &str) -> Option<PathBuf> {
         match self {
             Self::Here => Some(Path::new(PROJECT_DIR).join(name)),
@@ -35,7 +36,8 @@ impl LogLocation {
     }
 }
 
-/// A name that distinguishes `directory` from other directories: its last component, and a hash of its whole path.
+/// A name that distinguishes `directory` from other directories: its last component, and a hash of
+/// its whole path.
 fn name_of(directory: &Path) -> String {
     const HASH_BYTES: usize = 8;
     const NAME_CHARS: usize = 40;
@@ -63,7 +65,8 @@ pub enum FindRunError {
     NoSuchNumber { number: u64, latest: u64 },
 }
 
-/// Finds the directory of a run by its number or its path; by default, the directory of the latest run.
+/// Finds the directory of a run by its number or its path; by default, the directory of the latest
+/// run.
 ///
 /// # Errors
 /// [`FindRunError`] if there is no such run. A path is not checked.
@@ -83,15 +86,16 @@ fn all_runs() -> impl Iterator<Item = PathBuf> {
     [LogLocation::Here, LogLocation::Home].into_iter().filter_map(|it| it.directory("runs"))
 }
 
-/// The numbers of the runs of the working directory, in ascending order. Both locations share one sequence.
+/// The numbers of the runs of the working directory, in ascending order. Both locations share one
+/// sequence.
 pub fn numbers() -> Vec<u64> {
     let mut numbers: Vec<u64> = all_runs().flat_map(|runs| numbers_in(&runs)).collect();
     numbers.sort_unstable();
     numbers
 }
 
-/// The number of the latest run that has begun. A run that could not start leaves a directory without events, and is
-/// skipped.
+/// The number of the latest run that has begun. A run that could not start leaves a directory
+/// without events, and is skipped.
 pub(crate) fn latest_begun() -> Option<u64> {
     let has_begun = |number: &u64| {
         let events = of_number(*number).join(EVENTS);
@@ -116,14 +120,15 @@ pub fn of_number(number: u64) -> PathBuf {
     found.unwrap_or_else(|| Path::new(RUNS).join(name))
 }
 
-/// The directories of the project and of the user that contain nothing but run logs and other files of Tripod.
+/// The directories of the project and of the user that contain nothing but run logs and other files
+/// of Tripod.
 pub(crate) fn only_logs() -> Vec<PathBuf> {
     let places = [Some(PROJECT_DIR.into()), user_dirs::state().map(|state| state.join("runs"))];
     places.into_iter().flatten().filter_map(|place| path::absolute(place).ok()).collect()
 }
 
-/// Whether `path`, relative to the directory of a log, is a file of that log. A directory that the user has named
-/// may also contain other files.
+/// Whether `path`, relative to the directory of a log, is a file of that log. A directory that the
+/// user has named may also contain other files.
 pub fn is_log_file(path: &Path) -> bool {
     let names: Vec<_> = path.iter().map(|name| name.to_str().unwrap_or_default()).collect();
     match names[..] {
@@ -151,8 +156,8 @@ pub(crate) fn shared_outputs(directory: &Path) -> [PathBuf; 2] {
     STREAMS.map(|stream| directory.join(OUTPUT).join(stream))
 }
 
-/// A command's own files for standard output and standard error. They hold long output, and all output if the user has
-/// named the log directory.
+/// A command's own files for standard output and standard error. They hold long output, and all
+/// output if the user has named the log directory.
 pub fn outputs(directory: &Path, number: u64) -> [PathBuf; 2] {
     STREAMS.map(|stream| directory.join(OUTPUT).join(format!("{number}.{stream}")))
 }

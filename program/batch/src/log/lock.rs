@@ -1,7 +1,7 @@
 //! The file `lock`, which says whether a process of a run is alive.
 //!
-//! It is locked by `flock`. Some cluster file systems have no such locks, or only within one node. So the run also writes
-//! its process ID into the file, and touches the file every few seconds.
+//! It is locked by `flock`. Some cluster file systems have no such locks, or only within one node.
+//! So the run also writes its process ID into the file, and touches the file every few seconds.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, Read};
@@ -28,8 +28,8 @@ pub struct RunLock(Arc<File>);
 #[derive(Debug, Default)]
 pub struct Holder {
     pid: Option<i32>,
-    /// The machine and namespace in which `pid` is valid; `None` after an orderly end, and in the logs of earlier
-    /// versions.
+    /// The machine and namespace in which `pid` is valid; `None` after an orderly end, and in the
+    /// logs of earlier versions.
     space: Option<String>,
     /// The time since the file was last touched.
     pub(crate) silent_for: Duration,
@@ -55,7 +55,8 @@ impl RunLock {
         Ok(())
     }
 
-    /// Writes the ID of this process into the file, and keeps touching the file for as long as this lock exists.
+    /// Writes the ID of this process into the file, and keeps touching the file for as long as this
+    /// lock exists.
     pub fn hold(&self) -> io::Result<()> {
         self.write(&format!("{}\n{}\n", std::process::id(), tripod_os::process::id_space()))?;
         let touch = |file: Weak<File>| {
@@ -80,8 +81,8 @@ impl RunLock {
 }
 
 impl Holder {
-    /// Reads the lock file in `folder`. The file is opened again each time, since NFS may otherwise answer from its
-    /// cache.
+    /// Reads the lock file in `folder`. The file is opened again each time, since NFS may otherwise
+    /// answer from its cache.
     pub fn of(folder: &Path) -> io::Result<Self> {
         let file = File::open(folder.join(LOCK))?;
         let mut holder = Self::named_in(&file)?;
@@ -111,8 +112,8 @@ impl Holder {
     }
 }
 
-/// The IDs of the runner processes of those runs in `folders` that ran on this machine and were killed. The search ends
-/// at the first run with an orderly end.
+/// The IDs of the runner processes of those runs in `folders` that ran on this machine and were
+/// killed. The search ends at the first run with an orderly end.
 pub fn killed(folders: impl Iterator<Item = PathBuf>) -> impl Iterator<Item = i32> {
     folders
         .flat_map(|folder| File::open(folder.join(LOCK)))
@@ -125,8 +126,8 @@ pub fn killed(folders: impl Iterator<Item = PathBuf>) -> impl Iterator<Item = i3
         })
 }
 
-/// Locks the directory of all runs. Returns false if the file system has no locks, or if the run that holds the lock is
-/// stuck.
+/// Locks the directory of all runs. Returns false if the file system has no locks, or if the run
+/// that holds the lock is stuck.
 pub(crate) fn take_turn(runs: &File) -> bool {
     const BEGINS_WITHIN: Duration = Duration::from_secs(5);
     const RETRY_EVERY: Duration = Duration::from_millis(5);

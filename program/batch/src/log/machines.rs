@@ -1,4 +1,5 @@
-//! The workers of a run with `--on`: their capacity over time, and the work that each machine has done.
+//! The workers of a run with `--on`: their capacity over time, and the work that each machine has
+//! done.
 
 use std::collections::BTreeMap;
 
@@ -87,7 +88,8 @@ impl Machines {
                     (machine.lost + u64::from(state == WorkerState::Lost), reason);
             }
         }
-        // Date the first record back to the start of the run: the time before it counts as waiting for workers.
+        // Date the first record back to the start of the run: the time before it counts as waiting
+        // for workers.
         let begun = self.changes.pop_if(|(_, capacity)| capacity.is_none());
         self.changes.push((begun.map_or(now_ms, |(at_ms, _)| at_ms), Some(now)));
     }
@@ -106,8 +108,8 @@ impl Machines {
         self.changes[..self.changes.partition_point(|(at_ms, _)| *at_ms <= ms)].last()?.1
     }
 
-    /// The capacity at the time when the workers offered the most jobs; `None` if the run did not use workers since its
-    /// last start.
+    /// The capacity at the time when the workers offered the most jobs; `None` if the run did not
+    /// use workers since its last start.
     pub(super) fn peak(&self) -> Option<MachineCapacity> {
         self.at(u64::MAX)?;
         self.changes

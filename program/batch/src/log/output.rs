@@ -1,7 +1,8 @@
 //! Where the log keeps the output of commands.
 //!
-//! Short outputs follow each other in one file for each stream; a long output has a file of its own. In a log directory
-//! that the user has named, and in version 1 of the format, every output has a file of its own.
+//! Short outputs follow each other in one file for each stream; a long output has a file of its
+//! own. In a log directory that the user has named, and in version 1 of the format, every output
+//! has a file of its own.
 
 use std::path::Path;
 

@@ -89,7 +89,8 @@ pub struct LoggedCommand {
     /// The command as a person would type it.
     pub text: String,
     pub queued_ms: u64,
-    /// The size of the command's input: the files that its arguments name, or its block of standard input.
+    /// The size of the command's input: the files that its arguments name, or its block of standard
+    /// input.
     pub size_bytes: Option<u64>,
     /// The names of the task's dependencies.
     pub after: Vec<String>,
@@ -100,7 +101,8 @@ pub struct LoggedCommand {
     pub end_ms: u64,
     pub outputs: Outputs,
     pub flags: TaskFlags,
-    /// Why the task did not have to run. It then has no `end`, and `end_ms` is the time of that decision.
+    /// Why the task did not have to run. It then has no `end`, and `end_ms` is the time of that
+    /// decision.
     pub skip: Option<Skip>,
     /// Why the task was not up to date.
     pub outdated: Outdated,
@@ -132,7 +134,8 @@ pub struct LoggedAttempt {
     pub paused_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused_for: Option<Bound>,
-    /// When the attempt was paused, in order. A short pause may be missing here, although `paused_ms` counts it.
+    /// When the attempt was paused, in order. A short pause may be missing here, although
+    /// `paused_ms` counts it.
     #[serde(skip)]
     pub pauses_ms: Vec<Range<u64>>,
     /// Whether the attempt is paused at the end of the log.
@@ -183,8 +186,8 @@ pub enum LogError {
 }
 
 impl RunLog {
-    /// Adds the time that an attempt was paused to the totals. `index` is the attempt's position in `attempts`, if its
-    /// details were read.
+    /// Adds the time that an attempt was paused to the totals. `index` is the attempt's position in
+    /// `attempts`, if its details were read.
     fn count_pauses(&mut self, index: Option<usize>, paused_for: Option<Bound>, paused_ms: u64) {
         let Some(bound) = paused_for else { return };
         let (count, total_ms) = self.timeline.pauses.entry(bound).or_default();
@@ -200,7 +203,8 @@ impl RunLog {
     ///
     /// Damaged lines are named on standard error, and skipped.
     pub fn read(directory: &Path, details: Details) -> Result<Self, LogError> {
-        // Check the lock before reading. If the run ends in between, the summary in its log shows that.
+        // Check the lock before reading. If the run ends in between, the summary in its log shows
+        // that.
         let is_live = lock::is_live(directory);
         let events = directory.join(EVENTS);
         let failed = |error| LogError::Read { path: events.clone(), error };
@@ -231,7 +235,8 @@ impl RunLog {
                 period.start_ms + unix_ms(SystemTime::now()).saturating_sub(period.start_unix_ms);
             reader.log.end_ms = reader.log.end_ms.max(now_ms);
         }
-        // Use an absolute path, because the report page that shows it may be read on another machine.
+        // Use an absolute path, because the report page that shows it may be read on another
+        // machine.
         let directory = path::absolute(directory).map_err(failed)?;
         Ok(Self { is_live, directory, ..reader.finish() })
     }
@@ -267,8 +272,8 @@ impl RunLog {
     }
 }
 
-/// Finds the first command in the log in `directory` whose number and argument satisfy `is_wanted`. Returns its number
-/// and its text.
+/// Finds the first command in the log in `directory` whose number and argument satisfy `is_wanted`.
+/// Returns its number and its text.
 pub fn find_command(
     directory: &Path,
     is_wanted: impl Fn(u64, &str) -> bool,
@@ -290,8 +295,8 @@ struct EventReader {
     /// The total time in which the run was inactive.
     pauses_ms: u64,
     details: Details,
-    /// For each running attempt, by the number of its command: its position in the timeline, and its position in
-    /// `RunLog::attempts` if its details are read.
+    /// For each running attempt, by the number of its command: its position in the timeline, and
+    /// its position in `RunLog::attempts` if its details are read.
     running: HashMap<u64, (usize, Option<usize>)>,
     /// The pauses of the running attempts so far.
     pauses: HashMap<u64, Pauses>,
@@ -407,7 +412,8 @@ impl EventReader {
     }
 
     fn end(&mut self, now_ms: u64, ended: EndedEvent<'_>) {
-        // A command that could not be started has an `ended` event without a `started` event, so add the start.
+        // A command that could not be started has an `ended` event without a `started` event, so
+        // add the start.
         if !self.running.contains_key(&ended.number) {
             let started = Started { number: ended.number, ..Started::default() };
             self.start(now_ms.saturating_sub(ended.wall_ms), started);
@@ -481,8 +487,8 @@ impl EventReader {
 }
 
 impl LoggedAttempt {
-    /// Sets the duration, and the pauses within it. The events of a pause are logged a little late, so a pause can seem
-    /// to outlast its attempt.
+    /// Sets the duration, and the pauses within it. The events of a pause are logged a little late,
+    /// so a pause can seem to outlast its attempt.
     fn set_times(&mut self, wall_ms: u64, pauses: Pauses) {
         self.wall_ms = wall_ms;
         let within = |ms: u64| ms.clamp(self.start_ms, self.start_ms + wall_ms);
@@ -501,8 +507,8 @@ impl LoggedCommand {
     }
 }
 
-/// The time from which the tasks with `always` could run. The services of those tasks are left out, since they end only
-/// after the tasks.
+/// The time from which the tasks with `always` could run. The services of those tasks are left out,
+/// since they end only after the tasks.
 fn cleanup_ms(commands: &BTreeMap<u64, LoggedCommand>) -> u64 {
     let always = commands.values().filter(|c| c.flags.always && c.end.is_some());
     let first_end_ms = always.map(|command| command.end_ms).min().unwrap_or(u64::MAX);

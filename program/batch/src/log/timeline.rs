@@ -1,7 +1,8 @@
-//! When the commands of a run waited and ran. Each command takes only a few bytes, since a log can have millions.
+//! When the commands of a run waited and ran. Each command takes only a few bytes, since a log can
+//! have millions.
 //!
-//! The numbers of running and waiting commands are computed from the timeline, because a run that lasts a second has too
-//! few samples.
+//! The numbers of running and waiting commands are computed from the timeline, because a run that
+//! lasts a second has too few samples.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -25,7 +26,8 @@ pub struct Timeline {
     pub processor_ms: u64,
     /// How many attempts were paused for each reason, and for how many milliseconds together.
     pub pauses: BTreeMap<Bound, (u64, u64)>,
-    /// The beginnings and ends of the periods in which some command on this machine was paused, in order.
+    /// The beginnings and ends of the periods in which some command on this machine was paused, in
+    /// order.
     paused_periods: Vec<(u64, u64)>,
 }
 
@@ -60,8 +62,8 @@ pub struct AttemptSpan {
     is_service: bool,
 }
 
-/// A count of bytes or milliseconds, stored in 32 bits. Values from 2^31 (2 GiB, or 24 days) are rounded down to a
-/// multiple of 4096.
+/// A count of bytes or milliseconds, stored in 32 bits. Values from 2^31 (2 GiB, or 24 days) are
+/// rounded down to a multiple of 4096.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Small(u32);
 
@@ -93,7 +95,8 @@ impl AttemptEnd {
     }
 }
 
-/// The number of running commands, the number of commands that are ready to run, and the reserved memory.
+/// The number of running commands, the number of commands that are ready to run, and the reserved
+/// memory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct QueueLength {
     pub running: i64,
@@ -140,8 +143,8 @@ impl Timeline {
             .sum()
     }
 
-    /// An empty timeline with enough capacity for a log of this size. Unused capacity takes no memory, whereas a growing
-    /// list would be copied.
+    /// An empty timeline with enough capacity for a log of this size. Unused capacity takes no
+    /// memory, whereas a growing list would be copied.
     pub(super) fn for_log_of(bytes: u64) -> Self {
         let mut timeline = Self::default();
         let count = (bytes / EVENT_BYTES_MIN) as usize;

@@ -42,7 +42,8 @@ pub struct Capture {
     pub live: Option<LiveOutput>,
     /// The length of each stream so far, if the output is only printed and not kept.
     pub(crate) discarded_bytes: Option<[u64; 2]>,
-    /// Whether the output is printed live and nothing needs a whole copy, so that long output is not kept.
+    /// Whether the output is printed live and nothing needs a whole copy, so that long output is
+    /// not kept.
     pub(crate) is_expendable: bool,
     /// Keeps further commands from starting if this command fails or is interrupted.
     pub(crate) gate_closer: Option<GateCloser>,
@@ -168,8 +169,8 @@ impl Output for Capture {
         };
         let kept = spilled.and_then(|()| self.streams[stream as usize].append(&self.memory, bytes));
         if kept.is_err() && self.live.is_some() {
-            // The output is already printed, and the copy was only for the log. So drop the copy instead of failing the
-            // command.
+            // The output is already printed, and the copy was only for the log. So drop the copy
+            // instead of failing the command.
             let mut lengths = self.streams.each_ref().map(CapturedStream::len);
             lengths[stream as usize] += bytes.len() as u64;
             self.discarded_bytes = Some(lengths);
@@ -227,8 +228,8 @@ impl CapturedStream {
         file.read(0, |from| io::copy(from, &mut copy).map(drop))
     }
 
-    /// Stores the output as a new private file at `path`. Where possible, the temporary file itself gets that name, and
-    /// nothing is copied.
+    /// Stores the output as a new private file at `path`. Where possible, the temporary file itself
+    /// gets that name, and nothing is copied.
     pub(crate) fn save_as(&self, path: &Path) -> io::Result<()> {
         match &self.file {
             Some(StreamFile::Temporary(file)) if file.link(path).is_ok() => Ok(()),

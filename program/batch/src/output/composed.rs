@@ -1,5 +1,5 @@
-//! A command that a front end such as `tripod parallel` has composed. The front end decides how it is printed and
-//! what its failure means.
+//! A command that a front end such as `tripod parallel` has composed. The front end decides how it
+//! is printed and what its failure means.
 //!
 //! The engine contributes the memory budget, the order, retries, time limits, signals and the log.
 
@@ -27,8 +27,8 @@ pub struct RemoteSetup {
     pub input: Option<OpenInput>,
 }
 
-/// A command of a front end. The engine calls `collect` after each attempt, and `concluded` and then `print` for the
-/// final result.
+/// A command of a front end. The engine calls `collect` after each attempt, and `concluded` and
+/// then `print` for the final result.
 pub trait ComposedCommand: Starter {
     /// The command as a person would type it.
     fn text(&self) -> &OsStr;
@@ -64,7 +64,8 @@ pub trait ComposedCommand: Starter {
     /// Counts the final result, and returns how to stop the run if this result ends it.
     fn concluded(&self, outcome: &CommandOutcome) -> Option<Stop>;
 
-    /// Prints the final result, on a thread that may block. `budget_bytes` is needed to explain a kill for memory.
+    /// Prints the final result, on a thread that may block. `budget_bytes` is needed to explain a
+    /// kill for memory.
     ///
     /// # Errors
     /// If something cannot be written, which ends the run.

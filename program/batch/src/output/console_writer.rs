@@ -1,8 +1,8 @@
-//! Writes to standard output and standard error without disturbing the progress bar. Messages are written by a
-//! separate thread.
+//! Writes to standard output and standard error without disturbing the progress bar. Messages are
+//! written by a separate thread.
 //!
-//! Standard error may be a pipe whose reader has stalled, so the thread that runs commands and handles signals must
-//! never write to it. Lines that cannot be written are dropped.
+//! Standard error may be a pipe whose reader has stalled, so the thread that runs commands and
+//! handles signals must never write to it. Lines that cannot be written are dropped.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Take, Write};
@@ -16,8 +16,8 @@ use tripod_os::process::pipes;
 use tripod_runner::command::Stream;
 use tripod_text::printable::one_line;
 
-/// The end of a file is written in the ordinary way, which shows whether its last line has ended. This much fills a usual
-/// pipe, so the pipe no longer refers to the file when the run is over.
+/// The end of a file is written in the ordinary way, which shows whether its last line has ended.
+/// This much fills a usual pipe, so the pipe no longer refers to the file when the run is over.
 const UNSPLICED_BYTES: u64 = 64 << 10;
 
 /// A handle to both streams. Clones share the thread.
@@ -44,7 +44,8 @@ impl ConsoleWriter {
         self.printable(one_line(text.as_ref()));
     }
 
-    /// Queues text that may have several lines or colours; untrusted parts must be escaped already. Never blocks.
+    /// Queues text that may have several lines or colours; untrusted parts must be escaped already.
+    /// Never blocks.
     pub fn printable(&self, text: String) {
         let writer = self.clone();
         let _ = self.queue.send(Box::new(move || writer.write_printable(&text)));
@@ -67,7 +68,8 @@ impl ConsoleWriter {
     /// Writes the output of a command; may block.
     ///
     /// # Errors
-    /// If standard output cannot be written. An error of standard error is ignored, since there is no way to report it.
+    /// If standard output cannot be written. An error of standard error is ignored, since there is
+    /// no way to report it.
     pub fn write(
         &self,
         stream: Stream,
@@ -87,7 +89,8 @@ impl ConsoleWriter {
         })
     }
 
-    /// The bar, if `stream` goes to its terminal. A pipe can block for long, and must not delay the bar.
+    /// The bar, if `stream` goes to its terminal. A pipe can block for long, and must not delay the
+    /// bar.
     fn bar_on(&self, stream: Stream) -> Option<&MultiProgress> {
         self.bar.as_ref().filter(|_| stream == Stream::Err || self.shows_output)
     }
@@ -108,8 +111,8 @@ pub struct LineTracker<'a> {
 }
 
 impl<'a> LineTracker<'a> {
-    /// Runs `write` on `stream`, and flushes. With `ends_line`, an unfinished last line gets a line feed, because the
-    /// bar would overwrite it.
+    /// Runs `write` on `stream`, and flushes. With `ends_line`, an unfinished last line gets a line
+    /// feed, because the bar would overwrite it.
     fn run(
         stream: &'a mut dyn Write,
         descriptor: BorrowedFd<'a>,
@@ -124,8 +127,8 @@ impl<'a> LineTracker<'a> {
         tracker.flush()
     }
 
-    /// If the stream is a pipe, passes the beginning of `file` to it without a copy. The caller has to write the rest,
-    /// which includes the last [`UNSPLICED_BYTES`].
+    /// If the stream is a pipe, passes the beginning of `file` to it without a copy. The caller has
+    /// to write the rest, which includes the last [`UNSPLICED_BYTES`].
     pub(super) fn splice(&mut self, file: &mut Take<&File>) -> io::Result<()> {
         self.flush()?;
         let bytes = file.limit().saturating_sub(UNSPLICED_BYTES);

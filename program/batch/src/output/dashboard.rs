@@ -1,7 +1,7 @@
 //! Shows a run to its dashboard: `GET /v1/run`, and `/v1/run/end` to wait for its last state.
 //!
-//! Every user of the machine can reach the address. So only requests with the token that the run has printed get
-//! arguments and output. Other requests get only the numbers.
+//! Every user of the machine can reach the address. So only requests with the token that the run
+//! has printed get arguments and output. Other requests get only the numbers.
 
 use std::collections::VecDeque;
 use std::io;
@@ -32,7 +32,8 @@ const OUTPUT_BYTES_MAX: u64 = 2 << 10;
 const LINGER: Duration = Duration::from_millis(1_500);
 /// After this time without a request, the run assumes that no browser shows the dashboard.
 const WATCHED_FOR: Duration = Duration::from_secs(3);
-/// How often a client that waits for the end gets a line break, since proxies close a silent connection.
+/// How often a client that waits for the end gets a line break, since proxies close a silent
+/// connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 pub(crate) type StateRequest = oneshot::Sender<Run>;
@@ -93,8 +94,8 @@ impl Dashboard {
         let _ = request.send(Run { failures: self.failures.iter().cloned().collect(), ..run });
     }
 
-    /// Gives the last state to the clients that wait for it. Clients that poll get time to ask once more, unless the user
-    /// has interrupted the run.
+    /// Gives the last state to the clients that wait for it. Clients that poll get time to ask once
+    /// more, unless the user has interrupted the run.
     pub(crate) async fn linger(mut self, last: Run, is_interrupted: bool) {
         let is_polled = self.last_request.is_some_and(|last| last.elapsed() < WATCHED_FOR);
         self.has_ended.send_replace(true);
@@ -102,8 +103,8 @@ impl Dashboard {
             loop {
                 tokio::select! {
                     Some(request) = self.requests.recv() => self.answer(request, last.clone()),
-                    // All waiting clients are served. The server runs on this thread, so it has written their responses
-                    // by now.
+                    // All waiting clients are served. The server runs on this thread, so it has
+                    // written their responses by now.
                     () = self.has_ended.closed(), if is_interrupted || !is_polled => break,
                     else => break,
                 }
@@ -116,8 +117,8 @@ impl Dashboard {
 /// The routes' access to the run.
 #[derive(Clone, Debug)]
 struct RunHandle {
-    /// The hash of the token. Hashes are compared instead of tokens, so that the time of a comparison reveals nothing
-    /// about the token.
+    /// The hash of the token. Hashes are compared instead of tokens, so that the time of a
+    /// comparison reveals nothing about the token.
     token_hash: [u8; 32],
     requests: mpsc::Sender<StateRequest>,
     has_ended: watch::Sender<bool>,
@@ -139,8 +140,8 @@ async fn state(State(run): State<RunHandle>, headers: HeaderMap) -> impl IntoRes
 
 /// Sends the headers at once, and the state when the run has ended.
 async fn end(State(run): State<RunHandle>, headers: HeaderMap) -> impl IntoResponse {
-    // Refuse other tokens. Otherwise each tab of an earlier run at this address would hold one of the browser's few
-    // connections.
+    // Refuse other tokens. Otherwise each tab of an earlier run at this address would hold one of
+    // the browser's few connections.
     if !run.is_token_in(&headers) {
         return Err((StatusCode::FORBIDDEN, "X-Tripod-Token needs the token of this run's link\n"));
     }

@@ -1,4 +1,5 @@
-//! The two live views of a run: the progress display on standard error, and the dashboard in a browser.
+//! The two live views of a run: the progress display on standard error, and the dashboard in a
+//! browser.
 
 use std::future::pending;
 use std::io;

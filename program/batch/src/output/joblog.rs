@@ -138,8 +138,8 @@ pub fn write_line(out: &mut Vec<u8>, number: u64, report: &CommandReport) {
     let bytes = finished.output.written_bytes(Stream::Out);
     let host = finished.remote.as_ref().map_or(":", |remote| &remote.name);
     let signal = finished.outcome.signal().unwrap_or(0);
-    // A command that the run has killed, or never started, has neither exit code nor signal. It must not look like a
-    // success.
+    // A command that the run has killed, or never started, has neither exit code nor signal. It
+    // must not look like a success.
     let code = match finished.outcome.exit_code() {
         Some(code) => i32::from(code),
         None if signal == 0 => -1,

@@ -22,8 +22,9 @@ pub enum Hosts {
     Any,
 }
 
-/// Serves the dashboard at `/` and the metrics at `/metrics`, until the runtime ends. The metrics have the format that
-/// the scraper accepts. The routes in `own` take precedence. Returns the address.
+/// Serves the dashboard at `/` and the metrics at `/metrics`, until the runtime ends. The metrics
+/// have the format that the scraper accepts. The routes in `own` take precedence. Returns the
+/// address.
 pub(crate) fn start(
     listener: std::net::TcpListener,
     collector: &MetricsCollector,

@@ -1,5 +1,6 @@
-//! The options other than the command that can have placeholders: the tag before each line, the working directory, the
-//! directory for results, and the files that are sent to a worker or returned from it.
+//! The options other than the command that can have placeholders: the tag before each line, the
+//! working directory, the directory for results, and the files that are sent to a worker or
+//! returned from it.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -64,14 +65,15 @@ impl OptionTemplates {
         self.tag.is_some()
     }
 
-    /// The beginning of each line that a command writes. It still needs [the job slot](Tag::in_slot).
+    /// The beginning of each line that a command writes. It still needs [the job
+    /// slot](Tag::in_slot).
     pub fn tag(&self, values: &Values, number: u64) -> Option<Tag> {
         let text = self.tag.as_ref()?.fill(values, number);
         Some(Tag::new(&[text.as_encoded_bytes(), b"\t"].concat()))
     }
 
-    /// The files that the options name for a command: its result files, and the files that are sent to a worker or
-    /// returned from it.
+    /// The files that the options name for a command: its result files, and the files that are sent
+    /// to a worker or returned from it.
     pub fn files(&self, values: &Values, number: u64) -> Vec<PathBuf> {
         let results = self.results.iter().map(|results| results.files(values, number, None));
         let results = results.flat_map(|[out, _, seq]| [out, seq]);
@@ -80,7 +82,8 @@ impl OptionTemplates {
         results.chain(travelling.map(PathBuf::from)).collect()
     }
 
-    /// The working directory of a command, without its job slot. So a resumed run finds the same directory again.
+    /// The working directory of a command, without its job slot. So a resumed run finds the same
+    /// directory again.
     pub fn directory(&self, values: &Values, number: u64) -> Option<PathBuf> {
         Some(with_slot(self.marked_directory(values, number)?.as_os_str(), None).into())
     }
@@ -91,7 +94,8 @@ impl OptionTemplates {
     }
 }
 
-/// Replaces the escapes that GNU parallel knows in a tag: `\t`, `\n`, `\r`, and an octal code such as `\033`.
+/// Replaces the escapes that GNU parallel knows in a tag: `\t`, `\n`, `\r`, and an octal code such
+/// as `\033`.
 fn unescaped(text: &str) -> String {
     let mut parts = text.split('\\');
     let mut plain = parts.next().unwrap_or_default().to_owned();

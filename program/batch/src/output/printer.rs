@@ -88,7 +88,8 @@ impl Printer {
 
     /// Queues a result; results are written in the order of the calls.
     pub fn print(&mut self, record: JobResult) {
-        // Most commands print nothing, and waking the thread for them would cost more than the rest of their handling.
+        // Most commands print nothing, and waking the thread for them would cost more than the rest
+        // of their handling.
         if let JobResult::Command(report) = &record
             && !(self.style.json || self.style.verbose || report.composed.is_some())
             && !report.finished.output.has_received_any()
@@ -115,7 +116,8 @@ impl Printer {
         self.backlog
     }
 
-    /// Waits until another result or message is written, or until live text could not be written. Cancel-safe.
+    /// Waits until another result or message is written, or until live text could not be written.
+    /// Cancel-safe.
     pub async fn written(&mut self) -> io::Result<()> {
         match self.written.recv().await {
             Some(Written { is_report, result }) => {
@@ -142,7 +144,8 @@ impl Printer {
 
 struct PrinterThread {
     style: PrintStyle,
-    /// The name of the task that has printed last. `is_in_line` says whether its last line is unfinished.
+    /// The name of the task that has printed last. `is_in_line` says whether its last line is
+    /// unfinished.
     last_heading: Option<Arc<str>>,
     is_in_line: bool,
 }
@@ -201,8 +204,9 @@ impl PrinterThread {
         Ok(())
     }
 
-    /// Prints the name of `task` above its output, unless the same task has printed last. `end` is the end of that
-    /// output. The name goes to standard error, so that standard output has only the output of commands.
+    /// Prints the name of `task` above its output, unless the same task has printed last. `end` is
+    /// the end of that output. The name goes to standard error, so that standard output has only
+    /// the output of commands.
     fn announce(&mut self, task: &Arc<str>, end: &[u8]) {
         if self.last_heading.as_ref() != Some(task) {
             let line_end = if self.is_in_line { "\n" } else { "" };

@@ -54,7 +54,8 @@ pub struct ProgressSnapshot {
     /// Why no command starts, if the system is short of memory.
     pub(crate) shortage: Option<Shortage>,
     pub running: Vec<RunningLine>,
-    /// For a run on other machines: how many commands run besides those in `running`, and the number of workers.
+    /// For a run on other machines: how many commands run besides those in `running`, and the
+    /// number of workers.
     pub(crate) elsewhere: Option<(usize, usize)>,
 }
 
@@ -146,8 +147,8 @@ impl Progress {
     }
 }
 
-/// Whether standard error is a terminal that no other program writes on. The reader of a pipe, such as `tee`, may
-/// do so, and the bar would hide its lines.
+/// Whether standard error is a terminal that no other program writes on. The reader of a pipe, such
+/// as `tee`, may do so, and the bar would hide its lines.
 fn has_terminal_for_itself() -> bool {
     let is_pipe =
         files::file_type(std::io::stdout()).is_some_and(|kind| kind.is_fifo() || kind.is_socket());
@@ -243,7 +244,8 @@ impl ProgressSnapshot {
         parts
     }
 
-    /// As many whole parts as fit into `width`. A part is never cut, because half a number would be a wrong number.
+    /// As many whole parts as fit into `width`. A part is never cut, because half a number would be
+    /// a wrong number.
     fn fitting(&self, width: usize) -> String {
         let mut text = String::new();
         for part in self.parts() {

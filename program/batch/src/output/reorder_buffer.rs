@@ -25,8 +25,8 @@ pub struct ReorderBuffer {
     /// The number of the next result to print.
     next: u64,
     keeps_order: bool,
-    /// The numbers of the services, whose results are not ordered. A service ends after its users, whose results must not
-    /// wait for it.
+    /// The numbers of the services, whose results are not ordered. A service ends after its users,
+    /// whose results must not wait for it.
     services: BTreeSet<u64>,
     budget_bytes: u64,
 }

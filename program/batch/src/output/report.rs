@@ -1,6 +1,7 @@
 //! The result of a command, as a failure message or as a JSON record.
 //!
-//! The JSON is described in `docs/formats/runs.md`; a change that breaks a reader raises [`RECORD_VERSION`].
+//! The JSON is described in `docs/formats/runs.md`; a change that breaks a reader raises
+//! [`RECORD_VERSION`].
 
 use std::ffi::OsString;
 use std::fmt;
@@ -47,7 +48,8 @@ pub struct CommandReport {
     pub is_named: bool,
     pub attempts: u32,
     pub memory_stops: u32,
-    /// Whether an attempt had written files when it was killed for memory, and the command then ran again.
+    /// Whether an attempt had written files when it was killed for memory, and the command then ran
+    /// again.
     pub(crate) repeats_writes: bool,
     pub budget_bytes: u64,
     pub finished: FinishedJob,
@@ -59,7 +61,8 @@ pub struct CommandReport {
     pub(crate) is_failure_allowed: bool,
     /// Whether the result comes from the log of the resumed run.
     pub is_saved: bool,
-    /// Set if a front end (`tripod parallel` or `xargs`) has composed the command. The front end then prints the result.
+    /// Set if a front end (`tripod parallel` or `xargs`) has composed the command. The front end
+    /// then prints the result.
     pub composed: Option<Arc<dyn ComposedCommand>>,
 }
 
@@ -105,13 +108,14 @@ impl CommandReport {
         self.finished.outcome.is_success()
     }
 
-    /// Whether the command was killed because the run was stopped, and so is not to blame for its end.
+    /// Whether the command was killed because the run was stopped, and so is not to blame for its
+    /// end.
     pub(crate) fn is_unfinished(&self) -> bool {
         self.finished.outcome == CommandOutcome::Killed && !self.is_failure_allowed
     }
 
-    /// The line that reports a failure, such as `#3 failed (exit code 1): gzip -9 'a b'`. A task has its name instead of
-    /// `#3`.
+    /// The line that reports a failure, such as `#3 failed (exit code 1): gzip -9 'a b'`. A task
+    /// has its name instead of `#3`.
     pub(crate) fn failure_line(&self) -> String {
         let attempts = match self.attempts {
             1 => String::new(),
@@ -186,8 +190,9 @@ impl Serialize for CommandReport {
     }
 }
 
-/// Adds output as text under `text_name`, or as base64 under `base64_name` if it is not valid UTF-8. The output may be
-/// too large for memory, so it goes through a formatter, which JSON escapes piece by piece.
+/// Adds output as text under `text_name`, or as base64 under `base64_name` if it is not valid
+/// UTF-8. The output may be too large for memory, so it goes through a formatter, which JSON
+/// escapes piece by piece.
 fn serialize_stored<M: SerializeMap>(
     map: &mut M,
     [text_name, base64_name]: [&'static str; 2],
@@ -206,7 +211,8 @@ fn serialize_stored<M: SerializeMap>(
     map.serialize_entry(if is_text { text_name } else { base64_name }, &format_args!("{value}"))
 }
 
-/// Passes the text of `stored` to `take`, split only between characters. Returns false if it is not valid UTF-8.
+/// Passes the text of `stored` to `take`, split only between characters. Returns false if it is not
+/// valid UTF-8.
 fn for_each_text(
     stored: &CapturedStream,
     mut take: impl FnMut(&str) -> io::Result<()>,
@@ -227,7 +233,8 @@ fn for_each_text(
     Ok(is_text && pending.is_empty())
 }
 
-/// Passes `stored` to `take` as base64. Only the last piece can have padding: the others encode whole triples of bytes.
+/// Passes `stored` to `take` as base64. Only the last piece can have padding: the others encode
+/// whole triples of bytes.
 fn for_each_base64(
     stored: &CapturedStream,
     mut take: impl FnMut(&str) -> io::Result<()>,

@@ -24,7 +24,8 @@ pub struct ResultsDir {
 /// The files for the standard output, the standard error and the number of a command.
 pub type ResultFiles = [PathBuf; 3];
 
-/// The files `stdout`, `stderr` and `seq` in `path` if it `is_directory`; otherwise `PATH`, `PATH.err` and `PATH.seq`.
+/// The files `stdout`, `stderr` and `seq` in `path` if it `is_directory`; otherwise `PATH`,
+/// `PATH.err` and `PATH.seq`.
 pub fn files_at(path: &Path, is_directory: bool) -> ResultFiles {
     if is_directory {
         return ["stdout", "stderr", "seq"].map(|name| path.join(name));
@@ -47,7 +48,8 @@ impl ResultsDir {
         self.path.has_job_slot()
     }
 
-    /// The files for the results of one command. They are in `DIR/1/ARGUMENT`, unless the path has placeholders.
+    /// The files for the results of one command. They are in `DIR/1/ARGUMENT`, unless the path has
+    /// placeholders.
     pub fn files(&self, values: &Values, number: u64, slot: Option<u32>) -> ResultFiles {
         let mut path = PathBuf::from(with_slot(&self.path.fill(values, number), slot));
         let is_directory = !self.path.has_placeholder();
@@ -60,7 +62,8 @@ impl ResultsDir {
     }
 }
 
-/// Writes the output of command `number`, which has ended. If that is impossible, the command counts as failed.
+/// Writes the output of command `number`, which has ended. If that is impossible, the command
+/// counts as failed.
 pub fn write(files: &ResultFiles, number: u64, mut finished: FinishedJob) -> FinishedJob {
     let [out, err, seq] = files;
     let copy = |path, stream| {
@@ -77,8 +80,9 @@ pub fn write(files: &ResultFiles, number: u64, mut finished: FinishedJob) -> Fin
     finished
 }
 
-/// Writes the files of a saved result again, like [`write()`], if they are gone or another run has replaced them. A
-/// replacement is recognised by the `seq` file, which a user who edits the output leaves alone.
+/// Writes the files of a saved result again, like [`write()`], if they are gone or another run has
+/// replaced them. A replacement is recognised by the `seq` file, which a user who edits the output
+/// leaves alone.
 pub fn restore(
     files: &ResultFiles,
     number: u64,

@@ -17,7 +17,8 @@ pub struct Section {
 }
 
 impl Section {
-    /// Whether the file still has the output. A power failure may have cut it short, or left zeros in its place.
+    /// Whether the file still has the output. A power failure may have cut it short, or left zeros
+    /// in its place.
     pub fn is_whole(&self) -> io::Result<bool> {
         let file = match private::open_own(&self.path, File::options().read(true)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),

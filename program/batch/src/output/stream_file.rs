@@ -1,7 +1,8 @@
-//! The file that holds one stream of a command's output. [`super::capture`] decides when output needs one.
+//! The file that holds one stream of a command's output. [`super::capture`] decides when output
+//! needs one.
 //!
-//! Tripod's own temporary file has no name, so a killed run leaves nothing behind. The run log can take that file over
-//! by giving it a name, and long output is then written only once.
+//! Tripod's own temporary file has no name, so a killed run leaves nothing behind. The run log can
+//! take that file over by giving it a name, and long output is then written only once.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Take, Write};
@@ -16,8 +17,8 @@ pub(super) enum StreamFile {
     Temporary(TemporaryFile),
     /// A file that the command has written itself, and that other processes may still change.
     Adopted(File),
-    /// Output in the log of an earlier run. Its file is opened only when it is printed, because thousands may be
-    /// waiting.
+    /// Output in the log of an earlier run. Its file is opened only when it is printed, because
+    /// thousands may be waiting.
     Logged(Section),
 }
 
@@ -33,7 +34,8 @@ impl StreamFile {
     /// Passes the output after its first `skipped_bytes` to `read_all`.
     ///
     /// # Errors
-    /// Also if the file ends early: other programs can reach a file in the log, and may have cut it short.
+    /// Also if the file ends early: other programs can reach a file in the log, and may have cut it
+    /// short.
     pub(super) fn read(
         &self,
         skipped_bytes: u64,
@@ -64,7 +66,8 @@ impl StreamFile {
 pub(super) struct TemporaryFile {
     file: File,
     bytes: u64,
-    /// The CRC-32C for the run log. It is computed during the writes, so that the log need not read the file.
+    /// The CRC-32C for the run log. It is computed during the writes, so that the log need not read
+    /// the file.
     checksum: u32,
 }
 
@@ -85,7 +88,8 @@ impl TemporaryFile {
         self.checksum
     }
 
-    /// Gives the file the name `path`. This fails if `path` is on another file system, and outside Linux.
+    /// Gives the file the name `path`. This fails if `path` is on another file system, and outside
+    /// Linux.
     pub(super) fn link(&self, path: &Path) -> io::Result<()> {
         private::link_nameless(&self.file, path)
     }

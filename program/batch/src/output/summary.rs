@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use tripod_runner::monitor::ProcessorUse;
 use tripod_text::units::{Elapsed, Size, plural};
 
-/// A run is told of `-j auto` only if idle or overcrowded processors have lasted this long, and half of the run.
+/// A run is told of `-j auto` only if idle or overcrowded processors have lasted this long, and
+/// half of the run.
 const WASTE_MS_MIN: u64 = 2000;
 
 /// The counts and measurements of a whole run.
@@ -20,13 +21,14 @@ pub struct Summary {
     pub failed: u64,
     /// How many of the failed tasks have `may_fail`.
     pub(crate) failed_allowed: u64,
-    /// How many of the other failed commands were killed because the run was stopped. Only the line of text tells them
-    /// apart: scripts expect them in the field `failed`.
+    /// How many of the other failed commands were killed because the run was stopped. Only the line
+    /// of text tells them apart: scripts expect them in the field `failed`.
     #[serde(skip)]
     pub(crate) unfinished: u64,
     /// Tasks that did not have to run.
     pub skipped: u64,
-    /// Commands that have no result because the run was stopped early, or because a dependency has failed.
+    /// Commands that have no result because the run was stopped early, or because a dependency has
+    /// failed.
     pub not_run: u64,
     pub wall_ms: u64,
     pub jobs: usize,
@@ -59,7 +61,8 @@ impl Summary {
         self.failed += u64::from(!is_success);
     }
 
-    /// Says that a run with a fixed number of jobs has spent much time with idle or overcrowded processors, if it has.
+    /// Says that a run with a fixed number of jobs has spent much time with idle or overcrowded
+    /// processors, if it has.
     pub fn processor_advice(&self) -> Option<String> {
         let ProcessorUse { idle_ms, crowded_ms, .. } = self.processors?;
         let waste_ms = idle_ms.max(crowded_ms);

@@ -1,8 +1,9 @@
-//! Checks that the outputs of a batch do not replace the files that Tripod reads, or the files that its commands are
-//! given.
+//! Checks that the outputs of a batch do not replace the files that Tripod reads, or the files that
+//! its commands are given.
 //!
-//! An argument may name an output of an earlier run by chance, as with `::: *`. So a job log may replace a job log,
-//! and results may replace results. Standard output may be an argument too, as in `find . | xargs wc > counts`.
+//! An argument may name an output of an earlier run by chance, as with `::: *`. So a job log may
+//! replace a job log, and results may replace results. Standard output may be an argument too, as
+//! in `find . | xargs wc > counts`.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -22,7 +23,8 @@ use crate::output::joblog::Joblog;
 use crate::output::results_dir::ResultFiles;
 use crate::template::Template;
 
-/// How many bytes of a table are read to recognise it. This is enough for the first row, up to the command.
+/// How many bytes of a table are read to recognise it. This is enough for the first row, up to the
+/// command.
 const ROW_BYTES: usize = 512;
 
 /// The files that the outputs of a batch must not replace.
@@ -36,8 +38,8 @@ pub struct BatchFiles {
 }
 
 impl BatchFiles {
-    /// Protects the files with `settings`, and the event files of the run logs: the numbered logs of this directory, and the
-    /// named `log`.
+    /// Protects the files with `settings`, and the event files of the run logs: the numbered logs
+    /// of this directory, and the named `log`.
     pub fn new(
         settings: impl IntoIterator<Item = PathBuf>,
         has_outputs: bool,
@@ -78,8 +80,8 @@ impl BatchFiles {
         joblog.and_then(Joblog::path).map_or(Ok(()), |path| self.check_table("--joblog", path))
     }
 
-    /// If the job log would replace a file that is not a job log, checks that this file is not among the first arguments
-    /// of `source`.
+    /// If the job log would replace a file that is not a job log, checks that this file is not
+    /// among the first arguments of `source`.
     pub fn check_first_arguments(
         &mut self,
         joblog: Option<&Joblog>,
@@ -101,7 +103,8 @@ impl BatchFiles {
         files.iter().try_for_each(|path| self.check("--results", path, is_earlier_result))
     }
 
-    /// Makes `source` end with an error before a command whose `--results` or `--return` is refused.
+    /// Makes `source` end with an error before a command whose `--results` or `--return` is
+    /// refused.
     pub fn guard(
         mut self,
         source: ArgumentSource,
@@ -129,8 +132,8 @@ impl BatchFiles {
                     self.check_results(&files)?;
                     written.add(&files[0]);
                 }
-                // Do not check returned files against the arguments: `--send {} --return {}` is how a command changes its
-                // file on another machine.
+                // Do not check returned files against the arguments: `--send {} --return {}` is how
+                // a command changes its file on another machine.
                 for path in returned.iter().flat_map(|name| name.fill_each(values, number)) {
                     self.read.check("--return", path.as_ref())?;
                 }

@@ -25,7 +25,8 @@ pub(crate) struct Checks {
     jobs: BTreeMap<u64, Job>,
     /// The numbers of the jobs that wait for another run.
     locked: HashSet<u64>,
-    /// Limits how many checks run at once. Permits are granted in the order in which jobs were added.
+    /// Limits how many checks run at once. Permits are granted in the order in which jobs were
+    /// added.
     permits: Arc<Semaphore>,
     results: FuturesUnordered<BoxFuture<'static, (u64, Freshness)>>,
     pub(crate) recorder: Recorder,
@@ -60,13 +61,14 @@ impl Checks {
         self.jobs.is_empty()
     }
 
-    /// Whether a check is under way that does not wait for the lock of another run. Only such a check may hold back
-    /// other tasks: two runs could otherwise wait for each other for ever.
+    /// Whether a check is under way that does not wait for the lock of another run. Only such a
+    /// check may hold back other tasks: two runs could otherwise wait for each other for ever.
     pub(crate) fn is_comparing(&self) -> bool {
         self.jobs.len() > self.locked.len()
     }
 
-    /// Starts the check of a job. If the task `was_locked` by another run, the check is repeated until the lock is free.
+    /// Starts the check of a job. If the task `was_locked` by another run, the check is repeated
+    /// until the lock is free.
     pub(crate) fn add(&mut self, job: Job, task: TrackedTask, was_locked: bool) {
         let number = job.number;
         let has_succeeded = job.finished.is_some();

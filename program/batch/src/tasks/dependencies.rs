@@ -1,5 +1,5 @@
-//! Holds back jobs until their dependencies have succeeded. Tasks with `always` are held until all others have
-//! ended; that is the cleanup phase of a run.
+//! Holds back jobs until their dependencies have succeeded. Tasks with `always` are held until all
+//! others have ended; that is the cleanup phase of a run.
 //!
 //! A service counts as done once it could start; [`super::services`] starts it for the tasks that
 //! really run. The scheduler has dependencies as well, but there each attempt is a task: a failed
@@ -29,8 +29,8 @@ struct DependencyNode {
     dependents: Positions,
     /// How many dependencies have not ended, plus one if the task waits for the cleanup phase.
     missing: usize,
-    /// Whether a dependency has run in the present run, as opposed to the earlier run that is being resumed, or is a
-    /// service that has changed. The task's saved result is then discarded.
+    /// Whether a dependency has run in the present run, as opposed to the earlier run that is being
+    /// resumed, or is a service that has changed. The task's saved result is then discarded.
     is_stale: bool,
 }
 
@@ -43,8 +43,8 @@ impl Dependencies {
             let mut missing = usize::from(is_always);
             for needed in task.after.iter() {
                 let needed = &mut nodes[needed];
-                // A task with `always` waits for the cleanup phase instead of for ordinary tasks. That phase comes after
-                // all of them, however they have ended.
+                // A task with `always` waits for the cleanup phase instead of for ordinary tasks.
+                // That phase comes after all of them, however they have ended.
                 if needed.is_always == is_always {
                     needed.dependents.push(position);
                     missing += 1;
@@ -63,8 +63,8 @@ impl Dependencies {
         Self { nodes, held: BTreeMap::new(), open, is_in_cleanup: false }
     }
 
-    /// Holds a job until its dependencies have ended, or releases it at once if it waits for none. All jobs must be added
-    /// before the first one ends.
+    /// Holds a job until its dependencies have ended, or releases it at once if it waits for none.
+    /// All jobs must be added before the first one ends.
     pub(crate) fn add(&mut self, job: Job, steps: &mut JobSteps) {
         match self.nodes.get(index_of(job.number)) {
             Some(node) if node.missing > 0 => drop(self.held.insert(job.number, job)),
@@ -72,8 +72,9 @@ impl Dependencies {
         }
     }
 
-    /// Counts a service that could start now as done for its dependents, and releases the dependents that wait for nothing
-    /// else. With `has_changed`, their saved results are discarded.
+    /// Counts a service that could start now as done for its dependents, and releases the
+    /// dependents that wait for nothing else. With `has_changed`, their saved results are
+    /// discarded.
     pub(crate) fn offer(&mut self, service: u64, has_changed: bool, steps: &mut JobSteps) {
         for dependent in self.nodes[index_of(service)].dependents.clone().numbers() {
             self.count_down(dependent, has_changed, steps);

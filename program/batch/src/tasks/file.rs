@@ -1,8 +1,8 @@
 //! Reads a task file.
 //!
-//! [`source`] finds the file, and [`syntax`] parses TOML or JSON into entries. [`preamble`] interprets the keys for the
-//! whole file, [`task`] the fields of each task, and [`order`] sorts and selects the tasks. A [`TaskList`] goes through
-//! these steps.
+//! [`source`] finds the file, and [`syntax`] parses TOML or JSON into entries. [`preamble`]
+//! interprets the keys for the whole file, [`task`] the fields of each task, and [`order`] sorts
+//! and selects the tasks. A [`TaskList`] goes through these steps.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -48,8 +48,9 @@ pub struct TaskList {
 }
 
 impl TaskList {
-    /// Interprets `file`. `vars` replace the values of its variables, and a task has the `defaults` unless it sets its
-    /// own. A task's memory and resources are checked against `limits` and the settings of the `ledger`.
+    /// Interprets `file`. `vars` replace the values of its variables, and a task has the `defaults`
+    /// unless it sets its own. A task's memory and resources are checked against `limits` and the
+    /// settings of the `ledger`.
     pub fn parse(
         file: &TaskFile,
         vars: &[(String, String)],
@@ -77,7 +78,8 @@ impl TaskList {
         Ok(Self { tasks, preamble, sources, file: file.shown() })
     }
 
-    /// The name and description of each task, in the order of the file. A matrix counts as one task.
+    /// The name and description of each task, in the order of the file. A matrix counts as one
+    /// task.
     pub fn descriptions(&self) -> Vec<(&str, &str)> {
         let mut seen = HashSet::new();
         let mut tasks: Vec<_> =
@@ -112,8 +114,8 @@ impl TaskList {
         Ok(Self { tasks, ..self })
     }
 
-    /// Converts the list into the tasks of a run. With `is_forced`, the tasks run even if their `records` say that they
-    /// are up to date.
+    /// Converts the list into the tasks of a run. With `is_forced`, the tasks run even if their
+    /// `records` say that they are up to date.
     pub fn into_tasks(
         self,
         shell: &Shell,

@@ -1,13 +1,15 @@
 //! Decides whether a task with `inputs` or `outputs` is up to date.
 //!
-//! A task is up to date if its fingerprint and its outputs are the same as at its last success. The fingerprint covers
-//! its command, its variables, its inputs, and the outputs and fingerprints of its dependencies. A task that may have
-//! read any file has no fingerprint, and neither has any task that depends on it.
+//! A task is up to date if its fingerprint and its outputs are the same as at its last success. The
+//! fingerprint covers its command, its variables, its inputs, and the outputs and fingerprints of
+//! its dependencies. A task that may have read any file has no fingerprint, and neither has any
+//! task that depends on it.
 //!
-//! The record of a task is removed before it runs, so a task that fails or is killed has none. A new record is written
-//! only if no file that the task may have read has changed meanwhile, and no service that it depends on has failed. The
-//! task is locked against other runs from its check until the new record is written. Checking a task and saving its
-//! record may block for a long time.
+//! The record of a task is removed before it runs, so a task that fails or is killed has none. A
+//! new record is written only if no file that the task may have read has changed meanwhile, and no
+//! service that it depends on has failed. The task is locked against other runs from its check
+//! until the new record is written. Checking a task and saving its record may block for a long
+//! time.
 
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
@@ -61,15 +63,16 @@ pub(crate) enum Tracking {
     Opaque,
 }
 
-/// A task that is checked before it runs: it can be up to date, or a task that can be up to date needs its fingerprint.
+/// A task that is checked before it runs: it can be up to date, or a task that can be up to date
+/// needs its fingerprint.
 #[derive(Debug, Clone)]
 pub struct TrackedTask {
     graph: Arc<TrackedGraph>,
     position: usize,
 }
 
-/// The tasks of a run. They refer to each other by index, since dropping a long chain of pointers would overflow
-/// the stack.
+/// The tasks of a run. They refer to each other by index, since dropping a long chain of pointers
+/// would overflow the stack.
 #[derive(Debug)]
 struct TrackedGraph {
     nodes: Vec<TrackedNode>,
@@ -83,12 +86,14 @@ struct TrackedNode {
     spec: TaskSpec,
     /// Whether a task with a record depends on this task, directly or indirectly.
     is_needed: bool,
-    /// The index of this task if it is opaque, or of an opaque dependency with no recorded task in between.
+    /// The index of this task if it is opaque, or of an opaque dependency with no recorded task in
+    /// between.
     opaque: Option<usize>,
-    /// The fingerprint and the files of this task, if it is needed and has a fingerprint. They are set before its
-    /// dependents are checked.
+    /// The fingerprint and the files of this task, if it is needed and has a fingerprint. They are
+    /// set before its dependents are checked.
     state: OnceLock<Fingerprinted>,
-    /// Whether this is a service that has failed. Its `state` cannot tell, because that is set before the service starts.
+    /// Whether this is a service that has failed. Its `state` cannot tell, because that is set
+    /// before the service starts.
     is_failed_service: AtomicBool,
 }
 
@@ -96,8 +101,8 @@ struct TrackedNode {
 #[derive(Debug)]
 struct Fingerprinted {
     fingerprint: String,
-    /// Whether the task's record was converted from an old record that lacks `after`, and neither the task nor a
-    /// dependency has run since.
+    /// Whether the task's record was converted from an old record that lacks `after`, and neither
+    /// the task nor a dependency has run since.
     is_migrated: bool,
     inputs: FileStates,
     outputs: FileStates,
@@ -186,8 +191,8 @@ impl TrackedTask {
         &self.node().spec.name
     }
 
-    /// Whether the task would be skipped now. Call this method for the task's dependencies first. The method writes no
-    /// files.
+    /// Whether the task would be skipped now. Call this method for the task's dependencies first.
+    /// The method writes no files.
     pub fn is_up_to_date(&self) -> bool {
         if self.node().spec.tracking == Tracking::Transparent {
             self.pass();
@@ -201,8 +206,8 @@ impl TrackedTask {
 
     /// Checks whether a task that is about to run is up to date.
     ///
-    /// `has_succeeded` says that the task succeeded in the resumed run, and no dependency has run since. Its
-    /// dependencies then need no fingerprints, and `--force` does not apply.
+    /// `has_succeeded` says that the task succeeded in the resumed run, and no dependency has run
+    /// since. Its dependencies then need no fingerprints, and `--force` does not apply.
     pub fn check(&self, has_succeeded: bool) -> Freshness {
         if self.node().spec.tracking == Tracking::Transparent {
             return self.pass();
@@ -237,13 +242,15 @@ impl TrackedTask {
         }
     }
 
-    /// The name of the opaque dependency that keeps this task from ever being up to date, if there is one.
+    /// The name of the opaque dependency that keeps this task from ever being up to date, if there
+    /// is one.
     pub(crate) fn opaque_dependency(&self) -> Option<&str> {
         let position = self.dependencies().find_map(|need| need.opaque)?;
         Some(&self.graph.nodes[position].spec.name)
     }
 
-    /// Notes that this task, a service, has failed. From now on, no task that depends on the service is recorded.
+    /// Notes that this task, a service, has failed. From now on, no task that depends on the
+    /// service is recorded.
     pub(crate) fn note_service_failure(&self) {
         self.node().is_failed_service.store(true, Ordering::Release);
     }
@@ -273,8 +280,8 @@ impl TrackedTask {
         }
     }
 
-    /// Finds a file that a direct or indirect dependency has read, and that has changed since. The files in `own` do not
-    /// count.
+    /// Finds a file that a direct or indirect dependency has read, and that has changed since. The
+    /// files in `own` do not count.
     fn change_upstream(&self, own: &TaskScan) -> Option<PathBuf> {
         let states = self.upstream().filter_map(|node| node.state.get());
         let mut files = states.flat_map(|state| &state.inputs).filter(|(path, _)| !own.has(path));

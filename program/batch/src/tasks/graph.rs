@@ -1,7 +1,8 @@
 //! Decides when a job may be queued, and when it is omitted instead.
 //!
-//! A job waits for its [dependencies](super::dependencies), is [checked](super::checks) for being up to date, and then
-//! waits for its [services](super::services). This file connects the three stages.
+//! A job waits for its [dependencies](super::dependencies), is [checked](super::checks) for being
+//! up to date, and then waits for its [services](super::services). This file connects the three
+//! stages.
 
 use std::time::Duration;
 
@@ -34,7 +35,8 @@ pub struct TaskGraph<'a> {
     pub(crate) checks: Checks,
     services: Services,
     steps: JobSteps,
-    /// A probe for each service that is starting. A probe yields `None` if the service's attempt ends first.
+    /// A probe for each service that is starting. A probe yields `None` if the service's attempt
+    /// ends first.
     probes: FuturesUnordered<BoxFuture<'static, Option<Probed>>>,
     journal: Journal,
     stderr: ConsoleWriter,
@@ -102,8 +104,8 @@ impl<'a> TaskGraph<'a> {
         self.dependencies.add(job, &mut self.steps);
     }
 
-    /// Takes steps until a step needs the engine, and returns that step as a decision. If `may_start` is false, jobs are
-    /// omitted instead of released.
+    /// Takes steps until a step needs the engine, and returns that step as a decision. If
+    /// `may_start` is false, jobs are omitted instead of released.
     pub(crate) fn next_decision(&mut self, may_start: bool) -> Option<Decision> {
         loop {
             match self.steps.pop_front()? {
@@ -138,8 +140,8 @@ impl<'a> TaskGraph<'a> {
         self.work.task(number)?.tracked.as_ref()
     }
 
-    /// Passes a job that is not skipped to the next stage. An ordinary job then waits for its services. A service releases
-    /// its dependents, and starts when the first of them needs it.
+    /// Passes a job that is not skipped to the next stage. An ordinary job then waits for its
+    /// services. A service releases its dependents, and starts when the first of them needs it.
     fn proceed(&mut self, job: Job) {
         if job.need.is_service {
             self.dependencies.offer(job.number, !job.is_resumed, &mut self.steps);
@@ -189,7 +191,8 @@ impl<'a> TaskGraph<'a> {
                 let cause = OmissionCause::Skipped(Skip::UpToDate);
                 return self.steps.push_back(JobStep::Omit(job, cause));
             }
-            // The job continues. If it is up to date and has a saved result, the resumed run prints that result.
+            // The job continues. If it is up to date and has a saved result, the resumed run prints
+            // that result.
             Freshness::UpToDate { .. } | Freshness::Passed => {}
             Freshness::NoFingerprint(obstacle) => {
                 self.stderr.line(format!("tripod: the tasks behind {name} always run: {obstacle}"));
@@ -292,9 +295,9 @@ impl<'a> TaskGraph<'a> {
         self.services.obstacle(number)
     }
 
-    /// Corrects the outcome of a service, or of a task whose service has failed. A service that was stopped as planned
-    /// has succeeded, and a service that has ended too early has failed. `is_aborted` says that the run has killed all
-    /// commands.
+    /// Corrects the outcome of a service, or of a task whose service has failed. A service that was
+    /// stopped as planned has succeeded, and a service that has ended too early has failed.
+    /// `is_aborted` says that the run has killed all commands.
     pub(crate) fn correct_outcome(
         &self,
         number: u64,
@@ -328,14 +331,14 @@ impl<'a> TaskGraph<'a> {
         CommandOutcome::Error(CommandError::Given(reason))
     }
 
-    /// Prepares for another attempt of a job. Returns false if one of its services has failed, or if the job is itself
-    /// a service that was ready or is no longer needed.
+    /// Prepares for another attempt of a job. Returns false if one of its services has failed, or
+    /// if the job is itself a service that was ready or is no longer needed.
     pub fn restart(&mut self, number: u64) -> bool {
         self.services.restart(number)
     }
 
-    /// Notes that a job has failed. Call this before [`ended`](Self::ended): with `may_fail`, the dependents of a service
-    /// then run without it, and their results must not count as up to date.
+    /// Notes that a job has failed. Call this before [`ended`](Self::ended): with `may_fail`, the
+    /// dependents of a service then run without it, and their results must not count as up to date.
     pub(crate) fn note_failure(&self, number: u64) {
         let is_service = self.work.task(number).is_some_and(|task| task.service().is_some());
         if let Some(service) = self.tracked(number).filter(|_| is_service) {
@@ -343,8 +346,8 @@ impl<'a> TaskGraph<'a> {
         }
     }
 
-    /// Handles the end of a job: releases or omits the jobs that depend on it, and stops the services that no other task
-    /// needs.
+    /// Handles the end of a job: releases or omits the jobs that depend on it, and stops the
+    /// services that no other task needs.
     pub fn ended(&mut self, number: u64, effect: EffectOnDependents) {
         self.dependencies.ended(number, effect, &mut self.steps);
         self.services.ended(number, effect, &mut self.steps);
@@ -358,7 +361,8 @@ impl<'a> TaskGraph<'a> {
         self.services.omit_waiting(&mut self.steps);
     }
 
-    /// Releases the tasks with `always`, if all other tasks have ended. Returns whether this call has released them.
+    /// Releases the tasks with `always`, if all other tasks have ended. Returns whether this call
+    /// has released them.
     pub(crate) fn begin_cleanup_if_due(&mut self) -> bool {
         let is_due = self.dependencies.is_cleanup_due() && self.services.are_all_needed();
         if is_due {
@@ -372,7 +376,8 @@ impl<'a> TaskGraph<'a> {
         self.dependencies.is_in_cleanup()
     }
 
-    /// Whether a task is about to be queued: its files are being compared, or its service is getting ready.
+    /// Whether a task is about to be queued: its files are being compared, or its service is
+    /// getting ready.
     pub(crate) fn expects_job(&self) -> bool {
         self.checks.is_comparing() || !self.probes.is_empty()
     }

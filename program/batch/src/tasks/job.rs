@@ -43,14 +43,15 @@ impl Job {
         options.retries = argument.composed.as_ref().map_or(options.retries, |it| it.retries());
         let flags = work.flags(number);
         if flags.service || flags.always {
-            // Services and tasks with `always` have to run in every run, so their earlier result does not count.
+            // Services and tasks with `always` have to run in every run, so their earlier result
+            // does not count.
             let JobHistory { entry, is_resumed, .. } = history;
             history = JobHistory { entry, is_resumed, ..JobHistory::default() };
         }
         let values = argument.values.text();
         let text = argument.composed.as_ref().map_or(&*values, |composed| composed.text());
-        // A command that reads a block of standard input is not identified by its text, because the blocks differ
-        // although the commands look the same.
+        // A command that reads a block of standard input is not identified by its text, because the
+        // blocks differ although the commands look the same.
         let arguments =
             (argument.stdin.is_none() && !values.is_empty()).then_some(text.as_encoded_bytes());
         let mut need = CommandNeed::new(kind, arguments, argument.size_bytes, options.memory_bytes);

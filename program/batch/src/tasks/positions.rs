@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-/// A set of positions, stored as ranges. The tasks of a matrix are neighbours, and each task of another matrix may depend
-/// on all of them.
+/// A set of positions, stored as ranges. The tasks of a matrix are neighbours, and each task of
+/// another matrix may depend on all of them.
 #[derive(Debug, Clone, Default)]
 pub struct Positions(Vec<Range<usize>>);
 

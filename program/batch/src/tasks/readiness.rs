@@ -22,9 +22,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 const LOCAL: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
-/// How long to wait for a connection when checking that a port is free before its service starts. The local machine
-/// answers at once, unless a firewall or a full queue drops the request. Without an answer in this time, the port
-/// counts as free.
+/// How long to wait for a connection when checking that a port is free before its service starts.
+/// The local machine answers at once, unless a firewall or a full queue drops the request. Without
+/// an answer in this time, the port counts as free.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The condition under which a service counts as ready.

@@ -1,7 +1,8 @@
 //! Decides when services start and stop, and holds back their users until they are ready.
 //!
 //! The users of a service are the tasks that name it in `after`. It starts when the first of them
-//! has to run, and is stopped when the last one has ended. This is a plain state machine: its decisions are [`JobStep`]s.
+//! has to run, and is stopped when the last one has ended. This is a plain state machine: its
+//! decisions are [`JobStep`]s.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -32,8 +33,8 @@ struct ServiceNode {
     users: BTreeSet<u64>,
     /// Whether no task of the run needs the service, which then starts without a user.
     is_standalone: bool,
-    /// Whether the command line names the service and no task uses it. The service then keeps running until the run is
-    /// stopped.
+    /// Whether the command line names the service and no task uses it. The service then keeps
+    /// running until the run is stopped.
     is_persistent: bool,
 }
 
@@ -114,8 +115,8 @@ impl Services {
         }
     }
 
-    /// Handles a service whose dependencies are done. If no task depends on it, it starts now. If all its users have
-    /// already ended, it is omitted. Otherwise it waits until a user has to run.
+    /// Handles a service whose dependencies are done. If no task depends on it, it starts now. If
+    /// all its users have already ended, it is omitted. Otherwise it waits until a user has to run.
     pub(crate) fn offer(&mut self, job: Job, steps: &mut JobSteps) {
         let Some(node) = self.nodes.get_mut(&job.number) else { return };
         if node.is_standalone {
@@ -128,8 +129,8 @@ impl Services {
         }
     }
 
-    /// Starts the services of a job that has to run, and queues the job once they are all ready. The job is omitted if one
-    /// of its services has failed.
+    /// Starts the services of a job that has to run, and queues the job once they are all ready.
+    /// The job is omitted if one of its services has failed.
     pub(crate) fn admit(&mut self, job: Job, steps: &mut JobSteps) {
         if let Some(cause) = self.obstacle(job.number) {
             return steps.push_back(JobStep::Omit(job, cause));
@@ -150,8 +151,8 @@ impl Services {
         }
     }
 
-    /// Handles the result of waiting for a starting service. A ready service releases the jobs that wait for it. The
-    /// service is stopped if it did not get ready, or if nothing needs it.
+    /// Handles the result of waiting for a starting service. A ready service releases the jobs that
+    /// wait for it. The service is stopped if it did not get ready, or if nothing needs it.
     pub(crate) fn probed(
         &mut self,
         number: u64,
@@ -177,8 +178,9 @@ impl Services {
         }
     }
 
-    /// Returns whether a job that has ended may be started again, and prepares for that. A service that was ready may not
-    /// restart, because its users would not notice that it has lost its state.
+    /// Returns whether a job that has ended may be started again, and prepares for that. A service
+    /// that was ready may not restart, because its users would not notice that it has lost its
+    /// state.
     pub(crate) fn restart(&mut self, number: u64) -> bool {
         if self.obstacle(number).is_some() || self.phase(number) == Some(&ServicePhase::Ready) {
             return false;
@@ -187,8 +189,8 @@ impl Services {
         true
     }
 
-    /// Handles the end of a service or a task. A service that has failed cancels its users. A task that was the last user
-    /// of a service stops that service.
+    /// Handles the end of a service or a task. A service that has failed cancels its users. A task
+    /// that was the last user of a service stops that service.
     pub(crate) fn ended(&mut self, number: u64, effect: EffectOnDependents, steps: &mut JobSteps) {
         for number in self.nodes.remove(&number).into_iter().flat_map(|node| node.users) {
             let user = self.users.get_mut(&number).filter(|user| !user.is_always);
@@ -207,7 +209,8 @@ impl Services {
         }
     }
 
-    /// Omits the jobs that have not started, and stops services without users, because the run was stopped.
+    /// Omits the jobs that have not started, and stops services without users, because the run was
+    /// stopped.
     pub(crate) fn omit_waiting(&mut self, steps: &mut JobSteps) {
         let dormant = self.nodes.values_mut().filter_map(|node| node.dormant.take());
         let waiting = dormant.chain(std::mem::take(&mut self.parked).into_values());

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use super::job::Job;
 use crate::output::OmissionCause;
 
-/// The steps to take, in order. They are queued, because direct calls along a long chain of tasks would overflow
-/// the stack.
+/// The steps to take, in order. They are queued, because direct calls along a long chain of tasks
+/// would overflow the stack.
 pub(crate) type JobSteps = VecDeque<JobStep>;
 
 /// A step in the life of a job. A job is released, admitted and queued, in this order.
@@ -27,7 +27,8 @@ pub(crate) enum JobStep {
 /// The effect of a task's end on its dependents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EffectOnDependents {
-    /// The dependents may run. If the task `has_run` now, their results from a resumed run no longer count.
+    /// The dependents may run. If the task `has_run` now, their results from a resumed run no
+    /// longer count.
     Unblocks { has_run: bool },
     /// The dependents are omitted.
     Blocks(OmissionCause),

@@ -64,8 +64,8 @@ pub struct NamedTask {
     pub role: TaskRole,
     /// Whether the run continues after a failure of this task as if the task had succeeded.
     pub may_fail: bool,
-    /// The handle for the up-to-date check; `None` if it is unknown which files the task reads and writes, or if
-    /// neither this task nor any task that depends on it can be up to date.
+    /// The handle for the up-to-date check; `None` if it is unknown which files the task reads and
+    /// writes, or if neither this task nor any task that depends on it can be up to date.
     pub tracked: Option<TrackedTask>,
 }
 
@@ -190,8 +190,8 @@ impl BatchWork {
         }
     }
 
-    /// The program that runs `script`, such as a readiness check, in the shell of the tasks; `None` unless the run has
-    /// a task file.
+    /// The program that runs `script`, such as a readiness check, in the shell of the tasks; `None`
+    /// unless the run has a task file.
     pub(crate) fn shell_program(&self, script: &OsStr) -> Option<Program> {
         match self {
             Self::Map { .. } => None,

@@ -1,6 +1,7 @@
 //! Repeats the word around a placeholder for each argument, when a command has several.
 //!
-//! Each argument gets the text around its placeholder: `rm cache/{}` must not become `rm cache/one two`.
+//! Each argument gets the text around its placeholder: `rm cache/{}` must not become
+//! `rm cache/one two`.
 
 use super::TemplateError;
 use super::program_text::{Word, WordPosition};
@@ -9,17 +10,17 @@ use super::segment::{QuoteContext, Segment};
 /// How a command gets several arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bundling {
-    /// `-n`, `-L`: a fixed number of arguments. If a placeholder is a word of a quoted sentence, all arguments are listed
-    /// in its place.
+    /// `-n`, `-L`: a fixed number of arguments. If a placeholder is a word of a quoted sentence,
+    /// all arguments are listed in its place.
     Counted,
     /// `-X`: as many arguments as fit into a command line.
     Fitting,
 }
 
 impl Bundling {
-    /// Decides whether `word` is repeated for each argument, and returns its segments. `position` is the word's place
-    /// in its command. If the word is not repeated, its placeholder gets all arguments: as one text in quotes, and
-    /// otherwise as separate words.
+    /// Decides whether `word` is repeated for each argument, and returns its segments. `position`
+    /// is the word's place in its command. If the word is not repeated, its placeholder gets all
+    /// arguments: as one text in quotes, and otherwise as separate words.
     ///
     /// # Errors
     /// If the word cannot be repeated, and would have to be.

@@ -1,7 +1,7 @@
 //! Whether a script means the same to `sh` and to bash.
 //!
-//! The features that only bash has cannot all be listed, so this recognises plain scripts instead. If in doubt, a script
-//! does not count as plain.
+//! The features that only bash has cannot all be listed, so this recognises plain scripts instead.
+//! If in doubt, a script does not count as plain.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -15,8 +15,9 @@ const BASH_WORDS: &str = ". alias bg bind builtin caller case command compgen co
 /// Variables that bash does not let a script set.
 const READ_ONLY: [&str; 3] = ["UID=", "EUID=", "GROUPS="];
 
-/// Whether `text` is a plain script, which only starts programs and uses quotes, patterns, pipes and redirections. The
-/// `parameters` matter because shells differ in how `echo` prints options and backslashes.
+/// Whether `text` is a plain script, which only starts programs and uses quotes, patterns, pipes
+/// and redirections. The `parameters` matter because shells differ in how `echo` prints options and
+/// backslashes.
 pub(super) fn is_plain(text: &[u8], parameters: &[OsString]) -> bool {
     let is_special = |word: &[u8]| BASH_WORDS.split(' ').any(|name| name.as_bytes() == word);
     has_plain_syntax(text) && !words(text).any(is_special) && !has_echo_with_options(text) && {
@@ -27,7 +28,8 @@ pub(super) fn is_plain(text: &[u8], parameters: &[OsString]) -> bool {
     }
 }
 
-/// Whether `$1` may mean something else somewhere in `text`: in a function, or after `shift` or `set --`.
+/// Whether `$1` may mean something else somewhere in `text`: in a function, or after `shift` or
+/// `set --`.
 pub(super) fn may_change_parameters(text: &[u8]) -> bool {
     let is_change =
         |word: &[u8]| matches!(word, b"shift" | b"set" | b"function" | b"source" | b"." | b"eval");
@@ -91,8 +93,8 @@ pub(super) fn is_for_bash(text: &[u8]) -> bool {
             .any(|word| WORDS.iter().any(|known| known.as_bytes() == word) || has_list(word))
 }
 
-/// The commands that make bash behave as the script `text` may expect of `sh`. They go before the script, on its first
-/// line.
+/// The commands that make bash behave as the script `text` may expect of `sh`. They go before the
+/// script, on its first line.
 pub(super) fn options_for_bash(text: &[u8], is_sh_dash: bool) -> String {
     let mut options = String::new();
     if has_operators(text) {

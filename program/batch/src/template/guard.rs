@@ -1,8 +1,9 @@
-//! Checks that an argument stays data where a placeholder is inside program text, as in `Rscript -e "read('{}')"`.
+//! Checks that an argument stays data where a placeholder is inside program text, as in
+//! `Rscript -e "read('{}')"`.
 //!
-//! A guard knows which quotes of the program are open at its placeholder. It refuses a value that would close them. Outside
-//! of quotes, a value may be meant as code, such as the condition in `select * from t where {}`. There, the guard refuses
-//! only the name of an existing file.
+//! A guard knows which quotes of the program are open at its placeholder. It refuses a value that
+//! would close them. Outside of quotes, a value may be meant as code, such as the condition in
+//! `select * from t where {}`. There, the guard refuses only the name of an existing file.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -12,7 +13,8 @@ use super::placeholder::Placeholder;
 use super::program_text::Word;
 use super::values::Values;
 
-/// The characters with which a word outside of quotes can start other code, in any of the languages.
+/// The characters with which a word outside of quotes can start other code, in any of the
+/// languages.
 const ACTIVE: &[u8] = b"'\"`\\;$()<>|&\n";
 
 /// How a language writes text.
@@ -20,7 +22,8 @@ const ACTIVE: &[u8] = b"'\"`\\;$()<>|&\n";
 pub(super) struct Language {
     quotes: &'static [Quote],
     comments: &'static [Comment],
-    /// The characters that begin a command of the client, which ends with its line, such as `.import` in SQLite.
+    /// The characters that begin a command of the client, which ends with its line, such as
+    /// `.import` in SQLite.
     line_commands: &'static [u8],
 }
 
@@ -104,7 +107,8 @@ pub(super) struct Guard {
 }
 
 impl Guard {
-    /// The guards for a `word` of program text. A word that is only a placeholder needs none: it is meant as a program.
+    /// The guards for a `word` of program text. A word that is only a placeholder needs none: it is
+    /// meant as a program.
     pub(super) fn all_in(
         word: &Word,
         interpreter: &'static str,
@@ -152,7 +156,8 @@ impl Guard {
     }
 }
 
-/// The program in a `word` such as `--command=PROGRAM`, whose dashes would otherwise begin a comment.
+/// The program in a `word` such as `--command=PROGRAM`, whose dashes would otherwise begin a
+/// comment.
 fn without_option(word: &[u8]) -> &[u8] {
     let name_len = word.iter().take_while(|it| it.is_ascii_alphabetic() || **it == b'-').count();
     word[name_len..].strip_prefix(b"=").filter(|_| word.starts_with(b"--")).unwrap_or(word)
@@ -186,8 +191,8 @@ impl Language {
 }
 
 impl Quote {
-    /// The positions in `text`, which follows the opening mark, of the characters that are neither escaped nor doubled. An
-    /// escape at the very end counts as such a character.
+    /// The positions in `text`, which follows the opening mark, of the characters that are neither
+    /// escaped nor doubled. An escape at the very end counts as such a character.
     fn unescaped(&self, text: &[u8]) -> impl Iterator<Item = usize> {
         let mut next = 0;
         std::iter::from_fn(move || {

@@ -15,8 +15,8 @@ pub(super) struct HereDocument {
 }
 
 impl HereDocument {
-    /// Reads the delimiter after `<<` or `<<-`. Returns the here-document, and the number of bytes read, including blanks
-    /// before the delimiter.
+    /// Reads the delimiter after `<<` or `<<-`. Returns the here-document, and the number of bytes
+    /// read, including blanks before the delimiter.
     ///
     /// A shell expands nothing in a delimiter (POSIX XCU 2.7.4), so neither do we.
     pub(super) fn parse(rest: &[u8], strips_tabs: bool) -> (Self, usize) {
@@ -44,10 +44,11 @@ impl HereDocument {
         (Self { delimiter, quoted, strips_tabs, interpreter: None }, position.min(rest.len()))
     }
 
-    /// The length of the body that `rest` begins with: first without the delimiter line that ends it, then with that
-    /// line.
+    /// The length of the body that `rest` begins with: first without the delimiter line that ends
+    /// it, then with that line.
     ///
-    /// If the delimiter line is missing, the body is all of `rest`. Shells do the same, with a warning.
+    /// If the delimiter line is missing, the body is all of `rest`. Shells do the same, with a
+    /// warning.
     pub(super) fn extent(&self, rest: &[u8]) -> (usize, usize) {
         let mut line_start = 0;
         let mut continued = false;

@@ -1,7 +1,7 @@
 //! The common interpreters, and the options with which each of them receives its program.
 //!
-//! The program text of `bash -ceo pipefail TEXT` is not the word after the `c`, so this follows each interpreter's grammar
-//! of options.
+//! The program text of `bash -ceo pipefail TEXT` is not the word after the `c`, so this follows
+//! each interpreter's grammar of options.
 
 use super::guard::{self, Language};
 
@@ -11,7 +11,8 @@ struct Grammar {
     /// Options whose value is program text.
     text: &'static str,
     long_text: &'static [&'static str],
-    /// Whether the program text is the first operand instead of the word after the option, as in `bash -c -x TEXT`.
+    /// Whether the program text is the first operand instead of the word after the option, as in
+    /// `bash -c -x TEXT`.
     text_is_operand: bool,
     /// Whether everything after the program text is data.
     text_is_last: bool,
@@ -30,7 +31,8 @@ struct Grammar {
     permuted: bool,
     /// Whether the interpreter runs its standard input if there is no other program.
     runs_stdin: bool,
-    /// Whether one dash begins a long option too, in any letter case. There are no short options then.
+    /// Whether one dash begins a long option too, in any letter case. There are no short options
+    /// then.
     has_only_long: bool,
     language: &'static Language,
 }
@@ -101,7 +103,8 @@ const SU: Grammar = Grammar {
 };
 const PYTHON: Grammar =
     Grammar { text: "c", text_is_last: true, last: "m", valued: "QWX", runs_stdin: true, ..PLAIN };
-/// The values of `-M`, `-m` and `-F` count as program text, because perl writes them into the program.
+/// The values of `-M`, `-m` and `-F` count as program text, because perl writes them into the
+/// program.
 const PERL: Grammar = Grammar {
     text: "eEFMm",
     valued: "I",
@@ -150,7 +153,8 @@ const AWK: Grammar = Grammar {
     operands: Operands::TextFirst,
     ..PLAIN
 };
-/// A sed script counts as program text, because GNU sed has a command `e` and a flag `e` that run shell commands.
+/// A sed script counts as program text, because GNU sed has a command `e` and a flag `e` that run
+/// shell commands.
 const SED: Grammar = Grammar {
     text: "e",
     long_text: &["expression"],
@@ -221,7 +225,8 @@ const MYSQL: Grammar = Grammar {
     ..PLAIN
 };
 const CLICKHOUSE: Grammar = Grammar { text: "q", long_text: &["query"], ..MYSQL };
-/// The many interpreters that take program text after `-e` or `--eval`, among other options and files.
+/// The many interpreters that take program text after `-e` or `--eval`, among other options and
+/// files.
 const EVALUATING: Grammar =
     Grammar { text: "e", long_text: &["eval"], permuted: true, runs_stdin: true, ..PLAIN };
 const JULIA: Grammar = Grammar {
@@ -254,8 +259,8 @@ const SSH: Grammar = Grammar {
     ..PLAIN
 };
 
-/// The interpreters in whose program text a placeholder may stand. Working scripts rely on that, so only a value that would
-/// become code is refused.
+/// The interpreters in whose program text a placeholder may stand. Working scripts rely on that, so
+/// only a value that would become code is refused.
 const GUARDED: [Interpreter; 16] = [
     (&["R", "Rscript"], &R),
     (&["sqlite3", "duckdb", "spatialite"], &SQLITE),
@@ -291,7 +296,8 @@ pub(super) enum WordRole {
     Plain,
     Operand,
     Text,
-    /// A further word of program text, as for `eval`. Even a lone placeholder here has other program text around it.
+    /// A further word of program text, as for `eval`. Even a lone placeholder here has other
+    /// program text around it.
     MoreText,
 }
 
@@ -311,7 +317,8 @@ pub(super) struct InterpreterArgs {
     has_text: bool,
     pub(super) runs_stdin: bool,
     operands: usize,
-    /// Whether the interpreter's own options have ended, so that the remaining words are not options.
+    /// Whether the interpreter's own options have ended, so that the remaining words are not
+    /// options.
     pub(super) over: bool,
 }
 
@@ -324,7 +331,8 @@ enum OptionValue {
 }
 
 impl InterpreterArgs {
-    /// Begins to read the arguments of `word`, if it names an interpreter in whose program text no placeholder may stand.
+    /// Begins to read the arguments of `word`, if it names an interpreter in whose program text no
+    /// placeholder may stand.
     pub(super) fn of_strict(word: &str) -> Option<Self> {
         Self::of(word, &STRICT)
     }
@@ -454,7 +462,8 @@ impl InterpreterArgs {
         WordRole::Plain
     }
 
-    /// Reads a group of short options of a shell or of node. None of these options has its value attached.
+    /// Reads a group of short options of a shell or of node. None of these options has its value
+    /// attached.
     fn flags(&mut self, letters: &str) -> WordRole {
         let count = |of: &str| letters.chars().filter(|letter| of.contains(*letter)).count();
         self.values_due += count(self.grammar.valued);

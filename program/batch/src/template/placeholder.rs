@@ -31,7 +31,8 @@ pub enum Placeholder {
     Value { which: ValueSelector, part: Part },
     /// `{#}`: the number of the command, from 1.
     Number,
-    /// `{%}`: the number of the command's job slot, from 1. Commands that run at the same time have different slots.
+    /// `{%}`: the number of the command's job slot, from 1. Commands that run at the same time have
+    /// different slots.
     JobSlot,
     /// `{threads}`: the number of threads that the command is told.
     Threads,
@@ -61,12 +62,14 @@ impl Placeholder {
     /// `{}`.
     pub const ALL: Self = Self::Value { which: ValueSelector::All, part: Part::Path(0) };
 
-    /// Whether the placeholder is `{#}`, `{%}` or `{threads}`. Tripod alone determines these numbers, so they are harmless anywhere.
+    /// Whether the placeholder is `{#}`, `{%}` or `{threads}`. Tripod alone determines these
+    /// numbers, so they are harmless anywhere.
     pub(super) fn is_number(self) -> bool {
         matches!(self, Self::Number | Self::JobSlot | Self::Threads)
     }
 
-    /// The environment variable that has the value, if the value is known only when the command starts.
+    /// The environment variable that has the value, if the value is known only when the command
+    /// starts.
     pub(super) fn variable(self) -> Option<&'static str> {
         match self {
             Self::JobSlot => Some(SLOT),
@@ -80,8 +83,8 @@ impl Placeholder {
         matches!(self, Self::Value { which: ValueSelector::All, .. })
     }
 
-    /// The indexes of the values that the placeholder refers to, in a command with `count` values. In a repeated word,
-    /// `index` is the index of the current value.
+    /// The indexes of the values that the placeholder refers to, in a command with `count` values.
+    /// In a repeated word, `index` is the index of the current value.
     pub(super) fn indexes(self, count: usize, index: Option<usize>) -> Range<usize> {
         let index = match self {
             Self::Value { which: ValueSelector::All, .. } if index.is_none() => return 0..count,
@@ -141,8 +144,8 @@ impl Part {
 
 /// Prevents a file name from being parsed as an option.
 ///
-/// A `part` such as `-rf` becomes `./-rf` if the `value` that it comes from is an existing file. Other values, such as
-/// the number `-5`, stay unchanged.
+/// A `part` such as `-rf` becomes `./-rf` if the `value` that it comes from is an existing file.
+/// Other values, such as the number `-5`, stay unchanged.
 fn guard_leading_dash<'a>(part: &'a OsStr, value: &OsStr) -> Cow<'a, OsStr> {
     if part.as_bytes().starts_with(b"-") && std::fs::symlink_metadata(value).is_ok() {
         let mut guarded = OsString::from("./");

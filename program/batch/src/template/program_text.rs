@@ -1,7 +1,7 @@
 //! Determines which words of a simple command are program text for a second interpreter.
 //!
-//! If in doubt, a word counts as program text: a refused command can be rewritten, but a command that executes a file name
-//! cannot be undone. Quotes are already removed from the words.
+//! If in doubt, a word counts as program text: a refused command can be rewritten, but a command
+//! that executes a file name cannot be undone. Quotes are already removed from the words.
 
 use super::TemplateError;
 use super::guard::{Guard, Language};
@@ -29,7 +29,8 @@ pub(super) struct Word {
     pub(super) slot_offsets: Vec<usize>,
     /// Whether a word has begun: `''` is an empty word.
     pub(super) started: bool,
-    /// The error for a name in braces that no column has. It applies unless the word turns out to be program text.
+    /// The error for a name in braces that no column has. It applies unless the word turns out to
+    /// be program text.
     pub(super) missing_column: Option<TemplateError>,
 }
 
@@ -55,14 +56,14 @@ impl Word {
         self.missing_column.clone().map_or(Ok(()), Err)
     }
 
-    /// The first placeholder in the word that stands for an argument, and so for untrusted text. `{#}` and `{%}` are
-    /// harmless numbers, and do not count.
+    /// The first placeholder in the word that stands for an argument, and so for untrusted text.
+    /// `{#}` and `{%}` are harmless numbers, and do not count.
     pub(super) fn slot(&self) -> Option<Placeholder> {
         self.slots.iter().copied().find(|placeholder| !placeholder.is_number())
     }
 
-    /// The first placeholder for an argument, as from [`slot`](Self::slot), but `None` if the word is that placeholder
-    /// alone: `sh -c {}` is meant to run the argument.
+    /// The first placeholder for an argument, as from [`slot`](Self::slot), but `None` if the word
+    /// is that placeholder alone: `sh -c {}` is meant to run the argument.
     pub(super) fn slot_within_text(&self) -> Option<Placeholder> {
         let slot = self.slot()?;
         (self.text.trim_ascii() != slot.to_string().as_bytes()).then_some(slot)
@@ -223,8 +224,8 @@ impl CommandWords {
         Ok(())
     }
 
-    /// Passes a word to the guarded interpreter, if the command has one. A strict interpreter can still follow, as in
-    /// `ssh HOST sh -c TEXT`.
+    /// Passes a word to the guarded interpreter, if the command has one. A strict interpreter can
+    /// still follow, as in `ssh HOST sh -c TEXT`.
     fn read_guarded(&mut self, word: &Word, text: &str) {
         let Some(arguments) = self.guarded.as_mut().filter(|it| !it.over) else { return };
         match (arguments.role_of(text), self.programs.last_mut()) {
@@ -234,8 +235,8 @@ impl CommandWords {
         }
     }
 
-    /// Checks whether the word `text` names an interpreter. Every word is checked, not only the first, because of
-    /// commands such as `env FOO=1 bash -c` and `sudo sh -c`.
+    /// Checks whether the word `text` names an interpreter. Every word is checked, not only the
+    /// first, because of commands such as `env FOO=1 bash -c` and `sudo sh -c`.
     fn look_for_interpreter(&mut self, text: &str) {
         if std::mem::take(&mut self.dollar_zero_next) {
             return;

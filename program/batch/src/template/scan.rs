@@ -11,8 +11,8 @@ use super::program_text::{CommandWords, Word, WordPosition};
 use super::segment::{QuoteContext, Segment};
 use super::syntax::{self, Syntax};
 
-/// Scans a shell program. Without a placeholder the argument is appended, unless `syntax` says otherwise. Adds the
-/// `guards` that the program needs.
+/// Scans a shell program. Without a placeholder the argument is appended, unless `syntax` says
+/// otherwise. Adds the `guards` that the program needs.
 pub(super) fn program(
     source: &[u8],
     syntax: &Syntax,
@@ -103,7 +103,8 @@ enum Frame {
     Backquotes,
     /// The body of a here-document, where quotes are ordinary characters.
     HereDocument,
-    /// Text in which only placeholders are special, such as a here-document with a quoted delimiter.
+    /// Text in which only placeholders are special, such as a here-document with a quoted
+    /// delimiter.
     Literal(QuoteContext),
 }
 
@@ -126,7 +127,8 @@ struct Scanner<'a> {
     /// The index of the word's first segment, if commands have several arguments.
     word_start: usize,
     command: CommandWords,
-    /// The here-documents of the commands already scanned on this line. Their bodies begin after the next newline.
+    /// The here-documents of the commands already scanned on this line. Their bodies begin after
+    /// the next newline.
     here_documents: Vec<HereDocument>,
     outer: Vec<Outer>,
     guards: Vec<Guard>,
@@ -240,7 +242,8 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// Handles the syntax that all frames except `Literal` share: escapes, expansions and placeholders.
+    /// Handles the syntax that all frames except `Literal` share: escapes, expansions and
+    /// placeholders.
     fn step_common(&mut self, byte: u8, context: QuoteContext) -> Result<(), TemplateError> {
         let rest = self.rest();
         match byte {
@@ -366,8 +369,8 @@ impl<'a> Scanner<'a> {
         });
     }
 
-    /// Closes `(...)` or `$(...)`, and continues the word around it. The output of the inner commands becomes part of
-    /// that word.
+    /// Closes `(...)` or `$(...)`, and continues the word around it. The output of the inner
+    /// commands becomes part of that word.
     fn close_program(&mut self) {
         self.close(1);
         if let Some(outer) = self.outer.pop() {

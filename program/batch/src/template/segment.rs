@@ -20,7 +20,8 @@ pub(super) enum Segment {
 }
 
 impl Segment {
-    /// Whether the segment has a placeholder that keeps the argument from being appended, as all but `{threads}` do.
+    /// Whether the segment has a placeholder that keeps the argument from being appended, as all
+    /// but `{threads}` do.
     pub(super) fn is_slot(&self) -> bool {
         !matches!(self, Self::Text(_) | Self::Slot { placeholder: Placeholder::Threads, .. })
     }
@@ -53,8 +54,9 @@ pub(super) enum QuoteContext {
 }
 
 impl QuoteContext {
-    /// Shell references to the parameters at `positions`, which begin at 1. Outside of quotes, each reference is a word
-    /// of its own. With a `prefix`, the references name variables instead of positional parameters.
+    /// Shell references to the parameters at `positions`, which begin at 1. Outside of quotes, each
+    /// reference is a word of its own. With a `prefix`, the references name variables instead of
+    /// positional parameters.
     pub(super) fn references(self, prefix: &str, positions: Range<usize>) -> Vec<u8> {
         let quote = if self == Self::Bare { "\"" } else { "" };
         let references = positions.map(|position| format!("{quote}${{{prefix}{position}}}{quote}"));

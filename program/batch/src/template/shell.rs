@@ -37,13 +37,14 @@ static IS_SH_DASH: LazyLock<bool> =
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shell {
     name: Arc<OsStr>,
-    /// Whether this shell runs every script. Otherwise bash runs the scripts that `sh` might misread.
+    /// Whether this shell runs every script. Otherwise bash runs the scripts that `sh` might
+    /// misread.
     is_fixed: bool,
 }
 
 impl Default for Shell {
-    /// The shell is `sh`, unless the caller has exported bash functions. Other shells drop those functions, so bash then
-    /// runs every script.
+    /// The shell is `sh`, unless the caller has exported bash functions. Other shells drop those
+    /// functions, so bash then runs every script.
     fn default() -> Self {
         let is_function = |(name, _): (OsString, OsString)| {
             name.as_bytes().starts_with(b"BASH_FUNC_") && name.as_bytes().ends_with(b"%%")
@@ -74,8 +75,8 @@ impl Shell {
 
     /// The program that runs the script `text`.
     ///
-    /// `sh` starts faster than bash, so it runs the scripts that surely mean the same to both. `sh` would not refuse the
-    /// other scripts, but misread them: `sort x &> y` leaves `y` empty.
+    /// `sh` starts faster than bash, so it runs the scripts that surely mean the same to both. `sh`
+    /// would not refuse the other scripts, but misread them: `sort x &> y` leaves `y` empty.
     pub fn program(&self, text: OsString, parameters: Vec<OsString>) -> Program {
         let script = text.as_bytes();
         let is_misprinted = cfg!(target_os = "macos") && dialect::has_echo_without_newline(script);
@@ -102,9 +103,10 @@ impl Shell {
         !self.is_fixed && BASH.is_none() && dialect::is_for_bash(text)
     }
 
-    /// Whether the shell would do nothing but start `program`. That holds if `program` is a plain name, and the user has
-    /// not chosen a shell that may have a function of that name. The program can then start without a shell, which is
-    /// faster and passes on all variables of the environment.
+    /// Whether the shell would do nothing but start `program`. That holds if `program` is a plain
+    /// name, and the user has not chosen a shell that may have a function of that name. The program
+    /// can then start without a shell, which is faster and passes on all variables of the
+    /// environment.
     pub(super) fn is_unneeded_for(&self, program: &OsStr) -> bool {
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._+-".contains(byte);
         *self.name == *DEFAULT
@@ -123,7 +125,8 @@ pub(super) fn has_blank(word: &OsStr) -> bool {
     word.as_bytes().iter().any(u8::is_ascii_whitespace)
 }
 
-/// The file of a program that the system can start without a shell: a binary, or a script with `#!`.
+/// The file of a program that the system can start without a shell: a binary, or a script with
+/// `#!`.
 pub(super) fn find_program(name: &OsStr) -> Option<PathBuf> {
     find_executable(name).filter(|path| {
         let mut start = [0; 4];

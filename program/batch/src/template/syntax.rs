@@ -12,18 +12,21 @@ use super::placeholder::{Part, Placeholder, ValueSelector};
 pub struct Syntax {
     /// The text that is replaced by the argument: `{}`, or the text that `-I` names.
     pub mark: Vec<u8>,
-    /// The number of values of each command, if it is known. If it is zero, only `{#}` and `{%}` are placeholders.
+    /// The number of values of each command, if it is known. If it is zero, only `{#}` and `{%}`
+    /// are placeholders.
     pub count: Option<usize>,
-    /// The names of the values, if they have any: `{name}` stands for the first value with that name.
+    /// The names of the values, if they have any: `{name}` stands for the first value with that
+    /// name.
     pub names: Vec<Vec<u8>>,
-    /// Whether `{sample_id}` also stands for a column such as `Sample ID`, if there is only one like it.
+    /// Whether `{sample_id}` also stands for a column such as `Sample ID`, if there is only one
+    /// like it.
     pub has_loose_names: bool,
     /// Whether a template without a placeholder gets the argument at its end.
     pub appends: bool,
     /// How a command gets several arguments, if it does.
     pub batch: Option<Bundling>,
-    /// Whether `{1}` means the same as `{}`. This is the case if a command gets any number of arguments that have only
-    /// one column.
+    /// Whether `{1}` means the same as `{}`. This is the case if a command gets any number of
+    /// arguments that have only one column.
     pub is_first_all: bool,
     /// Whether placeholders for values are replaced by nothing, as for `-N0`.
     pub withholds: bool,
@@ -52,7 +55,8 @@ impl Syntax {
     /// The placeholder at `position` in `text`, and its length in bytes.
     ///
     /// # Errors
-    /// [`TemplateError::Unsupported`] if GNU parallel would replace the text there, and Tripod does not.
+    /// [`TemplateError::Unsupported`] if GNU parallel would replace the text there, and Tripod does
+    /// not.
     pub(super) fn at(
         &self,
         text: &[u8],
@@ -138,7 +142,8 @@ impl Syntax {
         })
     }
 
-    /// Like [`named`](Self::named), for a name at `position` that has only the letters and digits of one column's name.
+    /// Like [`named`](Self::named), for a name at `position` that has only the letters and digits
+    /// of one column's name.
     fn loosely_named(&self, text: &[u8], position: usize) -> Option<(Placeholder, usize)> {
         let letters = |name: &str| name.to_lowercase().replace([' ', '\u{a0}', '_', '-', '.'], "");
         let name = name_at(text, position).filter(|_| self.has_loose_names)?;
@@ -150,8 +155,8 @@ impl Syntax {
         Some((Placeholder::Value { which: ValueSelector::At(at), part }, len + 1))
     }
 
-    /// The error for text at `position` that is not a placeholder, but looks like the name of a column. The caller
-    /// ignores it within a program, such as `{print}` for awk.
+    /// The error for text at `position` that is not a placeholder, but looks like the name of a
+    /// column. The caller ignores it within a program, such as `{print}` for awk.
     ///
     /// # Errors
     /// If the header has that name in another form, which is an error even within a program.
@@ -177,8 +182,8 @@ impl Syntax {
         self.count.is_none_or(|count| position.unsigned_abs() as usize <= count)
     }
 
-    /// Whether `{position}` is a repetition count of a regular expression, as in `[0-9]{4}`. `before` is the byte before
-    /// the brace.
+    /// Whether `{position}` is a repetition count of a regular expression, as in `[0-9]{4}`.
+    /// `before` is the byte before the brace.
     fn is_repetition(&self, position: i32, before: Option<u8>) -> bool {
         let ends_group = matches!(before, Some(b']' | b')' | b'\\'));
         let ends_atom = before.is_some_and(|b| b.is_ascii_alphanumeric() || b == b'.');
@@ -191,8 +196,8 @@ impl Syntax {
     }
 }
 
-/// The name in `{name}` or `{name/.}` at `position`, unless the braces belong to the character before them, as in
-/// `${HOME}`, `%{http_code}`, `@{upstream}`, `^{commit}` and `{{Name}}`.
+/// The name in `{name}` or `{name/.}` at `position`, unless the braces belong to the character
+/// before them, as in `${HOME}`, `%{http_code}`, `@{upstream}`, `^{commit}` and `{{Name}}`.
 fn name_at(text: &[u8], position: usize) -> Option<&str> {
     let rest = text[position..].strip_prefix(b"{")?;
     let inner = &rest[..rest.iter().position(|byte| *byte == b'}')?];

@@ -46,7 +46,8 @@ fn check(program: &str, argument: &[u8], expected: &[u8]) {
     }
 }
 
-/// Checks only the executed program; the displayed one differs for programs that use their parameters.
+/// Checks only the executed program; the displayed one differs for programs that use their
+/// parameters.
 fn check_run(program: &str, argument: &[u8], expected: &[u8]) {
     let template = parse(program).expect("a good template");
     let [output, _] = outputs(&template, &values(&[OsStr::from_bytes(argument)]));

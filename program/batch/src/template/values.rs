@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
 use std::ops::Index;
 
-/// The values of one command: a single argument, or one from each list, column or member of a group. There is at
-/// least one.
+/// The values of one command: a single argument, or one from each list, column or member of a
+/// group. There is at least one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Values {
     first: OsString,
@@ -52,7 +52,8 @@ impl Values {
     }
 }
 
-/// Converts a position to an index among `count` values. Positions count from 1 at the start, or from -1 at the end.
+/// Converts a position to an index among `count` values. Positions count from 1 at the start, or
+/// from -1 at the end.
 pub fn index_of_position(position: i64, count: usize) -> Option<usize> {
     let distance =
         usize::try_from(position.unsigned_abs()).ok().filter(|d| (1..=count).contains(d))?;

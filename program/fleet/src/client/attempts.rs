@@ -26,8 +26,8 @@ use crate::frame::{
 };
 use crate::rules::{ExpectedUse, HealthEvidence, ResultVerdict, WorkerId};
 
-/// The cap on the sizes and times that a worker reports, so that sums cannot overflow: a petabyte, or 35 years in
-/// microseconds.
+/// The cap on the sizes and times that a worker reports, so that sums cannot overflow: a petabyte,
+/// or 35 years in microseconds.
 pub(super) const FIGURE_MAX: u64 = 1 << 50;
 
 type Done<O> = oneshot::Sender<Result<FinishedCommand<O>, NoResult>>;
@@ -38,12 +38,14 @@ pub(super) struct RemoteAttempt<O> {
     command: Arc<CommandFrame>,
     files: Vec<PathBuf>,
     input: Option<OpenInput>,
-    /// The result of the attempt. Its fields are filled in as they become known, and the outcome is set last.
+    /// The result of the attempt. Its fields are filled in as they become known, and the outcome is
+    /// set last.
     pub(super) finished: FinishedCommand<O>,
     on_start: Option<OnStart>,
     done: Done<O>,
     pub(super) delivery: Option<(WorkerId, DeliveryId)>,
-    /// The task that uploads the command's files and input. It exists until the command itself has been sent.
+    /// The task that uploads the command's files and input. It exists until the command itself has
+    /// been sent.
     upload: Option<AbortHandle>,
     pub(super) started: Option<Instant>,
     pub(super) used_bytes: u64,
@@ -255,7 +257,8 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// Stores a piece of a returned file. A file whose name the command has not asked for is an error.
+    /// Stores a piece of a returned file. A file whose name the command has not asked for is an
+    /// error.
     pub(super) fn on_file(
         &mut self,
         worker: WorkerId,
@@ -354,8 +357,8 @@ impl<O: Output> Client<O> {
         self.rules.ended(self.now(), worker, ticket, ending);
     }
 
-    /// Marks the largest running command of a worker as killed for memory. Call it when Slurm or Kubernetes has killed the
-    /// whole worker for memory.
+    /// Marks the largest running command of a worker as killed for memory. Call it when Slurm or
+    /// Kubernetes has killed the whole worker for memory.
     pub(super) fn blame_largest(&mut self, worker: WorkerId) {
         let of_worker = |it: &&mut Box<RemoteAttempt<O>>| {
             it.started.is_some() && it.delivery.is_some_and(|(id, _)| id == worker)
@@ -440,8 +443,8 @@ impl<O: Output> Client<O> {
         let _ = done.send(Ok(finished));
     }
 
-    /// Stores the files of a failed command in `directory`. They may be incomplete, so they must not appear where
-    /// results are expected.
+    /// Stores the files of a failed command in `directory`. They may be incomplete, so they must
+    /// not appear where results are expected.
     fn keep_left_over_files(&mut self, number: u64, files: Arrival, directory: &Path) {
         match files.commit() {
             Ok(paths) if paths.is_empty() => {}
@@ -456,8 +459,8 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// Warns once that a command will probably take longer than its worker lives. The estimate may be wrong, so the
-    /// command is still run.
+    /// Warns once that a command will probably take longer than its worker lives. The estimate may
+    /// be wrong, so the command is still run.
     fn warn_of_short_lifetime(&mut self, worker: WorkerId, number: u64) {
         let expected =
             self.attempts.get(&number).and_then(|attempt| Some(attempt.expected?.duration));
@@ -473,8 +476,8 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// Warns once if several commands return the same file. Each command had a copy of its own, so only the changes of
-    /// the last command are kept.
+    /// Warns once if several commands return the same file. Each command had a copy of its own, so
+    /// only the changes of the last command are kept.
     fn note_returned(&mut self, paths: &[PathBuf]) {
         let Some(known) = self.returned.as_mut().filter(|_| self.setup.files.is_private()) else {
             return;
@@ -490,8 +493,8 @@ impl<O: Output> Client<O> {
         ));
     }
 
-    /// Warns, once for each worker, if its release is too old for `--worker-tmp` or wildcards in `--return`, and the
-    /// command needs one of them.
+    /// Warns, once for each worker, if its release is too old for `--worker-tmp` or wildcards in
+    /// `--return`, and the command needs one of them.
     fn warn_of_earlier_release(&mut self, worker: WorkerId, number: u64) {
         let Some(link) = self.links.get_mut(&worker).filter(|link| link.needs_release_warning)
         else {
@@ -516,8 +519,8 @@ fn given(reason: String) -> CommandOutcome {
     CommandOutcome::Error(CommandError::Given(reason))
 }
 
-/// Sends files for the command with this `ticket`, or for all commands if it is `None`. On the worker they belong below
-/// `root`.
+/// Sends files for the command with this `ticket`, or for all commands if it is `None`. On the
+/// worker they belong below `root`.
 pub(super) async fn send_files(
     outbox: &Outbox,
     ticket: Option<DeliveryId>,

@@ -1,5 +1,5 @@
-//! A carrier and its pipes. A carrier is the local process, such as `ssh`, `srun` or `kubectl`, through whose standard
-//! input and output the client talks to a worker.
+//! A carrier and its pipes. A carrier is the local process, such as `ssh`, `srun` or `kubectl`,
+//! through whose standard input and output the client talks to a worker.
 
 use std::io::{self, PipeWriter, Write};
 use std::os::fd::OwnedFd;
@@ -19,27 +19,28 @@ use crate::frame::{Decoder, FAREWELL, FrameLimits};
 
 /// How long a carrier process, such as `ssh`, has to end by itself before it gets SIGTERM.
 const OWN_END_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a carrier process, such as `ssh`, has to end after SIGTERM before it gets SIGKILL. A waiting `srun` withdraws
-/// its job at SIGTERM.
+/// How long a carrier process, such as `ssh`, has to end after SIGTERM before it gets SIGKILL. A
+/// waiting `srun` withdraws its job at SIGTERM.
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(5);
-/// A shell script that prints its argument if its input ends without a line. It retries, because the pipe to the
-/// carrier does not block and may be full.
+/// A shell script that prints its argument if its input ends without a line. It retries, because
+/// the pipe to the carrier does not block and may be full.
 const FAREWELL_SCRIPT: &str =
     "trap '' HUP INT TERM; read -r line || until printf %s \"$0\"; do sleep 1; done";
 
-/// A running carrier: a process such as `ssh` that leads to a worker. Dropping it terminates the process, and lets the
-/// worker behind it wait for a new connection.
+/// A running carrier: a process such as `ssh` that leads to a worker. Dropping it terminates the
+/// process, and lets the worker behind it wait for a new connection.
 pub(super) struct Carrier {
     child: Child,
     /// The task that reads the carrier's standard error.
     listener: JoinHandle<()>,
-    /// When this pipe closes, even by `kill -9`, a small shell sends the worker the [farewell](FAREWELL), a line that tells
-    /// it to end instead of waiting for a new connection.
+    /// When this pipe closes, even by `kill -9`, a small shell sends the worker the
+    /// [farewell](FAREWELL), a line that tells it to end instead of waiting for a new connection.
     farewell: Option<PipeWriter>,
 }
 
 impl Carrier {
-    /// Returns the carrier, its output and its input. `on_line` gets each line of its standard error.
+    /// Returns the carrier, its output and its input. `on_line` gets each line of its standard
+    /// error.
     pub(super) async fn start(
         reaper: &Reaper,
         mut command: Command,
@@ -75,16 +76,16 @@ impl Carrier {
         Ok((carrier, output.map_err(no_pipe)?, input))
     }
 
-    /// Cancels the farewell line that would tell the worker to end, so that the worker keeps running when this carrier
-    /// ends.
+    /// Cancels the farewell line that would tell the worker to end, so that the worker keeps
+    /// running when this carrier ends.
     pub(super) fn retire(&mut self) {
         if let Some(mut trigger) = self.farewell.take() {
             let _ = trigger.write_all(b"\n");
         }
     }
 
-    /// Tells the worker to end, and ends the carrier process. With `may_end`, the carrier first gets a moment to end by
-    /// itself, and its status is returned if it does.
+    /// Tells the worker to end, and ends the carrier process. With `may_end`, the carrier first
+    /// gets a moment to end by itself, and its status is returned if it does.
     pub(super) async fn end(mut self, may_end: bool) -> Option<ExitStatus> {
         self.farewell = None;
         let patience = if may_end { OWN_END_TIMEOUT } else { Duration::ZERO };
@@ -95,8 +96,8 @@ impl Carrier {
                 signal::send(-self.child.pid, SIGKILL);
             }
         } else {
-            // Wait briefly for the carrier's last messages. The wait is limited, because a daemon may hold the pipe
-            // open.
+            // Wait briefly for the carrier's last messages. The wait is limited, because a daemon
+            // may hold the pipe open.
             let _ = timeout(OWN_END_TIMEOUT / 10, &mut self.listener).await;
         }
         Some(own.ok()?.ok()?.status)

@@ -1,4 +1,5 @@
-//! Lets workers see whether they share the client's directory. The same path may be another directory there.
+//! Lets workers see whether they share the client's directory. The same path may be another
+//! directory there.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,7 +16,8 @@ pub struct SharedDirectory(Option<PathBuf>);
 impl SharedDirectory {
     pub const PREFIX: &str = ".tripod-shared-";
 
-    /// Creates the marker file in the working directory, inside its subdirectory `preferred` if that exists.
+    /// Creates the marker file in the working directory, inside its subdirectory `preferred` if
+    /// that exists.
     pub fn mark(
         preferred: &Path,
         is_required: bool,

@@ -28,8 +28,8 @@ impl HostFiles {
 }
 
 impl<O: Output> Client<O> {
-    /// Reads the host files again if that is due. A new host gets a worker. A host that is gone from the list finishes
-    /// its commands, and gets no more.
+    /// Reads the host files again if that is due. A new host gets a worker. A host that is gone
+    /// from the list finishes its commands, and gets no more.
     pub(super) fn review_host_files(&mut self, now: Duration) {
         let Some(files) =
             self.host_files.as_mut().filter(|files| now >= files.read_at + READ_EVERY)
@@ -39,7 +39,8 @@ impl<O: Output> Client<O> {
         files.read_at = now;
         let read = files.list.read().map_err(|error| error.to_string());
         let known_error = std::mem::replace(&mut files.error, read.as_ref().err().cloned());
-        // An editor may be in the middle of writing, so a change counts only when two readings agree.
+        // An editor may be in the middle of writing, so a change counts only when two readings
+        // agree.
         let logins = match read {
             Ok(logins) if files.last_read.as_ref() == Some(&logins) => logins,
             Ok(logins) => return files.last_read = Some(logins),

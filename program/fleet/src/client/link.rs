@@ -1,7 +1,7 @@
 //! The client's state for one worker, and the handling of that worker's frames.
 //!
-//! A worker is not trusted. Its figures are capped, its texts are cut and made printable, it can only report on its own
-//! tickets, and a frame out of place ends the connection.
+//! A worker is not trusted. Its figures are capped, its texts are cut and made printable, it can
+//! only report on its own tickets, and a frame out of place ends the connection.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -29,14 +29,16 @@ use crate::rules::{HealthFinding, Offer, WorkerId, WorkerPhase};
 const JOBS_MAX: usize = 4096;
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 const NAME_WIDTH_MAX: usize = 64;
-/// How many messages of a worker are shown; later ones are dropped. `LINES_MAX` is how many of the last lines are kept from
-/// the standard error of its carrier process, such as `ssh`.
+/// How many messages of a worker are shown; later ones are dropped. `LINES_MAX` is how many of the
+/// last lines are kept from the standard error of its carrier process, such as `ssh`.
 const NOTES_MAX: usize = 10;
 const LINES_MAX: usize = 4;
-/// A worker may send this much more output for each job than the client has allowed, because a command's output is read
-/// once more after the command has ended. A worker that sends still more is disconnected.
+/// A worker may send this much more output for each job than the client has allowed, because a
+/// command's output is read once more after the command has ended. A worker that sends still more
+/// is disconnected.
 const OVERDRAFT_BYTES_MAX: u64 = 4 << 20;
-/// A starting worker is given up if it shows no sign of life for this long, or for `--silence` if that is longer.
+/// A starting worker is given up if it shows no sign of life for this long, or for `--silence` if
+/// that is longer.
 const START_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 const SILENT: &str = "it does not answer";
 const ASK_EVERY: Duration = Duration::from_millis(250);
@@ -53,25 +55,28 @@ pub(super) struct Link {
     /// The memory of the largest command that was waiting when the worker was requested.
     pub(super) wanted_bytes: u64,
     pub(super) ordered: Duration,
-    /// When the worker last showed a sign of life during its start; `None` while no time limit applies, as in the
-    /// engine's queue.
+    /// When the worker last showed a sign of life during its start; `None` while no time limit
+    /// applies, as in the engine's queue.
     pub(super) progress: Option<Duration>,
     /// Tells the worker's task to hang up; `None` once that task has ended.
     hangup: Option<Rc<Notify>>,
     outbox: Option<Arc<Outbox>>,
     identity: Option<WorkerIdentity>,
     pub(super) stage: LinkStage,
-    /// The last lines that the worker's carrier process, such as `ssh`, has written to standard error.
+    /// The last lines that the worker's carrier process, such as `ssh`, has written to standard
+    /// error.
     pub(super) words: VecDeque<String>,
     /// The engine's reason why the request for the worker still waits.
     pub(super) waits_for: Option<String>,
-    /// Whether the worker keeps running when its connection is lost, so that the client can connect to it again.
+    /// Whether the worker keeps running when its connection is lost, so that the client can connect
+    /// to it again.
     is_attachable: bool,
     /// Whether the user has been told that the worker's connection is lost.
     is_outage_told: bool,
     pub(super) budget_bytes: u64,
     pub(super) used_bytes: u64,
-    /// How many bytes of output and returned files the worker has sent without getting new credit for it.
+    /// How many bytes of output and returned files the worker has sent without getting new credit
+    /// for it.
     owed_bytes: u64,
     pub(super) done: u64,
     pub(super) has_worked: bool,
@@ -80,7 +85,8 @@ pub(super) struct Link {
     is_loss_told: bool,
     /// Whether the worker is of an earlier release, and the user has not been warned of that.
     pub(super) needs_release_warning: bool,
-    /// Whether the worker's host was taken off the list, so that the worker ends after its commands.
+    /// Whether the worker's host was taken off the list, so that the worker ends after its
+    /// commands.
     pub(super) is_leaving: bool,
     /// Why the worker's last unsuccessful command has failed.
     pub(super) problem: String,
@@ -98,8 +104,8 @@ pub(super) enum LinkStage {
     Abandoned(Option<String>),
     Working,
     Lost,
-    /// The worker has ended. The text is the reason from its last frame, which is empty if the client told it to end.
-    /// `None` if the worker was lost, and so gave no reason.
+    /// The worker has ended. The text is the reason from its last frame, which is empty if the
+    /// client told it to end. `None` if the worker was lost, and so gave no reason.
     Gone(Option<String>),
 }
 
@@ -194,8 +200,8 @@ impl<O: Output> Client<O> {
         };
     }
 
-    /// Replaces the last messages of the worker's carrier process, such as `srun`, with the `cause` that Slurm or
-    /// Kubernetes reports, which explains the worker's end better.
+    /// Replaces the last messages of the worker's carrier process, such as `srun`, with the `cause`
+    /// that Slurm or Kubernetes reports, which explains the worker's end better.
     pub(super) fn on_cause_of_end(&mut self, id: WorkerId, cause: &str) {
         self.link(id).words = [in_one_line(cause.lines())].into();
     }
@@ -244,7 +250,8 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// The job or pod of a worker that has ended without being asked to, so that its engine can be asked for the cause.
+    /// The job or pod of a worker that has ended without being asked to, so that its engine can be
+    /// asked for the cause.
     pub(super) fn place_of_unexplained_end(&self, id: WorkerId) -> Option<String> {
         let link = &self.links[&id];
         let is_asked_for =
@@ -258,12 +265,14 @@ impl<O: Output> Client<O> {
         link.words.drain(..link.words.len().saturating_sub(LINES_MAX));
     }
 
-    /// Notes a sign of life during the start. If `is_timed`, the next sign must come within the start timeout.
+    /// Notes a sign of life during the start. If `is_timed`, the next sign must come within the
+    /// start timeout.
     pub(super) fn on_progress(&mut self, id: WorkerId, is_timed: bool) {
         self.link(id).progress = is_timed.then(|| self.now());
     }
 
-    /// Applies the frames that have arrived. Returns false if no more frames are to be read from this worker.
+    /// Applies the frames that have arrived. Returns false if no more frames are to be read from
+    /// this worker.
     pub(super) fn on_frames(
         &mut self,
         id: WorkerId,
@@ -447,7 +456,8 @@ impl<O: Output> Client<O> {
         }
         match frame {
             FromWorker::Ping { sent, usage, paused, used_bytes } => {
-                // Do not answer a worker that does not read its frames, since the answers would pile up.
+                // Do not answer a worker that does not read its frames, since the answers would
+                // pile up.
                 if !self.links[&id].outbox().is_some_and(|outbox| outbox.is_clogged())
                     && self.rules.answer(now, id)
                 {
@@ -512,8 +522,8 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// Handles the report of worker `id` that the worker `other` is gone. The report counts only if both are on the
-    /// same machine.
+    /// Handles the report of worker `id` that the worker `other` is gone. The report counts only if
+    /// both are on the same machine.
     fn on_gone(&mut self, id: WorkerId, other: &WorkerIdentity) {
         if self.links[&id].identity.as_ref().is_none_or(|own| own.space != other.space) {
             return;
@@ -603,7 +613,8 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// Handles the end of a worker's connection: the worker counts as lost, or as abandoned if it was still starting.
+    /// Handles the end of a worker's connection: the worker counts as lost, or as abandoned if it
+    /// was still starting.
     pub(super) fn on_closed(&mut self, id: WorkerId) {
         let link = self.link(id);
         link.outbox = None;
@@ -614,8 +625,8 @@ impl<O: Output> Client<O> {
         self.settle();
     }
 
-    /// Handles the end of a worker's carrier. `status` is set if the carrier ended by itself. `error` is `None` if the
-    /// client has hung up, or the worker has announced its end.
+    /// Handles the end of a worker's carrier. `status` is set if the carrier ended by itself.
+    /// `error` is `None` if the client has hung up, or the worker has announced its end.
     pub(super) fn on_carrier_ended(
         &mut self,
         id: WorkerId,

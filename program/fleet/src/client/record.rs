@@ -1,4 +1,5 @@
-//! The records of workers in the run log, and the earlier workers that a resumed run has to wait for.
+//! The records of workers in the run log, and the earlier workers that a resumed run has to wait
+//! for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -47,8 +48,8 @@ pub enum WorkerState {
     Ended,
 }
 
-/// The workers of earlier runs whose end the log does not confirm. No command starts while such a worker may still run
-/// commands.
+/// The workers of earlier runs whose end the log does not confirm. No command starts while such a
+/// worker may still run commands.
 #[derive(Debug, Default)]
 pub struct EarlierWorkers {
     /// The name of each worker, and how long it may outlive its client.
@@ -100,8 +101,8 @@ impl EarlierWorkers {
         self.unconfirmed.keys()
     }
 
-    /// Removes the workers for which `is_gone` returns true, given their identity and how long they may outlive their
-    /// client. Returns a record of each worker's end.
+    /// Removes the workers for which `is_gone` returns true, given their identity and how long they
+    /// may outlive their client. Returns a record of each worker's end.
     pub(super) fn remove(
         &mut self,
         is_gone: impl Fn(&WorkerIdentity, Duration) -> bool,

@@ -1,7 +1,9 @@
-//! The task that attends to one worker: from the request to its engine until its last carrier has ended.
+//! The task that attends to one worker: from the request to its engine until its last carrier has
+//! ended.
 //!
-//! If the connection closes or falls silent, the task starts another carrier and attaches to the same worker again. The
-//! [rules](crate::rules) end these tries when the worker has been silent for too long.
+//! If the connection closes or falls silent, the task starts another carrier and attaches to the
+//! same worker again. The [rules](crate::rules) end these tries when the worker has been silent for
+//! too long.
 
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
@@ -25,14 +27,17 @@ use crate::engine::{CarrierKind, Engine, WorkerRequest};
 use crate::frame::{Decoder, FrameLimits, FromClient, FromWorker, Outbox, WorkerIdentity};
 use crate::lease;
 
-/// A login that takes longer than this no longer counts towards the limit on simultaneous logins, so that the next
-/// login can begin. A login that reconnects to a worker also waits at most this long for its turn.
+/// A login that takes longer than this no longer counts towards the limit on simultaneous logins,
+/// so that the next login can begin. A login that reconnects to a worker also waits at most this
+/// long for its turn.
 const LOGIN_TURN: Duration = Duration::from_secs(3);
-/// The longest time for which a request for a worker may be [doubtful](RequestStatus::Doubtful), that is, held up by an
-/// obstacle that may not go away. The request is then given up. A request that finds no room in the cluster may be
-/// replaced by a smaller one after the same time. A quarter of `--silence` applies if that is shorter.
+/// The longest time for which a request for a worker may be [doubtful](RequestStatus::Doubtful),
+/// that is, held up by an obstacle that may not go away. The request is then given up. A request
+/// that finds no room in the cluster may be replaced by a smaller one after the same time. A
+/// quarter of `--silence` applies if that is shorter.
 const DOUBT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The shortest and the longest time between two status queries to an engine. The time grows with the wait.
+/// The shortest and the longest time between two status queries to an engine. The time grows with
+/// the wait.
 const POLL_EVERY: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(15)];
 /// The pause between two tries to attach doubles from the first value to the second.
 const ATTACH_PAUSES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(4)];
@@ -45,8 +50,8 @@ struct Session<O> {
     order: WorkerRequest,
     reaper: Reaper,
     silence: Duration,
-    /// The carriers (processes such as `ssh`) that have reached the worker, with the current carrier last. The worker may
-    /// be a child of the first.
+    /// The carriers (processes such as `ssh`) that have reached the worker, with the current
+    /// carrier last. The worker may be a child of the first.
     carriers: RefCell<Vec<Carrier>>,
     /// How far the worker's frames have been read.
     position: Cell<u64>,
@@ -145,8 +150,8 @@ impl<O: Output> Session<O> {
         }
     }
 
-    /// Ends the carriers, reports why the worker has ended, and releases its job or pod. `result` is `None` if the
-    /// client has hung up.
+    /// Ends the carriers, reports why the worker has ended, and releases its job or pod. `result`
+    /// is `None` if the client has hung up.
     async fn finish(self, result: Option<Result<(), NoWorker>>) {
         let Self { client, engine, order, reaper, carriers, .. } = self;
         let id = order.number;
@@ -170,8 +175,8 @@ impl<O: Output> Session<O> {
     }
 
     async fn start_worker(&self) -> Result<(Inbox, Writer), NoWorker> {
-        // A Slurm job waits in the queue while its carrier, `srun`, already runs. A pod has to run before its carrier
-        // can start.
+        // A Slurm job waits in the queue while its carrier, `srun`, already runs. A pod has to run
+        // before its carrier can start.
         let waits_in_carrier = matches!(*self.engine, Engine::Slurm(_));
         if matches!(*self.engine, Engine::Kubernetes(_)) {
             let grant = self.until_placed().await?;
@@ -261,8 +266,9 @@ impl<O: Output> Session<O> {
         }
     }
 
-    /// Returns the message, with advice, for a request that waits because the cluster has no room. If the wait `is_overdue`
-    /// and the pool has no worker yet, it makes later requests smaller if it can, and returns an error to end this request.
+    /// Returns the message, with advice, for a request that waits because the cluster has no room.
+    /// If the wait `is_overdue` and the pool has no worker yet, it makes later requests smaller if
+    /// it can, and returns an error to end this request.
     fn explain_or_shrink(
         &self,
         reason: &str,
@@ -299,7 +305,8 @@ impl<O: Output> Session<O> {
         Ok(())
     }
 
-    /// Lets `read` run until the worker ends, which gives `None`, or until there is a new connection to it.
+    /// Lets `read` run until the worker ends, which gives `None`, or until there is a new
+    /// connection to it.
     async fn until_replaced(
         &self,
         read: impl Future<Output = Result<(), NoWorker>>,
@@ -322,8 +329,8 @@ impl<O: Output> Session<O> {
         replacement.await.map(Some).ok_or(NoWorker::Closed)
     }
 
-    /// Waits until the connection is closed or silent, and then makes a new connection. `None` if the old connection
-    /// has closed and the worker is gone.
+    /// Waits until the connection is closed or silent, and then makes a new connection. `None` if
+    /// the old connection has closed and the worker is gone.
     async fn attach_again(&self) -> Option<Attachment> {
         let mut pause = ATTACH_PAUSES[0];
         loop {
@@ -334,8 +341,8 @@ impl<O: Output> Session<O> {
                 Ok(Ok(Some(attachment))) => return Some(attachment),
                 Ok(Ok(None)) => {}
                 Ok(Err(NoWorker::Unfit { .. })) => {
-                    // The new carrier has not found the worker, but it may have reached another machine. So give up
-                    // only once the old connection has closed.
+                    // The new carrier has not found the worker, but it may have reached another
+                    // machine. So give up only once the old connection has closed.
                     while !self.is_detached.get() {
                         self.detached.notified().await;
                     }
@@ -349,7 +356,8 @@ impl<O: Output> Session<O> {
         }
     }
 
-    /// Returns the worker's identity once its connection has closed, or has been silent for a quarter of `--silence`.
+    /// Returns the worker's identity once its connection has closed, or has been silent for a
+    /// quarter of `--silence`.
     async fn until_unreachable(&self) -> WorkerIdentity {
         loop {
             let patience_left = self.patience_left();
@@ -376,7 +384,8 @@ impl<O: Output> Session<O> {
         self.engine.cause_of_end(&self.reaper, &place).await.is_some()
     }
 
-    /// Reaches the `worker` through a new carrier. `None` if the old connection has recovered meanwhile.
+    /// Reaches the `worker` through a new carrier. `None` if the old connection has recovered
+    /// meanwhile.
     async fn attach(&self, worker: WorkerIdentity) -> Result<Option<Attachment>, NoWorker> {
         let logins = Rc::clone(&self.client.borrow().logins);
         let turn = timeout(LOGIN_TURN, logins.acquire()).await;
@@ -398,8 +407,8 @@ impl<O: Output> Session<O> {
                 let pipe = writer.0.copy_of_pipe().ok_or(NoWorker::Closed)?;
                 Ok(Some(Attachment { carrier, inbox, pipe, position }))
             }
-            // The old connection has delivered frames meanwhile, and the new connection would repeat them. Keep the old
-            // one.
+            // The old connection has delivered frames meanwhile, and the new connection would
+            // repeat them. Keep the old one.
             FromWorker::Attached { .. } => Ok(None),
             _ => Err(crate::engine::start::unfit("the worker is not there")),
         }

@@ -1,8 +1,9 @@
 //! When to ask an engine for a worker, when to release one, and when to give up.
 //!
-//! A *source* is a fixed machine, or the pool of Slurm or Kubernetes. A source that fails is tried again for as long as
-//! the run lasts, with growing pauses. The run ends if it has no worker and no source is expected to provide one. A
-//! pool has no more workers than the waiting commands can keep busy.
+//! A *source* is a fixed machine, or the pool of Slurm or Kubernetes. A source that fails is tried
+//! again for as long as the run lasts, with growing pauses. The run ends if it has no worker and no
+//! source is expected to provide one. A pool has no more workers than the waiting commands can keep
+//! busy.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,21 +21,22 @@ use crate::engine::{Engine, WorkerRequest};
 use crate::frame::FromClient;
 use crate::rules::{ComingWorkers, Offer, WorkerId, WorkerPhase};
 
-/// A source of workers (a host, Slurm or Kubernetes) is not given up for failed starts until this many workers in a row
-/// have failed to start.
+/// A source of workers (a host, Slurm or Kubernetes) is not given up for failed starts until this
+/// many workers in a row have failed to start.
 const FAILURES_MIN: u32 = 3;
 /// The shortest and the longest pause after a failure. The pause doubles with each failure.
 const PAUSES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(60)];
 /// A worker that ends within this time without starting a command counts as a failed start.
 const SHORT_LIFE: Duration = Duration::from_secs(10);
-/// The first time is how long a requested worker counts as about to arrive. After that, the user is told of the wait.
-/// The user is told after the second, shorter time if the engine gives a reason, or if the run ends.
+/// The first time is how long a requested worker counts as about to arrive. After that, the user is
+/// told of the wait. The user is told after the second, shorter time if the engine gives a reason,
+/// or if the run ends.
 const EXPECTED_WITHIN: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(2)];
-/// A worker of a pool is released after this time without a command, and a request for a worker is withdrawn at this
-/// age. Both happen only while no command waits.
+/// A worker of a pool is released after this time without a command, and a request for a worker is
+/// withdrawn at this age. Both happen only while no command waits.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
-/// The most items in messages about workers that have not come: different reasons for a wait at one engine, last failures
-/// of engines, and machines that never answered. Further items are left out.
+/// The most items in messages about workers that have not come: different reasons for a wait at one
+/// engine, last failures of engines, and machines that never answered. Further items are left out.
 const REASONS_MAX: usize = 5;
 
 #[derive(Debug)]
@@ -45,23 +47,23 @@ pub(super) struct WorkerSource {
     /// How many workers in a row have failed to start. `problem` says why the last one failed.
     failures: u32,
     pub(super) problem: Option<String>,
-    /// Set if another try would not help. The value says whether the cause is that the machine does not share the
-    /// directory.
+    /// Set if another try would not help. The value says whether the cause is that the machine does
+    /// not share the directory.
     unfit: Option<bool>,
     next_try: Duration,
     /// When the first of the `failures` happened.
     failing_since: Duration,
-    /// Whether the source gets time to recover from failures, normally because it has provided a working worker. For a
-    /// pool it is true from the start, since the pool has accepted the trial request. A change in the files of
-    /// `--sshloginfile` sets it for all hosts.
+    /// Whether the source gets time to recover from failures, normally because it has provided a
+    /// working worker. For a pool it is true from the start, since the pool has accepted the trial
+    /// request. A change in the files of `--sshloginfile` sets it for all hosts.
     has_worked: bool,
     /// Whether the user has taken this host off the list of hosts.
     pub(super) is_removed: bool,
-    /// The memory budget of this source's workers. For a pool, it is set only if a worker has turned out to have less
-    /// than was requested.
+    /// The memory budget of this source's workers. For a pool, it is set only if a worker has
+    /// turned out to have less than was requested.
     budget_bytes: Option<u64>,
-    /// The reasons for a wait that the user has been shown, with their numbers removed so that similar reasons compare
-    /// equal.
+    /// The reasons for a wait that the user has been shown, with their numbers removed so that
+    /// similar reasons compare equal.
     told: Vec<String>,
     /// The reduced worker size that was last reported to the user.
     lowered_to: Option<String>,
@@ -88,14 +90,15 @@ impl WorkerSource {
         }
     }
 
-    /// Notes that a worker of this source has started a command, or has lived long enough to count as working.
+    /// Notes that a worker of this source has started a command, or has lived long enough to count
+    /// as working.
     pub(super) fn note_success(&mut self) {
         self.failures = 0;
         self.has_worked = true;
     }
 
-    /// Notes whether the host is still in the files of `--sshloginfile`. A removed host is not given up at once, so that
-    /// the user has time to correct the list.
+    /// Notes whether the host is still in the files of `--sshloginfile`. A removed host is not
+    /// given up at once, so that the user has time to correct the list.
     pub(super) fn set_listed(&mut self, now: Duration, is_listed: bool) {
         self.has_worked = true;
         if std::mem::replace(&mut self.is_removed, !is_listed) == is_listed {
@@ -108,8 +111,9 @@ impl WorkerSource {
         self.unfit.is_some() || self.is_removed
     }
 
-    /// Whether no worker is expected from this source any more. A source that has worked gets twice the `silence` to
-    /// recover. A source that never has, such as a mistyped host, gets no extra time.
+    /// Whether no worker is expected from this source any more. A source that has worked gets twice
+    /// the `silence` to recover. A source that never has, such as a mistyped host, gets no extra
+    /// time.
     fn has_given_up(&self, now: Duration, silence: Duration) -> bool {
         let patience = if self.has_worked { silence.saturating_mul(2) } else { Duration::ZERO };
         self.unfit.is_some()
@@ -192,7 +196,8 @@ impl<O: Output> Client<O> {
         jobs.map_or(pool.usual.processors, Into::into)
     }
 
-    /// How many of the waiting commands a worker of `pool` will run at once, by its jobs and its memory.
+    /// How many of the waiting commands a worker of `pool` will run at once, by its jobs and its
+    /// memory.
     fn commands_for_each_worker(&self, pool: WorkerPool) -> usize {
         let least_bytes = self
             .rules
@@ -207,8 +212,9 @@ impl<O: Output> Client<O> {
             .clamp(1, usize::from(u16::MAX))
     }
 
-    /// The memory of a new worker of `pool`: enough for all its jobs, and for the largest command, which has `wanted_bytes`.
-    /// An estimate only enlarges a worker. It may come from a small trial, and a worker that is too small kills its commands.
+    /// The memory of a new worker of `pool`: enough for all its jobs, and for the largest command,
+    /// which has `wanted_bytes`. An estimate only enlarges a worker. It may come from a small
+    /// trial, and a worker that is too small kills its commands.
     fn memory_bytes(&self, pool: WorkerPool, wanted_bytes: u64) -> u64 {
         let count = self.jobs_of(pool).min(self.rules.waiting().len() + self.backlog) as u64;
         let typical = self.rules.waiting().map(|expected_use| expected_use.bytes).min().flatten();
@@ -266,7 +272,8 @@ impl<O: Output> Client<O> {
             ComingWorkers { budget_bytes, is_near: self.links.values().any(is_near) };
     }
 
-    /// Releases the workers of pools that have nothing to do, or that can run none of the waiting commands.
+    /// Releases the workers of pools that have nothing to do, or that can run none of the waiting
+    /// commands.
     fn release_idle(&mut self, now: Duration) {
         let is_quiet = self.rules.waiting().len() == 0;
         let is_spare = |(id, worker): &(WorkerId, &crate::rules::Worker)| {
@@ -312,7 +319,8 @@ impl<O: Output> Client<O> {
         for link in self.links.values().filter(|link| link.stage == LinkStage::Coming) {
             let source = &mut self.sources[link.source];
             let waited = now.saturating_sub(link.ordered);
-            // Use the carrier's message only after a longer wait, because the engine will soon give a better reason.
+            // Use the carrier's message only after a longer wait, because the engine will soon give
+            // a better reason.
             let of_carrier = link.words.back().filter(|_| {
                 link.memory_bytes.is_some()
                     && link.progress.is_none()
@@ -354,7 +362,8 @@ impl<O: Output> Client<O> {
         self.update_coming_workers(self.now());
     }
 
-    /// Handles a worker that has ended or failed to start. `reason` is `None` if the client told it to end.
+    /// Handles a worker that has ended or failed to start. `reason` is `None` if the client told it
+    /// to end.
     pub(super) fn on_worker_ended(
         &mut self,
         id: WorkerId,
@@ -373,7 +382,8 @@ impl<O: Output> Client<O> {
         }
         let Some(reason) = reason.filter(|_| !has_served) else { return };
         if let Some(NoWorker::TooLarge(_)) = error {
-            // Several requests of the same size are refused together, so report each new size only once.
+            // Several requests of the same size are refused together, so report each new size only
+            // once.
             let message = format!("{}: {reason}", source.engine.name());
             let amount = reason.rsplit(',').next().unwrap_or_default();
             if source.lowered_to.replace(amount.to_owned()).as_deref() != Some(amount) {

@@ -1,7 +1,8 @@
 //! Decides which engines get each word of `--engine-arg`.
 //!
-//! An option such as `slurm:--partition=short` goes only to the engine that it names. Other options go to all engines,
-//! except that `ssh` has no long options. A word that is no option is the value of the option before it.
+//! An option such as `slurm:--partition=short` goes only to the engine that it names. Other options
+//! go to all engines, except that `ssh` has no long options. A word that is no option is the value
+//! of the option before it.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -48,7 +49,8 @@ impl EngineOptions {
         if self.engine_args.iter().any(is_absent) { Err(PlanError::NoTaker) } else { Ok(()) }
     }
 
-    /// A warning if some word goes to no engine, or to several, which rarely give it the same meaning.
+    /// A warning if some word goes to no engine, or to several, which rarely give it the same
+    /// meaning.
     pub fn doubt_of_arguments(&self) -> Option<String> {
         let (takers, word) = self.addressed_words().find(|(takers, _)| takers.len() != 1)?;
         let word = tripod_text::printable::one_line(word);

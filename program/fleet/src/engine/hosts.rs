@@ -34,7 +34,8 @@ pub struct HostList {
 impl HostList {
     pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
-    /// Reads the current list of hosts. As in GNU parallel, a login counts once however often it is named.
+    /// Reads the current list of hosts. As in GNU parallel, a login counts once however often it is
+    /// named.
     pub fn read(&self) -> Result<Vec<Login>, PlanError> {
         let mut logins = self.fixed.clone();
         for path in &self.files {
@@ -69,8 +70,8 @@ impl Login {
         Ok(lines.map(Self::parse_list).collect::<Result<Vec<_>, _>>()?.concat())
     }
 
-    /// Parses logins that are separated by commas or line ends. A doubled or escaped comma is a literal comma within a
-    /// login.
+    /// Parses logins that are separated by commas or line ends. A doubled or escaped comma is a
+    /// literal comma within a login.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, PlanError> {
         let escaped = text.replace(",,", "\0").replace("\\,", "\0");
         let logins = escaped.split([',', '\n']).map(str::trim).filter(|login| !login.is_empty());
@@ -113,10 +114,12 @@ impl Login {
         }
         let command = self.command.as_ref().or(options.ssh.as_ref());
         let mut words = command.map_or_else(|| vec!["ssh".into()], |command| by_shell(command));
-        // The user's options come first, because ssh uses the first value of an option that is given twice.
+        // The user's options come first, because ssh uses the first value of an option that is
+        // given twice.
         words.extend(options.arguments_for(ArgumentEngine::Ssh));
         if command.is_none() {
-            // Start no ssh control master: it would end with this run, and take the sessions of other programs with it.
+            // Start no ssh control master: it would end with this run, and take the sessions of
+            // other programs with it.
             let own = [
                 "-T",
                 "-oBatchMode=yes",

@@ -1,7 +1,9 @@
-//! Kubernetes: a Job with one pod for each worker, through the user's `kubectl`. The role `edit` is enough.
+//! Kubernetes: a Job with one pod for each worker, through the user's `kubectl`. The role `edit` is
+//! enough.
 //!
-//! The worker starts by `kubectl exec`, because `attach` would put all output into the logs of the cluster. The pod's
-//! own process only waits for the worker, so an abandoned Job ends and then removes itself.
+//! The worker starts by `kubectl exec`, because `attach` would put all output into the logs of the
+//! cluster. The pod's own process only waits for the worker, so an abandoned Job ends and then
+//! removes itself.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -25,8 +27,8 @@ const JOB_LABEL: &str = "tripod-job";
 /// The user and group `nobody`.
 const NOBODY: u32 = 65_534;
 
-/// The script that is the main process of a pod. It waits up to five minutes for a worker to start, and then for the
-/// worker to end. It passes SIGTERM on to the worker.
+/// The script that is the main process of a pod. It waits up to five minutes for a worker to start,
+/// and then for the worker to end. It passes SIGTERM on to the worker.
 const KEEPER: &str = r#"file=/dev/shm/$0; left=300
 is_alive() { read -r pid <"$file" && kill -0 "$pid"; } 2>/dev/null
 trap 'left=0; is_alive && kill "$pid"' TERM
@@ -47,7 +49,8 @@ pub(super) fn job_name(order: &WorkerRequest) -> String {
     format!("tripod-{}-{}", order.tag, order.number)
 }
 
-/// The line of shell that writes the worker's process ID to a file, where the pod's main process ([`KEEPER`]) reads it.
+/// The line of shell that writes the worker's process ID to a file, where the pod's main process
+/// ([`KEEPER`]) reads it.
 pub(super) fn prelude(order: &WorkerRequest) -> String {
     format!("echo $$ >/dev/shm/{}", job_name(order))
 }
@@ -81,8 +84,8 @@ impl Kubernetes {
         Ok(kubernetes)
     }
 
-    /// Changes Tripod's defaults until the server would accept the pod. The pod needs its own check, because the server
-    /// accepts a Job even if it will refuse the Job's pod.
+    /// Changes Tripod's defaults until the server would accept the pod. The pod needs its own
+    /// check, because the server accepts a Job even if it will refuse the Job's pod.
     fn fit_namespace(&mut self, mut order: WorkerRequest) -> Result<(), PlanError> {
         let mut is_restricted = false;
         // The server names only the first rule that a pod breaks.
@@ -100,8 +103,8 @@ impl Kubernetes {
                 self.pool.set(lower);
                 order.shape = lower.usual;
             } else {
-                // Other errors are not final: the quota may have room later, and a role may allow Jobs but no pods. The
-                // Job's events will show any real problem.
+                // Other errors are not final: the quota may have room later, and a role may allow
+                // Jobs but no pods. The Job's events will show any real problem.
                 break;
             }
         }
@@ -122,7 +125,8 @@ impl Kubernetes {
         pod
     }
 
-    /// Adds the settings that the Pod Security Standard `restricted` demands, unless the template sets them itself.
+    /// Adds the settings that the Pod Security Standard `restricted` demands, unless the template
+    /// sets them itself.
     fn restrict(&mut self) {
         let set_default = |field: &mut Value, value: Value| {
             if field.is_null() {
@@ -145,7 +149,8 @@ impl Kubernetes {
         set_default(&mut context["capabilities"]["drop"], json!(["ALL"]));
     }
 
-    /// Keeps the run in its cluster and namespace if the user switches to others. The user's own options come later, and win.
+    /// Keeps the run in its cluster and namespace if the user switches to others. The user's own
+    /// options come later, and win.
     fn pin_context(&mut self) {
         // Within a pod there may be no configuration, and the default namespace is the pod's.
         let config =

@@ -8,8 +8,8 @@ use tripod_text::units::{Elapsed, Size, plural};
 use super::EngineOptions;
 
 const WORKERS_DEFAULT: usize = 4;
-/// The default memory of a worker for each processor. A worker that is made smaller to find room keeps at least half of
-/// this amount.
+/// The default memory of a worker for each processor. A worker that is made smaller to find room
+/// keeps at least half of this amount.
 pub(super) const PROCESSOR_BYTES: u64 = 2 << 30;
 /// A command that outgrows the workers gets a worker that is up to this many times as large.
 const GROWTH_MAX: u64 = 4;
@@ -24,12 +24,13 @@ pub(crate) struct WorkerPool {
     pub(crate) usual: WorkerSize,
     /// The most memory that is requested for a worker.
     pub(crate) largest_bytes: u64,
-    /// Whether the user has chosen the number of processors. The next two fields say the same for memory and lifetime.
-    /// Tripod may lower only the values that the user has not chosen.
+    /// Whether the user has chosen the number of processors. The next two fields say the same for
+    /// memory and lifetime. Tripod may lower only the values that the user has not chosen.
     are_processors_given: bool,
     pub(crate) is_memory_given: bool,
     is_lifetime_given: bool,
-    /// Whether workers have been made smaller to find room. They then grow only as far as one command needs.
+    /// Whether workers have been made smaller to find room. They then grow only as far as one
+    /// command needs.
     pub(crate) is_crowded: bool,
 }
 
@@ -55,7 +56,8 @@ pub(crate) enum RequestStatus {
     Waiting(String),
     /// The obstacle may be gone in a moment. If it is not, waiting longer will not help.
     Doubtful(RequestObstacle),
-    /// There is no room for so much of the resource. Room may come, but perhaps no place is ever that large.
+    /// There is no room for so much of the resource. Room may come, but perhaps no place is ever
+    /// that large.
     Crowded(String, Resource),
     /// The request can never be granted as it is.
     Refused(RequestObstacle),
@@ -72,8 +74,8 @@ pub(crate) struct RequestObstacle {
     pub(crate) excess: Option<Resource>,
 }
 
-/// The resources that the engine has granted to a worker. If `processors` or `memory_bytes` is `None`, the worker finds
-/// that limit by itself.
+/// The resources that the engine has granted to a worker. If `processors` or `memory_bytes` is
+/// `None`, the worker finds that limit by itself.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct GrantedResources {
     /// The name of the pod, or the ID of the job.
@@ -84,8 +86,8 @@ pub(crate) struct GrantedResources {
 }
 
 impl WorkerPool {
-    /// The user's `options` come first, then the `default`, as far as the `largest` node allows. The memory of the `default`
-    /// is for one processor.
+    /// The user's `options` come first, then the `default`, as far as the `largest` node allows.
+    /// The memory of the `default` is for one processor.
     pub(super) fn new(
         options: &EngineOptions,
         default: WorkerSize,
@@ -122,8 +124,8 @@ impl WorkerPool {
         budget_bytes.saturating_add(budget_bytes / 4).saturating_add(128 << 20)
     }
 
-    /// This pool, with the `excess` resource lowered to half of the amount in the `refused` request. `None` if the user
-    /// has chosen that value, or if it cannot be smaller.
+    /// This pool, with the `excess` resource lowered to half of the amount in the `refused`
+    /// request. `None` if the user has chosen that value, or if it cannot be smaller.
     pub(crate) fn lowered(mut self, refused: WorkerSize, excess: Resource) -> Option<Self> {
         let usual = &mut self.usual;
         match excess {
@@ -154,8 +156,8 @@ impl WorkerPool {
         Some(self)
     }
 
-    /// This pool with half as much of a `scarce` resource as a `waiting` worker has, if a command of `needed_bytes` still
-    /// fits. The largest worker stays as it is, since room may come.
+    /// This pool with half as much of a `scarce` resource as a `waiting` worker has, if a command
+    /// of `needed_bytes` still fits. The largest worker stays as it is, since room may come.
     pub(crate) fn shrunk(
         self,
         waiting: WorkerSize,

@@ -1,7 +1,7 @@
 //! Slurm: a step on each node of the allocation, or a job for each worker.
 //!
-//! Each worker has an `srun` of its own, because one `srun` for many nodes copies its input to all and mixes their output.
-//! While a job waits, `squeue` tells why.
+//! Each worker has an `srun` of its own, because one `srun` for many nodes copies its input to all
+//! and mixes their output. While a job waits, `squeue` tells why.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -40,7 +40,8 @@ const STEP_VARIABLES: [&str; 7] = [
     "SLURM_STDOUTMODE",
     "SLURM_STDINMODE",
 ];
-/// A line of shell that makes a new job print its ID, and the time that Slurm has really given to it.
+/// A line of shell that makes a new job print its ID, and the time that Slurm has really given to
+/// it.
 pub(super) const PRELUDE: &str = r#"printf '\n@tripod job %s %s\n' "$SLURM_JOB_ID" "$(squeue -h -j "$SLURM_JOB_ID" -o %L 2>/dev/null </dev/null)""#;
 
 #[derive(Debug)]
@@ -57,8 +58,8 @@ pub(crate) struct Slurm {
 
 /// The beginning of the command line for a worker with the user's `arguments`.
 fn srun(arguments: &Arguments) -> impl Iterator<Item = OsString> {
-    // Without `--overlap`, an `srun` within a command would wait for the processors of its own worker. But Slurm refuses
-    // that option beside `--exclusive`.
+    // Without `--overlap`, an `srun` within a command would wait for the processors of its own
+    // worker. But Slurm refuses that option beside `--exclusive`.
     let is_exclusive =
         arguments.words().iter().any(|it| it.as_encoded_bytes().starts_with(b"--exclusive"));
     SRUN.into_iter().chain((!is_exclusive).then_some("--overlap")).map(OsString::from)
@@ -122,7 +123,8 @@ fn host_names(list: &OsStr) -> Result<String, PlanError> {
 }
 
 impl Slurm {
-    /// Finds a request that Slurm accepts. Only values that the user has not chosen are changed for that.
+    /// Finds a request that Slurm accepts. Only values that the user has not chosen are changed for
+    /// that.
     pub(super) fn check(options: &EngineOptions, tag: &str) -> Result<Self, PlanError> {
         let mut arguments = Arguments::new(options, |name| env::var(name).ok());
         arguments.check()?;
@@ -133,7 +135,8 @@ impl Slurm {
         }
         let (partition, mut node) = largest_node(&arguments).unzip();
         let mut default = DEFAULT;
-        // For more memory than this, Slurm adds processors to a job, and refuses it if the node lacks them.
+        // For more memory than this, Slurm adds processors to a job, and refuses it if the node
+        // lacks them.
         if let Some((bytes, node)) = partition
             .and_then(|name| memory_for_each_processor_max(&arguments, &name))
             .zip(node.as_mut())
@@ -202,8 +205,8 @@ impl Slurm {
         words
     }
 
-    /// The grant for a worker of this `shape`. Values stay `None` where the worker should read them from its job: the
-    /// processors by default, and memory that the user's own arguments ask for.
+    /// The grant for a worker of this `shape`. Values stay `None` where the worker should read them
+    /// from its job: the processors by default, and memory that the user's own arguments ask for.
     pub(super) fn expected_grant(&self, shape: WorkerSize) -> GrantedResources {
         GrantedResources {
             place: None,
@@ -220,15 +223,16 @@ impl Slurm {
         order: &WorkerRequest,
         srun_words: &str,
     ) -> RequestStatus {
-        // `srun --quiet` does not print its job ID. Then look at all pending jobs of this run, which wait for the same
-        // reasons.
+        // `srun --quiet` does not print its job ID. Then look at all pending jobs of this run,
+        // which wait for the same reasons.
         let selection = match queued_job(srun_words) {
             Some(id) => [format!("--jobs={id}"), "--states=all".to_owned()],
             None => [format!("--name=tripod-{}", order.tag), "--states=PENDING".to_owned()],
         };
         let jobs = match self.squeue(reaper, &selection, "%i|%T|%a|%q|%r").await {
             Ok(jobs) => jobs,
-            // `srun` outlasts an outage of the controller, and the job keeps its place in the queue.
+            // `srun` outlasts an outage of the controller, and the job keeps its place in the
+            // queue.
             Err(error) => return RequestStatus::Waiting(error),
         };
         let Some([id, state, account, qos, reason]) = jobs.lines().find_map(fields) else {
@@ -239,7 +243,8 @@ impl Slurm {
             let own = [group, "--states=RUNNING,COMPLETING,CONFIGURING,SUSPENDED".to_owned()];
             is_alone = self.squeue(reaper, &own, "%i|").await.is_ok_and(|jobs| !jobs.contains('|'));
         }
-        // For a job of `srun`, Slurm gives only its general reason, whichever limit of the partition is in the way.
+        // For a job of `srun`, Slurm gives only its general reason, whichever limit of the
+        // partition is in the way.
         let is_too_long = self.lifetime_max.is_some_and(|limit| order.shape.lifetime > Some(limit));
         let reason =
             if is_too_long && reason == "PartitionConfig" { "PartitionTimeLimit" } else { reason };
@@ -290,14 +295,16 @@ fn queued_job(srun_words: &str) -> Option<u64> {
     srun_words.split_once(" queued and waiting")?.0.rsplit(' ').next()?.parse().ok()
 }
 
-/// Stores the job ID and the time left in `grant`. `line` is the output of the [`PRELUDE`] after the word `job`.
+/// Stores the job ID and the time left in `grant`. `line` is the output of the [`PRELUDE`] after
+/// the word `job`.
 pub(crate) fn note_job(grant: &mut GrantedResources, line: &str) {
     let (id, time_left) = line.split_once(' ').unwrap_or((line, ""));
     grant.place = id.parse::<u64>().ok().map(|id| id.to_string());
     grant.lifetime = parse_time(time_left).unwrap_or(grant.lifetime);
 }
 
-/// The name of the partition and the `fields` of `sinfo`, for each kind of node in the partitions that a job would use.
+/// The name of the partition and the `fields` of `sinfo`, for each kind of node in the partitions
+/// that a job would use.
 fn nodes(arguments: &Arguments, fields: &str) -> Vec<String> {
     let mut words = without_variables(|name| name.starts_with("SINFO_"));
     words.extend(
@@ -319,14 +326,16 @@ fn nodes(arguments: &Arguments, fields: &str) -> Vec<String> {
         .collect()
 }
 
-/// Whether Slurm hands out the GPUs of the partition. Some sites have GPUs that Slurm does not know.
+/// Whether Slurm hands out the GPUs of the partition. Some sites have GPUs that Slurm does not
+/// know.
 fn allots_gpus(arguments: &Arguments) -> bool {
     nodes(arguments, "%G")
         .iter()
         .any(|line| line.split(['|', ',']).skip(1).any(|it| it.starts_with("gpu")))
 }
 
-/// The partition's name, and its largest node with the partition's time limit. Memory that Slurm does not allot is unlimited.
+/// The partition's name, and its largest node with the partition's time limit. Memory that Slurm
+/// does not allot is unlimited.
 fn largest_node(arguments: &Arguments) -> Option<(String, WorkerSize)> {
     let node = |line: &String| {
         let [partition, processors, mebibytes, time] = fields(line)?;

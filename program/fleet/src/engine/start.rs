@@ -1,8 +1,9 @@
 //! Gets a worker running on a machine that has only `sh`.
 //!
-//! The carrier runs the single word `sh`, which every login shell understands, and `sh` reads `start.sh` from the
-//! client. The script looks for the client's own program on that machine. If it is missing, the script asks the client
-//! for it and keeps it in the user's cache. Text before the greeting, as from login scripts, is skipped.
+//! The carrier runs the single word `sh`, which every login shell understands, and `sh` reads
+//! `start.sh` from the client. The script looks for the client's own program on that machine. If it
+//! is missing, the script asks the client for it and keeps it in the user's cache. Text before the
+//! greeting, as from login scripts, is skipped.
 
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -21,10 +22,11 @@ pub(crate) const GREETING: &str = "@tripod worker";
 /// With this option, a worker does not kill the processes that a command leaves behind.
 pub(crate) const SPARES_LEFTOVERS: &str = "--spare-leftovers";
 const SCRIPT: &str = include_str!("start.sh");
-/// The most text that a machine may print before the worker's greeting. A machine that prints more is not used.
+/// The most text that a machine may print before the worker's greeting. A machine that prints more
+/// is not used.
 const NOISE_BYTES_MAX: usize = 1 << 20;
-/// How often the start script may ask for a copy of this program: once for each directory in which it tries to store it.
-/// Further requests are ignored.
+/// How often the start script may ask for a copy of this program: once for each directory in which
+/// it tries to store it. Further requests are ignored.
 const COPIES_MAX: usize = 3;
 
 #[derive(Debug)]
@@ -37,11 +39,12 @@ pub(crate) struct OwnProgram {
 /// Why there is no worker.
 #[derive(Debug)]
 pub(crate) enum NoWorker {
-    /// The carrier process, such as `ssh`, has ended, and its last messages on standard error say why.
+    /// The carrier process, such as `ssh`, has ended, and its last messages on standard error say
+    /// why.
     Closed,
     Failed(String),
-    /// The engine has refused a size that Tripod chose for the worker, or has no room for it. The next request is
-    /// smaller.
+    /// The engine has refused a size that Tripod chose for the worker, or has no room for it. The
+    /// next request is smaller.
     TooLarge(String),
     /// Another try would not help.
     Unfit {
@@ -58,8 +61,8 @@ pub(crate) enum Sign<'a> {
     Job(&'a str),
 }
 
-/// An ID for this build, from its version, path, size and modification time. Hashing the whole file would take longer
-/// than a short run.
+/// An ID for this build, from its version, path, size and modification time. Hashing the whole file
+/// would take longer than a short run.
 pub(crate) fn own_id() -> io::Result<String> {
     let file = exec::open_own_program()?.metadata()?;
     let mut hasher = DefaultHasher::new();
@@ -81,8 +84,8 @@ impl OwnProgram {
         Ok(Self { path: std::env::current_exe()?, id: own_id()?, bytes })
     }
 
-    /// The start script with its variables. It is one compound command, so that the shell reads all of it before it
-    /// runs any part.
+    /// The start script with its variables. It is one compound command, so that the shell reads all
+    /// of it before it runs any part.
     fn script(&self, prelude: &str) -> Vec<u8> {
         let Self { path, id, bytes } = self;
         let options = if process::spares_leftovers() { SPARES_LEFTOVERS } else { "" };

@@ -52,7 +52,8 @@ impl Streams {
         Ok(Self([out, err]))
     }
 
-    /// The standard output if the command has succeeded, and otherwise its standard error as one line.
+    /// The standard output if the command has succeeded, and otherwise its standard error as one
+    /// line.
     fn result(self, has_succeeded: bool) -> Result<String, String> {
         let [out, err] = self.0.map(|mut file| {
             let mut bytes = Vec::new();
@@ -63,8 +64,8 @@ impl Streams {
     }
 }
 
-/// Runs the command line `words` before the run begins, and returns its output. `program` is its name for errors. The
-/// program may ask the user to log in.
+/// Runs the command line `words` before the run begins, and returns its output. `program` is its
+/// name for errors. The program may ask the user to log in.
 pub(super) fn ask(
     program: &'static str,
     words: impl IntoIterator<Item = OsString>,
@@ -80,8 +81,8 @@ pub(super) fn ask(
 }
 
 pub(crate) async fn start(reaper: &Reaper, mut command: Command) -> Result<Child, String> {
-    /// Limits how many programs start at once. Each start occupies a thread, and a thousand carriers at once would
-    /// leave hundreds of threads, each with a heap of its own.
+    /// Limits how many programs start at once. Each start occupies a thread, and a thousand
+    /// carriers at once would leave hundreds of threads, each with a heap of its own.
     static STARTS: Semaphore = Semaphore::const_new(4);
     let _turn = STARTS.acquire().await;
     tripod_os::process::leaks::prevent(&mut command);

@@ -1,8 +1,8 @@
 //! The wildcards `*`, `**`, `?` and `[...]` in the names of `--return`.
 //!
-//! A name may contain such characters by accident, from the command's argument, as in `scan[1]-*.png`. So a name is
-//! first taken literally. If no such file exists, `*` and `?` are wildcards. Only if that matches nothing are brackets
-//! a wildcard too.
+//! A name may contain such characters by accident, from the command's argument, as in
+//! `scan[1]-*.png`. So a name is first taken literally. If no such file exists, `*` and `?` are
+//! wildcards. Only if that matches nothing are brackets a wildcard too.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::DirEntry;

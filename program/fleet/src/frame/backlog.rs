@@ -1,9 +1,12 @@
-//! The part of a stream that may still have to be written: for the first time, or again after a lost connection.
+//! The part of a stream that may still have to be written: for the first time, or again after a
+//! lost connection.
 //!
-//! A *position* counts the items of a stream from its start. The reader reports the position that it has reached. Items
-//! before that position are dropped, and a new connection continues there, so the reader gets each item exactly once.
+//! A *position* counts the items of a stream from its start. The reader reports the position that
+//! it has reached. Items before that position are dropped, and a new connection continues there, so
+//! the reader gets each item exactly once.
 
-/// A buffer of stream items. The items are bytes, except in the model of the rules, where they are frames.
+/// A buffer of stream items. The items are bytes, except in the model of the rules, where they are
+/// frames.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Backlog<T> {
     items: Vec<T>,
@@ -57,7 +60,8 @@ impl<T> Backlog<T> {
         self.drop_unneeded();
     }
 
-    /// Notes that the reader has reached `position`. A report that is outdated or impossible has no effect.
+    /// Notes that the reader has reached `position`. A report that is outdated or impossible has no
+    /// effect.
     pub(crate) fn confirm(&mut self, position: u64) {
         if let Some(index) = self.index_of(position).filter(|index| *index <= self.written) {
             self.confirmed = Some(index);
@@ -65,7 +69,8 @@ impl<T> Backlog<T> {
         }
     }
 
-    /// Lets a new connection continue at the reader's `position`. Returns false if the items there are not kept.
+    /// Lets a new connection continue at the reader's `position`. Returns false if the items there
+    /// are not kept.
     pub(crate) fn rewind(&mut self, position: u64) -> bool {
         let Some(index) = self.index_of(position) else { return false };
         self.written = index;
@@ -81,8 +86,8 @@ impl<T> Backlog<T> {
             .filter(|index| self.confirmed.is_some_and(|it| it <= *index))
     }
 
-    /// Drops the items that are no longer needed, but only once they are half of the buffer, so that each item is moved
-    /// only about once.
+    /// Drops the items that are no longer needed, but only once they are half of the buffer, so
+    /// that each item is moved only about once.
     fn drop_unneeded(&mut self) {
         let unneeded = self.confirmed.unwrap_or(self.written);
         if 2 * unneeded >= self.items.len() {

@@ -8,11 +8,12 @@ use tripod_os::process::pipes;
 
 use super::PAYLOAD_BYTES_MAX;
 
-/// The buffer grows from the first size to the second while reads fill it. A thousand idle workers need little.
+/// The buffer grows from the first size to the second while reads fill it. A thousand idle workers
+/// need little.
 const READ_BYTES: [usize; 2] = [4 << 10, 256 << 10];
 
-/// A pipe is enlarged once a single read returns this much. Not all pipes are enlarged, since a user may have only a
-/// few dozen large pipes.
+/// A pipe is enlarged once a single read returns this much. Not all pipes are enlarged, since a
+/// user may have only a few dozen large pipes.
 const BUSY_BYTES: usize = 64 << 10;
 
 /// The size limit for the frames that one side accepts. A longer frame is an error.
@@ -23,8 +24,8 @@ pub struct FrameLimits {
 
 impl FrameLimits {
     pub const OF_WORKER: Self = Self { line_bytes: 64 << 10 };
-    /// The limit for frames from the client. It is large because a line holds the arguments of a command, in up to six
-    /// characters for each byte.
+    /// The limit for frames from the client. It is large because a line holds the arguments of a
+    /// command, in up to six characters for each byte.
     pub const OF_CLIENT: Self = Self { line_bytes: 64 << 20 };
 }
 
@@ -77,7 +78,8 @@ impl Decoder {
         self.confirmed = position;
     }
 
-    /// The position to tell the other side, if it has advanced by more than `bytes_min` since the last time.
+    /// The position to tell the other side, if it has advanced by more than `bytes_min` since the
+    /// last time.
     pub(crate) fn position_to_confirm(&mut self, bytes_min: u64) -> Option<u64> {
         (self.position - self.confirmed > bytes_min).then(|| {
             self.confirmed = self.position;
@@ -136,8 +138,8 @@ impl Decoder {
         false
     }
 
-    /// Takes the next line, for plain text: what comes before the frames, or the standard error of a carrier. A line
-    /// that is too long is returned in parts.
+    /// Takes the next line, for plain text: what comes before the frames, or the standard error of
+    /// a carrier. A line that is too long is returned in parts.
     pub(crate) fn line(&mut self) -> Option<&[u8]> {
         let rest = &self.bytes[self.start..self.end];
         let too_long = (rest.len() > self.limits.line_bytes).then_some(self.limits.line_bytes);

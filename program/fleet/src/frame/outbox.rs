@@ -1,4 +1,5 @@
-//! The frames that wait to be written. An outbox can outlive its connection, and continue on a new one.
+//! The frames that wait to be written. An outbox can outlive its connection, and continue on a new
+//! one.
 
 use std::io::ErrorKind;
 use std::os::fd::AsFd;
@@ -13,11 +14,14 @@ use super::Backlog;
 
 /// Output and files wait while this much is unwritten, so that a ping is never far from the front.
 const UNWRITTEN_BYTES_MAX: usize = 256 << 10;
-/// Output and files also wait while this much is unconfirmed. That is far more than ssh has in flight.
+/// Output and files also wait while this much is unconfirmed. That is far more than ssh has in
+/// flight.
 const UNCONFIRMED_BYTES_MAX: usize = 16 << 20;
-/// If the outbox collects frames in order to write several at once, it writes them after this time at the latest.
+/// If the outbox collects frames in order to write several at once, it writes them after this time
+/// at the latest.
 const GATHERING_TIME: Duration = Duration::from_millis(8);
-/// If the outbox collects frames in order to write several at once, it writes them early once they have this size.
+/// If the outbox collects frames in order to write several at once, it writes them early once they
+/// have this size.
 const GATHERED_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug)]
@@ -105,7 +109,8 @@ impl Outbox {
         self.eased.notify_waiters();
     }
 
-    /// Continues on `pipe` with the frames from `position` on. Returns false if those frames are not kept.
+    /// Continues on `pipe` with the frames from `position` on. Returns false if those frames are
+    /// not kept.
     pub(crate) fn attach(&self, pipe: pipe::Sender, position: u64) -> bool {
         let mut state = self.lock();
         let is_kept = state.backlog.rewind(position);
@@ -130,8 +135,8 @@ impl Outbox {
         self.detach();
     }
 
-    /// Sets whether frames wait a moment so that several are written together, since each write wakes ssh and sshd. It
-    /// applies from the next frame on.
+    /// Sets whether frames wait a moment so that several are written together, since each write
+    /// wakes ssh and sshd. It applies from the next frame on.
     pub(crate) fn gather(&self, gathers: bool) {
         self.lock().gathers = gathers;
     }
@@ -153,8 +158,8 @@ impl Outbox {
         self.lock().is_full()
     }
 
-    /// Whether the other side seems to have stopped reading: the outbox holds far more than senders would add after it
-    /// is full.
+    /// Whether the other side seems to have stopped reading: the outbox holds far more than senders
+    /// would add after it is full.
     pub(crate) fn is_clogged(&self) -> bool {
         self.lock().backlog.len() > 1024 * UNWRITTEN_BYTES_MAX
     }
@@ -210,7 +215,8 @@ impl Outbox {
         }
     }
 
-    /// Writes as much as the pipe accepts without blocking, and returns whether everything is written.
+    /// Writes as much as the pipe accepts without blocking, and returns whether everything is
+    /// written.
     pub(crate) fn write_now(&self) -> bool {
         let mut guard = self.lock();
         let state = &mut *guard;

@@ -1,9 +1,9 @@
 //! Distinguishes a machine on which every command fails from commands that fail on every machine.
 //!
-//! A faulty machine finishes commands fast, so it would get most of them. Therefore a failure is *held* for a moment.
-//! After five in a row, the worker gets no more commands until there is a *witness*: another worker that succeeds and
-//! seldom fails. Then the worker is *set aside*, and the held commands get one more attempt. If there can be no
-//! witness, the failures count.
+//! A faulty machine finishes commands fast, so it would get most of them. Therefore a failure is
+//! *held* for a moment. After five in a row, the worker gets no more commands until there is a
+//! *witness*: another worker that succeeds and seldom fails. Then the worker is *set aside*, and
+//! the held commands get one more attempt. If there can be no witness, the failures count.
 
 use std::time::Duration;
 
@@ -11,20 +11,21 @@ use super::{FleetAction, HealthFinding, Progress, ResultVerdict, Rules, Worker, 
 use crate::frame::DeliveryId;
 
 const STRIKES_MAX: u32 = 5;
-/// When this many commands in a row could not start on a worker, the worker is set aside: it gets only an occasional trial
-/// command.
+/// When this many commands in a row could not start on a worker, the worker is set aside: it gets
+/// only an occasional trial command.
 const REFUSALS_MAX: u32 = 3;
-/// A command fails once this many workers could not start it, although they have run other commands successfully.
+/// A command fails once this many workers could not start it, although they have run other commands
+/// successfully.
 const PROVEN_REFUSALS_MAX: u8 = 2;
 /// A worker that is set aside gets one trial command at this interval.
 const TRY_EVERY: Duration = Duration::from_secs(60);
-/// How long a failure is held in case more failures follow. The three times are for an idle worker, a busy worker that
-/// has had a success, and any other busy worker. The second time is also how long to wait for another, idle worker to
-/// take a command and so become a witness.
+/// How long a failure is held in case more failures follow. The three times are for an idle worker,
+/// a busy worker that has had a success, and any other busy worker. The second time is also how
+/// long to wait for another, idle worker to take a command and so become a witness.
 const HELD_FOR: [Duration; 3] =
     [Duration::from_millis(50), Duration::from_secs(1), Duration::from_secs(10)];
-/// The client tells the user if commands keep failing on a worker, and for this long no other worker has shown by a success
-/// that the machine is at fault.
+/// The client tells the user if commands keep failing on a worker, and for this long no other
+/// worker has shown by a success that the machine is at fault.
 const SUSPECTED_AFTER: Duration = Duration::from_secs(10);
 
 /// What the end of a command says about its machine.
@@ -47,8 +48,9 @@ pub(super) struct Health {
     successes: u64,
     failures: u64,
     succeeded: Duration,
-    /// The number of failures in a row. On a worker that has never had a success, a missing program counts as
-    /// `STRIKES_MAX` failures. `refusals` is the number of commands in a row that could not start.
+    /// The number of failures in a row. On a worker that has never had a success, a missing program
+    /// counts as `STRIKES_MAX` failures. `refusals` is the number of commands in a row that could
+    /// not start.
     strikes: u32,
     refusals: u32,
     /// When the first and the last of the `strikes` happened.
@@ -96,8 +98,9 @@ impl Worker {
 }
 
 impl Rules {
-    /// Handles the result of a command: updates the health of its worker, and decides whether the result counts, is held
-    /// back for now, or the command runs again. A result with an outdated or unknown ticket is ignored.
+    /// Handles the result of a command: updates the health of its worker, and decides whether the
+    /// result counts, is held back for now, or the command runs again. A result with an outdated or
+    /// unknown ticket is ignored.
     pub(crate) fn ended(
         &mut self,
         now: Duration,
@@ -192,8 +195,8 @@ impl Rules {
         }
     }
 
-    /// Decides on the failures of a worker that were held back. Either they count, or the worker is set aside as faulty and
-    /// its commands get another attempt, or the decision is left for later.
+    /// Decides on the failures of a worker that were held back. Either they count, or the worker is
+    /// set aside as faulty and its commands get another attempt, or the decision is left for later.
     fn judge(&mut self, now: Duration, id: WorkerId) {
         let worker = &self.workers[&id];
         let health = &worker.health;
@@ -218,8 +221,8 @@ impl Rules {
             other.health.is_proven()
                 && (!health.is_proven() || other.health.succeeded > health.struck.0)
         };
-        // Whether a worker may soon have a success, which would show that the failing machine is at fault: it runs
-        // commands, or it is idle and about to get a waiting command.
+        // Whether a worker may soon have a success, which would show that the failing machine is at
+        // fault: it runs commands, or it is idle and about to get a waiting command.
         let may_witness = |other: &Worker| {
             !other.commands.is_empty() || (!self.queue.is_empty() && waited < HELD_FOR[1])
         };

@@ -1,6 +1,8 @@
-//! Tries every order of frames, losses and seconds for one command, a worker behind a bad network, and a good one.
+//! Tries every order of frames, losses and seconds for one command, a worker behind a bad network,
+//! and a good one.
 //!
-//! The connection to the far worker can break with frames under way, and can then be replaced or stay broken.
+//! The connection to the far worker can break with frames under way, and can then be replaced or
+//! stay broken.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
@@ -62,7 +64,8 @@ impl Stream {
         let frame = self.wire.as_mut()?.pop_front()?;
         assert_eq!(Some(frame), self.expected.pop_front(), "a frame is lost or doubled");
         self.position += 1;
-        // Only some positions are confirmed, so the sender also keeps frames that have already arrived.
+        // Only some positions are confirmed, so the sender also keeps frames that have already
+        // arrived.
         if matches!(frame, Frame::Ping(_) | Frame::Pong(_)) {
             self.backlog.confirm(self.position);
         }

@@ -1,8 +1,8 @@
 //! Chooses a worker for each waiting command.
 //!
-//! A command goes to the least loaded worker. A command that needs more than an equal share goes where it fits most
-//! tightly, and if it fits nowhere now, one worker is kept free for it. Short commands are sent ahead, before a job
-//! slot is free, so that no slot waits for the network.
+//! A command goes to the least loaded worker. A command that needs more than an equal share goes
+//! where it fits most tightly, and if it fits nowhere now, one worker is kept free for it. Short
+//! commands are sent ahead, before a job slot is free, so that no slot waits for the network.
 
 use std::time::Duration;
 
@@ -17,29 +17,33 @@ use super::{
 const FULL: usize = 1000;
 /// A command is short if it takes at most this duration, or at most this number of round trips.
 const SHORT: (Duration, u32) = (Duration::from_millis(100), 20);
-/// Each job slot is sent enough short commands in advance to last for two round trips plus this time.
+/// Each job slot is sent enough short commands in advance to last for two round trips plus this
+/// time.
 const AHEAD_MARGIN: Duration = Duration::from_millis(10);
-/// The most commands that are sent in advance for each job slot. A worker that is being refilled gets twice as many.
+/// The most commands that are sent in advance for each job slot. A worker that is being refilled
+/// gets twice as many.
 const AHEAD_MAX: usize = 32;
-/// How many of the least loaded workers are tried for a short command that is sent before a job slot is free. If none
-/// takes it, the command keeps waiting. It also limits the search for idle workers to report as too small.
+/// How many of the least loaded workers are tried for a short command that is sent before a job
+/// slot is free. If none takes it, the command keeps waiting. It also limits the search for idle
+/// workers to report as too small.
 const AHEAD_TRIES: usize = 16;
-/// A command that has not started after this time goes to a worker with a free job slot. The time doubles with each
-/// move.
+/// A command that has not started after this time goes to a worker with a free job slot. The time
+/// doubles with each move.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
 
 /// A waiting command, with its requirements for a worker.
 struct Request<'a> {
     expected_use: ExpectedUse,
     history: Option<&'a History>,
-    /// Whether a trusted worker for this command exists or is expected soon. If so, the command does not go to a worker
-    /// that is avoided or set aside.
+    /// Whether a trusted worker for this command exists or is expected soon. If so, the command
+    /// does not go to a worker that is avoided or set aside.
     requires_trusted_worker: bool,
 }
 
 impl History {
-    /// Whether the command must run alone on a worker. That is so when one more lost worker would make it fail, to show
-    /// whether this command kills its workers or another command beside it does.
+    /// Whether the command must run alone on a worker. That is so when one more lost worker would
+    /// make it fail, to show whether this command kills its workers or another command beside it
+    /// does.
     fn runs_alone(&self) -> bool {
         self.losses + 1 >= LOSSES_MAX
     }
@@ -60,8 +64,8 @@ impl Worker {
         expected_use.bytes.unwrap_or_else(|| self.share_bytes())
     }
 
-    /// Whether the worker has enough memory and remaining lifetime for a command. A new worker always counts as having
-    /// enough time.
+    /// Whether the worker has enough memory and remaining lifetime for a command. A new worker
+    /// always counts as having enough time.
     fn is_enough_for(&self, now: Duration, expected_use: ExpectedUse) -> bool {
         let has_time = |(lifetime, duration): (Duration, Duration)| {
             now.saturating_sub(self.arrived) + duration.min(lifetime / 10 * 9) <= lifetime
@@ -74,14 +78,15 @@ impl Worker {
         let round_trip = self.offer.round_trip;
         let each =
             (2 * round_trip + AHEAD_MARGIN).as_micros().div_ceil(duration.as_micros().max(1));
-        // Each write wakes ssh and sshd, so a worker that is written to anyway gets twice as many commands.
+        // Each write wakes ssh and sshd, so a worker that is written to anyway gets twice as many
+        // commands.
         let each = (each as usize).min(AHEAD_MAX) * if self.is_being_refilled { 2 } else { 1 };
         duration <= SHORT.0.max(SHORT.1 * round_trip)
             && self.commands.len() < self.offer.jobs * (1 + each)
     }
 
-    /// Whether the command's history allows this worker: the command does not avoid it, and a command that has failed
-    /// goes only to a worker that has had a success.
+    /// Whether the command's history allows this worker: the command does not avoid it, and a
+    /// command that has failed goes only to a worker that has had a success.
     fn is_trusted_with(&self, id: WorkerId, history: Option<&History>) -> bool {
         history.is_none_or(|it| {
             !it.avoided.contains(&id) && (!it.has_failed || self.health.is_proven())
@@ -95,7 +100,8 @@ impl Rules {
         self.largest_budget_bytes.max(self.coming_workers.budget_bytes)
     }
 
-    /// Applies a new offer of a worker under `-j auto`. Commands of unknown size then have smaller or larger shares.
+    /// Applies a new offer of a worker under `-j auto`. Commands of unknown size then have smaller
+    /// or larger shares.
     pub(crate) fn set_jobs(&mut self, id: WorkerId, jobs: usize) {
         self.change(id, |worker| {
             let allowed = if worker.withheld_jobs > 0 { worker.offer.jobs } else { jobs };
@@ -126,8 +132,8 @@ impl Rules {
                 continue;
             }
             let request = self.request(command);
-            // Only the first command in the queue may be sent ahead. Otherwise later commands would keep all job slots
-            // busy, and the first would never get one.
+            // Only the first command in the queue may be sent ahead. Otherwise later commands would
+            // keep all job slots busy, and the first would never get one.
             if let Some(id) = self.choose(now, &request, kept, index == 0 && !self.is_careful) {
                 let expected_use = request.expected_use;
                 self.queue.remove(index);
@@ -236,7 +242,8 @@ impl Rules {
             FleetAction::Run { worker: id, ticket, number, reservation_bytes }
         });
         self.actions.extend(action);
-        // Report workers that are too small for this command, but only idle ones. They come first in the order by load.
+        // Report workers that are too small for this command, but only idle ones. They come first
+        // in the order by load.
         let idle =
             self.open().take(AHEAD_TRIES).take_while(|(_, worker)| worker.commands.is_empty());
         let is_news =
@@ -258,8 +265,9 @@ impl Rules {
         !self.queue.is_empty() && !self.queue.iter().any(fits)
     }
 
-    /// While a worker has a free job slot, takes back commands that are stuck on workers. A command can be stuck behind
-    /// a command that takes longer than expected, or waiting for memory that other programs of that machine hold.
+    /// While a worker has a free job slot, takes back commands that are stuck on workers. A command
+    /// can be stuck behind a command that takes longer than expected, or waiting for memory that
+    /// other programs of that machine hold.
     pub(super) fn withdraw_stuck(&mut self, now: Duration) {
         if !self.queue.is_empty() || self.by_load.first().is_none_or(|(load, _)| *load >= FULL) {
             return;

@@ -44,7 +44,8 @@ impl Output for Forwarder {
     }
 }
 
-/// The files and the standard input that have arrived for one command, or the files for all commands.
+/// The files and the standard input that have arrived for one command, or the files for all
+/// commands.
 #[derive(Debug)]
 pub(super) struct ReceivedInputs {
     /// The directory that receives the standard input, and the files that have no other root.
@@ -84,7 +85,8 @@ impl ReceivedInputs {
         let folder = folder?;
         let directories = pieces.directories();
         let mut created = pieces.commit()?;
-        // Other commands may use a transferred directory too, so the cleanup leaves its contents, as GNU parallel does.
+        // Other commands may use a transferred directory too, so the cleanup leaves its contents,
+        // as GNU parallel does.
         created.retain(|path| !path.parent().is_some_and(|parent| directories.contains(parent)));
         input.iter_mut().try_for_each(File::rewind)?;
         let removed =
@@ -128,7 +130,8 @@ impl Workspace {
         !self.returns.is_empty()
     }
 
-    /// Prepares the directory for `command`. A private directory also gets links to the files of `common`.
+    /// Prepares the directory for `command`. A private directory also gets links to the files of
+    /// `common`.
     pub(super) fn prepare(
         &mut self,
         command: &mut CommandFrame,
@@ -163,8 +166,8 @@ impl Workspace {
         Ok(())
     }
 
-    /// Sends back the files that the client has asked for. Returns `end`, or an error if a required file could not be
-    /// returned.
+    /// Sends back the files that the client has asked for. Returns `end`, or an error if a required
+    /// file could not be returned.
     pub(super) async fn send_back(
         &mut self,
         end: ExitFrame,

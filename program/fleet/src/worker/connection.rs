@@ -1,7 +1,8 @@
 //! A worker's connection to its client, which can be replaced when it is lost.
 //!
-//! The client's new carrier starts a new worker process. That process [relays](relay) between the carrier and a socket of the
-//! first worker. Both sides then say how far they have read, and continue there.
+//! The client's new carrier starts a new worker process. That process [relays](relay) between the
+//! carrier and a socket of the first worker. Both sides then say how far they have read, and
+//! continue there.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
@@ -17,7 +18,8 @@ use tripod_os::{process, rendezvous};
 
 use crate::frame::{self, Decoder, FrameLimits, FromClient, FromWorker, Outbox, WorkerIdentity};
 
-/// A process that has connected to the worker's socket is disconnected unless it sends its first frame within this time.
+/// A process that has connected to the worker's socket is disconnected unless it sends its first
+/// frame within this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -54,7 +56,8 @@ impl Connection {
         Self { input: Some(input), decoder, outbox, requests: None }
     }
 
-    /// Lets the client attach again after a loss. Without a socket, the worker ends with its connection instead.
+    /// Lets the client attach again after a loss. Without a socket, the worker ends with its
+    /// connection instead.
     pub(super) fn listen(&mut self, identity: &WorkerIdentity) {
         let bound = rendezvous::Listener::bind(&socket_name(identity))
             .and_then(|name| Ok((UnixListener::from_std(name.socket.try_clone()?)?, name)));
@@ -108,8 +111,8 @@ impl Connection {
         match frame {
             FromClient::Attach { position: of_client, .. } => {
                 let position = self.decoder.position();
-                // A new socket has room for this frame. The frame has no position in the stream, since it belongs to
-                // this connection alone.
+                // A new socket has room for this frame. The frame has no position in the stream,
+                // since it belongs to this connection alone.
                 let answer = frame::encoded(&FromWorker::Attached { position });
                 if output.try_write(&answer).is_err() || !self.outbox.attach(output, of_client) {
                     return ConnectionEvent::Read;
@@ -158,8 +161,8 @@ fn of_own_user(stream: UnixStream) -> io::Result<UnixStream> {
     }
 }
 
-/// The name of a worker's socket. The hash is stable only within one build, which is enough: only workers of the same
-/// build need to find each other.
+/// The name of a worker's socket. The hash is stable only within one build, which is enough: only
+/// workers of the same build need to find each other.
 fn socket_name(worker: &WorkerIdentity) -> String {
     let mut hasher = DefaultHasher::new();
     (&worker.space, worker.pids).hash(&mut hasher);
@@ -179,8 +182,8 @@ pub(super) async fn relay(mut input: pipe::Receiver, mut output: pipe::Sender, w
     let (mut from_worker, mut to_worker) = worker.into_split();
     let upward = async {
         if tokio::io::copy(&mut from_worker, &mut output).await.is_err() {
-            // The connection to the client can no longer be written, but keep relaying its input: a killed client may still
-            // send the line that tells the worker to end.
+            // The connection to the client can no longer be written, but keep relaying its input: a
+            // killed client may still send the line that tells the worker to end.
             std::future::pending::<()>().await;
         }
     };

@@ -19,13 +19,13 @@ use tripod_text::units::{is_auto_jobs, jobs_for_processors, parse_memory};
 
 use crate::frame::{Bytes, Directory, ProgramCall, Setup};
 
-/// How long to wait for the client's marker file, since a network file system may show a new file late. After that, the
-/// directory counts as not shared.
+/// How long to wait for the client's marker file, since a network file system may show a new file
+/// late. After that, the directory counts as not shared.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
 const MARKER_POLL_EVERY: Duration = Duration::from_millis(100);
 
-/// The path of bash, if the login has exported bash functions such as `module`. Other shells would drop these
-/// functions.
+/// The path of bash, if the login has exported bash functions such as `module`. Other shells would
+/// drop these functions.
 static BASH_FOR_FUNCTIONS: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
     let has_functions = env::vars_os().any(|(name, _)| name.as_bytes().starts_with(b"BASH_FUNC_"));
     find_in_path("bash".as_ref()).filter(|path| has_functions && path.is_absolute())
@@ -44,8 +44,8 @@ impl<E: fmt::Display> From<E> for UnfitMachine {
     }
 }
 
-/// Changes to the `directory` of the commands. Calls `note` with a message if the worker stays where it has started instead,
-/// and the user may not expect that.
+/// Changes to the `directory` of the commands. Calls `note` with a message if the worker stays
+/// where it has started instead, and the user may not expect that.
 pub(super) async fn enter(
     directory: &Directory,
     note: impl FnOnce(String),
@@ -114,7 +114,8 @@ pub(super) fn limits(
     } else if setup.jobs.as_deref().is_some_and(is_auto_jobs) {
         limits = limits.with_auto_jobs();
     }
-    // Soften the limits for `tripod parallel`. Only its workers spare the processes that a command leaves behind.
+    // Soften the limits for `tripod parallel`. Only its workers spare the processes that a command
+    // leaves behind.
     Ok(if tripod_os::process::spares_leftovers() { limits.softened() } else { limits })
 }
 
@@ -124,8 +125,8 @@ pub(super) fn uses(setup: &Setup, settings: &ledger::Settings) -> Result<Uses, U
     Ok(settings.uses(&requests)?)
 }
 
-/// The client's `variables` for commands, without the exported shell functions that load software, such as `module`, if
-/// this machine has its own. Such a function is specific to its machine.
+/// The client's `variables` for commands, without the exported shell functions that load software,
+/// such as `module`, if this machine has its own. Such a function is specific to its machine.
 pub(super) fn variables(variables: Vec<(Bytes, Bytes)>) -> Vec<(OsString, OsString)> {
     const LOADERS: [&str; 6] = ["module", "ml", "_module_raw", "switchml", "scl", "spack"];
     let is_own_loader = |name: &OsStr| {
@@ -146,14 +147,16 @@ fn find_in_path(name: &OsStr) -> Option<PathBuf> {
     env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| path.is_file())
 }
 
-/// Whether the login has exported a function with this `name`. The bash of Red Hat 7 ends its variable with `()`.
+/// Whether the login has exported a function with this `name`. The bash of Red Hat 7 ends its
+/// variable with `()`.
 fn is_function(name: &OsStr) -> bool {
     ["%%", "()"]
         .iter()
         .any(|end| env::var_os(format!("BASH_FUNC_{}{end}", name.display())).is_some())
 }
 
-/// The program to run for `call` on this machine, where the shell may have another path than on the client.
+/// The program to run for `call` on this machine, where the shell may have another path than on the
+/// client.
 pub(super) fn program(call: ProgramCall) -> Program {
     let all = |texts: Vec<Bytes>| -> Vec<_> { texts.into_iter().map(|text| text.0).collect() };
     let (shell, text, parameters, for_sh) = match call {

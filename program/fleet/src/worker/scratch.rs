@@ -1,7 +1,7 @@
 //! The directories in which a worker keeps the files of its commands.
 //!
-//! A worker locks each directory that it creates. So a later worker on the same machine knows which directories a killed
-//! worker has left, and removes them.
+//! A worker locks each directory that it creates. So a later worker on the same machine knows which
+//! directories a killed worker has left, and removes them.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -13,8 +13,8 @@ use tripod_text::printable::one_line;
 
 use crate::engine::start::random_tag;
 
-/// A temporary directory is preferred if it has this much free space beyond the size of the first file that a command is
-/// sent.
+/// A temporary directory is preferred if it has this much free space beyond the size of the first
+/// file that a command is sent.
 const SPARE_BYTES: u64 = 256 << 20;
 
 /// The temporary directories of this machine, the preferred one first.
@@ -46,8 +46,8 @@ impl Drop for Folder {
 }
 
 impl Scratch {
-    /// Uses only the directory that the user has `chosen`, or else the usual temporary directories. A relative path is
-    /// resolved against the current directory.
+    /// Uses only the directory that the user has `chosen`, or else the usual temporary directories.
+    /// A relative path is resolved against the current directory.
     pub(super) fn new(chosen: Option<&Path>) -> Self {
         let usual = || {
             let cache = std::env::home_dir().map(|home| home.join(".cache/tripod"));
@@ -78,8 +78,8 @@ impl Scratch {
         }
     }
 
-    /// The first directory in which programs can run and that has room for `bytes` plus a margin. If there is none, the
-    /// best of the other directories.
+    /// The first directory in which programs can run and that has room for `bytes` plus a margin.
+    /// If there is none, the best of the other directories.
     pub(super) fn with_room_for(&mut self, bytes: u64) -> io::Result<PathBuf> {
         let mut fallbacks = Vec::new();
         let mut problems = Vec::new();
@@ -120,14 +120,14 @@ impl Scratch {
 
 impl LockedFolder {
     fn create(parent: &Path) -> io::Result<Self> {
-        // Create the directory under a temporary name. It gets the name that other workers look for only once it is
-        // locked.
+        // Create the directory under a temporary name. It gets the name that other workers look for
+        // only once it is locked.
         let tag = random_tag()?;
         let mut folder = Folder(parent.join(format!("tripod-new-{tag}")));
         private::create_folders(&folder.0)?;
         let lock = File::open(&folder.0)?;
-        // Where a file system has no locks, other workers cannot lock the directory either, and leave the directory
-        // alone.
+        // Where a file system has no locks, other workers cannot lock the directory either, and
+        // leave the directory alone.
         let _ = lock.try_lock();
         let path = parent.join(format!("{}{tag}", name_prefix()));
         fs::rename(&folder.0, &path)?;
@@ -137,8 +137,8 @@ impl LockedFolder {
     }
 }
 
-/// The prefix of the names of workers' directories. It contains the host name, because the locks of a network file
-/// system may hold only on one machine.
+/// The prefix of the names of workers' directories. It contains the host name, because the locks of
+/// a network file system may hold only on one machine.
 fn name_prefix() -> String {
     format!("tripod-worker-{}@", host::name().replace('/', "_"))
 }

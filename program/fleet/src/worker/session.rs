@@ -35,11 +35,12 @@ use crate::lease::{self, Lease};
 
 /// The most commands whose memory a ping reports to the client. The largest commands are chosen.
 const USAGE_MAX: usize = 256;
-/// Until this many commands have ended, each frame is written at once, and not held back to be written with others. So
-/// if a command kills every worker, the client has at least heard that it started.
+/// Until this many commands have ended, each frame is written at once, and not held back to be
+/// written with others. So if a command kills every worker, the client has at least heard that it
+/// started.
 const PROMPT_COMMANDS: u64 = 32;
-/// How long the worker waits for killed commands to end. After that, it exits without confirming to the client that they
-/// have ended.
+/// How long the worker waits for killed commands to end. After that, it exits without confirming to
+/// the client that they have ended.
 const KILL_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct Session {
@@ -59,11 +60,13 @@ pub(super) struct Session {
     scratch: Scratch,
     /// Whether the client takes the files that a failed command has left.
     sends_left_over_files: bool,
-    /// Whether the client has sent a command. Until then, the worker does not wait for a lost client.
+    /// Whether the client has sent a command. Until then, the worker does not wait for a lost
+    /// client.
     has_worked: bool,
     /// Whether the worker has changed its directory, so that its `PWD` is wrong for commands.
     has_moved: bool,
-    /// The received files and input, by the ticket of their command. The key `None` has the files for all commands.
+    /// The received files and input, by the ticket of their command. The key `None` has the files
+    /// for all commands.
     inputs: HashMap<Option<DeliveryId>, ReceivedInputs>,
     /// The files for all commands, once they have arrived.
     common: Option<io::Result<Workspace>>,
@@ -73,7 +76,8 @@ pub(super) struct Session {
     reports: JoinSet<DeliveryId>,
     /// A sender for each command whose files are being returned. Dropping it stops the transfer.
     transfers: HashMap<DeliveryId, oneshot::Sender<()>>,
-    /// Whether a signal for the worker reaches its commands too, and perhaps earlier, as under Slurm.
+    /// Whether a signal for the worker reaches its commands too, and perhaps earlier, as under
+    /// Slurm.
     shares_signals: bool,
     /// Whether the client is suspended, as by Ctrl-Z, and so reads nothing for an unlimited time.
     is_suspended: bool,
@@ -87,8 +91,8 @@ struct Submitted {
 type CommandEnd = (DeliveryId, Result<FinishedCommand<Forwarder>, NoResult>);
 
 impl Session {
-    /// Applies the setup. `greeted` is when the worker sent its greeting; the setup is the answer, so this gives the
-    /// round trip.
+    /// Applies the setup. `greeted` is when the worker sent its greeting; the setup is the answer,
+    /// so this gives the round trip.
     pub(super) async fn start(
         setup: Setup,
         greeted: Duration,
@@ -202,8 +206,8 @@ impl Session {
                 change = connection.next_change() => match change {
                     ConnectionEvent::Read => {}
                     ConnectionEvent::Attached => self.ping(),
-                    // Let the lease count again if it was suspended: the client may be gone, and the commands must not
-                    // stay paused for ever.
+                    // Let the lease count again if it was suspended: the client may be gone, and
+                    // the commands must not stay paused for ever.
                     ConnectionEvent::Detached if self.has_worked => self.watchdog.with(Lease::resume),
                     ConnectionEvent::Detached | ConnectionEvent::Closed => break "the client has gone".to_owned(),
                 },
@@ -212,8 +216,8 @@ impl Session {
         self.end(reason).await;
     }
 
-    /// Kills all commands, and sends `Bye` once they have surely ended. The client runs the commands without a result
-    /// elsewhere.
+    /// Kills all commands, and sends `Bye` once they have surely ended. The client runs the
+    /// commands without a result elsewhere.
     async fn end(mut self, reason: String) {
         self.reports.shutdown().await;
         self.runner.stop(Drain::Now);
@@ -249,7 +253,8 @@ impl Session {
             table::kill_all_descendants();
         }
         self.pass_on_last_notices();
-        // Remove the files first, since the client may end the carrier as soon as it has the last frame.
+        // Remove the files first, since the client may end the carrier as soon as it has the last
+        // frame.
         drop((self.submitted, self.common, self.inputs, self.scratch));
         if is_sure {
             self.outbox.send(&FromWorker::Bye { reason: brief(&reason) });
@@ -349,7 +354,8 @@ impl Session {
             FromClient::Ask(other) => {
                 let outbox = Arc::clone(&self.outbox);
                 let abandoned = other.clone();
-                // Tell the other worker to end. It may still be waiting for a client that has ended or has given it up.
+                // Tell the other worker to end. It may still be waiting for a client that has ended
+                // or has given it up.
                 tokio::task::spawn_local(async move {
                     connection::call(&abandoned, &FromClient::Stop).await.is_ok()
                 });
@@ -376,8 +382,8 @@ impl Session {
         }
     }
 
-    /// The inputs that have arrived for `ticket`. If there are none yet, this creates a directory with room for
-    /// `bytes`, the size of the first file.
+    /// The inputs that have arrived for `ticket`. If there are none yet, this creates a directory
+    /// with room for `bytes`, the size of the first file.
     fn inputs_of(&mut self, ticket: Option<DeliveryId>, bytes: u64) -> &mut ReceivedInputs {
         let name = || ticket.map_or_else(|| "all".to_owned(), |ticket| ticket.to_string());
         let new = || {
@@ -460,7 +466,8 @@ impl Session {
         self.ended += 1;
         self.outbox.gather(self.ended > PROMPT_COMMANDS && self.submitted.len() > 2 * self.jobs);
         let mut finished = match result {
-            // The lease has expired and the watchdog has killed the command, so there is no result to report.
+            // The lease has expired and the watchdog has killed the command, so there is no result
+            // to report.
             _ if self.watchdog.is_over() => return,
             Ok(finished) => finished,
             Err(NoResult::NotRun) => return self.outbox.send(&FromWorker::Returned { ticket }),
@@ -478,8 +485,9 @@ impl Session {
         }
         let mut ended = attempt::ended(&finished);
         let outcome = &finished.outcome;
-        // Hold the result back for a moment. If a signal reaches the worker meanwhile, the worker is being terminated
-        // together with its commands, and the command has neither failed nor succeeded.
+        // Hold the result back for a moment. If a signal reaches the worker meanwhile, the worker
+        // is being terminated together with its commands, and the command has neither failed nor
+        // succeeded.
         let patience = match outcome.exit_code() {
             code if process::is_stop_request(outcome.signal(), code) => SIGNAL_PATIENCE,
             Some(0) => process::patience_for_success(finished.wall_time),
@@ -511,7 +519,8 @@ impl Session {
                 end = workspace.send_back(ended.end, place, sends_left_over_files, &mut finished.output) => end,
                 _ = cancelled => ExitFrame::Killed,
             };
-            // On a shared file system, the cleanup must come before the client moves its copies into place.
+            // On a shared file system, the cleanup must come before the client moves its copies
+            // into place.
             drop(workspace);
             finished.output.outbox.send(&FromWorker::Ended(ended));
             ticket

@@ -1,4 +1,5 @@
-//! Kills the commands when the lease expires, even while the thread that runs them is stuck on a file system.
+//! Kills the commands when the lease expires, even while the thread that runs them is stuck on a
+//! file system.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,8 +11,8 @@ use tripod_runner::gate::Gate;
 
 use crate::lease::Lease;
 
-/// How often the thread checks the lease. One long sleep would not do, since it does not count the time in which the
-/// machine is suspended.
+/// How often the thread checks the lease. One long sleep would not do, since it does not count the
+/// time in which the machine is suspended.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone)]

@@ -25,8 +25,8 @@ use crate::getopt::GivenOptions;
 use tripod_batch::input::ListSpec;
 use tripod_batch::overwrite::BatchFiles;
 
-/// How many jobs to compose ahead of the running ones, if each job has one row. `AHEAD_MAX_OF_BATCHES` is the limit for
-/// jobs with several rows.
+/// How many jobs to compose ahead of the running ones, if each job has one row.
+/// `AHEAD_MAX_OF_BATCHES` is the limit for jobs with several rows.
 const AHEAD_MAX: usize = 1024;
 const AHEAD_MAX_OF_BATCHES: usize = 8;
 

@@ -1,5 +1,5 @@
-//! Decides how many rows a command of `tripod parallel` gets. That depends on the number that an option gives, on the
-//! length of the command, and on the number of jobs.
+//! Decides how many rows a command of `tripod parallel` gets. That depends on the number that an
+//! option gives, on the length of the command, and on the number of jobs.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,8 +11,8 @@ use super::template::LengthMeter;
 use super::transform::{Evaluator, PartialCommand};
 use crate::getopt::GivenOptions;
 
-/// The longest command line that GNU parallel finds possible on Linux. `LINE_BYTES_MAX` is the length that GNU parallel
-/// actually uses.
+/// The longest command line that GNU parallel finds possible on Linux. `LINE_BYTES_MAX` is the
+/// length that GNU parallel actually uses.
 pub(super) const LINE_BYTES_POSSIBLE: usize = 130_329;
 const LINE_BYTES_MAX: usize = (LINE_BYTES_POSSIBLE - 3000) / 2;
 
@@ -70,7 +70,8 @@ impl RowGrouping {
         self.rows.or(self.lines)
     }
 
-    /// Whether the rows only decide how many commands run, and are not passed to the commands, as with `-N0`.
+    /// Whether the rows only decide how many commands run, and are not passed to the commands, as
+    /// with `-N0`.
     pub(super) fn withholds_values(&self) -> bool {
         self.count() == Some(0)
     }
@@ -86,7 +87,8 @@ impl RowBatches {
         Self { rows, ahead: VecDeque::new(), rows_max: grouping.rows_max(), grouping, meter }
     }
 
-    /// Reads all rows, and returns the number of commands. That number ignores the limit on the length of a command.
+    /// Reads all rows, and returns the number of commands. That number ignores the limit on the
+    /// length of a command.
     pub(super) fn read_all(&mut self, shuffles: bool) -> io::Result<u64> {
         self.ahead.extend(self.rows.by_ref().collect::<io::Result<Vec<_>>>()?);
         if shuffles {

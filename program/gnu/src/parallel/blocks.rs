@@ -1,4 +1,5 @@
-//! `--pipe` and `--pipe-part` of `tripod parallel`: divides the input into blocks where GNU parallel does.
+//! `--pipe` and `--pipe-part` of `tripod parallel`: divides the input into blocks where GNU
+//! parallel does.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -21,7 +22,8 @@ const WINDOW_BYTES: usize = 128 << 10;
 #[derive(Debug, Clone)]
 pub(super) struct RecordRules {
     boundary: Boundary,
-    /// The patterns for the separators that `--rrs` removes: between records, at the start of a block, and at its end.
+    /// The patterns for the separators that `--rrs` removes: between records, at the start of a
+    /// block, and at its end.
     removed: Vec<Regex>,
     header: Option<Regex>,
     skips_first_line: bool,
@@ -34,7 +36,8 @@ enum Boundary {
         both: Vec<u8>,
         end_len: usize,
     },
-    /// A boundary that is given by regular expressions. In `next` and `last`, the first group ends where the record ends.
+    /// A boundary that is given by regular expressions. In `next` and `last`, the first group ends
+    /// where the record ends.
     Pattern {
         next: Regex,
         last: Regex,
@@ -179,7 +182,8 @@ impl Boundary {
         }
     }
 
-    /// The end of record number `count`. With a pattern, any text before the first record is a block of its own.
+    /// The end of record number `count`. With a pattern, any text before the first record is a
+    /// block of its own.
     fn nth_end(&self, bytes: &[u8], count: usize) -> Option<usize> {
         match self {
             Self::Text { both, end_len } => {

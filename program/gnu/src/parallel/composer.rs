@@ -1,4 +1,5 @@
-//! Composes the jobs of `tripod parallel`, one after the other, from arguments, data or an earlier job log.
+//! Composes the jobs of `tripod parallel`, one after the other, from arguments, data or an earlier
+//! job log.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -37,15 +38,17 @@ pub(super) struct Composer {
     pub(super) protected: BatchFiles,
     pub(super) throttle: Option<LoadThrottle>,
     pub(super) slots: Slots,
-    /// How many jobs may exist at a time, running or composed in advance. Each job holds a numbered permit. If the
-    /// limit equals the number of jobs that run at once, the permit's number is the job's slot.
+    /// How many jobs may exist at a time, running or composed in advance. Each job holds a numbered
+    /// permit. If the limit equals the number of jobs that run at once, the permit's number is the
+    /// job's slot.
     pub(super) permits: NonZeroUsize,
 }
 
 /// Options that concern each job.
 #[derive(Debug)]
 pub(super) struct JobOptions {
-    /// Whether all rows have yet to be read in advance. `shuffles` says whether to shuffle them then.
+    /// Whether all rows have yet to be read in advance. `shuffles` says whether to shuffle them
+    /// then.
     pub(super) reads_all: bool,
     pub(super) shuffles: bool,
     /// Whether the commands get no values, as with `-N0` or `--pipe-part`.
@@ -188,7 +191,8 @@ fn print_quoted(text: &[u8], count: usize, setup: &RunSetup) -> Vec<u8> {
     [b"printf '%s\\n' ".to_vec(), quoted].concat()
 }
 
-/// Converts the value of `--retries` to a number of retries. That option counts all attempts, and 0 means no limit.
+/// Converts the value of `--retries` to a number of retries. That option counts all attempts, and 0
+/// means no limit.
 fn retries(attempts: &[u8]) -> io::Result<u32> {
     let text = String::from_utf8_lossy(attempts);
     let attempts: u32 =

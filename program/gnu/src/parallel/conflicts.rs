@@ -1,4 +1,5 @@
-//! Finds options of `tripod parallel` that cannot be combined, in GNU parallel or here, and options that have no effect.
+//! Finds options of `tripod parallel` that cannot be combined, in GNU parallel or here, and options
+//! that have no effect.
 
 use super::error::ParallelError;
 use crate::getopt::GivenOptions;

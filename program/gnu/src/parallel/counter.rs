@@ -14,8 +14,9 @@ use tripod_batch::engine::halt::{Halt, HaltOn, HaltThreshold};
 /// The exit code for more than 100 failures.
 const FAILURES_MAX: u64 = 101;
 
-/// The end of a command, as the job log shows it. The exit code is -1 if the command has timed out, was killed for
-/// memory, or Tripod could not start it or handle its data. It is -2 if it was skipped.
+/// The end of a command, as the job log shows it. The exit code is -1 if the command has timed out,
+/// was killed for memory, or Tripod could not start it or handle its data. It is -2 if it was
+/// skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct JobStatus {
     pub(super) code: i32,
@@ -28,8 +29,8 @@ pub(super) struct JobCounter {
     /// The number of all commands, if they were read in advance or `--total-jobs` gives it.
     pub(super) total: OnceLock<u64>,
     counts: Mutex<Counts>,
-    /// For a run with workers: the permits that limit how many jobs exist at a time, how many permits there are beyond the
-    /// jobs that run at once, and the highest number of permits.
+    /// For a run with workers: the permits that limit how many jobs exist at a time, how many
+    /// permits there are beyond the jobs that run at once, and the highest number of permits.
     permits: OnceLock<(Slots, usize, NonZeroUsize)>,
 }
 
@@ -57,8 +58,8 @@ impl JobCounter {
         Self { halt, total: OnceLock::new(), counts: Mutex::default(), permits: OnceLock::new() }
     }
 
-    /// Makes the number of jobs that may exist at a time follow the workers: there are `ahead` more `permits` than the
-    /// workers have job slots, and at most `most`.
+    /// Makes the number of jobs that may exist at a time follow the workers: there are `ahead` more
+    /// `permits` than the workers have job slots, and at most `most`.
     pub(super) fn follow_workers(&self, permits: Slots, ahead: usize, most: NonZeroUsize) {
         self.permits.get_or_init(|| (permits, ahead, most));
         self.set_jobs(0);
@@ -78,8 +79,8 @@ impl JobCounter {
         self.counts().has_halted_now
     }
 
-    /// For `--keep-order`: records whether the next result `is_dropped`, and returns whether that result or an earlier
-    /// one was dropped.
+    /// For `--keep-order`: records whether the next result `is_dropped`, and returns whether that
+    /// result or an earlier one was dropped.
     pub(super) fn has_gap(&self, is_dropped: bool) -> bool {
         let mut counts = self.counts();
         counts.has_gap |= is_dropped;
@@ -122,12 +123,14 @@ impl JobCounter {
         Some(halt.stop)
     }
 
-    /// Whether `end` is a failure that counts towards `--halt`. The user then wants to see that failure.
+    /// Whether `end` is a failure that counts towards `--halt`. The user then wants to see that
+    /// failure.
     pub(super) fn halts_at(&self, end: JobStatus) -> bool {
         end != JobStatus::SUCCESS && self.halt.is_some_and(|halt| halt.what == HaltOn::Failures)
     }
 
-    /// Sets the exit code for an error of `tripod parallel` itself, and returns the stop that lets no more commands start.
+    /// Sets the exit code for an error of `tripod parallel` itself, and returns the stop that lets
+    /// no more commands start.
     pub(super) fn abort(&self) -> Stop {
         self.counts().halted = Some(EXIT_ERROR);
         Stop::Starts
@@ -138,8 +141,8 @@ impl JobCounter {
         self.counts().has_broken_pipe = true;
     }
 
-    /// The exit code for `failed` failures among `of` commands: their number, or their percentage if the limit of
-    /// `--halt` is a percentage.
+    /// The exit code for `failed` failures among `of` commands: their number, or their percentage
+    /// if the limit of `--halt` is a percentage.
     fn code_for(&self, failed: u64, of: u64) -> u8 {
         if self.needs_total() {
             (failed as f64 / of.max(1) as f64 * 100.0).ceil() as u8

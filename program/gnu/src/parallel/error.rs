@@ -65,8 +65,8 @@ pub(super) enum ParallelError {
 /// A failure in starting a command or in handling its input or output. It ends the run.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum JobError {
-    /// The command could not be started. This variant has only the message, because the runner gets the original error,
-    /// which cannot be cloned.
+    /// The command could not be started. This variant has only the message, because the runner gets
+    /// the original error, which cannot be cloned.
     #[error("{0}")]
     Start(String),
     #[error("its input is incomplete: {0}")]
@@ -85,7 +85,8 @@ impl From<ParallelError> for io::Error {
 }
 
 impl ParallelError {
-    /// Returns a function that adds an `action`, such as "open", and the `path` of the file to an I/O error.
+    /// Returns a function that adds an `action`, such as "open", and the `path` of the file to an
+    /// I/O error.
     pub(super) fn file(
         action: &'static str,
         path: impl Into<PathBuf>,

@@ -1,7 +1,7 @@
 //! A command of `tripod parallel`: its input, variables and files, and how its result is printed.
 //!
-//! As under GNU parallel, a local command by default writes to files and not to pipes, so processes that it leaves
-//! behind can continue to write.
+//! As under GNU parallel, a local command by default writes to files and not to pipes, so processes
+//! that it leaves behind can continue to write.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
@@ -52,7 +52,8 @@ pub(super) struct ParallelJob {
     pub(super) copies: Vec<(PathBuf, Vec<u8>)>,
     /// The files that are sent to another machine, and the files that come back.
     pub(super) travelling: [Vec<PathBuf>; 2],
-    /// The length of the job's data. The job log counts only `sent_bytes`, which is 0 for `--pipe-part` and `--tee`.
+    /// The length of the job's data. The job log counts only `sent_bytes`, which is 0 for
+    /// `--pipe-part` and `--tee`.
     pub(super) data_bytes: u64,
     pub(super) sent_bytes: u64,
     pub(super) resources: Mutex<JobResources>,
@@ -68,7 +69,8 @@ pub(super) struct JobResources {
     pub(super) data: Option<StdinData>,
     block_file: Option<BlockFile>,
     streams: Option<[Arc<File>; 2]>,
-    /// The state of standard output at the start of the job. It is set only for a job that prints directly.
+    /// The state of standard output at the start of the job. It is set only for a job that prints
+    /// directly.
     stdout_mark: Option<StdoutMark>,
     /// The file of `--files`, which is removed unless its name is printed.
     saved: Option<TempPath>,
@@ -243,7 +245,8 @@ impl ParallelJob {
         Ok(resources.streams.insert([out, err].map(Arc::new)))
     }
 
-    /// Copies the output of a command that ran on a worker into the files that a local command would have written.
+    /// Copies the output of a command that ran on a worker into the files that a local command
+    /// would have written.
     fn store(&self, finished: &FinishedJob, resources: &mut JobResources) -> io::Result<()> {
         let copy = |(file, stream): (&Arc<File>, Stream)| {
             finished.output.stream(stream).copy_to(file.try_clone()?)
@@ -251,15 +254,16 @@ impl ParallelJob {
         self.open_streams(resources)?.iter().zip([Stream::Out, Stream::Err]).try_for_each(copy)
     }
 
-    /// The status of the command as the job log shows it; `None` if the command was killed because the run ends.
+    /// The status of the command as the job log shows it; `None` if the command was killed because
+    /// the run ends.
     fn end(&self, outcome: &CommandOutcome) -> Option<JobStatus> {
         let (code, signal) = match *outcome {
             CommandOutcome::Killed => return None,
             _ if self.problem.get().is_some() => (-1, 0),
             _ if self.is_skipped => return Some(JobStatus::SKIPPED),
             CommandOutcome::Exited(ExitStatus::Code(code)) => (code.into(), 0),
-            // GNU parallel has a shell around a command that reads blocks, and that shell turns the signal into an exit
-            // code.
+            // GNU parallel has a shell around a command that reads blocks, and that shell turns the
+            // signal into an exit code.
             CommandOutcome::Exited(ExitStatus::Signal(signal)) if self.data_bytes > 0 => {
                 (128 + signal, 0)
             }
@@ -444,7 +448,8 @@ impl ComposedCommand for ParallelJob {
         let mut resources = self.resources();
         resources.data = None;
         if self.setup.keeps_order {
-            // Free the permit now, so that the next command need not wait until this output is printed.
+            // Free the permit now, so that the next command need not wait until this output is
+            // printed.
             resources.permit = None;
         }
         for (path, _) in self.copies.iter().filter(|_| self.setup.removes_copies) {
@@ -479,7 +484,8 @@ impl ComposedCommand for ParallelJob {
         };
         if !is_behind_gap {
             self.print_output(finished, &entry, console)?;
-            // Log the job only after its output is printed, because `--resume` does not print it again.
+            // Log the job only after its output is printed, because `--resume` does not print it
+            // again.
             joblog.as_ref().map_or(Ok(()), |mut log| log.write_all(&entry.line()))?;
         }
         if end.code == -1 || finished.obstacle.is_some() || counter.halts_at(end) {
@@ -496,8 +502,8 @@ impl ComposedCommand for ParallelJob {
     }
 }
 
-/// Adds the name of a file to an error. An error that means a shortage of resources stays unchanged, so that the runner
-/// recognises it and waits.
+/// Adds the name of a file to an error. An error that means a shortage of resources stays
+/// unchanged, so that the runner recognises it and waits.
 fn with_path(path: &Path, error: io::Error) -> io::Error {
     if tripod_os::process::is_shortage(&error) {
         error

@@ -1,4 +1,5 @@
-//! All texts of `tripod parallel` that have placeholders: the command, and the values of some options.
+//! All texts of `tripod parallel` that have placeholders: the command, and the values of some
+//! options.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -36,8 +37,8 @@ pub(super) struct JobTemplates {
 }
 
 impl JobTemplates {
-    /// Parses all texts, and also returns the meter that computes the length of the command. A command that `reads_stdin`
-    /// gets no argument appended.
+    /// Parses all texts, and also returns the meter that computes the length of the command. A
+    /// command that `reads_stdin` gets no argument appended.
     pub(super) fn from_options(
         words: &[OsString],
         given: &GivenOptions,
@@ -128,8 +129,8 @@ impl JobTemplates {
     }
 }
 
-/// The path of a row's results: `NAME/VALUE/` for each value. The values are sorted by the numbers in their names, then
-/// by the names.
+/// The path of a row's results: `NAME/VALUE/` for each value. The values are sorted by the numbers
+/// in their names, then by the names.
 fn folders(row: &[Vec<u8>], setup: &RunSetup) -> Vec<u8> {
     let name = |at: usize| setup.name_of(at).map_or_else(|| at.to_string().into(), <[u8]>::to_vec);
     let mut named: Vec<(Vec<u8>, &Vec<u8>)> = (1..).map(name).zip(row).collect();

@@ -82,8 +82,8 @@ pub(super) fn split_off(
 }
 
 impl ListSyntax {
-    /// Reads the syntax from the options. `continues` says that an argument that ends in a blank continues in the next
-    /// one, as with `-L`.
+    /// Reads the syntax from the options. `continues` says that an argument that ends in a blank
+    /// continues in the next one, as with `-L`.
     pub(super) fn from_options(
         given: &GivenOptions,
         continues: bool,

@@ -21,8 +21,8 @@ pub fn is_remote(given: &GivenOptions) -> bool {
     (given.has("sshlogin") || given.has("sshloginfile")) && !given.has("dry-run")
 }
 
-/// Whether a remote run has `--workdir .` or `--workdir ...`. These values have a special meaning, and are not used as
-/// the command's directory.
+/// Whether a remote run has `--workdir .` or `--workdir ...`. These values have a special meaning,
+/// and are not used as the command's directory.
 pub(super) fn has_special_directory(given: &GivenOptions) -> bool {
     is_remote(given) && matches!(given.value("workdir"), Some(b"." | b"..."))
 }
@@ -90,8 +90,8 @@ pub(super) fn files(given: &GivenOptions) -> impl Iterator<Item = PathBuf> {
     })
 }
 
-/// Collects the hosts of `--sshlogin` and `--sshloginfile`. Standard input and pipes are read now, since they can be read
-/// only once.
+/// Collects the hosts of `--sshlogin` and `--sshloginfile`. Standard input and pipes are read now,
+/// since they can be read only once.
 pub fn host_list(given: &GivenOptions, ssh: Option<String>) -> Result<HostList, Failure> {
     let mut list = HostList { ssh, ..HostList::default() };
     for logins in given.all("sshlogin").filter(|it| !is_file(it)) {

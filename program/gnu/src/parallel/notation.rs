@@ -6,7 +6,8 @@ use regex::bytes::{Regex, RegexBuilder};
 
 use super::error::ParallelError;
 
-/// A number with a unit, such as `10M` (powers of 1024), `10m` (of 1000) or `10mi`, or a product or sum of such numbers.
+/// A number with a unit, such as `10M` (powers of 1024), `10m` (of 1000) or `10mi`, or a product or
+/// sum of such numbers.
 pub(super) fn size(text: &str) -> Option<f64> {
     let product = |term: &str| term.split('*').map(factor).product::<Option<f64>>();
     text.split('+').map(product).sum()
@@ -49,8 +50,8 @@ pub(super) fn duration(text: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(seconds).ok().filter(|_| !text.is_empty())
 }
 
-/// Parses a number of jobs, which may be relative to `processors`: `+2`, `-1`, `50%`. If the result is `None`, the text
-/// may be the name of a file.
+/// Parses a number of jobs, which may be relative to `processors`: `+2`, `-1`, `50%`. If the result
+/// is `None`, the text may be the name of a file.
 pub(super) fn jobs(text: &str, processors: usize) -> Option<usize> {
     let text = text.trim();
     let whole = |digits: &str| digits.parse::<usize>().ok().filter(|_| !digits.starts_with('+'));
@@ -70,8 +71,8 @@ pub(super) fn unescape(text: &[u8]) -> Vec<u8> {
     decode(text, first_byte)
 }
 
-/// Like [`unescape`], for a separator of records. This function also replaces `\\`, `\'` and `\"`, but no octal code
-/// other than `\0`.
+/// Like [`unescape`], for a separator of records. This function also replaces `\\`, `\'` and `\"`,
+/// but no octal code other than `\0`.
 pub(super) fn unescape_separator(text: &[u8]) -> Vec<u8> {
     decode(text, |rest| match rest {
         [b'\\', quoted @ (b'\\' | b'\'' | b'"'), ..] => Some((*quoted, 2)),
@@ -89,7 +90,8 @@ fn decode(mut rest: &[u8], first_byte: fn(&[u8]) -> Option<(u8, usize)>) -> Vec<
     bytes
 }
 
-/// Decodes the first byte or escape of `text`. Returns the byte, and how many bytes of `text` stand for it.
+/// Decodes the first byte or escape of `text`. Returns the byte, and how many bytes of `text` stand
+/// for it.
 fn first_byte(text: &[u8]) -> Option<(u8, usize)> {
     Some(match *text {
         [] => return None,
@@ -111,7 +113,8 @@ pub(super) fn regex(pattern: &[u8]) -> Result<Regex, ParallelError> {
     while let Some(byte) = bytes.next() {
         let escaped = bytes.next_if(|_| byte == b'\\');
         match escaped.unwrap_or(byte) {
-            // Drop a backslash before `<` and `>`, because the regex crate reads `\<` and `\>` as word boundaries.
+            // Drop a backslash before `<` and `>`, because the regex crate reads `\<` and `\>` as
+            // word boundaries.
             literal @ (b'<' | b'>') => text.push(char::from(literal)),
             literal @ 0x80.. => text.push_str(&format!("\\x{literal:02x}")),
             _ => text.extend([byte].into_iter().chain(escaped).map(char::from)),

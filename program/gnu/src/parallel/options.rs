@@ -1,4 +1,5 @@
-//! All options of GNU parallel 20221122: the options that `tripod parallel` takes, and hints for the others.
+//! All options of GNU parallel 20221122: the options that `tripod parallel` takes, and hints for
+//! the others.
 
 use crate::getopt::OptionSpec::{Gnu, Unsupported};
 use crate::getopt::OptionTable;

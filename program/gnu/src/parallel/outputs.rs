@@ -13,8 +13,8 @@ use tripod_batch::input::ListSpec;
 use tripod_batch::output::joblog::Joblog;
 use tripod_batch::overwrite::BatchFiles;
 
-/// Checks the outputs of the whole run. Returns the protected files, against which the outputs of each job are checked
-/// later.
+/// Checks the outputs of the whole run. Returns the protected files, against which the outputs of
+/// each job are checked later.
 pub(super) fn check(
     given: &GivenOptions,
     settings: impl IntoIterator<Item = PathBuf>,

@@ -1,7 +1,7 @@
 //! Keeps the [partial files](tripod_runner::partial_files) of killed commands for `--resume`.
 //!
-//! The job log has the columns of GNU parallel and no others. So the notes are in `JOBLOG.tripod-partial`, which exists only
-//! while some command has such files.
+//! The job log has the columns of GNU parallel and no others. So the notes are in
+//! `JOBLOG.tripod-partial`, which exists only while some command has such files.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -27,7 +27,8 @@ struct Note {
 }
 
 impl PartialNotes {
-    /// Reads the notes of the run that is resumed. A new run removes them, since its numbers mean other commands.
+    /// Reads the notes of the run that is resumed. A new run removes them, since its numbers mean
+    /// other commands.
     pub(super) fn open(given: &GivenOptions) -> Self {
         let path = beside_joblog(given, "tripod-partial");
         let mut by_number: BTreeMap<_, _> =

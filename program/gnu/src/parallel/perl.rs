@@ -1,7 +1,8 @@
-//! Evaluates `{= ... =}`, `--rpl` and `--filter` with the machine's `perl`. One perl process serves the whole run.
+//! Evaluates `{= ... =}`, `--rpl` and `--filter` with the machine's `perl`. One perl process serves
+//! the whole run.
 //!
-//! A message in either direction begins with the number of its texts. Each text follows, preceded by its length. All
-//! numbers have 32 bits and are big-endian. `perl.pl` is the other end.
+//! A message in either direction begins with the number of its texts. Each text follows, preceded
+//! by its length. All numbers have 32 bits and are big-endian. `perl.pl` is the other end.
 
 use std::io::{self, BufReader, Read, Write};
 use std::os::fd::OwnedFd;
@@ -18,8 +19,8 @@ pub(super) struct Perl {
 }
 
 impl Perl {
-    /// Starts the interpreter. Call this before the runner process is forked, so that perl is not among the children
-    /// that the runner reaps and kills.
+    /// Starts the interpreter. Call this before the runner process is forked, so that perl is not
+    /// among the children that the runner reaps and kills.
     pub(super) fn start() -> Result<Self, ParallelError> {
         let start = || {
             let (ours, theirs) = UnixStream::pair()?;
@@ -46,7 +47,8 @@ impl Perl {
         let numbers = [command.number, command.slot.into(), total].map(|number| number.to_string());
         let mut request = vec![code, text];
         request.extend(numbers.iter().map(String::as_bytes));
-        // Sending the whole row for each of its values is slow, so do it only for code that may read `@arg`.
+        // Sending the whole row for each of its values is slow, so do it only for code that may
+        // read `@arg`.
         let may_read_args =
             memchr::memmem::find(code, b"arg").is_some() || code.starts_with(b"$_ = eval");
         request.extend(command.values.iter().map(Vec::as_slice).filter(|_| may_read_args));

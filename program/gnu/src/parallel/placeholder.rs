@@ -1,5 +1,5 @@
-//! Finds the placeholders of `tripod parallel` in a text: the standard ones, the ones that `--plus` and `--rpl` add, and
-//! Perl expressions.
+//! Finds the placeholders of `tripod parallel` in a text: the standard ones, the ones that `--plus`
+//! and `--rpl` add, and Perl expressions.
 
 use memchr::memmem;
 
@@ -33,8 +33,8 @@ pub(super) struct PlaceholderParser {
     names: Names,
 }
 
-/// The spelling of a placeholder, such as `{.}`. This file also calls it a *tag*, as `--rpl` does. The part from the
-/// first `(` to the last `)` is a regular expression.
+/// The spelling of a placeholder, such as `{.}`. This file also calls it a *tag*, as `--rpl` does.
+/// The part from the first `(` to the last `)` is a regular expression.
 #[derive(Debug)]
 struct Spelling {
     text: Vec<u8>,
@@ -151,7 +151,8 @@ impl PlaceholderParser {
         Ok(Self { parens: (left.to_vec(), right.to_vec()), tags, names })
     }
 
-    /// Finds the placeholders in the words of a command. If a Perl expression spans several words, they become one word.
+    /// Finds the placeholders in the words of a command. If a Perl expression spans several words,
+    /// they become one word.
     pub(super) fn scan_words(
         &self,
         words: &[&[u8]],
@@ -205,7 +206,8 @@ impl PlaceholderParser {
         Ok(pieces)
     }
 
-    /// Replaces the names of columns in placeholders by their positions, so that `{name.}` becomes `{2.}`.
+    /// Replaces the names of columns in placeholders by their positions, so that `{name.}` becomes
+    /// `{2.}`.
     fn with_positions(&self, text: &[u8]) -> Vec<u8> {
         let mut text = text.to_vec();
         for (position, name) in &self.names {
@@ -255,8 +257,8 @@ impl Spelling {
         Ok(out)
     }
 
-    /// Splits `text` into plain text and uses of this tag. The search runs from the end, so that a group cannot reach
-    /// over the next use of the tag.
+    /// Splits `text` into plain text and uses of this tag. The search runs from the end, so that a
+    /// group cannot reach over the next use of the tag.
     fn split(&self, mut text: &[u8]) -> Result<Vec<TemplatePiece>, ParallelError> {
         let mut pieces = Vec::new();
         for start in (0..text.len()).rev() {
@@ -272,7 +274,8 @@ impl Spelling {
         Ok(pieces)
     }
 
-    /// The placeholder that `text` begins with, and its length. A tag in braces can have a position: `{2.}`.
+    /// The placeholder that `text` begins with, and its length. A tag in braces can have a
+    /// position: `{2.}`.
     fn at_start(&self, text: &[u8]) -> Result<Option<(Placeholder, usize)>, ParallelError> {
         if let Some(found) = self.matching(&self.text, text, 0)? {
             return Ok(Some(found));
@@ -326,7 +329,8 @@ impl Spelling {
         let position = match (is_single, position) {
             (false, _) => position,
             (true, 0) => 1,
-            // GNU parallel appends the implicit position 1 to the given one, so `{2#}` has position 21.
+            // GNU parallel appends the implicit position 1 to the given one, so `{2#}` has
+            // position 21.
             (true, _) => position.saturating_mul(10).saturating_add(position.signum()),
         };
         Ok(Placeholder { position, transform })

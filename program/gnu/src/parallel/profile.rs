@@ -1,5 +1,5 @@
-//! Adds to the command line of `tripod parallel` the options from profiles, from `$PARALLEL`, and from the first
-//! line of a script.
+//! Adds to the command line of `tripod parallel` the options from profiles, from `$PARALLEL`, and
+//! from the first line of a script.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -56,8 +56,8 @@ pub(super) fn read(words: Vec<OsString>) -> Result<CommandLine, ParallelError> {
     Ok(CommandLine { given, typed: names, words, profiles })
 }
 
-/// The command line that `#!/usr/bin/parallel --shebang OPTIONS` stands for. The kernel passes the rest of that line as
-/// one word, then the script and its arguments.
+/// The command line that `#!/usr/bin/parallel --shebang OPTIONS` stands for. The kernel passes the
+/// rest of that line as one word, then the script and its arguments.
 fn of_script(mut words: Vec<OsString>) -> Result<Vec<OsString>, ParallelError> {
     let first = words.first().map(|word| word.as_bytes().to_vec()).unwrap_or_default();
     let name = first.split(|byte| *byte == b' ').next().unwrap_or_default();

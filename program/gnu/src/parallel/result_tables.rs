@@ -1,5 +1,5 @@
-//! The tables of `tripod parallel`: `--joblog`, from which a run can be resumed, and `--results FILE.csv`, `.tsv` and
-//! `.json`.
+//! The tables of `tripod parallel`: `--joblog`, from which a run can be resumed, and
+//! `--results FILE.csv`, `.tsv` and `.json`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;

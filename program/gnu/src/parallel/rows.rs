@@ -13,13 +13,14 @@ use super::notation::regex;
 use crate::getopt::GivenOptions;
 use tripod_batch::input::{Columns, Combinations, Csv, ListOrigin, ListSpec, warn_of_quotes};
 
-/// One argument from each list. If arguments are divided into columns, the row has the columns instead.
+/// One argument from each list. If arguments are divided into columns, the row has the columns
+/// instead.
 pub(super) type Row = Vec<Vec<u8>>;
 
 pub(super) type Rows = Box<dyn Iterator<Item = io::Result<Row>> + Send>;
 
-/// The names from `--header`, each with the position of its value, from 1. If a position has two names, the later
-/// one counts.
+/// The names from `--header`, each with the position of its value, from 1. If a position has two
+/// names, the later one counts.
 pub(super) type Names = Vec<(usize, Vec<u8>)>;
 
 /// Opens the lists, or standard input if there is none, and reads their headers.
@@ -53,8 +54,8 @@ pub(super) fn open(
     Ok((Box::new(rows.map(divide)), names))
 }
 
-/// Waits for the first argument of each list, and returns the rows. An empty list beside others counts as one empty
-/// argument, except with `--link`.
+/// Waits for the first argument of each list, and returns the rows. An empty list beside others
+/// counts as one empty argument, except with `--link`.
 fn combine(
     mut lists: Vec<(ListReader, bool)>,
     links_all: bool,
@@ -123,8 +124,8 @@ fn split(columns: Option<&Columns>, value: Vec<u8>) -> Row {
     }
 }
 
-/// Divides `text` as Perl's `split` does: the groups of a separator are columns too, and an empty match makes no empty
-/// column before it.
+/// Divides `text` as Perl's `split` does: the groups of a separator are columns too, and an empty
+/// match makes no empty column before it.
 fn split_at(separator: &Regex, text: &[u8]) -> Row {
     let mut columns = Vec::new();
     let mut start = 0;

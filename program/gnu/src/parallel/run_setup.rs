@@ -1,4 +1,5 @@
-//! The setup that all commands of a run of `tripod parallel` share: shell, variables, streams and tables.
+//! The setup that all commands of a run of `tripod parallel` share: shell, variables, streams and
+//! tables.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -33,7 +34,8 @@ pub(super) enum Printing {
     },
 }
 
-/// How a block of input reaches a command: on standard input, in a file (`--cat`), or through a named pipe (`--fifo`).
+/// How a block of input reaches a command: on standard input, in a file (`--cat`), or through a
+/// named pipe (`--fifo`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Delivery {
     Stdin,
@@ -85,7 +87,8 @@ const SIGNALS: [(&str, Signal); 8] = [
 ];
 
 impl RunSetup {
-    /// Reads the options. Also creates the job log and the table of results, except for `--dry-run`.
+    /// Reads the options. Also creates the job log and the table of results, except for
+    /// `--dry-run`.
     pub(super) fn create(
         given: &GivenOptions,
         shell: CallerShell,
@@ -165,8 +168,8 @@ pub(super) fn temporary(given: &GivenOptions) -> PathBuf {
         .into()
 }
 
-/// Decides when output is printed. `waits_for_others` says that output has to keep its order, so that lines cannot be
-/// printed as they come.
+/// Decides when output is printed. `waits_for_others` says that output has to keep its order, so
+/// that lines cannot be printed as they come.
 fn printing(given: &GivenOptions, waits_for_others: bool) -> Result<Printing, ParallelError> {
     let is_direct = given.has("ungroup") || (given.has("tty") && !given.has("group"));
     let by_line = given.has("line-buffer");
@@ -200,8 +203,8 @@ fn stop_signals(text: &str) -> Option<Vec<(Signal, Duration)>> {
     text.split(',').collect::<Vec<_>>().chunks(2).map(step).collect()
 }
 
-/// The shell code to run before each command. `$PARALLEL_ENV` contains that code or names a file with it. The byte 0x01
-/// stands for a line end.
+/// The shell code to run before each command. `$PARALLEL_ENV` contains that code or names a file
+/// with it. The byte 0x01 stands for a line end.
 fn prelude() -> Vec<u8> {
     let Some(value) = env::var_os("PARALLEL_ENV") else { return Vec::new() };
     let code = std::fs::read(&value).unwrap_or_else(|_| value.as_bytes().to_vec());

@@ -1,5 +1,5 @@
-//! The shell that runs the commands of `tripod parallel`, and its rules for quotes. It is the shell from which the user
-//! has called `parallel`.
+//! The shell that runs the commands of `tripod parallel`, and its rules for quotes. It is the shell
+//! from which the user has called `parallel`.
 
 use std::env;
 use std::ffi::OsString;
@@ -35,7 +35,8 @@ pub(super) enum Quoting {
 }
 
 impl CallerShell {
-    /// `$PARALLEL_SHELL`, or the nearest shell among the ancestors of this process, or `$SHELL`, or `/bin/sh`.
+    /// `$PARALLEL_SHELL`, or the nearest shell among the ancestors of this process, or `$SHELL`, or
+    /// `/bin/sh`.
     pub(super) fn of_caller() -> Result<Self, ParallelError> {
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
         let name = variable("PARALLEL_SHELL")

@@ -1,4 +1,5 @@
-//! The data that commands of `tripod parallel` read: where they come from, and how they reach a command.
+//! The data that commands of `tripod parallel` read: where they come from, and how they reach a
+//! command.
 
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Stdin, Write};
@@ -41,7 +42,8 @@ pub(super) fn block_bytes(given: &GivenOptions) -> Result<usize, ParallelError> 
     Ok(bytes.map_or(1 << 20, |bytes| bytes as usize))
 }
 
-/// The blocks of standard input, one for each command. With `--round-robin`, up to `jobs` commands share all blocks.
+/// The blocks of standard input, one for each command. With `--round-robin`, up to `jobs` commands
+/// share all blocks.
 pub(super) fn of_stdin(
     given: &GivenOptions,
     grouping: RowGrouping,
@@ -105,8 +107,8 @@ pub(super) fn of_files(
     Ok(Box::new(stdin.into_iter()))
 }
 
-/// `--tee`: gives each command the whole of `file`. Without a file, standard input is first copied to a temporary file in
-/// `folder`.
+/// `--tee`: gives each command the whole of `file`. Without a file, standard input is first copied
+/// to a temporary file in `folder`.
 pub(super) fn whole(file: Option<File>, folder: PathBuf) -> StdinSource {
     let first = move || {
         let mut file = match file {

@@ -1,7 +1,8 @@
-//! `--keep-order --line-buffer` of `tripod parallel`: prints the lines of the job whose turn it is, while it runs.
+//! `--keep-order --line-buffer` of `tripod parallel`: prints the lines of the job whose turn it is,
+//! while it runs.
 //!
-//! All jobs write to files, so none has to wait for its turn. When a job's result is printed, the lines that were
-//! printed while it ran are left out.
+//! All jobs write to files, so none has to wait for its turn. When a job's result is printed, the
+//! lines that were printed while it ran are left out.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -33,8 +34,8 @@ pub(super) struct SkipPrinted<W> {
     out: W,
 }
 
-/// Starts the thread, and returns its queue for the jobs in their order. Call this in the runner process, since a fork
-/// does not keep threads.
+/// Starts the thread, and returns its queue for the jobs in their order. Call this in the runner
+/// process, since a fork does not keep threads.
 pub(super) fn start() -> mpsc::Sender<Weak<ParallelJob>> {
     let (queue, jobs) = mpsc::channel();
     let run = move || jobs.iter().try_for_each(|job| follow(&job));

@@ -1,8 +1,8 @@
-//! A command of `tripod parallel`, or another text, with placeholders: how the placeholders are filled in, and how long
-//! the result will be.
+//! A command of `tripod parallel`, or another text, with placeholders: how the placeholders are
+//! filled in, and how long the result will be.
 //!
-//! Unlike in `tripod map`, values become a part of the text that the shell reads, in quotes. So a placeholder that the
-//! user has put in quotes is as unsafe as in GNU parallel.
+//! Unlike in `tripod map`, values become a part of the text that the shell reads, in quotes. So a
+//! placeholder that the user has put in quotes is as unsafe as in GNU parallel.
 
 use std::io;
 use std::ops::Range;
@@ -28,13 +28,14 @@ pub(super) enum Quotes {
     Words(Quoting),
 }
 
-/// Estimates the length of a command as GNU parallel does, so that both programs give a command the same arguments.
+/// Estimates the length of a command as GNU parallel does, so that both programs give a command the
+/// same arguments.
 #[derive(Debug)]
 pub(super) struct LengthMeter {
     placeholders: Vec<Placeholder>,
     quotes: Quotes,
-    /// The length of the command's text around its values, if it has one value. `further_bytes` is the increase for each
-    /// further value.
+    /// The length of the command's text around its values, if it has one value. `further_bytes` is
+    /// the increase for each further value.
     first_bytes: usize,
     further_bytes: usize,
 }
@@ -42,8 +43,8 @@ pub(super) struct LengthMeter {
 pub(super) const WHOLE: Placeholder = Placeholder { position: 0, transform: Transform::Path(0) };
 
 impl TextTemplate {
-    /// Creates a template. With `repeats_text`, the text around a placeholder, up to the nearest blanks, is repeated for
-    /// each value.
+    /// Creates a template. With `repeats_text`, the text around a placeholder, up to the nearest
+    /// blanks, is repeated for each value.
     pub(super) fn new(words: Vec<Vec<TemplatePiece>>, repeats_text: bool, quotes: Quotes) -> Self {
         let parts = |word: Vec<TemplatePiece>| {
             if repeats_text {
@@ -127,8 +128,8 @@ impl Quotes {
 }
 
 impl LengthMeter {
-    /// Creates the meter for the command `words`. The placeholders in `others`, such as those in a tag, count towards the
-    /// length too.
+    /// Creates the meter for the command `words`. The placeholders in `others`, such as those in a
+    /// tag, count towards the length too.
     pub(super) fn new<'a>(
         words: &[Vec<TemplatePiece>],
         repeats_text: bool,
@@ -159,7 +160,8 @@ impl LengthMeter {
         Self { placeholders, quotes, first_bytes, further_bytes }
     }
 
-    /// How many bytes the last row of `command` adds to its length. `row` is the range of that row's values.
+    /// How many bytes the last row of `command` adds to its length. `row` is the range of that
+    /// row's values.
     pub(super) fn bytes_of(
         &self,
         row: Range<usize>,
@@ -199,7 +201,8 @@ pub(super) fn placeholders<'a>(
     })
 }
 
-/// Whether a placeholder is in the name of the program. The values are then code, such as whole command lines.
+/// Whether a placeholder is in the name of the program. The values are then code, such as whole
+/// command lines.
 pub(super) fn begins_with_placeholder(words: &[Vec<TemplatePiece>]) -> bool {
     let is_in_name = |piece: &&TemplatePiece| match piece {
         TemplatePiece::Text(text) => !text.iter().any(|byte| b" \t\n=".contains(byte)),
@@ -210,7 +213,8 @@ pub(super) fn begins_with_placeholder(words: &[Vec<TemplatePiece>]) -> bool {
         .is_some_and(|word| placeholders(word.iter().take_while(is_in_name)).next().is_some())
 }
 
-/// Divides a word into parts at its blanks. A space is a part of its own, and a tab begins the next part.
+/// Divides a word into parts at its blanks. A space is a part of its own, and a tab begins the next
+/// part.
 fn between_blanks(word: Vec<TemplatePiece>) -> Vec<Vec<TemplatePiece>> {
     let mut parts = vec![Vec::new()];
     for piece in word {

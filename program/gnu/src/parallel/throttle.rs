@@ -1,4 +1,5 @@
-//! `--load`, `--memfree` and `--noswap` of `tripod parallel`: hold the next command back while the machine is busy.
+//! `--load`, `--memfree` and `--noswap` of `tripod parallel`: hold the next command back while the
+//! machine is busy.
 
 use std::time::Duration;
 

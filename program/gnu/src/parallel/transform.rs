@@ -1,4 +1,5 @@
-//! Evaluates the placeholders of `tripod parallel`: each transforms an argument, or yields a fact about the job.
+//! Evaluates the placeholders of `tripod parallel`: each transforms an argument, or yields a fact
+//! about the job.
 
 use std::io;
 
@@ -11,7 +12,8 @@ use tripod_batch::template::dirname;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Transform {
-    /// The argument without this many extensions. An argument that has fewer extensions stays whole.
+    /// The argument without this many extensions. An argument that has fewer extensions stays
+    /// whole.
     Path(usize),
     /// The last component of the argument, without this many extensions.
     Base(usize),
@@ -42,7 +44,8 @@ pub(super) enum Transform {
     Perl(Vec<u8>),
 }
 
-/// Changes the matches of a regular expression. With `keeps_group`, the first group of each match stays as it is.
+/// Changes the matches of a regular expression. With `keeps_group`, the first group of each match
+/// stays as it is.
 #[derive(Debug, Clone)]
 pub(super) struct Substitution {
     pub(super) pattern: Regex,
@@ -59,7 +62,8 @@ pub(super) enum Replacement {
     Lower,
 }
 
-/// GNU parallel's sentinel for a value that `-N0` withholds. It vanishes from a command unless it is transformed.
+/// GNU parallel's sentinel for a value that `-N0` withholds. It vanishes from a command unless it
+/// is transformed.
 const WITHHELD: &[u8] = b"\0noarg";
 
 /// A command while it is composed.
@@ -74,7 +78,8 @@ pub(super) struct PartialCommand {
     /// Whether the values are withheld from the command, as with `-N0`.
     pub(super) withholds_values: bool,
     pub(super) is_skipped: bool,
-    /// For each value, the results of Perl expressions. These may have side effects, so each runs only once.
+    /// For each value, the results of Perl expressions. These may have side effects, so each runs
+    /// only once.
     evaluated: Vec<Vec<(Vec<u8>, Value)>>,
 }
 
@@ -251,7 +256,8 @@ impl Substitution {
     }
 }
 
-/// The position where the last `count` extensions of the path's last component begin; `None` if it has fewer.
+/// The position where the last `count` extensions of the path's last component begin; `None` if it
+/// has fewer.
 fn extensions_start(path: &[u8], count: usize) -> Option<usize> {
     (0..count).try_fold(path.len(), |end, _| {
         memchr::memrchr2(b'.', b'/', &path[..end]).filter(|at| path[*at] == b'.')
@@ -263,14 +269,15 @@ fn stem(path: &[u8], count: usize) -> &[u8] {
 }
 
 fn extensions(path: &[u8], count: usize) -> &[u8] {
-    // A single extension is all text after the last dot, even if that dot is in the name of a directory.
+    // A single extension is all text after the last dot, even if that dot is in the name of a
+    // directory.
     let start =
         if count == 1 { memchr::memrchr(b'.', path) } else { extensions_start(path, count) };
     start.map_or(&[], |dot| &path[dot + 1..])
 }
 
-/// Removes the directories from `path`. If the path has several lines, GNU parallel changes only the first line that has
-/// a slash, and so does this function.
+/// Removes the directories from `path`. If the path has several lines, GNU parallel changes only
+/// the first line that has a slash, and so does this function.
 fn base(path: &[u8]) -> Vec<u8> {
     let Some(slash) = memchr::memchr(b'/', path) else { return path.to_vec() };
     let start = memchr::memrchr(b'\n', &path[..slash]).map_or(0, |at| at + 1);

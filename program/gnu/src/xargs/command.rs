@@ -1,6 +1,7 @@
 //! A command of `tripod xargs`: how it starts, and how its result affects the exit code.
 //!
-//! As under `xargs`, it shares the output and the process group of its caller, so it can use the terminal.
+//! As under `xargs`, it shares the output and the process group of its caller, so it can use the
+//! terminal.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
@@ -46,7 +47,8 @@ pub(super) struct XargsCommand {
     text: OsString,
     slot: Slot,
     is_missing: AtomicBool,
-    /// The state of standard output when the latest attempt started; `None` before the first attempt.
+    /// The state of standard output when the latest attempt started; `None` before the first
+    /// attempt.
     started_at: Mutex<Option<StdoutMark>>,
     shared: Arc<XargsRun>,
 }
@@ -59,7 +61,8 @@ impl XargsRun {
 
 impl FrontEnd for XargsRun {
     fn stop_for(&self, signal: i32) -> Stop {
-        // A terminal sends SIGINT and SIGHUP to the commands too. Let them run on, since they may want to clean up.
+        // A terminal sends SIGINT and SIGHUP to the commands too. Let them run on, since they may
+        // want to clean up.
         if matches!(signal, SIGINT | SIGHUP) { Stop::Starts } else { Stop::Running }
     }
 
@@ -105,7 +108,8 @@ impl XargsCommand {
             (false, Some(_)) => Stdio::inherit(),
             (false, None) => Stdio::null(),
         });
-        // The runner sets this variable, but here it belongs to a `parallel` around this program, if there is one.
+        // The runner sets this variable, but here it belongs to a `parallel` around this program,
+        // if there is one.
         match std::env::var_os(SLOT) {
             Some(slot) => command.env(SLOT, slot),
             None => command.env_remove(SLOT),
@@ -211,7 +215,8 @@ fn has_data_on_stdin() -> bool {
     files::file_type(io::stdin()).is_some_and(|kind| !kind.is_char_device())
 }
 
-/// A word as `xargs -t` shows it: in quotes if a shell needs them, with escapes for control characters.
+/// A word as `xargs -t` shows it: in quotes if a shell needs them, with escapes for control
+/// characters.
 fn shown(word: &[u8]) -> Vec<u8> {
     let is_special = |byte: &u8| b" !\"$&'()*;<=>?[\\^`|".contains(byte) || byte.is_ascii_control();
     let is_text = str::from_utf8(word).is_ok();

@@ -23,7 +23,8 @@ pub(super) enum ItemSyntax {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Item {
     pub(super) text: Vec<u8>,
-    /// Whether this item is the last of its line. A line that ends in a blank continues in the next line.
+    /// Whether this item is the last of its line. A line that ends in a blank continues in the next
+    /// line.
     pub(super) ends_line: bool,
 }
 
@@ -58,8 +59,8 @@ impl<R: BufRead + Seek> Items<R> {
         let record = self.splitter.read(&mut self.input)?;
         let Some(Record { text, end }) = record.filter(|record| !self.is_end(record)) else {
             self.is_over = true;
-            // Seek back to just after the end marker, so that the next reader of the file gets the rest. This fails for a
-            // pipe, which cannot seek.
+            // Seek back to just after the end marker, so that the next reader of the file gets the
+            // rest. This fails for a pipe, which cannot seek.
             let _ =
                 self.input.stream_position().and_then(|at| self.input.seek(SeekFrom::Start(at)));
             return Ok(None);
@@ -84,7 +85,8 @@ impl<R: BufRead + Seek> Items<R> {
 }
 
 impl From<ReadError> for ItemError {
-    /// Replaces the advice in the splitter's messages, which names options that `xargs` does not have.
+    /// Replaces the advice in the splitter's messages, which names options that `xargs` does not
+    /// have.
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Split(SplitError::UnclosedQuote { place, quote }) => {

@@ -74,7 +74,8 @@ pub(super) struct XargsOptions {
     pub(super) syntax: ItemSyntax,
     pub(super) grouping: ItemGrouping,
     pub(super) length: LengthLimits,
-    /// Whether it is an error if a group of items does not fit into one command line. Otherwise the group is divided.
+    /// Whether it is an error if a group of items does not fit into one command line. Otherwise the
+    /// group is divided.
     pub(super) is_strict: bool,
     pub(super) runs_without_items: bool,
     pub(super) jobs: NonZeroUsize,

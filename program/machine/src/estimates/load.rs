@@ -1,14 +1,15 @@
 //! The load of commands: how many of their threads run or wait for a processor, on average.
 //!
-//! Unlike processor time, that number does not fall when other programs use the machine. Nothing is stored, because a
-//! command shows its load within a fraction of a second.
+//! Unlike processor time, that number does not fall when other programs use the machine. Nothing is
+//! stored, because a command shows its load within a fraction of a second.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::tuning;
 
-/// What is left of the weight of earlier commands when another one ends. So about the last eight count.
+/// What is left of the weight of earlier commands when another one ends. So about the last eight
+/// count.
 const EARLIER_WEIGHT: f32 = 7.0 / 8.0;
 /// For how many kinds of commands the load is remembered.
 const KINDS_MAX: usize = 4096;
@@ -21,7 +22,8 @@ pub struct Load {
     life: Usage,
 }
 
-/// For how long commands were measured, and how much of that time they have used their share of threads.
+/// For how long commands were measured, and how much of that time they have used their share of
+/// threads.
 #[derive(Debug, Default, Clone, Copy)]
 struct Usage {
     seconds: f32,
@@ -37,12 +39,14 @@ impl Load {
         self.life.seconds > 0.0
     }
 
-    /// Adds a count of `runnable` threads that stands for the `elapsed` time. The command was told to use `share` threads.
+    /// Adds a count of `runnable` threads that stands for the `elapsed` time. The command was told
+    /// to use `share` threads.
     pub fn add_count(&mut self, runnable: usize, share: u32, elapsed: Duration) {
         let seconds = elapsed.as_secs_f32();
         self.life.seconds += seconds;
         self.life.busy_seconds += seconds * (runnable as f32 / share as f32).min(1.0);
-        // A young command has the plain mean of its counts, which leaves the expected value behind sooner.
+        // A young command has the plain mean of its counts, which leaves the expected value behind
+        // sooner.
         let of_mean = seconds / (self.life.seconds + tuning::EXPECTED_LOAD_WEIGHT.as_secs_f32());
         let of_decay = 1.0 - 0.5_f32.powf(elapsed.div_duration_f32(tuning::LOAD_HALF_LIFE));
         self.threads += (runnable as f32 - self.threads) * of_mean.max(of_decay);
@@ -73,7 +77,8 @@ impl Loads {
         Self(all)
     }
 
-    /// The load that a command of this `kind` is expected to have with one thread. It is 1 while nothing is known.
+    /// The load that a command of this `kind` is expected to have with one thread. It is 1 while
+    /// nothing is known.
     pub fn expected(&self, kind: u64) -> f32 {
         let Usage { seconds, busy_seconds } = self.0.get(&kind).copied().unwrap_or_default();
         let prior_seconds = tuning::EXPECTED_LOAD_WEIGHT.as_secs_f32();

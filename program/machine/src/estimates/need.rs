@@ -1,5 +1,5 @@
-//! Estimates the memory that a command will need. The estimate combines the knowledge from before its start with
-//! measurements of the command and of other running commands of its kind.
+//! Estimates the memory that a command will need. The estimate combines the knowledge from before
+//! its start with measurements of the command and of other running commands of its kind.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ pub struct Estimate {
 pub enum Prior {
     #[default]
     Unknown,
-    /// The size is fixed: the user has given it, or Tripod has reserved exactly this much, as for a process of
-    /// `tripod work`. The sizes of other commands do not change it.
+    /// The size is fixed: the user has given it, or Tripod has reserved exactly this much, as for a
+    /// process of `tripod work`. The sizes of other commands do not change it.
     Given(u64),
     /// The very same command has run before, to its end or until it was killed for memory.
     Repeated(Estimate),
@@ -42,14 +42,14 @@ pub(crate) struct Budgets {
     pub(crate) tightest_bytes: u64,
 }
 
-/// A summary of the running commands of one kind. Small commands end first, so the ended commands alone would give
-/// too low an estimate.
+/// A summary of the running commands of one kind. Small commands end first, so the ended commands
+/// alone would give too low an estimate.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct RunningPeers {
     /// The longest time that a command of unknown size has run.
     watched: Duration,
-    /// The sum of the amounts by which the commands are projected to exceed their expected sizes, each weighted by its
-    /// run time.
+    /// The sum of the amounts by which the commands are projected to exceed their expected sizes,
+    /// each weighted by its run time.
     excess_byte_seconds: f64,
     seconds: f64,
     /// The largest amount by which any of the commands has exceeded its expected size.
@@ -63,8 +63,8 @@ impl Estimate {
         Self { expected_bytes: bytes, claim_bytes: bytes }
     }
 
-    /// Returns `peak_bytes` if it is within the claim. Otherwise returns the larger size that the command may go on
-    /// to reach.
+    /// Returns `peak_bytes` if it is within the claim. Otherwise returns the larger size that the
+    /// command may go on to reach.
     pub(crate) fn extrapolate(self, peak_bytes: u64) -> u64 {
         let surprise_bytes = peak_bytes.saturating_sub(self.claim_bytes);
         peak_bytes + surprise_bytes * (tuning::SURPRISE_FACTOR - 1)
@@ -98,8 +98,8 @@ impl RunningPeers {
         if self.seconds > 0.0 { (self.excess_byte_seconds / self.seconds) as u64 } else { 0 }
     }
 
-    /// The guessed memory need of a command of unknown size. The guess shrinks the longer such commands have run,
-    /// because by then they show their real sizes.
+    /// The guessed memory need of a command of unknown size. The guess shrinks the longer such
+    /// commands have run, because by then they show their real sizes.
     fn guess_bytes(&self, budget_bytes: u64, load_bytes: u64) -> u64 {
         let half_lives = self.watched.div_duration_f64(tuning::GUESS_HALF_LIFE);
         let first_bytes =
@@ -107,8 +107,9 @@ impl RunningPeers {
         (first_bytes as f64 / half_lives.exp2()) as u64
     }
 
-    /// How much a command of unknown size may yet take in one step, by loading its input with a single `read`. No pause
-    /// can stop that step, so the command is treated as if it had taken it already.
+    /// How much a command of unknown size may yet take in one step, by loading its input with a
+    /// single `read`. No pause can stop that step, so the command is treated as if it had taken it
+    /// already.
     fn load_bytes(&self, input_bytes: u64, history: &UsageHistory, budget_bytes: u64) -> u64 {
         let could_fit = input_bytes < tuning::loadable_bytes_max(budget_bytes);
         let is_ahead = input_bytes > history.peak_bytes.max(tuning::NEGLIGIBLE_BYTES);
@@ -126,8 +127,8 @@ impl Prior {
         }
     }
 
-    /// Raises this estimate for a command that was killed for memory `kills` times, most recently at a size of
-    /// `peak_bytes`. After repeated kills, the command gets the whole budget.
+    /// Raises this estimate for a command that was killed for memory `kills` times, most recently
+    /// at a size of `peak_bytes`. After repeated kills, the command gets the whole budget.
     pub fn after_kills(self, kills: u32, peak_bytes: u64) -> Self {
         let claim_bytes = self.known().unwrap_or_default().claim_bytes;
         match claim_bytes.max(peak_bytes * tuning::RERUN_FACTOR) {
@@ -139,8 +140,8 @@ impl Prior {
         }
     }
 
-    /// Raises this estimate for a killed command to the claim of `newer`, the latest estimate for its kind, if that
-    /// claim is larger. A claim is the size up to which a command may grow.
+    /// Raises this estimate for a killed command to the claim of `newer`, the latest estimate for
+    /// its kind, if that claim is larger. A claim is the size up to which a command may grow.
     pub(crate) fn raised_to(self, newer: Self) -> Self {
         let [own, newer] = [self, newer].map(|it| it.known().unwrap_or_default().claim_bytes);
         if newer > own { Self::Repeated(Estimate::exactly(newer)) } else { self }

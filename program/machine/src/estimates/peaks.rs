@@ -1,4 +1,5 @@
-//! The memory peaks of ended commands, and the estimate that they give for the next command of the same kind.
+//! The memory peaks of ended commands, and the estimate that they give for the next command of the
+//! same kind.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -8,7 +9,8 @@ use tripod_text::units::Size;
 use super::{Estimate, Prior};
 use crate::tuning;
 
-/// The facts known about a command before it runs. The texts are [hashed](hash), since they are stored.
+/// The facts known about a command before it runs. The texts are [hashed](hash), since they are
+/// stored.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Features {
     /// The hash of the command's template.
@@ -47,8 +49,8 @@ struct KindOfPeaks {
     line: Option<Line>,
 }
 
-/// A least-squares line that gives the peak for an input size. The line is flat if the input sizes explain little of
-/// the variation.
+/// A least-squares line that gives the peak for an input size. The line is flat if the input sizes
+/// explain little of the variation.
 #[derive(Debug, Clone, Copy)]
 struct Line {
     at_zero: f64,
@@ -89,7 +91,8 @@ impl Peaks {
         Some(kind.line()?.prior(features.input_bytes as f64))
     }
 
-    /// The [prior](Self::prior) for a new command of `kind` in words: its expected size, and how much more it claims.
+    /// The [prior](Self::prior) for a new command of `kind` in words: its expected size, and how
+    /// much more it claims.
     pub(super) fn describe(&mut self, kind: u64) -> Option<String> {
         let Line { at_zero, slope, excess, .. } = self.kind(kind).line()?;
         let per_input = if slope > 0.0 { format!(" + {slope:.1} MiB/MiB") } else { String::new() };
@@ -97,7 +100,8 @@ impl Peaks {
         Some(format!("{at_zero}{per_input}, and up to {excess} more"))
     }
 
-    /// Takes the peaks that were added since the last call. Kinds that never use much memory are left out.
+    /// Takes the peaks that were added since the last call. Kinds that never use much memory are
+    /// left out.
     pub fn take_unsaved(&mut self) -> Vec<Peak> {
         let large = self.all.iter().filter(|peak| peak.bytes >= tuning::NEGLIGIBLE_BYTES);
         let kinds: std::collections::BTreeSet<u64> = large.map(|peak| peak.features.kind).collect();
@@ -145,8 +149,8 @@ impl Line {
             of_inputs += (input - mean_input) * (input - mean_input);
             of_both += (input - mean_input) * (peak - mean_peak);
         }
-        // Inputs of nearly equal size can give any slope. Limit the slope so that an empty input does not get a
-        // negative peak.
+        // Inputs of nearly equal size can give any slope. Limit the slope so that an empty input
+        // does not get a negative peak.
         let slope =
             if of_both > 0.0 { (of_both / of_inputs).min(mean_peak / mean_input) } else { 0.0 };
         let recent = points.iter().rev().take(tuning::RECENT_PEAKS);

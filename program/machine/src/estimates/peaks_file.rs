@@ -1,10 +1,12 @@
-//! The file `learned-peaks`, version 1. `tripod share` keeps the peaks of jobs in files of the same format.
+//! The file `learned-peaks`, version 1. `tripod share` keeps the peaks of jobs in files of the same
+//! format.
 //!
-//! The file holds the magic `TRIPODP1`, a record for each command with the oldest first, and a CRC-32C of both. A
-//! record is four `u64`: the hashes of the kind and of the arguments, the size of the input, and the peak in bytes.
+//! The file holds the magic `TRIPODP1`, a record for each command with the oldest first, and a
+//! CRC-32C of both. A record is four `u64`: the hashes of the kind and of the arguments, the size
+//! of the input, and the peak in bytes.
 //!
-//! A file that cannot be read counts as empty, and is replaced. Little is lost, because the file `learned` still has
-//! the highest peak of each kind.
+//! A file that cannot be read counts as empty, and is replaced. Little is lost, because the file
+//! `learned` still has the highest peak of each kind.
 
 use std::fs;
 use std::io::{self, Write};

@@ -20,7 +20,8 @@ fn mib(expected: u64, claim: u64) -> Estimate {
     Estimate { expected_bytes: expected * MIB, claim_bytes: claim * MIB }
 }
 
-/// Commands with the arguments 1, 2 and so on, from the sizes of their inputs and their peaks in MiB.
+/// Commands with the arguments 1, 2 and so on, from the sizes of their inputs and their peaks in
+/// MiB.
 fn peaks(all: &[(u64, u64)]) -> Peaks {
     let mut peaks = Peaks::default();
     for (arguments, (input_bytes, peak)) in (1..).zip(all) {

@@ -9,10 +9,11 @@ use crate::tuning;
 pub enum EndOutlook {
     #[default]
     Working,
-    /// The command has done little work for a while, or has not grown for a long time. It may be waiting for a paused
-    /// command, so no room is kept for its growth.
+    /// The command has done little work for a while, or has not grown for a long time. It may be
+    /// waiting for a paused command, so no room is kept for its growth.
     Idle,
-    /// The command may never end, like a server, so no room is kept for its growth and no paused command waits for it.
+    /// The command may never end, like a server, so no room is kept for its growth and no paused
+    /// command waits for it.
     Lasting,
     /// The command has ended or was killed, and its memory is about to be free.
     Ending,
@@ -26,7 +27,8 @@ pub struct Observation {
     pub used_bytes: u64,
     /// The command's total processor time.
     pub processor_time: Duration,
-    /// Whether the command runs, or waits for a processor or a disk. A starved command gets little processor time.
+    /// Whether the command runs, or waits for a processor or a disk. A starved command gets little
+    /// processor time.
     pub is_busy: bool,
     /// Whether the command waits for a file lock, which a paused command may hold.
     pub waits_for_lock: bool,
@@ -50,12 +52,14 @@ impl Observation {
 pub struct UsageHistory {
     pub(crate) last: Observation,
     pub(crate) peak_bytes: u64,
-    /// When the command last grew notably beyond its earlier peak. `grown_to_bytes` is the size that it reached then.
+    /// When the command last grew notably beyond its earlier peak. `grown_to_bytes` is the size
+    /// that it reached then.
     grew_until: Duration,
     grown_to_bytes: u64,
     /// The command's size when it was last allowed to keep growing, or less if it has shrunk since.
     granted_bytes: u64,
-    /// How long the command has been idle since it last grew. Time spent working reduces this value.
+    /// How long the command has been idle since it last grew. Time spent working reduces this
+    /// value.
     rested: Duration,
 }
 
@@ -89,7 +93,8 @@ impl UsageHistory {
         }
     }
 
-    /// Whether the command has grown in the last second, or in the later three quarters of its life.
+    /// Whether the command has grown in the last second, or in the later three quarters of its
+    /// life.
     pub(crate) fn has_grown_lately(&self) -> bool {
         self.last.ran < 4 * self.grew_until + tuning::RESTED_AFTER
     }
@@ -99,8 +104,9 @@ impl UsageHistory {
         self.last.ran > tuning::settled_at(self.grew_until)
     }
 
-    /// Whether the command has not grown for so long that it is hardly just between two steps of its growth. For a
-    /// command that has written files, a wrong guess costs more than time, so no rest is long enough.
+    /// Whether the command has not grown for so long that it is hardly just between two steps of
+    /// its growth. For a command that has written files, a wrong guess costs more than time, so no
+    /// rest is long enough.
     pub(crate) fn has_reached_size(&self) -> bool {
         let has_long_settled = self.last.ran > self.grew_until + tuning::IDLE_AFTER;
         !self.last.has_written_files
@@ -112,7 +118,8 @@ impl UsageHistory {
         self.rested >= tuning::IDLE_AFTER
     }
 
-    /// Classifies the command as working, idle or lasting. `usual` is the normal duration of commands of its kind.
+    /// Classifies the command as working, idle or lasting. `usual` is the normal duration of
+    /// commands of its kind.
     pub(crate) fn activity(&self, usual: Option<Duration>) -> EndOutlook {
         let ran = self.last.ran;
         if self.last.waits_for_lock {

@@ -1,10 +1,12 @@
-//! Wakes waiting members. Each waiting member has a named pipe, its doorbell, to which other members write a byte.
+//! Wakes waiting members. Each waiting member has a named pipe, its doorbell, to which other
+//! members write a byte.
 //!
-//! The pipe also shows the member's state. It has no reader once the member has stopped waiting or has ended. A byte
-//! that stays unread shows that the member is stopped, for example by Ctrl-Z.
+//! The pipe also shows the member's state. It has no reader once the member has stopped waiting or
+//! has ended. A byte that stays unread shows that the member is stopped, for example by Ctrl-Z.
 //!
-//! Only Linux wakes the writer of a pipe when the reader has gone. On other systems the member also holds a second
-//! pipe that stays empty, called its presence. The next member in the queue waits for that pipe to close.
+//! Only Linux wakes the writer of a pipe when the reader has gone. On other systems the member also
+//! holds a second pipe that stays empty, called its presence. The next member in the queue waits
+//! for that pipe to close.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,11 +18,12 @@ use tripod_os::portable;
 
 use super::store::{LedgerStore, MemberFile};
 
-/// A member that does not answer for this long keeps its place in the queue, but no longer delays the members behind
-/// it.
+/// A member that does not answer for this long keeps its place in the queue, but no longer delays
+/// the members behind it.
 const ABSENT_AFTER: Duration = Duration::from_secs(2);
 
-/// The doorbell of this member: a pipe in the ledger's directory, and one in that of its mirror in `/dev/shm`.
+/// The doorbell of this member: a pipe in the ledger's directory, and one in that of its mirror in
+/// `/dev/shm`.
 #[derive(Debug)]
 pub(super) struct Doorbell {
     pipes: Vec<File>,
@@ -97,8 +100,8 @@ impl RemoteDoorbell {
     }
 }
 
-/// Opens the presence pipe of `member`. A reader sees the end of a pipe only if the pipe has had a writer. The member
-/// may just have left, so this process acts as a writer for a moment.
+/// Opens the presence pipe of `member`. A reader sees the end of a pipe only if the pipe has had a
+/// writer. The member may just have left, so this process acts as a writer for a moment.
 fn watch_presence(store: &LedgerStore, member: u64) -> io::Result<ReadingEnd> {
     ReadingEnd::of(&fifo::open_no_link(&store.path(member, MemberFile::Presence), true)?)
 }

@@ -1,5 +1,5 @@
-//! A member's command line, working directory and paused jobs. They are kept in files that only the member's user can
-//! read, never in the ledger.
+//! A member's command line, working directory and paused jobs. They are kept in files that only the
+//! member's user can read, never in the ledger.
 
 use std::ffi::OsStr;
 use std::fs::File;

@@ -1,8 +1,9 @@
-//! Tests that every command that would end on its own also ends under the rules. The test uses the real rules and
-//! measurements, on a simulated machine and clock.
+//! Tests that every command that would end on its own also ends under the rules. The test uses the
+//! real rules and measurements, on a simulated machine and clock.
 //!
-//! All sequences of up to three [programs](Program) of a list are run, with the members' turns in both orders. The machine
-//! has the memory for all of them, but the budget does not. `rules::model` covers the steps within a turn.
+//! All sequences of up to three [programs](Program) of a list are run, with the members' turns in
+//! both orders. The machine has the memory for all of them, but the budget does not. `rules::model`
+//! covers the steps within a turn.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use crate::rules::{Entry, EntryState, LedgerView, Readings};
 
 const MIB: u64 = 1 << 20;
 const BUDGET_MIB: u64 = 1600;
-/// The time within which all commands must end. It allows for waiting on each of three commands until that command counts
-/// as lasting.
+/// The time within which all commands must end. It allows for waiting on each of three commands
+/// until that command counts as lasting.
 const ENDS_WITHIN: Duration = Duration::from_secs(3600);
 /// The time between two rounds of turns: short after a change, and long while nothing happens.
 const TICK_MIN: Duration = Duration::from_secs(1);
@@ -28,9 +29,11 @@ enum End {
     /// The program ends when its work is done.
     Itself,
     Never,
-    /// The program ends only when the next program has done its work, like the writer of a pipe or a loop that polls.
+    /// The program ends only when the next program has done its work, like the writer of a pipe or
+    /// a loop that polls.
     AfterNext,
-    /// The program ends, and an identical program replaces it at once. Two such programs run at a time.
+    /// The program ends, and an identical program replaces it at once. Two such programs run at a
+    /// time.
     Replaced,
 }
 
@@ -179,8 +182,8 @@ impl Machine {
         }
     }
 
-    /// Runs all commands for a `tick`, and then lets each take its turn. Returns whether a command made progress.
-    /// Programs that are replaced for ever do not count.
+    /// Runs all commands for a `tick`, and then lets each take its turn. Returns whether a command
+    /// made progress. Programs that are replaced for ever do not count.
     fn advance(&mut self, tick: Duration, is_reversed: bool) -> bool {
         let mut living =
             Vec::from_iter((0..self.commands.len()).filter(|at| !self.commands[*at].has_ended));
@@ -192,7 +195,8 @@ impl Machine {
                 .then_some((command.rounds.min(GROWING_ROUNDS + 1), command.own.entry.state))
         };
         let before = Vec::from_iter(self.commands.iter().map(progress));
-        // All are measured before the first turn. Otherwise a long tick would make those that come later look idle.
+        // All are measured before the first turn. Otherwise a long tick would make those that come
+        // later look idle.
         for at in &living {
             self.commands[*at].run(self.now, tick);
         }
@@ -219,8 +223,8 @@ impl Machine {
         }
     }
 
-    /// Runs the `programs`, which arrive one after the other. Returns whether all programs that can end have ended, and
-    /// their highest total memory use.
+    /// Runs the `programs`, which arrive one after the other. Returns whether all programs that can
+    /// end have ended, and their highest total memory use.
     fn run(programs: &[Program], is_reversed: bool) -> (bool, u64) {
         let mut machine = Self { commands: Vec::new(), now: PLENTY.now };
         let twins = programs.iter().filter(|program| program.end == End::Replaced);

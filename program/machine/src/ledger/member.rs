@@ -1,8 +1,10 @@
-//! Taking part in the ledger: a member writes its entries, reads those of the others, and applies the rules.
+//! Taking part in the ledger: a member writes its entries, reads those of the others, and applies
+//! the rules.
 //!
-//! One such cycle is a **turn**. Nothing happens between turns, so a member takes a turn about every 100 ms, or more
-//! often, while it has a running command. Of the members that only wait, the first ones take a turn now and then, and
-//! wake the others. A member has the file open only while it has entries.
+//! One such cycle is a **turn**. Nothing happens between turns, so a member takes a turn about
+//! every 100 ms, or more often, while it has a running command. Of the members that only wait, the
+//! first ones take a turn now and then, and wake the others. A member has the file open only while
+//! it has entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -20,13 +22,13 @@ use super::store::{LedgerStore, MemberFile};
 use super::{Settings, Viewer, nesting, now};
 use crate::rules::{Entry, EntryState, LedgerView, Readings};
 
-/// How often the first member of the queue takes a turn without being woken. For the others the interval grows with the
-/// square of their position.
+/// How often the first member of the queue takes a turn without being woken. For the others the
+/// interval grows with the square of their position.
 const POLL_EVERY: Duration = Duration::from_millis(500);
 /// After this many steps, a member leaves further claims to its next turn.
 const CLAIMING_STEPS_MAX: usize = 6;
-/// A small command creates the mirror, the ledger's copy in `/dev/shm`, only after this time, so that short commands
-/// avoid the cost.
+/// A small command creates the mirror, the ledger's copy in `/dev/shm`, only after this time, so
+/// that short commands avoid the cost.
 const MIRRORED_AFTER: Duration = Duration::from_millis(100);
 const MIRRORED_BYTES_MIN: u64 = 64 << 20;
 
@@ -61,7 +63,8 @@ impl Member {
         self.viewer.memory.watch(directory);
     }
 
-    /// Adds a command, or replaces the command with the same number. Other members see it after the next turn.
+    /// Adds a command, or replaces the command with the same number. Other members see it after the
+    /// next turn.
     pub fn add(&mut self, entry: Entry) {
         let user = process::own_user();
         let pid = std::process::id();
@@ -87,8 +90,8 @@ impl Member {
         self.own.values().map(|own| &own.entry)
     }
 
-    /// The environment variables that tell a command which resources it has, and that the ledger already accounts for
-    /// it.
+    /// The environment variables that tell a command which resources it has, and that the ledger
+    /// already accounts for it.
     pub fn variables(&self, number: u64) -> Vec<(OsString, OsString)> {
         let settings = self.viewer.settings();
         let mut variables = self
@@ -108,14 +111,16 @@ impl Member {
         }
     }
 
-    /// Shows the member's user which jobs are paused. The list only informs, so a failure to write it is ignored.
+    /// Shows the member's user which jobs are paused. The list only informs, so a failure to write
+    /// it is ignored.
     pub fn show_paused_jobs(&self, jobs: &[PausedJob]) {
         for store in self.viewer.stores() {
             let _ = label::write(store, self.id, MemberFile::PausedJobs, &jobs);
         }
     }
 
-    /// Removes a command, and wakes the members that can start now. Closes the ledger if no command is left.
+    /// Removes a command, and wakes the members that can start now. Closes the ledger if no command
+    /// is left.
     pub fn remove(&mut self, number: u64) {
         let record = self.own.remove(&number).and_then(|own| own.record);
         if self.own.is_empty() {
@@ -138,7 +143,8 @@ impl Member {
         }
     }
 
-    /// Publishes the member's entries, applies the rules to them, and returns the ledger as it is then.
+    /// Publishes the member's entries, applies the rules to them, and returns the ledger as it is
+    /// then.
     ///
     /// # Errors
     /// If the ledger cannot be opened, read or written. A later turn can succeed.
@@ -171,8 +177,8 @@ impl Member {
             }
             self.publish()?;
             if next.is_empty() {
-                // Members of two control groups can each think that the other may start. So a woken member that still
-                // waits wakes nobody, or the two would wake each other for ever.
+                // Members of two control groups can each think that the other may start. So a woken
+                // member that still waits wakes nobody, or the two would wake each other for ever.
                 if !was_woken || self.entries().any(Entry::is_holder) {
                     self.viewer.wake(&ledger, self.id, false);
                 }
@@ -183,8 +189,8 @@ impl Member {
         unreachable!("without claims, the steps end")
     }
 
-    /// Marks this member's entries that are missing from `entries`, the contents of the file, so that they are written
-    /// again.
+    /// Marks this member's entries that are missing from `entries`, the contents of the file, so
+    /// that they are written again.
     fn notice_damage(&mut self, entries: &[Entry]) {
         let own = entries.iter().filter(|entry| entry.member == self.id);
         let found: BTreeSet<u64> = own.map(|entry| entry.number).collect();
@@ -203,15 +209,16 @@ impl Member {
         self.viewer.read(last_waiting.as_ref())
     }
 
-    /// Builds a view of the ledger from the other members' `entries` as they were read, and this member's current
-    /// entries.
+    /// Builds a view of the ledger from the other members' `entries` as they were read, and this
+    /// member's current entries.
     fn ledger(&self, mut entries: Vec<Entry>, readings: Readings) -> LedgerView {
         entries.retain(|entry| entry.member != self.id);
         entries.extend(self.entries());
         self.viewer.without_absent(entries, readings)
     }
 
-    /// Opens the ledger and locks a record for each entry. Creates a new ledger if the file has been removed.
+    /// Opens the ledger and locks a record for each entry. Creates a new ledger if the file has
+    /// been removed.
     fn lock_records(&mut self) -> io::Result<()> {
         let mut is_new = false;
         'open: loop {
@@ -236,8 +243,8 @@ impl Member {
         }
     }
 
-    /// Opens the mirror, or reopens it if its file has been removed. Only a command that is large, long or uses a
-    /// resource creates the mirror.
+    /// Opens the mirror, or reopens it if its file has been removed. Only a command that is large,
+    /// long or uses a resource creates the mirror.
     fn join_mirror(&mut self) {
         if self.viewer.mirror.as_ref().is_some_and(|mirror| !mirror.store.is_gone()) {
             return;
@@ -255,7 +262,8 @@ impl Member {
         }
     }
 
-    /// Writes the entries that have changed. The member has a doorbell while one of its commands waits.
+    /// Writes the entries that have changed. The member has a doorbell while one of its commands
+    /// waits.
     fn publish(&mut self) -> io::Result<()> {
         let Some(store) = &self.viewer.store else { return Ok(()) };
         if self.doorbell.is_none() && self.entries().any(|entry| !entry.is_holder()) {
@@ -284,12 +292,14 @@ impl Member {
         Ok(())
     }
 
-    /// Sleeps until this member is woken, the member ahead leaves, or its next poll is due; at most for `timeout`.
+    /// Sleeps until this member is woken, the member ahead leaves, or its next poll is due; at most
+    /// for `timeout`.
     pub fn wait(&self, ledger: LedgerView, timeout: Duration) {
         let Some(doorbell) = &self.doorbell else { return };
         let ahead: Vec<&Entry> =
             ledger.waiters().take_while(|entry| entry.member != self.id).collect();
-        // Each member watches the nearest living member ahead of it, so it notices at once when it moves up.
+        // Each member watches the nearest living member ahead of it, so it notices at once when it
+        // moves up.
         let door = ahead.iter().rev().find_map(|entry| self.viewer.door(entry.member));
         let position =
             if door.is_some() { u32::try_from(ahead.len()).unwrap_or(u32::MAX) } else { 1 };
@@ -301,7 +311,8 @@ impl Member {
         );
     }
 
-    /// Creates the named pipe for a jobserver, which is removed with the member. Returns its path as well.
+    /// Creates the named pipe for a jobserver, which is removed with the member. Returns its path
+    /// as well.
     ///
     /// # Errors
     /// If the ledger cannot be opened, or the system refuses.

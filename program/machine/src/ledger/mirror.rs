@@ -1,9 +1,10 @@
-//! A second ledger in `/dev/shm`. It connects members that do not see the same `/tmp`, such as a service with
-//! `PrivateTmp`.
+//! A second ledger in `/dev/shm`. It connects members that do not see the same `/tmp`, such as a
+//! service with `PrivateTmp`.
 //!
-//! The main ledger stays in `/tmp`, because older releases have no mirror. A member writes its entries to both files. From
-//! the mirror it reads only the entries of members that are missing from its main ledger, so the protocol is unchanged. A
-//! member that cannot use the mirror continues without it.
+//! The main ledger stays in `/tmp`, because older releases have no mirror. A member writes its
+//! entries to both files. From the mirror it reads only the entries of members that are missing
+//! from its main ledger, so the protocol is unchanged. A member that cannot use the mirror
+//! continues without it.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,11 +1,12 @@
 //! Whether this process is a part of a command that the ledger accounts for.
 //!
-//! Such a process must not ask for memory. It would be counted twice, and could wait for the enclosing command, which
-//! in turn waits for it. An environment variable tells the process that it is nested. Programs such as tox drop
-//! variables, so the process also looks for its ancestors in the ledger.
+//! Such a process must not ask for memory. It would be counted twice, and could wait for the
+//! enclosing command, which in turn waits for it. An environment variable tells the process that it
+//! is nested. Programs such as tox drop variables, so the process also looks for its ancestors in
+//! the ledger.
 //!
-//! Without any accounting, each nested run of many commands would take the whole budget. So the runs within one command
-//! share a ledger of their own.
+//! Without any accounting, each nested run of many commands would take the whole budget. So the
+//! runs within one command share a ledger of their own.
 
 use std::ffi::OsString;
 
@@ -16,7 +17,8 @@ use super::store::{self, LedgerStore, MemberFile};
 use crate::resources::Use;
 use crate::rules::{Entry, LedgerView};
 
-/// The environment variable that holds the ID and the PID namespace of the process that measures the enclosing command.
+/// The environment variable that holds the ID and the PID namespace of the process that measures
+/// the enclosing command.
 const VARIABLE: &str = "TRIPOD_SHARED";
 
 /// The variable for the commands that this process measures.
@@ -26,16 +28,19 @@ pub(super) fn variable() -> (OsString, OsString) {
 
 /// Whether the environment variable names a command that encloses this process.
 pub(super) fn is_nested_by_variable() -> bool {
-    // A daemon, such as tmux, keeps the variable after the command has ended. A sandbox hides its ancestors.
+    // A daemon, such as tmux, keeps the variable after the command has ended. A sandbox hides its
+    // ancestors.
     told().is_some_and(|(pid, is_visible)| !is_visible || table::is_ancestor(pid))
 }
 
-/// The process ID in the environment variable, and whether that process is in this process's namespace.
+/// The process ID in the environment variable, and whether that process is in this process's
+/// namespace.
 fn told() -> Option<(i32, bool)> {
     parse(&std::env::var(VARIABLE).ok()?)
 }
 
-/// Whether the process `pid` was a part of a command that has ended, so that no member measures it any more.
+/// Whether the process `pid` was a part of a command that has ended, so that no member measures it
+/// any more.
 pub fn is_left_behind(pid: i32) -> bool {
     let told = table::environment_variable(pid, VARIABLE).and_then(|value| parse(&value));
     told.is_some_and(|(watcher, is_visible)| {
@@ -48,7 +53,8 @@ fn parse(value: &str) -> Option<(i32, bool)> {
     Some((pid.parse().ok()?, namespace == own_namespace().to_string()))
 }
 
-/// The directory of the ledger for the runs within the nearest enclosing command; `None` if that command has no entry.
+/// The directory of the ledger for the runs within the nearest enclosing command; `None` if that
+/// command has no entry.
 pub(super) fn directory_of_runs(outermost: &Directory) -> Option<Directory> {
     let mut directory = outermost.clone();
     let mut nearest = None;
@@ -59,8 +65,9 @@ pub(super) fn directory_of_runs(outermost: &Directory) -> Option<Directory> {
         (directory, nearest) =
             (Directory::Nested(directory.path().join(name)), Some(outer.pid.cast_signed()));
     }
-    // The variable may name a child of the member, since a member can leave the measuring to its child. If it names any
-    // other process, a nearer run has not yet added the enclosing command to its ledger.
+    // The variable may name a child of the member, since a member can leave the measuring to its
+    // child. If it names any other process, a nearer run has not yet added the enclosing command to
+    // its ledger.
     let nearest = nearest?;
     let is_nearest = |(pid, _)| pid == nearest || table::ancestors(pid).next() == Some(nearest);
     told().is_none_or(is_nearest).then_some(directory)
@@ -86,8 +93,9 @@ fn enclosing_in(directory: &Directory) -> Option<Vec<Entry>> {
     Some(holders.into_iter().filter(|entry| members.contains(&entry.pid)).collect())
 }
 
-/// Whether `waiter` can never get one of its locks or resources. This happens if a process nested in the holder waits,
-/// directly or through other commands, for a resource that a command enclosing `waiter` holds.
+/// Whether `waiter` can never get one of its locks or resources. This happens if a process nested
+/// in the holder waits, directly or through other commands, for a resource that a command enclosing
+/// `waiter` holds.
 pub fn is_deadlocked(ledger: &LedgerView, waiter: &Entry) -> bool {
     let is_within = |part: &Entry, whole: &Entry| {
         // The commands of a run cannot be told apart by their process.

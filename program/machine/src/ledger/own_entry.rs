@@ -7,13 +7,15 @@ use crate::rules::{Entry, EntryState};
 
 /// A peak is remembered for one to two of these periods.
 const PEAK_PERIOD: Duration = Duration::from_secs(30);
-/// After this time, the guessed need of a run's command is lowered to what its measured peak suggests.
+/// After this time, the guessed need of a run's command is lowered to what its measured peak
+/// suggests.
 const GUESS_LASTS: Duration = Duration::from_secs(30);
-/// A command counts as active each time it has used this much processor time within one [`WORK_PERIOD`]. A server that
-/// only looks for work, or a loop that polls and sleeps, needs less.
+/// A command counts as active each time it has used this much processor time within one
+/// [`WORK_PERIOD`]. A server that only looks for work, or a loop that polls and sleeps, needs less.
 const WORK_MIN: Duration = Duration::from_millis(300);
 const WORK_PERIOD: Duration = Duration::from_secs(3);
-/// A command counts as growing for this long after its highest use has risen by the budget divided by `GROWTH_STEPS`.
+/// A command counts as growing for this long after its highest use has risen by the budget divided
+/// by `GROWTH_STEPS`.
 const GROWTH_LASTS: Duration = Duration::from_secs(2);
 const GROWTH_STEPS: u64 = 1024;
 
@@ -28,7 +30,8 @@ pub(super) struct OwnEntry {
     grown: Option<(Duration, u64)>,
     /// The start of the current work period, and the processor time then.
     work_period: Option<(Duration, Duration)>,
-    /// The processor time when the command was last active, or at the start of the work period if that is later.
+    /// The processor time when the command was last active, or at the start of the work period if
+    /// that is later.
     processor_time: Duration,
 }
 
@@ -44,7 +47,8 @@ impl OwnEntry {
         }
     }
 
-    /// Records the memory that the command uses, and its processor time so far if that was measured.
+    /// Records the memory that the command uses, and its processor time so far if that was
+    /// measured.
     pub(super) fn observe(
         &mut self,
         now: Duration,
@@ -73,8 +77,8 @@ impl OwnEntry {
         }
     }
 
-    /// Updates whether the command is growing. A paused command counts as active and growing, because it would be both
-    /// without the pause.
+    /// Updates whether the command is growing. A paused command counts as active and growing,
+    /// because it would be both without the pause.
     fn observe_growth(&mut self, now: Duration) {
         let entry = &mut self.entry;
         let (since, bytes) = self.grown.get_or_insert((now, 0));

@@ -87,7 +87,8 @@ impl WaitExplanation {
         Self { obstacle, blockers, left, need_bytes: entry.share_bytes() }
     }
 
-    /// Describes what the command waits for, as the text after "waits for". For example: `2.0 GiB (1.1 GiB free)`.
+    /// Describes what the command waits for, as the text after "waits for". For example:
+    /// `2.0 GiB (1.1 GiB free)`.
     fn what(&self) -> String {
         let need = Size(self.need_bytes);
         match self.obstacle {
@@ -102,8 +103,8 @@ impl WaitExplanation {
         }
     }
 
-    /// Describes the wait in one line, for example ``waits about 40.0 s for 2.0 GiB (1.1 GiB free), behind `make` in
-    /// kernel and 2 more``.
+    /// Describes the wait in one line, for example ``waits about 40.0 s for 2.0 GiB (1.1 GiB free),
+    /// behind `make` in kernel and 2 more``.
     pub fn describe(&self, viewer: &Viewer) -> String {
         let time = self.left.map(|left| format!(" about {}", Elapsed(left))).unwrap_or_default();
         let whom = match &self.blockers[..] {
@@ -117,7 +118,8 @@ impl WaitExplanation {
     }
 }
 
-/// The end of a message that `entry` is paused or killed, such as ``at 2.0 GiB, to leave memory to `make` in kernel``.
+/// The end of a message that `entry` is paused or killed, such as ``at 2.0 GiB, to leave memory to
+/// `make` in kernel``.
 pub fn describe_yield(viewer: &Viewer, ledger: &LedgerView, entry: &Entry) -> String {
     let others = ledger.holders_in(MACHINE).filter(|other| other.id() != entry.id());
     let whom = others.max_by_key(|other| weight(other, entry)).map(|other| name(viewer, other));
@@ -125,8 +127,8 @@ pub fn describe_yield(viewer: &Viewer, ledger: &LedgerView, entry: &Entry) -> St
     format!("at {}{whom}", Size(entry.used_bytes))
 }
 
-/// A sort key for how much `holder` is in the way of `entry`. A holder in the same control group ranks higher, because
-/// it takes from both of `entry`'s budgets.
+/// A sort key for how much `holder` is in the way of `entry`. A holder in the same control group
+/// ranks higher, because it takes from both of `entry`'s budgets.
 fn weight(holder: &Entry, entry: &Entry) -> impl Ord + use<> {
     (holder.counts_in(entry.group), holder.held_bytes())
 }

@@ -17,8 +17,9 @@
 //! 252  u32     checksum of the bytes before
 //! ```
 //!
-//! Older releases lack the fields in bytes 243 to 251 and the last flag: they ignore them, and write 0 there. With the
-//! default directory, members also write their records to `/dev/shm/tripod-share-UID.mirror/ledger-1`, in the same format.
+//! Older releases lack the fields in bytes 243 to 251 and the last flag: they ignore them, and
+//! write 0 there. With the default directory, members also write their records to
+//! `/dev/shm/tripod-share-UID.mirror/ledger-1`, in the same format.
 
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ use tripod_model::Priority;
 use crate::resources::{Name, Use, Uses};
 use crate::rules::{Entry, EntryState};
 
-/// The length of a record. It divides every page size, so the kernel writes a record whole or not at all.
+/// The length of a record. It divides every page size, so the kernel writes a record whole or not
+/// at all.
 pub(super) const RECORD_BYTES: usize = 256;
 const MACHINE_BUDGET_AT: usize = 243;
 const CHECKSUM_AT: usize = RECORD_BYTES - 4;
@@ -64,8 +66,8 @@ impl Entry {
             self.is_growing,
         ];
         let flags = flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag));
-        // Times are not rounded. If a member saw its own entry differently from the other members, two members could wait
-        // for each other.
+        // Times are not rounded. If a member saw its own entry differently from the other members,
+        // two members could wait for each other.
         let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let mut bytes = vec![self.state as u8, self.priority as u8, flags];
         bytes.extend(
@@ -94,8 +96,8 @@ impl Entry {
         record
     }
 
-    /// Reads a [whole](RecordState::Whole) record. Another user may have written it, so sizes are capped to keep sums from
-    /// overflowing.
+    /// Reads a [whole](RecordState::Whole) record. Another user may have written it, so sizes are
+    /// capped to keep sums from overflowing.
     pub(super) fn decode(record: &[u8; RECORD_BYTES]) -> Option<Self> {
         const STATES: [EntryState; 5] = [
             EntryState::Waiting,

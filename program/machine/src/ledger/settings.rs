@@ -1,7 +1,8 @@
-//! The settings of the ledger: the table `[share]` of the user's and the machine's file, and variables.
+//! The settings of the ledger: the table `[share]` of the user's and the machine's file, and
+//! variables.
 //!
-//! Environment variables take precedence. The machine's file comes next, since all users of the machine have to agree. A
-//! project's file cannot change these settings.
+//! Environment variables take precedence. The machine's file comes next, since all users of the
+//! machine have to agree. A project's file cannot change these settings.
 
 use std::env;
 use std::num::NonZeroUsize;
@@ -71,7 +72,8 @@ pub enum Directory {
     Own(PathBuf),
     /// A directory from the settings. Any user who may write in it can be a member.
     Given(PathBuf),
-    /// The directory for the runs within one command. It is private, and is inside the directory of that command's ledger.
+    /// The directory for the runs within one command. It is private, and is inside the directory of
+    /// that command's ledger.
     Nested(PathBuf),
 }
 
@@ -93,15 +95,16 @@ impl Directory {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Whether the memory and the jobs of this process's commands count in the ledger. They do not count if sharing is
-    /// switched off, if this process is a part of another command, or if `tripod share` runs a mere query such as
-    /// `cargo --version`. Resources are shared in any case.
+    /// Whether the memory and the jobs of this process's commands count in the ledger. They do not
+    /// count if sharing is switched off, if this process is a part of another command, or if
+    /// `tripod share` runs a mere query such as `cargo --version`. Resources are shared in any
+    /// case.
     pub accounts: bool,
     /// Whether memory and jobs are shared at all.
     pub is_enabled: bool,
     is_nested: bool,
-    /// The resources that the enclosing commands hold. Filled only if no environment variable says that this process is
-    /// nested.
+    /// The resources that the enclosing commands hold. Filled only if no environment variable says
+    /// that this process is nested.
     enclosing: Vec<Use>,
     pub directory: Directory,
     pub budget_bytes: Option<u64>,
@@ -115,7 +118,8 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        // The path does not use TMPDIR or XDG_RUNTIME_DIR, which differ between the terminals, services and cron jobs of a user.
+        // The path does not use TMPDIR or XDG_RUNTIME_DIR, which differ between the terminals,
+        // services and cron jobs of a user.
         let own = format!("/tmp/tripod-share-{}", tripod_os::process::own_user());
         let directory = Directory::Own(own.into());
         let resources = Resources::default();
@@ -173,16 +177,16 @@ impl Settings {
         Ok(settings)
     }
 
-    /// The settings with which the runs within the enclosing command share its budget; `None` if there is no enclosing
-    /// command.
+    /// The settings with which the runs within the enclosing command share its budget; `None` if
+    /// there is no enclosing command.
     pub fn of_nested_runs(&self) -> Option<Self> {
         let directory = (self.is_enabled && self.is_nested)
             .then(|| nesting::directory_of_runs(&self.directory))??;
         Some(Self { accounts: true, directory, ..self.clone() })
     }
 
-    /// The settings of a process that has outlived the command around it, as a daemon does; `None` if the process is not
-    /// nested, or is still enclosed.
+    /// The settings of a process that has outlived the command around it, as a daemon does; `None`
+    /// if the process is not nested, or is still enclosed.
     pub fn after_enclosing_command(&self) -> Option<Self> {
         let has_left = self.is_enabled
             && self.is_nested
@@ -191,7 +195,8 @@ impl Settings {
         has_left.then(|| Self { accounts: true, is_nested: false, ..self.clone() })
     }
 
-    /// Checks requests against the available resources. A nested command chooses among the units that its parent holds.
+    /// Checks requests against the available resources. A nested command chooses among the units
+    /// that its parent holds.
     pub fn uses(&self, requests: &[ResourceRequest]) -> Result<Uses, ResourceError> {
         let chooses_gpu =
             requests.iter().any(|it| it.gpus().is_some()) && env::var_os(CUDA).is_none();

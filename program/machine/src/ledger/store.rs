@@ -1,16 +1,19 @@
 //! The file of the ledger, its locks, and the directory with the files of its members.
 //!
-//! The file is `ledger-1`, where 1 is the version. A member has the files `member-ID.json` with its command and
-//! directory, `member-ID.bell` while it waits, `member-ID.jobs`, the named pipe of its jobserver, and the directory
-//! `member-ID.nested` with the ledger of the runs within its commands; ID is 16 hexadecimal digits. Users who may write
-//! in the directory can use the ledger and the doorbells, and the rest is private.
+//! The file is `ledger-1`, where 1 is the version. A member has the files `member-ID.json` with its
+//! command and directory, `member-ID.bell` while it waits, `member-ID.jobs`, the named pipe of its
+//! jobserver, and the directory `member-ID.nested` with the ledger of the runs within its commands;
+//! ID is 16 hexadecimal digits. Users who may write in the directory can use the ledger and the
+//! doorbells, and the rest is private.
 //!
-//! Record `n` belongs to the member that has a lock on byte `n` of the file. The locks are open file description locks
-//! (fcntl(2)): forked processes share them, and the kernel releases them when the last of these processes has ended.
-//! The last member locks the whole file and removes it, so a member checks that the file still has a name once it has a
-//! lock. On FreeBSD each lock is a file, `member-N.lock`.
+//! Record `n` belongs to the member that has a lock on byte `n` of the file. The locks are open
+//! file description locks (fcntl(2)): forked processes share them, and the kernel releases them
+//! when the last of these processes has ended. The last member locks the whole file and removes it,
+//! so a member checks that the file still has a name once it has a lock. On FreeBSD each lock is a
+//! file, `member-N.lock`.
 //!
-//! Other users may be able to write in the directory. So no link is followed, and the file is not mapped.
+//! Other users may be able to write in the directory. So no link is followed, and the file is not
+//! mapped.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
@@ -34,7 +37,8 @@ const FILE: &str = "ledger-1";
 /// The prefix of the names of all other files in the directory.
 const PREFIX: &str = "member-";
 const RECORDS_MAX: usize = 1 << 16;
-/// How often to try, and how long to wait, while another member writes a record or removes the file.
+/// How often to try, and how long to wait, while another member writes a record or removes the
+/// file.
 const TRIES_MAX: u32 = 500;
 const TRY_AFTER: Duration = Duration::from_micros(200);
 
@@ -201,16 +205,16 @@ impl LedgerStore {
         Ok(bytes)
     }
 
-    /// Empties the record in `slot` if no member has locked it, and returns whether it was unlocked. If the record
-    /// belonged to `member`, also removes that member's files.
+    /// Empties the record in `slot` if no member has locked it, and returns whether it was
+    /// unlocked. If the record belonged to `member`, also removes that member's files.
     pub(super) fn sweep(&mut self, slot: usize, member: Option<u64>) -> io::Result<bool> {
         if self.own.contains(&slot) || !self.locks.lock(slot)? {
             return Ok(false);
         }
         let mut record = [0; RECORD_BYTES];
         let read = self.locks.file().read_exact_at(&mut record, (slot * RECORD_BYTES) as u64);
-        // A living member empties its record itself, and may still have other records. So remove its files only if the
-        // record was left filled.
+        // A living member empties its record itself, and may still have other records. So remove
+        // its files only if the record was left filled.
         let left = read.ok().and_then(|()| Entry::decode(&record)).map(|entry| entry.member);
         if let Some(member) = member.filter(|member| left == Some(*member)) {
             self.remove_files(member);
@@ -232,8 +236,8 @@ impl LedgerStore {
         let _ = fs::remove_dir_all(self.path(member, MemberFile::Nested));
     }
 
-    /// The path of a member's file, through this process's handle of the directory. Only this process can use the path,
-    /// and no other can redirect it.
+    /// The path of a member's file, through this process's handle of the directory. Only this
+    /// process can use the path, and no other can redirect it.
     pub(super) fn path(&self, member: u64, kind: MemberFile) -> PathBuf {
         private::path_of(&self.folder).join(name(member, kind))
     }

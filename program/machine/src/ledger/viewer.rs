@@ -1,7 +1,8 @@
 //! Reads the ledger, and decides which entries count and which members to wake.
 //!
-//! To check every member would make a long queue expensive. So a reader checks only the members whose end or absence
-//! matters to it: the holders, the front of the queue, and the member just ahead of itself.
+//! To check every member would make a long queue expensive. So a reader checks only the members
+//! whose end or absence matters to it: the holders, the front of the queue, and the member just
+//! ahead of itself.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,14 +19,16 @@ use crate::rules::{Entry, LedgerView, MACHINE, Readings};
 
 /// How many waiting members a turn wakes at most. Each woken member then wakes further members.
 const WOKEN_MAX: usize = 8;
-/// How many entries make up the front of the queue. If the first member is stopped, the second notices.
+/// How many entries make up the front of the queue. If the first member is stopped, the second
+/// notices.
 const FRONT: usize = 2;
 
 /// A reader of the ledger, which need not be a member.
 #[derive(Debug)]
 pub struct Viewer {
     settings: Settings,
-    /// The source of memory readings. It is found on first use, so the shortest commands avoid the cost.
+    /// The source of memory readings. It is found on first use, so the shortest commands avoid the
+    /// cost.
     pub(super) memory: LazyLock<MemoryGauge>,
     pub(super) store: Option<LedgerStore>,
     pub(super) mirror: Option<Mirror>,
@@ -44,8 +47,8 @@ impl Viewer {
         &self.settings
     }
 
-    /// Removes the entries of dead members, then calls `show` with the ledger and, separately, the waiting entries of
-    /// members that do not answer.
+    /// Removes the entries of dead members, then calls `show` with the ledger and, separately, the
+    /// waiting entries of members that do not answer.
     ///
     /// # Errors
     /// If the ledger cannot be read.
@@ -74,7 +77,8 @@ impl Viewer {
         self.view(|viewer, ledger, _| viewer.budget_bytes(ledger.entries(), ledger.readings()))
     }
 
-    /// The command and directory of the member of `entry`; `None` if the member belongs to another user.
+    /// The command and directory of the member of `entry`; `None` if the member belongs to another
+    /// user.
     pub fn label(&self, entry: &Entry) -> Option<Label> {
         self.stores().find_map(|store| label::read(store, entry.member, MemberFile::Label))
     }
@@ -85,8 +89,8 @@ impl Viewer {
         self.stores().find_map(read).unwrap_or_default()
     }
 
-    /// The budget of this control group: the largest budget that any of its members has found, but at most the machine's
-    /// budget.
+    /// The budget of this control group: the largest budget that any of its members has found, but
+    /// at most the machine's budget.
     pub fn budget_bytes(&self, entries: &[Entry], readings: Readings) -> u64 {
         let machine_bytes = self.machine_budget_bytes(entries, readings);
         let is_given_and_fits =
@@ -101,7 +105,8 @@ impl Viewer {
             .min(machine_bytes)
     }
 
-    /// The budget of the machine: the value in the settings, or else the largest budget that any member has found.
+    /// The budget of the machine: the value in the settings, or else the largest budget that any
+    /// member has found.
     pub(super) fn machine_budget_bytes(&self, entries: &[Entry], readings: Readings) -> u64 {
         self.settings.budget_bytes.unwrap_or_else(|| {
             let own_bytes = capacity::default_budget_of(readings.machine_available_bytes);
@@ -139,7 +144,8 @@ impl Viewer {
         self.store.iter().chain(self.mirror.as_ref().map(|mirror| &mirror.store))
     }
 
-    /// The entries that `read` finds in the ledger, plus the mirror's entries for members that are not in the ledger.
+    /// The entries that `read` finds in the ledger, plus the mirror's entries for members that are
+    /// not in the ledger.
     fn read_both(
         &mut self,
         read: impl Fn(&mut LedgerStore) -> io::Result<Vec<Entry>>,
@@ -175,8 +181,8 @@ impl Viewer {
         }
     }
 
-    /// Reads the entries, and removes those of ended members among the holders, at the front of the queue, and just
-    /// ahead of `last_waiting`, the caller's last entry in the queue.
+    /// Reads the entries, and removes those of ended members among the holders, at the front of the
+    /// queue, and just ahead of `last_waiting`, the caller's last entry in the queue.
     pub(super) fn read(&mut self, last_waiting: Option<&Entry>) -> io::Result<Vec<Entry>> {
         self.read_both(|store| Self::read_living(store, last_waiting))
     }
@@ -232,8 +238,8 @@ impl Viewer {
         }
     }
 
-    /// Wakes the members other than `own` that may start. If a command has left, also wakes the front of the queue,
-    /// which has to take its turns more often now.
+    /// Wakes the members other than `own` that may start. If a command has left, also wakes the
+    /// front of the queue, which has to take its turns more often now.
     pub(super) fn wake(&self, ledger: &LedgerView, own: u64, has_command_left: bool) {
         let others = woken(ledger, has_command_left).into_iter().filter(|member| *member != own);
         others.filter_map(|member| self.door(member)).for_each(|door| door.ring());

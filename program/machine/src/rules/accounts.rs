@@ -1,5 +1,6 @@
-//! The commands of one run, from their wait to their end. This joins [the estimates](crate::estimates) and
-//! [the rule](super::bankers_algorithm), for the runner and for the simulator.
+//! The commands of one run, from their wait to their end. This joins [the
+//! estimates](crate::estimates) and [the rule](super::bankers_algorithm), for the runner and for
+//! the simulator.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -24,7 +25,8 @@ pub struct StartRequest {
     pub prior: Prior,
     /// Whether `prior` is updated from the peaks of the command's kind, as more commands end.
     pub follows_peaks: bool,
-    /// Whether the command was killed before. If so, new peaks can raise its prior but not lower it.
+    /// Whether the command was killed before. If so, new peaks can raise its prior but not lower
+    /// it.
     pub is_rerun: bool,
     pub usual_duration: Option<Duration>,
     pub priority: Priority,
@@ -66,8 +68,8 @@ pub struct Account {
     load: Load,
     arrival: u64,
     started: Option<Duration>,
-    /// Whether the command has started without an estimate. What is learned later must not undo the order that was
-    /// chosen for such commands, or two of them would become large.
+    /// Whether the command has started without an estimate. What is learned later must not undo the
+    /// order that was chosen for such commands, or two of them would become large.
     began_unknown: bool,
     history: UsageHistory,
 }
@@ -96,8 +98,8 @@ pub struct RunLimits<'a> {
 #[derive(Debug, Default)]
 pub struct Decision {
     pub verdicts: BTreeMap<u64, Verdict>,
-    /// The answer for each waiting command, in the order of the queue. The commands that may start are already
-    /// [admitted](AccountStage::Admitted).
+    /// The answer for each waiting command, in the order of the queue. The commands that may start
+    /// are already [admitted](AccountStage::Admitted).
     pub starts: Vec<(u64, Result<(), StartObstacle>)>,
 }
 
@@ -123,7 +125,8 @@ impl Account {
         self.began_unknown = self.request.prior == Prior::Unknown;
     }
 
-    /// Gives a running command another place in the order of ends. The lowest `rank` is meant to end first.
+    /// Gives a running command another place in the order of ends. The lowest `rank` is meant to
+    /// end first.
     pub(super) fn set_rank(&mut self, rank: u64) {
         self.started = Some(Duration::from_nanos(rank));
     }
@@ -151,8 +154,8 @@ impl Account {
         self.history.last.used_bytes
     }
 
-    /// The memory that users see as reserved: the command's given or expected size, or its current use if that is
-    /// more.
+    /// The memory that users see as reserved: the command's given or expected size, or its current
+    /// use if that is more.
     pub fn reserved_bytes(&self) -> u64 {
         match self.request.prior {
             Prior::Given(bytes) => bytes.max(self.used_bytes()),
@@ -235,8 +238,8 @@ impl Accounts {
         self.by_number.values().filter(|account| account.stage != AccountStage::Waiting)
     }
 
-    /// Updates the memory estimates, and decides which commands start, run, are paused or are killed. The commands that
-    /// may start are marked as admitted.
+    /// Updates the memory estimates, and decides which commands start, run, are paused or are
+    /// killed. The commands that may start are marked as admitted.
     pub fn decide(&mut self, bounds: &RunLimits<'_>) -> Decision {
         let RunLimits { pools, rivals, jobs, processors, is_stalled, unseen_bytes } = *bounds;
         self.estimate(pools, unseen_bytes);
@@ -281,7 +284,8 @@ impl Accounts {
         numbers.into_iter().flatten().zip(commands).collect()
     }
 
-    /// Whether the process `number` of `tripod work` may begin a task. The process then asks to start anew, as `task`.
+    /// Whether the process `number` of `tripod work` may begin a task. The process then asks to
+    /// start anew, as `task`.
     pub fn may_begin(&self, number: u64, task: CommandFacts, bounds: &RunLimits<'_>) -> bool {
         let others = self
             .by_number
@@ -335,7 +339,8 @@ impl Accounts {
         for Account { request, history, estimate, .. } in self.by_number.values_mut() {
             let Features { kind, input_bytes, .. } = request.features;
             *estimate = request.prior.estimate(input_bytes, history, &kinds[&kind], space);
-            // If pauses come late, younger commands have to be paused sooner to leave the same room.
+            // If pauses come late, younger commands have to be paused sooner to leave the same
+            // room.
             let is_guess = request.prior == Prior::Unknown && !history.has_reached_size();
             if is_guess && history.peak_bytes > 0 {
                 let claim_bytes = (estimate.claim_bytes + unseen_bytes).min(space.tightest_bytes);
@@ -345,7 +350,8 @@ impl Accounts {
     }
 }
 
-/// Sorts commands by priority, start time and arrival. Returns their numbers and the commands as two parallel lists.
+/// Sorts commands by priority, start time and arrival. Returns their numbers and the commands as
+/// two parallel lists.
 fn by_seniority(
     mut all: Vec<(Option<u64>, Duration, CommandFacts)>,
 ) -> (Vec<Option<u64>>, Vec<CommandFacts>) {

@@ -1,10 +1,13 @@
-//! The rule for memory: which command starts, grows, is paused or is killed. `docs/guide/memory.md` has it in words.
+//! The rule for memory: which command starts, grows, is paused or is killed. `docs/guide/memory.md`
+//! has it in words.
 //!
-//! It is the banker's algorithm, with [estimates](Estimate) as claims and seniority as the order of ends. A command may
-//! grow as long as every more senior command can still reach its claim, assuming that commands end in order of
-//! seniority. So the margin for a wrong estimate is held once, and not by every command.
+//! It is the banker's algorithm, with [estimates](Estimate) as claims and seniority as the order of
+//! ends. A command may grow as long as every more senior command can still reach its claim,
+//! assuming that commands end in order of seniority. So the margin for a wrong estimate is held
+//! once, and not by every command.
 //!
-//! [`decide`] has no state. Its caller measures the commands, carries out the verdicts, and asks again.
+//! [`decide`] has no state. Its caller measures the commands, carries out the verdicts, and asks
+//! again.
 
 use std::cmp::Reverse;
 use std::num::NonZeroU32;
@@ -37,27 +40,30 @@ pub struct CommandFacts {
     pub estimate: Estimate,
     /// Whether the command has a fixed size (`Prior::Given`), and has not exceeded that size.
     pub keeps_given_size: bool,
-    /// Whether the command has grown on a guess: it began without an estimate, or has exceeded its known claim.
+    /// Whether the command has grown on a guess: it began without an estimate, or has exceeded its
+    /// known claim.
     pub has_guessed_claim: bool,
-    /// Whether the command holds a lock on a file that others want. They may fail if the command is paused.
+    /// Whether the command holds a lock on a file that others want. They may fail if the command is
+    /// paused.
     pub holds_wanted_lock: bool,
     /// Whether the command asks for more memory: it has just grown, or is paused.
     pub is_growing: bool,
     pub activity: EndOutlook,
-    /// Whether the command can be paused. Only its own caller can pause a command, so for another caller's command this
-    /// field says whether it is paused now.
+    /// Whether the command can be paused. Only its own caller can pause a command, so for another
+    /// caller's command this field says whether it is paused now.
     pub may_pause: bool,
     /// Whether the command can run again after a kill.
     pub may_rerun: bool,
     /// Whether the command has written files that a rerun may write twice.
     pub has_written_files: bool,
-    /// Whether the command is a service. A service does not count against the number of jobs, and ends only after the
-    /// commands that use it.
+    /// Whether the command is a service. A service does not count against the number of jobs, and
+    /// ends only after the commands that use it.
     pub is_service: bool,
     pub threads: Threads,
 }
 
-/// Which caller a command belongs to. As the scope of a pool, each variant includes the variants before it.
+/// Which caller a command belongs to. As the scope of a pool, each variant includes the variants
+/// before it.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
     #[default]
@@ -74,7 +80,8 @@ pub struct Pool {
     pub scope: Scope,
     /// Commands wait and are paused to stay within this.
     pub budget_bytes: u64,
-    /// If the pool's use exceeds this limit, a command may be killed. `u64::MAX` means that none is ever killed.
+    /// If the pool's use exceeds this limit, a command may be killed. `u64::MAX` means that none is
+    /// ever killed.
     pub limit_bytes: u64,
 }
 
@@ -84,11 +91,13 @@ pub struct Pool {
 pub enum Bound {
     /// The budget of the run: `--mem`, or its default.
     Budget,
-    /// The budget that all callers share. The ledger's queue decides whose turn it is to start within it.
+    /// The budget that all callers share. The ledger's queue decides whose turn it is to start
+    /// within it.
     Others,
     /// The memory that other programs leave.
     Machine,
-    /// The memory of a container in which the kernel kills all processes at once. This pool has only a limit.
+    /// The memory of a container in which the kernel kills all processes at once. This pool has
+    /// only a limit.
     Container,
 }
 
@@ -113,7 +122,8 @@ pub enum Verdict {
     Run {
         room_bytes: u64,
     },
-    /// The command keeps running although it has no room, because it cannot be paused or its pause would never end.
+    /// The command keeps running although it has no room, because it cannot be paused or its pause
+    /// would never end.
     Overrun(Bound),
     Pause(Bound),
     Kill(Bound),
@@ -136,8 +146,8 @@ pub struct Decision {
     pub shares: Vec<Option<NonZeroU32>>,
 }
 
-/// Decides for each running command whether it continues, is paused or is killed, and for each waiting command whether
-/// it starts.
+/// Decides for each running command whether it continues, is paused or is killed, and for each
+/// waiting command whether it starts.
 pub fn decide(situation: &MemorySituation<'_>) -> Decision {
     let MemorySituation { pools, running, .. } = *situation;
     let order = order::of_ends(pools, running);
@@ -214,14 +224,15 @@ impl CommandFacts {
         self.estimate.expected_bytes.max(self.used_bytes)
     }
 
-    /// The growth for which there has to be room beside the claims of senior commands. A command that cannot run again holds
-    /// its memory until it ends, so it should begin only if it can finish.
+    /// The growth for which there has to be room beside the claims of senior commands. A command
+    /// that cannot run again holds its memory until it ends, so it should begin only if it can
+    /// finish.
     fn promised_bytes(&self) -> u64 {
         if self.may_rerun { 0 } else { self.reserved_bytes() - self.used_bytes }
     }
 
-    /// Whether room is kept for the command's growth. An idle command may wait for a paused one, so it gets room only if
-    /// its size is unknown and its kill would do harm.
+    /// Whether room is kept for the command's growth. An idle command may wait for a paused one, so
+    /// it gets room only if its size is unknown and its kill would do harm.
     fn keeps_claim(&self) -> bool {
         match self.activity {
             EndOutlook::Working => true,
@@ -244,21 +255,22 @@ impl Pool {
         self.members(running).map(|(_, command)| command.used_bytes).sum()
     }
 
-    /// How much each running command may grow. One more element at the end says how much a new command may grow.
+    /// How much each running command may grow. One more element at the end says how much a new
+    /// command may grow.
     fn rooms(&self, running: &[CommandFacts]) -> Vec<u64> {
         let mut rooms = vec![u64::MAX; running.len()];
         let pause_margin_bytes = tuning::pause_margin_bytes(self.budget_bytes);
         // The memory that stays in use after the commands visited so far have ended.
         let mut staying_bytes = self.used_bytes(running);
         let free_bytes = self.budget_bytes.saturating_sub(staying_bytes);
-        // The memory that the visited commands leave: first if all reach their expected sizes now, second if each
-        // reaches its claim in its turn, beside what is promised to the later ones.
+        // The memory that the visited commands leave: first if all reach their expected sizes now,
+        // second if each reaches its claim in its turn, beside what is promised to the later ones.
         let mut beside_expected_bytes = free_bytes;
         let mut beside_claims_bytes = u64::MAX;
         for (index, command) in self.members(running) {
             let lacking_bytes = command.reserved_bytes() - command.used_bytes;
-            // The pause margin is the last part of the budget. Only a command that is expected to stop growing within the
-            // free memory may use it.
+            // The pause margin is the last part of the budget. Only a command that is expected to
+            // stop growing within the free memory may use it.
             let planned_bytes = if lacking_bytes <= free_bytes { lacking_bytes } else { 0 };
             let room_bytes = free_bytes.saturating_sub(pause_margin_bytes).max(planned_bytes);
             rooms[index] = room_bytes.min(beside_expected_bytes).min(beside_claims_bytes);
@@ -277,7 +289,8 @@ impl Pool {
         rooms
     }
 
-    /// Whether the paused command at index `paused` can expect another command of this pool to end and free memory.
+    /// Whether the paused command at index `paused` can expect another command of this pool to end
+    /// and free memory.
     fn will_free_memory_for(
         &self,
         paused: usize,
@@ -285,7 +298,8 @@ impl Pool {
         verdicts: &[Verdict],
     ) -> bool {
         self.members(all).any(|(index, other)| {
-            // Junior commands of other callers do not count, because new ones may keep arriving for ever.
+            // Junior commands of other callers do not count, because new ones may keep arriving for
+            // ever.
             let runs = other.scope == Scope::Run && !matches!(verdicts[index], Verdict::Pause(_));
             let ends = match other.activity {
                 EndOutlook::Working | EndOutlook::Ending => true,
@@ -296,17 +310,19 @@ impl Pool {
         })
     }
 
-    /// The position of the command to kill, if the pool is near or beyond its limit and pauses do not help.
+    /// The position of the command to kill, if the pool is near or beyond its limit and pauses do
+    /// not help.
     fn victim(&self, running: &[CommandFacts], verdicts: &[Verdict]) -> Option<usize> {
         let members = || self.members(running).filter(|(_, command)| command.used_bytes > 0);
         let used_bytes = self.used_bytes(running);
-        // The kernel may enforce the same limit, and it ignores priorities. So kill a command a little before the limit
-        // is reached.
+        // The kernel may enforce the same limit, and it ignores priorities. So kill a command a
+        // little before the limit is reached.
         let is_at_limit =
             used_bytes + tuning::pause_margin_bytes(self.budget_bytes) / 2 > self.limit_bytes;
         let ending = members().filter(|(_, command)| command.activity == EndOutlook::Ending);
         let ending_bytes: u64 = ending.map(|(_, command)| command.used_bytes).sum();
-        // In a container that dies whole, there is no time to wait for an earlier victim or for another caller.
+        // In a container that dies whole, there is no time to wait for an earlier victim or for
+        // another caller.
         let is_urgent = self.bound == Bound::Container;
         if !is_at_limit || (ending_bytes > 0 && !is_urgent) {
             return None;
@@ -327,14 +343,15 @@ impl Pool {
             })
         };
         let standing = |it: &CommandFacts| (!it.may_rerun, it.priority, is_promised(it));
-        // Among otherwise equal candidates, kill the largest. It frees the most memory, so fewer commands are killed.
+        // Among otherwise equal candidates, kill the largest. It frees the most memory, so fewer
+        // commands are killed.
         let rank = |&(index, it): &(usize, &CommandFacts)| {
             (standing(it), Some(index) == oldest, Reverse((it.used_bytes, index)))
         };
         let (index, victim) = candidates().min_by_key(rank)?;
         let makes_way = victim.may_rerun && !is_promised(victim) && Some(index) != oldest;
-        // A command whose rerun is harmless takes the place of one that has written files. Only the run's own commands
-        // change places, so all callers still agree whose turn it is.
+        // A command whose rerun is harmless takes the place of one that has written files. Only the
+        // run's own commands change places, so all callers still agree whose turn it is.
         let harmless = candidates().filter(|(_, it)| {
             it.scope == Scope::Run && !it.has_written_files && standing(it) == standing(victim)
         });

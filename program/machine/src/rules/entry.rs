@@ -21,7 +21,8 @@ use crate::tuning;
 pub enum EntryState {
     #[default]
     Waiting = 1,
-    /// The command has taken its share, and has yet to check that no other command has taken the same memory.
+    /// The command has taken its share, and has yet to check that no other command has taken the
+    /// same memory.
     Claiming,
     Running,
     Paused,
@@ -50,30 +51,34 @@ pub struct Entry {
     pub expected: Option<Duration>,
     /// The budget of the command's control group, or the machine's budget if that is less.
     pub budget_bytes: u64,
-    /// The budget of the machine, rounded up; 0 if the member is of an older release that did not record it.
+    /// The budget of the machine, rounded up; 0 if the member is of an older release that did not
+    /// record it.
     pub machine_budget_mib: u32,
     pub need_bytes: u64,
     /// The most that the command has used recently.
     pub peak_bytes: u64,
     pub used_bytes: u64,
-    /// Whether the need is only a guess. It is also set when `tripod share` gives up a learned need to start at once.
+    /// Whether the need is only a guess. It is also set when `tripod share` gives up a learned need
+    /// to start at once.
     pub is_guess: bool,
     pub may_pause: bool,
     pub may_rerun: bool,
     /// Whether the command is a part of another one, which already counts its memory and jobs.
     pub is_nested: bool,
-    /// Whether the command belongs to a run, a server or a worker, which has a budget of its own, with or without
-    /// `--mem`. It is false for `tripod share`.
+    /// Whether the command belongs to a run, a server or a worker, which has a budget of its own,
+    /// with or without `--mem`. It is false for `tripod share`.
     pub has_cap: bool,
     /// Whether the command could use more job tokens: its jobserver has none left.
     pub wants_tokens: bool,
-    /// Whether the command has just used more memory than ever before, has just started, or is paused.
+    /// Whether the command has just used more memory than ever before, has just started, or is
+    /// paused.
     pub is_growing: bool,
-    /// The pipes that are its standard input and output, by the last bits of their inodes; 0 for none.
+    /// The pipes that are its standard input and output, by the last bits of their inodes; 0 for
+    /// none.
     pub input_pipe: u16,
     pub output_pipe: u16,
-    /// How many processors the command keeps busy, not counting jobs that have a token. This is the learned value
-    /// until a measurement replaces it.
+    /// How many processors the command keeps busy, not counting jobs that have a token. This is the
+    /// learned value until a measurement replaces it.
     pub load: u8,
     /// How many jobs the command may run besides the first.
     pub tokens: u16,
@@ -85,7 +90,8 @@ pub struct Entry {
     pub uses: Uses,
 }
 
-/// The order in which running commands are protected: by priority, then by age. The lowest value is the most senior.
+/// The order in which running commands are protected: by priority, then by age. The lowest value is
+/// the most senior.
 pub type Seniority = (Reverse<Priority>, Duration, EntryId);
 
 /// Identifies a command among all entries.
@@ -129,8 +135,8 @@ impl Entry {
         self.expected.filter(|_| self.is_holder()).map(|expected| self.started + expected)
     }
 
-    /// Whether the command is a service of a run, or a small idle process of `tripod work`. Other commands must not
-    /// wait for its end.
+    /// Whether the command is a service of a run, or a small idle process of `tripod work`. Other
+    /// commands must not wait for its end.
     pub fn is_service(&self) -> bool {
         self.has_cap && !self.may_rerun
     }

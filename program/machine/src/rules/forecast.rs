@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::{Entry, EntryId, EntryState, LedgerView};
 
-/// Only this many commands at the front of the queue get a forecast of their start. The cost of a forecast grows with
-/// the square of this number.
+/// Only this many commands at the front of the queue get a forecast of their start. The cost of a
+/// forecast grows with the square of this number.
 const WAITERS_MAX: usize = 64;
 
 impl LedgerView {
-    /// The expected start time of each waiting command. A command is left out if it waits for a command whose
-    /// duration is unknown or already exceeded.
+    /// The expected start time of each waiting command. A command is left out if it waits for a
+    /// command whose duration is unknown or already exceeded.
     pub fn starts(&self) -> BTreeMap<EntryId, Duration> {
         let entries = self.holders().chain(self.waiters().take(WAITERS_MAX)).copied().collect();
         let mut future = Self::new(entries, self.readings);

@@ -1,8 +1,10 @@
-//! Applies [the rule](super::bankers_algorithm) to the *jobs* within one command of `tripod share`, such as the compilers of a build.
+//! Applies [the rule](super::bankers_algorithm) to the *jobs* within one command of `tripod share`,
+//! such as the compilers of a build.
 //!
-//! The jobs are treated like the commands of a run, with three differences. The build tool starts them, so a job that has to
-//! wait is paused as soon as it appears. A job cannot run again, so it claims more, and this module never kills one. And
-//! nobody waits for a particular job, so the job that lacks least is meant to end first, and not the oldest.
+//! The jobs are treated like the commands of a run, with three differences. The build tool starts
+//! them, so a job that has to wait is paused as soon as it appears. A job cannot run again, so it
+//! claims more, and this module never kills one. And nobody waits for a particular job, so the job
+//! that lacks least is meant to end first, and not the oldest.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,7 +43,8 @@ pub struct JobRoom {
     pub used_bytes: u64,
     /// How much more the command can take before a kill.
     pub spare_bytes: u64,
-    /// Whether the commands use half of the memory that other programs leave, and whether they use nearly all of it.
+    /// Whether the commands use half of the memory that other programs leave, and whether they use
+    /// nearly all of it.
     pub is_half_used: bool,
     pub is_kill_near: bool,
     pub processors: usize,
@@ -56,11 +59,13 @@ pub struct JobAccount {
     pub holds_wanted_lock: bool,
     /// Whether a larger piece of work holds memory until this job has ended. Such a job goes first.
     pub is_awaited: bool,
-    /// Whether the job is the next step of a recipe that has begun, such as the assembler after a compiler.
+    /// Whether the job is the next step of a recipe that has begun, such as the assembler after a
+    /// compiler.
     pub continues_recipe: bool,
     /// Whether all running jobs wait for input, and so does this one.
     pub stands_still: bool,
-    /// Whether the job is paused early by its nature. Any other job may be a worker that never ends by itself.
+    /// Whether the job is paused early by its nature. Any other job may be a worker that never ends
+    /// by itself.
     pub is_of_build: bool,
     pub used_bytes: u64,
     pub peak_bytes: u64,
@@ -156,8 +161,8 @@ impl JobAccounts {
         self.jobs.values().filter(|job| !job.is_paused).map(lacking).min().unwrap_or(0)
     }
 
-    /// Whether the build tools should start no more recipes, while so many recipes compute that have no job yet. Each such
-    /// recipe holds a little memory, as each waiting job does.
+    /// Whether the build tools should start no more recipes, while so many recipes compute that
+    /// have no job yet. Each such recipe holds a little memory, as each waiting job does.
     pub fn are_enough_waiting(&self, preparing: usize, room: JobRoom) -> bool {
         let waiting = self.jobs.keys().filter(|number| self.is_waiting(**number)).count();
         let most_bytes = preparing as u64 * tuning::NEGLIGIBLE_BYTES;
@@ -243,8 +248,9 @@ impl JobAccounts {
         }
     }
 
-    /// Lets the jobs end in the order of what they lack of their claims. If any order can end them all, this one can. Among
-    /// jobs whose claims are guesses, the largest goes first, and a job beyond its claim stays first.
+    /// Lets the jobs end in the order of what they lack of their claims. If any order can end them
+    /// all, this one can. Among jobs whose claims are guesses, the largest goes first, and a job
+    /// beyond its claim stays first.
     fn order_by_lack(&mut self, room: JobRoom) {
         let guess_bytes = tuning::guessed_job_claim_bytes(room.budget_bytes);
         for (number, job) in &self.jobs {
@@ -257,7 +263,8 @@ impl JobAccounts {
         }
     }
 
-    /// How many jobs may have begun. Where memory is scarce, a job without a processor would only take memory from the others.
+    /// How many jobs may have begun. Where memory is scarce, a job without a processor would only
+    /// take memory from the others.
     fn jobs_max(&self, room: JobRoom) -> usize {
         let all = || self.jobs.iter().map(|(number, job)| (job, &self.accounts[*number]));
         let guess_bytes = tuning::first_guess_bytes(room.budget_bytes);
@@ -283,8 +290,8 @@ impl JobAccounts {
         }
     }
 
-    /// How much the jobs that have begun will still take, if each becomes as large as the largest job of its program that
-    /// has stopped growing. `None` if a growing job has no such model.
+    /// How much the jobs that have begun will still take, if each becomes as large as the largest
+    /// job of its program that has stopped growing. `None` if a growing job has no such model.
     fn expected_growth_bytes(&self) -> Option<u64> {
         let all = || self.jobs.iter().map(|(number, job)| (job, &self.accounts[*number]));
         let mut models = BTreeMap::<u64, u64>::new();
@@ -322,10 +329,12 @@ impl JobAccounts {
                 Pausing::Late => room.is_kill_near && !will_fit,
                 Pausing::Never => false,
             };
-            // An idle job may be waiting for a paused one. So others keep waiting for it only to avoid a kill.
+            // An idle job may be waiting for a paused one. So others keep waiting for it only to
+            // avoid a kill.
             account.request.is_service = match account.activity() {
                 EndOutlook::Working if job.stands_still => holds_another || !job.is_of_build,
-                // Such a job may also poll or spin while it waits, so it keeps its room only while it grows.
+                // Such a job may also poll or spin while it waits, so it keeps its room only while
+                // it grows.
                 EndOutlook::Working => {
                     job.pausing == Pausing::Halfway && holds_another && account.has_settled()
                 }
@@ -341,7 +350,8 @@ impl JobAccount {
         self.prior.known().map_or(0, |known| known.expected_bytes)
     }
 
-    /// Whether the job takes only a little of the memory that the last job of its recipe has just freed.
+    /// Whether the job takes only a little of the memory that the last job of its recipe has just
+    /// freed.
     fn finishes_recipe(&self, room: JobRoom) -> bool {
         self.continues_recipe
             && !room.is_kill_near

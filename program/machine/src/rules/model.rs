@@ -1,7 +1,9 @@
-//! A model check of the ledger's protocol, over all orders of its members' steps, with the real rules.
+//! A model check of the ledger's protocol, over all orders of its members' steps, with the real
+//! rules.
 //!
-//! A member reads the records one by one, so it may see a combination of records that never existed at one moment. A
-//! member may be killed before any step. Its record then stays until another member reads it and finds no lock.
+//! A member reads the records one by one, so it may see a combination of records that never existed
+//! at one moment. A member may be killed before any step. Its record then stays until another
+//! member reads it and finds no lock.
 
 use stateright::{Checker, Model, Property};
 
@@ -49,7 +51,8 @@ impl Protocol {
         Some(())
     }
 
-    /// Whether further turns, without any kill, lead to a state in which a command runs or all members have ended.
+    /// Whether further turns, without any kill, lead to a state in which a command runs or all
+    /// members have ended.
     fn goes_on(&self, members: &[Participant]) -> bool {
         let mut members = members.to_vec();
         for at in (0..members.len()).cycle().take(3 * members.len()) {

@@ -1,13 +1,15 @@
-//! How much memory later commands may take while an earlier one waits. Runs, the ledger and `tripod work` share this rule.
+//! How much memory later commands may take while an earlier one waits. Runs, the ledger and
+//! `tripod work` share this rule.
 //!
-//! The first waiting command must be able to start once the commands that were ahead of it have ended. So the commands
-//! that overtake it may together hold only what it does not need.
+//! The first waiting command must be able to start once the commands that were ahead of it have
+//! ended. So the commands that overtake it may together hold only what it does not need.
 //!
-//! For example, the budget is 1,000 MiB. A running command holds 500 MiB, and the next one needs 700 MiB. Small commands
-//! may then use 300 MiB, although 500 MiB are free.
+//! For example, the budget is 1,000 MiB. A running command holds 500 MiB, and the next one needs
+//! 700 MiB. Small commands may then use 300 MiB, although 500 MiB are free.
 
-/// How much a further command may take without delaying the first waiting command, which needs `first_bytes`. `beside` has
-/// the memory of the running commands whose end the first is not to wait for: at least those that have overtaken it.
+/// How much a further command may take without delaying the first waiting command, which needs
+/// `first_bytes`. `beside` has the memory of the running commands whose end the first is not to
+/// wait for: at least those that have overtaken it.
 pub fn spare_bytes(budget_bytes: u64, first_bytes: u64, beside: impl Iterator<Item = u64>) -> u64 {
     beside.fold(budget_bytes.saturating_sub(first_bytes), u64::saturating_sub)
 }

@@ -1,5 +1,5 @@
-//! The budgets that limit a command: the machine's budget, and the budget of its control group if the group limits
-//! memory.
+//! The budgets that limit a command: the machine's budget, and the budget of its control group if
+//! the group limits memory.
 
 use super::readings::AvailableMemory;
 use super::{Entry, LedgerView};
@@ -7,7 +7,8 @@ use super::{Entry, LedgerView};
 /// The control group ID that stands for the whole machine.
 pub(crate) const MACHINE: u64 = 0;
 
-/// A budget, and the commands that share it: the commands of a control `group`, or all commands of the [`MACHINE`].
+/// A budget, and the commands that share it: the commands of a control `group`, or all commands of
+/// the [`MACHINE`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SharedBudget {
     pub(super) group: u64,
@@ -32,8 +33,9 @@ impl Entry {
         }
     }
 
-    /// Whether the entry was written by an older release, which recorded no machine budget. Only the budget of its
-    /// group limits such a member, and it waits for holders however long they run.
+    /// Whether the entry was written by an older release, which recorded no machine budget. Only
+    /// the budget of its group limits such a member, and it waits for holders however long they
+    /// run.
     pub(super) fn lacks_machine_budget(&self) -> bool {
         self.machine_budget_mib == 0
     }
@@ -45,7 +47,8 @@ impl Entry {
 }
 
 impl LedgerView {
-    /// The commands that hold memory of the budget of a control `group`, or of the machine if that is 0.
+    /// The commands that hold memory of the budget of a control `group`, or of the machine if that
+    /// is 0.
     pub fn holders_in(&self, group: u64) -> impl Iterator<Item = &Entry> {
         self.holders().filter(move |entry| entry.counts_in(group))
     }
@@ -61,8 +64,9 @@ impl LedgerView {
         entry.pools().map(unused).fold(u64::MAX, u64::min)
     }
 
-    /// Whether `entry` is exempt from the budget of `pool`. It is exempt if it is nested in another command, or
-    /// belongs to a run that has the pool to itself. The cap of such a run may be larger than the budget.
+    /// Whether `entry` is exempt from the budget of `pool`. It is exempt if it is nested in another
+    /// command, or belongs to a run that has the pool to itself. The cap of such a run may be
+    /// larger than the budget.
     pub(super) fn is_exempt(&self, entry: &Entry, pool: SharedBudget) -> bool {
         let is_rival = |other: &Entry| other.member != entry.member && other.counts_in(pool.group);
         entry.is_nested || (entry.has_cap && !self.entries.iter().any(is_rival))

@@ -1,10 +1,12 @@
 //! Decides which waiting command starts next: by priority, then by arrival.
 //!
-//! A later command may [overtake](overtaking) the first command that waits for memory, but only with memory that the first does not need.
-//! So the first command starts at the latest when all commands that were ahead of it, and all that have overtaken it by
-//! then, have ended or are [lasting](super::progress). If only lasting commands remain, it starts even beyond the budget,
-//! provided that the machine has the memory. If the machine does not, the command may wait for ever, and others overtake it
-//! freely. No command may take a resource that an earlier command waits for.
+//! A later command may [overtake](overtaking) the first command that waits for memory, but only
+//! with memory that the first does not need. So the first command starts at the latest when all
+//! commands that were ahead of it, and all that have overtaken it by then, have ended or are
+//! [lasting](super::progress). If only lasting commands remain, it starts even beyond the budget,
+//! provided that the machine has the memory. If the machine does not, the command may wait for
+//! ever, and others overtake it freely. No command may take a resource that an earlier command
+//! waits for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +28,8 @@ pub enum WaitCause {
     Machine {
         free_bytes: u64,
     },
-    /// Memory is free, but the programs of the machine stall for it, or too many commands run without a reservation.
+    /// Memory is free, but the programs of the machine stall for it, or too many commands run
+    /// without a reservation.
     Stalls,
     /// The command would delay another command that is ahead of it.
     Queue,
@@ -44,7 +47,8 @@ struct PoolMemory {
     is_active: bool,
     /// The holders that are expected to end and free memory.
     ending: Vec<Entry>,
-    /// How much later commands may take without delaying the first waiting command; `None` until a command has to wait.
+    /// How much later commands may take without delaying the first waiting command; `None` until a
+    /// command has to wait.
     spare_bytes: Option<u64>,
 }
 
@@ -63,7 +67,8 @@ impl LedgerView {
     pub fn queue(&self) -> impl Iterator<Item = (&Entry, Result<Entry, WaitCause>)> {
         let mut taken = BTreeMap::new();
         for used in self.holders().flat_map(|holder| holder.uses.iter()) {
-            // A nested command can outlive the command that encloses it, and its units stay taken for the outer levels too.
+            // A nested command can outlive the command that encloses it, and its units stay taken
+            // for the outer levels too.
             for depth in 0..=used.depth {
                 *taken.entry((used.name, depth)).or_default() |= used.units;
             }
@@ -78,8 +83,9 @@ impl LedgerView {
         self.waiters().map(move |entry| (entry, pass.serve(entry)))
     }
 
-    /// If a command waits for memory and no holder is expected to end, returns the entries of `member` that reserve
-    /// more than their measured peaks suggest, with their needs lowered to that.
+    /// If a command waits for memory and no holder is expected to end, returns the entries of
+    /// `member` that reserve more than their measured peaks suggest, with their needs lowered to
+    /// that.
     pub(super) fn release_unused(&self, member: u64) -> Vec<Entry> {
         let own = || self.holders().filter(|entry| entry.member == member && !entry.is_nested);
         let is_wanted = |pool: SharedBudget| {
@@ -116,7 +122,8 @@ impl LedgerView {
         })
     }
 
-    /// Whether other members have active commands with at least the priority of `entry`, and leave no room for `entry`.
+    /// Whether other members have active commands with at least the priority of `entry`, and leave
+    /// no room for `entry`.
     pub fn crowds_out(&self, entry: &Entry) -> bool {
         let is_at_work = |other: &Entry| {
             !other.is_service()
@@ -162,7 +169,8 @@ impl Pass<'_> {
     fn choose_units(&self, entry: &Entry) -> Result<Uses, WaitCause> {
         let mut uses = entry.uses;
         for used in uses.0.iter_mut().filter(|used| used.count > 0) {
-            // A nested command skips the queue: the commands ahead may be waiting for its parent, which would deadlock.
+            // A nested command skips the queue: the commands ahead may be waiting for its parent,
+            // which would deadlock.
             let has_turn = entry.is_nested || !self.awaited.contains(&used.key());
             let units = used.choose(self.taken.get(&used.key()).copied().unwrap_or(0));
             used.units = units.filter(|_| has_turn).ok_or(WaitCause::Resource(used.name))?;
@@ -205,8 +213,8 @@ impl Pass<'_> {
 }
 
 impl PoolMemory {
-    /// Returns the need in bytes with which `entry` can start now, or the reason why it cannot. This is never called for a
-    /// run that is alone, or for the small commands of any run.
+    /// Returns the need in bytes with which `entry` can start now, or the reason why it cannot.
+    /// This is never called for a run that is alone, or for the small commands of any run.
     fn admit(
         &self,
         entry: &Entry,
@@ -216,13 +224,15 @@ impl PoolMemory {
         let supply = ledger.supply(pool);
         let free_bytes = self.free_bytes(pool);
         if entry.skips_queue() && entry.need_bytes == 0 {
-            // Each such command may take a little memory before it is paused, so hundreds of them must not start at once.
+            // Each such command may take a little memory before it is paused, so hundreds of them
+            // must not start at once.
             let unasked = self.ending.iter().filter(|other| other.skips_queue()).count() as u64;
             let is_crowded = unasked > unqueued_commands_max(supply.available_bytes);
             return if is_crowded { Err(WaitCause::Stalls) } else { Ok(0) };
         }
         let machine_free_bytes = supply.room_bytes(self.unallocated_bytes);
-        // Commands that start without asking can keep arriving for ever, so no command waits for their memory.
+        // Commands that start without asking can keep arriving for ever, so no command waits for
+        // their memory.
         let skips_queue = |other: &Entry| other.skips_queue() && other.has_overtaken(entry);
         let unqueued_bytes: u64 =
             self.ending.iter().filter(|it| skips_queue(it)).map(Entry::held_bytes).sum();
@@ -246,8 +256,8 @@ impl PoolMemory {
         }
     }
 
-    /// Whether `entry` may start although the budget lacks room for it, because the running commands may never free
-    /// more memory.
+    /// Whether `entry` may start although the budget lacks room for it, because the running
+    /// commands may never free more memory.
     fn starts_with_less(&self, entry: &Entry, pool: SharedBudget, ledger: &LedgerView) -> bool {
         let guess_fits =
             entry.is_guess && self.free_bytes(pool) > kept_for_small_bytes(entry.budget_bytes);
@@ -256,8 +266,8 @@ impl PoolMemory {
             || (has_waited && self.fits_machine(entry, pool, ledger))
     }
 
-    /// Whether the machine's real free memory will be enough for `entry`, once the commands that are expected to end
-    /// have ended.
+    /// Whether the machine's real free memory will be enough for `entry`, once the commands that
+    /// are expected to end have ended.
     fn fits_machine(&self, entry: &Entry, pool: SharedBudget, ledger: &LedgerView) -> bool {
         let mut supply = ledger.supply(pool);
         supply.available_bytes = supply.available_bytes.saturating_add(self.ending_bytes());
@@ -268,7 +278,8 @@ impl PoolMemory {
         };
         let least_bytes =
             if entry.is_guess { kept_for_small_bytes(entry.budget_bytes) } else { u64::MAX };
-        // Other members must not count on a start that may never happen, and they cannot measure another control group.
+        // Other members must not count on a start that may never happen, and they cannot measure
+        // another control group.
         let is_certain =
             [MACHINE, ledger.readings.group].contains(&pool.group) && !entry.lacks_machine_budget();
         is_certain && entry.share_bytes().min(least_bytes) <= room_bytes
@@ -280,9 +291,9 @@ impl PoolMemory {
             || self.fits_machine(entry, pool, ledger)
     }
 
-    /// Limits the memory that later commands may take, if `entry` is the first waiting command. `waits_here` says that this
-    /// pool is the obstacle. If `entry` waits here only for commands that have overtaken it, no further command may
-    /// overtake it.
+    /// Limits the memory that later commands may take, if `entry` is the first waiting command.
+    /// `waits_here` says that this pool is the obstacle. If `entry` waits here only for commands
+    /// that have overtaken it, no further command may overtake it.
     fn protect_if_first(
         &mut self,
         entry: &Entry,

@@ -11,8 +11,8 @@ pub struct Readings {
     pub now: Duration,
     /// The control group of the member; 0 if none limits its memory.
     pub group: u64,
-    /// The memory that is available in the member's control group; `u64::MAX` if it could not be read, which triggers
-    /// no action.
+    /// The memory that is available in the member's control group; `u64::MAX` if it could not be
+    /// read, which triggers no action.
     pub available_bytes: u64,
     /// The memory that is available on the whole machine.
     pub machine_available_bytes: u64,
@@ -32,8 +32,8 @@ pub(super) struct AvailableMemory {
 }
 
 impl Readings {
-    /// The memory supply of the control `group` with this budget. Only the group's own members can measure it, so
-    /// other members treat it as unlimited. Every member can measure the machine.
+    /// The memory supply of the control `group` with this budget. Only the group's own members can
+    /// measure it, so other members treat it as unlimited. Every member can measure the machine.
     pub(super) fn supply(&self, group: u64, budget_bytes: u64) -> AvailableMemory {
         let machine_reserve_bytes = tuning::machine_reserve_bytes(budget_bytes);
         let (available_bytes, stalled_percent) = if group == self.group {

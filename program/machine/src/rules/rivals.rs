@@ -17,8 +17,8 @@ impl LedgerView {
             .collect()
     }
 
-    /// The budgets that `member` shares with other members. A command is killed only if their use exceeds
-    /// `strict_bytes`, and never if that is `None`.
+    /// The budgets that `member` shares with other members. A command is killed only if their use
+    /// exceeds `strict_bytes`, and never if that is `None`.
     pub fn shared_pools(&self, member: u64, strict_bytes: Option<u64>) -> Vec<Pool> {
         let Some(own) = self.holders().find(|entry| entry.member == member) else {
             return Vec::new();
@@ -33,7 +33,8 @@ impl LedgerView {
     }
 
     pub(super) fn as_rival(&self, entry: &Entry) -> CommandFacts {
-        // Add no margin for a sleeping command. Add none for a run's command either, unless it grows to an unknown size.
+        // Add no margin for a sleeping command. Add none for a run's command either, unless it
+        // grows to an unknown size.
         let sleeps = !entry.is_growing && self.readings.now > entry.active + tuning::IDLE_AFTER;
         let estimate = if entry.has_cap && entry.is_guess && entry.is_growing {
             let held_bytes = entry.held_bytes();
@@ -69,7 +70,8 @@ impl LedgerView {
     }
 }
 
-/// The estimate for a command of `tripod share`. It follows from the entry alone, so all callers agree on it.
+/// The estimate for a command of `tripod share`. It follows from the entry alone, so all callers
+/// agree on it.
 fn estimate_of(entry: &Entry, now: Duration) -> Estimate {
     let held_bytes = entry.held_bytes();
     let possible_bytes = Estimate::exactly(entry.share_bytes()).extrapolate(held_bytes);

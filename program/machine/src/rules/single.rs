@@ -1,9 +1,9 @@
-//! Applies [the rule](super::bankers_algorithm) to the one command of `tripod share`, as [`accounts`](super::accounts) does for the
-//! commands of a run.
+//! Applies [the rule](super::bankers_algorithm) to the one command of `tripod share`, as
+//! [`accounts`](super::accounts) does for the commands of a run.
 //!
 //! Two things differ from a run. A user is waiting for this command, so it may grow [a
-//! little](LedgerView::allowance_bytes) without room. And without `--rerun` it cannot run again, so the rule kills it
-//! only if it is about to take the last memory of the machine.
+//! little](LedgerView::allowance_bytes) without room. And without `--rerun` it cannot run again, so
+//! the rule kills it only if it is about to take the last memory of the machine.
 
 use std::ops::RangeInclusive;
 
@@ -42,8 +42,8 @@ impl SingleCommand {
         self.settled_bytes = self.settled_bytes.min(observation.used_bytes);
     }
 
-    /// Whether the command may be killed in order to run again later. It must first grow well beyond its size at the
-    /// last kill, so the number of kills is finite.
+    /// Whether the command may be killed in order to run again later. It must first grow well
+    /// beyond its size at the last kill, so the number of kills is finite.
     pub fn may_be_killed(&self) -> bool {
         self.history.last.used_bytes > tuning::RERUN_FACTOR * self.killed_bytes
     }
@@ -86,8 +86,9 @@ impl SingleCommand {
         Verdict::Run { room_bytes: room_bytes.max(allowed_bytes) }
     }
 
-    /// The memory that other commands and programs leave to the command of `own`. The oldest command may exceed a default
-    /// budget, so a lone build keeps to the budget only if `is_budget_given`.
+    /// The memory that other commands and programs leave to the command of `own`. The oldest
+    /// command may exceed a default budget, so a lone build keeps to the budget only if
+    /// `is_budget_given`.
     pub fn room(
         &self,
         ledger: &LedgerView,
@@ -131,8 +132,8 @@ impl SingleCommand {
         for pool in &mut pools {
             pool.limit_bytes = pool.budget_bytes;
         }
-        // No budget limits a command that stays within its reservation and cannot be rerun. Only a shortage on the
-        // machine does.
+        // No budget limits a command that stays within its reservation and cannot be rerun. Only a
+        // shortage on the machine does.
         if own.used_bytes <= self.reserved_bytes && !own.may_rerun {
             pools.clear();
         }
@@ -142,7 +143,8 @@ impl SingleCommand {
 }
 
 impl LedgerView {
-    /// How much memory the command of `own` may start with or grow by, regardless of how much other commands hold.
+    /// How much memory the command of `own` may start with or grow by, regardless of how much other
+    /// commands hold.
     pub fn allowance_bytes(&self, own: &Entry) -> u64 {
         if self.is_short() {
             return tuning::NEGLIGIBLE_BYTES;
@@ -159,12 +161,13 @@ impl LedgerView {
         self.readings.available_bytes < self.machine_reserve_bytes()
     }
 
-    /// Whether the command of `own` has to be killed, so that the machine does not run out of memory. Swap counts as
-    /// memory: a command that needs it is slow, but may well finish.
+    /// Whether the command of `own` has to be killed, so that the machine does not run out of
+    /// memory. Swap counts as memory: a command that needs it is slow, but may well finish.
     pub fn is_runaway(&self, own: &Entry, free_swap_bytes: u64) -> bool {
         let group = self.readings.group;
         let left_bytes = self.readings.available_bytes.saturating_add(free_swap_bytes);
-        // If another command can be killed and rerun, that kill comes first, because it loses no result.
+        // If another command can be killed and rerun, that kill comes first, because it loses no
+        // result.
         let makes_way = |it: &Entry| {
             it.state == EntryState::Evicted
                 || (it.may_rerun
@@ -197,8 +200,8 @@ impl LedgerView {
                 // The commands of a pipeline cannot end without each other.
                 rival.activity = EndOutlook::Lasting;
             } else if is_short && rival.activity == EndOutlook::Lasting && !self.is_idle(other) {
-                // Memory is short, so wait even for a command that may never end. A long wait is better than the kill
-                // that would follow otherwise.
+                // Memory is short, so wait even for a command that may never end. A long wait is
+                // better than the kill that would follow otherwise.
                 rival.activity = EndOutlook::Working;
             }
             rival
@@ -225,9 +228,11 @@ impl LedgerView {
         bankers_algorithm::decide(&situation).running[position]
     }
 
-    /// The positions from an older command to the largest command, if the largest has to go first so that neither is killed.
+    /// The positions from an older command to the largest command, if the largest has to go first
+    /// so that neither is killed.
     ///
-    /// Callers need not agree on this. No command waits for a paused overtaker, so two never wait for each other.
+    /// Callers need not agree on this. No command waits for a paused overtaker, so two never wait
+    /// for each other.
     fn overtaking(
         &self,
         own: &Entry,
@@ -284,7 +289,8 @@ impl LedgerView {
         tuning::machine_reserve_bytes(capacity::default_budget_of(self.capacity_bytes()))
     }
 
-    /// With less available memory than this, a command is killed. A container has no desktop to protect.
+    /// With less available memory than this, a command is killed. A container has no desktop to
+    /// protect.
     fn least_available_bytes(&self) -> u64 {
         if self.readings.available_bytes < self.readings.machine_available_bytes {
             tuning::exhausted_bytes(self.machine_reserve_bytes())
@@ -294,8 +300,8 @@ impl LedgerView {
     }
 }
 
-/// The least total use of all commands that justifies a kill. If they use less, other programs have caused the shortage,
-/// and a kill would not end it.
+/// The least total use of all commands that justifies a kill. If they use less, other programs have
+/// caused the shortage, and a kill would not end it.
 fn least_use_for_kill_bytes(own: &Entry) -> u64 {
     tuning::machine_reserve_bytes(own.budget_bytes)
 }

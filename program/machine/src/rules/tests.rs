@@ -139,7 +139,8 @@ fn small_commands_overtake_only_with_what_the_first_can_do_without() {
 
 #[test]
 fn other_programs_delay_a_start_only_while_a_command_can_end() {
-    // The floor of 200, the 300 that the first has yet to allocate, and 400 for the second make 900.
+    // The floor of 200, the 300 that the first has yet to allocate, and 400 for the second
+    // make 900.
     check_queue(available(900), &[runs(1, 500, 200), waits(2, 400)], &["starts"]);
     check_queue(available(899), &[runs(1, 500, 200), waits(2, 400)], &["machine"]);
     check_queue(available(1), &[idle(runs(1, 500, 200)), waits(2, 400)], &["starts"]);
@@ -314,7 +315,8 @@ fn a_command_grows_while_the_older_ones_keep_room() {
         check_states(PLENTY, &[older, runs(2, 100, room)], &[Running, Paused]);
     };
     beside(runs(1, 800, 100), 800);
-    // An unknown one claims eight times its size: up to three quarters, and half once it has settled.
+    // An unknown one claims eight times its size: up to three quarters, and half once it has
+    // settled.
     beside(runs(1, 0, 50), 1200);
     beside(runs(1, 0, 300), 400);
     beside(steady(runs(1, 0, 500)), 800);

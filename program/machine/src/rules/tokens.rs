@@ -1,7 +1,8 @@
 //! Decides how many parallel jobs each command may run.
 //!
-//! Each working command has one job of its own, as in the jobserver protocol of GNU make. The remaining processors are
-//! tokens. A command gets all free tokens, or an equal share once other commands want tokens too.
+//! Each working command has one job of its own, as in the jobserver protocol of GNU make. The
+//! remaining processors are tokens. A command gets all free tokens, or an equal share once other
+//! commands want tokens too.
 
 use super::{Entry, EntryState, LedgerView};
 use crate::tuning;

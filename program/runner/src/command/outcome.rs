@@ -22,16 +22,16 @@ const WRITTEN_TWICE: &str = "ran again after a kill for memory, and writes files
 pub enum CommandOutcome {
     Exited(ExitStatus),
     TimedOut,
-    /// The rule for memory or the system has killed a process of the command for lack of memory. Or an earlier attempt
-    /// was killed, and has left an [obstacle](FinishedCommand::obstacle).
+    /// The rule for memory or the system has killed a process of the command for lack of memory. Or
+    /// an earlier attempt was killed, and has left an [obstacle](FinishedCommand::obstacle).
     OutOfMemory,
     /// The command was cancelled while it ran, alone or together with its run.
     Killed,
-    /// The command could not be started for lack of processes, memory or file descriptors, or its worker on another
-    /// machine has failed.
+    /// The command could not be started for lack of processes, memory or file descriptors, or its
+    /// worker on another machine has failed.
     Starved(CommandError),
-    /// The command has failed for another reason than its exit status. For example, it could not be started, or its
-    /// output could not be stored.
+    /// The command has failed for another reason than its exit status. For example, it could not be
+    /// started, or its output could not be stored.
     Error(CommandError),
 }
 
@@ -46,7 +46,8 @@ impl CommandOutcome {
         matches!(self, Self::Exited(status) if ends.contains(status))
     }
 
-    /// Whether the machine lacked a resource. If such a command is rerun, that does not use up a retry.
+    /// Whether the machine lacked a resource. If such a command is rerun, that does not use up a
+    /// retry.
     pub fn is_shortage(&self) -> bool {
         matches!(self, Self::OutOfMemory | Self::Starved(_))
     }
@@ -75,7 +76,8 @@ impl CommandOutcome {
         }
     }
 
-    /// The signal that ended the command; `None` after a timeout, a cancellation or a kill for memory.
+    /// The signal that ended the command; `None` after a timeout, a cancellation or a kill for
+    /// memory.
     pub fn signal(&self) -> Option<i32> {
         match self {
             Self::Exited(ExitStatus::Signal(signal)) => Some(*signal),
@@ -96,24 +98,28 @@ pub struct FinishedCommand<O> {
     /// `None` for a command that was too small and too short to measure.
     pub memory_peak_bytes: Option<u64>,
     pub memory_reserved_bytes: u64,
-    /// Whether background processes of the command were killed although they may have had work to do.
+    /// Whether background processes of the command were killed although they may have had work to
+    /// do.
     pub has_cut_work: bool,
     /// Whether the kernel or systemd-oomd has killed the command for lack of memory.
     pub was_killed_by_system: bool,
     /// The memory limit for which the rule has killed the command, if it has.
     pub killed_for: Option<Bound>,
-    /// Whether the attempt was killed for memory after it had written files that are not among the `partial_files`. A
-    /// rerun may write them twice. This is also set for a rerun which shows that the killed attempt had done so.
+    /// Whether the attempt was killed for memory after it had written files that are not among the
+    /// `partial_files`. A rerun may write them twice. This is also set for a rerun which shows that
+    /// the killed attempt had done so.
     pub has_written_files: bool,
-    /// Whether the attempt was killed for memory after it had sent bytes that may have gone to pipes or to files. Its
-    /// rerun then has to show which.
+    /// Whether the attempt was killed for memory after it had sent bytes that may have gone to
+    /// pipes or to files. Its rerun then has to show which.
     pub may_have_written_files: bool,
-    /// The incomplete files of this attempt and earlier ones; `None` if this attempt changes nothing about them.
+    /// The incomplete files of this attempt and earlier ones; `None` if this attempt changes
+    /// nothing about them.
     pub partial_files: Option<PartialFiles>,
-    /// Set if the command cannot succeed until the user has dealt with one of these files. It names the file and the
-    /// remedy.
+    /// Set if the command cannot succeed until the user has dealt with one of these files. It names
+    /// the file and the remedy.
     pub obstacle: Option<String>,
-    /// How to limit the heap of the command, if its largest process has a runtime that collects garbage.
+    /// How to limit the heap of the command, if its largest process has a runtime that collects
+    /// garbage.
     pub heap_advice: Option<String>,
     pub paused: Option<Paused>,
     pub remote: Option<Remote>,
@@ -151,7 +157,8 @@ impl<O> FinishedCommand<O> {
         }
     }
 
-    /// Adds the partial files to this result, and turns a success that cannot be trusted into a failure.
+    /// Adds the partial files to this result, and turns a success that cannot be trusted into a
+    /// failure.
     pub(super) async fn judge_by_files(
         &mut self,
         need: CommandNeed,
@@ -200,26 +207,30 @@ impl<O> FinishedCommand<O> {
         self.wall_time.saturating_sub(self.paused.map(|paused| paused.time).unwrap_or_default())
     }
 
-    /// Whether the command was killed to leave memory to other callers or programs, and not for the budget of its run.
+    /// Whether the command was killed to leave memory to other callers or programs, and not for the
+    /// budget of its run.
     pub fn was_evicted(&self) -> bool {
         matches!(self.killed_for, Some(Bound::Others | Bound::Machine))
     }
 
-    /// Whether estimates can learn from this attempt: it has ended by itself, and no partial file has cut it short.
+    /// Whether estimates can learn from this attempt: it has ended by itself, and no partial file
+    /// has cut it short.
     pub(crate) fn is_typical(&self) -> bool {
         matches!(self.outcome, CommandOutcome::Exited(_)) && self.obstacle.is_none()
     }
 
-    /// The command's peak memory, for later estimates; `None` unless the attempt [is typical](Self::is_typical).
+    /// The command's peak memory, for later estimates; `None` unless the attempt [is
+    /// typical](Self::is_typical).
     pub(crate) fn peak(&self, features: Features) -> Option<Peak> {
-        // A failed command may get further and use more next time, so its peak is not tied to its arguments.
+        // A failed command may get further and use more next time, so its peak is not tied to its
+        // arguments.
         let arguments = if self.outcome.is_success() { features.arguments } else { 0 };
         let bytes = self.memory_peak_bytes.unwrap_or(0).max(crate::RESERVATION_BYTES_MIN);
         self.is_typical().then_some(Peak { features: Features { arguments, ..features }, bytes })
     }
 
-    /// A phrase that says why the command did not succeed. `budget_bytes` is the run's budget; for a remote command, the
-    /// budget of its worker is used instead.
+    /// A phrase that says why the command did not succeed. `budget_bytes` is the run's budget; for
+    /// a remote command, the budget of its worker is used instead.
     pub fn reason(&self, budget_bytes: u64) -> String {
         let cause = self.cause(budget_bytes);
         match (&self.outcome, &self.obstacle, self.paused) {
@@ -236,7 +247,8 @@ impl<O> FinishedCommand<O> {
         }
     }
 
-    /// Whether a pause may be why the command has failed: its own time limits and connections may have expired.
+    /// Whether a pause may be why the command has failed: its own time limits and connections may
+    /// have expired.
     pub fn has_failed_after_pause(&self) -> bool {
         self.paused.is_some() && self.is_typical() && !self.outcome.is_success()
     }
@@ -249,8 +261,8 @@ impl<O> FinishedCommand<O> {
             && self.killed_for.is_none_or(|bound| bound == Bound::Budget)
     }
 
-    /// Remarks to follow the reason of a final kill: how to limit the heap, and which files the command has left. They are
-    /// often empty.
+    /// Remarks to follow the reason of a final kill: how to limit the heap, and which files the
+    /// command has left. They are often empty.
     pub fn remarks_on_kill(&self) -> String {
         if self.outcome != CommandOutcome::OutOfMemory || self.obstacle.is_some() {
             return String::new();

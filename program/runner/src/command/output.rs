@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 use super::CommandOutcome;
 use crate::monitor::OutputPipes;
 
-/// How long to wait for the output of an ended command if another process still holds its pipe. After this time, the pipes
-/// are emptied once more, and later output is not read.
+/// How long to wait for the output of an ended command if another process still holds its pipe.
+/// After this time, the pipes are emptied once more, and later output is not read.
 const OUTPUT_GRACE: Duration = Duration::from_secs(1);
 /// How many reads it takes to empty the largest pipe, which holds 1 MiB.
 const LAST_READS_MAX: usize = 16;
@@ -40,8 +40,8 @@ pub trait Output: Send + 'static {
         std::future::ready(())
     }
 
-    /// Is called before [`ended`](Self::ended) if background processes of the command were killed although they may
-    /// have had work to do.
+    /// Is called before [`ended`](Self::ended) if background processes of the command were killed
+    /// although they may have had work to do.
     fn note_cut_work(&mut self) {}
 
     /// Is called when the command has ended, before the next one can start.
@@ -64,9 +64,9 @@ pub(super) fn new_pipe() -> io::Result<(pipe::Receiver, io::PipeWriter)> {
     Ok((pipe::Receiver::from_owned_fd_unchecked(reader.into())?, writer))
 }
 
-/// Reads both streams to their end, or for a while after the command `has_ended`. Time in which the output is not
-/// ready does not count, since the pipes still hold the end of the command's output. Returns the pipes if a process still
-/// holds one of them.
+/// Reads both streams to their end, or for a while after the command `has_ended`. Time in which the
+/// output is not ready does not count, since the pipes still hold the end of the command's output.
+/// Returns the pipes if a process still holds one of them.
 pub(super) async fn collect(
     out: pipe::Receiver,
     err: pipe::Receiver,
@@ -116,7 +116,8 @@ pub(super) async fn collect(
     None
 }
 
-/// Reads and drops all that a server writes to the `pipe` of its ended command. A closed pipe would make the server fail.
+/// Reads and drops all that a server writes to the `pipe` of its ended command. A closed pipe would
+/// make the server fail.
 pub(super) fn discard(pipe: pipe::Receiver) {
     tokio::spawn(async move {
         let mut bytes = vec![0; 16 << 10];
@@ -137,7 +138,8 @@ fn read_once(
     sink: &mut Sink<'_, impl Output>,
 ) -> io::Result<usize> {
     thread_local! {
-        /// The read buffer, as large as a pipe is by default. All commands share it, because most of them write little.
+        /// The read buffer, as large as a pipe is by default. All commands share it, because most
+        /// of them write little.
         static BYTES: RefCell<Vec<u8>> = RefCell::new(vec![0; 64 << 10]);
     }
     BYTES.with_borrow_mut(|bytes| {

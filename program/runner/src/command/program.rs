@@ -11,7 +11,8 @@ use std::sync::Arc;
 pub enum Program {
     /// A script for a shell, and its positional parameters.
     Script { shell: Arc<OsStr>, text: OsString, parameters: Vec<OsString> },
-    /// A program and its arguments, without a shell. If it was already `found`, PATH is not searched again.
+    /// A program and its arguments, without a shell. If it was already `found`, PATH is not
+    /// searched again.
     Words { name: OsString, found: Option<Arc<Path>>, arguments: Vec<OsString> },
 }
 
@@ -37,7 +38,8 @@ impl Program {
         first.into_iter().chain(rest.iter().cloned()).collect()
     }
 
-    /// The text that identifies this program among the stored estimates of a server. Its format must not change.
+    /// The text that identifies this program among the stored estimates of a server. Its format
+    /// must not change.
     pub fn identity(&self) -> OsString {
         let mut words = self.words();
         if let Self::Script { text, .. } = self {
@@ -63,8 +65,8 @@ impl Program {
     }
 }
 
-/// Puts a space before a script that a shell would mistake for an option. `--` does not work with all shells: the `sh` of
-/// FreeBSD runs whatever word follows `-c`.
+/// Puts a space before a script that a shell would mistake for an option. `--` does not work with
+/// all shells: the `sh` of FreeBSD runs whatever word follows `-c`.
 fn guard_leading_dash(script: &OsStr) -> OsString {
     let is_like_option = matches!(script.as_encoded_bytes(), [b'-' | b'+', ..]);
     [OsStr::new(if is_like_option { " " } else { "" }), script].into_iter().collect()

@@ -18,7 +18,8 @@ struct Unread {
 }
 
 impl Messages {
-    /// Adds a message for the user: a leftover process with this `name` was killed, and its command is not known.
+    /// Adds a message for the user: a leftover process with this `name` was killed, and its command
+    /// is not known.
     pub(crate) fn stopped_stray(&self, name: &str) {
         self.add("stopped", |unread| unread.texts.push(stopped_text(name)));
     }

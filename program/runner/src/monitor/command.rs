@@ -31,8 +31,8 @@ pub(super) struct MonitoredCommand {
     pub(super) entry: Entry,
     /// The verdict that is currently applied to the command's processes.
     pub(super) verdict: Verdict,
-    /// When to measure the command again, if it is paused or has stopped growing. A growing command is measured in every
-    /// sample.
+    /// When to measure the command again, if it is paused or has stopped growing. A growing command
+    /// is measured in every sample.
     pub(super) due: Instant,
     pub(super) waits_for_lock: bool,
     /// Whether the command is a process that runs one task after the other.
@@ -40,7 +40,8 @@ pub(super) struct MonitoredCommand {
     /// Whether the task seems to wait for a lock that another task holds in a database.
     pub(super) waits_at_server: bool,
     termination: Option<Termination>,
-    /// The limit for which the rule has killed the command; `None` if the command ended by itself just before.
+    /// The limit for which the rule has killed the command; `None` if the command ended by itself
+    /// just before.
     pub(super) killed_for: Option<Bound>,
     pub(super) loss: OomKillEvidence,
     pub(super) files: FileNotes,
@@ -50,9 +51,11 @@ pub(super) struct MonitoredCommand {
     /// The total of the command's pauses that are over.
     paused: Option<Paused>,
     paused_since: Option<Instant>,
-    /// Since when the command has done its work, and only waits for the end of its background processes.
+    /// Since when the command has done its work, and only waits for the end of its background
+    /// processes.
     pub(super) done: Option<Instant>,
-    /// The time that the command has lost because `-j auto` has started more commands than there are processors.
+    /// The time that the command has lost because `-j auto` has started more commands than there
+    /// are processors.
     pub(super) crowded_out: Duration,
 }
 
@@ -129,8 +132,8 @@ impl MonitoredCommand {
         self.tree.first_has_ended(leaves_group.then_some(pid));
     }
 
-    /// Marks the command as ended. Its remaining processes now count as leftovers, to which the memory rules no longer
-    /// apply.
+    /// Marks the command as ended. Its remaining processes now count as leftovers, to which the
+    /// memory rules no longer apply.
     pub(super) fn set_ended(&mut self) {
         self.phase = CommandPhase::Ended;
     }
@@ -158,8 +161,8 @@ impl MonitoredCommand {
         now.saturating_duration_since(self.began).saturating_sub(paused)
     }
 
-    /// Measures the command's processes, and returns whether that has succeeded. A wait for a lock is looked for only if
-    /// paused commands or servers `may_hold_locks`.
+    /// Measures the command's processes, and returns whether that has succeeded. A wait for a lock
+    /// is looked for only if paused commands or servers `may_hold_locks`.
     pub(super) fn measure(&mut self, may_hold_locks: bool, now: Instant) -> bool {
         let is_measured = self.tree.measure(now).is_ok();
         self.due = if is_measured { now + SAMPLE_INTERVAL_MAX } else { now };
@@ -183,8 +186,8 @@ impl MonitoredCommand {
         }
     }
 
-    /// Resets the entry, the start time and the pauses of a warm command (a process that runs one task after the other), so
-    /// that it counts as a command that starts now.
+    /// Resets the entry, the start time and the pauses of a warm command (a process that runs one
+    /// task after the other), so that it counts as a command that starts now.
     pub(super) fn renew(&mut self, entry: Entry, now: Instant) {
         let started = clock::now();
         self.entry = Entry { state: self.entry.state, started, active: started, ..entry };
@@ -194,7 +197,8 @@ impl MonitoredCommand {
         self.paused = None;
     }
 
-    /// Leaves the time from `since` to `now`, in which the user had suspended the run, out of the command's times.
+    /// Leaves the time from `since` to `now`, in which the user had suspended the run, out of the
+    /// command's times.
     pub(super) fn skip_suspension(&mut self, since: Instant, now: Instant) {
         for moment in [&mut self.began].into_iter().chain(&mut self.paused_since) {
             *moment += now.saturating_duration_since(since.max(*moment));

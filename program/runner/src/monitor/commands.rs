@@ -1,7 +1,7 @@
 //! One sample of all running commands: measure them, ask the rule, and carry out the verdicts.
 //!
-//! If a measurement fails for a shortage of file descriptors, the previous measurement is used, nothing is killed, and
-//! the command is measured again at once.
+//! If a measurement fails for a shortage of file descriptors, the previous measurement is used,
+//! nothing is killed, and the command is measured again at once.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -29,21 +29,23 @@ use super::surroundings::MachineView;
 use super::{MemoryTotals, NewCommand, starting};
 use crate::RunnerLimits;
 
-/// The longest and the shortest time between two samples. The timer cannot wait for less than the shortest.
+/// The longest and the shortest time between two samples. The timer cannot wait for less than the
+/// shortest.
 pub(super) const SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(100);
 pub(super) const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 /// The longest interval while a command may be growing.
 const GROWING_SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(50);
-/// A command that has stopped growing may suddenly grow again at this rate. So the less room it has, the sooner it is
-/// measured again.
+/// A command that has stopped growing may suddenly grow again at this rate. So the less room it
+/// has, the sooner it is measured again.
 const BURST_BYTES_PER_MS: u64 = 2 << 20;
 const STEADY_SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// A command that the kernel holds at its limit is in no danger. It is measured so seldom that samples take at most one
-/// part in this many of a processor, but at least once per [`SAMPLE_INTERVAL_MAX`].
+/// A command that the kernel holds at its limit is in no danger. It is measured so seldom that
+/// samples take at most one part in this many of a processor, but at least once per
+/// [`SAMPLE_INTERVAL_MAX`].
 const UNHURRIED_PARTS: u32 = 20;
 
-/// With more commands than this, a sample takes milliseconds, during which no command can start or end. The monitor then
-/// pauses after each sample for about as long as the sample took.
+/// With more commands than this, a sample takes milliseconds, during which no command can start or
+/// end. The monitor then pauses after each sample for about as long as the sample took.
 const MANY_COMMANDS: usize = 64;
 
 #[derive(Debug)]
@@ -104,7 +106,8 @@ impl Commands {
         if account.request.prior.known().is_none() {
             command.files.input_bytes = account.request.features.input_bytes;
         }
-        // Until its first verdict, the command may use its own reservation and all unreserved memory.
+        // Until its first verdict, the command may use its own reservation and all unreserved
+        // memory.
         let room_bytes = account.reserved_bytes() + self.unreserved_bytes();
         command.verdict = Verdict::Run { room_bytes };
         self.all.push(command);
@@ -179,16 +182,16 @@ impl Commands {
             self.suspended.get_or_insert(now);
         } else if let Some(since) = self.suspended.take() {
             self.all.iter_mut().for_each(|command| command.skip_suspension(since, now));
-            // Ctrl-Z also reaches a child that has not left this process group yet. It then stops in its new group,
-            // before its start returns, and `fg` misses it.
+            // Ctrl-Z also reaches a child that has not left this process group yet. It then stops
+            // in its new group, before its start returns, and `fg` misses it.
             let is_of_command = |pid: &i32| self.all.iter().any(|it| it.tree.pids().contains(pid));
             let others = unknown_children(&self.all).unwrap_or_default().into_iter();
             others.filter(|pid| !is_of_command(pid)).for_each(|pid| signal::send(pid, SIGCONT));
         }
         for command in &mut self.all {
             if is_suspended {
-                // A process that escapes this pause keeps running, because this program stops as well and cannot repeat
-                // the signal.
+                // A process that escapes this pause keeps running, because this program stops as
+                // well and cannot repeat the signal.
                 command.tree.pause(now);
             } else if command.entry.state == EntryState::Running {
                 command.tree.resume(now);
@@ -219,8 +222,8 @@ impl Commands {
         of_commands.into_iter().chain(others.map(|due| due.saturating_duration_since(now))).min()
     }
 
-    /// How long the monitor leaves the processor and the lock to other threads. `took` is the duration of the last
-    /// sample.
+    /// How long the monitor leaves the processor and the lock to other threads. `took` is the
+    /// duration of the last sample.
     pub(super) fn rest_after(&self, took: Duration) -> Duration {
         if self.all.len() > MANY_COMMANDS {
             took.clamp(SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX)
@@ -229,8 +232,9 @@ impl Commands {
         }
     }
 
-    /// Returns how long after `now` the next sample is due, which is when a command could have used up its share of the
-    /// free memory. Also asks the kernel to hold each command at that size, where possible.
+    /// Returns how long after `now` the next sample is due, which is when a command could have used
+    /// up its share of the free memory. Also asks the kernel to hold each command at that size,
+    /// where possible.
     pub(super) fn next_sample(&mut self, now: Instant) -> Option<Duration> {
         let growing = self.all.iter().filter(|command| !command.is_steady()).count().max(1) as u64;
         let used_bytes = self.used_bytes();
@@ -266,7 +270,8 @@ impl Commands {
         self.all.iter_mut().map(interval).min()
     }
 
-    /// How far the known sizes of the commands may be off together; `None` while the rule holds any command back.
+    /// How far the known sizes of the commands may be off together; `None` while the rule holds any
+    /// command back.
     fn tolerance_bytes(&self) -> Option<u64> {
         let room_of = |command: &MonitoredCommand| match command.verdict {
             _ if command.is_being_terminated() || command.tree.is_resuming() => None,
@@ -280,8 +285,8 @@ impl Commands {
             .then(|| tuning::unmeasured_bytes_max(sizes, room_bytes))
     }
 
-    /// Measures the commands that this `pace` asks for, and the machine. Returns for each command whether it was measured,
-    /// and then whether all measurements succeeded.
+    /// Measures the commands that this `pace` asks for, and the machine. Returns for each command
+    /// whether it was measured, and then whether all measurements succeeded.
     fn measure(&mut self, pace: SampleScope, now: Instant) -> (Vec<bool>, bool) {
         let may_hold_locks = self.has_paused() || !self.servers.all.is_empty();
         let mut are_measured = vec![false; self.all.len()];
@@ -299,7 +304,8 @@ impl Commands {
                     command.due = now + SAMPLE_INTERVAL_MAX;
                     command.tree.lags_behind(all_measured)
                 }
-                // Commands that are nearly due are measured too, so that all commands keep one rhythm.
+                // Commands that are nearly due are measured too, so that all commands keep one
+                // rhythm.
                 SampleScope::Due => {
                     !command.is_steady() || now + STEADY_SAMPLE_INTERVAL_MIN / 2 >= command.due
                 }
@@ -322,8 +328,9 @@ impl Commands {
         (are_measured, is_complete)
     }
 
-    /// Notes the files and locks of the commands whose notes are oldest. The others have to wait if they would delay the
-    /// next sample. `prepare` gets each command with its position, just before its note.
+    /// Notes the files and locks of the commands whose notes are oldest. The others have to wait if
+    /// they would delay the next sample. `prepare` gets each command with its position, just before
+    /// its note.
     fn note_files(&mut self, now: Instant, mut prepare: impl FnMut(usize, &mut MonitoredCommand)) {
         self.exclude_files_of_others();
         let is_tight = self.all.iter().any(|it| !matches!(it.verdict, Verdict::Run { .. }));
@@ -350,7 +357,8 @@ impl Commands {
         }
     }
 
-    /// Tells each command whose writes to a tmpfs are watched which files the other commands are filling.
+    /// Tells each command whose writes to a tmpfs are watched which files the other commands are
+    /// filling.
     fn exclude_files_of_others(&mut self) {
         for index in 0..self.all.len() {
             let Some(mut tmpfs) = self.all[index].files.tmpfs.take() else { continue };
@@ -360,8 +368,9 @@ impl Commands {
         }
     }
 
-    /// Terminates the commands of which the kernel has killed a process. What is left of them would give a wrong result,
-    /// or wait for ever. A service stays, since servers replace their processes.
+    /// Terminates the commands of which the kernel has killed a process. What is left of them would
+    /// give a wrong result, or wait for ever. A service stays, since servers replace their
+    /// processes.
     fn end_commands_with_losses(&mut self, now: Instant) {
         self.kernel_kills.examine(&mut self.all, self.surroundings.memory.as_ref(), now);
         let hit = self
@@ -382,8 +391,8 @@ impl Commands {
         }
     }
 
-    /// Measures the commands, carries out the verdicts and notes files. Returns false if another sample has to follow at
-    /// once.
+    /// Measures the commands, carries out the verdicts and notes files. Returns false if another
+    /// sample has to follow at once.
     fn enforce(&mut self, now: Instant) -> bool {
         let tolerance_bytes = self.tolerance_bytes();
         // Without a tolerance, the commands are measured whatever the machine's figure says.
@@ -405,7 +414,8 @@ impl Commands {
         is_settled
     }
 
-    /// Asks the rule, and applies its verdicts. Returns false if a kill has to wait for new measurements.
+    /// Asks the rule, and applies its verdicts. Returns false if a kill has to wait for new
+    /// measurements.
     fn carry_out_verdicts(&mut self, are_measured: Vec<bool>, now: Instant) -> bool {
         let verdicts = self.decide(now);
         let is_beyond_budget = self.used_bytes() > self.surroundings.budget_bytes();

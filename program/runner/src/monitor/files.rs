@@ -1,7 +1,8 @@
 //! Notes on the files that a running command has open.
 //!
-//! The kernel may kill a process at any time, and its files are unknown after that. So notes are taken all along: as the
-//! command grows, and more often while memory is tight. [`partial_files`](crate::partial_files) draws the conclusions.
+//! The kernel may kill a process at any time, and its files are unknown after that. So notes are
+//! taken all along: as the command grows, and more often while memory is tight.
+//! [`partial_files`](crate::partial_files) draws the conclusions.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +32,8 @@ const STDERR: i32 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct FileNotes {
-    /// The size of the command's input, if the estimates need to know how the command reads it; otherwise 0.
+    /// The size of the command's input, if the estimates need to know how the command reads it;
+    /// otherwise 0.
     pub(super) input_bytes: u64,
     pub(super) reads_in_pieces: bool,
     /// When the last note was taken.
@@ -67,9 +69,11 @@ struct Note {
 struct Held {
     pid: i32,
     file: OpenFile,
-    /// Set if the file is open only to be filled. A database, a log or a lock file may well stay as it is.
+    /// Set if the file is open only to be filled. A database, a log or a lock file may well stay as
+    /// it is.
     writer: Option<Writer>,
-    /// Whether standard output goes to the file, and whether standard error does: directly, or through `tee`.
+    /// Whether standard output goes to the file, and whether standard error does: directly, or
+    /// through `tee`.
     gets_output: bool,
     gets_errors: bool,
 }
@@ -78,15 +82,17 @@ struct Held {
 struct Append {
     /// The largest process that has the file as its standard output.
     pid: i32,
-    /// The last length of the file at which the command had written nothing to it; `None` once it has.
+    /// The last length of the file at which the command had written nothing to it; `None` once it
+    /// has.
     clean_len: Option<u64>,
     /// Whether the file is standard error too.
     is_log: bool,
 }
 
 impl Held {
-    /// Whether a rerun may write this file again. It fills most files anew, and its standard streams are logs or judged by
-    /// themselves. But the rows that a program appends to a file of its own would be there twice.
+    /// Whether a rerun may write this file again. It fills most files anew, and its standard
+    /// streams are logs or judged by themselves. But the rows that a program appends to a file of
+    /// its own would be there twice.
     fn may_be_written_again(&self) -> bool {
         match self.file.access {
             Access::Read => false,
@@ -120,7 +126,8 @@ impl FileNotes {
         files.map(|held| held.file.path.clone())
     }
 
-    /// The size that the command had reached before it wrote files, if it has grown by an eighth since.
+    /// The size that the command had reached before it wrote files, if it has grown by an eighth
+    /// since.
     pub(super) fn early_write_at_bytes(&self) -> Option<u64> {
         let has_grown =
             |write: &FirstWrite| self.latest.used_bytes > write.used_after_bytes / 8 * 9;
@@ -146,14 +153,16 @@ impl FileNotes {
             return;
         }
         processes.sort_by_key(|(_, bytes)| Reverse(*bytes));
-        // Read the lengths before the positions, so that a write between the two cannot go unnoticed.
+        // Read the lengths before the positions, so that a write between the two cannot go
+        // unnoticed.
         let clean = self.appends.iter().filter(|(_, it)| it.clean_len.is_some() && !it.is_log);
         let lens = BTreeMap::from_iter(clean.map(|(path, _)| (path.clone(), len_of(path))));
         let pids = Vec::from_iter(processes.iter().take(PROCESSES_MAX).map(|(pid, _)| *pid));
         let noted_at = writes::file_time();
         let counts = Vec::from_iter(pids.iter().filter_map(|&it| Some((it, writes::counts(it)?))));
         let files = Vec::from_iter(pids.iter().flat_map(|pid| held_by(*pid, &pids)));
-        // A dying process shows no command line, and then no files and counts. The note from its lifetime is the better one.
+        // A dying process shows no command line, and then no files and counts. The note from its
+        // lifetime is the better one.
         let has_files = files.iter().chain(&self.latest.files).any(|it| it.pid == pids[0]);
         let has_sent = self.latest.writes.sent_elsewhere_bytes() > 0;
         if (has_files || has_sent) && table::words(pids[0]).is_empty() {
@@ -200,7 +209,8 @@ impl FileNotes {
             let holders = || appending().filter(|held| held.file.path == *path);
             let Some(largest) = holders().next() else { continue };
             let len = lens.get(path).copied().unwrap_or(append.clean_len);
-            // Other commands may append to the file too. But a process that is gone may have written just before.
+            // Other commands may append to the file too. But a process that is gone may have
+            // written just before.
             let is_watched =
                 len == append.clean_len || holders().any(|held| held.pid == append.pid);
             append.clean_len =
@@ -209,8 +219,8 @@ impl FileNotes {
         }
     }
 
-    /// Whether the command has read a part of its input, and is not inside one `read` of all the rest. During such a
-    /// call, the process is busy and the position stands still.
+    /// Whether the command has read a part of its input, and is not inside one `read` of all the
+    /// rest. During such a call, the process is busy and the position stands still.
     fn is_amid_input(&self, is_busy: bool) -> bool {
         let has_moved = |file: &OpenFile| {
             let mut earlier = self.earlier.files.iter().map(|held| &held.file);
@@ -224,8 +234,9 @@ impl FileNotes {
             && begun.any(|file| (!is_busy || has_moved(file)) && is_in_part(file))
     }
 
-    /// The evidence on an ended command. If the rule has killed it, the last note `is_exact`, because the command was
-    /// stopped for that note. After a kill by the kernel, the last note may already lack the victim.
+    /// The evidence on an ended command. If the rule has killed it, the last note `is_exact`,
+    /// because the command was stopped for that note. After a kill by the kernel, the last note may
+    /// already lack the victim.
     pub(super) fn into_evidence(self, is_exact: bool) -> WriteEvidence {
         let mut notes = vec![self.latest];
         notes.extend((!is_exact).then_some(self.earlier));

@@ -36,14 +36,14 @@ impl MonitorHandle {
         }
     }
 
-    /// Records that the first process `pid` was reaped. The processes that it has left behind count as part of the
-    /// command until [`end`](Self::end) is called.
+    /// Records that the first process `pid` was reaped. The processes that it has left behind count
+    /// as part of the command until [`end`](Self::end) is called.
     pub(crate) fn reaped(&self, pid: i32, leaves_group: bool) {
         self.with(|command| command.set_finishing(pid, leaves_group));
     }
 
-    /// The roots of the trees of processes that the first process has left behind. Also kills the leftovers of ended
-    /// commands, without waiting for the next sample.
+    /// The roots of the trees of processes that the first process has left behind. Also kills the
+    /// leftovers of ended commands, without waiting for the next sample.
     pub(crate) fn leftovers(&self) -> Vec<i32> {
         let commands = &mut self.monitor.lock().commands;
         commands.find_orphans(Instant::now());
@@ -52,7 +52,8 @@ impl MonitorHandle {
         command.map(|command| commands.orphans.of(&command.marker).collect()).unwrap_or_default()
     }
 
-    /// Leaves the leftover `root` to the monitor if it is a [server](super::servers), and returns whether it is one.
+    /// Leaves the leftover `root` to the monitor if it is a [server](super::servers), and returns
+    /// whether it is one.
     pub(crate) fn hand_over(&self, root: i32) -> bool {
         let (mut shared, now) = (self.monitor.lock(), Instant::now());
         let is_server = shared.commands.take_server(self.id, root, now);
@@ -70,15 +71,16 @@ impl MonitorHandle {
         self.monitor.lock().commands.servers.states_of(self.id).1
     }
 
-    /// Records whether the command waits only for processes that it has not asked to wait for. That time counts against no
-    /// timeout, and a kill for memory costs no rerun.
+    /// Records whether the command waits only for processes that it has not asked to wait for. That
+    /// time counts against no timeout, and a kill for memory costs no rerun.
     pub(crate) fn set_done(&self, is_done: bool) {
         self.with(|command| {
             command.done = is_done.then(|| command.done.unwrap_or_else(Instant::now))
         });
     }
 
-    /// Records that the command has ended, so that its remaining processes are killed when they are found.
+    /// Records that the command has ended, so that its remaining processes are killed when they are
+    /// found.
     pub(crate) fn end(&self) {
         self.with(MonitoredCommand::set_ended);
         let (mut shared, now) = (self.monitor.lock(), Instant::now());
@@ -89,7 +91,8 @@ impl MonitorHandle {
         self.monitor.schedule_review(&mut shared);
     }
 
-    /// Kills the processes that are left in the command's process group or control group. Returns whether there were any.
+    /// Kills the processes that are left in the command's process group or control group. Returns
+    /// whether there were any.
     pub(crate) fn kill_remaining_processes(&self) -> bool {
         let kill = |command: &mut MonitoredCommand| {
             let has_remains = !command.tree.is_empty();
@@ -111,8 +114,8 @@ impl MonitorHandle {
         account.grant();
     }
 
-    /// Sends the signal that is due. Returns the time since the first SIGKILL, which is zero before it; `None` if the
-    /// command is not being terminated.
+    /// Sends the signal that is due. Returns the time since the first SIGKILL, which is zero before
+    /// it; `None` if the command is not being terminated.
     pub(crate) fn advance_termination(&self) -> Option<Duration> {
         self.with(|command| command.advance_termination(Instant::now()))
     }
@@ -150,8 +153,8 @@ impl MonitorHandle {
         self.monitor.lock().commands.accounts[self.number].reserved_bytes()
     }
 
-    /// The peak memory of the ended command. `largest_process_bytes` is the kernel's figure for its largest process. See
-    /// [`Tree::peak_bytes`](tripod_os::process::tree::Tree::peak_bytes).
+    /// The peak memory of the ended command. `largest_process_bytes` is the kernel's figure for its
+    /// largest process. See [`Tree::peak_bytes`](tripod_os::process::tree::Tree::peak_bytes).
     pub(crate) fn peak_bytes(&self, largest_process_bytes: u64) -> u64 {
         self.with(|command| command.tree.peak_bytes(largest_process_bytes))
     }

@@ -1,11 +1,13 @@
 //! Finds out which commands have lost a process to the kernel's OOM killer.
 //!
-//! A command's own control group counts its kills. Without one, a counter only says that the kernel has killed some
-//! process nearby. The kernel chooses the largest, so each of the largest processes has a [`KillDetector`], which is asked
-//! when the counter rises. Where doubt remains, the command counts as killed: that costs a rerun, but never a result.
-//! A counter of the whole machine is ignored while the run's own memory is ample.
+//! A command's own control group counts its kills. Without one, a counter only says that the kernel
+//! has killed some process nearby. The kernel chooses the largest, so each of the largest processes
+//! has a [`KillDetector`], which is asked when the counter rises. Where doubt remains, the command
+//! counts as killed: that costs a rerun, but never a result. A counter of the whole machine is
+//! ignored while the run's own memory is ample.
 //!
-//! The detectors hold descriptors of the monitor's thread, so only that thread may call [`KernelKills::examine`].
+//! The detectors hold descriptors of the monitor's thread, so only that thread may call
+//! [`KernelKills::examine`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -34,7 +36,8 @@ pub(super) struct KernelKills {
     counter: Option<KillCounter>,
     /// The count up to which the victims have been looked for.
     examined: u64,
-    /// Whether the last examination has found too few victims. It may have come between the count and the signal.
+    /// Whether the last examination has found too few victims. It may have come between the count
+    /// and the signal.
     looks_again: bool,
     ample: PeriodWithoutShortage,
     watched: BTreeMap<i32, Watched>,
@@ -54,7 +57,8 @@ impl PeriodWithoutShortage {
         self.0 = is_ample.then_some((first, now));
     }
 
-    /// Whether memory has been ample for as long as a kill is blamed on a command that began at `started`.
+    /// Whether memory has been ample for as long as a kill is blamed on a command that began at
+    /// `started`.
     fn covers(&self, started: Instant, now: Instant) -> bool {
         let is_long = |first| first <= started || now >= first + KILL_BLAMED_WITHIN;
         self.0.is_some_and(|(first, _)| is_long(first))
@@ -89,8 +93,9 @@ impl KernelKills {
         self.counter.as_mut().map_or(0, |counter| counter.update(now) - self.examined)
     }
 
-    /// Sets the `loss` of the commands. Call it after they are measured: the kernel counts a kill before it sends the
-    /// signal, so a process that is missing by then was either counted or not killed.
+    /// Sets the `loss` of the commands. Call it after they are measured: the kernel counts a kill
+    /// before it sends the signal, so a process that is missing by then was either counted or not
+    /// killed.
     pub(super) fn examine(
         &mut self,
         commands: &mut [MonitoredCommand],
@@ -155,7 +160,8 @@ impl KernelKills {
             return has_hit;
         }
         let now = Instant::now();
-        // A process can grow and die between two samples. Then only the kernel's figure for the peak shows it.
+        // A process can grow and die between two samples. Then only the kernel's figure for the
+        // peak shows it.
         let peak_bytes = command.tree.peak_bytes(exit.process_peak_bytes.unwrap_or(0));
         let has_unseen_peak = peak_bytes > command.tree.peak_bytes(0) + NEGLIGIBLE_BYTES;
         let has_hit = command.loss == OomKillEvidence::Certain
@@ -183,13 +189,15 @@ fn largest_processes(commands: &[MonitoredCommand]) -> Vec<(i32, u64, u64)> {
     all
 }
 
-/// Says for each suspect, given by its kill_status and its last known size, whether it counts as a victim of the `kills`.
+/// Says for each suspect, given by its kill_status and its last known size, whether it counts as a
+/// victim of the `kills`.
 fn victims(kills: u64, suspects: &[(KillStatus, u64)]) -> Vec<bool> {
     let others = || suspects.iter().filter(|(kill_status, _)| *kill_status != KillStatus::Killed);
     let missing = (kills as usize).saturating_sub(suspects.len() - others().count());
     let mut sizes = Vec::from_iter(others().map(|(_, bytes)| *bytes));
     sizes.sort_by_key(|bytes| Reverse(*bytes));
-    // The kernel has taken the largest processes, but a process may have doubled since it was measured.
+    // The kernel has taken the largest processes, but a process may have doubled since it was
+    // measured.
     let bytes_min = sizes.iter().take(missing).next_back().map_or(u64::MAX, |bytes| bytes / 2);
     let is_victim = |&(kill_status, bytes): &(KillStatus, u64)| match kill_status {
         KillStatus::Killed => true,

@@ -1,5 +1,6 @@
-//! Counts the runnable threads of the commands: for the [rule](tripod_machine::rules::bankers_algorithm) under `-j auto`, and to tell
-//! the user of any other run how the processors were used.
+//! Counts the runnable threads of the commands: for the
+//! [rule](tripod_machine::rules::bankers_algorithm) under `-j auto`, and to tell the user of any
+//! other run how the processors were used.
 
 use std::time::{Duration, Instant};
 
@@ -12,8 +13,8 @@ use tripod_text::units::whole_ms;
 use super::command::{CommandPhase, MonitoredCommand};
 use super::commands::Commands;
 
-/// The time between two counts: under `-j auto` while a command is young and others wait, under `-j auto` otherwise, and
-/// in other runs.
+/// The time between two counts: under `-j auto` while a command is young and others wait, under
+/// `-j auto` otherwise, and in other runs.
 const YOUNG_COUNT_EVERY: Duration = Duration::from_millis(25);
 const AUTO_COUNT_EVERY: Duration = Duration::from_millis(100);
 const FIXED_COUNT_EVERY: Duration = Duration::from_millis(250);
@@ -29,9 +30,11 @@ const CROWDED_LOAD_MIN: f32 = 1.5;
 #[serde(default)]
 pub struct ProcessorUse {
     pub count: u32,
-    /// For how long the commands have kept the processors busy, whether or not they were overcrowded.
+    /// For how long the commands have kept the processors busy, whether or not they were
+    /// overcrowded.
     pub busy_ms: u64,
-    /// For how long commands have waited for a job, although processors and memory were free for twice as many.
+    /// For how long commands have waited for a job, although processors and memory were free for
+    /// twice as many.
     pub idle_ms: u64,
     /// For how long several commands with several threads each have overcrowded the processors.
     pub crowded_ms: u64,

@@ -1,9 +1,10 @@
 //! Finds out to which command an orphaned process belongs, and whether it is a leftover.
 //!
-//! This process adopts orphans as a child subreaper. The variable [`MARKER`] in their environment names their command. An
-//! orphan without that variable (after `env -i`, or of a run within a command) may be in the process group of a command,
-//! or have been in its tree at an earlier scan. Otherwise it can only belong to a command that was started before the
-//! orphan was found. The orphans of a [server](super::servers) belong to that server.
+//! This process adopts orphans as a child subreaper. The variable [`MARKER`] in their environment
+//! names their command. An orphan without that variable (after `env -i`, or of a run within a
+//! command) may be in the process group of a command, or have been in its tree at an earlier scan.
+//! Otherwise it can only belong to a command that was started before the orphan was found. The
+//! orphans of a [server](super::servers) belong to that server.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -16,8 +17,8 @@ use super::commands::SAMPLE_INTERVAL_MAX;
 use super::servers::Server;
 use super::{MARKER, is_own};
 
-/// Linux gives orphans to the first thread. But a command that clones itself with `CLONE_PARENT` gives a child to the thread
-/// that has started the command.
+/// Linux gives orphans to the first thread. But a command that clones itself with `CLONE_PARENT`
+/// gives a child to the thread that has started the command.
 const THREADS_READ_EVERY: Duration = Duration::from_secs(1);
 
 /// The adopted processes as of the last scan.
@@ -43,7 +44,8 @@ enum OrphanOrigin {
 }
 
 impl Orphans {
-    /// Takes the regular [scan](Self::scan). While nothing was adopted, that reads one file instead of one per thread.
+    /// Takes the regular [scan](Self::scan). While nothing was adopted, that reads one file instead
+    /// of one per thread.
     pub(super) fn scan_if_due(
         &mut self,
         now: Instant,
@@ -62,8 +64,8 @@ impl Orphans {
         }
     }
 
-    /// Gives adopted processes to their commands, and kills those whose command has ended. Processes that cannot be
-    /// read for lack of resources are left for the next scan.
+    /// Gives adopted processes to their commands, and kills those whose command has ended.
+    /// Processes that cannot be read for lack of resources are left for the next scan.
     pub(super) fn scan(
         &mut self,
         now: Instant,
@@ -146,8 +148,8 @@ impl Orphans {
         self.known.insert(pid, OrphanOrigin::Marked(marker.to_owned()));
     }
 
-    /// Gives the command with this ID, which is ending, the daemons that no other running command can own. A daemon that
-    /// rewrites its title, as ssh and Redis do, has lost its marker.
+    /// Gives the command with this ID, which is ending, the daemons that no other running command
+    /// can own. A daemon that rewrites its title, as ssh and Redis do, has lost its marker.
     pub(super) fn claim_daemons(&mut self, id: u64, commands: &mut [MonitoredCommand]) {
         let runs = |it: &&MonitoredCommand| {
             matches!(it.phase(), CommandPhase::Starting | CommandPhase::Running(_))
@@ -188,7 +190,8 @@ impl Orphans {
         if let Some(OrphanOrigin::Marked(marker)) = before {
             return OrphanOrigin::Marked(marker);
         }
-        // The marker is read again at each scan, because the environment is empty in the middle of an exec.
+        // The marker is read again at each scan, because the environment is empty in the middle of
+        // an exec.
         let marker = table::environment_variable(pid, MARKER).filter(|marker| is_own(marker));
         let marker = marker.or_else(|| self.members.get(&pid).cloned());
         let marker = marker.or_else(|| marker_of_group(pid, commands));

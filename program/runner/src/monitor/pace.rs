@@ -9,8 +9,8 @@ use super::commands::SAMPLE_INTERVAL_MAX;
 /// Which commands a sample measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SampleScope {
-    /// Those whose [files are noted](super::files), which is each command about once a second, and those whose size lags
-    /// behind the last time that all were measured.
+    /// Those whose [files are noted](super::files), which is each command about once a second, and
+    /// those whose size lags behind the last time that all were measured.
     Calm {
         all_measured: Instant,
     },
@@ -33,8 +33,8 @@ impl SampleScope {
 }
 
 impl Pacer {
-    /// The pace of the sample that begins `now`. `tolerance_bytes` is how far the known sizes may be off; `None` if
-    /// something needs close attention, such as a pause.
+    /// The pace of the sample that begins `now`. `tolerance_bytes` is how far the known sizes may
+    /// be off; `None` if something needs close attention, such as a pause.
     pub(super) fn next(
         &mut self,
         reading: Option<GaugeReading>,
@@ -68,8 +68,8 @@ mod tests {
         }
     }
 
-    /// The paces of samples 10 ms apart, with a tolerance of 50. Each sample has the true sizes of the commands and of the
-    /// other programs.
+    /// The paces of samples 10 ms apart, with a tolerance of 50. Each sample has the true sizes of
+    /// the commands and of the other programs.
     fn paces<const N: usize>(samples: [(u64, u64); N]) -> [&'static str; N] {
         let (mut pacer, mut own_bytes, mut now) = (Pacer::default(), 0, Instant::now());
         samples.map(|(true_bytes, others_bytes)| {

@@ -1,7 +1,8 @@
 //! What the [notes](super::files) on all commands of a run say about the writes of a killed one.
 //!
-//! If eight commands append a row to one file, the kernel counts a page for the first of them only. The other seven have
-//! run the same template, so the first one speaks for them. In the same way, a rerun speaks for the killed attempt.
+//! If eight commands append a row to one file, the kernel counts a page for the first of them only.
+//! The other seven have run the same template, so the first one speaks for them. In the same way, a
+//! rerun speaks for the killed attempt.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,9 @@ const REMEMBERED_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(super) struct WritesByKind {
-    /// For each kind, the smallest size at which a command has written files and then grown. A result that is written at the
-    /// end does not count, since a command that is killed for its growth has not come that far.
+    /// For each kind, the smallest size at which a command has written files and then grown. A
+    /// result that is written at the end does not count, since a command that is killed for its
+    /// growth has not come that far.
     early_writes: BTreeMap<u64, u64>,
 }
 

@@ -1,4 +1,5 @@
-//! The submitted commands that have not started: their tasks, and how long each has waited for memory.
+//! The submitted commands that have not started: their tasks, and how long each has waited for
+//! memory.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -24,7 +25,8 @@ pub(super) struct StartQueue {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Waiter {
     pub(super) task: TaskId,
-    /// When the command was first next in line and within the limit on jobs, but had no room in the run's budget.
+    /// When the command was first next in line and within the limit on jobs, but had no room in the
+    /// run's budget.
     pub(super) lacks_memory_since: Option<Instant>,
     /// When the command was first within the limit on jobs, but the processors were taken.
     pub(super) lacks_processors_since: Option<Instant>,
@@ -42,8 +44,8 @@ impl StartQueue {
         self.waiters.remove(&number)
     }
 
-    /// Applies the rule's decisions in `starts`: adds the commands that may start to `admitted`, and records which command
-    /// waits for memory, and for how long.
+    /// Applies the rule's decisions in `starts`: adds the commands that may start to `admitted`,
+    /// and records which command waits for memory, and for how long.
     pub(super) fn update(&mut self, starts: &[(u64, Result<(), StartObstacle>)], now: Instant) {
         let earlier = self.decided.replace(now).unwrap_or(now);
         if let Some((_, Bound::Machine)) = self.blocked.take() {

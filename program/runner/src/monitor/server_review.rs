@@ -1,4 +1,5 @@
-//! Takes [servers](super::servers) away from their commands, finds out who uses them, and ends those that are needless.
+//! Takes [servers](super::servers) away from their commands, finds out who uses them, and ends
+//! those that are needless.
 
 use std::time::{Duration, Instant};
 
@@ -14,15 +15,15 @@ use super::servers::Server;
 use super::servers::rule::{self, OtherCommands, ServerUsage};
 use super::termination::OrphanTermination;
 
-/// How often to look at a server that is being ended, and at most and at least how often at any other. The looks become
-/// rarer as the use of a server stays in doubt.
+/// How often to look at a server that is being ended, and at most and at least how often at any
+/// other. The looks become rarer as the use of a server stays in doubt.
 const LEAVING_LOOK_EVERY: Duration = Duration::from_millis(2);
 const LOOK_EVERY_MIN: Duration = Duration::from_millis(50);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 impl Commands {
-    /// Takes the orphan `root` away from the command with this ID if it is a server, and decides whether it stays. Returns
-    /// whether it is a server.
+    /// Takes the orphan `root` away from the command with this ID if it is a server, and decides
+    /// whether it stays. Returns whether it is a server.
     pub(super) fn take_server(&mut self, id: u64, root: i32, now: Instant) -> bool {
         let sockets = Sockets::default();
         let Some(server) = self.server_at(id, root, &sockets, now) else {
@@ -34,8 +35,8 @@ impl Commands {
         true
     }
 
-    /// Takes away the servers to which other commands are connected, before the command with this ID is paused or ended.
-    /// Returns whether it had any.
+    /// Takes away the servers to which other commands are connected, before the command with this
+    /// ID is paused or ended. Returns whether it had any.
     pub(super) fn take_used_servers(&mut self, id: u64, now: Instant) -> bool {
         let Some(command) = self.all.iter().find(|command| command.id == id) else { return false };
         // A signal for the command goes to its whole process group.
@@ -100,7 +101,8 @@ impl Commands {
         let listener = *processes.pids.iter().find(|pid| sockets.listens(**pid))?;
         let program = table::name(listener)?;
         let kind = self.accounts[command.entry.number].request.features.kind;
-        // Scripts rely on what they have started with `&` being gone after the command, and on a free port or resource.
+        // Scripts rely on what they have started with `&` being gone after the command, and on a
+        // free port or resource.
         let is_private = (!groups::has_left_session(listener)
             && supervisor::is_in_background(root) == Some(true))
             || sockets.has_port(&processes.pids)
@@ -132,7 +134,8 @@ impl Commands {
         self.servers.all.push(server);
     }
 
-    /// Updates what is known of a `server` that is not in the list, and begins to end it if it is needless.
+    /// Updates what is known of a `server` that is not in the list, and begins to end it if it is
+    /// needless.
     fn judge(&mut self, mut server: Server, sockets: &Sockets, now: Instant) -> Server {
         self.follow_doubt(&mut server, now);
         if server.dismissal.is_none() && !self.is_needed(&mut server, sockets) {
@@ -155,7 +158,8 @@ impl Commands {
         server
     }
 
-    /// Ends the doubt about a `server` once somebody has connected to it, or new commands have waited long enough.
+    /// Ends the doubt about a `server` once somebody has connected to it, or new commands have
+    /// waited long enough.
     fn follow_doubt(&mut self, server: &mut Server, now: Instant) {
         if server.usage != ServerUsage::Unknown || server.dismissal.is_some() {
             return;
@@ -209,8 +213,9 @@ impl Commands {
         OtherCommands { is_connected: false, any_works, peer_lacks_one: peers > twins, is_next_due }
     }
 
-    /// Whether another command than the owner is connected to `server`, or may be waiting for a connection. A connection
-    /// to a server that hides its sockets counts only if the server `is_unique`.
+    /// Whether another command than the owner is connected to `server`, or may be waiting for a
+    /// connection. A connection to a server that hides its sockets counts only if the server
+    /// `is_unique`.
     fn is_connected(&self, server: &Server, is_unique: bool, sockets: &Sockets) -> bool {
         let (pids, clients) =
             (&server.processes.pids, || self.processes_of_others(server).concat());
@@ -243,7 +248,8 @@ impl Commands {
     }
 }
 
-/// The processes below these children of this process. After an error, some are missing until the next review.
+/// The processes below these children of this process. After an error, some are missing until the
+/// next review.
 fn family(roots: impl IntoIterator<Item = i32>) -> Processes {
     let mut processes = Processes::default();
     roots.into_iter().for_each(|root| drop(processes.add_child_tree(root)));

@@ -1,7 +1,9 @@
-//! The servers that commands have left behind: processes that listen on a socket, such as the agent of gpg.
+//! The servers that commands have left behind: processes that listen on a socket, such as the agent
+//! of gpg.
 //!
-//! Other commands may use a server, so it is taken away from its command, and ended when [`rule`] finds it needless. No
-//! command starts while a server that it might use is being ended. [`server_review`](super::server_review) finds the facts.
+//! Other commands may use a server, so it is taken away from its command, and ended when [`rule`]
+//! finds it needless. No command starts while a server that it might use is being ended.
+//! [`server_review`](super::server_review) finds the facts.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -29,7 +31,8 @@ pub(super) struct Servers {
 pub(super) struct Server {
     /// Stands for the server among the [orphans](super::orphans), as the marker of a command does.
     pub(super) marker: String,
-    /// The command that has started the server, and the marker that the server's processes have inherited from it.
+    /// The command that has started the server, and the marker that the server's processes have
+    /// inherited from it.
     pub(super) owner_id: u64,
     pub(super) owner_marker: String,
     pub(super) owner_number: u64,

@@ -1,5 +1,5 @@
-//! The memory that a run may use at present. It depends on the run's budget, on the memory that other callers hold, and
-//! on the memory that other programs leave.
+//! The memory that a run may use at present. It depends on the run's budget, on the memory that
+//! other callers hold, and on the memory that other programs leave.
 
 use tripod_machine::rules::accounts::ForeignCommand;
 use tripod_machine::rules::bankers_algorithm::{Bound, Pool, Scope};
@@ -25,8 +25,8 @@ pub(super) struct MachineView {
     pub(super) memory: Option<MemoryGauge>,
     /// The memory that has to stay available to other programs.
     pub(super) machine_reserve_bytes: u64,
-    /// The memory that other programs leave to the commands of all callers, whether the commands use it or not; `None` if
-    /// unknown.
+    /// The memory that other programs leave to the commands of all callers, whether the commands
+    /// use it or not; `None` if unknown.
     pub(super) capacity_bytes: Option<u64>,
     /// Whether less memory than `machine_reserve_bytes` is available.
     pub(super) is_short: bool,
@@ -36,11 +36,13 @@ pub(super) struct MachineView {
     pub(super) dies_whole: bool,
     /// Whether such a kill is so near that no command can be given time to clean up.
     pub(super) is_critical: bool,
-    /// The memory of the commands that is in files. It holds back commands, but no command is killed because of it.
+    /// The memory of the commands that is in files. It holds back commands, but no command is
+    /// killed because of it.
     pub(super) tmpfs_bytes: u64,
     /// The memory of the servers that commands have left behind. It holds back commands too.
     pub(super) server_bytes: u64,
-    /// The memory of the run's commands, and how much it has lately grown from one measurement to the next.
+    /// The memory of the run's commands, and how much it has lately grown from one measurement to
+    /// the next.
     own_bytes: u64,
     stride_bytes: u64,
 }
@@ -65,8 +67,9 @@ impl MachineView {
         }
     }
 
-    /// Reads the available memory from the kernel. `own_bytes` is the memory that the run's commands use. If the kernel
-    /// gives no answer in time, other programs are taken to use as much as before.
+    /// Reads the available memory from the kernel. `own_bytes` is the memory that the run's
+    /// commands use. If the kernel gives no answer in time, other programs are taken to use as much
+    /// as before.
     pub(super) fn measure(&mut self, own_bytes: u64) {
         let Some(memory) = &self.memory else { return };
         let rivals = self.others.rivals.iter().map(|rival| rival.command);

@@ -1,11 +1,12 @@
-//! The one way in which a command is ended: for memory, at its timeout, or because it was cancelled. The processes that a
-//! command leaves behind are ended in the same way.
+//! The one way in which a command is ended: for memory, at its timeout, or because it was
+//! cancelled. The processes that a command leaves behind are ended in the same way.
 //!
-//! All processes are stopped, get SIGTERM, and continue. So they get the signal at the same moment, and the reader of a
-//! pipe cannot take the death of its writer for the end of its input. SIGKILL follows when their time is up.
+//! All processes are stopped, get SIGTERM, and continue. So they get the signal at the same moment,
+//! and the reader of a pipe cannot take the death of its writer for the end of its input. SIGKILL
+//! follows when their time is up.
 //!
-//! A lone process is not stopped. The kernel gives a stopped process's signal to whichever thread continues first, and
-//! Python wakes from a sleep only if its main thread gets the signal.
+//! A lone process is not stopped. The kernel gives a stopped process's signal to whichever thread
+//! continues first, and Python wakes from a sleep only if its main thread gets the signal.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -23,7 +24,8 @@ pub(super) struct Termination {
     signals: VecDeque<(Signal, Duration)>,
     /// When the next signal is due.
     due: Instant,
-    /// If memory is short, SIGKILL comes at this time at the latest, or when the command grows beyond this size.
+    /// If memory is short, SIGKILL comes at this time at the latest, or when the command grows
+    /// beyond this size.
     limits: Option<(Instant, u64)>,
 }
 
@@ -32,7 +34,8 @@ impl Termination {
         Self { signals: signals.iter().copied().collect(), due: now, limits: None }
     }
 
-    /// Limits the time and the memory for cleaning up, because others need the `used_bytes` of the command.
+    /// Limits the time and the memory for cleaning up, because others need the `used_bytes` of the
+    /// command.
     pub(super) fn hurry(&mut self, used_bytes: u64, now: Instant) {
         self.limits = Some((now + CLEAN_UP_TIME, used_bytes + CLEAN_UP_BYTES));
     }
@@ -43,8 +46,8 @@ impl Termination {
         self.due = self.due.min(now);
     }
 
-    /// Sends the signal that is due. SIGKILL is repeated, for processes that were being forked. Returns for how long
-    /// SIGKILL has been due.
+    /// Sends the signal that is due. SIGKILL is repeated, for processes that were being forked.
+    /// Returns for how long SIGKILL has been due.
     pub(super) fn advance(&mut self, tree: &mut Tree, now: Instant) -> Duration {
         if self.limits.is_some_and(|(end, bytes)| now >= end || tree.used_bytes() > bytes) {
             self.cut_short(now);
@@ -64,7 +67,8 @@ impl Termination {
             // A process that escapes this signal gets SIGKILL later.
             let _ = tree.signal(signal);
             tree.resume(now);
-            // The signal may have ended the shell already, and its programs can no longer be found below it.
+            // The signal may have ended the shell already, and its programs can no longer be found
+            // below it.
             tree.pids().iter().for_each(|pid| signal::send(*pid, SIGCONT));
             self.due = now + time;
         }
@@ -99,7 +103,8 @@ impl OrphanTermination {
         self.pids.contains(&pid)
     }
 
-    /// Sends the signal that is due. Returns whether to call again, because a process is left and can be expected to end.
+    /// Sends the signal that is due. Returns whether to call again, because a process is left and
+    /// can be expected to end.
     pub(crate) fn advance(&mut self, now: Instant) -> bool {
         self.pids.retain(|pid| table::is_alive(*pid));
         // Any of the processes may have lost its parent by now. The tree skips those that have not.

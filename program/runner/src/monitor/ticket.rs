@@ -10,8 +10,8 @@ use super::MemoryMonitor;
 use crate::RunnerLimits;
 use crate::threads::ThreadCount;
 
-/// A command's account with the monitor. When the ticket is dropped, the command's place among the jobs and its memory
-/// go to other commands.
+/// A command's account with the monitor. When the ticket is dropped, the command's place among the
+/// jobs and its memory go to other commands.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     monitor: Arc<MemoryMonitor>,
@@ -52,8 +52,8 @@ impl Ticket {
         }
     }
 
-    /// Counts the command as running, so that the servers that it may use stay. Returns false if it has to wait for
-    /// [one of them](MemoryMonitor::awaited_server) first.
+    /// Counts the command as running, so that the servers that it may use stay. Returns false if it
+    /// has to wait for [one of them](MemoryMonitor::awaited_server) first.
     pub(crate) fn begin(&self) -> bool {
         let commands = &mut self.monitor.lock().commands;
         let may_begin = commands

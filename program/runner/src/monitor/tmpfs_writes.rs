@@ -1,7 +1,8 @@
 //! Finds the writes of a rerun to a tmpfs, for which the kernel counts no pages.
 //!
-//! The kernel still counts the bytes that a command sends, and stamps each file with the time of its last change. A command
-//! has written a file if both have moved between two [notes](super::files), and no other command has had that file open.
+//! The kernel still counts the bytes that a command sends, and stamps each file with the time of
+//! its last change. A command has written a file if both have moved between two
+//! [notes](super::files), and no other command has had that file open.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs;
@@ -51,8 +52,8 @@ impl TmpfsWrites {
         self.of_other_commands.extend(files.iter().filter(is_watched).cloned());
     }
 
-    /// Takes in a note that began at `noted_at`. The command has sent `sent_bytes` that neither its output nor the files
-    /// that it has `filled` and still has open explain.
+    /// Takes in a note that began at `noted_at`. The command has sent `sent_bytes` that neither its
+    /// output nor the files that it has `filled` and still has open explain.
     pub(super) fn note(
         &mut self,
         noted_at: SystemTime,

@@ -1,5 +1,5 @@
-//! The memory account of a warm command, which is a process that runs one task after the other. The account is reset for
-//! each task.
+//! The memory account of a warm command, which is a process that runs one task after the other. The
+//! account is reset for each task.
 
 use std::time::{Duration, Instant};
 
@@ -26,8 +26,8 @@ impl MemoryMonitor {
         self.lock().commands.accounts.running()
     }
 
-    /// Begins a task of a warm command with this estimate; false if the rule does not let it start, or if this command
-    /// is ending.
+    /// Begins a task of a warm command with this estimate; false if the rule does not let it start,
+    /// or if this command is ending.
     pub(crate) fn assign(&self, entry: Entry, estimate: Estimate, runs_once: bool) -> bool {
         let now = Instant::now();
         let mut shared = self.lock();
@@ -50,10 +50,11 @@ impl MemoryMonitor {
         true
     }
 
-    /// Ends the task of a warm command. The command then reserves only the memory that it uses, and is the first to be
-    /// killed if another command needs room.
+    /// Ends the task of a warm command. The command then reserves only the memory that it uses, and
+    /// is the first to be killed if another command needs room.
     pub(crate) fn rest(&self, entry: Entry, was_instant: bool) -> WarmUsage {
-        // The kernel may have killed a child of the task, and only the monitor's thread can find that out.
+        // The kernel may have killed a child of the task, and only the monitor's thread can find
+        // that out.
         while !was_instant && self.has_unexamined_kills() {
             std::thread::sleep(EXAMINED_WITHIN);
         }
@@ -80,8 +81,8 @@ impl MemoryMonitor {
 }
 
 impl Commands {
-    /// Finds the tasks that have long been waiting for a server to which a paused task is connected too. The paused task
-    /// probably holds a lock there, so it must not wait for their end.
+    /// Finds the tasks that have long been waiting for a server to which a paused task is connected
+    /// too. The paused task probably holds a lock there, so it must not wait for their end.
     pub(super) fn find_waits_at_servers(&mut self, now: Instant) {
         let is_waiting = |it: &MonitoredCommand| {
             it.is_warm

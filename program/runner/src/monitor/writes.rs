@@ -1,11 +1,13 @@
-//! Finds out whether a command has written files that its open files do not explain, so that a rerun may write them twice.
+//! Finds out whether a command has written files that its open files do not explain, so that a
+//! rerun may write them twice.
 //!
-//! A file that is open only for a moment escapes the [notes](super::files), but not the kernel's [counts](WriteCounts). Each
-//! count alone says too much: one includes pipes, and the other the records of the file system. So a process has written
-//! files if both counts exceed what is explained: its output, the files that it still writes, and temporary files.
+//! A file that is open only for a moment escapes the [notes](super::files), but not the kernel's
+//! [counts](WriteCounts). Each count alone says too much: one includes pipes, and the other the
+//! records of the file system. So a process has written files if both counts exceed what is
+//! explained: its output, the files that it still writes, and temporary files.
 //!
-//! For example, `sort big | gzip > out` is explained: `sort` has dirtied no page, and `gzip` has sent no more than the
-//! position in `out`.
+//! For example, `sort big | gzip > out` is explained: `sort` has dirtied no page, and `gzip` has
+//! sent no more than the position in `out`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,8 +18,9 @@ use tripod_os::process::open_files::{Access, OpenFile};
 use tripod_os::process::table;
 use tripod_os::process::writes::{self, WriteCounts};
 
-/// Fewer bytes than this are no evidence if they may have been output, as a shell's word is. Nor are they without a dirtied
-/// page in a process with threads: the JVM sends a few bytes to files of the kernel.
+/// Fewer bytes than this are no evidence if they may have been output, as a shell's word is. Nor
+/// are they without a dirtied page in a process with threads: the JVM sends a few bytes to files of
+/// the kernel.
 const SENT_BYTES_MIN: u64 = 32;
 
 /// The pipes through which the runner reads the output of a command.
@@ -40,8 +43,9 @@ pub(super) struct Writes {
 struct ProcessWrites {
     sent_bytes: u64,
     dirtied_bytes: u64,
-    /// The part of `sent_bytes` that can only have gone to files and to the output. That finds the writes which dirty no
-    /// page: to a tmpfs, or to the end of a file to which another process has just appended.
+    /// The part of `sent_bytes` that can only have gone to files and to the output. That finds the
+    /// writes which dirty no page: to a tmpfs, or to the end of a file to which another process has
+    /// just appended.
     certain_bytes: u64,
 }
 
@@ -49,7 +53,8 @@ struct ProcessWrites {
 #[derive(Debug, Default)]
 pub(super) struct WriteMeter {
     output: Arc<OutputPipes>,
-    /// For each open file, the part before its position that the command cannot have written, as in an old log.
+    /// For each open file, the part before its position that the command cannot have written, as in
+    /// an old log.
     foreign_bytes: BTreeMap<PathBuf, u64>,
     cancelled_bytes: u64,
     removed_bytes: [u64; 2],
@@ -69,11 +74,13 @@ impl Writes {
         self.processes.iter().map(|process| process.sent_bytes).sum()
     }
 
-    /// Two upper bounds for what went to files: by the bytes that were sent, and by the pages that were dirtied.
+    /// Two upper bounds for what went to files: by the bytes that were sent, and by the pages that
+    /// were dirtied.
     fn file_bytes(&self) -> [u64; 2] {
         let output_bytes = self.output.read_bytes.load(Ordering::Relaxed);
         let all_sent_bytes = self.sent_bytes();
-        // It is unknown which process has printed. Without a dirtied page, each may have printed all of the output.
+        // It is unknown which process has printed. Without a dirtied page, each may have printed
+        // all of the output.
         let of = |&ProcessWrites { sent_bytes, dirtied_bytes, certain_bytes }: &_| {
             let unprinted_bytes = sent_bytes.saturating_sub(output_bytes);
             match sent_bytes.min(all_sent_bytes.saturating_sub(output_bytes)) {
@@ -91,8 +98,8 @@ impl WriteMeter {
         Self { output, ..Self::default() }
     }
 
-    /// Subtracts the `open` files that a rerun may write again from the `counts` of their processes. Read the counts first,
-    /// so that a write in between is explained.
+    /// Subtracts the `open` files that a rerun may write again from the `counts` of their
+    /// processes. Read the counts first, so that a write in between is explained.
     pub(super) fn measure(
         &mut self,
         counts: &[(i32, WriteCounts)],
@@ -102,7 +109,8 @@ impl WriteMeter {
         let foreign = |(_, file): &(i32, &OpenFile)| {
             let known = self.foreign_bytes.get(&file.path).copied();
             let unsent_bytes = file.position.saturating_sub(all_sent_bytes);
-            // A write between the counts and the position looks foreign at first, even in a file that is filled anew.
+            // A write between the counts and the position looks foreign at first, even in a file
+            // that is filled anew.
             let known = known.filter(|bytes| file.access != Access::Write || *bytes < unsent_bytes);
             let bytes = known.unwrap_or(unsent_bytes);
             // A file that is open for appending has no position before the first write.
@@ -156,15 +164,16 @@ impl WriteMeter {
         ProcessWrites { sent_bytes, dirtied_bytes, certain_bytes }
     }
 
-    /// The kernel cancels whole pages. What a removal cancels beyond the bytes written so far must not hide later writes.
+    /// The kernel cancels whole pages. What a removal cancels beyond the bytes written so far must
+    /// not hide later writes.
     fn note_removals(&mut self, cancelled_bytes: u64, writes: &mut Writes) {
         let earlier_bytes = std::mem::replace(&mut self.cancelled_bytes, cancelled_bytes);
         let new_bytes = cancelled_bytes.saturating_sub(earlier_bytes);
         let [sent_bytes, dirtied_bytes] = writes.file_bytes();
         let [of_sent, of_dirtied] = &mut self.removed_bytes;
         *of_dirtied += new_bytes.min(dirtied_bytes.saturating_sub(*of_dirtied));
-        // If more pages went than the bytes can have filled, they say nothing of the bytes. SQLite removes such a file
-        // after each commit.
+        // If more pages went than the bytes can have filled, they say nothing of the bytes. SQLite
+        // removes such a file after each commit.
         let kept_bytes = sent_bytes.saturating_sub(*of_sent);
         if new_bytes <= writes::in_pages(kept_bytes) {
             *of_sent += new_bytes.min(kept_bytes);

@@ -1,7 +1,8 @@
 //! Finds changes to the files that a command names.
 //!
-//! The kernel counts no page for a write to a tmpfs, or to the end of a file to which another command has just appended.
-//! So its counts cannot tell `date >> rows` from `now=$(date)`. The time of `rows` can.
+//! The kernel counts no page for a write to a tmpfs, or to the end of a file to which another
+//! command has just appended. So its counts cannot tell `date >> rows` from `now=$(date)`. The time
+//! of `rows` can.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -32,14 +33,15 @@ pub(crate) struct NamedFiles {
 }
 
 impl NamedFiles {
-    /// Whether a file has changed that the command or one of its scripts names, other than those that are `explained`.
+    /// Whether a file has changed that the command or one of its scripts names, other than those
+    /// that are `explained`.
     pub(crate) fn has_change(&self, explained: impl Fn(&Path) -> bool) -> bool {
         let mut files = self.paths().into_iter().flat_map(|path| path.canonicalize());
         files.any(|it| self.has_changed(&it) && !explained(&it))
     }
 
-    /// The folders in which the command may write files of computed names: its directory, the folders that it names, and
-    /// those in which it names a missing file, as `out/part-` does.
+    /// The folders in which the command may write files of computed names: its directory, the
+    /// folders that it names, and those in which it names a missing file, as `out/part-` does.
     pub(crate) fn folders(&self) -> Vec<PathBuf> {
         let folder_of = |path: PathBuf| match path.canonicalize() {
             Ok(path) => path.is_dir().then_some(path),
@@ -88,7 +90,8 @@ impl NamedFiles {
         names.map(|name| self.directory.join(name)).collect()
     }
 
-    /// Replaces the variables of the environment in `name`. The name ends before any other variable.
+    /// Replaces the variables of the environment in `name`. The name ends before any other
+    /// variable.
     fn expand(&self, name: &[u8]) -> OsString {
         let mut parts = name.split(|byte| *byte == b'$');
         let mut expanded = OsStr::from_bytes(parts.next().unwrap_or_default()).to_owned();

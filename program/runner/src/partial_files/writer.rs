@@ -1,7 +1,7 @@
 //! Recognises the work on an output file in a later attempt, where the file has another name.
 //!
-//! Names from `mktemp`, the clock or a process ID change with each attempt. So an untouched partial file is harmless if
-//! the rerun has done the same work under a new name.
+//! Names from `mktemp`, the clock or a process ID change with each attempt. So an untouched partial
+//! file is harmless if the rerun has done the same work under a new name.
 
 use std::path::Path;
 
@@ -42,11 +42,12 @@ impl Writer {
         }
     }
 
-    /// Whether this process has written to `path` what the `killed` one was writing to `partial`. Ask after the end of
-    /// the attempt.
+    /// Whether this process has written to `path` what the `killed` one was writing to `partial`.
+    /// Ask after the end of the attempt.
     pub(super) fn redoes(&self, path: &Path, killed: &Self, partial: &Path) -> bool {
         let is_temporary = || path.as_os_str().len() == partial.as_os_str().len() && !path.exists();
-        // A program that chooses names itself may write many files in one call, and skip those that exist.
+        // A program that chooses names itself may write many files in one call, and skip those that
+        // exist.
         let is_made_up =
             path.iter().zip(partial).filter(|(new, old)| new != old).all(|(new, _)| {
                 new.as_encoded_bytes().iter().filter(|it| it.is_ascii_digit()).count()

@@ -4,7 +4,8 @@
 
 use std::net::IpAddr;
 
-/// Whether an origin, such as `http://localhost:8747`, names the same host and port as the header `Host`.
+/// Whether an origin, such as `http://localhost:8747`, names the same host and port as the header
+/// `Host`.
 pub(crate) fn is_from(origin: &[u8], host: &[u8]) -> bool {
     let authority =
         [&b"http://"[..], b"https://"].iter().find_map(|http| origin.strip_prefix(*http));

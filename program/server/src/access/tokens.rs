@@ -1,5 +1,6 @@
 //! The access tokens of a server and their roles, in `tokens.json` in its directory. Only hashes
-//! are stored. A token is `tripod_` and 32 random bytes. Both the bytes and the hash are in base64url without padding.
+//! are stored. A token is `tripod_` and 32 random bytes. Both the bytes and the hash are in
+//! base64url without padding.
 //!
 //! `tripod token` writes the file, and a running server reads it again when it has changed
 //! ([`current`]). A cluster keeps the same text in its log ([`cluster`]).
@@ -67,7 +68,8 @@ pub struct Token {
     pub name: String,
     pub roles: Vec<Role>,
     pub added_at: Time,
-    /// The SHA-256 of the token's text. A slow hash is only needed for passwords, and a token has 256 random bits.
+    /// The SHA-256 of the token's text. A slow hash is only needed for passwords, and a token has
+    /// 256 random bits.
     pub(super) sha256: String,
 }
 
@@ -109,7 +111,8 @@ impl TokenSet {
         Self::in_directory(directory)
     }
 
-    /// Reads the tokens of a directory. A directory without the file has never had a token, so its requests need none.
+    /// Reads the tokens of a directory. A directory without the file has never had a token, so its
+    /// requests need none.
     fn in_directory(directory: &Path) -> Result<Self, TokenError> {
         Ok(read(&path(directory))?.unwrap_or(Self { tokens: Vec::new(), is_open: true }))
     }
@@ -154,7 +157,8 @@ impl TokenSet {
     }
 }
 
-/// Creates the random text of a token or a sign-in code, with a prefix by which secret scanners recognize it.
+/// Creates the random text of a token or a sign-in code, with a prefix by which secret scanners
+/// recognize it.
 fn new_text() -> Result<String, TokenError> {
     let mut random = [0; 32];
     rand::fill(&mut random).map_err(|_| TokenError::NoRandomness)?;
@@ -201,7 +205,8 @@ fn read(path: &Path) -> Result<Option<TokenSet>, TokenError> {
         file => file.map_err(failed)?,
     };
     let metadata = file.metadata().map_err(failed)?;
-    // A user who can write this file can run commands as the server. The owner of the directory can do so anyway.
+    // A user who can write this file can run commands as the server. The owner of the directory can
+    // do so anyway.
     let directory = path.parent().unwrap_or(path).metadata().map_err(failed)?;
     if !private::is_own(&metadata) && ![0, directory.uid()].contains(&metadata.uid()) {
         return Err(TokenError::Foreign { path: path.to_owned() });

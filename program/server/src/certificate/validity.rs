@@ -5,8 +5,8 @@ use tripod_api::Time;
 const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;
 
-/// The server warns when less than one in this many parts of a certificate's lifetime is left. Tools renew a
-/// certificate when a third is left, so by a sixth they have failed.
+/// The server warns when less than one in this many parts of a certificate's lifetime is left.
+/// Tools renew a certificate when a third is left, so by a sixth they have failed.
 const WARNING_PARTS: u64 = 6;
 const WARNING_MS_MAX: u64 = 30 * 24 * 3_600_000;
 

@@ -20,14 +20,15 @@ use crate::problems::{forbidden, invalid};
 
 /// The payload of a task in the queue `commands`.
 ///
-/// The timeout is stored here rather than in the task, because the queue would count it from the lease on. A leased
-/// command can still wait for memory, and that time must not count.
+/// The timeout is stored here rather than in the task, because the queue would count it from the
+/// lease on. A leased command can still wait for memory, and that time must not count.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StoredCommand {
     pub(crate) command: Command,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) timeout_ms: Option<u64>,
-    /// If a queue has added this command to report dead or late tasks, the fields of that report; otherwise empty.
+    /// If a queue has added this command to report dead or late tasks, the fields of that report;
+    /// otherwise empty.
     #[serde(flatten)]
     pub(crate) notice: Map<String, Value>,
 }
@@ -43,7 +44,8 @@ pub(crate) fn runs_once(task: &TaskInfo) -> bool {
     task.labels.iter().any(|(name, value)| (&**name, &**value) == (NO_RERUN_LABEL, "true"))
 }
 
-/// The searchable text of a command, without its variables: its command line, then its words without quotes.
+/// The searchable text of a command, without its variables: its command line, then its words
+/// without quotes.
 pub(crate) fn searchable_text(payload: &[u8]) -> String {
     let Ok(StoredCommand { command, .. }) = serde_json::from_slice(payload) else {
         return String::new();
@@ -52,8 +54,8 @@ pub(crate) fn searchable_text(payload: &[u8]) -> String {
     std::iter::once(command.line()).chain(words).collect::<Vec<_>>().join(" ")
 }
 
-/// Refuses to change a queue of commands, its tasks and its schedules unless `caller` may add commands: retrying or
-/// cancelling a command also decides what the server runs.
+/// Refuses to change a queue of commands, its tasks and its schedules unless `caller` may add
+/// commands: retrying or cancelling a command also decides what the server runs.
 pub(crate) fn allow_change(caller: &Caller, queue: &str) -> Result<(), Problem> {
     if !is_command_queue(queue) || caller.may_run_commands() {
         return Ok(());
@@ -100,7 +102,8 @@ pub(crate) fn accept(caller: &Caller, mut task: NewTask) -> Result<NewTask, Prob
     task.payload = tripod_api::to_raw(&stored).map_err(invalid)?;
 
     task.kind.get_or_insert(name);
-    // A command has one attempt by default, but only one that asks for that gives up being handed back.
+    // A command has one attempt by default, but only one that asks for that gives up being handed
+    // back.
     if task.attempts == Some(1) {
         task.labels.entry(NO_RERUN_LABEL.to_owned()).or_insert_with(|| "true".to_owned());
     }

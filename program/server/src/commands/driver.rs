@@ -23,13 +23,14 @@ use tripod_runner::{CommandNeed, NoResult, Notice, RESERVATION_BYTES_MIN, Runner
 use super::output_log::{self, OutputLog};
 use super::{CommandEnd, CommandEnding, CommandSettings, CommandTask, Load, TaskAttempt};
 
-/// How many commands to lease beyond those that could run: enough for short commands until the server
-/// has leased more, and few enough that most stay in the queue.
+/// How many commands to lease beyond those that could run: enough for short commands until the
+/// server has leased more, and few enough that most stay in the queue.
 const PREFETCH: usize = 4;
 /// How many commands may be submitted beyond the running ones if the server ignores the capacity:
 /// the scheduler orders them by priority.
 const QUEUED_MAX: usize = 1024;
-/// How many commands for notices (reports of dead or late tasks) can run in addition to the job slots.
+/// How many commands for notices (reports of dead or late tasks) can run in addition to the job
+/// slots.
 const NOTICES_MAX: usize = 4;
 /// How often to save the estimates, so that a crash loses little.
 const SAVE_EVERY: Duration = Duration::from_secs(300);
@@ -63,12 +64,14 @@ pub(super) struct Driver {
     waiting: VecDeque<u64>,
     in_flight: FuturesUnordered<BoxFuture<'static, EndedRun>>,
     is_stopping: bool,
-    /// When to terminate the running commands; `None` before the server stops, and once that has been done.
+    /// When to terminate the running commands; `None` before the server stops, and once that has
+    /// been done.
     stop_due: Option<Instant>,
     save_due: Instant,
 }
 
-/// Handles requests until the driver is stopped. Reports to `started` whether the driver could start.
+/// Handles requests until the driver is stopped. Reports to `started` whether the driver could
+/// start.
 pub(super) fn run(
     settings: CommandSettings,
     requests: mpsc::UnboundedReceiver<DriverRequest>,
@@ -151,7 +154,8 @@ impl Driver {
             }
         }
         self.runner.end_servers();
-        // Kill all remaining descendants, including those that no longer belong to a command's process tree.
+        // Kill all remaining descendants, including those that no longer belong to a command's
+        // process tree.
         table::kill_all_descendants();
         save(self.runner.take_unsaved());
         // `CommandThread::stop` waits for this channel to close.
@@ -190,7 +194,8 @@ impl Driver {
     }
 
     pub(super) fn accept(&mut self, mut command: CommandTask, reply: oneshot::Sender<CommandEnd>) {
-        // Reserve at least the minimum, since the budget would not limit a command without a reservation.
+        // Reserve at least the minimum, since the budget would not limit a command without a
+        // reservation.
         let memory_bytes = command.memory_bytes.map(|bytes| bytes.max(RESERVATION_BYTES_MIN));
         let identity = command.spec.program.identity();
         let mut need = CommandNeed::new(
@@ -263,7 +268,8 @@ impl Driver {
         workload
     }
 
-    /// Starts no more commands, ends the waiting ones as not started, and sets when to terminate the running ones.
+    /// Starts no more commands, ends the waiting ones as not started, and sets when to terminate
+    /// the running ones.
     pub(super) fn stop(&mut self, timeout: Duration) {
         let due = Instant::now() + timeout;
         if !std::mem::replace(&mut self.is_stopping, true) {
@@ -274,8 +280,8 @@ impl Driver {
         for number in std::mem::take(&mut self.waiting) {
             self.conclude(number, CommandEnd::without_a_run(CommandEnding::NotStarted));
         }
-        // Cancel the commands that have not started. The scheduler would return them only after all running ones have
-        // ended.
+        // Cancel the commands that have not started. The scheduler would return them only after all
+        // running ones have ended.
         let running = self.runner.monitor().running();
         let has_started = |number| running.iter().any(|command| command.number == number);
         for number in self.pending.keys().copied().filter(|number| !has_started(*number)) {
@@ -324,7 +330,8 @@ impl Driver {
         self.conclude(number, end);
     }
 
-    /// Returns the final result of a command to the server, and frees the command's slot for another.
+    /// Returns the final result of a command to the server, and frees the command's slot for
+    /// another.
     fn conclude(&mut self, number: u64, end: CommandEnd) {
         let Some(pending) = self.pending.remove(&number) else { return };
         self.load.send_modify(|load| load.used = load.used.saturating_sub(1));

@@ -16,11 +16,12 @@ use tripod_text::units::Size;
 
 use super::TaskAttempt;
 
-/// How much of a stream to buffer while no file descriptor is available for its file. Beyond that, the buffered output
-/// and all further output are dropped.
+/// How much of a stream to buffer while no file descriptor is available for its file. Beyond that,
+/// the buffered output and all further output are dropped.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
-/// Output is cut off when the free disk space falls below this size or half of the disk, whichever is less.
+/// Output is cut off when the free disk space falls below this size or half of the disk, whichever
+/// is less.
 const FREE_BYTES_MIN: u64 = 256 << 20;
 /// The free disk space is checked each time the output has grown by this much.
 const LOOK_EVERY_BYTES: u64 = 256 << 10;
@@ -56,7 +57,8 @@ pub struct OutputLog {
     pub kept_bytes: u64,
     /// Output beyond the limit, or after an error.
     pub dropped_bytes: u64,
-    /// Why no further output is stored: a write has failed, or the disk is nearly full. The command keeps running.
+    /// Why no further output is stored: a write has failed, or the disk is nearly full. The command
+    /// keeps running.
     error: Option<String>,
 }
 
@@ -71,11 +73,12 @@ struct OutputFile {
 }
 
 impl OutputLog {
-    /// Creates the log for one run of a command, and discards the output of an earlier run of the same attempt.
+    /// Creates the log for one run of a command, and discards the output of an earlier run of the
+    /// same attempt.
     pub(super) fn begin(paths: Vec<PathBuf>, bytes_max: u64) -> Self {
         for path in &paths {
-            // Truncate the file instead of removing it, so that its readers notice. Errors are ignored, since the file
-            // usually does not exist.
+            // Truncate the file instead of removing it, so that its readers notice. Errors are
+            // ignored, since the file usually does not exist.
             let _ = File::options().write(true).truncate(true).open(path);
         }
         let outputs =
@@ -83,7 +86,8 @@ impl OutputLog {
         Self { outputs: outputs.collect(), bytes_max, kept_bytes: 0, dropped_bytes: 0, error: None }
     }
 
-    /// Stops storing output if the disk is nearly full, so that the queue keeps the space that it needs.
+    /// Stops storing output if the disk is nearly full, so that the queue keeps the space that it
+    /// needs.
     fn look_at_disk(&mut self, new_bytes: u64) {
         let is_due =
             (self.kept_bytes + new_bytes) / LOOK_EVERY_BYTES > self.kept_bytes / LOOK_EVERY_BYTES;
@@ -96,8 +100,8 @@ impl OutputLog {
         }
     }
 
-    /// If `written` is an error, drops the unwritten output of file `index` and remembers the error, so that no further
-    /// output is stored.
+    /// If `written` is an error, drops the unwritten output of file `index` and remembers the
+    /// error, so that no further output is stored.
     fn record(&mut self, index: usize, written: io::Result<()>) {
         let Err(error) = written else { return };
         let output = &mut self.outputs[index];
@@ -113,7 +117,8 @@ impl OutputLog {
         if self.outputs.len() > 1 { Stream::Err } else { Stream::Out }
     }
 
-    /// Ends the output with a line that says how much is missing, so that nobody takes a part for the whole.
+    /// Ends the output with a line that says how much is missing, so that nobody takes a part for
+    /// the whole.
     fn note_dropped_output(&mut self) {
         let limit = format!("the server stores only the first {}", Size(self.bytes_max));
         let cause = self.error.as_ref().unwrap_or(&limit);
@@ -128,8 +133,8 @@ impl OutputLog {
 }
 
 impl Output for OutputLog {
-    /// Stores output up to the size limit, and counts the rest as dropped. Never fails, since losing output to a full
-    /// disk is no reason to run a command again.
+    /// Stores output up to the size limit, and counts the rest as dropped. Never fails, since
+    /// losing output to a full disk is no reason to run a command again.
     fn append(&mut self, stream: Stream, bytes: &[u8]) -> io::Result<()> {
         self.look_at_disk(bytes.len() as u64);
         let room_bytes = match self.error {
@@ -148,15 +153,15 @@ impl Output for OutputLog {
         Ok(())
     }
 
-    /// Reports that a background process was terminated. The note goes into the task's output, the only place where the
-    /// task's owner looks.
+    /// Reports that a background process was terminated. The note goes into the task's output, the
+    /// only place where the task's owner looks.
     fn note_cut_work(&mut self) {
         let text = "tripod: stopped a process that the command left in the background; to let it finish, end the command with `wait`\n";
         let _ = self.append(self.stream_for_notes(), text.as_bytes());
     }
 
-    /// Writes the output that is still buffered. The pipes of the command are closed now, so file descriptors are
-    /// available again.
+    /// Writes the output that is still buffered. The pipes of the command are closed now, so file
+    /// descriptors are available again.
     fn ended(&mut self, _: &CommandOutcome) {
         for index in 0..self.outputs.len() {
             let written = self.outputs[index].write_out();

@@ -9,7 +9,8 @@ use tripod_api::Problem;
 use crate::memory::{SMALL_BYTES, busy};
 use crate::problems::unavailable;
 
-/// The approximate maximum length of a list in a response. Clients get the rest with further requests.
+/// The approximate maximum length of a list in a response. Clients get the rest with further
+/// requests.
 pub(crate) const LIST_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) const JSON: &str = "application/json";
@@ -39,8 +40,8 @@ pub(crate) fn json(
     let bytes =
         text.map_err(|error| unavailable(format_args!("cannot serialize the response: {error}")))?;
     let body = if bytes.len() > SMALL_BYTES {
-        // No await has happened since the text was created, so each thread has at most one response whose memory is not
-        // counted yet.
+        // No await has happened since the text was created, so each thread has at most one response
+        // whose memory is not counted yet.
         let memory = match budget.try_reserve(bytes.capacity() as u64) {
             Err(_) if !has_changed => return Err(busy()),
             memory => memory.ok(),
@@ -58,7 +59,8 @@ pub(crate) fn response(content_type: &'static str, body: impl Into<Body>) -> Res
     response
 }
 
-/// A response whose parts must reach the client as soon as they exist. A header tells nginx not to buffer them.
+/// A response whose parts must reach the client as soon as they exist. A header tells nginx not to
+/// buffer them.
 pub(crate) fn streamed(content_type: &'static str, parts: Body) -> Response {
     let mut response = response(content_type, parts);
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));

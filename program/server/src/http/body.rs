@@ -1,6 +1,7 @@
 //! Reads the JSON body of a request, within limits of size, time and memory.
 //!
-//! The server reads the beginning of a large body, then reserves [memory](crate::memory) before it reads the rest.
+//! The server reads the beginning of a large body, then reserves [memory](crate::memory) before it
+//! reads the rest.
 
 use std::time::Duration;
 
@@ -20,18 +21,20 @@ use crate::memory::{COPIES, SMALL_BYTES, adjust, reserve};
 use crate::problems::{invalid, malformed, unavailable};
 use crate::server::Server;
 
-/// How long a client may send more slowly than [`BYTES_PER_S_MIN`] before its request is refused as too slow. It equals
-/// the timeout for the head of a request.
+/// How long a client may send more slowly than [`BYTES_PER_S_MIN`] before its request is refused as
+/// too slow. It equals the timeout for the head of a request.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// The minimum speed at which a client must send a request body: 32 kbit/s. A client that stays slower is refused.
+/// The minimum speed at which a client must send a request body: 32 kbit/s. A client that stays
+/// slower is refused.
 const BYTES_PER_S_MIN: u32 = 4 << 10;
 
-/// A request is refused if its whole body has not arrived within this time, since a large body occupies memory. To
-/// arrive within this time, the largest body needs 256 kbit/s.
+/// A request is refused if its whole body has not arrived within this time, since a large body
+/// occupies memory. To arrive within this time, the largest body needs 256 kbit/s.
 const BODY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Once the server is stopping, a request is refused unless the rest of its body arrives within this time.
+/// Once the server is stopping, a request is refused unless the rest of its body arrives within
+/// this time.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// The text of a body, and the reservation of its memory, which a small body does not need.
@@ -44,14 +47,15 @@ pub(super) async fn read(
     limits: &SchemaLimits,
     role: Option<Role>,
 ) -> Result<Collected, Problem> {
-    // Requiring JSON keeps pages of other sites out: browsers let them send plain text, but JSON only if the server
-    // permits it (CORS).
+    // Requiring JSON keeps pages of other sites out: browsers let them send plain text, but JSON
+    // only if the server permits it (CORS).
     if !call.head.headers.get(CONTENT_TYPE).is_some_and(|kind| is_json(kind.as_bytes())) {
         let detail = "send JSON, with the header `Content-Type: application/json`";
         return Err(Problem::new(ProblemKind::NotJson, detail));
     }
     let budget = call.server.memory.requests(role);
-    // Routes that need no token accept only small bodies, so that they cannot use up the memory for other requests.
+    // Routes that need no token accept only small bodies, so that they cannot use up the memory for
+    // other requests.
     let bytes_max = if role.is_some() { BODY_BYTES_MAX } else { SMALL_BYTES / COPIES };
     let deadline = Deadline::new(Instant::now(), GRACE);
     let (mut bytes, memory) = collect(body, budget, bytes_max, deadline).await?;
@@ -111,7 +115,8 @@ impl Deadline {
         Self { grace, next_part: now + grace, whole_body: now + BODY_TIMEOUT }
     }
 
-    /// Extends the deadline after `bytes` have arrived, but at most to the end of the grace period from now.
+    /// Extends the deadline after `bytes` have arrived, but at most to the end of the grace period
+    /// from now.
     fn extend(&mut self, now: Instant, bytes: usize) {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let earned = Duration::from_secs(1) * bytes / BYTES_PER_S_MIN;
@@ -148,11 +153,13 @@ async fn collect(
             return Err(too_large(bytes_max));
         }
         deadline.extend(Instant::now(), part.len());
-        // Reserve only after a part has arrived, so that a client cannot occupy memory by announcing a length.
+        // Reserve only after a part has arrived, so that a client cannot occupy memory by
+        // announcing a length.
         if COPIES * len > SMALL_BYTES && memory.is_none() {
             memory = Some(reserve(COPIES * length, budget).await?);
             bytes.reserve_exact(length.saturating_sub(bytes.len()));
-            // Start the deadline again, since the client could not send anything while the server waited for memory.
+            // Start the deadline again, since the client could not send anything while the server
+            // waited for memory.
             deadline = Deadline::new(Instant::now(), deadline.grace);
         }
         bytes.extend_from_slice(&part);
@@ -191,7 +198,8 @@ mod tests {
     use super::*;
     use crate::memory::BodyBudgets;
 
-    /// How many seconds, of at most `seconds`, a client can send `bytes` per second before it times out.
+    /// How many seconds, of at most `seconds`, a client can send `bytes` per second before it times
+    /// out.
     fn seconds_until_timeout(bytes: usize, seconds: u64) -> u64 {
         let start = Instant::now();
         let mut deadline = Deadline::new(start, GRACE);

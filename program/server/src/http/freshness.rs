@@ -1,5 +1,5 @@
-//! Lets a client accept old data from a member. By default, a member answers only once it has every change that any
-//! member acknowledged before the request, including changes of tokens.
+//! Lets a client accept old data from a member. By default, a member answers only once it has every
+//! change that any member acknowledged before the request, including changes of tokens.
 
 use axum::http::{HeaderMap, Uri};
 use tripod::queue::cluster::Cluster;
@@ -22,7 +22,8 @@ pub(crate) fn take_stale(uri: &mut Uri) -> Result<bool, Problem> {
     Ok(is_stale)
 }
 
-/// Adds headers with the index of the member's last change and, for a stale response, its maximum age.
+/// Adds headers with the index of the member's last change and, for a stale response, its maximum
+/// age.
 pub(crate) fn describe(cluster: &Cluster, is_stale: bool, headers: &mut HeaderMap) {
     headers.insert("tripod-index", cluster.index().into());
     if is_stale && let Some(age) = cluster.staleness() {

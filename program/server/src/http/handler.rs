@@ -1,6 +1,7 @@
 //! The types that the handler of a route receives and returns.
 //!
-//! Only the few lines here are compiled once for each route. All other code sees a handler as a [`BoxedHandler`].
+//! Only the few lines here are compiled once for each route. All other code sees a handler as a
+//! [`BoxedHandler`].
 
 use std::sync::Arc;
 
@@ -25,7 +26,8 @@ use crate::server::Server;
 pub(crate) struct AuthorizedCall {
     pub(crate) server: Arc<Server>,
     pub(crate) caller: Caller,
-    /// The head of the request. It is boxed, because every future that the call passes through would copy it.
+    /// The head of the request. It is boxed, because every future that the call passes through
+    /// would copy it.
     pub(crate) head: Box<request::Parts>,
     /// The value of `{id}` or `{name}` in the path; empty if the path has neither.
     pub(crate) path_parameter: String,
@@ -38,8 +40,8 @@ impl AuthorizedCall {
         self.head.uri.query().unwrap_or_default()
     }
 
-    /// Reads an optional number from the query, and ignores an invalid one. This is for routes that have always
-    /// accepted any query, and must keep doing so.
+    /// Reads an optional number from the query, and ignores an invalid one. This is for routes that
+    /// have always accepted any query, and must keep doing so.
     pub(crate) fn number_in_query(&self, name: &str) -> Option<u64> {
         self.query()
             .split('&')
@@ -111,7 +113,8 @@ impl BoxedHandler {
     }
 }
 
-/// An async function that answers with JSON. As in axum, `Args` only tells the two implementations apart.
+/// An async function that answers with JSON. As in axum, `Args` only tells the two implementations
+/// apart.
 #[diagnostic::on_unimplemented(
     note = "a handler is `async fn(AuthorizedCall) -> ApiResult<R>` or `async fn(AuthorizedCall, B) -> ApiResult<R>`",
     note = "`R` must derive `Serialize`, `B` must derive `Deserialize`, and both `JsonSchema`"

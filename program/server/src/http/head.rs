@@ -16,8 +16,8 @@ pub(crate) fn check(
         match parameter.location {
             "path" => parameter.limits.check_text(parameter.name, in_path)?,
             "header" => {
-                // Compare names directly. The parameter's name has capitals, which a lookup in the map would first have
-                // to convert.
+                // Compare names directly. The parameter's name has capitals, which a lookup in the
+                // map would first have to convert.
                 let is_named =
                     |name: &HeaderName| name.as_str().eq_ignore_ascii_case(parameter.name);
                 let values = head.headers.iter().filter(|(name, _)| is_named(name));

@@ -1,8 +1,8 @@
 //! Notices that a client has left while its request waits.
 //!
-//! hyper drops a request when its connection ends, but reads only while its own buffer is empty. After a stray line end
-//! or a pipelined request, it would miss the end of the connection. A waiting lease request would then take a task for
-//! a client that is gone.
+//! hyper drops a request when its connection ends, but reads only while its own buffer is empty.
+//! After a stray line end or a pipelined request, it would miss the end of the connection. A
+//! waiting lease request would then take a task for a client that is gone.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -14,11 +14,12 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// How far to read ahead. If a client has pipelined more than this before it closes the connection, the close is
-/// noticed only when the wait is over.
+/// How far to read ahead. If a client has pipelined more than this before it closes the connection,
+/// the close is noticed only when the wait is over.
 const AHEAD_BYTES_MAX: usize = 64 << 10;
 
-/// The incoming half of a client's connection. hyper reads it, and a handler in the same task can wait for its end.
+/// The incoming half of a client's connection. hyper reads it, and a handler in the same task can
+/// wait for its end.
 #[derive(Clone)]
 pub(crate) struct ClientInput(Arc<Mutex<Input>>);
 
@@ -33,8 +34,8 @@ impl ClientInput {
         Self(Arc::new(Mutex::new(Input { stream: Box::pin(stream), ahead: VecDeque::new() })))
     }
 
-    /// Waits until the client has closed the connection, or only its sending half. The server cannot tell the two
-    /// apart.
+    /// Waits until the client has closed the connection, or only its sending half. The server
+    /// cannot tell the two apart.
     pub(crate) async fn ended(&self) {
         poll_fn(|context| self.poll_end(context)).await;
     }

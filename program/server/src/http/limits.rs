@@ -1,10 +1,11 @@
 //! Limits the length of the strings, lists and maps in a request.
 //!
-//! The server reads its [`SchemaLimits`] from the schemas of the OpenAPI document, so it refuses exactly
-//! the values that the document excludes. Responses have no limits.
+//! The server reads its [`SchemaLimits`] from the schemas of the OpenAPI document, so it refuses
+//! exactly the values that the document excludes. Responses have no limits.
 //!
 //! A body is checked before it is parsed, because values can need much more memory than their text,
-//! such as a list of a million empty strings. A validator such as `jsonschema` needs the parsed value.
+//! such as a list of a million empty strings. A validator such as `jsonschema` needs the parsed
+//! value.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,7 +17,8 @@ use serde::de::{
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-/// The estimated memory of a parsed value without its text. Each field of an object counts as much again.
+/// The estimated memory of a parsed value without its text. Each field of an object counts as much
+/// again.
 const VALUE_BYTES: usize = 64;
 
 /// The limits of a value and its inner values.
@@ -29,16 +31,16 @@ pub(crate) struct SchemaLimits {
     bytes_max: Option<usize>,
     /// The maximum nesting of lists and objects.
     depth_max: Option<usize>,
-    /// The limits of the names in a map. `items`, `fields` and `values` have the limits of a list's items, an object's
-    /// fields and a map's values.
+    /// The limits of the names in a map. `items`, `fields` and `values` have the limits of a list's
+    /// items, an object's fields and a map's values.
     names: Option<Box<Self>>,
     items: Option<Box<Self>>,
     fields: BTreeMap<String, Self>,
     values: Option<Box<Self>>,
     /// The memory of a parsed value without its texts.
     built_bytes: usize,
-    /// The lowest of all limits, including those of inner values. A text that has at most this many bytes cannot exceed
-    /// any limit.
+    /// The lowest of all limits, including those of inner values. A text that has at most this many
+    /// bytes cannot exceed any limit.
     limit_min: usize,
 }
 
@@ -168,8 +170,8 @@ impl ExceededLimit {
         self
     }
 
-    /// Whether the excess is the length of a single string or JSON text, rather than the size or depth of a list or
-    /// map.
+    /// Whether the excess is the length of a single string or JSON text, rather than the size or
+    /// depth of a list or map.
     pub(crate) fn is_of_one_value(&self) -> bool {
         matches!(self.measure, Measure::Characters | Measure::NameCharacters | Measure::Bytes)
     }

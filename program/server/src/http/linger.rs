@@ -32,8 +32,8 @@ pub(crate) struct Lingering {
 }
 
 impl Lingering {
-    /// Wraps the body of a request. A request with `Expect: 100-continue` is left alone: its client waits to be asked
-    /// for the body, and reading would ask for it.
+    /// Wraps the body of a request. A request with `Expect: 100-continue` is left alone: its client
+    /// waits to be asked for the body, and reading would ask for it.
     pub(crate) fn wrap(request: Request<Incoming>, server: &Arc<Server>) -> Request {
         if request.headers().contains_key(EXPECT) {
             return request.map(Body::new);

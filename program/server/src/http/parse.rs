@@ -6,7 +6,8 @@ use tripod_api::{Problem, RawValue};
 
 use crate::problems::{invalid, malformed};
 
-/// The maximum number of bytes to quote in an error message, from the text before the error or from a wrong value.
+/// The maximum number of bytes to quote in an error message, from the text before the error or from
+/// a wrong value.
 const CONTEXT_BYTES: usize = 40;
 
 pub(crate) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, Problem> {
@@ -79,8 +80,8 @@ fn to_json_terms(what: &str) -> String {
 
 /// One step in the path to a value.
 enum PathStep<'a> {
-    /// A field of an object, with its name. The name is `None` before the colon, since an error there belongs to the
-    /// object itself.
+    /// A field of an object, with its name. The name is `None` before the colon, since an error
+    /// there belongs to the object itself.
     Field(Option<&'a [u8]>),
     Item(usize),
 }

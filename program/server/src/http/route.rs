@@ -1,10 +1,11 @@
 //! A route: its path, the required role, and its request, response and errors.
 //!
-//! The router and the OpenAPI document are generated from the same routes, and the schemas from the types of the
-//! handlers. Unlike annotations for `utoipa`, a route's role and limits are also what the server enforces.
+//! The router and the OpenAPI document are generated from the same routes, and the schemas from the
+//! types of the handlers. Unlike annotations for `utoipa`, a route's role and limits are also what
+//! the server enforces.
 //!
-//! The futures that handle a request are copied several times. So the futures of rare waits are boxed, and large
-//! futures are pinned before they are passed on.
+//! The futures that handle a request are copied several times. So the futures of rare waits are
+//! boxed, and large futures are pinned before they are passed on.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -41,7 +42,8 @@ pub(crate) struct Parameter {
     pub(crate) limits: SchemaLimits,
 }
 
-/// A method and a path of the API, with its handler and all that the OpenAPI document says about it.
+/// A method and a path of the API, with its handler and all that the OpenAPI document says about
+/// it.
 pub(crate) struct Route {
     pub(crate) method: Method,
     pub(crate) path: &'static str,
@@ -56,14 +58,15 @@ pub(crate) struct Route {
     pub(crate) content_type: &'static str,
     /// The errors of this route, besides those that [`problems`](Self::problems) adds.
     errors: Vec<ProblemKind>,
-    /// Whether the handler's future may be dropped at any point: it changes nothing, or rolls back on drop. Such a
-    /// request ends as soon as its token is removed.
+    /// Whether the handler's future may be dropped at any point: it changes nothing, or rolls back
+    /// on drop. Such a request ends as soon as its token is removed.
     pub(crate) is_abortable: bool,
-    /// Whether a member of a cluster calls the handler without first catching up with the majority. The handler itself
-    /// may still contact other members.
+    /// Whether a member of a cluster calls the handler without first catching up with the majority.
+    /// The handler itself may still contact other members.
     is_local: bool,
-    /// Whether the route's effect is decided by its entry in the log, which follows all acknowledged changes. A member
-    /// then catches up first only if its copy of the access tokens may be too old.
+    /// Whether the route's effect is decided by its entry in the log, which follows all
+    /// acknowledged changes. A member then catches up first only if its copy of the access tokens
+    /// may be too old.
     only_writes: bool,
 }
 
@@ -153,13 +156,15 @@ impl Route {
         Self { is_abortable: true, ..self }
     }
 
-    /// Declares that the route works without a majority, as every route should that reads no replicated state. By
-    /// default, a route below `/v1/` that needs a token asks the majority first.
+    /// Declares that the route works without a majority, as every route should that reads no
+    /// replicated state. By default, a route below `/v1/` that needs a token asks the majority
+    /// first.
     pub(crate) fn local(self) -> Self {
         Self { is_local: true, ..self }
     }
 
-    /// Declares that the route's effect is decided by its entry in the log; see the field `only_writes`.
+    /// Declares that the route's effect is decided by its entry in the log; see the field
+    /// `only_writes`.
     pub(crate) fn only_writing(self) -> Self {
         Self { only_writes: true, ..self }
     }
@@ -258,8 +263,8 @@ impl Route {
 
     /// Waits until a member has all acknowledged changes, if this route needs them.
     async fn catch_up(&self, cluster: &Cluster) -> ApiResult<()> {
-        // A route that only writes still needs recent tokens. They may be at most as old as a single server's cached
-        // tokens.
+        // A route that only writes still needs recent tokens. They may be at most as old as a
+        // single server's cached tokens.
         if self.is_local
             || (self.only_writes && cluster.staleness().is_some_and(|age| age < tokens::AGE_MAX))
         {
@@ -341,8 +346,8 @@ impl Route {
     }
 }
 
-/// The header that reports how long a response took, so that clients can poll expensive routes less often (W3C Server
-/// Timing).
+/// The header that reports how long a response took, so that clients can poll expensive routes less
+/// often (W3C Server Timing).
 fn timing(begin: Instant) -> (HeaderName, HeaderValue) {
     let value = format!("tripod;dur={:.1}", begin.elapsed().as_secs_f64() * 1e3);
     (HeaderName::from_static("server-timing"), value.try_into().expect("it is ASCII"))

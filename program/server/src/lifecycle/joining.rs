@@ -1,4 +1,5 @@
-//! The steps of a start that concern a cluster: becoming a member, and connecting to the other members.
+//! The steps of a start that concern a cluster: becoming a member, and connecting to the other
+//! members.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -14,8 +15,9 @@ use crate::{MemberOptions, Requirement, ServeError, ServerOptions};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// Refuses a directory that lacks what `options.require` asks for. Also refuses a member's directory that has lost the
-/// file that marks it as one, unless the options show that it should run as a member.
+/// Refuses a directory that lacks what `options.require` asks for. Also refuses a member's
+/// directory that has lost the file that marks it as one, unless the options show that it should
+/// run as a member.
 pub(super) fn check_directory(options: &ServerOptions) -> Result<(), ServeError> {
     let ServerOptions { directory, require, member, .. } = options;
     match (Standing::of(directory), *require) {
@@ -45,15 +47,15 @@ pub(super) fn join(options: &ServerOptions) -> Result<(), ServeError> {
     if is_member(directory) {
         return Ok(invitation.check_accepted(directory)?);
     }
-    // Check the options first. Otherwise wrong options would use up the invitation, and leave the cluster with a member
-    // that does not run.
+    // Check the options first. Otherwise wrong options would use up the invitation, and leave the
+    // cluster with a member that does not run.
     check_options(options, true)?;
     drop(members::bind(address, member.listen)?);
     Ok(invitation.accept(directory, member.name.as_deref(), address)?)
 }
 
-/// Forms a cluster with the peers in the options, unless the server is a member already. Returns false if a signal
-/// came first.
+/// Forms a cluster with the peers in the options, unless the server is a member already. Returns
+/// false if a signal came first.
 pub(super) fn form(
     options: &ServerOptions,
     secret: Option<&Secret>,
@@ -83,7 +85,8 @@ pub(super) fn form(
     formed
 }
 
-/// Begins to talk to the other members. A new member waits for their state, which includes the tokens.
+/// Begins to talk to the other members. A new member waits for their state, which includes the
+/// tokens.
 pub(super) async fn connect(
     server: &Arc<Server>,
     membership: &Arc<Membership>,
@@ -122,8 +125,9 @@ async fn wait_until(is_done: impl Fn() -> bool, warning: &str) {
     }
 }
 
-/// Whether a majority of the peers have become voting members. Before that, the loss of one disk could lead to a second
-/// cluster. A cluster that was recovered or has shrunk is small on purpose, and counts as formed.
+/// Whether a majority of the peers have become voting members. Before that, the loss of one disk
+/// could lead to a second cluster. A cluster that was recovered or has shrunk is small on purpose,
+/// and counts as formed.
 fn is_formed(options: &MemberOptions, cluster: &Cluster) -> bool {
     options.peers.as_ref().filter(|_| cluster.has_only_grown()).is_none_or(|peers| {
         2 * cluster.status().members.iter().filter(|member| member.votes).count() > peers.0.len()

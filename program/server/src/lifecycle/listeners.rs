@@ -25,14 +25,16 @@ use crate::routes::RequestHandler;
 use crate::server::Server;
 use crate::{ServeError, ServerOptions, wait_on_shortage};
 
-/// How long a client may take for the head of a request, and for a TLS handshake. Then the connection is closed.
+/// How long a client may take for the head of a request, and for a TLS handshake. Then the
+/// connection is closed.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The maximum size of a request head: 64 KiB each for the URL and the headers. A request with a larger head is
-/// refused.
+/// The maximum size of a request head: 64 KiB each for the URL and the headers. A request with a
+/// larger head is refused.
 const HEAD_BYTES_MAX: usize = 128 << 10;
 
-/// A connection beyond the connection limit is closed after this time, even if it has not received its 503 yet.
+/// A connection beyond the connection limit is closed after this time, even if it has not received
+/// its 503 yet.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The connection of a client that leaves a response unread for this long is closed.
@@ -67,7 +69,8 @@ impl Listeners {
         Ok(format!("{}://{}", self.scheme(), self.listener.local_addr()?))
     }
 
-    /// The URL for a browser on this machine. Browsers refuse `0.0.0.0`, so that becomes `localhost`.
+    /// The URL for a browser on this machine. Browsers refuse `0.0.0.0`, so that becomes
+    /// `localhost`.
     pub(super) fn local_url(&self) -> io::Result<String> {
         let address = self.listener.local_addr()?;
         if address.ip().is_unspecified() {
@@ -155,7 +158,8 @@ impl ConnectionContext {
         }
     }
 
-    /// Answers the requests of a connection. When the server stops, the current request is still answered.
+    /// Answers the requests of a connection. When the server stops, the current request is still
+    /// answered.
     async fn serve(
         self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -174,7 +178,8 @@ impl ConnectionContext {
         builder.max_buf_size(HEAD_BYTES_MAX);
         let connection = builder.serve_connection(TokioIo::new(stream), service);
         let mut connection = std::pin::pin!(connection);
-        // Each poll of a cancellation token locks it, so each connection gets a child token of its own.
+        // Each poll of a cancellation token locks it, so each connection gets a child token of its
+        // own.
         let shutdown = self.server.shutdown.child_token();
         let ended = tokio::select! {
             biased;

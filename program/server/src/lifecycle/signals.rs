@@ -1,7 +1,8 @@
 //! The signals of a server: most stop it, and SIGHUP reloads its certificate.
 //!
-//! SIGHUP also comes when the terminal hangs up, and that must still stop the server. The two cases differ only in
-//! whether the terminal is gone. It may go a moment after the signal, when the shell that sent the signal has ended.
+//! SIGHUP also comes when the terminal hangs up, and that must still stop the server. The two cases
+//! differ only in whether the terminal is gone. It may go a moment after the signal, when the shell
+//! that sent the signal has ended.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -35,8 +36,8 @@ impl ServerSignals {
         })
     }
 
-    /// Waits for a signal to stop, and returns it; `None` if the supervisor is dead, because signals would no longer
-    /// arrive. Cancel-safe.
+    /// Waits for a signal to stop, and returns it; `None` if the supervisor is dead, because
+    /// signals would no longer arrive. Cancel-safe.
     pub(super) async fn until_stop(&mut self) -> Option<i32> {
         loop {
             let watches_terminal = self.has_got_hangup && self.has_terminal;

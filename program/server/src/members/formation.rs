@@ -1,11 +1,12 @@
 //! Forms one cluster from servers with the same list of peers and the same secret.
 //!
-//! A server that is not yet a member asks all its peers. If a peer is a member, the server joins through it. Otherwise
-//! the first server of the list founds the cluster, but only after every peer has confirmed that it is not a member
-//! either. So an unreachable peer never leads to a second cluster.
+//! A server that is not yet a member asks all its peers. If a peer is a member, the server joins
+//! through it. Otherwise the first server of the list founds the cluster, but only after every peer
+//! has confirmed that it is not a member either. So an unreachable peer never leads to a second
+//! cluster.
 //!
-//! A server that is not yet a member creates a new key at each start. With its old key, a member that has lost its data
-//! would get its vote back.
+//! A server that is not yet a member creates a new key at each start. With its old key, a member
+//! that has lost its data would get its vote back.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -68,8 +69,8 @@ enum RoundResult {
 }
 
 impl Formation<'_> {
-    /// Makes the directory a member, without a time limit. It is safe to drop the future or to kill the process at any
-    /// time.
+    /// Makes the directory a member, without a time limit. It is safe to drop the future or to kill
+    /// the process at any time.
     pub(crate) async fn run(&self) -> Result<(), JoinError> {
         let mut seed = Seed::read(self.directory).map_err(MemberError::from)?;
         let tokens = self.read_tokens()?;
@@ -138,7 +139,8 @@ impl Formation<'_> {
             }
             return Ok((address.to_owned(), bind(address, self.options.listen)?));
         }
-        // Servers on the same machine each take the first free port, and prefer that port after a restart.
+        // Servers on the same machine each take the first free port, and prefer that port after a
+        // restart.
         let earlier =
             MemberIdentity::read(self.directory).ok().map(|identity| identity.own.address);
         let mut has_logged = false;

@@ -59,7 +59,8 @@ fn rename_command_queue(seed: &mut Seed, name: &str) -> Result<(), MemberError> 
             || table
                 .queues()
                 .any(|queue| queue.policy.recipients().any(|to| to.queue() == COMMAND_QUEUE));
-    // A single server can already have a queue of that name, if it was restored from the backup of a cluster.
+    // A single server can already have a queue of that name, if it was restored from the backup of
+    // a cluster.
     if has_work && table.queue(&own).is_some() {
         return Err(MemberError::QueuesCollide { own });
     }

@@ -1,8 +1,9 @@
 //! The messages between servers that share a secret, before they are members of one cluster.
 //!
-//! The secret is never sent. A message has an HMAC of its text and of the keys that both sides have proved to own in
-//! TLS, so it cannot be replayed between other servers. A message is JSON with `text` and `proof`. The proof is the
-//! HMAC-SHA-256, in base64url, of [`QUESTION`] or [`ANSWER`], the keys of the asker and the answerer, and the text.
+//! The secret is never sent. A message has an HMAC of its text and of the keys that both sides have
+//! proved to own in TLS, so it cannot be replayed between other servers. A message is JSON with
+//! `text` and `proof`. The proof is the HMAC-SHA-256, in base64url, of [`QUESTION`] or [`ANSWER`],
+//! the keys of the asker and the answerer, and the text.
 
 use std::io;
 use std::path::Path;
@@ -17,8 +18,8 @@ use super::identity::{KeyBytes, MemberInfo, parse_member};
 use super::transport::{Links, Topic};
 use super::{JoinError, SecretError};
 
-/// The minimum length of a secret. An attacker who has seen one message can guess secrets offline, so a short password
-/// is not enough.
+/// The minimum length of a secret. An attacker who has seen one message can guess secrets offline,
+/// so a short password is not enough.
 const SECRET_CHARS_MIN: usize = 32;
 
 pub(super) const QUESTION: &[u8] = b"tripod question 1";
@@ -40,7 +41,8 @@ pub(super) enum Greeting {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", tag = "type")]
 pub(super) enum GreetingReply {
-    /// The answering server is not a member of any cluster. The fields have its own address and its list of peers.
+    /// The answering server is not a member of any cluster. The fields have its own address and its
+    /// list of peers.
     #[serde(rename = "blank")]
     NotMember {
         address: String,
@@ -84,8 +86,8 @@ impl Secret {
         Ok(Self::of(&read_text(path)?))
     }
 
-    /// Creates the secret from its text. White space is ignored, so that it does not matter how an editor has wrapped
-    /// the text.
+    /// Creates the secret from its text. White space is ignored, so that it does not matter how an
+    /// editor has wrapped the text.
     fn of(text: &str) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, text.replace(char::is_whitespace, "").as_bytes()))
     }
@@ -95,7 +97,8 @@ impl Secret {
         hmac::verify(&self.0, b"", hmac::sign(&Self::of(text).0, b"").as_ref()).is_ok()
     }
 
-    /// Sends a question to the server at `address`; `key` is the sender's own. The caller limits the time.
+    /// Sends a question to the server at `address`; `key` is the sender's own. The caller limits
+    /// the time.
     pub(super) async fn ask(
         &self,
         links: &Links,
@@ -164,8 +167,8 @@ pub(super) async fn answer_as_member(
     secret.sign(ANSWER, ends, &reply)
 }
 
-/// Admits a server, and removes an earlier member with the same address. The removal needs a majority without that
-/// member, and such a majority has all acknowledged changes.
+/// Admits a server, and removes an earlier member with the same address. The removal needs a
+/// majority without that member, and such a majority has all acknowledged changes.
 async fn admit(cluster: &Cluster, links: &Links, new: Member) -> io::Result<Vec<Member>> {
     cluster.catch_up().await.map_err(|error| {
         io::Error::other(format!(

@@ -23,8 +23,9 @@ pub(crate) struct MemberIdentity {
     pub(super) private_key: KeyBytes,
     /// The members at the time when this one joined.
     pub(crate) peers: Vec<MemberInfo>,
-    /// Whether the key was created to join by invitation, and the join is not complete. Only such a key may be reused
-    /// to ask again: a former member would get its vote back without the entries that it had confirmed.
+    /// Whether the key was created to join by invitation, and the join is not complete. Only such a
+    /// key may be reused to ask again: a former member would get its vote back without the entries
+    /// that it had confirmed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_applying: bool,
     /// The checksum of the name and the address; `None` in files from before checksums were added.

@@ -1,6 +1,7 @@
-//! Joins a cluster by invitation. An invitation contains the address and the key of a member, by which the new server
-//! authenticates that member, and a secret, by which the member authenticates the new server. Its text is
-//! `tripod_join_`, the key and the secret in base64url, `@`, and the address.
+//! Joins a cluster by invitation. An invitation contains the address and the key of a member, by
+//! which the new server authenticates that member, and a secret, by which the member authenticates
+//! the new server. Its text is `tripod_join_`, the key and the secret in base64url, `@`, and the
+//! address.
 
 use std::io;
 use std::path::Path;
@@ -45,7 +46,8 @@ pub(crate) async fn invite(cluster: &Cluster) -> Result<String, QueueError> {
     Ok(format!("{PREFIX}{}@{address}", String::from(KeyBytes([key, &secret[..]].concat()))))
 }
 
-/// Admits the server with `key` if its request has the secret of an invitation. Returns the list of members.
+/// Admits the server with `key` if its request has the secret of an invitation. Returns the list of
+/// members.
 pub(crate) async fn admit(cluster: &Cluster, key: &[u8], request: &[u8]) -> io::Result<Vec<u8>> {
     let JoinRequest { name, address, secret } = serde_json::from_slice(request)?;
     let hash = digest(&SHA256, &secret.0);
@@ -80,8 +82,8 @@ pub(super) fn become_member(
 impl Invitation {
     pub fn parse(text: &str) -> Result<Self, SyntaxError> {
         let parse = || {
-            // Remove white space and a byte-order mark: the invitation may come from a file, or from a terminal that
-            // has wrapped it.
+            // Remove white space and a byte-order mark: the invitation may come from a file, or
+            // from a terminal that has wrapped it.
             let text = text.replace(|c: char| c.is_whitespace() || c == '\u{feff}', "");
             let (bytes, address) = text.strip_prefix(PREFIX)?.split_once('@')?;
             let KeyBytes(bytes) = KeyBytes::try_from(bytes.to_owned())
@@ -98,8 +100,8 @@ impl Invitation {
         parse().ok_or(SyntaxError::Invitation)
     }
 
-    /// For a directory that is already a member, checks that this invitation is from its own cluster: the inviting
-    /// member must have been among its peers when it joined.
+    /// For a directory that is already a member, checks that this invitation is from its own
+    /// cluster: the inviting member must have been among its peers when it joined.
     pub(crate) fn check_accepted(&self, directory: &Path) -> Result<(), JoinError> {
         let knows_host =
             MemberIdentity::read(directory)?.peers.iter().any(|peer| peer.key.0 == *self.host.key);
@@ -116,7 +118,8 @@ impl Invitation {
         let seed = Seed::read(directory).map_err(MemberError::from)?;
         check_empty(directory, &seed)?;
         let new = MemberIdentity::new(name, address)?;
-        // An earlier attempt may have been admitted although the answer was lost, so use its key again.
+        // An earlier attempt may have been admitted although the answer was lost, so use its key
+        // again.
         let earlier = MemberIdentity::read(directory).ok().filter(|old| {
             old.is_applying && old.own.name == new.own.name && old.own.address == address
         });

@@ -42,7 +42,8 @@ pub(crate) fn register(metrics: &MetricsCollector, cluster: &Cluster) {
     cluster.runtime().spawn(report_members(metrics.clone(), cluster.clone()));
 }
 
-/// Adds series for each new member. The series of a removed member have no value, so they are omitted.
+/// Adds series for each new member. The series of a removed member have no value, so they are
+/// omitted.
 async fn report_members(metrics: MetricsCollector, cluster: Cluster) {
     let family = |name, help| metrics.gauge(name, help).labels(["member"]).register();
     let behind =

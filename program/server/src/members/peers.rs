@@ -1,5 +1,5 @@
-//! The list of peers, which is the same on all members. A server finds its own entry in it, and derives its name from
-//! that entry.
+//! The list of peers, which is the same on all members. A server finds its own entry in it, and
+//! derives its name from that entry.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -13,7 +13,8 @@ use tripod_os::network::is_local;
 use super::SyntaxError;
 use super::identity::{parse_address, parse_name};
 
-/// The allowed number of peers. With fewer than three, no majority is left to replace a member that has lost its disk.
+/// The allowed number of peers. With fewer than three, no majority is left to replace a member that
+/// has lost its disk.
 const COUNT: std::ops::RangeInclusive<usize> = 3..=9;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,8 +42,8 @@ impl Peers {
         is_valid.then_some(Self(all)).ok_or(SyntaxError::PeerCount)
     }
 
-    /// The name for a peer: the shortest form of its address that is unique in the list, such as `a`, `10.0.0.1` or
-    /// `127.0.0.1-7001`.
+    /// The name for a peer: the shortest form of its address that is unique in the list, such as
+    /// `a`, `10.0.0.1` or `127.0.0.1-7001`.
     pub(super) fn name_of(&self, address: &str) -> Option<String> {
         let forms: [fn(&str) -> &str; 3] = [label, host, |address| address];
         forms.into_iter().find_map(|form| {
@@ -57,8 +58,9 @@ impl Peers {
         })
     }
 
-    /// Finds the entry with the name of this machine, or else the entries with one of its IP addresses. The name is
-    /// tried first, because in Kubernetes a pod's name resolves late, and for a while to the previous pod.
+    /// Finds the entry with the name of this machine, or else the entries with one of its IP
+    /// addresses. The name is tried first, because in Kubernetes a pod's name resolves late, and
+    /// for a while to the previous pod.
     pub(super) async fn candidates(&self, machine: &str) -> Candidates<'_> {
         let all = self.0.iter().map(String::as_str);
         let machine = machine.split('.').next().unwrap_or(machine);

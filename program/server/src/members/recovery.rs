@@ -14,7 +14,8 @@ use crate::directory::check_own;
 #[derive(Debug)]
 pub struct Recovery {
     pub seed: Seed,
-    /// Whether the tokens may have been lost and none is left, so that only the socket will accept requests.
+    /// Whether the tokens may have been lost and none is left, so that only the socket will accept
+    /// requests.
     pub is_locked: bool,
     identity: MemberIdentity,
 }

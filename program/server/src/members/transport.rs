@@ -1,8 +1,8 @@
-//! Connections between members. Each connection carries one question at a time, so a large message never delays a
-//! heartbeat.
+//! Connections between members. Each connection carries one question at a time, so a large message
+//! never delays a heartbeat.
 //!
-//! A frame consists of a tag (1 byte), a length (4 bytes, little-endian), and the data. The tag of a question is its
-//! [`Topic`], and each question gets one answer.
+//! A frame consists of a tag (1 byte), a length (4 bytes, little-endian), and the data. The tag of
+//! a question is its [`Topic`], and each question gets one answer.
 
 use std::collections::HashMap;
 use std::io;
@@ -44,7 +44,8 @@ pub(crate) enum Topic {
     Roster = 5,
 }
 
-/// The tag of an answer that holds a result. An answer with the tag `FAILED` holds the text of an error.
+/// The tag of an answer that holds a result. An answer with the tag `FAILED` holds the text of an
+/// error.
 const DONE: u8 = 0;
 const FAILED: u8 = 1;
 
@@ -53,8 +54,8 @@ pub(crate) const REMOVED: &str = "it has removed this server";
 
 const NO_ADDRESS: &str = "its name has no address";
 
-/// The maximum number of open connections that have not presented the key of a member. The next two limits apply to
-/// each such connection.
+/// The maximum number of open connections that have not presented the key of a member. The next two
+/// limits apply to each such connection.
 const UNAUTHENTICATED_MAX: usize = 128;
 const STRANGER_BYTES_MAX: u32 = 4 << 10;
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,8 +65,8 @@ const IDLE_MAX: usize = 8;
 /// How long a connection from another member may stay idle before it is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// Messages are written and read in parts of this size. The progress of a longer Raft message is recorded in
-/// [`LastProgress`].
+/// Messages are written and read in parts of this size. The progress of a longer Raft message is
+/// recorded in [`LastProgress`].
 const PART_BYTES: usize = 16 << 10;
 
 /// Handles the questions that arrive on a member's port.
@@ -89,8 +90,8 @@ pub(crate) trait QuestionHandler: Clone + Send + Sync + 'static {
 
 type Idle = HashMap<Arc<[u8]>, Vec<TlsStream<TcpStream>>>;
 
-/// For each member, when a part of a long Raft message was last sent to it or received from it. Raft takes that as a
-/// sign of life.
+/// For each member, when a part of a long Raft message was last sent to it or received from it.
+/// Raft takes that as a sign of life.
 #[derive(Debug, Default)]
 struct LastProgress(Mutex<HashMap<Vec<u8>, Instant>>);
 
@@ -131,8 +132,8 @@ impl Links {
         Self { addresses: Arc::new(Addresses::in_file(file)), ..self }
     }
 
-    /// Returns a copy for another runtime. It shares the keys and addresses, but not the connections, which only work
-    /// on the runtime that opened them.
+    /// Returns a copy for another runtime. It shares the keys and addresses, but not the
+    /// connections, which only work on the runtime that opened them.
     pub(crate) fn for_another_runtime(&self) -> Self {
         Self { idle: Arc::default(), ..self.clone() }
     }
@@ -141,7 +142,8 @@ impl Links {
         self.progress.all().get(&*member.key).map(Instant::elapsed)
     }
 
-    /// Sends a question to a member, and again on a new connection if an idle one fails. The caller limits the time.
+    /// Sends a question to a member, and again on a new connection if an idle one fails. The caller
+    /// limits the time.
     pub(crate) async fn ask(
         &self,
         to: &Member,
@@ -159,7 +161,8 @@ impl Links {
         self.exchange(to, Box::pin(self.connect(to)).await?, topic, question).await?
     }
 
-    /// Connects to an address, and returns the key that the server there presents. The caller limits the time.
+    /// Connects to an address, and returns the key that the server there presents. The caller
+    /// limits the time.
     pub(crate) async fn identify(&self, address: &str) -> io::Result<Member> {
         // Cached addresses are not used here, since another server may have them by now.
         let found = self.addresses.look_up(address).await?;
@@ -172,8 +175,8 @@ impl Links {
         Ok(Member { address: address.into(), key, ..Member::default() })
     }
 
-    /// Tries the cached addresses and the results of a new look-up concurrently, and takes the first that presents the
-    /// member's key.
+    /// Tries the cached addresses and the results of a new look-up concurrently, and takes the
+    /// first that presents the member's key.
     async fn connect(&self, to: &Member) -> io::Result<TlsStream<TcpStream>> {
         let known = self.addresses.known(&to.address);
         let attempt = async |address| {
@@ -216,8 +219,8 @@ impl Links {
         TlsConnector::from(Arc::clone(&self.client)).connect(address.ip().into(), stream).await
     }
 
-    /// Sends a question and reads its answer. The outer error is a failure of the connection, the inner one comes from
-    /// the member.
+    /// Sends a question and reads its answer. The outer error is a failure of the connection, the
+    /// inner one comes from the member.
     async fn exchange(
         &self,
         to: &Member,
@@ -272,8 +275,8 @@ pub(crate) fn bind(
     let bound = match listen.or_else(|| address.parse().ok()) {
         Some(address) => net::TcpListener::bind(address),
         None if address.starts_with("localhost:") => net::TcpListener::bind(address),
-        // For a host name, listen on all addresses, since on many machines the machine's own name resolves to a
-        // loopback address.
+        // For a host name, listen on all addresses, since on many machines the machine's own name
+        // resolves to a loopback address.
         None => net::TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))
             .or_else(|_| net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))),
     };

@@ -17,8 +17,9 @@ use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
 use crate::problems::forbidden;
 
-/// The queue keeps the old state of each task that changes before a backup has read it. Once these states take this
-/// much memory, each backup whose client has read nothing for [`STALLED_AFTER`] is aborted.
+/// The queue keeps the old state of each task that changes before a backup has read it. Once these
+/// states take this much memory, each backup whose client has read nothing for [`STALLED_AFTER`] is
+/// aborted.
 const KEPT_BYTES_MAX: u64 = 32 << 20;
 const STALLED_AFTER: Duration = Duration::from_secs(3);
 
@@ -32,7 +33,8 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn backup(call: AuthorizedCall) -> ApiResult<Response> {
-    // A backup contains the environment variables of commands, so a loopback connection without a token is not enough.
+    // A backup contains the environment variables of commands, so a loopback connection without a
+    // token is not enough.
     if call.caller.sponsor().is_none() {
         let detail =
             "a backup is made through the socket of a server, or with a token for the role admin";
@@ -45,8 +47,8 @@ async fn backup(call: AuthorizedCall) -> ApiResult<Response> {
         if let Some(part) = ready!(parts.poll_recv(cx)) {
             return Poll::Ready(Some(part));
         }
-        // If the backup is incomplete, end the stream with an error. That breaks the connection, so the client does not
-        // mistake the backup for a complete one.
+        // If the backup is incomplete, end the stream with an error. That breaks the connection, so
+        // the client does not mistake the backup for a complete one.
         let Some(task) = &mut sending else { return Poll::Ready(None) };
         let is_complete = ready!(Pin::new(task).poll(cx)).unwrap_or(false);
         sending = None;
@@ -55,8 +57,8 @@ async fn backup(call: AuthorizedCall) -> ApiResult<Response> {
     Ok(streamed(BYTES, Body::from_stream(parts)))
 }
 
-/// Sends the parts of a backup, and returns whether all were sent. It runs as a task of its own, since a stalled
-/// response is not polled and could not notice the stall.
+/// Sends the parts of a backup, and returns whether all were sent. It runs as a task of its own,
+/// since a stalled response is not polled and could not notice the stall.
 async fn send(mut backup: Backup, sender: mpsc::Sender<Part>) -> bool {
     loop {
         match timeout(STALLED_AFTER, sender.reserve()).await {

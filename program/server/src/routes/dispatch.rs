@@ -21,8 +21,8 @@ use crate::http::linger::Lingering;
 use crate::http::route::{Route, refuse};
 use crate::server::Server;
 
-/// The header that marks requests of the dashboard. They get 403 instead of 401, because after a 401 the browser would
-/// forget the password of a proxy.
+/// The header that marks requests of the dashboard. They get 403 instead of 401, because after a
+/// 401 the browser would forget the password of a proxy.
 const DASHBOARD: HeaderName = HeaderName::from_static("x-tripod-dashboard");
 
 /// Handles the requests of a listener.
@@ -52,9 +52,9 @@ impl RequestHandler {
 
     /// Handles a request.
     ///
-    /// Requests that add, lease and end tasks are the most frequent. They bypass the router, whose layers are a
-    /// noticeable part of the processor time of a small task. The abortable ones among them get `input` as an
-    /// extension.
+    /// Requests that add, lease and end tasks are the most frequent. They bypass the router, whose
+    /// layers are a noticeable part of the processor time of a small task. The abortable ones among
+    /// them get `input` as an extension.
     pub(crate) async fn answer(
         &self,
         request: Request<Incoming>,

@@ -27,8 +27,8 @@ use crate::server::Server;
 
 const STREAM: &str = "text/event-stream";
 
-/// After this long without an event, the stream sends a comment to keep the connection alive. The time is shorter than
-/// the timeouts of usual proxies.
+/// After this long without an event, the stream sends a comment to keep the connection alive. The
+/// time is shorter than the timeouts of usual proxies.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -82,8 +82,8 @@ struct Subscriber {
 }
 
 impl Subscriber {
-    /// Waits for the next event, or a comment that keeps the connection alive; `None` if the server stops or has lost
-    /// contact with the majority of its cluster.
+    /// Waits for the next event, or a comment that keeps the connection alive; `None` if the server
+    /// stops or has lost contact with the majority of its cluster.
     async fn next(&mut self) -> Option<Bytes> {
         let mut silence = std::pin::pin!(self.server.sleep_while_connected(SILENCE_MAX));
         loop {

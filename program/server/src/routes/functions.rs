@@ -97,7 +97,8 @@ async fn declare_one(
         }
     };
     call.server.kinds.note_schedules(queue, function, Some(&obstacle));
-    // A fault in a schedule must neither remove the schedules that work, nor cost a new function its options.
+    // A fault in a schedule must neither remove the schedules that work, nor cost a new function
+    // its options.
     if !has_schedules {
         let _ = queue.declare(vec![options]).await;
     }

@@ -53,7 +53,8 @@ async fn ready(call: AuthorizedCall) -> ApiResult<Response> {
     Ok(response(TEXT, "ready\n"))
 }
 
-/// Why a member is not ready. The route needs no token, so the text must not name the other members.
+/// Why a member is not ready. The route needs no token, so the text must not name the other
+/// members.
 fn unready_member(cluster: &Cluster) -> Problem {
     match own_status(cluster).and_then(|status| status.trouble) {
         Some(trouble) if cluster.status().spare().is_some() => unavailable(trouble),

@@ -1,7 +1,8 @@
-//! Keeps the last hours of the server's metrics, and answers PromQL queries about them, for example from Grafana.
+//! Keeps the last hours of the server's metrics, and answers PromQL queries about them, for example
+//! from Grafana.
 //!
-//! The routes below `/api/v1` follow the API of Prometheus, including its errors, so the OpenAPI document leaves them
-//! out.
+//! The routes below `/api/v1` follow the API of Prometheus, including its errors, so the OpenAPI
+//! document leaves them out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,16 +24,16 @@ use crate::http::body::unless_interrupted;
 use crate::http::route::refuse;
 use crate::server::Server;
 
-/// The maximum number of samples in a query, about 32 MB. A query that needs more fails. Each listener runs one query
-/// at a time.
+/// The maximum number of samples in a query, about 32 MB. A query that needs more fails. Each
+/// listener runs one query at a time.
 const SAMPLES_MAX: usize = 2_000_000;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 const FORM_BYTES_MAX: usize = 64 << 10;
 const FORM_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The memory limit for the history of the metrics. Beyond it, the oldest points are dropped. A thousand series take
-/// some 10 MiB.
+/// The memory limit for the history of the metrics. Beyond it, the oldest points are dropped. A
+/// thousand series take some 10 MiB.
 const BYTES_MAX: usize = 32 << 20;
 
 /// Records the metrics every second. A failure is only logged.
@@ -65,7 +66,8 @@ pub(crate) fn router(server: &Arc<Server>, listener_kind: ListenerKind) -> Route
     .layer(middleware::from_fn(admit))
 }
 
-/// Checks the caller, and reads the whole form first, so that a slow client does not keep the server from stopping.
+/// Checks the caller, and reads the whole form first, so that a slow client does not keep the
+/// server from stopping.
 async fn authorize(
     server: &Server,
     listener_kind: ListenerKind,

@@ -22,8 +22,8 @@ use crate::server::Server;
 /// How long tasks may wait while none is running before that counts as an incident.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
-/// How long a task may wait for a worker that accepts its kind before that counts as an incident. A short wait is
-/// normal during a deploy.
+/// How long a task may wait for a worker that accepts its kind before that counts as an incident. A
+/// short wait is normal during a deploy.
 const UNKNOWN_AFTER: Duration = Duration::from_secs(30);
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -44,7 +44,8 @@ async fn list(call: AuthorizedCall) -> ApiResult<RatedIncidents> {
         incident(IncidentKind::Schedule, Some(name), detail).rated(Warning)
     }));
     incidents.extend(of_dead_tasks(call.server.queue.queues()));
-    // The sort is stable, so the queue with the most dead tasks stays first among the incidents about dead tasks.
+    // The sort is stable, so the queue with the most dead tasks stays first among the incidents
+    // about dead tasks.
     incidents
         .sort_by_key(|rated| (rated.severity, rated.incident.name.is_some(), rated.incident.kind));
     Ok(RatedIncidents { incidents })
@@ -120,7 +121,8 @@ async fn of_work(server: &Server) -> ApiResult<Vec<RatedIncident>> {
     Ok(incidents)
 }
 
-/// The incidents of queues that have workers, but also tasks of kinds that none of these workers asks for.
+/// The incidents of queues that have workers, but also tasks of kinds that none of these workers
+/// asks for.
 fn of_unknown_kinds(now: Timestamp, table: &Table, known: &KnownKinds) -> Vec<RatedIncident> {
     let of_queue = |queue| {
         let is_neglected = |(kind, due_at): &(&str, Timestamp)| {
@@ -168,7 +170,8 @@ fn counted(count: u32, one: &str) -> String {
     format!("{count} {one}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Describes a queue whose tasks are ready although none is running; `None` if that is not yet an incident.
+/// Describes a queue whose tasks are ready although none is running; `None` if that is not yet an
+/// incident.
 fn describe_stall(now: Timestamp, queue: &QueueInfo, workers: &Workers) -> Option<String> {
     let is_idle = queue.count(TaskState::Running) + queue.count(TaskState::Stopping) == 0;
     let waited = now.since(queue.ready_at.filter(|at| is_idle && *at <= now)?);

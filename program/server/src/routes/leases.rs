@@ -112,8 +112,9 @@ async fn wait_for_tasks(call: &AuthorizedCall, request: &LeaseRequest) -> ApiRes
     call.server.roster.record_request(request);
     let _waiting = call.server.demands.begin(queue, request);
     let _asking = call.server.kinds.begin(queue, request, call.number_in_query("memory_bytes"));
-    // Try without waiting first, so that a ready task is granted even if the wait would end at once. That happens if
-    // the wait is short, or if the client has closed its sending half after the request.
+    // Try without waiting first, so that a ready task is granted even if the wait would end at
+    // once. That happens if the wait is short, or if the client has closed its sending half after
+    // the request.
     let mut leases = queue.try_lease(&wanted).await?;
     if leases.is_empty() && !wait.is_zero() {
         let input: &ClientInput = call.head.extensions.get().expect("the route is abortable");
@@ -129,7 +130,8 @@ async fn wait_for_tasks(call: &AuthorizedCall, request: &LeaseRequest) -> ApiRes
     deliver(&call.server, leases).await
 }
 
-/// Converts the leases that fit in one response and in the memory for responses, and releases the others.
+/// Converts the leases that fit in one response and in the memory for responses, and releases the
+/// others.
 async fn deliver(server: &Server, leases: Vec<queue::Lease>) -> ApiResult<Vec<Lease>> {
     let mut fitting = Vec::new();
     let mut all_bytes = 0;

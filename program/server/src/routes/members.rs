@@ -39,8 +39,8 @@ fn cluster(call: &AuthorizedCall) -> Result<&Cluster, Problem> {
     call.server.cluster().ok_or_else(|| Problem::new(ProblemKind::Membership, detail))
 }
 
-/// The cluster, if the caller may change its members. A member can run commands on all others, so a loopback connection
-/// without a token is not enough.
+/// The cluster, if the caller may change its members. A member can run commands on all others, so a
+/// loopback connection without a token is not enough.
 fn for_admin(call: &AuthorizedCall) -> Result<&Cluster, Problem> {
     let detail =
         "members are changed through the socket of a server, or with a token for the role admin";

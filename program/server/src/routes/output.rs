@@ -60,7 +60,8 @@ async fn output(call: AuthorizedCall) -> ApiResult<Response> {
         is_err: range.stream == Stream::Err,
         from: range.from,
     };
-    // Check first that the output is available. Once the response has begun, an error can only cut it off.
+    // Check first that the output is available. Once the response has begun, an error can only cut
+    // it off.
     if call.server.membership.is_some() && task.attempts > 0 {
         let (part, _) = fetch(&call.server, &task, position).await.map_err(unavailable)?;
         let is_joined = stored_command(&task).is_some_and(|stored| !stored.command.splits_output);
@@ -110,7 +111,8 @@ impl OutputReader {
             // Read the state of the task before the file. Otherwise, output that was written
             // shortly before its end could be missed.
             let task = self.server.queue.task(TaskId::new(self.position.task));
-            // A command whose lease was released runs again under the same attempt number, with new output.
+            // A command whose lease was released runs again under the same attempt number, with new
+            // output.
             if let Some(task) = &task
                 && let Some(token) = last_token(task)
                 && self.lease.replace(token).is_some_and(|old| old != token)
@@ -137,7 +139,8 @@ impl OutputReader {
             if !self.follows || !self.may_continue(task.as_ref()) {
                 return Ok(None);
             }
-            // An error cuts the response off, so that the client does not take it for the whole output.
+            // An error cuts the response off, so that the client does not take it for the whole
+            // output.
             if self.server.is_stopping() {
                 return Err(io::Error::other("the server is stopping"));
             }
@@ -157,8 +160,8 @@ impl OutputReader {
     }
 }
 
-/// The token of a task's current lease. A short lease can begin and end between two polls, so the token that ended the
-/// last attempt counts too.
+/// The token of a task's current lease. A short lease can begin and end between two polls, so the
+/// token that ended the last attempt counts too.
 fn last_token(task: &TaskInfo) -> Option<u64> {
     let ended = task.end.as_ref().map(|end| end.token).filter(|token| *token != 0);
     task.lease.as_ref().map(|lease| lease.token).or(ended)
@@ -178,7 +181,8 @@ impl OutputPosition {
     }
 }
 
-/// Reads a part of the output from the member that has run the command, or from any member if that is unknown.
+/// Reads a part of the output from the member that has run the command, or from any member if that
+/// is unknown.
 async fn fetch(
     server: &Server,
     task: &TaskInfo,
@@ -217,7 +221,8 @@ async fn fetch(
     Ok((Vec::new(), position.from))
 }
 
-/// The member that has run the last attempt; `None` if the task does not record it, as after a cancellation.
+/// The member that has run the last attempt; `None` if the task does not record it, as after a
+/// cancellation.
 fn last_member(server: &Server, task: &TaskInfo) -> Option<String> {
     let pinned =
         task.queue.split_once('@').map(|(_, member)| member).filter(|member| *member != ANY_MEMBER);
@@ -242,7 +247,8 @@ pub(crate) async fn answer(server: &Server, question: &[u8]) -> io::Result<Vec<u
     Ok([&from.to_le_bytes()[..], &part].concat())
 }
 
-/// Reads the next part of the first of `files` that exists, and advances `from`; empty at the end of the file.
+/// Reads the next part of the first of `files` that exists, and advances `from`; empty at the end
+/// of the file.
 fn read(files: &[PathBuf], from: &mut u64) -> io::Result<Vec<u8>> {
     let is_missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
     let file = files.iter().map(File::open).find(|file| !file.as_ref().is_err_and(is_missing));

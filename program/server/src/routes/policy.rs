@@ -1,8 +1,8 @@
 //! Checks and converts the policy of a queue.
 //!
-//! A *notice* is a task that a queue adds to report dead or late tasks, and its *recipient* is a queue or a command. A
-//! command is stored as a recipient that names a queue of commands, with the command itself in the extra fields that
-//! each notice gets.
+//! A *notice* is a task that a queue adds to report dead or late tasks, and its *recipient* is a
+//! queue or a command. A command is stored as a recipient that names a queue of commands, with the
+//! command itself in the extra fields that each notice gets.
 
 use std::time::Duration;
 
@@ -17,11 +17,12 @@ use crate::commands::command_queue::{self, StoredCommand};
 use crate::http::handler::AuthorizedCall;
 use crate::problems::invalid;
 
-/// The time limit of a command that handles a notice. Without it, a command that hangs would occupy one more job slot
-/// each minute.
+/// The time limit of a command that handles a notice. Without it, a command that hangs would occupy
+/// one more job slot each minute.
 const TIMEOUT_MS: u64 = 60_000;
 
-/// Checks a policy that replaces `old`. If either has a command, the caller must be allowed to add commands.
+/// Checks a policy that replaces `old`. If either has a command, the caller must be allowed to add
+/// commands.
 pub(super) fn accept(
     call: &AuthorizedCall,
     old: &queue::Policy,
@@ -46,8 +47,8 @@ fn accept_recipient(
         }
         Recipient::Queue(name) => Ok(queue::Recipient::new(name)),
         Recipient::Command(command) => {
-            // In a cluster, let any member run the command, since the member that got this request may be the one that
-            // fails.
+            // In a cluster, let any member run the command, since the member that got this request
+            // may be the one that fails.
             let queue = call
                 .server
                 .name()

@@ -1,4 +1,5 @@
-//! The route that previews a change of many tasks: which tasks match, and which side effects it has.
+//! The route that previews a change of many tasks: which tasks match, and which side effects it
+//! has.
 
 use tripod::queue::{DurableQueue, QueueError, QueueInfo, Search, TaskId, TaskState};
 use tripod_api::{Overflow, Preview, PreviewRequest, ProblemKind};
@@ -58,7 +59,8 @@ fn find(
     })
 }
 
-/// How many tasks a queue would drop from its history if `tasks` more were cancelled; `None` if they all fit.
+/// How many tasks a queue would drop from its history if `tasks` more were cancelled; `None` if
+/// they all fit.
 fn overflow(queue: &QueueInfo, tasks: u32) -> Option<Overflow> {
     let tasks_max = queue.settings.history.tasks_max;
     let kept = queue.count(TaskState::Succeeded) + queue.count(TaskState::Cancelled);

@@ -24,12 +24,13 @@ use crate::kinds::KnownKinds;
 use crate::problems::{self, forbidden, invalid};
 use crate::{convert, hooks};
 
-/// How long a task that has outgrown its worker is delayed, so that a larger worker gets it. A request of `tripod work`
-/// waits for a second. So after this delay the small worker's request is the newest, and any other worker is served
-/// first.
+/// How long a task that has outgrown its worker is delayed, so that a larger worker gets it. A
+/// request of `tripod work` waits for a second. So after this delay the small worker's request is
+/// the newest, and any other worker is served first.
 const OUTGROWN_PAUSE_MS: u64 = 2_100;
 
-/// The queue's answer to one claim, the part of a request that names a task and the token of its lease.
+/// The queue's answer to one claim, the part of a request that names a task and the token of its
+/// lease.
 type Answer = Result<TaskState, QueueError>;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -104,7 +105,8 @@ async fn fail(call: AuthorizedCall, request: Failures) -> ApiResult<TaskAnswers>
         {
             let note = format!("{}{bytes}", hints::OUTGREW_STEP);
             let then = AfterSave::Release { delay_ms: OUTGROWN_PAUSE_MS, children: Vec::new() };
-            // A worker that only reads the note of an earlier one has not started the task, and reports no peak.
+            // A worker that only reads the note of an earlier one has not started the task, and
+            // reports no peak.
             let remark = remark.reason(error).unstarted(held.memory_peak_bytes.is_none());
             return queue
                 .remarking([(claim.task, remark)])
@@ -137,7 +139,8 @@ async fn release(call: AuthorizedCall, request: Releases) -> ApiResult<TaskAnswe
     request.claims.iter().try_for_each(|held| allow_children(&call, held))?;
     let answers = join_all(claims.own.iter().zip(request.claims).map(async |(claim, held)| {
         let queue = &queue.remarking([remark(&held)]);
-        // If the task does not exist, send a plain release too, so that the queue reports the refusal.
+        // If the task does not exist, send a plain release too, so that the queue reports the
+        // refusal.
         let Some(parent) = queue.task(claim.task).filter(|_| !is_plain(&held)) else {
             return Ok(give_back(queue, &[*claim], held.unstarted).await?.remove(0)?);
         };
@@ -164,14 +167,14 @@ async fn give_back(
     if is_unstarted { queue.decline(claims).await } else { queue.release(claims).await }
 }
 
-/// Whether a release only returns the task, without steps, children or a delay. A cluster accepts such a release even
-/// during an upgrade.
+/// Whether a release only returns the task, without steps, children or a delay. A cluster accepts
+/// such a release even during an upgrade.
 fn is_plain(held: &Release) -> bool {
     held.steps.is_empty() && held.children.is_empty() && held.delay_ms.unwrap_or(0) == 0
 }
 
-/// A worker may add children to the queue of their parent, and to others only if it may add tasks. The payload of a
-/// child must never reach a queue of commands.
+/// A worker may add children to the queue of their parent, and to others only if it may add tasks.
+/// The payload of a child must never reach a queue of commands.
 fn allow_children(call: &AuthorizedCall, held: &Release) -> Result<(), Problem> {
     let own =
         call.server.queue.look(|table| Some(table.state_of(TaskId::new(held.task))?.0.clone()));
@@ -214,8 +217,9 @@ fn each(answers: Answers) -> impl Iterator<Item = Answer> {
 pub(super) struct Claims {
     /// The claims that the worker has sent.
     sent: Vec<Claim>,
-    /// The claims to pass to the queue. A claim on another caller's lease gets the token 0, which no lease has. So the
-    /// queue refuses it, even if a lease with the guessed token begins at this moment.
+    /// The claims to pass to the queue. A claim on another caller's lease gets the token 0, which
+    /// no lease has. So the queue refuses it, even if a lease with the guessed token begins at this
+    /// moment.
     own: Vec<Claim>,
 }
 
@@ -227,8 +231,8 @@ impl Claims {
     ) -> ApiResult<Self> {
         let claim = |(task, token)| Claim { task: TaskId::new(task), token };
         let sent: Vec<_> = sent.iter().map(task_and_token).map(claim).collect();
-        // A lease's token is the index of the log entry that granted it. If that happened through another member, this
-        // one may be behind.
+        // A lease's token is the index of the log entry that granted it. If that happened through
+        // another member, this one may be behind.
         if let Some(cluster) = call.server.cluster()
             && sent.iter().map(|claim| claim.token).max() > Some(cluster.index())
         {
@@ -261,8 +265,8 @@ impl Claims {
         self.answers(each(queue.complete_all(results.collect()).await?))
     }
 
-    /// Passes the memory peaks of valid leases to the metrics. Call it before the leases end, since their tasks may be
-    /// gone afterwards.
+    /// Passes the memory peaks of valid leases to the metrics. Call it before the leases end, since
+    /// their tasks may be gone afterwards.
     fn note_memory(&self, call: &AuthorizedCall, peaks: impl Iterator<Item = Option<u64>>) {
         let reported = self.own.iter().zip(peaks).filter_map(|(claim, peak)| Some((*claim, peak?)));
         let mut reported = reported.peekable();
@@ -281,8 +285,8 @@ impl Claims {
         combine(self.answers(answers)?)
     }
 
-    /// Converts the queue's answers. An error that concerns one claim goes into that claim's answer; any other error
-    /// fails the whole request.
+    /// Converts the queue's answers. An error that concerns one claim goes into that claim's
+    /// answer; any other error fails the whole request.
     fn answers(&self, answers: impl IntoIterator<Item = Answer>) -> ApiResult<Vec<TaskAnswer>> {
         let answers =
             self.sent.iter().zip(answers).map(|(&Claim { task, token }, answer)| match answer {
@@ -305,8 +309,9 @@ impl Claims {
     }
 }
 
-/// Returns `claim` if its lease belongs to `caller`, or to nobody because it was taken without an access token, or if
-/// that lease has already ended its task's attempt. Otherwise returns a claim that matches no lease.
+/// Returns `claim` if its lease belongs to `caller`, or to nobody because it was taken without an
+/// access token, or if that lease has already ended its task's attempt. Otherwise returns a claim
+/// that matches no lease.
 fn restrict_to_owner(table: &Table, claim: Claim, caller: Option<u64>) -> Claim {
     let is_own = match table.lease_of(claim) {
         Some(lease) => lease.owner.is_none() || lease.owner == caller,
@@ -336,7 +341,8 @@ mod tests {
             [Some(7), Some(8), None].map(|caller| counts(claim, caller)),
             [true, false, false]
         );
-        // A guess of the next lease is refused, even if that lease begins before the queue gets the claim.
+        // A guess of the next lease is refused, even if that lease begins before the queue gets the
+        // claim.
         for guess in [
             Claim { token: claim.token + 1, ..claim },
             Claim { task: TaskId::new(id.get() + 1), ..claim },

@@ -41,8 +41,8 @@ fn find(call: &AuthorizedCall) -> Option<ScheduleInfo> {
     call.server.queue.look(|table| table.schedules().find(|known| *known.name == *name))
 }
 
-/// The schedule that the path names. A schedule that adds commands can be changed only by a caller who may add
-/// commands.
+/// The schedule that the path names. A schedule that adds commands can be changed only by a caller
+/// who may add commands.
 fn changeable(call: &AuthorizedCall) -> Result<&str, Problem> {
     if let Some(schedule) = find(call) {
         command_queue::allow_change(&call.caller, &schedule.queue)?;

@@ -1,4 +1,5 @@
-//! The routes that show the steps and family of a task, and the outcomes of its children and dependencies.
+//! The routes that show the steps and family of a task, and the outcomes of its children and
+//! dependencies.
 
 use tripod::queue::{self, DurableQueue, EndInfo, TaskId, TaskInfo, TaskState};
 use tripod_api::{Family, Outcome, Outcomes, QueryError, Step, Steps};
@@ -80,7 +81,8 @@ struct TaskOutcome<'a> {
 }
 
 impl<'a> OutcomePage<'a> {
-    /// Reads the outcomes of the tasks in `after` and of the children in `steps`, without the first `cursor` of them.
+    /// Reads the outcomes of the tasks in `after` and of the children in `steps`, without the first
+    /// `cursor` of them.
     pub(super) fn read(
         queue: &DurableQueue,
         after: &[TaskId],
@@ -113,8 +115,8 @@ impl<'a> OutcomePage<'a> {
     }
 
     pub(super) fn into_outcomes(self) -> Outcomes {
-        // List every step that has added children, even an empty list of them, so that the worker sees that the step is
-        // done.
+        // List every step that has added children, even an empty list of them, so that the worker
+        // sees that the step is done.
         let groups = self.steps.iter().filter(|step| step.result().is_none());
         let children = groups.map(|step| (step.name.to_string(), Vec::new())).collect();
         let mut all = Outcomes { inputs: Vec::new(), children, next: self.next };

@@ -32,8 +32,8 @@ const WAIT: Duration = Duration::from_secs(30);
 /// The longest wait that a request may ask for. A request for a longer wait is refused.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The longest time that a request really waits, even if it asks for more. Proxies such as nginx give up after a minute
-/// by default.
+/// The longest time that a request really waits, even if it asks for more. Proxies such as nginx
+/// give up after a minute by default.
 pub(crate) const WAIT_LONGEST: Duration = Duration::from_secs(55);
 
 const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
@@ -178,7 +178,8 @@ async fn add_once(queue: &DurableQueue, given: &GivenTask, key: &str) -> ApiResu
     Ok(convert::added(&added))
 }
 
-/// Whether the task `first` has the same kind as the requested `task`, and the same payload if that is still stored.
+/// Whether the task `first` has the same kind as the requested `task`, and the same payload if that
+/// is still stored.
 fn is_same(first: &TaskInfo, task: &NewTask) -> bool {
     let kind = task.kind.as_ref().unwrap_or(&task.queue);
     let is_kept = !first.payload.is_empty();
@@ -201,8 +202,9 @@ async fn add_all(queue: &DurableQueue, mut tasks: Vec<GivenTask>) -> ApiResult<V
     Ok(added.iter().map(convert::added).collect())
 }
 
-/// Adds the kind to the idempotency key of a task, if a task of another kind has taken that key. Otherwise this task would
-/// never run, and its caller would get the other one's result. Returns whether the key has changed.
+/// Adds the kind to the idempotency key of a task, if a task of another kind has taken that key.
+/// Otherwise this task would never run, and its caller would get the other one's result. Returns
+/// whether the key has changed.
 fn separate_key(queue: &DurableQueue, task: &mut NewTask) -> bool {
     let kind = task.kind.as_ref().unwrap_or(&task.queue);
     let Some(unique) = task.unique.as_mut().filter(|it| it.key.starts_with(IDEMPOTENCY_KEY)) else {
@@ -257,8 +259,8 @@ async fn find(
     Ok((page.tasks, page.next.map(TaskId::get)))
 }
 
-/// Runs a search on a blocking thread. It takes about 30 ms for a million tasks, and would otherwise block the other
-/// requests of this thread.
+/// Runs a search on a blocking thread. It takes about 30 ms for a million tasks, and would
+/// otherwise block the other requests of this thread.
 pub(crate) async fn search_off_thread<T: Send + 'static>(
     call: &AuthorizedCall,
     search: impl FnOnce(&DurableQueue) -> Result<T, QueueError> + Send + 'static,
@@ -273,8 +275,8 @@ pub(crate) fn search_of(call: &AuthorizedCall) -> ApiResult<queue::Search> {
     Ok(to_search(call, &TaskQuery::from_query(call.query())?))
 }
 
-/// Converts a query to a search. The payload of a command contains the values of its variables, so it is searched only
-/// for callers who may see them.
+/// Converts a query to a search. The payload of a command contains the values of its variables, so
+/// it is searched only for callers who may see them.
 fn to_search(call: &AuthorizedCall, search: &TaskQuery) -> queue::Search {
     let mut filter = search.filter.clone();
     if let Some(queue) = &mut filter.queue {
@@ -292,7 +294,8 @@ fn to_search(call: &AuthorizedCall, search: &TaskQuery) -> queue::Search {
     }
 }
 
-/// Reads something about the task that the path names. `read` returns `None` if there is no such task.
+/// Reads something about the task that the path names. `read` returns `None` if there is no such
+/// task.
 pub(crate) fn look_up<T>(
     call: &AuthorizedCall,
     read: impl FnOnce(&Table, TaskId) -> Option<T>,
@@ -405,8 +408,8 @@ async fn change(
     Ok(TaskAnswers { next, ..combine(answers.collect())? })
 }
 
-/// Drops the tasks that no longer match the query of the request, because they have changed since the client selected
-/// them.
+/// Drops the tasks that no longer match the query of the request, because they have changed since
+/// the client selected them.
 async fn still_matching(call: &AuthorizedCall, ids: Vec<TaskId>) -> ApiResult<Vec<TaskId>> {
     // Unknown parameters are ignored, since earlier releases accepted them here.
     let is_known =
@@ -426,15 +429,15 @@ fn refused(call: &AuthorizedCall, ids: &[TaskId]) -> Vec<Option<Problem>> {
     };
     let refuse = |table: &Table, id| match table.state_of(id) {
         Some((queue, _)) => is_command_queue(queue).then(|| problem.clone()),
-        // Refuse an unknown ID here rather than in the queue, since a command may get that ID before the change is
-        // made.
+        // Refuse an unknown ID here rather than in the queue, since a command may get that ID
+        // before the change is made.
         None => Some(unknown(id)),
     };
     call.server.queue.look(|table| ids.iter().map(|id| refuse(table, *id)).collect())
 }
 
-/// Combines the results for several tasks. If the request has only one task, a problem with it is returned as the
-/// request's error.
+/// Combines the results for several tasks. If the request has only one task, a problem with it is
+/// returned as the request's error.
 pub(crate) fn combine(mut answers: Vec<TaskAnswer>) -> ApiResult<TaskAnswers> {
     if let [only] = &mut answers[..]
         && let Some(problem) = only.problem.take()

@@ -1,4 +1,5 @@
-//! The routes that explain why a task is not running, how its starts have ended, and what waits for it.
+//! The routes that explain why a task is not running, how its starts have ended, and what waits for
+//! it.
 
 use std::time::{Duration, SystemTime};
 
@@ -101,8 +102,8 @@ async fn why(call: AuthorizedCall) -> ApiResult<Why> {
     let is_command = *task.queue == *call.server.command_queue();
     let mut reasons: Vec<_> = reasons.iter().map(reason).collect();
     let command_error = call.server.command_error.borrow().clone();
-    // If this server cannot run commands, a task that shows as running is only still leased by an earlier server
-    // process.
+    // If this server cannot run commands, a task that shows as running is only still leased by an
+    // earlier server process.
     let is_due = matches!(state, queue::TaskState::Queued | queue::TaskState::Running);
     if let Some(error) = command_error.filter(|_| is_command && is_due) {
         let detail = format!("waiting until the server can run commands: {error}");
@@ -134,7 +135,8 @@ async fn why(call: AuthorizedCall) -> ApiResult<Why> {
     Ok(Why { task: task.id.get(), state: convert::state(state), reasons })
 }
 
-/// Returns a phrase if a task that `blocked` waits for, directly or through others, cannot end without an operator.
+/// Returns a phrase if a task that `blocked` waits for, directly or through others, cannot end
+/// without an operator.
 fn what_blocks_for_good(table: &Table, blocked: &TaskInfo, known: &KnownKinds) -> Option<String> {
     table.awaited(blocked.id, DEPENDENTS_MAX).into_iter().find_map(|id| {
         let task = table.task(id)?;
@@ -152,8 +154,8 @@ fn what_blocks_for_good(table: &Table, blocked: &TaskInfo, known: &KnownKinds) -
     })
 }
 
-/// Returns a phrase if there is no worker for a task, or if the present ones do not accept its kind or lack the memory
-/// for it.
+/// Returns a phrase if there is no worker for a task, or if the present ones do not accept its kind
+/// or lack the memory for it.
 fn what_workers_lack(table: &Table, task: &TaskInfo, known: &KnownKinds) -> Option<String> {
     if is_command_queue(&task.queue) {
         return None;

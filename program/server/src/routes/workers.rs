@@ -1,4 +1,5 @@
-//! The routes that list the workers of this server and of the other members, and the queues that they ask for.
+//! The routes that list the workers of this server and of the other members, and the queues that
+//! they ask for.
 
 use futures_util::future::join_all;
 use tripod_api::work::WorkerStatus;

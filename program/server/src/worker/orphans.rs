@@ -1,8 +1,8 @@
 //! The leader's handling of the commands of a member that has stopped renewing their leases.
 //!
-//! An expired lease would use up an attempt, and most commands have only one. So the leader renews the lease of a
-//! command that only the lost member may run, since it may still be running. Other commands return to their queue, late
-//! enough for the lost member to have stopped them.
+//! An expired lease would use up an attempt, and most commands have only one. So the leader renews
+//! the lease of a command that only the lost member may run, since it may still be running. Other
+//! commands return to their queue, late enough for the lost member to have stopped them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,12 @@ use super::{LEASE, leases_in, release_interrupted};
 use crate::members::own_status;
 use crate::server::Server;
 
-/// How often a member renews the lease of a command, and how often the leader looks for leases that were not renewed.
+/// How often a member renews the lease of a command, and how often the leader looks for leases that
+/// were not renewed.
 pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(4);
 
-/// After this long without a renewal, a member terminates a command that others can run, which takes up to 5 s.
+/// After this long without a renewal, a member terminates a command that others can run, which
+/// takes up to 5 s.
 pub(crate) const STOP_AFTER: Duration = Duration::from_secs(20);
 
 /// After this long without a renewal, the leader renews or releases the lease.

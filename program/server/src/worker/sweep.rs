@@ -13,8 +13,8 @@ use tripod_api::is_command_queue;
 use crate::commands::output_log;
 use crate::server::Server;
 
-/// The longest time between two sweeps. It is needed because removals go unnoticed under a steady load, when tasks end
-/// as fast as others are removed.
+/// The longest time between two sweeps. It is needed because removals go unnoticed under a steady
+/// load, when tasks end as fast as others are removed.
 const SWEEP_EVERY: Duration = Duration::from_secs(3_600);
 
 /// How often to check whether tasks were removed, as by `tripod prune` here or at another member.
@@ -28,7 +28,8 @@ pub(crate) async fn sweep_output(server: Arc<Server>) {
     while !server.is_stopping() {
         let queue = server.queue.clone();
         let folder = server.output.clone();
-        // Catch up first. A member that is behind may not know a task yet, and would remove its output.
+        // Catch up first. A member that is behind may not know a task yet, and would remove its
+        // output.
         if let Some(cluster) = server.cluster()
             && cluster.catch_up().await.is_err()
         {

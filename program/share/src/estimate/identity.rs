@@ -1,5 +1,5 @@
-//! The identity by which similar commands are found: the repository, the place in it, the program with its verb, and
-//! the other words.
+//! The identity by which similar commands are found: the repository, the place in it, the program
+//! with its verb, and the other words.
 
 use std::ffi::OsString;
 use std::fs;
@@ -47,8 +47,8 @@ impl CommandIdentity {
         }
     }
 
-    /// How similar two commands are: 3 for the same command, 2 for the same words in another worktree, 1 for the same verb,
-    /// and otherwise 0.
+    /// How similar two commands are: 3 for the same command, 2 for the same words in another
+    /// worktree, 1 for the same verb, and otherwise 0.
     pub(super) fn likeness(&self, other: &Self) -> usize {
         let is_same_verb = (self.project, self.verb) == (other.project, other.verb);
         let levels = [is_same_verb, self.words == other.words, self.directory == other.directory];
@@ -56,7 +56,8 @@ impl CommandIdentity {
     }
 }
 
-/// Whether the command only prints a version, its help or a setting, as editors and scripts ask it to.
+/// Whether the command only prints a version, its help or a setting, as editors and scripts ask it
+/// to.
 pub(crate) fn is_query(words: &[OsString]) -> bool {
     let words: Option<Vec<&str>> = words.iter().map(|word| word.to_str()).collect();
     let Some([program, arguments @ ..]) = words.as_deref() else { return false };
@@ -77,8 +78,8 @@ pub(crate) fn is_query(words: &[OsString]) -> bool {
     )
 }
 
-/// The program and its verb, such as `cargo test`, `npm run build`, `python3 train.py` or `sh` with its script.
-/// Options, numbers and assignments do not count as verbs.
+/// The program and its verb, such as `cargo test`, `npm run build`, `python3 train.py` or `sh` with
+/// its script. Options, numbers and assignments do not count as verbs.
 fn program_and_verb(words: &[String]) -> Vec<&str> {
     let is_operand = |word: &&str| {
         let is_setting = word.contains('=') && !word.contains(' ');
@@ -98,7 +99,8 @@ fn program_and_verb(words: &[String]) -> Vec<&str> {
     found
 }
 
-/// The directory with the objects of git, if `root` is the top of a worktree (gitrepository-layout(5)).
+/// The directory with the objects of git, if `root` is the top of a worktree
+/// (gitrepository-layout(5)).
 fn repository_at(root: &Path) -> Option<PathBuf> {
     let entry = root.join(".git");
     if !entry.metadata().ok()?.is_file() {

@@ -1,7 +1,8 @@
 //! The stored peaks of the jobs of builds.
 //!
-//! `NN.peaks` lies beside [`NN.runs`](super::runs), and has [the format of `learned-peaks`](peaks_file). The upper half of a
-//! kind comes from the hash of the project, and the lower half from the hash of the program's name.
+//! `NN.peaks` lies beside [`NN.runs`](super::runs), and has [the format of
+//! `learned-peaks`](peaks_file). The upper half of a kind comes from the hash of the project, and
+//! the lower half from the hash of the program's name.
 
 use std::io;
 
@@ -29,7 +30,8 @@ impl JobPeaks {
         Features { kind, arguments, input_bytes: 0 }
     }
 
-    /// Reads the file into `peaks` at the first call. A command that has no jobs to coordinate is spared that work.
+    /// Reads the file into `peaks` at the first call. A command that has no jobs to coordinate is
+    /// spared that work.
     pub(crate) fn load_once(&mut self, peaks: &mut Peaks) {
         if !std::mem::replace(&mut self.is_loaded, true)
             && let Some(file) = &self.file

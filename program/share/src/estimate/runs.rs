@@ -1,8 +1,9 @@
 //! The files of earlier runs. All runs of a project are in one file, so a start reads only one.
 //!
-//! `~/.local/share/tripod/learned-share/NN.runs` has the runs of the projects whose hash is `NN` modulo 64: the bytes
-//! `TRIPODR1`, up to 1024 runs with the oldest first, and a CRC-32C of all that. A damaged file counts as empty.
-//! Numbers are little-endian, and a run consists of nine 64-bit fields:
+//! `~/.local/share/tripod/learned-share/NN.runs` has the runs of the projects whose hash is `NN`
+//! modulo 64: the bytes `TRIPODR1`, up to 1024 runs with the oldest first, and a CRC-32C of all
+//! that. A damaged file counts as empty. Numbers are little-endian, and a run consists of nine
+//! 64-bit fields:
 //!
 //! | field | content |
 //! |---|---|
@@ -10,11 +11,12 @@
 //! | 5 | 0 for a complete run, 1 for a killed one, 2 for a mark of `forget` |
 //! | 6 to 9 | the end since 1970, the duration, the peak in bytes, and the processor time; times are in milliseconds |
 //!
-//! A record with a 3 in field 5 is a note on the run before it, which older releases skip. Field 8 is the peak outside of
-//! the jobs that can wait, and field 9 is 1 if the jobs did not fit together.
+//! A record with a 3 in field 5 is a note on the run before it, which older releases skip. Field 8
+//! is the peak outside of the jobs that can wait, and field 9 is 1 if the jobs did not fit
+//! together.
 //!
-//! The files named only `NN` have an older format, without single runs. They are used for a command that has neither a
-//! run nor a mark in the `.runs` file.
+//! The files named only `NN` have an older format, without single runs. They are used for a command
+//! that has neither a run nor a mark in the `.runs` file.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -32,7 +34,8 @@ const MAGIC: &[u8; 8] = b"TRIPODR1";
 const FILES: u64 = 64;
 const FIELDS: usize = 9;
 const NOTE: u64 = 3;
-/// How many runs are kept of one command in one directory. `RUNS_MAX` limits the runs in a whole file.
+/// How many runs are kept of one command in one directory. `RUNS_MAX` limits the runs in a whole
+/// file.
 const RUNS_OF_COMMAND_MAX: usize = 32;
 const RUNS_MAX: usize = 1024;
 
@@ -41,8 +44,8 @@ pub(super) enum RunEnding {
     Complete = 0,
     /// The run was ended early, so it might have needed more memory.
     Killed = 1,
-    /// Not a run, but a mark that `tripod share forget` has left. It hides the estimates in the files of the older
-    /// format.
+    /// Not a run, but a mark that `tripod share forget` has left. It hides the estimates in the
+    /// files of the older format.
     Forgotten = 2,
 }
 
@@ -92,7 +95,8 @@ impl RunFile {
         self.0.with_extension("peaks")
     }
 
-    /// Keeps other callers from changing the runs and the peaks, until the returned file is dropped.
+    /// Keeps other callers from changing the runs and the peaks, until the returned file is
+    /// dropped.
     pub(super) fn lock(&self) -> io::Result<File> {
         private::create_folders(self.0.parent().unwrap_or(&self.0))?;
         let lock = private::open_own(

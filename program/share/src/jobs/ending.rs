@@ -1,4 +1,5 @@
-//! Ends a job or a whole build for lack of memory, in such a way that the build tool removes half-written targets.
+//! Ends a job or a whole build for lack of memory, in such a way that the build tool removes
+//! half-written targets.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,15 +26,17 @@ pub(super) struct Kills {
     runners: BTreeMap<i32, Option<ExitStatus>>,
     /// Whether a job was killed that no test runner could repeat.
     is_final: bool,
-    /// The number of the job with the largest process, which the kernel would kill first, and that process.
+    /// The number of the job with the largest process, which the kernel would kill first, and that
+    /// process.
     largest: Option<(u64, i32, KillDetector)>,
 }
 
 impl Jobs {
-    /// Ends the largest job, if it is part of a build or a test run whose jobs hold most of the command's `used_bytes`. The
-    /// command has begun with the process `first`.
+    /// Ends the largest job, if it is part of a build or a test run whose jobs hold most of the
+    /// command's `used_bytes`. The command has begun with the process `first`.
     ///
-    /// Like the kernel, it kills only the job's largest process, so that the rest of the recipe can clean up.
+    /// Like the kernel, it kills only the job's largest process, so that the rest of the recipe can
+    /// clean up.
     pub(crate) fn end_largest(&mut self, used_bytes: u64, first: i32) -> Option<JobSize> {
         let bytes_of = |number: &u64| self.accounts[*number].used_bytes;
         let (&number, job) = self.jobs.iter().max_by_key(|(number, _)| bytes_of(number))?;
@@ -47,8 +50,8 @@ impl Jobs {
         {
             return None;
         }
-        // A recipe must not succeed after a kill, or the next build would take a wrong target for finished. But a recipe
-        // that runs the test runner is right if the runner is.
+        // A recipe must not succeed after a kill, or the next build would take a wrong target for
+        // finished. But a recipe that runs the test runner is right if the runner is.
         let is_below_runner =
             |it: &FamilyProcess| runner.is_none() || self.runner_of(it.process.pid).is_some();
         if let Some((recipe, tool)) =
@@ -92,7 +95,8 @@ impl Jobs {
             || self.kills.runners.keys().any(|pid| self.family.get(*pid).is_some())
     }
 
-    /// Whether only tests were killed, and their runners have succeeded all the same, as by repeating them.
+    /// Whether only tests were killed, and their runners have succeeded all the same, as by
+    /// repeating them.
     pub(crate) fn have_runners_made_up(&self) -> bool {
         let Kills { runners, is_final, .. } = &self.kills;
         !is_final
@@ -100,7 +104,8 @@ impl Jobs {
             && runners.values().all(|it| *it == Some(ExitStatus::Code(0)))
     }
 
-    /// Takes the news that `signal` has stopped the process or thread `pid`, which is not the command's first process.
+    /// Takes the news that `signal` has stopped the process or thread `pid`, which is not the
+    /// command's first process.
     pub(crate) fn note_stop(&self, pid: i32, signal: i32) {
         if self.kills.runners.contains_key(&pid) {
             kill_at_exit::pass_on(pid, signal);
@@ -152,7 +157,8 @@ impl Jobs {
         self.note_kill(number)
     }
 
-    /// Prepares the kill of a whole build: kills all but its build tools, and gives the tools a moment to clean up.
+    /// Prepares the kill of a whole build: kills all but its build tools, and gives the tools a
+    /// moment to clean up.
     pub(crate) fn end_tools(&mut self, tree: &mut Tree) {
         if !self.has_tool() {
             return;
@@ -167,7 +173,8 @@ impl Jobs {
         self.release();
         self.carry_out(tree, |_| {});
         tree.resume(Instant::now());
-        // A walk through the tree can miss a tool whose killed parent is just handing it over to this process.
+        // A walk through the tree can miss a tool whose killed parent is just handing it over to
+        // this process.
         self.family
             .all()
             .filter(|it| it.is_tool())

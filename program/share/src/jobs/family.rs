@@ -1,8 +1,9 @@
 //! Divides the processes of a command into jobs.
 //!
-//! A job is a process that needs memory, its *head*, together with all processes below it. So `rustc` and its linker are one
-//! job. A pipeline is one job too, since its stages cannot end without each other. Build tools belong to no job, and
-//! neither does any other process that runs several jobs at once.
+//! A job is a process that needs memory, its *head*, together with all processes below it. So
+//! `rustc` and its linker are one job. A pipeline is one job too, since its stages cannot end
+//! without each other. Build tools belong to no job, and neither does any other process that runs
+//! several jobs at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -26,7 +27,8 @@ const PREPARATION_TIME_MAX: Duration = Duration::from_millis(500);
 pub(super) struct FamilyProcess {
     pub(super) process: Process,
     pub(super) program: Program,
-    /// Counts the programs of the command in the order of their appearance. Unlike an ID, it is never used again.
+    /// Counts the programs of the command in the order of their appearance. Unlike an ID, it is
+    /// never used again.
     pub(super) number: u64,
     /// The memory of the process, without the pages that a fork shares with its parent.
     pub(super) own_bytes: u64,
@@ -85,14 +87,15 @@ impl FamilyProcess {
         matches!(self.program.role, BuildRole::BuildTool { .. }) && !self.process.is_fork()
     }
 
-    /// Whether the process decides by the success of its children what its next run can skip. xargs does not, and drops
-    /// its remaining items if a signal ends a child.
+    /// Whether the process decides by the success of its children what its next run can skip. xargs
+    /// does not, and drops its remaining items if a signal ends a child.
     pub(super) fn keeps_targets(&self) -> bool {
         let is_script = self.program.role == BuildRole::BuildScript && !self.process.is_fork();
         is_script || (self.is_tool() && self.program.name != "xargs")
     }
 
-    /// Whether this build tool would go on with whatever `child` has printed before a kill, as make does for `$(shell)`.
+    /// Whether this build tool would go on with whatever `child` has printed before a kill, as make
+    /// does for `$(shell)`.
     pub(super) fn ignores_failure_of(&self, child: &Self) -> bool {
         let is_captured = child.pipes[1].is_some() && child.pipes[1] != self.pipes[1];
         is_captured && self.program.name.ends_with("make")
@@ -208,19 +211,21 @@ impl ProcessFamily {
         calls.next()?.filter(|call| calls.next().is_some_and(|above| above != Some(*call)))
     }
 
-    /// Whether a compiler or linker holds memory until the job of `head` has ended, as in link-time optimisation.
+    /// Whether a compiler or linker holds memory until the job of `head` has ended, as in link-time
+    /// optimisation.
     pub(super) fn is_awaited_by_compiler(&self, head: i32) -> bool {
         self.line(head).skip(1).any(|it| it.was_large && it.program.role == BuildRole::Compiler)
     }
 
-    /// The *recipe* of `pid`, and its build tool. A recipe is the process that the tool has started to make a target.
+    /// The *recipe* of `pid`, and its build tool. A recipe is the process that the tool has started
+    /// to make a target.
     pub(super) fn recipe_of(&self, pid: i32) -> Option<(&FamilyProcess, &FamilyProcess)> {
         let line = self.line(pid);
         line.clone().zip(line.skip(1)).find(|(_, parent)| parent.keeps_targets())
     }
 
-    /// The recipes that have begun to compute and are likely to start a job, as the shell of libtool is. None of the jobs with
-    /// these `heads` belongs to them.
+    /// The recipes that have begun to compute and are likely to start a job, as the shell of
+    /// libtool is. None of the jobs with these `heads` belongs to them.
     pub(super) fn preparing_recipes(&self, heads: &[i32]) -> Vec<i32> {
         let with_job =
             BTreeSet::from_iter(heads.iter().flat_map(|head| self.line(*head)).map(|it| it.number));
@@ -244,7 +249,8 @@ impl ProcessFamily {
         }
     }
 
-    /// Whether the job of `head` follows an earlier job of its recipe, and none of the other `heads` is in that recipe.
+    /// Whether the job of `head` follows an earlier job of its recipe, and none of the other
+    /// `heads` is in that recipe.
     pub(super) fn continues_recipe(&self, head: i32, heads: &[i32]) -> bool {
         self.recipe_of(head).is_some_and(|(recipe, _)| {
             let is_in_recipe = |pid: &&i32| self.line(**pid).any(|it| it.number == recipe.number);
@@ -252,8 +258,9 @@ impl ProcessFamily {
         })
     }
 
-    /// The parents that would notice if the processes `pids` were stopped, and those that would notice in turn. A stopped
-    /// parent no longer shows how it waits, so the `earlier` watching_parents count without a look.
+    /// The parents that would notice if the processes `pids` were stopped, and those that would
+    /// notice in turn. A stopped parent no longer shows how it waits, so the `earlier`
+    /// watching_parents count without a look.
     pub(super) fn watching_parents(
         &self,
         pids: &BTreeSet<i32>,

@@ -93,7 +93,8 @@ pub(super) enum BuildRole {
     BuildTool {
         runs_tests: bool,
     },
-    /// Builds too, but also downloads or computes. So the program is not stopped to keep it from starting jobs.
+    /// Builds too, but also downloads or computes. So the program is not stopped to keep it from
+    /// starting jobs.
     BuildScript,
     Compiler,
     Shell,
@@ -142,8 +143,8 @@ impl Program {
         tripod_text::printable::label(title.trim_end(), TITLE_WIDTH_MAX)
     }
 
-    /// A hash by which the next build recognises this job. The paths that a compiler gets are often temporary, so the
-    /// name and the size of its source file stand for them.
+    /// A hash by which the next build recognises this job. The paths that a compiler gets are often
+    /// temporary, so the name and the size of its source file stand for them.
     pub(super) fn fingerprint(&self, file_bytes: impl FnOnce(&str) -> Option<u64>) -> u64 {
         if self.role != BuildRole::Compiler {
             return hash(self.arguments.join("\0").as_bytes());
@@ -202,7 +203,8 @@ fn without_version(name: &str) -> &str {
     name.trim_end_matches(|c: char| c.is_ascii_digit() || ".-".contains(c))
 }
 
-/// The options of a `tripod share` within another, which the outer one carries out. They travel in a variable.
+/// The options of a `tripod share` within another, which the outer one carries out. They travel in
+/// a variable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NestedCall {
     pub(crate) pid: u32,

@@ -30,7 +30,8 @@ pub(crate) struct JobsSummary {
 }
 
 impl JobsSummary {
-    /// Notes the memory of the command, and the part of it that is in jobs which may be paused early.
+    /// Notes the memory of the command, and the part of it that is in jobs which may be paused
+    /// early.
     pub(super) fn observe(&mut self, used_bytes: u64, early_bytes: u64) {
         self.has_had_early_job |= early_bytes > 0;
         self.base_bytes = self.base_bytes.max(used_bytes.saturating_sub(early_bytes));
@@ -43,12 +44,14 @@ impl JobsSummary {
         self.largest.truncate(NAMED_JOBS);
     }
 
-    /// Whether several jobs have filled the `peak_bytes` together. A leak in one job says nothing about the next run.
+    /// Whether several jobs have filled the `peak_bytes` together. A leak in one job says nothing
+    /// about the next run.
     pub(crate) fn was_crowded(&self, peak_bytes: u64) -> bool {
         self.largest.first().is_some_and(|job| job.peak_bytes < peak_bytes / 3 * 2)
     }
 
-    /// The most that a build has needed outside of the jobs that can wait; `None` if the command was no build.
+    /// The most that a build has needed outside of the jobs that can wait; `None` if the command
+    /// was no build.
     pub(crate) fn base_bytes(&self) -> Option<u64> {
         self.has_had_early_job.then_some(self.base_bytes)
     }

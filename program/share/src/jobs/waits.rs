@@ -1,4 +1,5 @@
-//! Finds out who may be waiting for a paused job: through a lock, a socket or a timer, or as an idle worker.
+//! Finds out who may be waiting for a paused job: through a lock, a socket or a timer, or as an
+//! idle worker.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,8 +16,8 @@ use super::{Job, Jobs};
 const LOCKS_EVERY: Duration = Duration::from_millis(200);
 
 impl Jobs {
-    /// Marks the running jobs if all of them have waited for input for a moment, as the idle workers of a pool do. A mark
-    /// lasts until its job works again.
+    /// Marks the running jobs if all of them have waited for input for a moment, as the idle
+    /// workers of a pool do. A mark lasts until its job works again.
     pub(super) fn find_standstill(&mut self) {
         let waits = |job: &Job| {
             let waits = |it: &&FamilyProcess| timers::waits_for_input(it.process.pid);
@@ -35,7 +36,8 @@ impl Jobs {
         }
     }
 
-    /// Finds the jobs that others may be waiting for: those with a wanted lock, a socket or a timeout.
+    /// Finds the jobs that others may be waiting for: those with a wanted lock, a socket or a
+    /// timeout.
     pub(super) fn read_descriptors(&mut self, is_half_used: bool) {
         let has_holder = self.jobs.keys().any(|number| self.accounts[*number].holds_wanted_lock);
         let is_pause_near = self.has_paused() || (is_half_used && self.are_several());
@@ -63,7 +65,8 @@ impl Jobs {
             job.files_in_pause = is_still.then(|| open.clone());
             files.push((open, is_still));
         }
-        // All jobs inherit the lock of `flock FILE make`, and do not wait for each other because of it.
+        // All jobs inherit the lock of `flock FILE make`, and do not wait for each other because of
+        // it.
         let has_lock = files.iter().flat_map(|(open, _)| open).any(|file| file.lock.is_some());
         let tools = self.family.all().filter(|it| has_lock && it.is_tool());
         let of_tools = tools.flat_map(|it| open_files::of(it.process.pid));

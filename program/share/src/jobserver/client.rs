@@ -1,9 +1,9 @@
 //! Which commands get a jobserver, in which form, and with which limit.
 //!
-//! All programs below a command see its jobserver, and no form suits all: make before 4.4 fails on a named pipe, Python
-//! and Node close descriptors, and a Makefile that was never run in parallel may fail if it is. So only make and cargo
-//! get a jobserver, and only where they would create one themselves, in the same form. The programs below them then see
-//! no difference.
+//! All programs below a command see its jobserver, and no form suits all: make before 4.4 fails on
+//! a named pipe, Python and Node close descriptors, and a Makefile that was never run in parallel
+//! may fail if it is. So only make and cargo get a jobserver, and only where they would create one
+//! themselves, in the same form. The programs below them then see no difference.
 
 use std::env;
 use std::ffi::OsString;
@@ -31,7 +31,8 @@ pub(super) enum Tool {
 }
 
 impl Tool {
-    /// The tool that `words` run; `None` unless each `-j` before `--` is sure to be that tool's number of jobs.
+    /// The tool that `words` run; `None` unless each `-j` before `--` is sure to be that tool's
+    /// number of jobs.
     pub(super) fn of(words: &[OsString]) -> Option<Self> {
         let builds = |verb: &str| CARGO_BUILDS.contains(&verb) || CARGO_TESTS.contains(&verb);
         match Path::new(words.first()?).file_name()?.to_str()? {
@@ -45,8 +46,8 @@ impl Tool {
         }
     }
 
-    /// Splits the number of jobs off the command line, and returns the remaining words and the number. `None` if the
-    /// line may contain a number of jobs in an unknown form.
+    /// Splits the number of jobs off the command line, and returns the remaining words and the
+    /// number. `None` if the line may contain a number of jobs in an unknown form.
     pub(super) fn split_jobs(
         self,
         words: &[OsString],
@@ -80,8 +81,8 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Returns the client for `words`, if the command can use a jobserver. `asked` is the limit of `tripod share -j`.
-    /// Without any limit, cargo runs a job for each of the `processors`.
+    /// Returns the client for `words`, if the command can use a jobserver. `asked` is the limit of
+    /// `tripod share -j`. Without any limit, cargo runs a job for each of the `processors`.
     pub(super) fn of(
         words: &[OsString],
         asked: Option<NonZeroUsize>,
@@ -99,7 +100,8 @@ impl Client {
                     Some(limit(configuration.jobs()).unwrap_or_else(processors)).filter(several)?;
                 (jobs, is_plain_build(&words, &configuration).then_some(Form::Cargo)?)
             }
-            // Ninja supports only a named pipe, and would pass it on to every make below it, where old versions fail.
+            // Ninja supports only a named pipe, and would pass it on to every make below it, where
+            // old versions fail.
             Tool::Ninja => return None,
         };
         Some(Self { form, words, jobs, is_given: of_words.or(asked).is_some() })
@@ -145,7 +147,8 @@ fn is_plain_build(words: &[OsString], configuration: &Configuration) -> bool {
     });
     let verb = cargo_verb(words).unwrap_or_default();
     let runs = has("--open") || (CARGO_TESTS.contains(&verb) && !has("--no-run"));
-    // `install` reads the files of the package or of the user, and not those of the working directory.
+    // `install` reads the files of the package or of the user, and not those of the working
+    // directory.
     let reads_others = has("-C")
         || configuration.get(&["include"]).is_some()
         || (verb == "install"
@@ -153,8 +156,8 @@ fn is_plain_build(words: &[OsString], configuration: &Configuration) -> bool {
     !(runs || may_set_jobs || reads_others || configuration.get(&["alias", verb]).is_some())
 }
 
-/// The form of the jobserver that this make would create. `None` if it is not GNU make 3.81 or later, or if it has other
-/// flags that would override a jobserver.
+/// The form of the jobserver that this make would create. `None` if it is not GNU make 3.81 or
+/// later, or if it has other flags that would override a jobserver.
 fn form_of_make(words: &[OsString]) -> Option<Form> {
     let of_gnu = env::var("GNUMAKEFLAGS").unwrap_or_default();
     let sets_flags = words.iter().any(|word| word.as_bytes().starts_with(b"MAKEFLAGS"));
@@ -177,7 +180,8 @@ fn form_of_make(words: &[OsString]) -> Option<Form> {
     }
 }
 
-/// Whether the Makefile has a line such as `MAKEFLAGS += -j8`. Only a `-j` on the command line overrides that.
+/// Whether the Makefile has a line such as `MAKEFLAGS += -j8`. Only a `-j` on the command line
+/// overrides that.
 fn makefile_sets_jobs(words: &[OsString]) -> bool {
     let values = |short: &'static str, long: &'static str| {
         (1..words.len()).filter_map(move |at| match words[at].to_str()? {
@@ -190,7 +194,8 @@ fn makefile_sets_jobs(words: &[OsString]) -> bool {
     if names.is_empty() {
         names = vec!["GNUmakefile", "makefile", "Makefile"];
     }
-    // Read only regular files: if the Makefile is a pipe, reading it here would leave nothing for make.
+    // Read only regular files: if the Makefile is a pipe, reading it here would leave nothing for
+    // make.
     let files = names.into_iter().map(|name| directory.join(name)).filter(|path| path.is_file());
     files.filter_map(|path| std::fs::read(path).ok()).any(|bytes| {
         String::from_utf8_lossy(&bytes).lines().filter_map(|line| line.split_once('=')).any(

@@ -10,7 +10,8 @@ pub(super) const UNLIMITED: NonZeroUsize = NonZeroUsize::MAX;
 /// The short options of make that take no value.
 const MAKE_SWITCHES: &str = "BdeikLnpqrRsStw";
 
-/// Whether `flags` name a jobserver. A named pipe that no longer exists does not count: its command has ended.
+/// Whether `flags` name a jobserver. A named pipe that no longer exists does not count: its command
+/// has ended.
 pub(super) fn have_jobserver(flags: &OsStr) -> bool {
     let flags = flags.to_string_lossy();
     let mut named =
@@ -21,7 +22,8 @@ pub(super) fn have_jobserver(flags: &OsStr) -> bool {
     })
 }
 
-/// Whether `path` can be written in `MAKEFLAGS` without escaping, so that all clients read it correctly.
+/// Whether `path` can be written in `MAKEFLAGS` without escaping, so that all clients read it
+/// correctly.
 pub(super) fn can_name(path: &Path) -> bool {
     path.to_str().is_some_and(|path| {
         !path.contains(|letter: char| letter.is_whitespace() || "\\$#".contains(letter))
@@ -54,7 +56,8 @@ impl MakeFlags {
         Self { words, jobs }
     }
 
-    /// The flags with a number of jobs, and with the option that names a `server`, as make itself passes them on.
+    /// The flags with a number of jobs, and with the option that names a `server`, as make itself
+    /// passes them on.
     pub(super) fn with(mut self, jobs: NonZeroUsize, server: Option<String>) -> OsString {
         let jobs = if jobs == UNLIMITED { "-j".to_owned() } else { format!("-j{jobs}") };
         let end = self.words.iter().position(|word| word == "--").unwrap_or(self.words.len());
@@ -63,7 +66,8 @@ impl MakeFlags {
     }
 }
 
-/// Whether one of these words may be a number of jobs in a form that [`take_jobs`] does not know, such as `-vj2`.
+/// Whether one of these words may be a number of jobs in a form that [`take_jobs`] does not know,
+/// such as `-vj2`.
 pub(super) fn may_have_jobs(words: &[OsString]) -> bool {
     words.iter().take_while(|word| *word != "--").any(|word| match word.as_bytes() {
         [b'-', b'-', name @ ..] => name.starts_with(b"j"),
@@ -72,8 +76,8 @@ pub(super) fn may_have_jobs(words: &[OsString]) -> bool {
     })
 }
 
-/// Removes `-j 8`, `-j8`, `--jobs 8` and `--jobs=8` before `--`, and returns the last number. For make, `-j` alone sets
-/// no limit, and it can follow other letters, as in `-sj8`.
+/// Removes `-j 8`, `-j8`, `--jobs 8` and `--jobs=8` before `--`, and returns the last number. For
+/// make, `-j` alone sets no limit, and it can follow other letters, as in `-sj8`.
 pub(super) fn take_jobs(words: &mut Vec<OsString>, is_make: bool) -> Option<NonZeroUsize> {
     let number = |text: &str| text.parse::<NonZeroUsize>().ok();
     let mut jobs = None;

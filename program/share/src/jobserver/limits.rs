@@ -1,4 +1,5 @@
-//! Fixed numbers of jobs and threads, for programs without a jobserver. They never raise a limit that the user has set.
+//! Fixed numbers of jobs and threads, for programs without a jobserver. They never raise a limit
+//! that the user has set.
 
 use std::env;
 use std::ffi::OsString;
@@ -34,7 +35,8 @@ pub(crate) fn of_jobs(words: &mut Vec<OsString>, jobs: Option<NonZeroUsize>) -> 
     ]
 }
 
-/// Passes on the command's `share` of the processors, to the programs for which the user has set nothing.
+/// Passes on the command's `share` of the processors, to the programs for which the user has set
+/// nothing.
 pub(super) fn of_threads(
     words: &mut Vec<OsString>,
     share: NonZeroUsize,

@@ -1,18 +1,20 @@
 //! Tokens for jobs that sleep.
 //!
-//! A job such as a server holds its token and uses no processor, and it may be waiting for a job that has no token yet. So
-//! a command gets extra tokens, which the ledger does not count, while it keeps fewer processors busy than it may.
+//! A job such as a server holds its token and uses no processor, and it may be waiting for a job
+//! that has no token yet. So a command gets extra tokens, which the ledger does not count, while it
+//! keeps fewer processors busy than it may.
 //!
-//! A job can also wait by spinning, as the ranks of MPI do. So make gets another token whenever no job has ended for a
-//! long time.
+//! A job can also wait by spinning, as the ranks of MPI do. So make gets another token whenever no
+//! job has ended for a long time.
 
 use std::time::{Duration, Instant, SystemTime};
 
-/// If no token has come back for this long, make gets an extra token: its jobs may be waiting for a job that has not
-/// started.
+/// If no token has come back for this long, make gets an extra token: its jobs may be waiting for a
+/// job that has not started.
 const STALLED_AFTER: Duration = Duration::from_secs(20);
 const SAMPLE_EVERY: Duration = Duration::from_millis(90);
-/// How many samples of the number of busy threads are taken for one decision on extra tokens. The two highest are ignored.
+/// How many samples of the number of busy threads are taken for one decision on extra tokens. The
+/// two highest are ignored.
 const SAMPLES: usize = 10;
 
 #[derive(Debug, Default)]
@@ -25,13 +27,15 @@ pub(super) struct Sleepers {
 }
 
 impl Sleepers {
-    /// Whether no token has come back for `STALLED_AFTER`. `written` is the modification time of the pipe.
+    /// Whether no token has come back for `STALLED_AFTER`. `written` is the modification time of
+    /// the pipe.
     pub(super) fn are_stalled(&mut self, now: Instant, written: SystemTime) -> bool {
         self.written.take_if(|(known, _)| *known != written);
         now >= self.written.get_or_insert((written, now)).1 + STALLED_AFTER
     }
 
-    /// Takes a sample if one is due. After enough of them, returns how many threads are usually busy.
+    /// Takes a sample if one is due. After enough of them, returns how many threads are usually
+    /// busy.
     pub(super) fn sample(&mut self, now: Instant, count: impl FnOnce() -> usize) -> Option<u16> {
         if self.sampled.is_some_and(|sampled| now < sampled + SAMPLE_EVERY) {
             return None;
@@ -45,8 +49,8 @@ impl Sleepers {
     }
 }
 
-/// How many extra tokens a command should have. It now has `extra` extra tokens, the ledger has `granted` it this many
-/// jobs, and `busy` of its threads are busy.
+/// How many extra tokens a command should have. It now has `extra` extra tokens, the ledger has
+/// `granted` it this many jobs, and `busy` of its threads are busy.
 pub(super) fn extra_tokens(extra: u16, granted: u16, busy: u16) -> u16 {
     let extra = if busy == 0 { extra.saturating_mul(2) } else { extra };
     extra.saturating_add(granted).saturating_sub(busy)

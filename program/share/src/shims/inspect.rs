@@ -57,8 +57,8 @@ pub fn installed_shims() -> Vec<Shim> {
     shims
 }
 
-/// Whether `folder` contains shims. It checks only one program and the usual tools: shims have a directory of their
-/// own, so there is no need to read every program in `PATH`.
+/// Whether `folder` contains shims. It checks only one program and the usual tools: shims have a
+/// directory of their own, so there is no need to read every program in `PATH`.
 fn has_shims(folder: &Path) -> bool {
     let usual = TOOLS.iter().map(|tool| folder.join(tool));
     programs_in(folder).take(1).chain(usual).any(|file| is_shim(&file))

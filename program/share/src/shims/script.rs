@@ -2,8 +2,8 @@
 //!
 //! A shim has the first of three forms that works on the system:
 //!
-//! 1. `env` searches Tripod's folder and then that of the stand-in. For that, it puts both at the front of `PATH`, and
-//!    Tripod [takes them out again](restore_path).
+//! 1. `env` searches Tripod's folder and then that of the stand-in. For that, it puts both at the
+//!    front of `PATH`, and Tripod [takes them out again](restore_path).
 //! 2. `tripod-share` is the interpreter. Such a shim needs Tripod.
 //! 3. A shell chooses the program. That is the last choice, because a shell drops variables such as
 //!    `npm_config_@scope:registry` and exported functions.
@@ -59,7 +59,8 @@ impl ShimTarget {
         Ok(caller)
     }
 
-    /// `None` if `PATH` cannot hold the folders, or if `env` lacks the option `-S`, as that of BusyBox does.
+    /// `None` if `PATH` cannot hold the folders, or if `env` lacks the option `-S`, as that of
+    /// BusyBox does.
     fn line_for_env(&self) -> io::Result<Option<Vec<u8>>> {
         let Some(option) = self.option_of_env() else { return Ok(None) };
         let mut trial = Command::new(ENV);
@@ -110,8 +111,8 @@ impl ShimTarget {
     }
 }
 
-/// If the kernel has started this program for a shim, rewrites `arguments` as `--shim [--max-wait=TIME] -- TOOL ...`. Call
-/// this while the process has a single thread.
+/// If the kernel has started this program for a shim, rewrites `arguments` as
+/// `--shim [--max-wait=TIME] -- TOOL ...`. Call this while the process has a single thread.
 pub(crate) fn expand_script_call(arguments: &mut Vec<OsString>) {
     let [option, script, ..] = &arguments[..] else { return };
     let Some(rest) = option.to_str().and_then(|option| option.strip_prefix(SCRIPT_OPTION)) else {

@@ -1,7 +1,8 @@
 //! Looks for news between two turns, which costs far less than a turn.
 //!
-//! A turn walks through all processes of the command, and reads the ledger. Without news, ten turns a second are enough.
-//! News is a change of [the machine's memory](tripod_machine::gauge), a new process, or the end of a job.
+//! A turn walks through all processes of the command, and reads the ledger. Without news, ten turns
+//! a second are enough. News is a change of [the machine's memory](tripod_machine::gauge), a new
+//! process, or the end of a job.
 
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
@@ -36,7 +37,8 @@ impl Lookout {
         self.newest_id = table::newest_id();
     }
 
-    /// Checks at least this often that the size has changed by at most `tolerance_bytes`. With 0, each look is a turn.
+    /// Checks at least this often that the size has changed by at most `tolerance_bytes`. With 0,
+    /// each look is a turn.
     pub(super) fn watch_size(&mut self, every: Duration, tolerance_bytes: u64) {
         self.tolerance_bytes = Some(tolerance_bytes.min(self.tolerance_bytes.unwrap_or(u64::MAX)));
         self.look(every);
@@ -48,7 +50,8 @@ impl Lookout {
         self.look(every);
     }
 
-    /// Watches for the ends of exactly these processes. Returns whether the system can report them all.
+    /// Watches for the ends of exactly these processes. Returns whether the system can report them
+    /// all.
     pub(super) fn watch_ends(&mut self, pids: &[i32]) -> bool {
         self.ends.retain(|pid, _| pids.contains(pid));
         for pid in pids.iter().take(KillDetector::count_max()) {

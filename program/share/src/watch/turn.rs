@@ -1,4 +1,5 @@
-//! A turn of the watcher: it measures the command, reads the ledger, and pauses, resumes or kills the command.
+//! A turn of the watcher: it measures the command, reads the ledger, and pauses, resumes or kills
+//! the command.
 
 use std::time::{Duration, Instant};
 
@@ -20,10 +21,11 @@ use crate::{COMMAND, EXIT_WAIT_TIMED_OUT, Invocation};
 pub(super) const TURN_EVERY_MIN: Duration = Duration::from_millis(10);
 const TURN_EVERY_MAX: Duration = Duration::from_millis(100);
 pub(super) const TURN_WHILE_SHORT: Duration = Duration::from_millis(1);
-/// How often the memory limits of the control groups are adjusted to the memory use of the machine's other programs.
+/// How often the memory limits of the control groups are adjusted to the memory use of the
+/// machine's other programs.
 const RENEW_EVERY: Duration = Duration::from_millis(500);
-/// This many processes of the machine are expected to grow into the free budget at once. So the command is measured again
-/// before it can use up more than its part of that memory.
+/// This many processes of the machine are expected to grow into the free budget at once. So the
+/// command is measured again before it can use up more than its part of that memory.
 const GROWING_PROCESSES: u64 = 4;
 
 impl Watcher {
@@ -53,7 +55,8 @@ impl Watcher {
             }
             Err(error) => tracing::warn!(%error, "cannot use the ledger"),
         }
-        // Without the ledger nothing is known about other commands, so there is no reason to keep this command paused.
+        // Without the ledger nothing is known about other commands, so there is no reason to keep
+        // this command paused.
         self.resume();
         // Its jobs still have to fit, as if it were alone.
         let alone = LedgerView::new(vec![*self.entry()], self.member.viewer().readings());
@@ -61,8 +64,8 @@ impl Watcher {
         self.enforce_max_wait(None)
     }
 
-    /// Measures the command, and updates its ledger entry: its memory, whether it may be paused or killed, and its
-    /// jobserver tokens.
+    /// Measures the command, and updates its ledger entry: its memory, whether it may be paused or
+    /// killed, and its jobserver tokens.
     fn report(&mut self) {
         let Some(started) = &mut self.started else { return };
         let measured = started.measure();
@@ -93,8 +96,8 @@ impl Watcher {
         }
     }
 
-    /// Asks the rule for memory, and carries out its verdict. A command that waits to run again is started once the
-    /// ledger admits it. Returns an exit status only if that start fails.
+    /// Asks the rule for memory, and carries out its verdict. A command that waits to run again is
+    /// started once the ledger admits it. Returns an exit status only if that start fails.
     fn apply_decisions(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
         let entry = *self.entry();
         let Some(started) = &mut self.started else {
@@ -110,8 +113,8 @@ impl Watcher {
             entry.used_bytes + room_bytes.min(ledger.unused_bytes(&entry)) / GROWING_PROCESSES;
         started.tree.limit(next_bytes.min(self.invocation.limit_bytes.unwrap_or(u64::MAX)));
         started.limit_by_kernel(ledger, &entry, room_bytes);
-        // Pausing the command does not stop a daemon that works for it, and the command's process tree does not show the
-        // daemon's growth.
+        // Pausing the command does not stop a daemon that works for it, and the command's process
+        // tree does not show the daemon's growth.
         let daemon_may_grow = entry.is_growing && entry.used_bytes > started.tree.used_bytes();
         if let Some(time) =
             started.tree.time_to_limit().or(daemon_may_grow.then_some(Duration::ZERO))
@@ -133,12 +136,13 @@ impl Watcher {
         self.invocation.notices.check_budget(&entry, entry.used_bytes);
         let own = self.member.entry_mut(COMMAND).expect("the command has an entry until it ends");
         if own.need_bytes == 0 && own.used_bytes > ledger.allowance_bytes(own) {
-            // The command has started without its reservation, but turns out to need real memory. Ask for the
-            // reservation after all.
+            // The command has started without its reservation, but turns out to need real memory.
+            // Ask for the reservation after all.
             own.need_bytes = self.invocation.entry.need_bytes;
         }
         if std::mem::replace(&mut own.state, verdict.state()) != own.state {
-            // Take the next turn at once, so that the other members of the ledger see the new state.
+            // Take the next turn at once, so that the other members of the ledger see the new
+            // state.
             self.turn_due = Instant::now();
         }
         match own.state {
@@ -163,7 +167,8 @@ impl Watcher {
         Some(ExitStatus::Signal(SIGKILL))
     }
 
-    /// Ends a build that stands still while a recipe or a test runner waits for its killed process, as a pool of workers may for ever.
+    /// Ends a build that stands still while a recipe or a test runner waits for its killed process,
+    /// as a pool of workers may for ever.
     fn end_stuck_build(&mut self) -> Option<ExitStatus> {
         let started = self.started.as_mut().filter(|it| it.jobs.awaits_end_after_kill())?;
         started.account.is_idle().then(|| {
@@ -174,7 +179,8 @@ impl Watcher {
         })
     }
 
-    /// Kills the command if it is about to take the last memory of the machine. Of a build, it kills the largest job.
+    /// Kills the command if it is about to take the last memory of the machine. Of a build, it
+    /// kills the largest job.
     fn end_runaway(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
         let entry = *self.entry();
         let started = self.started.as_mut()?;
@@ -186,8 +192,8 @@ impl Watcher {
             && (tmpfs_bytes == 0
                 || killable_bytes > tuning::machine_reserve_bytes(entry.budget_bytes))
             && ledger.is_runaway(&entry, self.member.viewer().memory().free_swap_bytes());
-        // Kill only if two turns in a row agree. A turn reads the machine's memory before the ledger, and the real
-        // runaway may have ended in between.
+        // Kill only if two turns in a row agree. A turn reads the machine's memory before the
+        // ledger, and the real runaway may have ended in between.
         let is_confirmed = std::mem::replace(&mut started.seemed_runaway, is_runaway) && is_runaway;
         started.was_runaway |= is_confirmed;
         self.invocation.notices.fewer_workers = started.jobs.option_for_fewer_workers();
@@ -207,8 +213,9 @@ impl Watcher {
         })
     }
 
-    /// Counts pauses, and the time spent waiting to run again, against `--max-wait`. When that is used up, a waiting
-    /// command gives up. A paused command is resumed and not paused again, because ending it would lose its work.
+    /// Counts pauses, and the time spent waiting to run again, against `--max-wait`. When that is
+    /// used up, a waiting command gives up. A paused command is resumed and not paused again,
+    /// because ending it would lose its work.
     fn enforce_max_wait(&mut self, ledger: Option<&LedgerView>) -> Option<ExitStatus> {
         let is_paused =
             |started: &StartedCommand| started.is_paused() && started.suspended.is_none();
@@ -237,8 +244,8 @@ impl Watcher {
         self.invocation.notices.evicted(self.member.viewer(), ledger, entry);
     }
 
-    /// Prints a notice if the system has killed the command for memory. Returns whether the command runs again, which
-    /// it does if the caller allows that and more memory can be reserved.
+    /// Prints a notice if the system has killed the command for memory. Returns whether the command
+    /// runs again, which it does if the caller allows that and more memory can be reserved.
     pub(super) fn reruns_after(&mut self, status: ExitStatus) -> bool {
         let entry = *self.entry();
         let Some(started) = &mut self.started else { return false };
@@ -266,8 +273,8 @@ impl Watcher {
         reruns
     }
 
-    /// Kills the command, and queues it again with twice the memory that it has used. It keeps its place in the queue,
-    /// and does not wait for processors again.
+    /// Kills the command, and queues it again with twice the memory that it has used. It keeps its
+    /// place in the queue, and does not wait for processors again.
     fn requeue(&mut self, used_bytes: u64) {
         if let Some(started) = self.started.take() {
             started.kill();

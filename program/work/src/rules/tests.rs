@@ -73,7 +73,8 @@ fn small_tasks_overtake_only_while_older_ones_are_in_the_way() {
 }
 
 proptest! {
-    /// Small tasks never run out, and take every chance. Tasks end in the order of their starts, and keep any memory.
+    /// Small tasks never run out, and take every chance. Tasks end in the order of their starts,
+    /// and keep any memory.
     #[test]
     fn the_budget_holds_and_every_task_starts_in_the_end(
         processes in prop::collection::vec(

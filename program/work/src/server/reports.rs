@@ -1,5 +1,6 @@
-//! Delivers the reports of a worker. If the server refuses a step, or has no room for a result, the attempt fails with
-//! that reason. A result that the server can never take is replaced by a note, since the work is done.
+//! Delivers the reports of a worker. If the server refuses a step, or has no room for a result, the
+//! attempt fails with that reason. A result that the server can never take is replaced by a note,
+//! since the work is done.
 
 use std::time::Duration;
 
@@ -34,8 +35,8 @@ fn first_step(steps: &StepResults) -> Option<&String> {
 }
 
 impl Reports {
-    /// Renews leases, and returns the tasks that have to stop. Without an answer all tasks continue, since a cluster
-    /// extends leases over an outage.
+    /// Renews leases, and returns the tasks that have to stop. Without an answer all tasks
+    /// continue, since a cluster extends leases over an outage.
     pub(super) async fn renew(&self, claims: Vec<Claim>) -> Vec<Claim> {
         if claims.is_empty() {
             return claims;
@@ -66,7 +67,8 @@ impl Reports {
         let claim = |it: &Completion| Claim { task: it.task, token: it.token };
         let sent = self.requests.report("complete", &batch, None).await;
         for (completion, mut reply) in batch.iter().zip(replies(sent, batch.len())) {
-            // One bad result can make the server refuse the whole batch, so send this result again alone.
+            // One bad result can make the server refuse the whole batch, so send this result again
+            // alone.
             if batch.len() > 1 && matches!(reply, ReportReply::Refused(_)) {
                 reply = self.tell("complete", completion).await;
             }
@@ -95,8 +97,8 @@ impl Reports {
 
     pub(super) async fn release(&self, release: Release) {
         let step = release.children.keys().next().or(first_step(&release.steps));
-        // Treat every error as a refusal, since a 404 or 409 can be about the queue of a child. If it is about the
-        // lease instead, reporting the failure has no effect.
+        // Treat every error as a refusal, since a 404 or 409 can be about the queue of a child. If
+        // it is about the lease instead, reporting the failure has no effect.
         let sent = self.requests.report("release", std::slice::from_ref(&release), None).await;
         let reply = sent.map_or_else(ReportReply::refused, |_| ReportReply::Accepted);
         if let ReportReply::Refused(failure) = reply.with_context(step, "the wait") {
@@ -122,8 +124,8 @@ impl Reports {
                 .map(|at| error.floor_char_boundary(at));
             error.replace_range(start..end, "");
         }
-        // Summarize the error by its last line without an indent. Python ends a traceback with the exception, and other
-        // languages indent the stack that follows the exception.
+        // Summarize the error by its last line without an indent. Python ends a traceback with the
+        // exception, and other languages indent the stack that follows the exception.
         let summary = error.lines().rfind(|line| line.starts_with(|c: char| !c.is_whitespace()));
         let what = if outgrew_bytes.is_some() { "too large for this worker" } else { "failed" };
         tracing::warn!(task, error = format!("{:.300}", summary.unwrap_or_default()), "{what}");
@@ -175,8 +177,8 @@ impl ReportReply {
         Self::Refused(TaskFailure { retry, ..TaskFailure::new(error.to_string()) })
     }
 
-    /// If this is a refusal, begins its error with "cannot save" and the name of `step`. Without a step, `otherwise`
-    /// says what could not be saved.
+    /// If this is a refusal, begins its error with "cannot save" and the name of `step`. Without a
+    /// step, `otherwise` says what could not be saved.
     fn with_context(mut self, step: Option<&String>, otherwise: &str) -> Self {
         if let Self::Refused(TaskFailure { error, .. }) = &mut self
             && !error.starts_with("cannot save")

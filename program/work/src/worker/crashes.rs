@@ -1,4 +1,5 @@
-//! Tells the program of the attempts whose processes have died, since only the program can reach its error tracker.
+//! Tells the program of the attempts whose processes have died, since only the program can reach
+//! its error tracker.
 
 use tripod_api::Claim;
 
@@ -8,7 +9,8 @@ use crate::protocol::{Crash, TaskFailure};
 use crate::rules::ProcessPhase;
 use crate::server::AttemptReport;
 
-/// While no process listens, only this many crashes are kept. The server has the error of each attempt anyway.
+/// While no process listens, only this many crashes are kept. The server has the error of each
+/// attempt anyway.
 const CRASHES_MAX: usize = 100;
 
 impl Worker {
@@ -27,7 +29,8 @@ impl Worker {
         self.server.report(task.claim, AttemptReport::Fail(failure), peak_bytes);
     }
 
-    /// Only an idle process is told. If a process died with a line unread, its task would count as never begun.
+    /// Only an idle process is told. If a process died with a line unread, its task would count as
+    /// never begun.
     pub(super) fn tell_crashes(&mut self) {
         if self.crashes.is_empty() {
             return;

@@ -21,8 +21,8 @@ pub(super) struct Declaring {
     text: String,
     /// The functions in the request that is under way, as their JSON.
     sent: Option<String>,
-    /// Whether the server has answered for the present functions. No task is leased before, since it could lack its
-    /// options.
+    /// Whether the server has answered for the present functions. No task is leased before, since
+    /// it could lack its options.
     pub(super) is_settled: bool,
     due: Option<Instant>,
     /// The warnings of the last answer, which are not logged again.
@@ -36,7 +36,8 @@ impl Declaring {
         Self { status_due: Some(now), ..Self::default() }
     }
 
-    /// Takes the functions of the newest process. A program that describes none declares its kinds without options.
+    /// Takes the functions of the newest process. A program that describes none declares its kinds
+    /// without options.
     pub(super) fn set(&mut self, abilities: &Abilities, mut functions: Vec<Function>) {
         if functions.is_empty() {
             let pairs = abilities

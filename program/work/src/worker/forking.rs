@@ -1,7 +1,9 @@
-//! With `--fork`, the program is loaded once, as a *template*. It takes no tasks, and forks the processes that do.
+//! With `--fork`, the program is loaded once, as a *template*. It takes no tasks, and forks the
+//! processes that do.
 //!
-//! The template's memory counts once, and a fork counts with what it has written since. For example, a model of 300 MiB in a
-//! budget of 560 MiB leaves 260 MiB to all tasks. The rules for tasks see only that smaller budget.
+//! The template's memory counts once, and a fork counts with what it has written since. For
+//! example, a model of 300 MiB in a budget of 560 MiB leaves 260 MiB to all tasks. The rules for
+//! tasks see only that smaller budget.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -34,7 +36,8 @@ struct Loaded {
 }
 
 impl Worker {
-    /// How the next process is to be started; `None` while the template is loading. Starts the template if there is none.
+    /// How the next process is to be started; `None` while the template is loading. Starts the
+    /// template if there is none.
     pub(super) fn next_origin(&mut self, now: Instant) -> Option<ProcessOrigin> {
         if !self.options.forks {
             return Some(ProcessOrigin::Program);

@@ -1,11 +1,12 @@
 //! Which kinds to ask for, and how many tasks.
 //!
-//! A request names only the kinds that fit. So that small tasks cannot starve large ones, a request now and then names
-//! all kinds. If its task does not fit, it goes back at once, and the worker makes room for it. In queues where the
-//! tasks of a key run one by one, users count on the order of tasks, so there every request names all kinds.
+//! A request names only the kinds that fit. So that small tasks cannot starve large ones, a request
+//! now and then names all kinds. If its task does not fit, it goes back at once, and the worker
+//! makes room for it. In queues where the tasks of a key run one by one, users count on the order
+//! of tasks, so there every request names all kinds.
 //!
-//! While tasks are short, the worker leases some in advance. Such a request leaves out the kinds with a single attempt,
-//! which then count as overtaken.
+//! While tasks are short, the worker leases some in advance. Such a request leaves out the kinds
+//! with a single attempt, which then count as overtaken.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -19,15 +20,16 @@ use crate::WorkError;
 use crate::estimates::TaskFacts;
 use crate::rules::{ProcessPhase, TaskNeed};
 
-/// How long a lease request waits for a task. A request is never dropped, so a worker may take that long to stop.
+/// How long a lease request waits for a task. A request is never dropped, so a worker may take that
+/// long to stop.
 const WAIT_MS: u64 = 1_000;
 const REQUESTS_MAX: usize = 4;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// How long tasks may overtake the kinds that do not fit into memory. After this time, the worker asks the server for
-/// one task of any kind, so that large tasks do not starve.
+/// How long tasks may overtake the kinds that do not fit into memory. After this time, the worker
+/// asks the server for one task of any kind, so that large tasks do not starve.
 const OVERTAKING_LASTS: Duration = Duration::from_secs(1);
-/// The worker leases one task in advance for each short task that has ended within this much of the recent past. A task
-/// is short if it ran for less than this time.
+/// The worker leases one task in advance for each short task that has ended within this much of the
+/// recent past. A task is short if it ran for less than this time.
 pub(super) const AHEAD_TIME: Duration = Duration::from_millis(50);
 const READ_QUEUES_EVERY: Duration = Duration::from_secs(5);
 const AHEAD_MAX: usize = 256;
@@ -36,14 +38,15 @@ const AHEAD_MAX: usize = 256;
 pub(super) struct Leasing {
     asked: BTreeMap<u64, Asked>,
     requests: u64,
-    /// The tasks that went back for lack of memory, at most one of each kind. Room is kept for the first task in the
-    /// list.
+    /// The tasks that went back for lack of memory, at most one of each kind. Room is kept for the
+    /// first task in the list.
     awaited: Vec<Awaited>,
     overtaken_since: Option<Instant>,
     short_ends: VecDeque<Instant>,
     /// The kinds whose functions have a single attempt.
     pub(super) single_kinds: BTreeSet<String>,
-    /// When a task with a single attempt was last leased, by its kind. A caller can give that option to any task.
+    /// When a task with a single attempt was last leased, by its kind. A caller can give that
+    /// option to any task.
     seen_singles: BTreeMap<String, Instant>,
     /// When to try leasing again; set only while the server is unavailable or too busy.
     retry_due: Option<Instant>,
@@ -62,8 +65,8 @@ struct Asked {
 struct Awaited {
     facts: TaskFacts,
     priority: Priority,
-    /// How many tasks had started when this task went back to its queue. `requests` is the number of lease requests at
-    /// that time.
+    /// How many tasks had started when this task went back to its queue. `requests` is the number
+    /// of lease requests at that time.
     turn: u64,
     requests: u64,
 }
@@ -120,7 +123,8 @@ impl Worker {
         })
     }
 
-    /// The need of the task for which room is kept, and how many tasks had started when it went back.
+    /// The need of the task for which room is kept, and how many tasks had started when it went
+    /// back.
     pub(super) fn first_awaited(&self) -> Option<(TaskNeed<'_>, u64)> {
         self.leasing.awaited.first().map(|it| (self.estimates.need(&it.facts), it.turn))
     }
@@ -138,8 +142,8 @@ impl Worker {
         }
         let Some((kinds, tasks)) = self.wanted(now) else { return };
         let leasing = &mut self.leasing;
-        // Do not wait at the server for an awaited task: if another worker has taken it, the room kept for it should
-        // not stay empty.
+        // Do not wait at the server for an awaited task: if another worker has taken it, the room
+        // kept for it should not stay empty.
         let is_urgent = leasing.awaited.iter().any(|awaited| kinds.contains(&awaited.facts.kind));
         let request = LeaseRequest {
             queues: self.abilities.queues.iter().cloned().collect(),

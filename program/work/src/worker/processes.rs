@@ -22,8 +22,8 @@ use crate::time_slice::{TimeSlice, UNUSED_AFTER};
 
 /// All idle processes but one end after this time.
 const IDLE_LASTS: Duration = Duration::from_secs(60);
-/// After this time, the worker warns that its first process is not ready yet. After `READY_WITHIN`, any process that is
-/// not ready is terminated.
+/// After this time, the worker warns that its first process is not ready yet. After `READY_WITHIN`,
+/// any process that is not ready is terminated.
 const SLOW_START: Duration = Duration::from_secs(10);
 pub(super) const READY_WITHIN: Duration = Duration::from_secs(600);
 /// After this many failed starts in a row, a worker without processes gives up.
@@ -39,8 +39,8 @@ pub(super) struct Process {
     /// When the current phase began.
     pub(super) since: Instant,
     pub(super) task: Option<Task>,
-    /// The sequence number of the process's latest task among all tasks that this worker has started; 0 if it has had
-    /// none.
+    /// The sequence number of the process's latest task among all tasks that this worker has
+    /// started; 0 if it has had none.
     pub(super) turn: u64,
     pub(super) kept: KeptMemory,
     code: Code,
@@ -54,8 +54,8 @@ pub(super) struct Process {
     pub(super) is_warm: bool,
     /// The memory that the process used when it last became idle.
     pub(super) used_bytes: u64,
-    /// The time for which the process may keep its memory. A slice begins after the task that leaves the process large,
-    /// and again whenever a model is loaded.
+    /// The time for which the process may keep its memory. A slice begins after the task that
+    /// leaves the process large, and again whenever a model is loaded.
     pub(super) slice: Option<TimeSlice>,
     /// Whether the idle process keeps the share of the machine's budget that it needs for a task.
     pub(super) keeps_share: bool,
@@ -67,13 +67,14 @@ pub(super) struct Process {
 #[derive(Debug, Default)]
 pub(super) struct Starts {
     count: u64,
-    /// The memory that the last process used when it became ready. `peak_bytes` is its peak during the start.
+    /// The memory that the last process used when it became ready. `peak_bytes` is its peak during
+    /// the start.
     pub(super) fresh_bytes: u64,
     peak_bytes: u64,
     /// How long the last process took to become ready.
     pub(super) took: Duration,
-    /// Whether a process with large imports was terminated to free memory. The next process then starts only when there
-    /// is a task for it.
+    /// Whether a process with large imports was terminated to free memory. The next process then
+    /// starts only when there is a task for it.
     is_on_demand: bool,
     /// How many starts have failed since a task last ended.
     pub(super) failures: u32,
@@ -91,8 +92,8 @@ impl Process {
         self.awaits_task() && bytes < self.start_bytes + SMALL_BYTES
     }
 
-    /// Whether tasks with this `load` use the memory that makes the process large: their model, or the imports if the
-    /// process has no model.
+    /// Whether tasks with this `load` use the memory that makes the process large: their model, or
+    /// the imports if the process has no model.
     pub(super) fn is_loaded_for(&self, load: &str) -> bool {
         self.kept.of(load) >= SMALL_BYTES || !self.kept.has_model()
     }
@@ -146,8 +147,8 @@ impl Worker {
             if self.runner.is_turn_of_others() {
                 return None;
             }
-            // Reserve for the imports and the task in one step. With two steps, two workers could each hold their
-            // imports, and wait for the rest for ever.
+            // Reserve for the imports and the task in one step. With two steps, two workers could
+            // each hold their imports, and wait for the rest for ever.
             let bytes = bytes.max(pool.whole_bytes(self.first_awaited()?.0));
             return Some((
                 bytes.min(self.options.limits.budget_bytes),
@@ -157,7 +158,8 @@ impl Worker {
         if self.processes.is_empty() {
             return Some((bytes, Priority::Normal));
         }
-        // An additional process gets low priority, so that it yields to processes with a task until it has one itself.
+        // An additional process gets low priority, so that it yields to processes with a task until
+        // it has one itself.
         let is_wanted = pool.count(ProcessPhase::Busy) > 0
             && self.needs().any(|need| pool.wants_process(need, bytes));
         is_wanted.then_some((bytes, Priority::Low))
@@ -260,7 +262,8 @@ impl Worker {
             let server = self.options.client.address();
             let Abilities { queues, kinds } = &abilities;
             tracing::info!(%server, ?queues, kinds = kinds.len(), jobs = limits.jobs, budget = %Size(limits.budget_bytes), "working");
-            // Different queues or kinds mean that the program has changed on disk, so the other processes are outdated.
+            // Different queues or kinds mean that the program has changed on disk, so the other
+            // processes are outdated.
             for (&other, process) in &mut self.processes {
                 process.is_outdated |= other != number && process.phase != ProcessPhase::Starting;
             }
@@ -270,8 +273,8 @@ impl Worker {
         self.retire_older_code(number);
     }
 
-    /// Compares the code of the newly ready process `number` with the code of each other process. If two differ, the
-    /// process that started first gets no more tasks.
+    /// Compares the code of the newly ready process `number` with the code of each other process.
+    /// If two differ, the process that started first gets no more tasks.
     fn retire_older_code(&mut self, number: u64) {
         let code = &self.processes[&number].code;
         let others = self
@@ -289,7 +292,8 @@ impl Worker {
         }
     }
 
-    /// Frees the part of the machine's budget that idle processes hold, unless they are about to use it.
+    /// Frees the part of the machine's budget that idle processes hold, unless they are about to
+    /// use it.
     pub(super) fn free_idle_memory(&mut self, now: Instant) {
         let expects_task = self.first_awaited().is_some() && !self.waits_for_machine;
         let mut in_the_way = Vec::new();
@@ -303,8 +307,8 @@ impl Worker {
             }
             let has_had_slice = process.is_warm && process.lasting_slice(now).is_none();
             let for_others = self.runner.others_lack_memory() && (is_unused || has_had_slice);
-            // The ledger expects every holder of memory to end. So this worker's own request must not wait for long
-            // behind one of its idle processes.
+            // The ledger expects every holder of memory to end. So this worker's own request must
+            // not wait for long behind one of its idle processes.
             let for_own_task = self.waits_for_machine && is_unused;
             if process.used_bytes >= SMALL_BYTES && (for_others || for_own_task) {
                 self.starts.is_on_demand = self.starts.fresh_bytes >= SMALL_BYTES;
@@ -358,8 +362,8 @@ impl Worker {
         overdue.into_iter().for_each(|(number, failure)| self.stop(number, failure));
     }
 
-    /// Keeps the time limit for a start from running while the process still waits for memory. An extra process could
-    /// wait for ever, so it is terminated once no idle or busy process is left.
+    /// Keeps the time limit for a start from running while the process still waits for memory. An
+    /// extra process could wait for ever, so it is terminated once no idle or busy process is left.
     pub(super) fn watch_starts(&mut self) {
         let running = self.runner.monitor().running();
         let is_alone = self
@@ -378,15 +382,15 @@ impl Worker {
         stranded.into_iter().for_each(|number| self.stop(number, None));
     }
 
-    /// Closes the input of the processes that are being killed for memory. That tells them that their SIGTERM means
-    /// "stop now", and so lets their tasks clean up.
+    /// Closes the input of the processes that are being killed for memory. That tells them that
+    /// their SIGTERM means "stop now", and so lets their tasks clean up.
     pub(super) fn tell_killed(&self) {
         let killed = self.runner.monitor().running().into_iter().filter(|it| it.is_killed);
         killed.filter_map(|it| self.processes.get(&it.number)).for_each(|it| it.channel.close());
     }
 
-    /// Ends a process. Afterwards its task fails, or goes back to its queue if there is no `failure`. A `failure` of a
-    /// process without a task counts as a failed start.
+    /// Ends a process. Afterwards its task fails, or goes back to its queue if there is no
+    /// `failure`. A `failure` of a process without a task counts as a failed start.
     pub(super) fn stop(&mut self, number: u64, failure: Option<TaskFailure>) {
         let Some(process) =
             self.processes.get_mut(&number).filter(|it| it.phase != ProcessPhase::Ending)
@@ -439,14 +443,15 @@ impl Worker {
         if let Some(bytes) = evicted_at_bytes {
             self.starts.is_on_demand = self.starts.fresh_bytes >= SMALL_BYTES;
             if process.phase == ProcessPhase::Starting {
-                // Raise the reservation for a start, so that the next process waits until there is room.
+                // Raise the reservation for a start, so that the next process waits until there is
+                // room.
                 self.starts.peak_bytes =
                     self.starts.peak_bytes.max(bytes + bytes / 2).min(budget_bytes);
             }
         }
         let has_read_all = has_read_all && process.channel.has_written_all();
-        // A process that got SIGTERM together with the worker was stopped on purpose: systemd sends its signal to every
-        // process.
+        // A process that got SIGTERM together with the worker was stopped on purpose: systemd sends
+        // its signal to every process.
         let was_stopped = process.phase == ProcessPhase::Ending || has_reached_both(SIGTERM);
         let peak_bytes = result.as_ref().ok().and_then(|finished| finished.memory_peak_bytes);
         let has_run =
@@ -466,7 +471,8 @@ impl Worker {
                 self.server.give_back(task.claim, STOPPED.to_owned(), peak_bytes)
             }
             (Some(task), _) if has_run => {
-                // Indent the stack, since the last line without an indent is taken as the summary of an error.
+                // Indent the stack, since the last line without an indent is taken as the summary
+                // of an error.
                 let stack = process.last_words.replace('\n', "\n  ");
                 let error = format!("its process has ended: {reason}\n  {stack}");
                 self.report_crash(&task, TaskFailure::new(error.trim_end().to_owned()), peak_bytes);
@@ -482,9 +488,10 @@ impl Worker {
         }
     }
 
-    /// Handles a task that was killed for memory. It goes back to its queue with its steps, and its time limit begins
-    /// again. It fails instead if it has only one attempt, or if this was a rerun with the whole budget. `is_evicted` means that it was killed because
-    /// the machine lacked memory.
+    /// Handles a task that was killed for memory. It goes back to its queue with its steps, and its
+    /// time limit begins again. It fails instead if it has only one attempt, or if this was a rerun
+    /// with the whole budget. `is_evicted` means that it was killed because the machine lacked
+    /// memory.
     fn on_outgrown(
         &mut self,
         task: &Task,

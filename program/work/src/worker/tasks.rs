@@ -19,10 +19,12 @@ use crate::rules::{Placement, ProcessPhase};
 use crate::server::{AttemptReport, ReportReply};
 use crate::time_slice::{TimeSlice, UNUSED_AFTER};
 
-/// A leased task that has not started within this time goes back to its queue, since another worker may be free.
+/// A leased task that has not started within this time goes back to its queue, since another worker
+/// may be free.
 const START_WITHIN: Duration = Duration::from_millis(250);
-/// How long a task that is too large for this worker is delayed when it goes back. A lease request waits for one
-/// second, so by then this worker's request is the youngest, and the server prefers any other worker.
+/// How long a task that is too large for this worker is delayed when it goes back. A lease request
+/// waits for one second, so by then this worker's request is the youngest, and the server prefers
+/// any other worker.
 const TOO_LARGE_PAUSE: Duration = Duration::from_millis(2_100);
 
 #[derive(Debug)]
@@ -38,15 +40,17 @@ pub(super) struct Task {
     pub(super) failure: Option<TaskFailure>,
     /// Whether the task was killed for memory before.
     pub(super) is_rerun: bool,
-    /// Whether the process has got the task, and `is_final` whether that was the task's only attempt.
+    /// Whether the process has got the task, and `is_final` whether that was the task's only
+    /// attempt.
     pub(super) is_sent: bool,
     pub(super) is_final: bool,
     /// Whether the process has sent a line about the task.
     pub(super) has_begun: bool,
-    /// Set while a heartbeat waits for its answer. Later lines wait here, so that all are answered in order.
+    /// Set while a heartbeat waits for its answer. Later lines wait here, so that all are answered
+    /// in order.
     later: Option<Vec<ProcessMessage>>,
-    /// Whether tasks like this one can safely be leased in advance: they have another attempt if the worker dies, and
-    /// no short time limit.
+    /// Whether tasks like this one can safely be leased in advance: they have another attempt if
+    /// the worker dies, and no short time limit.
     may_wait: bool,
 }
 
@@ -104,8 +108,9 @@ impl Worker {
         }
     }
 
-    /// Whether the task names a model that is not loaded, while another model has its time slice. A request names only
-    /// kinds, so the tasks for the loaded model can be reached only if this task is put off.
+    /// Whether the task names a model that is not loaded, while another model has its time slice. A
+    /// request names only kinds, so the tasks for the loaded model can be reached only if this task
+    /// is put off.
     fn is_turn_of_another_model(&self, facts: &TaskFacts, now: Instant) -> bool {
         let has_own = |process: &Process| process.kept.of(&facts.load) >= SMALL_BYTES;
         let has_slice =
@@ -116,9 +121,10 @@ impl Worker {
             && self.processes.values().any(has_slice)
     }
 
-    /// Hands a task back to the server if it is known to need more than `--mem`, and returns whether it did so. A task
-    /// whose memory hint is too large waits for a larger worker. A task that has already outgrown such a budget waits
-    /// only if a larger worker is present; otherwise its attempt fails.
+    /// Hands a task back to the server if it is known to need more than `--mem`, and returns
+    /// whether it did so. A task whose memory hint is too large waits for a larger worker. A task
+    /// that has already outgrown such a budget waits only if a larger worker is present; otherwise
+    /// its attempt fails.
     pub(super) fn return_if_too_large(&mut self, lease: &Lease, facts: &TaskFacts) -> bool {
         let Some(budget_bytes) = self.options.limits.strict_bytes() else { return false };
         if let Some(bytes) = facts.given_bytes.filter(|bytes| *bytes > budget_bytes) {
@@ -151,7 +157,8 @@ impl Worker {
         self.server.report(claim, AttemptReport::Release(wait), None);
     }
 
-    /// Gives the leased tasks that have not started and are `unwanted` back to the server, without using up an attempt.
+    /// Gives the leased tasks that have not started and are `unwanted` back to the server, without
+    /// using up an attempt.
     pub(super) fn give_back(&mut self, unwanted: impl Fn(&WaitingTask) -> bool) {
         let returned: std::collections::VecDeque<_>;
         (returned, self.waiting) = self.waiting.drain(..).partition(unwanted);
@@ -188,7 +195,8 @@ impl Worker {
         self.prepare(number, Box::new(lease));
     }
 
-    /// Asks the server for what the task needs before it can begin, and then hands it to its process.
+    /// Asks the server for what the task needs before it can begin, and then hands it to its
+    /// process.
     fn prepare(&mut self, number: u64, lease: Box<Lease>) {
         if lease.omits_outcomes {
             self.server.fetch_outcomes(lease);
@@ -255,7 +263,8 @@ impl Worker {
         }
     }
 
-    /// Gives up a task that was cancelled or has lost its lease. If the task is running, its process is terminated.
+    /// Gives up a task that was cancelled or has lost its lease. If the task is running, its
+    /// process is terminated.
     pub(super) fn cancel(&mut self, claim: Claim) {
         self.give_back(|waiting| waiting.lease.claim() == claim);
         if let Some(number) =
@@ -306,7 +315,8 @@ impl Worker {
         let ran = now - process.since;
         let usage =
             (process.phase != ProcessPhase::Ending).then(|| self.runner.rest(number, Some(ran)));
-        // After a kill for memory, a part of the work may be missing. The end of the process decides what follows.
+        // After a kill for memory, a part of the work may be missing. The end of the process
+        // decides what follows.
         let Some(task) = process.task.take_if(|_| usage.is_none_or(|it| !it.is_killed)) else {
             return process.channel.close();
         };
@@ -319,16 +329,16 @@ impl Worker {
         process.is_warm = true;
         let [grown_bytes, kept_bytes] = [usage.peak_bytes, usage.used_bytes]
             .map(|it| it.saturating_sub(task.memory.used_bytes));
-        // Add the memory that the process had already loaded for this task, since a fresh process would have to
-        // allocate it too.
+        // Add the memory that the process had already loaded for this task, since a fresh process
+        // would have to allocate it too.
         let held_bytes = task.memory.used_bytes.saturating_sub(self.starts.fresh_bytes);
         let needed_bytes =
             grown_bytes + process.kept.loaded_by_first(&task.facts.load).min(held_bytes);
         let has_loaded =
             process.kept.of(&task.facts.load) < SMALL_BYTES && kept_bytes >= SMALL_BYTES;
         process.kept.note(&task.facts.load, kept_bytes);
-        // A process that has become large without ever queueing in the ledger gets no time slice in which to keep its
-        // memory.
+        // A process that has become large without ever queueing in the ledger gets no time slice in
+        // which to keep its memory.
         let more_bytes = task.memory.reservation_bytes.saturating_sub(task.memory.used_bytes);
         let has_queued = self.starts.fresh_bytes.max(more_bytes) >= SMALL_BYTES;
         if has_loaded || (process.slice.is_none() && has_queued && usage.used_bytes >= SMALL_BYTES)
@@ -340,8 +350,8 @@ impl Worker {
         {
             slice.note_use(task.memory.priority, now);
         }
-        // Keep the whole share if the idle process still uses half of its peak. Other commands would gain little from
-        // the rest, and the next task would have to queue behind them.
+        // Keep the whole share if the idle process still uses half of its peak. Other commands
+        // would gain little from the rest, and the next task would have to queue behind them.
         process.keeps_share =
             process.lasting_slice(now).is_some() && 2 * usage.used_bytes >= usage.peak_bytes;
         if !process.keeps_share {

@@ -1,4 +1,5 @@
-//! Converts numbers to little-endian bytes and back. Each struct lists its fields once, for both directions.
+//! Converts numbers to little-endian bytes and back. Each struct lists its fields once, for both
+//! directions.
 
 pub(super) trait Codec {
     fn bytes(&mut self, bytes: &mut [u8]);
@@ -35,7 +36,8 @@ impl Codec for Vec<u8> {
     }
 }
 
-/// Decodes: reads each value from the front of the slice. Bytes beyond the end of the slice are read as zeros.
+/// Decodes: reads each value from the front of the slice. Bytes beyond the end of the slice are
+/// read as zeros.
 impl Codec for &[u8] {
     fn bytes(&mut self, bytes: &mut [u8]) {
         let (read, rest) = self.split_at(bytes.len().min(self.len()));

@@ -1,12 +1,13 @@
-//! Detects that tasks take longer or shorter than before, by a two-sided CUSUM (Page 1954) of the logarithms of their
-//! durations.
+//! Detects that tasks take longer or shorter than before, by a two-sided CUSUM (Page 1954) of the
+//! logarithms of their durations.
 
 use super::codec::Codec;
 
-/// This many standard deviations are subtracted from each deviation, so that small deviations are ignored.
+/// This many standard deviations are subtracted from each deviation, so that small deviations are
+/// ignored.
 const SLACK: f32 = 0.5;
-/// Once the deviations in one direction add up to more than this, the normal duration counts as changed. That happens
-/// by chance once in a few thousand tasks.
+/// Once the deviations in one direction add up to more than this, the normal duration counts as
+/// changed. That happens by chance once in a few thousand tasks.
 const ALARM: f32 = 8.0;
 /// How many tasks must have ended before a change of their normal duration can be detected.
 const COUNT_MIN: u32 = 10;
@@ -22,7 +23,8 @@ pub(super) struct Drift {
 }
 
 impl Drift {
-    /// Adds the logarithm of a duration. If the normal duration has changed, resets the detector and returns true.
+    /// Adds the logarithm of a duration. If the normal duration has changed, resets the detector
+    /// and returns true.
     pub(super) fn note(&mut self, ln: f32) -> bool {
         if self.count >= COUNT_MIN {
             // The limit prevents a single outlier from counting as a change.

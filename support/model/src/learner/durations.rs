@@ -1,7 +1,8 @@
 //! How long the tasks of a group run.
 //!
-//! The default forecast is the mean. Several other estimators are better for some tasks, and their errors decide which
-//! one is used. When the durations [drift](super::drift), the weight of older tasks is halved.
+//! The default forecast is the mean. Several other estimators are better for some tasks, and their
+//! errors decide which one is used. When the durations [drift](super::drift), the weight of older
+//! tasks is halved.
 
 use super::codec::Codec;
 use super::drift::Drift;
@@ -25,14 +26,15 @@ pub(super) enum Estimator {
 const ESTIMATORS: [Estimator; 5] =
     [Estimator::Mean, Estimator::Recent, Estimator::LastTwo, Estimator::Estimate, Estimator::Size];
 
-/// A group needs this many tasks before an estimator other than the mean can be used. The correction of the submitter's
-/// estimates is also averaged over about this many tasks.
+/// A group needs this many tasks before an estimator other than the mean can be used. The
+/// correction of the submitter's estimates is also averaged over about this many tasks.
 const TASKS_BEFORE_CHOICE: u32 = 20;
-/// An estimator replaces the mean only if its error is less than this share of the mean's error. With 0.9 instead of
-/// 0.5, tasks were ordered worse on half of the traces: an estimator that is often a little closer is no better at
-/// telling long tasks from short ones.
+/// An estimator replaces the mean only if its error is less than this share of the mean's error.
+/// With 0.9 instead of 0.5, tasks were ordered worse on half of the traces: an estimator that is
+/// often a little closer is no better at telling long tasks from short ones.
 const ERROR_RATIO_MAX: f32 = 0.5;
-/// The weight of the latest task in the recent mean. `ERROR` is the latest task's weight in the error of an estimator.
+/// The weight of the latest task in the recent mean. `ERROR` is the latest task's weight in the
+/// error of an estimator.
 const RECENT: f64 = 0.3;
 const ERROR: f32 = 0.05;
 
@@ -42,7 +44,8 @@ pub(super) struct Durations {
     mean_s: f64,
     recent_s: f64,
     last_s: [f32; 2],
-    /// The mean logarithmic error of the durations that submitters have estimated. `estimates` counts those estimates.
+    /// The mean logarithmic error of the durations that submitters have estimated. `estimates`
+    /// counts those estimates.
     bias: f32,
     estimates: u32,
     by_size: Regression,

@@ -65,7 +65,8 @@ impl GroupStats {
     }
 }
 
-/// Replaces a file atomically. Only the owner can read the file, because it shows which programs were run.
+/// Replaces a file atomically. Only the owner can read the file, because it shows which programs
+/// were run.
 pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace_file(path, PRIVATE, Durability::OldOrNew, |file| file.write_all(bytes))
 }

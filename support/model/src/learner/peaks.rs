@@ -5,7 +5,8 @@ use super::profile::TaskProfile;
 use super::regression::Regression;
 use crate::magnitude::Spread;
 
-/// A safety margin. A forecast that is not based on the input size is the highest peak, plus a tenth, plus these bytes.
+/// A safety margin. A forecast that is not based on the input size is the highest peak, plus a
+/// tenth, plus these bytes.
 const SPARE_BYTES: u64 = 50 << 20;
 /// The share of the tasks for which a forecast by size must be sufficient.
 const COVERED_QUANTILE: f64 = 0.98;
@@ -41,8 +42,8 @@ impl Peaks {
             let missing_bytes = self.missing.quantile(COVERED_QUANTILE);
             bytes + bytes / 10 + missing_bytes
         });
-        // The forecast by size is not capped at the highest peak, because a larger input may need more memory than any
-        // earlier task.
+        // The forecast by size is not capped at the highest peak, because a larger input may need
+        // more memory than any earlier task.
         Some(by_size.unwrap_or(for_any))
     }
 

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 /// The features of a task that are known before it runs.
 ///
-/// A [`Learner`](super::Learner) first compares the task with tasks of the same kind, tenant and shape. If there are
-/// none, it uses the same kind and tenant, then the same kind and shape, then the same kind, and finally all tasks.
+/// A [`Learner`](super::Learner) first compares the task with tasks of the same kind, tenant and
+/// shape. If there are none, it uses the same kind and tenant, then the same kind and shape, then
+/// the same kind, and finally all tasks.
 ///
 /// # Examples
 /// ```
@@ -42,8 +43,8 @@ impl TaskProfile {
         self
     }
 
-    /// Sets a number that distinguishes tasks of one kind, such as a resolution; default: the magnitude of the
-    /// [size](Self::size_bytes), if there is one.
+    /// Sets a number that distinguishes tasks of one kind, such as a resolution; default: the
+    /// magnitude of the [size](Self::size_bytes), if there is one.
     ///
     /// # Examples
     /// ```
@@ -61,8 +62,8 @@ impl TaskProfile {
         self
     }
 
-    /// Sets the submitter's estimate of the duration; default: none. If estimates are always off by the same factor,
-    /// the learner corrects them.
+    /// Sets the submitter's estimate of the duration; default: none. If estimates are always off by
+    /// the same factor, the learner corrects them.
     ///
     /// # Examples
     /// ```
@@ -103,8 +104,8 @@ impl TaskProfile {
         self.estimate.map(|estimate| estimate.as_secs_f64()).filter(|estimate| *estimate > 0.0)
     }
 
-    /// Returns the key of each group of similar tasks that this task belongs to, from the most specific group to the
-    /// group of all tasks.
+    /// Returns the key of each group of similar tasks that this task belongs to, from the most
+    /// specific group to the group of all tasks.
     pub(super) fn keys(&self) -> [u64; LEVELS] {
         let doublings = |bytes: u64| u64::from(bytes.max(1).ilog2()) | 1 << 63;
         let shape = self.shape.or(self.size_bytes.map(doublings)).map(u64::to_le_bytes);
@@ -121,8 +122,8 @@ impl TaskProfile {
     }
 }
 
-/// A hash that is stable across versions, because it is saved: FNV-1a (Fowler, Noll & Vo), with the last step of
-/// SplitMix64 to mix all bits.
+/// A hash that is stable across versions, because it is saved: FNV-1a (Fowler, Noll & Vo), with the
+/// last step of SplitMix64 to mix all bits.
 fn hash(parts: [Option<&[u8]>; 3]) -> u64 {
     const PRIME: u64 = 0x0000_0100_0000_01b3;
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;

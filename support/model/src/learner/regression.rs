@@ -48,14 +48,15 @@ impl Regression {
         }
     }
 
-    /// Returns the largest `x` to which the line may be extrapolated. This limit is at least twice the largest `x` that
-    /// was seen, and usually far beyond it.
+    /// Returns the largest `x` to which the line may be extrapolated. This limit is at least twice
+    /// the largest `x` that was seen, and usually far beyond it.
     pub(super) fn reach(&self) -> f64 {
         // No single value exceeds the root of the sum of squares.
         2.0 * self.xx.sqrt()
     }
 
-    /// Returns the line, if there are enough points and it explains at least half of their variance.
+    /// Returns the line, if there are enough points and it explains at least half of their
+    /// variance.
     pub(super) fn fit(&self) -> Option<Fit> {
         const POINTS_MIN: f64 = 4.0;
         let Self { n, x, y, xx, xy, yy } = *self;

@@ -19,7 +19,8 @@ const _: () = assert!(size_of::<GroupEntry>() <= 512);
 #[derive(Debug)]
 struct GroupEntry {
     key: u64,
-    /// The indices of the entries that were used next after this one (`newer`) and last before it (`older`).
+    /// The indices of the entries that were used next after this one (`newer`) and last before it
+    /// (`older`).
     newer: u32,
     older: u32,
     stats: GroupStats,
@@ -70,8 +71,8 @@ impl GroupTable {
         Some(&self.entries[*number as usize].stats)
     }
 
-    /// Returns the statistics of a group for an update, and marks the group as the most recently used. A new group is
-    /// added; in a full table it replaces the least recently used group.
+    /// Returns the statistics of a group for an update, and marks the group as the most recently
+    /// used. A new group is added; in a full table it replaces the least recently used group.
     pub(super) fn get_mut(&mut self, key: u64) -> &mut GroupStats {
         let number = match self.numbers.get(&key) {
             Some(number) => {

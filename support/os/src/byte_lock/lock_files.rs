@@ -1,8 +1,8 @@
-//! Byte locks by flock(2) on a file for each byte. The record locks of POSIX would not do, since a fork does not share
-//! them.
+//! Byte locks by flock(2) on a file for each byte. The record locks of POSIX would not do, since a
+//! fork does not share them.
 //!
-//! A process that holds a byte also holds a shared lock on the main file. So an exclusive lock on the main file is
-//! equivalent to locking all bytes.
+//! A process that holds a byte also holds a shared lock on the main file. So an exclusive lock on
+//! the main file is equivalent to locking all bytes.
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
@@ -43,7 +43,8 @@ impl LockFiles {
     pub(super) fn unlock(&self, main: &File, byte: usize) {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(file) = held.remove(&byte) else { return };
-        // A fork may have removed the lock file already. The name may then belong to the lock file of another process.
+        // A fork may have removed the lock file already. The name may then belong to the lock file
+        // of another process.
         if has_name(&file) {
             let _ = unlinkat(&self.folder, self.name(byte), AtFlags::empty());
         }
@@ -54,7 +55,8 @@ impl LockFiles {
     }
 
     fn take(&self, main: &File, byte: usize) -> io::Result<Option<File>> {
-        // If the main file was removed, create no lock file: it would block the same byte of a new main file.
+        // If the main file was removed, create no lock file: it would block the same byte of a new
+        // main file.
         if !has_name(main) {
             return main.try_clone().map(Some);
         }
@@ -65,7 +67,8 @@ impl LockFiles {
         };
         let file = match open(OFlags::CREATE | OFlags::EXCL) {
             Err(Errno::EXIST) => match open(OFlags::empty()) {
-                // The holder of the lock has just removed the lock file, or has not yet given other users access to it.
+                // The holder of the lock has just removed the lock file, or has not yet given other
+                // users access to it.
                 Err(Errno::NOENT | Errno::ACCESS) => return Ok(None),
                 opened => opened?,
             },

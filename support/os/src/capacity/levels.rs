@@ -1,7 +1,7 @@
 //! Finds how much memory the control groups of this process have left, with few reads.
 //!
-//! A terminal under systemd is within eight groups or more, and most of them have no limit. The monitor asks many times a
-//! second, so only the groups with a limit are read each time.
+//! A terminal under systemd is within eight groups or more, and most of them have no limit. The
+//! monitor asks many times a second, so only the groups with a limit are read each time.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -38,12 +38,14 @@ impl Level {
     }
 }
 
-/// The least memory that any of the `levels` has left within its limits, and at most `machine_bytes`.
+/// The least memory that any of the `levels` has left within its limits, and at most
+/// `machine_bytes`.
 pub(super) fn least_free_bytes(levels: &[Level], machine_bytes: u64, now: Instant) -> u64 {
     let mut limited = Vec::from_iter(levels.iter().filter_map(|level| {
         Some((&level.group, level.limits(now)?, level.group.charged_bytes()?))
     }));
-    // Caches only add to what a group has left. So they are read only where they can change the result.
+    // Caches only add to what a group has left. So they are read only where they can change the
+    // result.
     limited.sort_by_key(|(_, limits, charged_bytes)| free_bytes(*limits, *charged_bytes));
     let mut least_bytes = machine_bytes;
     for (group, limits, charged_bytes) in limited {
@@ -69,7 +71,8 @@ mod tests {
     use super::*;
     use crate::cgroup::{CgroupPath, Version};
 
-    /// The groups `outer` and `outer/inner`, each with 100 bytes of caches. Only the outer one has a limit.
+    /// The groups `outer` and `outer/inner`, each with 100 bytes of caches. Only the outer one has
+    /// a limit.
     fn groups() -> (tempfile::TempDir, Vec<Level>) {
         let root = tempfile::tempdir().unwrap();
         for (name, max, current) in [("outer", "2000", "1500"), ("outer/inner", "max", "500")] {

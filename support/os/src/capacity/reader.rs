@@ -1,10 +1,12 @@
-//! A thread that takes readings which can be slow, so that the thread that asks for them is never held up.
+//! A thread that takes readings which can be slow, so that the thread that asks for them is never
+//! held up.
 
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A reading serves further questions for this long, which is about the time of one sample of all commands.
+/// A reading serves further questions for this long, which is about the time of one sample of all
+/// commands.
 const FRESH_FOR: Duration = Duration::from_millis(2);
 
 #[derive(Debug)]
@@ -36,8 +38,8 @@ impl<T: Copy + Send + 'static> CapacityReader<T> {
         Ok(reader)
     }
 
-    /// A reading of this moment; `None` if it takes longer than `patience`. While that slow reading goes on, further
-    /// questions get `None` at once.
+    /// A reading of this moment; `None` if it takes longer than `patience`. While that slow reading
+    /// goes on, further questions get `None` at once.
     pub(super) fn ask(&self, patience: Duration) -> Option<T> {
         let mut state = self.lock();
         if state.is_reading {

@@ -32,8 +32,9 @@ pub(super) fn write_some(file: &File, bytes: &[u8], offset: u64) -> io::Result<u
     file.seek_write(bytes, offset)
 }
 
-/// Flushes a directory, and ignores a refusal. A flush needs write access, which users lack for `C:\`, and not all file
-/// systems flush directories. Durability then depends on the journal of the file system.
+/// Flushes a directory, and ignores a refusal. A flush needs write access, which users lack for
+/// `C:\`, and not all file systems flush directories. Durability then depends on the journal of the
+/// file system.
 pub fn sync_directory(path: &Path) -> io::Result<()> {
     let refusals = [ERROR_ACCESS_DENIED, ERROR_INVALID_FUNCTION, ERROR_NOT_SUPPORTED]
         .map(|code| Some(code as i32));

@@ -1,11 +1,12 @@
 //! Makes the allocators of the process return their free pages to the system.
 //!
-//! glibc keeps free pages for ever, mimalloc for a second and jemalloc for ten seconds, and each keeps separate pages
-//! for different threads. The program chooses its allocator, so weak references find out which allocators are linked:
-//! the linker resolves a weak reference to a missing symbol as null.
+//! glibc keeps free pages for ever, mimalloc for a second and jemalloc for ten seconds, and each
+//! keeps separate pages for different threads. The program chooses its allocator, so weak
+//! references find out which allocators are linked: the linker resolves a weak reference to a
+//! missing symbol as null.
 
-/// Gives the free pages of glibc's allocator, mimalloc and jemalloc back to the system. It does nothing outside Linux,
-/// where no control group counts them.
+/// Gives the free pages of glibc's allocator, mimalloc and jemalloc back to the system. It does
+/// nothing outside Linux, where no control group counts them.
 pub fn trim_heap() {
     #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
     // SAFETY: it takes the allocator's locks, and touches only free memory.
@@ -20,13 +21,14 @@ pub fn trim_own_thread() {
     linked::collect();
 }
 
-/// Whether the global allocator takes its memory from mimalloc. It is false where [`trim_heap`] cannot reach mimalloc.
+/// Whether the global allocator takes its memory from mimalloc. It is false where [`trim_heap`]
+/// cannot reach mimalloc.
 pub fn is_mimalloc_global() -> bool {
     linked::is_of_mimalloc(&Box::new(0))
 }
 
-/// Gives the whole pages within a block of the heap back to the system, just before the block is freed. It does nothing
-/// outside Linux.
+/// Gives the whole pages within a block of the heap back to the system, just before the block is
+/// freed. It does nothing outside Linux.
 ///
 /// # Safety
 /// The caller owns `len` bytes from `start`, and does not need their contents.
@@ -36,15 +38,17 @@ pub unsafe fn discard_block(start: *mut u8, len: usize) {
     let (skipped, whole) = super::geometry::whole_pages(start.addr(), len, super::page_bytes());
     if whole > 0 {
         #[cfg(all(target_os = "linux", not(miri)))]
-        // SAFETY: these pages lie within the caller's bytes (proof `whole_pages_are_inside`), and stay mapped.
+        // SAFETY: these pages lie within the caller's bytes (proof `whole_pages_are_inside`), and
+        // stay mapped.
         unsafe {
             libc::madvise(start.add(skipped).cast(), whole, libc::MADV_DONTNEED);
         }
     }
 }
 
-/// Gives the process and its children no further transparent huge pages. One touch makes all 2 MiB of such a page resident,
-/// and no trim returns the parts that an allocator has set aside but not used. It does nothing outside Linux.
+/// Gives the process and its children no further transparent huge pages. One touch makes all 2 MiB
+/// of such a page resident, and no trim returns the parts that an allocator has set aside but not
+/// used. It does nothing outside Linux.
 pub fn avoid_huge_pages() {
     #[cfg(all(target_os = "linux", not(miri)))]
     // SAFETY: it takes no pointer.
@@ -53,8 +57,9 @@ pub fn avoid_huge_pages() {
     }
 }
 
-/// Makes all threads that start from now on share glibc's first arena. Otherwise each thread reserves 64 MiB of addresses
-/// for an arena of its own, which pays off only if several threads allocate much. It does nothing without glibc.
+/// Makes all threads that start from now on share glibc's first arena. Otherwise each thread
+/// reserves 64 MiB of addresses for an arena of its own, which pays off only if several threads
+/// allocate much. It does nothing without glibc.
 pub fn share_one_arena() {
     #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
     // SAFETY: it takes no pointer.
@@ -95,7 +100,8 @@ mod linked {
     /// 4096 stands for all arenas (jemalloc(3), `MALLCTL_ARENAS_ALL`).
     const PURGE: &CStr = c"arena.4096.purge";
 
-    /// The C function of this name and type, if the program has one. Stable Rust has weak references only in assembly.
+    /// The C function of this name and type, if the program has one. Stable Rust has weak
+    /// references only in assembly.
     macro_rules! weak {
         ($name:literal as $type:ty) => {{
             let address: *const c_void;
@@ -136,12 +142,13 @@ mod linked {
 
     pub(super) fn trim() {
         collect();
-        // Make mimalloc purge without delay from now on. Otherwise it gives freed memory to the sparse pages of other
-        // threads, from where no later trim gets it back.
+        // Make mimalloc purge without delay from now on. Otherwise it gives freed memory to the
+        // sparse pages of other threads, from where no later trim gets it back.
         if let Some(set_option) = weak!("mi_option_set" as SetOption) {
             static EAGER: Once = Once::new();
             EAGER.call_once(|| {
-                // SAFETY: it stores one word, which mimalloc reads anew for each purge. Either value is valid there.
+                // SAFETY: it stores one word, which mimalloc reads anew for each purge. Either
+                // value is valid there.
                 unsafe { set_option(PURGE_DELAY, 0) };
             });
         }

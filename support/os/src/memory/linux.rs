@@ -15,8 +15,8 @@ const MEMBARRIER_PRIVATE_EXPEDITED: c_int = 1 << 3;
 const MEMBARRIER_REGISTER_PRIVATE_EXPEDITED: c_int = 1 << 4;
 
 /// # Safety
-/// The range is whole pages that the caller has access to, and the caller accepts the effect of the advice on
-/// their contents.
+/// The range is whole pages that the caller has access to, and the caller accepts the effect of the
+/// advice on their contents.
 pub(super) unsafe fn advise(base: NonNull<u8>, len: usize, advice: c_int) -> bool {
     debug_assert!(base.addr().get().is_multiple_of(page_bytes()), "part of a page");
     debug_assert!(len.is_multiple_of(page_bytes()), "part of a page");
@@ -31,8 +31,8 @@ pub(super) unsafe fn advise(base: NonNull<u8>, len: usize, advice: c_int) -> boo
     }
 }
 
-/// Moves the mapping at `from` so that it replaces the range at `base`. If that fails, the mapping at `from` is
-/// unmapped.
+/// Moves the mapping at `from` so that it replaces the range at `base`. If that fails, the mapping
+/// at `from` is unmapped.
 ///
 /// # Safety
 /// Both ranges are mapped, and nothing refers to them.
@@ -72,12 +72,14 @@ pub(super) unsafe fn retire_page(page: NonNull<u8>) -> bool {
     let len = page_bytes();
     let flags = libc::MREMAP_MAYMOVE | libc::MREMAP_DONTUNMAP;
     let anywhere = ptr::null_mut::<c_void>();
-    // SAFETY: the caller has exclusive access to the page. It stays mapped, so its address is not reused.
+    // SAFETY: the caller has exclusive access to the page. It stays mapped, so its address is not
+    // reused.
     let old = unsafe { libc::mremap(page.as_ptr().cast(), len, len, flags, anywhere) };
     if old == libc::MAP_FAILED {
         return false;
     }
-    // Locked, so that it is not swapped out and its physical page reused. If that fails, it probably stays anyway.
+    // Locked, so that it is not swapped out and its physical page reused. If that fails, it
+    // probably stays anyway.
     // SAFETY: the call above has moved the page here, and nothing else refers to it.
     unsafe { libc::mlock(old, len) };
     // SAFETY: as above.

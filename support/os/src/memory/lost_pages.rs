@@ -1,9 +1,10 @@
-//! Handles pages that the machine has lost, due to uncorrectable memory errors. Touching one raises SIGBUS, which
-//! ends a process without a handler.
+//! Handles pages that the machine has lost, due to uncorrectable memory errors. Touching one raises
+//! SIGBUS, which ends a process without a handler.
 //!
-//! The handler does little. If the thread is [copying](Watch) from a pool of protected memory and the lost page belongs to that pool, it
-//! maps an empty page in its place. The checksum then fails, and the block is repaired as usual. Elsewhere the zeroes
-//! would go unnoticed, so the signal is passed to the previous handler.
+//! The handler does little. If the thread is [copying](Watch) from a pool of protected memory and
+//! the lost page belongs to that pool, it maps an empty page in its place. The checksum then fails,
+//! and the block is repaired as usual. Elsewhere the zeroes would go unnoticed, so the signal is
+//! passed to the previous handler.
 
 use std::io;
 use std::marker::PhantomData;
@@ -13,8 +14,8 @@ use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering, compiler_fence};
 #[cfg(all(target_os = "linux", not(miri)))]
 mod handler;
 
-/// How many replaced pages are remembered. The number equals the most pages in a stripe, a group of pages that share
-/// parity. Further pages are replaced, but not reported.
+/// How many replaced pages are remembered. The number equals the most pages in a stripe, a group of
+/// pages that share parity. Further pages are replaced, but not reported.
 const REPLACED_PAGES_MAX: usize = 34;
 
 /// The memory of a pool, as the handler needs it.
@@ -34,7 +35,8 @@ thread_local! {
 
 impl Watched {
     /// # Safety
-    /// While a [`Watch`] exists, these bytes are mapped, and all threads copy from them instead of borrowing them.
+    /// While a [`Watch`] exists, these bytes are mapped, and all threads copy from them instead of
+    /// borrowing them.
     pub unsafe fn new(start: usize, len: usize) -> Self {
         Self {
             start,
@@ -43,8 +45,8 @@ impl Watched {
         }
     }
 
-    /// Until the returned guard is dropped, a page of this pool that is lost to a hardware error is replaced by an
-    /// empty page when this thread touches it. The process then survives the access.
+    /// Until the returned guard is dropped, a page of this pool that is lost to a hardware error is
+    /// replaced by an empty page when this thread touches it. The process then survives the access.
     ///
     /// # Safety
     /// The guard is dropped, and not forgotten.
@@ -71,13 +73,15 @@ pub struct Watch<'a>(PhantomData<(&'a Watched, *const ())>);
 impl Drop for Watch<'_> {
     #[inline]
     fn drop(&mut self) {
-        // The handler runs on this thread, so it is enough that the compiler moves no copy after this point.
+        // The handler runs on this thread, so it is enough that the compiler moves no copy after
+        // this point.
         compiler_fence(Ordering::SeqCst);
         WATCHED.with(|watched| watched.store(null_mut(), Ordering::Relaxed));
     }
 }
 
-/// Installs the handler for SIGBUS that lets the process survive when a page of a pool is lost to a hardware error.
+/// Installs the handler for SIGBUS that lets the process survive when a page of a pool is lost to a
+/// hardware error.
 pub fn install() -> io::Result<()> {
     on_linux!(return handler::install());
     Err(io::Error::new(io::ErrorKind::Unsupported, "only Linux reports lost pages to a program"))

@@ -1,4 +1,5 @@
-//! Pages for secrets, which are left out of forked children, and out of core dumps where the system can.
+//! Pages for secrets, which are left out of forked children, and out of core dumps where the system
+//! can.
 
 #[cfg(miri)]
 pub use simulated::{Area, lockable_bytes};

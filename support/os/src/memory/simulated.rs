@@ -18,7 +18,8 @@ fn layout(len: usize) -> Layout {
 }
 
 pub fn map(len: usize) -> Option<NonNull<u8>> {
-    // Miri would end the process instead of refusing an allocation, so more than a tebibyte is refused here.
+    // Miri would end the process instead of refusing an allocation, so more than a tebibyte is
+    // refused here.
     if !is_mappable(len, PAGE_BYTES_MIN) || len > 1 << 40 {
         return None;
     }

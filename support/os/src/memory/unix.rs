@@ -10,7 +10,8 @@ use super::geometry::{is_mappable, is_page_size, padded_len, padding};
 use super::page_bytes;
 
 pub(super) const READ_WRITE: c_int = libc::PROT_READ | libc::PROT_WRITE;
-/// The flags for zeroed, private memory. Only Linux would reserve swap for it, and needs `MAP_NORESERVE`.
+/// The flags for zeroed, private memory. Only Linux would reserve swap for it, and needs
+/// `MAP_NORESERVE`.
 pub(super) const ANONYMOUS: c_int = cfg_select! {
     target_os = "linux" => libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE,
     _ => libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
@@ -24,10 +25,11 @@ pub(super) fn system_page_bytes() -> usize {
     bytes
 }
 
-/// Maps `len` zeroed bytes, readable and writable, aligned to [`REGION_ALIGN`](super::REGION_ALIGN).
+/// Maps `len` zeroed bytes, readable and writable, aligned to
+/// [`REGION_ALIGN`](super::REGION_ALIGN).
 ///
-/// No page is resident until it is touched. Returns `None` if the system refuses (a limit on address space, too
-/// many mappings), or if `len` is 0, not whole pages, or too large.
+/// No page is resident until it is touched. Returns `None` if the system refuses (a limit on
+/// address space, too many mappings), or if `len` is 0, not whole pages, or too large.
 pub fn map(len: usize) -> Option<NonNull<u8>> {
     if !is_mappable(len, page_bytes()) {
         return None;
@@ -67,8 +69,8 @@ unsafe fn unmap_slack(base: NonNull<u8>, len: usize) {
 
 /// Unmaps a mapping.
 ///
-/// If the system refuses, the range stays mapped: splitting a merged area can exceed the limit on the number of
-/// areas. The pages are discarded even then.
+/// If the system refuses, the range stays mapped: splitting a merged area can exceed the limit on
+/// the number of areas. The pages are discarded even then.
 ///
 /// # Safety
 /// `base` and `len` are a whole mapping from [`map`], and nothing refers to it any more.
@@ -83,8 +85,8 @@ pub unsafe fn unmap(base: NonNull<u8>, len: usize) {
 
 /// Returns the pages to the system; they read as zeroes when they are touched next.
 ///
-/// Locked pages (`mlockall`) are returned too if the kernel supports it (Linux 5.18). Otherwise zeroes are
-/// written and the pages stay resident; the result is then false.
+/// Locked pages (`mlockall`) are returned too if the kernel supports it (Linux 5.18). Otherwise
+/// zeroes are written and the pages stay resident; the result is then false.
 ///
 /// # Safety
 /// The range is whole pages within a mapping from [`map`], with no file mapped over it, and
@@ -108,7 +110,8 @@ unsafe fn drop_pages(base: NonNull<u8>, len: usize) -> bool {
             // SAFETY: the caller ensures access to the range, and does not need its contents.
             .any(|advice| unsafe { super::linux::advise(base, len, advice) })
     }
-    // Elsewhere `MADV_DONTNEED` is only a hint, which neither frees nor zeroes. A new mapping does both.
+    // Elsewhere `MADV_DONTNEED` is only a hint, which neither frees nor zeroes. A new mapping does
+    // both.
     let at = base.as_ptr().cast();
     // SAFETY: the caller ensures access to the range, and does not need its contents.
     unsafe { libc::mmap(at, len, READ_WRITE, ANONYMOUS | libc::MAP_FIXED, -1, 0) == at }
@@ -139,21 +142,23 @@ pub fn resident_bytes(base: NonNull<u8>, len: usize) -> Option<u64> {
     Some(resident)
 }
 
-/// Maps `len` bytes of a file, starting at `offset`, in place of all but the first page of a mapping.
+/// Maps `len` bytes of a file, starting at `offset`, in place of all but the first page of a
+/// mapping.
 ///
-/// Returns the address of the file's bytes, which is `base` on Unix. On Windows the mapping moves, and its first page
-/// is then empty.
+/// Returns the address of the file's bytes, which is `base` on Unix. On Windows the mapping moves,
+/// and its first page is then empty.
 ///
-/// With `shared`, writes go to the file; otherwise they stay private. Touching memory beyond the end of the file
-/// raises SIGBUS. [`unmap`] of the whole mapping also unmaps the file.
+/// With `shared`, writes go to the file; otherwise they stay private. Touching memory beyond the
+/// end of the file raises SIGBUS. [`unmap`] of the whole mapping also unmaps the file.
 ///
 /// # Errors
-/// The system's error, for instance if the file's mode does not allow it. The old mapping then stays.
+/// The system's error, for instance if the file's mode does not allow it. The old mapping then
+/// stays.
 ///
 /// # Safety
-/// The range is whole pages within a mapping from [`map`], `offset` is a multiple of the page size, and no other
-/// thread accesses the range during the call. While the file is mapped and references into the range exist, the
-/// file is neither changed nor shortened.
+/// The range is whole pages within a mapping from [`map`], `offset` is a multiple of the page size,
+/// and no other thread accesses the range during the call. While the file is mapped and references
+/// into the range exist, the file is neither changed nor shortened.
 pub unsafe fn map_file(
     base: NonNull<u8>,
     file: &File,
@@ -163,8 +168,9 @@ pub unsafe fn map_file(
 ) -> io::Result<NonNull<u8>> {
     let offset = offset.try_into().map_err(|_| io::ErrorKind::InvalidInput)?;
     let flags = if shared { libc::MAP_SHARED } else { libc::MAP_PRIVATE };
-    // Map the file at another address first, and move it afterwards. If a file system refused a mapping at the target,
-    // Linux (before 6.12) would have unmapped that range already, and another thread could map something there.
+    // Map the file at another address first, and move it afterwards. If a file system refused a
+    // mapping at the target, Linux (before 6.12) would have unmapped that range already, and
+    // another thread could map something there.
     // SAFETY: without `MAP_FIXED` the kernel chooses addresses that nothing uses.
     let elsewhere =
         unsafe { libc::mmap(ptr::null_mut(), len, READ_WRITE, flags, file.as_raw_fd(), offset) };
@@ -185,8 +191,8 @@ pub unsafe fn map_file(
     if mapped == at { Ok(base) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Waits until writes to a shared file mapping have reached the file's storage. It does nothing if no file is
-/// mapped as shared.
+/// Waits until writes to a shared file mapping have reached the file's storage. It does nothing if
+/// no file is mapped as shared.
 ///
 /// # Errors
 /// The system's error, for instance if the storage fails.

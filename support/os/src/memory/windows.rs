@@ -22,8 +22,8 @@ pub(super) fn system_page_bytes() -> usize {
     PAGE_BYTES_MIN
 }
 
-/// Maps `len` zeroed bytes. The addresses around the mapping stay reserved and inaccessible, at least a page on each
-/// side.
+/// Maps `len` zeroed bytes. The addresses around the mapping stay reserved and inaccessible, at
+/// least a page on each side.
 pub fn map(len: usize) -> Option<NonNull<u8>> {
     if !is_mappable(len, PAGE_BYTES_MIN) {
         return None;
@@ -37,7 +37,8 @@ pub fn map(len: usize) -> Option<NonNull<u8>> {
     None
 }
 
-/// Reserves address space, and returns an aligned address within it that is never the start of the reservation.
+/// Reserves address space, and returns an aligned address within it that is never the start of the
+/// reservation.
 fn reserve(len: usize) -> Option<NonNull<u8>> {
     // SAFETY: the system chooses addresses that nothing uses.
     let start = unsafe { VirtualAlloc(ptr::null(), guarded_len(len), MEM_RESERVE, PAGE_NOACCESS) };
@@ -63,7 +64,8 @@ fn commit(base: NonNull<u8>, len: usize) -> bool {
 pub unsafe fn unmap(base: NonNull<u8>, _len: usize) {
     let region = region_at(base);
     if region.AllocationBase == base.as_ptr().cast() {
-        // SAFETY: only a mapping with a file begins its reservation, and the caller ensures the rest.
+        // SAFETY: only a mapping with a file begins its reservation, and the caller ensures the
+        // rest.
         unsafe { views::unmap_view(base) };
     }
     // SAFETY: that is where the reservation of `map` begins, and the caller ensures the rest.
@@ -72,7 +74,8 @@ pub unsafe fn unmap(base: NonNull<u8>, _len: usize) {
 }
 
 /// # Safety
-/// The range is whole pages within a mapping from [`map`], and nothing else accesses it during the call.
+/// The range is whole pages within a mapping from [`map`], and nothing else accesses it during the
+/// call.
 pub unsafe fn discard(base: NonNull<u8>, len: usize) -> bool {
     // SAFETY: the caller ensures it.
     if unsafe { VirtualFree(base.as_ptr().cast(), len, MEM_DECOMMIT) } == 0 {
@@ -81,7 +84,8 @@ pub unsafe fn discard(base: NonNull<u8>, len: usize) -> bool {
         return false;
     }
     if !commit(base, len) {
-        // The last of the system's memory was taken between the two calls, and the next access would crash.
+        // The last of the system's memory was taken between the two calls, and the next access
+        // would crash.
         handle_alloc_error(Layout::array::<u8>(len).expect("it was mapped"));
     }
     true

@@ -1,5 +1,5 @@
-//! How many processors the descendants of this process would use now. Unlike processor time, that does not depend on the
-//! load of the machine.
+//! How many processors the descendants of this process would use now. Unlike processor time, that
+//! does not depend on the load of the machine.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,10 +19,11 @@ pub fn descendant_threads() -> usize {
     states.iter().filter(|state| matches!(state, b'R' | b'D' | b'T')).count()
 }
 
-/// Counts the threads of the `known` processes and of their descendants that run or wait for a processor. `None` if the
-/// system does not show threads, or if all processes have ended.
+/// Counts the threads of the `known` processes and of their descendants that run or wait for a
+/// processor. `None` if the system does not show threads, or if all processes have ended.
 ///
-/// Waits for a disk count as one thread, and only if none runs: a shell in `vfork` seems to wait for a disk too.
+/// Waits for a disk count as one thread, and only if none runs: a shell in `vfork` seems to wait
+/// for a disk too.
 pub fn runnable_threads(known: Vec<i32>) -> Option<usize> {
     let mut states = Vec::new();
     if !crate::portable::is_selected() {
@@ -61,8 +62,9 @@ pub fn is_at_work(process: &super::table::Process) -> bool {
 
 /// Whether all threads of the `measured` tree below `child` have slept at one and the same moment.
 ///
-/// One pass through a tree that works can find each process asleep, as when a child ends and wakes its parent behind the
-/// pass. So a second pass has to find the same processes, and no thread that has run in between.
+/// One pass through a tree that works can find each process asleep, as when a child ends and wakes
+/// its parent behind the pass. So a second pass has to find the same processes, and no thread that
+/// has run in between.
 pub fn is_tree_asleep(child: i32, measured: &Processes) -> bool {
     if measured.has_busy || crate::portable::is_selected() {
         return !measured.has_busy;
@@ -87,7 +89,8 @@ fn switches_of_sleepers(pids: &[i32]) -> Option<Vec<u64>> {
     statuses.map(switches).collect()
 }
 
-/// Whether a thread of `pid` runs, or waits for a processor or a disk. The first thread of Go or the JVM mostly sleeps.
+/// Whether a thread of `pid` runs, or waits for a processor or a disk. The first thread of Go or
+/// the JVM mostly sleeps.
 fn has_busy_thread(pid: i32) -> bool {
     let threads = || fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     !crate::portable::is_selected() && threads().any(|it| matches!(state(&it), Some(b'R' | b'D')))

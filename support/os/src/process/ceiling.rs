@@ -1,6 +1,8 @@
-//! The ceiling: a limit in the kernel that keeps commands from taking the last memory of the machine.
+//! The ceiling: a limit in the kernel that keeps commands from taking the last memory of the
+//! machine.
 //!
-//! Other programs grow and shrink, so each caller of Tripod recomputes the ceiling from the same figures.
+//! Other programs grow and shrink, so each caller of Tripod recomputes the ceiling from the same
+//! figures.
 
 use std::path::Path;
 
@@ -8,8 +10,9 @@ use super::cgroup::{read_number, resident_bytes};
 use crate::capacity;
 use crate::headroom::MachineMemory;
 
-/// The memory that the ceiling keeps free for other programs, out of the `capacity_bytes` that commands use or could
-/// get. With less, the kernel drops the code of running programs, and the desktop stalls.
+/// The memory that the ceiling keeps free for other programs, out of the `capacity_bytes` that
+/// commands use or could get. With less, the kernel drops the code of running programs, and the
+/// desktop stalls.
 fn reserve_bytes(capacity_bytes: u64) -> u64 {
     (capacity_bytes / 20).clamp(16 << 20, 2 << 30)
 }

@@ -1,4 +1,5 @@
-//! The control groups (version 2) of commands: the kernel measures, limits, freezes and kills all their processes.
+//! The control groups (version 2) of commands: the kernel measures, limits, freezes and kills all
+//! their processes.
 //!
 //! ```text
 //! the delegated group     see `delegation`
@@ -7,8 +8,9 @@
 //!    └─ 1, 2, ...         a command; memory.high: its use and its part of the room
 //! ```
 //!
-//! The group of a command is used again for later ones, because a removed group stays in the kernel for as long as
-//! files are cached for it. A run that is killed by SIGKILL leaves empty groups, which the next run there removes.
+//! The group of a command is used again for later ones, because a removed group stays in the kernel
+//! for as long as files are cached for it. A run that is killed by SIGKILL leaves empty groups,
+//! which the next run there removes.
 //!
 //! `cargo xtask verify guest` checks all of this under systemd.
 
@@ -23,15 +25,15 @@ use super::{ceiling, table};
 use crate::cgroup::{RUN_PREFIX, stat};
 use crate::kernel_file;
 
-/// How long to wait for killed processes to leave the control groups of a run. Then the groups are left behind, with a
-/// warning.
+/// How long to wait for killed processes to leave the control groups of a run. Then the groups are
+/// left behind, with a warning.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How much memory one write to `memory.reclaim` moves to swap. Between two writes, the swapping stops if the command
-/// was resumed.
+/// How much memory one write to `memory.reclaim` moves to swap. Between two writes, the swapping
+/// stops if the command was resumed.
 const RECLAIM_STEP_BYTES: u64 = 16 << 20;
 
-/// The control groups of this process's commands. Their processes are killed and the groups are removed once this value
-/// and every `CommandGroup` are dropped.
+/// The control groups of this process's commands. Their processes are killed and the groups are
+/// removed once this value and every `CommandGroup` are dropped.
 #[derive(Debug, Clone)]
 pub struct CommandGroups(Arc<RunGroup>);
 
@@ -51,8 +53,9 @@ struct Pool {
     created: u64,
     /// The empty groups.
     free: Vec<PathBuf>,
-    /// Empty groups that are still charged for files which their commands have left in a tmpfs. They are not reused: a
-    /// later command could remove the files, and its own use would then seem smaller.
+    /// Empty groups that are still charged for files which their commands have left in a tmpfs.
+    /// They are not reused: a later command could remove the files, and its own use would then seem
+    /// smaller.
     retired: Vec<PathBuf>,
     /// The total size of the tmpfs files that are charged to the retired groups.
     left_bytes: u64,
@@ -69,7 +72,8 @@ struct Pool {
 pub struct CommandGroup {
     run: Arc<RunGroup>,
     directory: PathBuf,
-    /// The counters of the group before this command started. A reused group keeps the counts of earlier commands.
+    /// The counters of the group before this command started. A reused group keeps the counts of
+    /// earlier commands.
     before: Counters,
     run_hits_before: u64,
     /// The values of `memory.high` and `memory.max`.
@@ -87,8 +91,8 @@ struct Counters {
 }
 
 impl CommandGroups {
-    /// Creates the group of this run, whose commands can use at most `limit_bytes` together. The process may move to
-    /// another control group. No other thread may reap children meanwhile.
+    /// Creates the group of this run, whose commands can use at most `limit_bytes` together. The
+    /// process may move to another control group. No other thread may reap children meanwhile.
     pub fn create(limit_bytes: Option<u64>) -> Result<Self, NoDelegation> {
         let subtree = Subtree::obtain()?;
         remove_leftovers(&subtree.directory);
@@ -126,8 +130,8 @@ impl CommandGroups {
         }
     }
 
-    /// The control group whose memory limit keeps the commands from exhausting the machine, and that limit as the
-    /// kernel reports it.
+    /// The control group whose memory limit keeps the commands from exhausting the machine, and
+    /// that limit as the kernel reports it.
     pub fn ceiling(&self) -> Option<(&Path, u64)> {
         let group = self.ceiling_group()?;
         Some((group, read_number(group, "memory.max")?))
@@ -138,8 +142,8 @@ impl CommandGroups {
         subtree.common_slice().or(limit_bytes.is_none().then_some(directory))
     }
 
-    /// Writes the current ceiling directly to `memory.max`, which is allowed because that slice or group is Tripod's
-    /// own. A call to systemd for each change would cost a process and a file.
+    /// Writes the current ceiling directly to `memory.max`, which is allowed because that slice or
+    /// group is Tripod's own. A call to systemd for each change would cost a process and a file.
     fn renew_ceiling(&self) {
         if let Some(group) = self.ceiling_group()
             && let Some(bytes) = ceiling::due_bytes(group)
@@ -150,8 +154,9 @@ impl CommandGroups {
         }
     }
 
-    /// Raises the run's limit by the size of the commands' mapped files if the kernel keeps dropping those pages and
-    /// reading them again. Mapped files do not count as memory that a command needs.
+    /// Raises the run's limit by the size of the commands' mapped files if the kernel keeps
+    /// dropping those pages and reading them again. Mapped files do not count as memory that a
+    /// command needs.
     fn make_room_for_mapped_files(&self) {
         let memory = kernel_file::read(self.0.directory.join("memory.stat")).unwrap_or_default();
         let value = |key| stat(&memory, key).unwrap_or(0);
@@ -187,7 +192,8 @@ impl CommandGroups {
         self.0.subtree.is_own_scope
     }
 
-    /// An empty group for a command. With `dies_whole`, the kernel kills all its processes when it kills one.
+    /// An empty group for a command. With `dies_whole`, the kernel kills all its processes when it
+    /// kills one.
     ///
     /// # Errors
     /// If the system refuses, for example beyond `cgroup.max.descendants`.
@@ -226,8 +232,8 @@ impl RunGroup {
         self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Frees the retired groups whose tmpfs files are gone. Raises the run's limit by the size of the files that
-    /// remain, since they no longer count as the memory of a command.
+    /// Frees the retired groups whose tmpfs files are gone. Raises the run's limit by the size of
+    /// the files that remain, since they no longer count as the memory of a command.
     fn review(&self, pool: &mut Pool) -> io::Result<()> {
         pool.left_bytes = 0;
         for directory in std::mem::take(&mut pool.retired) {
@@ -289,8 +295,8 @@ impl CommandGroup {
         self.run.limit_hits() > self.run_hits_before
     }
 
-    /// The hard limit, if the command has needed more memory than the limit allows. A command that runs alone may reach
-    /// the limit of its run before its own.
+    /// The hard limit, if the command has needed more memory than the limit allows. A command that
+    /// runs alone may reach the limit of its run before its own.
     pub(super) fn exceeded_bytes(&self) -> Option<u64> {
         let limit_bytes = self.limits_bytes[1].min(self.run.limit_bytes.unwrap_or(u64::MAX));
         let is_alone = || {
@@ -303,16 +309,18 @@ impl CommandGroup {
             .filter(|it| *it < u64::MAX)
     }
 
-    /// Lets the command use `room_bytes[0]` more before the kernel slows it down, and `room_bytes[1]` more before the
-    /// kernel kills it.
+    /// Lets the command use `room_bytes[0]` more before the kernel slows it down, and
+    /// `room_bytes[1]` more before the kernel kills it.
     ///
-    /// The limits lie above the current charge of the group, so its caches stay and the write does not block.
+    /// The limits lie above the current charge of the group, so its caches stay and the write does
+    /// not block.
     pub(super) fn allow(&mut self, room_bytes: [u64; 2]) {
         let Some(charged_bytes) = read_number(&self.directory, "memory.current") else { return };
         for (index, file) in ["memory.high", "memory.max"].into_iter().enumerate() {
             let old = self.limits_bytes[index];
             let new = charged_bytes.saturating_add(room_bytes[index]);
-            // A command may slow itself down by a lower value of its own. The kernel rounds each value to pages.
+            // A command may slow itself down by a lower value of its own. The kernel rounds each
+            // value to pages.
             let is_lowered = || {
                 let is_lower = |bytes: u64| bytes + rustix::param::page_size() as u64 <= old;
                 file == "memory.high" && read_number(&self.directory, file).is_some_and(is_lower)
@@ -330,10 +338,12 @@ impl CommandGroup {
         self.limits_bytes[0] < u64::MAX
     }
 
-    /// The processes among `pids` that have moved to a group elsewhere, as `systemd-run --scope` does.
+    /// The processes among `pids` that have moved to a group elsewhere, as `systemd-run --scope`
+    /// does.
     pub(super) fn outside(&self, pids: &[i32]) -> Vec<i32> {
         let members = processes_in(&self.directory);
-        // The path ending `RUN/COMMAND`. The paths of subgroups that the command has made contain it too.
+        // The path ending `RUN/COMMAND`. The paths of subgroups that the command has made contain
+        // it too.
         let own: PathBuf =
             self.directory.iter().skip(self.run.subtree.directory.iter().count()).collect();
         let is_elsewhere = |path: PathBuf| !path.ancestors().any(|group| group.ends_with(&own));
@@ -356,7 +366,8 @@ impl CommandGroup {
         processes_in(&self.directory)
     }
 
-    /// Freezes or thaws all processes, unseen by them and their parents. Returns false if the kernel cannot.
+    /// Freezes or thaws all processes, unseen by them and their parents. Returns false if the
+    /// kernel cannot.
     pub(super) fn set_frozen(&mut self, is_frozen: bool) -> bool {
         if !is_frozen {
             self.reclaim = None;
@@ -372,7 +383,8 @@ impl CommandGroup {
         self.write("cgroup.freeze", 0);
     }
 
-    /// Moves the memory of the frozen group to swap, on another thread, until there is none or the group is thawed.
+    /// Moves the memory of the frozen group to swap, on another thread, until there is none or the
+    /// group is thawed.
     pub(super) fn swap_out(&mut self) {
         if self.reclaim.is_some() {
             return;
@@ -451,7 +463,8 @@ impl Counters {
     }
 }
 
-/// Moves the calling process into the group of this [`entrance`](CommandGroup::entrance). It allocates nothing.
+/// Moves the calling process into the group of this [`entrance`](CommandGroup::entrance). It
+/// allocates nothing.
 pub(super) fn enter(mut entrance: &File) -> io::Result<()> {
     entrance.write_all(b"0")
 }
@@ -461,7 +474,8 @@ pub(super) fn processes_in(directory: &Path) -> Vec<i32> {
     list.lines().filter_map(|line| line.parse().ok()).collect()
 }
 
-/// Moves a process into the group at `directory`. The process may have ended, so errors are ignored.
+/// Moves a process into the group at `directory`. The process may have ended, so errors are
+/// ignored.
 pub(super) fn move_process(pid: i32, directory: &Path) {
     let _ = fs::write(directory.join("cgroup.procs"), pid.to_string());
 }
@@ -490,7 +504,8 @@ pub(super) fn resident_bytes(directory: &Path) -> Option<u64> {
     sum_needed(&kernel_file::read(directory.join("memory.stat")).ok()?, 0)
 }
 
-/// Sums the values of `memory.stat` that the kernel cannot drop, and the swap. Older kernels lack some of them.
+/// Sums the values of `memory.stat` that the kernel cannot drop, and the swap. Older kernels lack
+/// some of them.
 fn sum_needed(text: &str, swap_bytes: u64) -> Option<u64> {
     let sum = |keys: &[&str]| keys.iter().filter_map(|key| stat(text, key)).sum::<u64>();
     // The kernel's cache of file names can be dropped, and compressed pages count as swap already.
@@ -509,14 +524,15 @@ fn kill(directory: &Path) {
     }
 }
 
-/// Removes the groups of runs that were killed. Processes that are still in them keep running, even if they were
-/// paused.
+/// Removes the groups of runs that were killed. Processes that are still in them keep running, even
+/// if they were paused.
 fn remove_leftovers(parent: &Path) {
     for directory in subgroups(parent) {
         let name = directory.file_name().and_then(|name| name.to_str()?.strip_prefix(RUN_PREFIX));
         let Some(id) = name.and_then(|id| id.parse::<u32>().ok()) else { continue };
-        // A run that has just created its group has no lock yet, so check its process ID as well. Runs in another PID
-        // namespace are only protected by the lock. An earlier run may have had our own ID, as is frequent in containers.
+        // A run that has just created its group has no lock yet, so check its process ID as well.
+        // Runs in another PID namespace are only protected by the lock. An earlier run may have had
+        // our own ID, as is frequent in containers.
         let may_live = id != std::process::id() && Path::new("/proc").join(id.to_string()).exists();
         if !may_live && File::open(&directory).is_ok_and(|file| file.try_lock().is_ok()) {
             for (file, value) in [("cgroup.freeze", "0"), ("memory.high", "max")] {

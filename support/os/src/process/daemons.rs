@@ -1,5 +1,6 @@
-//! Finds the daemons that work for a command, such as Gradle's or sccache. Such a daemon was left behind by an earlier
-//! command, and the current command has a connection to it. This works only on Linux.
+//! Finds the daemons that work for a command, such as Gradle's or sccache. Such a daemon was left
+//! behind by an earlier command, and the current command has a connection to it. This works only on
+//! Linux.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,8 +18,8 @@ mod connections;
 mod sockets;
 mod visits;
 
-/// After a search, the next one waits this many times as long as it took: the first if no daemon is known, and the second
-/// otherwise.
+/// After a search, the next one waits this many times as long as it took: the first if no daemon is
+/// known, and the second otherwise.
 const SEARCH_PAUSE_FACTORS: [u32; 2] = [400, 50];
 const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(2);
 
@@ -26,23 +27,23 @@ const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(2);
 pub struct Daemons {
     serving: Vec<Daemon>,
     search_due: Option<Instant>,
-    /// The least memory that each daemon has held since the command began, by process ID. The daemon uses that much
-    /// with or without the command.
+    /// The least memory that each daemon has held since the command began, by process ID. The
+    /// daemon uses that much with or without the command.
     idle_bytes: BTreeMap<i32, u64>,
 }
 
 #[derive(Debug)]
 struct Daemon {
     pid: i32,
-    /// The number of the daemon's connections to this command. `all_clients` counts its connections to all processes
-    /// but its own.
+    /// The number of the daemon's connections to this command. `all_clients` counts its connections
+    /// to all processes but its own.
     own_clients: u64,
     all_clients: u64,
 }
 
 impl Daemons {
-    /// How much the daemons that serve the processes `clients` have grown since the first call. If a daemon serves
-    /// several commands, each is charged in proportion to its connections.
+    /// How much the daemons that serve the processes `clients` have grown since the first call. If
+    /// a daemon serves several commands, each is charged in proportion to its connections.
     pub fn measure(&mut self, clients: &[i32], is_left_behind: impl Fn(i32) -> bool) -> u64 {
         let now = Instant::now();
         if !crate::portable::is_selected() && self.search_due.is_none_or(|due| now >= due) {
@@ -50,8 +51,8 @@ impl Daemons {
             self.serving.retain(|old| !found.iter().any(|new| new.pid == old.pid));
             self.release();
             self.serving = found;
-            // Make the daemons preferred victims of the OOM killer. Otherwise the kernel would kill every small command
-            // before a daemon that leaks.
+            // Make the daemons preferred victims of the OOM killer. Otherwise the kernel would kill
+            // every small command before a daemon that leaks.
             self.pids().for_each(|pid| oom::prefer(pid, Preference::BySize));
             let factor = SEARCH_PAUSE_FACTORS[usize::from(!self.idle_bytes.is_empty())];
             self.search_due = Some(now + (now.elapsed() * factor).min(SEARCH_PAUSE_MAX));
@@ -65,8 +66,8 @@ impl Daemons {
         self.serving.iter().map(part_bytes).sum()
     }
 
-    /// Kills the largest process of the serving daemons. For Gradle that is the daemon itself, but for sccache only the
-    /// compiler.
+    /// Kills the largest process of the serving daemons. For Gradle that is the daemon itself, but
+    /// for sccache only the compiler.
     pub fn kill_largest(&self) {
         if let Some(pid) = self.pids().max_by_key(|pid| table::used_bytes_of(&[*pid]).unwrap_or(0))
         {
@@ -74,7 +75,8 @@ impl Daemons {
         }
     }
 
-    /// Forgets the serving daemons, and stops making them preferred victims of the kernel's OOM killer.
+    /// Forgets the serving daemons, and stops making them preferred victims of the kernel's OOM
+    /// killer.
     pub fn release(&mut self) {
         self.serving.drain(..).for_each(|daemon| oom::spare(family(daemon.pid).pids));
     }
@@ -84,10 +86,11 @@ impl Daemons {
     }
 
     fn search(&mut self, clients: &[i32], is_left_behind: impl Fn(i32) -> bool) -> Vec<Daemon> {
-        // Skip the standard streams, because coding agents give their commands sockets for standard input and output.
+        // Skip the standard streams, because coding agents give their commands sockets for standard
+        // input and output.
         let own_sockets = sockets_of(clients, 3);
-        // The first search runs even without sockets, to record the idle sizes: a daemon grows as soon as it gets a
-        // request, before a search can find the connection.
+        // The first search runs even without sockets, to record the idle sizes: a daemon grows as
+        // soon as it gets a request, before a search can find the connection.
         if own_sockets.is_empty() && self.search_due.is_some() {
             return Vec::new();
         }
@@ -132,7 +135,8 @@ fn family(root: i32) -> Processes {
     processes
 }
 
-/// For each set of processes, the addresses of the servers to which it is connected. They are empty outside Linux.
+/// For each set of processes, the addresses of the servers to which it is connected. They are empty
+/// outside Linux.
 pub fn servers_of(commands: &[Vec<i32>]) -> Vec<std::collections::BTreeSet<String>> {
     let addresses = connections::addresses();
     // Sockets among the standard streams come from the caller.

@@ -1,16 +1,17 @@
 //! Finds a control group below which Tripod may create groups of its own.
 //!
-//! A command must stay under the rules of its caller, and systemd permits writes only in delegated units (its document
-//! "Control Group APIs and Delegation"). So there are two ways:
+//! A command must stay under the rules of its caller, and systemd permits writes only in delegated
+//! units (its document "Control Group APIs and Delegation"). So there are two ways:
 //!
-//! 1. The caller's group is delegated, by `Delegate=yes` or by a container. Tripod works within it, unless
-//!    groups would harm the unit.
-//! 2. The caller is a terminal or a login. The user's systemd makes a scope with the same limits, in a slice that
-//!    has the ceiling of all callers. If the
-//!    caller's memory is limited, its scopes share a slice with that limit. Tripod's first process stays behind, so the
-//!    commands end if the caller's unit is killed.
+//! 1. The caller's group is delegated, by `Delegate=yes` or by a container. Tripod works within it,
+//!    unless groups would harm the unit.
+//! 2. The caller is a terminal or a login. The user's systemd makes a scope with the same limits,
+//!    in a slice that has the ceiling of all callers. If the caller's memory is limited, its scopes
+//!    share a slice with that limit. Tripod's first process stays behind, so the commands end if
+//!    the caller's unit is killed.
 //!
-//! Tripod never moves commands out of a service, because the service may have rules that a scope cannot have.
+//! Tripod never moves commands out of a service, because the service may have rules that a scope
+//! cannot have.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
@@ -27,8 +28,8 @@ use crate::cgroup::{CgroupPath, RUN_PREFIX, Version};
 use crate::systemd::{self, Manager};
 use crate::{clock, kernel_file};
 
-/// The subgroup into which the processes of the delegated group move. A group that enables a controller for its
-/// children must have no processes itself.
+/// The subgroup into which the processes of the delegated group move. A group that enables a
+/// controller for its children must have no processes itself.
 const LEAF: &str = "tripod-leaf";
 /// How the names of Tripod's scopes begin.
 pub(super) const SCOPE_PREFIX: &str = "tripod-";
@@ -41,18 +42,18 @@ const COPIED_LIMITS: [(&str, &str); 4] = [
     ("memory.swap.max", "MemorySwapMax"),
     ("pids.max", "TasksMax"),
 ];
-/// The limits that are repeated in each command's group, because runtimes such as the JVM and Go's look only at their
-/// own group. Each entry is a controller and its file.
+/// The limits that are repeated in each command's group, because runtimes such as the JVM and Go's
+/// look only at their own group. Each entry is a controller and its file.
 const SHOWN_LIMITS: [(&str, &str); 2] = [("memory", "memory.max"), ("cpu", "cpu.max")];
 /// The settings with which systemd ends a whole unit when the kernel kills one command at its cap.
 const UNIT_ENDING_POLICIES: [&str; 2] = ["OOMPolicy=stop", "OOMPolicy=kill"];
-/// The settings with which Tripod's groups can outlive a restart of the unit. The kernel then refuses the unit's new
-/// process.
+/// The settings with which Tripod's groups can outlive a restart of the unit. The kernel then
+/// refuses the unit's new process.
 const LEAVES_PROCESSES: [&str; 2] = ["KillMode=process", "KillMode=none"];
 /// The limits that cannot be copied to a scope, so commands must not leave a unit that has one.
 const BINDING_LIMITS: [&str; 2] = ["cpuset.cpus", "io.max"];
-/// systemd sets `TasksMax=` to thousands on every unit by default. A value below this constant counts as a deliberate
-/// limit.
+/// systemd sets `TasksMax=` to thousands on every unit by default. A value below this constant
+/// counts as a deliberate limit.
 const DEFAULT_TASKS_MIN: u64 = 1024;
 /// Rules that the system's manager enforces by BPF programs, which no file shows.
 const BPF_RULES: [&str; 7] = [
@@ -64,7 +65,8 @@ const BPF_RULES: [&str; 7] = [
     "RestrictNetworkInterfaces",
     "SocketBindDeny",
 ];
-/// How systemd shows the BPF rules that are not set, in the cases where it does not show an empty value.
+/// How systemd shows the BPF rules that are not set, in the cases where it does not show an empty
+/// value.
 const BPF_DEFAULTS: [&str; 2] = ["DevicePolicy=auto", "RestrictNetworkInterfaces=~"];
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -97,7 +99,8 @@ pub struct Subtree {
     pub is_own_scope: bool,
     /// The group's `memory.max`, if it has one.
     pub(super) limit_bytes: Option<u64>,
-    /// The limits among [`SHOWN_LIMITS`] that are set on this group, each as the controller, the file and its value.
+    /// The limits among [`SHOWN_LIMITS`] that are set on this group, each as the controller, the
+    /// file and its value.
     shown: Vec<(&'static str, &'static str, String)>,
 }
 
@@ -138,7 +141,8 @@ impl Subtree {
         Self { limit_bytes: read_number(&directory, "memory.max"), shown, directory, is_own_scope }
     }
 
-    /// The line of `cgroup.subtree_control` that turns the controllers of Tripod's groups on with `+`, or off with `-`.
+    /// The line of `cgroup.subtree_control` that turns the controllers of Tripod's groups on with
+    /// `+`, or off with `-`.
     pub(super) fn controllers(&self, sign: char) -> String {
         let others = self.shown.iter().map(|(name, ..)| *name).filter(|name| *name != "memory");
         others.chain(["memory"]).map(|name| format!("{sign}{name} ")).collect()
@@ -151,8 +155,8 @@ impl Subtree {
         }
     }
 
-    /// The slice that contains the scopes of all callers; `None` unless this group is a scope that Tripod has
-    /// requested.
+    /// The slice that contains the scopes of all callers; `None` unless this group is a scope that
+    /// Tripod has requested.
     pub(super) fn common_slice(&self) -> Option<&Path> {
         let mut above = self.directory.ancestors().filter(|_| self.is_own_scope);
         above.find(|group| is_common_slice(group))
@@ -187,8 +191,8 @@ impl Subtree {
 }
 
 impl Drop for Subtree {
-    /// Restores the caller's group, so that its owner can start processes in it again. The kernel refuses while another
-    /// run uses the group. A scope needs nothing, because systemd removes it.
+    /// Restores the caller's group, so that its owner can start processes in it again. The kernel
+    /// refuses while another run uses the group. A scope needs nothing, because systemd removes it.
     fn drop(&mut self) {
         let may_restore = !self.is_own_scope && self.leaf().exists();
         if may_restore
@@ -248,8 +252,8 @@ impl Caller {
     }
 }
 
-/// Whether systemd ends the whole unit of this process when the kernel kills one of the unit's processes. This runs
-/// `systemctl`, so no other thread may reap children meanwhile.
+/// Whether systemd ends the whole unit of this process when the kernel kills one of the unit's
+/// processes. This runs `systemctl`, so no other thread may reap children meanwhile.
 pub fn unit_ends_at_a_kill() -> bool {
     let own = CgroupPath::own().into_iter().find(|path| path.version == Version::V2);
     let place = own.filter(|_| systemd::is_running()).map(|it| Caller::of(&it.below, own_user()));
@@ -259,16 +263,17 @@ pub fn unit_ends_at_a_kill() -> bool {
 }
 
 impl Unit {
-    /// Whether Tripod may create groups in the unit: the unit is delegated, and they do it no harm. `caller` is the
-    /// path of the caller's group, below the `mount`.
+    /// Whether Tripod may create groups in the unit: the unit is delegated, and they do it no harm.
+    /// `caller` is the path of the caller's group, below the `mount`.
     ///
     /// # Errors
-    /// If groups would harm the unit and commands cannot leave the unit either, or if systemd cannot be asked.
+    /// If groups would harm the unit and commands cannot leave the unit either, or if systemd
+    /// cannot be asked.
     fn may_have_groups(&self, mount: &Path, caller: &Path) -> Result<bool, NoDelegation> {
         let directory = mount.join(&self.path);
         let is_marked = |name| attributes::read(&directory, name).is_some();
-        // The system's manager marks a delegated group (since version 251), and makes the unit's user its owner. A
-        // user's manager may do neither.
+        // The system's manager marks a delegated group (since version 251), and makes the unit's
+        // user its owner. A user's manager may do neither.
         let is_handed_over = self.manager == Manager::System
             && own_user() != 0
             && directory.metadata().is_ok_and(|it| it.uid() == own_user());
@@ -299,10 +304,11 @@ impl Unit {
         }
     }
 
-    /// Moves this process from the unit's `directory` to a new scope, and returns the directory of the scope.
+    /// Moves this process from the unit's `directory` to a new scope, and returns the directory of
+    /// the scope.
     fn leave(&self, directory: &Path) -> Result<PathBuf, NoDelegation> {
-        // A terminal with a memory limit is at risk: at the limit, the kernel kills a command, and the user's systemd
-        // then ends the whole terminal.
+        // A terminal with a memory limit is at risk: at the limit, the kernel kills a command, and
+        // the user's systemd then ends the whole terminal.
         let is_at_risk =
             self.manager == Manager::User && read_number(directory, "memory.max").is_some();
         let limit = binding_limit(directory, is_at_risk);
@@ -323,7 +329,8 @@ impl Unit {
         let mut slice = APP_SLICE;
         if self.manager == Manager::User {
             slice = binding_slice(directory).unwrap_or(APP_SLICE);
-            // Tie the scope to the terminal's unit, so that `systemctl stop` of the terminal stops the commands too.
+            // Tie the scope to the terminal's unit, so that `systemctl stop` of the terminal stops
+            // the commands too.
             properties.push(words(&["PartOf", "as", "1", &self.name]));
         }
         let mut slice = format!("{}{COMMON_SLICE}", slice.trim_end_matches(".slice"));
@@ -363,9 +370,9 @@ impl Unit {
     }
 }
 
-/// The nearest slice of the user's manager above `unit` that commands have to stay in, because the user has chosen it
-/// or because it has limits. The slices that desktops make for each terminal program are skipped, or each of them would
-/// get its own ceiling.
+/// The nearest slice of the user's manager above `unit` that commands have to stay in, because the
+/// user has chosen it or because it has limits. The slices that desktops make for each terminal
+/// program are skipped, or each of them would get its own ceiling.
 fn binding_slice(unit: &Path) -> Option<&str> {
     let named =
         unit.ancestors().skip(1).map_while(|group| Some((group, group.file_name()?.to_str()?)));
@@ -385,11 +392,12 @@ fn shared_slice(parent: &str, caller: impl Hash) -> String {
     format!("{}-{hash:x}.slice", parent.trim_end_matches(".slice"))
 }
 
-/// Keeps this process's unit alive while the daemon `pid` runs in a scope of Tripod. The daemon would have kept the
-/// unit alive itself if it had stayed there.
+/// Keeps this process's unit alive while the daemon `pid` runs in a scope of Tripod. The daemon
+/// would have kept the unit alive itself if it had stayed there.
 ///
-/// When the last login of a user has no process left, systemd stops the user's manager with all its scopes. So a forked
-/// process stays here until the scope is empty. Must be called while the process has a single thread.
+/// When the last login of a user has no process left, systemd stops the user's manager with all its
+/// scopes. So a forked process stays here until the scope is empty. Must be called while the
+/// process has a single thread.
 pub fn stay_for_scope_of(pid: i32) {
     let (Some(own), Some(theirs)) = (own_path(), table::cgroup_of(pid)) else { return };
     let is_scope = |path: &&Path| {
@@ -410,9 +418,10 @@ pub fn stay_for_scope_of(pid: i32) {
     }
 }
 
-/// The first limit of the group in `directory` that keeps commands from leaving the group. A limit on processors or
-/// tasks counts too, since a copy in the scope would double the allowance. Such a copy is accepted only if the caller
-/// `is_at_risk`: systemd would end its whole terminal when the kernel kills a command.
+/// The first limit of the group in `directory` that keeps commands from leaving the group. A limit
+/// on processors or tasks counts too, since a copy in the scope would double the allowance. Such a
+/// copy is accepted only if the caller `is_at_risk`: systemd would end its whole terminal when the
+/// kernel kills a command.
 fn binding_limit(directory: &Path, is_at_risk: bool) -> Option<String> {
     let is_set = |file: &&str| {
         let limit = kernel_file::read(directory.join(file)).unwrap_or_default();
@@ -429,7 +438,8 @@ fn quota_us_per_second(directory: &Path) -> Option<u64> {
     quota_us.parse::<u64>().ok()?.saturating_mul(1_000_000).checked_div(period_us.parse().ok()?)
 }
 
-/// Whether a process ID of ours means the same process to systemd. In a sandbox it may mean another.
+/// Whether a process ID of ours means the same process to systemd. In a sandbox it may mean
+/// another.
 fn shares_process_ids() -> bool {
     kernel_file::read("/proc/1/comm").map_or(true, |name| name == "systemd\n")
         && table::is_own_namespace()
@@ -440,7 +450,8 @@ fn own_path() -> Option<CgroupPath> {
 }
 
 fn move_all(from: &Path, to: &Path) {
-    // A process of another PID namespace is listed as 0, and writing 0 would move this process instead.
+    // A process of another PID namespace is listed as 0, and writing 0 would move this process
+    // instead.
     processes_in(from).into_iter().filter(|pid| *pid != 0).for_each(|pid| move_process(pid, to));
 }
 

@@ -1,8 +1,9 @@
 //! Gives a thread its own table of file descriptors, so that other threads cannot exhaust it: the
 //! limit of open files holds for each table.
 //!
-//! Descriptors that are open at the time of the call stay open in the thread's table, with the same numbers, until the
-//! thread ends. The thread does not notice when other threads open or close descriptors later.
+//! Descriptors that are open at the time of the call stay open in the thread's table, with the same
+//! numbers, until the thread ends. The thread does not notice when other threads open or close
+//! descriptors later.
 #![allow(unsafe_code, reason = "unsharing descriptors is not offered by a safe crate")]
 
 use std::io;
@@ -12,7 +13,8 @@ use std::io;
 /// After that, the thread must not exchange descriptors with others.
 ///
 /// # Errors
-/// Outside Linux, if a system call filter refuses it, or memory is exhausted. The table then stays shared.
+/// Outside Linux, if a system call filter refuses it, or memory is exhausted. The table then stays
+/// shared.
 pub fn own_table() -> io::Result<()> {
     on_linux! {
         // SAFETY: no memory is involved, and descriptors that are open stay valid on both sides.

@@ -1,4 +1,5 @@
-//! Ends or suspends this process by a signal, so that its parent sees the signal and not an exit code.
+//! Ends or suspends this process by a signal, so that its parent sees the signal and not an exit
+//! code.
 
 use std::process::ExitCode;
 
@@ -7,8 +8,8 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 use super::reaper::ExitStatus;
 use crate::signal::{self, SignalSet};
 
-/// Ends this process by the signal of `status`, or returns the exit code for it. A shell ends a loop after Ctrl-C
-/// only if the command was killed by the signal.
+/// Ends this process by the signal of `status`, or returns the exit code for it. A shell ends a
+/// loop after Ctrl-C only if the command was killed by the signal.
 pub fn end_with(status: ExitStatus) -> ExitCode {
     match status {
         ExitStatus::Code(code) => ExitCode::from(code),
@@ -20,8 +21,8 @@ pub fn end_with(status: ExitStatus) -> ExitCode {
     }
 }
 
-/// Raises `signal` in this process with its default action. If the process survives, the call returns with `signal`
-/// blocked and core dumps disabled.
+/// Raises `signal` in this process with its default action. If the process survives, the call
+/// returns with `signal` blocked and core dumps disabled.
 pub fn raise_default(signal: i32) {
     // Disable core dumps: a dump of this process would overwrite the dump of the command.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });

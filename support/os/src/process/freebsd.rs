@@ -1,12 +1,13 @@
-//! The calls that the program needs on FreeBSD 13.1 or later, beyond POSIX and `sysinfo`. No test on Linux runs this
-//! module, so each function names the part of the system that it relies on.
+//! The calls that the program needs on FreeBSD 13.1 or later, beyond POSIX and `sysinfo`. No test
+//! on Linux runs this module, so each function names the part of the system that it relies on.
 #![allow(unsafe_code, reason = "no well-kept crate offers these calls")]
 
 use std::{io, ptr};
 
 use super::pipe_end::PipeEnd;
 
-/// The start of `kinfo_file` in `sys/user.h`, whose union `libc` leaves out. `xtask/verify/other-systems.sh` checks the offsets.
+/// The start of `kinfo_file` in `sys/user.h`, whose union `libc` leaves out.
+/// `xtask/verify/other-systems.sh` checks the offsets.
 #[repr(C)]
 struct DescriptorInfo {
     bytes: u32,
@@ -54,7 +55,8 @@ pub(crate) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
     descriptors(pid).into_iter().flatten().filter_map(|info| {
         let descriptor = info.descriptor;
         if info.kind == libc::KF_TYPE_PIPE {
-            // Both ends are open for both directions. The one for reading comes first in `pipepair` (`sys/pipe.h`).
+            // Both ends are open for both directions. The one for reading comes first in `pipepair`
+            // (`sys/pipe.h`).
             let pipe = (0, info.identity.min(info.other_end));
             let is_written = info.identity > info.other_end;
             return Some(PipeEnd { descriptor, pipe, is_named: false, is_written });
@@ -67,14 +69,15 @@ pub(crate) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
     })
 }
 
-/// How many bytes wait in a pipe of process `pid`. Relies on `pipe_fill_kinfo` in `sys_pipe.c`, which does not report
-/// this for a named pipe.
+/// How many bytes wait in a pipe of process `pid`. Relies on `pipe_fill_kinfo` in `sys_pipe.c`,
+/// which does not report this for a named pipe.
 pub(crate) fn unread_bytes(pid: i32, descriptor: i32) -> Option<u64> {
     let info = descriptors(pid)?.into_iter().find(|info| info.descriptor == descriptor)?;
     (info.kind == libc::KF_TYPE_PIPE).then_some(info.unread_bytes.into())
 }
 
-/// The open descriptors of `pid`, from the sysctl `kern.proc.filedesc`, whose records vary in length.
+/// The open descriptors of `pid`, from the sysctl `kern.proc.filedesc`, whose records vary in
+/// length.
 fn descriptors(pid: i32) -> Option<Vec<DescriptorInfo>> {
     let name = [libc::CTL_KERN, libc::KERN_PROC, libc::KERN_PROC_FILEDESC, pid];
     let fill = |start: *mut u8, mut len| {
@@ -97,8 +100,8 @@ fn descriptors(pid: i32) -> Option<Vec<DescriptorInfo>> {
     Some(all)
 }
 
-/// Sets the process title with setproctitle(3). Overwriting the arguments would not work, since the kernel keeps a
-/// copy.
+/// Sets the process title with setproctitle(3). Overwriting the arguments would not work, since the
+/// kernel keeps a copy.
 pub(crate) fn set_title(title: &[u8]) {
     let words = title.iter().map(|&byte| if byte == 0 { b' ' } else { byte });
     let title = Vec::from_iter(words.chain([0]));

@@ -1,7 +1,8 @@
 //! The process group and the session of a process.
 //!
-//! The leader of a group or session may be outside this PID namespace, as after `unshare` or `nsenter`. The kernel then
-//! returns the ID 0, which the functions of `rustix` assume never happens.
+//! The leader of a group or session may be outside this PID namespace, as after `unshare` or
+//! `nsenter`. The kernel then returns the ID 0, which the functions of `rustix` assume never
+//! happens.
 
 #![allow(unsafe_code, reason = "system calls without pointers")]
 
@@ -10,7 +11,8 @@ use std::os::fd::AsFd;
 use rustix::process::{Pid, test_kill_process_group};
 use rustix::termios::tcgetpgrp;
 
-/// The process group of `pid`; `None` if the process is gone, or the group has no ID in this PID namespace.
+/// The process group of `pid`; `None` if the process is gone, or the group has no ID in this PID
+/// namespace.
 pub fn group_of(pid: i32) -> Option<i32> {
     // SAFETY: it takes and returns a number.
     Some(unsafe { libc::getpgid(pid) }).filter(|group| *group > 0)
@@ -25,7 +27,8 @@ pub fn has_members(group: i32) -> bool {
     Pid::from_raw(group).is_some_and(|group| test_kill_process_group(group).is_ok())
 }
 
-/// The session of `pid`; `None` if the process is gone, or the session has no ID in this PID namespace.
+/// The session of `pid`; `None` if the process is gone, or the session has no ID in this PID
+/// namespace.
 pub(super) fn session_of(pid: i32) -> Option<i32> {
     // SAFETY: it takes and returns a number.
     Some(unsafe { libc::getsid(pid) }).filter(|session| *session > 0)
@@ -41,7 +44,8 @@ pub fn is_in_foreground(terminal: impl AsFd) -> Option<bool> {
     tcgetpgrp(terminal).ok().map(|foreground| Some(foreground.as_raw_pid()) == own_group())
 }
 
-/// Makes this process the leader of a new session, unless it leads a process group. It only makes a system call.
+/// Makes this process the leader of a new session, unless it leads a process group. It only makes a
+/// system call.
 pub(super) fn start_session() {
     // `rustix` relies on getting the ID of the session, but gVisor returns 0.
     // SAFETY: the call takes nothing, and returns a number.

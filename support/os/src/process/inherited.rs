@@ -1,8 +1,8 @@
-//! The signal actions and descriptors that this process inherited from its caller. They are restored for a command, so
-//! that it starts as it would without Tripod.
+//! The signal actions and descriptors that this process inherited from its caller. They are
+//! restored for a command, so that it starts as it would without Tripod.
 //!
-//! Before `main`, the Rust runtime ignores SIGPIPE and opens `/dev/null` for closed standard streams. So the state is
-//! read earlier, by a function that the C library calls.
+//! Before `main`, the Rust runtime ignores SIGPIPE and opens `/dev/null` for closed standard
+//! streams. So the state is read earlier, by a function that the C library calls.
 #![allow(
     unsafe_code,
     reason = "no safe crate runs code before `main`, or acts on descriptors by number"
@@ -42,8 +42,8 @@ extern "C" fn record() {
     });
 }
 
-/// Makes a write beyond `ulimit -f` fail, instead of ending this process. Unlike an ignored signal, a handler does not
-/// pass to the programs that this process starts.
+/// Makes a write beyond `ulimit -f` fail, instead of ending this process. Unlike an ignored signal,
+/// a handler does not pass to the programs that this process starts.
 pub fn survive_file_size_limit() {
     extern "C" fn do_nothing(_: i32, _: *mut libc::siginfo_t, _: *mut libc::c_void) {}
     if !is_ignored(libc::SIGXFSZ) {
@@ -66,16 +66,19 @@ pub(super) fn restore() {
     }
 }
 
-/// Closes this process's copies of the descriptors above standard error that a child has inherited. Then the other end
-/// of a pipe, or a process that waits for an `flock`, notices when the child closes them.
+/// Closes this process's copies of the descriptors above standard error that a child has inherited.
+/// Then the other end of a pipe, or a process that waits for an `flock`, notices when the child
+/// closes them.
 pub fn release_descriptors() {
     let mut all: Vec<_> = OTHERS.map(|fd| libc::pollfd { fd, events: 0, revents: 0 }).collect();
-    // SAFETY: the list is valid for its length. One call finds the closed descriptors, faster than `/proc` does.
+    // SAFETY: the list is valid for its length. One call finds the closed descriptors, faster than
+    // `/proc` does.
     unsafe { libc::poll(all.as_mut_ptr(), all.len() as libc::nfds_t, 0) };
     let open = all.iter().filter(|it| it.revents & libc::POLLNVAL == 0).map(|it| it.fd);
     let inherited: Vec<RawFd> = open.filter(|number| flags_of(*number) == 0).collect();
     for number in inherited {
-        // SAFETY: the descriptor is open, and this program does not close those that children inherit meanwhile.
+        // SAFETY: the descriptor is open, and this program does not close those that children
+        // inherit meanwhile.
         if let Ok(file) = fstat(unsafe { BorrowedFd::borrow_raw(number) })
             && (!may_have_record_lock(number)
                 || matches!(
@@ -84,7 +87,8 @@ pub fn release_descriptors() {
                 ))
             && let Ok(null) = File::open("/dev/null")
         {
-            // SAFETY: the number stays valid for whoever owns it. This program uses no descriptor that children inherit.
+            // SAFETY: the number stays valid for whoever owns it. This program uses no descriptor
+            // that children inherit.
             unsafe {
                 libc::dup2(null.as_raw_fd(), number);
                 libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC);
@@ -93,14 +97,15 @@ pub fn release_descriptors() {
     }
 }
 
-/// Whether the file may have a POSIX record lock. Such a file must stay open: this process keeps the caller's record
-/// locks, and loses one when it closes any descriptor of the locked file.
+/// Whether the file may have a POSIX record lock. Such a file must stay open: this process keeps
+/// the caller's record locks, and loses one when it closes any descriptor of the locked file.
 #[cfg(not(target_os = "freebsd"))]
 fn may_have_record_lock(descriptor: RawFd) -> bool {
     // SAFETY: all zeroes is a valid value of this plain C struct, and means the whole file.
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
     lock.l_type = libc::F_WRLCK as _;
-    // SAFETY: `lock` is valid during the call. This form of it also finds the locks of this process.
+    // SAFETY: `lock` is valid during the call. This form of it also finds the locks of this
+    // process.
     unsafe { libc::fcntl(descriptor, libc::F_OFD_GETLK, &raw mut lock) };
     lock.l_type != libc::F_UNLCK as libc::c_short
 }

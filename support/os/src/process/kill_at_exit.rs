@@ -1,17 +1,20 @@
 //! Lets a process run to its end, and then kills it in place of its exit.
 //!
-//! A shell that has lost a program for memory should still clean up, by `trap` or `||`. But make removes a half-written
-//! target only if a signal has ended the shell. So this process traces the system calls of the shell (ptrace(2)), and sends
-//! SIGKILL when the shell is about to exit. If this process dies, the shell just goes on.
+//! A shell that has lost a program for memory should still clean up, by `trap` or `||`. But make
+//! removes a half-written target only if a signal has ended the shell. So this process traces the
+//! system calls of the shell (ptrace(2)), and sends SIGKILL when the shell is about to exit. If
+//! this process dies, the shell just goes on.
 
-/// Begins to trace all threads of `pid`, which need not be a child. Pass each stop of a process or thread to [`follow`], from
-/// the same thread. Does nothing outside Linux, or if the system refuses.
+/// Begins to trace all threads of `pid`, which need not be a child. Pass each stop of a process or
+/// thread to [`follow`], from the same thread. Does nothing outside Linux, or if the system
+/// refuses.
 pub fn begin(pid: i32) {
     on_linux!(return linux::begin(pid));
     let _ = pid;
 }
 
-/// Traces `pid` only to learn how it ends: its end is then reported like that of a child. Pass its stops to [`pass_on`].
+/// Traces `pid` only to learn how it ends: its end is then reported like that of a child. Pass its
+/// stops to [`pass_on`].
 pub fn await_end(pid: i32) {
     on_linux!(return linux::await_end(pid));
     let _ = pid;
@@ -29,7 +32,8 @@ pub fn is_possible() -> bool {
     false
 }
 
-/// Continues a traced thread that `signal` has stopped, or kills its process if that is about to exit.
+/// Continues a traced thread that `signal` has stopped, or kills its process if that is about to
+/// exit.
 pub fn follow(pid: i32, signal: i32) {
     on_linux!(return linux::follow(pid, signal));
     let _ = (pid, signal);
@@ -68,7 +72,8 @@ mod linux {
     }
 
     pub(super) fn is_possible() -> bool {
-        // Yama forbids it from the level 2 on. No process has the ID 0, so only a filter gives another error for that.
+        // Yama forbids it from the level 2 on. No process has the ID 0, so only a filter gives
+        // another error for that.
         let level = kernel_file::read("/proc/sys/kernel/yama/ptrace_scope").unwrap_or_default();
         let passes_filter = !request(libc::PTRACE_INTERRUPT, 0, 0)
             && std::io::Error::last_os_error().raw_os_error() == Some(libc::ESRCH);
@@ -102,7 +107,8 @@ mod linux {
         }
     }
 
-    /// Whether the stop comes from `PTRACE_INTERRUPT`, a new thread, or a signal that stops the whole process.
+    /// Whether the stop comes from `PTRACE_INTERRUPT`, a new thread, or a signal that stops the
+    /// whole process.
     fn is_event_stop(pid: i32) -> bool {
         // SAFETY: all zeroes is a valid value of this plain C struct.
         let mut info: libc::siginfo_t = unsafe { std::mem::zeroed() };
@@ -111,7 +117,8 @@ mod linux {
         failed != 0 || info.si_code >> 8 > 0
     }
 
-    /// Makes a request whose only argument is the number `data`. The C libraries differ in the type of a request.
+    /// Makes a request whose only argument is the number `data`. The C libraries differ in the type
+    /// of a request.
     fn request(kind: impl Into<i64>, pid: i32, data: i32) -> bool {
         let [kind, pid, address, data] =
             [kind.into(), pid.into(), 0, data.into()].map(|number| number as c_long);

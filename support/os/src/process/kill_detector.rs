@@ -1,7 +1,8 @@
 //! Whether SIGKILL has ended a process that need not be a child of this one.
 //!
-//! Until its parent reaps it, a killed process shows the signal as pending. After that, only Linux 6.15 and later
-//! still know how it has ended, and only through a descriptor that was opened in time (pidfd_open(2)).
+//! Until its parent reaps it, a killed process shows the signal as pending. After that, only Linux
+//! 6.15 and later still know how it has ended, and only through a descriptor that was opened in
+//! time (pidfd_open(2)).
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -78,7 +79,8 @@ fn exit_status(descriptor: &OwnedFd) -> Option<ExitStatus> {
     // SAFETY: all zeroes is a valid value of this plain C struct.
     let mut info: libc::pidfd_info = unsafe { std::mem::zeroed() };
     info.mask = wanted;
-    // SAFETY: the request carries the size of `info`, which is valid for writing for the length of the call.
+    // SAFETY: the request carries the size of `info`, which is valid for writing for the length of
+    // the call.
     let failed =
         unsafe { libc::ioctl(descriptor.as_raw_fd(), libc::PIDFD_GET_INFO, &raw mut info) };
     (failed == 0 && info.mask & wanted != 0).then(|| ExitStatus::from_raw(info.exit_code))

@@ -1,5 +1,5 @@
-//! Starts a program. It can replace this process, or run as a child with the streams of this process's caller or with
-//! streams of its own.
+//! Starts a program. It can replace this process, or run as a child with the streams of this
+//! process's caller or with streams of its own.
 #![allow(unsafe_code, reason = "code between fork and exec")]
 
 use std::ffi::{OsStr, OsString};
@@ -45,7 +45,8 @@ pub struct Redirected {
 }
 
 impl Redirected {
-    /// Starts the program in a new process group, and returns its ID. Blocks until the child executes the program.
+    /// Starts the program in a new process group, and returns its ID. Blocks until the child
+    /// executes the program.
     pub fn spawn(self) -> io::Result<i32> {
         // `execvpe` would search the PATH of this process.
         on_linux!(if !self.variables.iter().any(|(name, _)| name == "PATH") {
@@ -54,8 +55,8 @@ impl Redirected {
         id_of(self.into_command().process_group(0).spawn())
     }
 
-    /// Converts this to a standard `Command`, for a caller that has more to set up. That starts more slowly than
-    /// `spawn`.
+    /// Converts this to a standard `Command`, for a caller that has more to set up. That starts
+    /// more slowly than `spawn`.
     pub fn into_command(self) -> Command {
         let Self { words, name, variables, .. } = self;
         let mut command =
@@ -77,7 +78,8 @@ impl Redirected {
     }
 }
 
-/// The process ID of a spawned child. The handle is dropped, because other code waits for the child.
+/// The process ID of a spawned child. The handle is dropped, because other code waits for the
+/// child.
 pub fn id_of(child: io::Result<std::process::Child>) -> io::Result<i32> {
     Ok(child?.id().cast_signed())
 }
@@ -88,8 +90,8 @@ pub fn replace(call: ProgramStart<'_>) -> io::Error {
     error
 }
 
-/// Calls `start`, and retries with `/bin/sh` if the program is a script without a `#!` line. The `execvp` of every C
-/// library but musl does the same.
+/// Calls `start`, and retries with `/bin/sh` if the program is a script without a `#!` line. The
+/// `execvp` of every C library but musl does the same.
 pub(super) fn or_as_script<T>(
     call: ProgramStart<'_>,
     start: impl Fn(ProgramStart<'_>) -> io::Result<T>,
@@ -117,7 +119,8 @@ fn execute(call: ProgramStart<'_>) -> io::Error {
     unsafe { command.pre_exec(restore) }.exec()
 }
 
-/// Starts a program with the signal `mask`, and with these signals `ignored`. The caller has blocked all signals.
+/// Starts a program with the signal `mask`, and with these signals `ignored`. The caller has
+/// blocked all signals.
 pub(super) fn spawn(call: ProgramStart<'_>, mask: SignalSet, ignored: Vec<i32>) -> io::Result<i32> {
     let restore = move || {
         signal::numbers().for_each(|signal| _ = signal::reset(signal));
@@ -139,7 +142,8 @@ fn command(ProgramStart { words, name, variables }: ProgramStart<'_>) -> Command
     command
 }
 
-/// Raises the niceness of this thread to `least`, unless it is higher or the system refuses. It only makes system calls.
+/// Raises the niceness of this thread to `least`, unless it is higher or the system refuses. It
+/// only makes system calls.
 pub(super) fn raise_niceness(least: i32) {
     let niceness = rustix::process::getpriority_process(None).unwrap_or(0);
     let _ = rustix::process::setpriority_process(None, niceness.max(least));
@@ -149,7 +153,8 @@ pub(super) fn raise_niceness(least: i32) {
 mod tests {
     use super::*;
 
-    /// The sorted lines that a program prints, which must be the same when the standard library starts it.
+    /// The sorted lines that a program prints, which must be the same when the standard library
+    /// starts it.
     fn output(words: &[&str], change: fn(&mut Redirected)) -> Result<Vec<String>, io::ErrorKind> {
         let by_std = |child: Redirected| id_of(child.into_command().process_group(0).spawn());
         let [own, expected] = [Redirected::spawn, by_std].map(|spawn| {

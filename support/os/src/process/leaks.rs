@@ -1,8 +1,9 @@
 //! Keeps the pipes and sockets of this process from leaking into its children.
 //!
-//! macOS takes two calls to create a pipe or socket and to mark it close-on-exec. A child that another thread starts
-//! between the calls would keep it open, and its reader would never see the end. So each child marks all descriptors as
-//! close-on-exec, except for those that this process inherited from its caller.
+//! macOS takes two calls to create a pipe or socket and to mark it close-on-exec. A child that
+//! another thread starts between the calls would keep it open, and its reader would never see the
+//! end. So each child marks all descriptors as close-on-exec, except for those that this process
+//! inherited from its caller.
 #![allow(unsafe_code, reason = "code between fork and exec")]
 
 use std::ops::Range;
@@ -13,11 +14,12 @@ use std::sync::OnceLock;
 
 use super::inherited::flags_of;
 
-/// The descriptors above standard error that were open at the start. It is set only on systems where other descriptors
-/// can leak.
+/// The descriptors above standard error that were open at the start. It is set only on systems
+/// where other descriptors can leak.
 static INHERITED_DESCRIPTORS: OnceLock<Vec<RawFd>> = OnceLock::new();
 
-/// Records the descriptors that this process has inherited. Must be called before this program opens a file.
+/// Records the descriptors that this process has inherited. Must be called before this program
+/// opens a file.
 pub(super) fn note_descriptors_of_caller() {
     if crate::portable::is_selected() && !cfg!(target_os = "freebsd") {
         INHERITED_DESCRIPTORS
@@ -25,7 +27,8 @@ pub(super) fn note_descriptors_of_caller() {
     }
 }
 
-/// Makes sure that `command` inherits no descriptor by accident, although other threads run while it starts.
+/// Makes sure that `command` inherits no descriptor by accident, although other threads run while
+/// it starts.
 pub fn prevent(command: &mut Command) {
     if let Some(kept) = INHERITED_DESCRIPTORS.get() {
         pass_only(kept.clone(), command);
@@ -44,7 +47,8 @@ fn pass_only(kept: Vec<RawFd>, command: &mut Command) {
     unsafe { command.pre_exec(mark_others) };
 }
 
-/// The descriptor numbers above standard error that may be open. Outside macOS, only tests call this.
+/// The descriptor numbers above standard error that may be open. Outside macOS, only tests call
+/// this.
 fn numbers() -> Range<RawFd> {
     cfg_select! {
         target_os = "macos" => 3..super::macos::own_descriptor_slots(),

@@ -1,10 +1,11 @@
 //! Finds the commands that hold a lock which others want.
 //!
-//! A program that waits for a lock often polls and soon gives up, as SQLite does, and the kernel lists no such waiter.
-//! So a lock counts as wanted if another command has the file open, or if any process opens or reads the file while the
-//! holder is paused.
+//! A program that waits for a lock often polls and soon gives up, as SQLite does, and the kernel
+//! lists no such waiter. So a lock counts as wanted if another command has the file open, or if any
+//! process opens or reads the file while the holder is paused.
 //!
-//! The watch holds a descriptor. If a thread has a descriptor table of its own, its [`Locks`] must stay on that thread.
+//! The watch holds a descriptor. If a thread has a descriptor table of its own, its [`Locks`] must
+//! stay on that thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -26,8 +27,8 @@ pub struct Locks {
     watch: OpenWatch,
     /// The locked files that some process has used while their holder was paused.
     tried: BTreeSet<PathBuf>,
-    /// The files of this process, once a command has held a lock. A Tripod within a command keeps its part of the
-    /// ledger locked, and nobody waits for that.
+    /// The files of this process, once a command has held a lock. A Tripod within a command keeps
+    /// its part of the ledger locked, and nobody waits for that.
     own: Option<BTreeSet<PathBuf>>,
 }
 

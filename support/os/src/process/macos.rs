@@ -1,5 +1,5 @@
-//! The calls that the program needs on macOS, beyond POSIX and `sysinfo`. No test on Linux runs this module, so each
-//! function names the part of Apple's kernel, XNU, that it relies on.
+//! The calls that the program needs on macOS, beyond POSIX and `sysinfo`. No test on Linux runs
+//! this module, so each function names the part of Apple's kernel, XNU, that it relies on.
 #![allow(unsafe_code, reason = "the crate `libproc` cannot be built without Apple's SDK")]
 
 use std::ffi::{c_int, c_void};
@@ -41,8 +41,8 @@ pub(crate) fn parent(pid: i32) -> Option<i32> {
     Some(info.pbsi_ppid.cast_signed())
 }
 
-/// The memory of `pid` as Activity Monitor shows it: with compressed memory, and without clean pages of files
-/// (`proc_pid_rusage`).
+/// The memory of `pid` as Activity Monitor shows it: with compressed memory, and without clean
+/// pages of files (`proc_pid_rusage`).
 pub(crate) fn footprint_bytes(pid: i32) -> Option<u64> {
     // SAFETY: the call writes the plain C struct of that version.
     let usage: libc::rusage_info_v2 = unsafe {
@@ -60,7 +60,8 @@ pub(crate) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
     all.into_iter().flatten().filter_map(move |it: libc::proc_fdinfo| pipe_end(pid, it.proc_fd))
 }
 
-/// A number above all descriptors of this process. Without a buffer, `proc_pidfdlist` answers for the whole table.
+/// A number above all descriptors of this process. Without a buffer, `proc_pidfdlist` answers for
+/// the whole table.
 pub(crate) fn own_descriptor_slots() -> c_int {
     // SAFETY: the call writes nothing.
     let bytes = unsafe {
@@ -69,7 +70,8 @@ pub(crate) fn own_descriptor_slots() -> c_int {
     bytes / size_of::<libc::proc_fdinfo>() as c_int
 }
 
-/// The details of a descriptor of `pid`; `None` if it is not of this `kind`, since `proc_pidfdinfo` then refuses.
+/// The details of a descriptor of `pid`; `None` if it is not of this `kind`, since `proc_pidfdinfo`
+/// then refuses.
 fn descriptor_info(pid: i32, descriptor: i32, kind: c_int) -> Option<DescriptorInfo> {
     // SAFETY: the call writes at most that many bytes of a plain C struct.
     unsafe { one(|start, bytes| libc::proc_pidfdinfo(pid, descriptor, kind, start, bytes) > 0) }
@@ -80,7 +82,8 @@ pub(crate) fn unread_bytes(pid: i32, descriptor: i32) -> Option<u64> {
     Some(descriptor_info(pid, descriptor, PROC_PIDFDPIPEINFO)?.stat.vst_size.cast_unsigned())
 }
 
-/// Each end of a nameless pipe has an inode of its own (`pipe_stat`), so the handle of its reading end identifies it.
+/// Each end of a nameless pipe has an inode of its own (`pipe_stat`), so the handle of its reading
+/// end identifies it.
 fn pipe_end(pid: i32, descriptor: i32) -> Option<PipeEnd> {
     let read = |kind| descriptor_info(pid, descriptor, kind);
     let nameless = read(PROC_PIDFDPIPEINFO);
@@ -105,8 +108,8 @@ unsafe fn one<T>(fill: impl FnOnce(*mut c_void, c_int) -> bool) -> Option<T> {
     fill((&raw mut value).cast(), size_of::<T>() as c_int).then_some(value)
 }
 
-/// Reads a list from the kernel. `fill` returns how many bytes it has written, or how many it needs if its buffer is
-/// null.
+/// Reads a list from the kernel. `fill` returns how many bytes it has written, or how many it needs
+/// if its buffer is null.
 ///
 /// # Safety
 /// Any bytes must be a valid `T`.

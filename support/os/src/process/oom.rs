@@ -1,4 +1,5 @@
-//! The kernel's OOM killer: which process it chooses, whether it has killed one, and whether a kill ends all others too.
+//! The kernel's OOM killer: which process it chooses, whether it has killed one, and whether a kill
+//! ends all others too.
 
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -11,18 +12,20 @@ use crate::cgroup::{Cgroup, CgroupPath, RUN_PREFIX, Version, stat};
 use crate::kernel_file;
 use crate::signal::SIGKILL;
 
-/// If a command dies of SIGKILL within this time after an OOM kill, the OOM killer is taken to be the cause.
+/// If a command dies of SIGKILL within this time after an OOM kill, the OOM killer is taken to be
+/// the cause.
 pub const KILL_BLAMED_WITHIN: Duration = Duration::from_secs(2);
 const OF_MACHINE: &str = "/proc/vmstat";
 
-/// How much sooner than an ordinary process the kernel chooses a command (proc_pid_oom_score_adj(5)).
+/// How much sooner than an ordinary process the kernel chooses a command
+/// (proc_pid_oom_score_adj(5)).
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Preference {
-    /// The command is killed before any ordinary process, however large. That is acceptable because the command is run
-    /// again.
+    /// The command is killed before any ordinary process, however large. That is acceptable because
+    /// the command is run again.
     Always,
-    /// The command is killed before any ordinary process that has less than half of the memory. It is not run again,
-    /// and killing it would not save the machine from a larger process.
+    /// The command is killed before any ordinary process that has less than half of the memory. It
+    /// is not run again, and killing it would not save the machine from a larger process.
     BySize,
 }
 
@@ -30,7 +33,8 @@ pub(super) enum Preference {
 const SCORE_MAX: i32 = 1000;
 
 impl Preference {
-    /// A container may give all its processes a high adjustment. A command must not get a lower one.
+    /// A container may give all its processes a high adjustment. A command must not get a lower
+    /// one.
     fn score_adjustment(self, inherited: i32) -> String {
         let score = match self {
             Self::BySize if inherited <= SCORE_MAX / 2 => SCORE_MAX / 2,
@@ -47,14 +51,16 @@ fn inherited_score() -> i32 {
     *SCORE.get_or_init(|| read().unwrap_or(0))
 }
 
-/// Lowers the adjustment of this process if it leaves no room to prefer a command. The kernel may refuse that.
+/// Lowers the adjustment of this process if it leaves no room to prefer a command. The kernel may
+/// refuse that.
 pub(super) fn step_back() {
     if inherited_score() > SCORE_MAX / 2 {
         let _ = std::fs::write("/proc/self/oom_score_adj", (SCORE_MAX / 2).to_string());
     }
 }
 
-/// Makes `pid` and its future children preferred victims of the OOM killer. That needs no privilege.
+/// Makes `pid` and its future children preferred victims of the OOM killer. That needs no
+/// privilege.
 pub(super) fn prefer(pid: i32, preference: Preference) {
     if crate::portable::is_selected() {
         return;
@@ -64,7 +70,8 @@ pub(super) fn prefer(pid: i32, preference: Preference) {
     let _ = std::fs::write(format!("/proc/{pid}/oom_score_adj"), score);
 }
 
-/// Undoes `prefer` for the descendants of this process: they outlive their commands, so they are ordinary programs now.
+/// Undoes `prefer` for the descendants of this process: they outlive their commands, so they are
+/// ordinary programs now.
 pub fn spare_descendants() {
     if table::own_children().is_ok_and(|children| children.is_empty()) {
         return;
@@ -83,8 +90,9 @@ pub(super) fn spare(pids: Vec<i32>) {
     }
 }
 
-/// Whether the kernel kills this process together with any other process of its control group, as in a container of
-/// Kubernetes. gVisor is a single process to its host, so a kill ends the whole sandbox too.
+/// Whether the kernel kills this process together with any other process of its control group, as
+/// in a container of Kubernetes. gVisor is a single process to its host, so a kill ends the whole
+/// sandbox too.
 pub fn kills_whole_group() -> bool {
     let is_set = |group: Cgroup| read_number(&group.directory, "memory.oom.group") == Some(1);
     // The group of a command of an outer run is left out: that run starts the command again.
@@ -95,7 +103,8 @@ pub fn kills_whole_group() -> bool {
         || unified.flat_map(CgroupPath::levels).filter(|group| !is_command(group)).any(is_set)
 }
 
-/// Counts the OOM kills among the processes of this control group, for commands that have no group of their own.
+/// Counts the OOM kills among the processes of this control group, for commands that have no group
+/// of their own.
 #[derive(Debug)]
 pub struct KillCounter {
     file: PathBuf,
@@ -110,8 +119,9 @@ impl KillCounter {
     }
 
     fn open_for(paths: &[CgroupPath]) -> Self {
-        // A group without the memory controller has no counter, and its kills count in the nearest group above it. Only
-        // the local counter there leaves out the other groups below, such as containers. It exists from Linux 5.2 on.
+        // A group without the memory controller has no counter, and its kills count in the nearest
+        // group above it. Only the local counter there leaves out the other groups below, such as
+        // containers. It exists from Linux 5.2 on.
         let levels = paths.iter().flat_map(|path| path.levels().enumerate());
         let of_group = levels.flat_map(|(level, group)| {
             let names: &[&str] = match (group.version, level) {
@@ -130,14 +140,14 @@ impl KillCounter {
         Self { file, kills, last_kill: None, counts_other_groups }
     }
 
-    /// Whether the count is that of the whole machine, while this process can see its own limits. A kill at a time when
-    /// those limits were far away has then hit another program.
+    /// Whether the count is that of the whole machine, while this process can see its own limits. A
+    /// kill at a time when those limits were far away has then hit another program.
     pub fn counts_other_groups(&self) -> bool {
         self.counts_other_groups
     }
 
-    /// Reads the count, and returns it. Call it about once a second, so that an old kill is not mistaken for the cause
-    /// of a later death.
+    /// Reads the count, and returns it. Call it about once a second, so that an old kill is not
+    /// mistaken for the cause of a later death.
     pub fn update(&mut self, now: Instant) -> u64 {
         if let Some(kills) = read(&self.file).filter(|kills| *kills > self.kills) {
             (self.kills, self.last_kill) = (kills, Some(now));
@@ -145,7 +155,8 @@ impl KillCounter {
         self.kills
     }
 
-    /// Whether a command that has just ended with `status` was killed by the kernel. A shell reports the signal as a code.
+    /// Whether a command that has just ended with `status` was killed by the kernel. A shell
+    /// reports the signal as a code.
     pub fn explains(&mut self, status: ExitStatus, now: Instant) -> bool {
         if ![ExitStatus::Signal(SIGKILL), ExitStatus::Code(128 + SIGKILL as u8)].contains(&status) {
             return false;

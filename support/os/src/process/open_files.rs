@@ -1,7 +1,7 @@
 //! The files that a process has open, and its locks on them (proc_pid_fdinfo(5)).
 //!
-//! Only /proc is read, so a file system that hangs cannot block the caller. Outside Linux, and for a process that the
-//! kernel hides from this user, the list is empty.
+//! Only /proc is read, so a file system that hangs cannot block the caller. Outside Linux, and for
+//! a process that the kernel hides from this user, the list is empty.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,8 +10,8 @@ use crate::kernel_file;
 
 /// How many descriptors of a process are read. A server may have thousands of sockets.
 pub(super) const DESCRIPTORS_MAX: usize = 256;
-/// The byte that a writer of SQLite locks while it waits for the readers to leave ("The Lock-Byte Page" in SQLite's
-/// description of its file format).
+/// The byte that a writer of SQLite locks while it waits for the readers to leave ("The Lock-Byte
+/// Page" in SQLite's description of its file format).
 const SQLITE_PENDING_BYTE: &str = "1073741824";
 
 /// A descriptor that refers to a name in the file system.
@@ -20,7 +20,8 @@ pub struct OpenFile {
     pub descriptor: i32,
     pub path: PathBuf,
     pub access: Access,
-    /// The offset of the next read or write. With [`Access::Append`], it is 0 until the first write.
+    /// The offset of the next read or write. With [`Access::Append`], it is 0 until the first
+    /// write.
     pub position: u64,
     /// The strongest lock that is held through this descriptor.
     pub lock: Option<HeldLock>,
@@ -43,7 +44,8 @@ pub enum HeldLock {
     AwaitsReaders,
 }
 
-/// The files that the process `pid` has open, without pipes, sockets, devices and the kernel's own files.
+/// The files that the process `pid` has open, without pipes, sockets, devices and the kernel's own
+/// files.
 pub fn of(pid: i32) -> Vec<OpenFile> {
     matching(pid, is_of_user)
 }
@@ -68,8 +70,9 @@ pub(super) fn matching(pid: i32, is_wanted: fn(&Path) -> bool) -> Vec<OpenFile> 
     links.take(DESCRIPTORS_MAX).filter_map(read).collect()
 }
 
-/// gVisor tells no locks, so a file that is open for reading and writing counts as locked. Older releases also tell no
-/// positions. A file that is open for appending then counts as written to if it is not empty.
+/// gVisor tells no locks, so a file that is open for reading and writing counts as locked. Older
+/// releases also tell no positions. A file that is open for appending then counts as written to if
+/// it is not empty.
 fn with_cautious_guesses(file: OpenFile, link: &Path, has_position: bool) -> OpenFile {
     match file.access {
         Access::ReadAndWrite => OpenFile { lock: Some(HeldLock::Exclusive), ..file },
@@ -97,7 +100,8 @@ pub fn is_of_user(path: &Path) -> bool {
     path.is_absolute()
         && (!is_of_kernel || path.starts_with("/dev/shm"))
         && !is_deleted(path)
-        // Each JVM locks a file of counters there, and opens those of other JVMs without waiting for them.
+        // Each JVM locks a file of counters there, and opens those of other JVMs without waiting
+        // for them.
         && !text.starts_with(b"/tmp/hsperfdata_")
 }
 

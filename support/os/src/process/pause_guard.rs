@@ -1,8 +1,8 @@
 //! Continues a paused command if this process is killed.
 //!
-//! SIGKILL to a process group ends all of Tripod's processes at once, but not the command's processes that have left
-//! the group. They would stay stopped for ever, with their locks. So a guard process in a session of its own waits for
-//! Tripod to die, and then continues them.
+//! SIGKILL to a process group ends all of Tripod's processes at once, but not the command's
+//! processes that have left the group. They would stay stopped for ever, with their locks. So a
+//! guard process in a session of its own waits for Tripod to die, and then continues them.
 #![allow(unsafe_code, reason = "fork is not offered by a safe crate")]
 
 use std::collections::BTreeSet;
@@ -15,23 +15,26 @@ use crate::signal::{self, SIGCONT};
 /// How many processes a guard can remember.
 const PROCESSES_MAX: usize = 1 << 16;
 
-/// A guard process that continues paused processes if this process is killed. When this value is dropped, the guard ends
-/// without doing anything.
+/// A guard process that continues paused processes if this process is killed. When this value is
+/// dropped, the guard ends without doing anything.
 #[derive(Debug)]
 pub struct PauseGuard {
     pid: i32,
-    /// Carries the ID of each process to guard, the negative ID of each process to forget, and at last 0.
+    /// Carries the ID of each process to guard, the negative ID of each process to forget, and at
+    /// last 0.
     line: PipeWriter,
     guarded: BTreeSet<i32>,
 }
 
 impl PauseGuard {
-    /// Starts a guard for `tree`. The guard has a session of its own, so `tree` takes it for a daemon and does not pause it.
+    /// Starts a guard for `tree`. The guard has a session of its own, so `tree` takes it for a
+    /// daemon and does not pause it.
     pub fn start(tree: &Tree) -> io::Result<Self> {
         let ((messages, line), (mut started, starting)) = (io::pipe()?, io::pipe()?);
         let freezer: Option<File> = tree.open_freezer();
         let mut pids = Vec::with_capacity(PROCESSES_MAX);
-        // SAFETY: the child only makes system calls, so it needs no lock that another thread may have held.
+        // SAFETY: the child only makes system calls, so it needs no lock that another thread may
+        // have held.
         match unsafe { libc::fork() } {
             -1 => Err(io::Error::last_os_error()),
             0 => {
@@ -61,7 +64,8 @@ impl PauseGuard {
     }
 }
 
-/// Keeps `pids` up to date without allocating, until the guard is dismissed. Fails if the other process has died.
+/// Keeps `pids` up to date without allocating, until the guard is dismissed. Fails if the other
+/// process has died.
 fn follow(mut messages: PipeReader, pids: &mut Vec<i32>) -> io::Result<()> {
     loop {
         let mut bytes = [0; 4];

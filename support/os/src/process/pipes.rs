@@ -16,18 +16,20 @@ use linux::{pipe_ends, unread_bytes};
 #[cfg(target_os = "linux")]
 mod linux;
 
-/// Enlarges a pipe that carries much data, so that its two sides wake each other less often. The system may refuse.
+/// Enlarges a pipe that carries much data, so that its two sides wake each other less often. The
+/// system may refuse.
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the option"))]
 pub fn enlarge(pipe: impl AsFd) {
     on_linux!(let _ = rustix::pipe::fcntl_setpipe_size(pipe, 1 << 20));
 }
 
-/// Lets the kernel pass up to `bytes` from the position of `file` to `pipe` without a copy, and returns how many it has
-/// passed. The caller writes the rest, and so learns of any error. That rest is everything if `pipe` is not a pipe, and
-/// outside Linux.
+/// Lets the kernel pass up to `bytes` from the position of `file` to `pipe` without a copy, and
+/// returns how many it has passed. The caller writes the rest, and so learns of any error. That
+/// rest is everything if `pipe` is not a pipe, and outside Linux.
 ///
-/// The pipe refers to the pages of the file, so they must not change until they are read. `sendfile` would also accept a
-/// regular file as target, but would overwrite what other writers of that open file add meanwhile.
+/// The pipe refers to the pages of the file, so they must not change until they are read.
+/// `sendfile` would also accept a regular file as target, but would overwrite what other writers of
+/// that open file add meanwhile.
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the call"))]
 pub fn splice(file: &File, pipe: impl AsFd, bytes: u64) -> u64 {
     on_linux! {
@@ -66,13 +68,15 @@ pub struct Ends {
 pub struct ReadEnd {
     pid: i32,
     descriptor: i32,
-    /// Whether the pipe counts as input of the command: it is the standard input of the first process, or a named pipe.
-    /// Other pipes do not count, since a shell also opens them for a moment, as for `$(...)`.
+    /// Whether the pipe counts as input of the command: it is the standard input of the first
+    /// process, or a named pipe. Other pipes do not count, since a shell also opens them for a
+    /// moment, as for `$(...)`.
     pub is_input: bool,
 }
 
 impl Ends {
-    /// The pipe ends of `pids`. Processes that have ended, or belong to another user, contribute none.
+    /// The pipe ends of `pids`. Processes that have ended, or belong to another user, contribute
+    /// none.
     pub fn of(pids: &[i32]) -> Self {
         let mut ends = Self::default();
         for (index, pid) in pids.iter().enumerate() {

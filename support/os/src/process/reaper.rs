@@ -16,7 +16,8 @@ use rustix::process::{
     wait, waitpid,
 };
 
-/// How many units of `ru_maxrss` make a KiB: macOS counts in bytes, other systems in KiB (getrusage(2)).
+/// How many units of `ru_maxrss` make a KiB: macOS counts in bytes, other systems in KiB
+/// (getrusage(2)).
 const PEAK_UNITS_PER_KIB: libc::c_long = if cfg!(target_os = "macos") { 1024 } else { 1 };
 
 /// How a child ended, and the resources that it and its reaped descendants used.
@@ -25,8 +26,9 @@ pub struct Exit {
     pub status: ExitStatus,
     pub user_time: Duration,
     pub system_time: Duration,
-    /// The largest resident set of a single process in the tree, in bytes. `None` unless it is larger than the peak of
-    /// this process: the kernel includes the time before exec, when the child was a copy of this process.
+    /// The largest resident set of a single process in the tree, in bytes. `None` unless it is
+    /// larger than the peak of this process: the kernel includes the time before exec, when the
+    /// child was a copy of this process.
     pub process_peak_bytes: Option<u64>,
     /// Whether processes were left in its group when it was reaped.
     pub leaves_group: bool,
@@ -56,8 +58,8 @@ pub struct PendingStart {
     number: u64,
 }
 
-/// A handle to the thread that reaps all children. The caller starts a child itself, between [`Reaper::begin`] and
-/// [`PendingStart::finish`].
+/// A handle to the thread that reaps all children. The caller starts a child itself, between
+/// [`Reaper::begin`] and [`PendingStart::finish`].
 #[derive(Debug, Clone)]
 pub struct Reaper {
     registry: Arc<Registry>,
@@ -107,7 +109,8 @@ impl Reaper {
         Ok(reaper)
     }
 
-    /// Announces a start, so that a child which ends before it is registered is not taken for an orphan.
+    /// Announces a start, so that a child which ends before it is registered is not taken for an
+    /// orphan.
     pub fn begin(&self) -> PendingStart {
         let mut children = self.registry.lock();
         children.starts += 1;
@@ -123,8 +126,8 @@ impl Reaper {
 }
 
 impl PendingStart {
-    /// Registers the child that was spawned, and returns its process ID. The reaper's thread calls `on_exit` when the
-    /// child has ended.
+    /// Registers the child that was spawned, and returns its process ID. The reaper's thread calls
+    /// `on_exit` when the child has ended.
     pub fn finish(
         self,
         spawned: io::Result<i32>,
@@ -164,8 +167,8 @@ impl Registry {
         }
     }
 
-    /// Locks the table of children, after waiting until it is clear whether `pid` is a known child or an adopted
-    /// orphan.
+    /// Locks the table of children, after waiting until it is clear whether `pid` is a known child
+    /// or an adopted orphan.
     fn lock_when_classified(&self, pid: i32) -> MutexGuard<'_, Children> {
         let newest_start = self.lock().starts;
         // `pid` may come from an unfinished start, but not from a start that began after this call.
@@ -176,9 +179,9 @@ impl Registry {
         self.wait_while(is_unclear)
     }
 
-    /// Handles a child that `signal` has suspended. With `stops_with_children`, a signal of the terminal suspends the
-    /// whole run. Otherwise a child that has tried to use the terminal is killed: it is not in the foreground, so it
-    /// would wait for ever.
+    /// Handles a child that `signal` has suspended. With `stops_with_children`, a signal of the
+    /// terminal suspends the whole run. Otherwise a child that has tried to use the terminal is
+    /// killed: it is not in the foreground, so it would wait for ever.
     fn on_stop(&self, pid: i32, signal: i32) {
         if self.stops_with_children.load(Ordering::Relaxed) {
             if matches!(signal, libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU) {
@@ -192,8 +195,8 @@ impl Registry {
         }
         let mut children = self.lock_when_classified(pid);
         if let (Some(known), Some(group)) = (children.known.get_mut(&pid), Pid::from_raw(pid)) {
-            // A child without a process group of its own is not killed: it was stopped together with this process, and
-            // continues with it.
+            // A child without a process group of its own is not killed: it was stopped together
+            // with this process, and continues with it.
             known.wanted_terminal = kill_process_group(group, Signal::KILL).is_ok();
         }
     }
@@ -225,7 +228,8 @@ pub enum ChildEvent {
     Continued,
 }
 
-/// The next change of any child, without waiting, for a process that has no [`Reaper`]. An ended child is reaped.
+/// The next change of any child, without waiting, for a process that has no [`Reaper`]. An ended
+/// child is reaped.
 pub fn next_event() -> Option<(i32, ChildEvent)> {
     let changes = WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED;
     let (pid, status) = wait(changes).ok()??;
@@ -250,19 +254,21 @@ enum Change {
     Stopped(i32, i32),
 }
 
-/// Blocks until a child has ended or was stopped. An ended child stays a zombie for now, so that its
-/// process group ID cannot be reused.
+/// Blocks until a child has ended or was stopped. An ended child stays a zombie for now, so that
+/// its process group ID cannot be reused.
 fn wait_for_any_change() -> io::Result<Change> {
     let info = wait_id(libc::P_ALL, 0, libc::WEXITED | libc::WSTOPPED | libc::WNOWAIT)?;
     // SAFETY: a successful `waitid` has filled in the fields of a SIGCHLD.
     let (pid, status) = unsafe { (info.si_pid(), info.si_status()) };
     let status = match (info.si_code, status) {
         (libc::CLD_STOPPED, signal) => signal,
-        // Older releases of gVisor report each stop as a death by this signal, which does not exist.
+        // Older releases of gVisor report each stop as a death by this signal, which does not
+        // exist.
         (libc::CLD_KILLED, 0x7f) => libc::SIGSTOP,
         _ => return Ok(Change::Ended(pid)),
     };
-    // Consume the stop, or it would be reported again. The child may have been continued or killed in the meantime.
+    // Consume the stop, or it would be reported again. The child may have been continued or killed
+    // in the meantime.
     let id = pid as libc::id_t;
     let _ = wait_id(libc::P_PID, id, libc::WSTOPPED | libc::WNOHANG);
     Ok(Change::Stopped(pid, status))
@@ -299,9 +305,9 @@ fn wait4(pid: i32) -> Option<Exit> {
     })
 }
 
-/// The peak memory of a child; `None` if the figure may be the peak of this process, from before the child's exec. The
-/// comparison has a margin, because the kernel counts pages in batches for each processor, so two figures for the same
-/// memory differ a little.
+/// The peak memory of a child; `None` if the figure may be the peak of this process, from before
+/// the child's exec. The comparison has a margin, because the kernel counts pages in batches for
+/// each processor, so two figures for the same memory differ a little.
 fn program_peak_bytes(child_kibibytes: libc::c_long, own_kibibytes: libc::c_long) -> Option<u64> {
     const ERROR_KIBIBYTES: libc::c_long = 4 << 10;
     (child_kibibytes > own_kibibytes + ERROR_KIBIBYTES)

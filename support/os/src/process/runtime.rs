@@ -1,5 +1,5 @@
-//! Recognises the runtimes that collect garbage. They let their heaps grow according to the memory that they see, and they
-//! cannot see a budget of Tripod.
+//! Recognises the runtimes that collect garbage. They let their heaps grow according to the memory
+//! that they see, and they cannot see a budget of Tripod.
 
 use std::fs::File;
 use std::io::Read;
@@ -7,7 +7,8 @@ use std::path::Path;
 
 use crate::kernel_file;
 
-/// The note by which Go's linker marks a program. It follows the headers at the beginning of the file.
+/// The note by which Go's linker marks a program. It follows the headers at the beginning of the
+/// file.
 const GO_NOTE: &[u8] = b"\x04\0\0\0Go\0\0";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +36,8 @@ impl Runtime {
         })
     }
 
-    /// What the user can do after a kill for memory at `bytes`. The example leaves a quarter for what is not heap.
+    /// What the user can do after a kill for memory at `bytes`. The example leaves a quarter for
+    /// what is not heap.
     pub fn advice(self, bytes: u64) -> String {
         let mib = (bytes / 4 * 3) >> 20;
         let (name, setting) = match self {

@@ -1,7 +1,7 @@
 //! Receives signals as data, for a process that passes them on.
 //!
-//! All signals are blocked. Linux offers them on a descriptor. Elsewhere a handler records them, and they are let
-//! through only within the calls of [`SignalQueue`].
+//! All signals are blocked. Linux offers them on a descriptor. Elsewhere a handler records them,
+//! and they are let through only within the calls of [`SignalQueue`].
 #![allow(unsafe_code, reason = "signal actions and signalfd are not offered by a safe crate")]
 
 use std::ffi::{c_int, c_void};
@@ -19,8 +19,8 @@ use crate::signal::{self, SignalAction, SignalSet};
 
 const NO_SENDER: i32 = -1;
 
-/// For each signal number, the process ID of the sender if the signal was caught and not yet taken. Only one thread
-/// uses the array, so Relaxed is enough.
+/// For each signal number, the process ID of the sender if the signal was caught and not yet taken.
+/// Only one thread uses the array, so Relaxed is enough.
 static SENDERS: [AtomicI32; 129] = [const { AtomicI32::new(NO_SENDER) }; _];
 
 /// All signals of this process. After a fork, each process reads its own.
@@ -35,7 +35,8 @@ pub struct SignalQueue {
 }
 
 impl SignalQueue {
-    /// Blocks all signals and queues them from now on. Must be called while the process has a single thread.
+    /// Blocks all signals and queues them from now on. Must be called while the process has a
+    /// single thread.
     pub fn take_all() -> io::Result<Self> {
         // If the caller has ignored SIGCHLD, the end of a child would not be reported.
         signal::reset(libc::SIGCHLD);
@@ -65,8 +66,8 @@ impl SignalQueue {
         Some((signal as i32, SENDERS[signal].swap(NO_SENDER, Ordering::Relaxed)))
     }
 
-    /// Waits until a signal arrives, one of `ends` can be read, or `timeout` has passed. Returns whether the first of
-    /// `ends` can be read.
+    /// Waits until a signal arrives, one of `ends` can be read, or `timeout` has passed. Returns
+    /// whether the first of `ends` can be read.
     pub fn wait_beside(&self, ends: &[BorrowedFd<'_>], timeout: Option<Duration>) -> bool {
         let ready = match &self.queue {
             Some(queue) => fifo::wait_for_any(&[ends, &[queue.as_fd()]].concat(), timeout),
@@ -79,8 +80,8 @@ impl SignalQueue {
         !ends.is_empty() && ready[0]
     }
 
-    /// Starts a program, and returns its process ID. The program gets the caller's mask, and Linux kills it if this
-    /// process ends first.
+    /// Starts a program, and returns its process ID. The program gets the caller's mask, and Linux
+    /// kills it if this process ends first.
     #[cfg_attr(
         not(target_os = "linux"),
         allow(unused_variables, reason = "there are no control groups")

@@ -5,8 +5,9 @@ use std::time::Duration;
 use super::groups::group_of;
 use super::{own_id, table};
 
-/// Whether some process may soon listen as a server. That is a `tripod serve`, or a job that the calling script or shell
-/// has begun within the last `moment`, as in `(sleep 1; tripod serve DIR) &`. True if the system does not tell.
+/// Whether some process may soon listen as a server. That is a `tripod serve`, or a job that the
+/// calling script or shell has begun within the last `moment`, as in
+/// `(sleep 1; tripod serve DIR) &`. True if the system does not tell.
 pub fn may_server_come(moment: Duration) -> bool {
     let own = own_id();
     let (Some(own_tick), Ok(pids)) = (table::start_tick(own), table::all_pids()) else {
@@ -14,7 +15,8 @@ pub fn may_server_come(moment: Duration) -> bool {
     };
     let ancestors = Vec::from_iter(table::ancestors(own));
     let parent = ancestors.first().copied();
-    // A wrapper such as `timeout` has a process group of its own, so the groups of both levels above count.
+    // A wrapper such as `timeout` has a process group of its own, so the groups of both levels
+    // above count.
     let groups = Vec::from_iter(
         [own].iter().chain(ancestors.iter().take(2)).filter_map(|pid| group_of(*pid)),
     );

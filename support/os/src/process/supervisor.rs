@@ -1,9 +1,9 @@
 //! The supervisor: forks the runner process, forwards signals to it, and outlives it.
 //!
-//! The runner process acts on signals only from the supervisor, as bytes on a pipe. The terminal sends Ctrl-C to both
-//! processes, but `kill` signals only the supervisor; with the pipe, each signal counts once. When the supervisor dies,
-//! the pipe closes. The runner process only records the signals that reach it directly: such signals were sent to a
-//! whole process group or job.
+//! The runner process acts on signals only from the supervisor, as bytes on a pipe. The terminal
+//! sends Ctrl-C to both processes, but `kill` signals only the supervisor; with the pipe, each
+//! signal counts once. When the supervisor dies, the pipe closes. The runner process only records
+//! the signals that reach it directly: such signals were sent to a whole process group or job.
 #![allow(unsafe_code, reason = "fork, signal actions and wait are not offered by a safe crate")]
 
 use std::fs::File;
@@ -27,11 +27,12 @@ const FORWARDED: [libc::c_int; 5] =
 /// A bit for each signal that the runner process has received directly.
 static RECEIVED: AtomicU32 = AtomicU32::new(0);
 
-/// How long the children of a killed runner process may keep running before the supervisor kills them.
+/// How long the children of a killed runner process may keep running before the supervisor kills
+/// them.
 static PATIENCE: OnceLock<Duration> = OnceLock::new();
 
-/// If the runner process is killed, gives its children `time` to end by themselves, since they clean up on other
-/// machines. Call it before [`split`].
+/// If the runner process is killed, gives its children `time` to end by themselves, since they
+/// clean up on other machines. Call it before [`split`].
 pub fn let_children_finish(time: Duration) {
     PATIENCE.get_or_init(|| time);
 }
@@ -52,15 +53,16 @@ pub enum ForkRole {
 /// # Errors
 /// If the system refuses a pipe or a fork (for lack of processes or memory).
 pub fn split() -> io::Result<ForkRole> {
-    // If the parent process has ignored SIGCHLD, the end of a child would not be reported. And macOS
-    // discards that signal unless it has a handler, even while it is blocked.
+    // If the parent process has ignored SIGCHLD, the end of a child would not be reported. And
+    // macOS discards that signal unless it has a handler, even while it is blocked.
     record(libc::SIGCHLD);
     let (read_end, write_end): (OwnedFd, OwnedFd) =
         io::pipe().map(|ends| (ends.0.into(), ends.1.into()))?;
     let forwarded = FORWARDED.into_iter().filter(|signal| !is_ignored(*signal));
     let taken = SignalSet::of(forwarded.clone().chain([libc::SIGCHLD]));
     let original = taken.block();
-    // A failure only matters after a `kill -9` of the runner process, whose commands then keep running.
+    // A failure only matters after a `kill -9` of the runner process, whose commands then keep
+    // running.
     let _ = become_subreaper();
     match fork()? {
         None => {
@@ -72,7 +74,8 @@ pub fn split() -> io::Result<ForkRole> {
                 tracing::warn!(%error,
                     "background processes of commands are not killed when the commands end");
             }
-            // Register the memory barrier now. Once there are more threads, the kernel takes some 10 ms for it.
+            // Register the memory barrier now. Once there are more threads, the kernel takes some
+            // 10 ms for it.
             #[cfg(feature = "memory")]
             crate::memory::register_barrier();
             Ok(ForkRole::Runner(read_end))
@@ -85,12 +88,13 @@ pub fn split() -> io::Result<ForkRole> {
     }
 }
 
-/// Returns the ID of the child, or `None` in the child. Must be called while the process has a single thread.
+/// Returns the ID of the child, or `None` in the child. Must be called while the process has a
+/// single thread.
 pub fn fork() -> io::Result<Option<i32>> {
     // Parent and child both have to outlive a kill for memory.
     super::oom::step_back();
-    // SAFETY: the process has one thread (the caller's promise), so all locks are free in the child, and it may
-    // continue like any program.
+    // SAFETY: the process has one thread (the caller's promise), so all locks are free in the
+    // child, and it may continue like any program.
     match unsafe { libc::fork() } {
         -1 => Err(io::Error::last_os_error()),
         0 => Ok(None),
@@ -107,14 +111,14 @@ fn record(signal: libc::c_int) {
     unsafe { SignalAction::calling(set_bit) }.install(signal);
 }
 
-/// Whether `signal` has reached the runner process directly: it was sent to the process group, as by a terminal, or to
-/// every process of a job, and not to the supervisor alone.
+/// Whether `signal` has reached the runner process directly: it was sent to the process group, as
+/// by a terminal, or to every process of a job, and not to the supervisor alone.
 pub fn has_reached_both(signal: libc::c_int) -> bool {
     RECEIVED.load(Ordering::SeqCst) & (1 << signal) != 0
 }
 
-/// Whether a script has started `pid` with `&`, which makes it ignore SIGINT. `None` if that is unknown, for example because
-/// this process ignores SIGINT too.
+/// Whether a script has started `pid` with `&`, which makes it ignore SIGINT. `None` if that is
+/// unknown, for example because this process ignores SIGINT too.
 pub fn is_in_background(pid: i32) -> Option<bool> {
     table::ignores_interrupt(pid).filter(|_| !is_ignored(libc::SIGINT))
 }
@@ -146,7 +150,8 @@ fn supervise(runner: Pid, taken: SignalSet, channel: &OwnedFd) -> ExitCode {
             }
             libc::SIGTSTP => {
                 let _ = rustix::io::write(channel, &[byte_of(libc::SIGTSTP)]);
-                // The runner process takes its progress bar away before it stops, and the shell must not write earlier.
+                // The runner process takes its progress bar away before it stops, and the shell
+                // must not write earlier.
                 wait_until_stopped(runner);
                 // Stops this process, so that the shell takes over, until SIGCONT arrives.
                 let _ = kill_process(getpid(), Signal::STOP);
@@ -178,8 +183,8 @@ pub fn become_subreaper() -> io::Result<()> {
     table::marks::begin()
 }
 
-/// Redirects standard input and output to `/dev/null`. Only the child then holds the original streams, so other
-/// programs see them close when the child closes them.
+/// Redirects standard input and output to `/dev/null`. Only the child then holds the original
+/// streams, so other programs see them close when the child closes them.
 pub fn detach_stdio() {
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdin(null.as_fd());
@@ -187,7 +192,8 @@ pub fn detach_stdio() {
     }
 }
 
-/// Leaves the caller's session and directory, and closes all descriptors. The process must not use any of them later.
+/// Leaves the caller's session and directory, and closes all descriptors. The process must not use
+/// any of them later.
 pub(super) fn become_daemon() {
     super::groups::start_session();
     let _ = std::env::set_current_dir("/");
@@ -197,8 +203,8 @@ pub(super) fn become_daemon() {
     }
 }
 
-/// Kills the processes that the runner process left behind, and returns its exit code. If the runner process has ended
-/// by SIGINT, as it does after Ctrl-C, this process ends by SIGINT too.
+/// Kills the processes that the runner process left behind, and returns its exit code. If the
+/// runner process has ended by SIGINT, as it does after Ctrl-C, this process ends by SIGINT too.
 fn finish(status: libc::c_int) -> ExitCode {
     let is_orderly = !libc::WIFSIGNALED(status) || libc::WTERMSIG(status) == libc::SIGINT;
     let deadline =
@@ -240,8 +246,8 @@ fn reap(runner: Pid) -> Option<libc::c_int> {
     None
 }
 
-/// Waits until a process is suspended or has ended, but only briefly, because the runner process of a server does not
-/// suspend itself.
+/// Waits until a process is suspended or has ended, but only briefly, because the runner process of
+/// a server does not suspend itself.
 fn wait_until_stopped(pid: Pid) {
     const POLL_EVERY: Duration = Duration::from_millis(2);
     const TIMEOUT: Duration = Duration::from_millis(200);

@@ -1,4 +1,5 @@
-//! Reads the system's table of processes, and signals those that it finds there. [`Tree`](super::tree::Tree) builds on it.
+//! Reads the system's table of processes, and signals those that it finds there.
+//! [`Tree`](super::tree::Tree) builds on it.
 //!
 //! A process that has ended uses no memory. But if a process cannot be read for lack of descriptors
 //! or memory, that is an error, because commands are killed based on these measurements.
@@ -55,13 +56,15 @@ struct Stat {
     /// The processor time of the process and of the children that it has reaped.
     processor_time: Duration,
     threads: u64,
-    /// Whether it was forked and has executed no program since, so that it may share its parent's pages.
+    /// Whether it was forked and has executed no program since, so that it may share its parent's
+    /// pages.
     is_fork: bool,
     /// `None` if the system does not tell.
     footprint: Option<Footprint>,
 }
 
-/// Figures of which at least one changes when the [`Usage`] of a process does. They come with its state, at no cost.
+/// Figures of which at least one changes when the [`Usage`] of a process does. They come with its
+/// state, at no cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Footprint {
     faults: u64,
@@ -147,7 +150,8 @@ impl Process {
         self.stat.parent
     }
 
-    /// The memory that the process needs. For a [fork](Self::is_fork), that includes the pages of its parent.
+    /// The memory that the process needs. For a [fork](Self::is_fork), that includes the pages of
+    /// its parent.
     pub fn used_bytes(&self) -> u64 {
         self.usage.needed_bytes
     }
@@ -165,8 +169,8 @@ impl Process {
         self.stat.is_fork
     }
 
-    /// Whether a debugger or the like sees each signal of the process, and may act on it. A tracer of Tripod itself, such
-    /// as proot, does not count.
+    /// Whether a debugger or the like sees each signal of the process, and may act on it. A tracer
+    /// of Tripod itself, such as proot, does not count.
     pub fn is_traced(&self) -> bool {
         static OWN_TRACER: OnceLock<i32> = OnceLock::new();
         let own = || read_usage(own_id(), self.stat).map_or(0, |usage| usage.tracer);
@@ -195,8 +199,8 @@ impl Process {
     }
 }
 
-/// The ID that the kernel has last given to a process or thread of this namespace; `None` if it does not tell. While that
-/// ID stays the same, nothing has been started.
+/// The ID that the kernel has last given to a process or thread of this namespace; `None` if it
+/// does not tell. While that ID stays the same, nothing has been started.
 pub fn newest_id() -> Option<i32> {
     let text = kernel_file::read("/proc/loadavg").ok()?;
     text.split_whitespace().nth(4)?.parse().ok().filter(|id| *id > 0)
@@ -210,8 +214,8 @@ fn hash_of_name(name: &[u8]) -> u64 {
 /// Some processes at one moment, and their memory.
 #[derive(Debug, Default, Clone)]
 pub struct Processes {
-    /// The memory that they need: resident or in swap, without mapped files. Pages that several of them share count
-    /// for each, so this is an upper bound.
+    /// The memory that they need: resident or in swap, without mapped files. Pages that several of
+    /// them share count for each, so this is an upper bound.
     pub used_bytes: u64,
     /// The largest resident size of mapped files in any one of the processes.
     pub(super) file_bytes_max: u64,
@@ -225,14 +229,16 @@ pub struct Processes {
     pub has_busy: bool,
     /// The processes in the order of `pids`.
     pub(super) all: Vec<Process>,
-    /// Processes that cannot have changed since an earlier measurement. They are added without being read again.
+    /// Processes that cannot have changed since an earlier measurement. They are added without
+    /// being read again.
     pub(super) unchanged: BTreeMap<i32, Process>,
     earlier: BTreeMap<i32, Earlier>,
     processor_time: Duration,
 }
 
 impl Processes {
-    /// No processes yet. Those that are added later reuse what this measurement has found out about their memory.
+    /// No processes yet. Those that are added later reuse what this measurement has found out about
+    /// their memory.
     pub(super) fn successor(&self) -> Self {
         let found = |&Process { pid, stat, usage, correction, .. }: &Process| {
             (pid, Earlier { footprint: stat.footprint, usage, correction })
@@ -311,8 +317,8 @@ impl Processes {
         Ok(())
     }
 
-    /// Whether all processes sleep, and at least one of them waits for a file lock. False if the system does not report
-    /// it.
+    /// Whether all processes sleep, and at least one of them waits for a file lock. False if the
+    /// system does not report it.
     pub(super) fn wait_for_lock(&self) -> bool {
         let all_sleep = !self.has_busy && !self.has_stopped;
         all_sleep
@@ -338,8 +344,8 @@ pub(super) fn used_bytes_of(pids: &[i32]) -> io::Result<u64> {
     pids.iter().map(of).sum()
 }
 
-/// Whether the system shows the processes of this PID namespace. If /proc is that of the host, as in some sandboxes, no
-/// process can be found by its ID.
+/// Whether the system shows the processes of this PID namespace. If /proc is that of the host, as
+/// in some sandboxes, no process can be found by its ID.
 pub fn is_own_namespace() -> bool {
     static IS_OWN: OnceLock<bool> = OnceLock::new();
     *IS_OWN.get_or_init(|| {
@@ -371,7 +377,8 @@ pub fn own_children() -> io::Result<Vec<i32>> {
     own_children_except(|_| false)
 }
 
-/// As [`own_children`], but skips the children for which `is_known` returns true, and reads nothing about them.
+/// As [`own_children`], but skips the children for which `is_known` returns true, and reads nothing
+/// about them.
 pub fn own_children_except(is_known: impl Fn(i32) -> bool) -> io::Result<Vec<i32>> {
     if is_portable() {
         snapshot::scan()?;
@@ -391,7 +398,8 @@ pub fn own_children_except(is_known: impl Fn(i32) -> bool) -> io::Result<Vec<i32
     Ok(alive)
 }
 
-/// Whether this process may have adopted an orphan. Linux gives orphans to the first thread, so this reads one file.
+/// Whether this process may have adopted an orphan. Linux gives orphans to the first thread, so
+/// this reads one file.
 pub fn may_have_adopted() -> bool {
     if is_portable() {
         return snapshot::scan().is_err() || !snapshot::adopted().is_empty();
@@ -402,16 +410,16 @@ pub fn may_have_adopted() -> bool {
     procfs::main_thread_has_children().unwrap_or(true)
 }
 
-/// Whether `pid` ignores SIGINT, as a process does that a script has started with `&`. `None` if the system does not
-/// tell.
+/// Whether `pid` ignores SIGINT, as a process does that a script has started with `&`. `None` if
+/// the system does not tell.
 pub fn ignores_interrupt(pid: i32) -> Option<bool> {
     let status = kernel_file::read(format!("/proc/{pid}/status")).ok()?;
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
     Some(u128::from_str_radix(mask.trim(), 16).ok()? & (1 << (libc::SIGINT - 1)) != 0)
 }
 
-/// How far the resident memory of `pid` is below its peak. The call resets the peak (proc_pid_clear_refs(5)). `None`
-/// outside Linux, or if nothing was freed.
+/// How far the resident memory of `pid` is below its peak. The call resets the peak
+/// (proc_pid_clear_refs(5)). `None` outside Linux, or if nothing was freed.
 pub(super) fn take_freed_bytes(pid: i32) -> Option<u64> {
     let status =
         kernel_file::read(format!("/proc/{pid}/status")).ok().filter(|_| !is_portable())?;
@@ -449,12 +457,14 @@ pub fn words(pid: i32) -> Vec<String> {
     line.split_terminator('\0').map(str::to_owned).collect()
 }
 
-/// The size of the file that `pid` would open by `path`; `None` outside Linux, unless the path is absolute.
+/// The size of the file that `pid` would open by `path`; `None` outside Linux, unless the path is
+/// absolute.
 pub fn file_bytes(pid: i32, path: &str) -> Option<u64> {
     Some(PathBuf::from(format!("/proc/{pid}/cwd")).join(path).metadata().ok()?.len())
 }
 
-/// Whether `pid` waits for its children in a way that also reports their stops. Always false outside Linux.
+/// Whether `pid` waits for its children in a way that also reports their stops. Always false
+/// outside Linux.
 pub fn waits_for_stops(pid: i32) -> bool {
     procfs::sleep_of(pid) == Some(procfs::Sleep::StopOfChild)
 }
@@ -499,8 +509,8 @@ pub fn is_ancestor(pid: i32) -> bool {
     ancestors(own_id()).any(|ancestor| ancestor == pid)
 }
 
-/// Whether the process `pid` has `file` open. False if Linux hides its descriptors, as for a process of another user.
-/// On other systems, this only checks whether the process is alive.
+/// Whether the process `pid` has `file` open. False if Linux hides its descriptors, as for a
+/// process of another user. On other systems, this only checks whether the process is alive.
 pub fn has_open(pid: i32, file: &fs::File) -> bool {
     if is_portable() {
         return is_alive(pid);
@@ -553,7 +563,8 @@ pub(super) fn signal_child_tree_except(
     below.pids.retain(|pid| *pid != child && !is_of_group(*pid));
     below.pids.insert(0, if is_of_group(child) { -child } else { child });
     below.pids.retain(|pid| !spared.contains(pid));
-    // A shell with job control must not see its jobs stopped, so it stops before them and continues after them.
+    // A shell with job control must not see its jobs stopped, so it stops before them and continues
+    // after them.
     if signal == Signal::CONT {
         below.pids.reverse();
     }
@@ -600,8 +611,8 @@ pub(super) fn busy_descendants() -> usize {
     snapshot::descendants(|stat| stat.is_busy || stat.is_stopped).len()
 }
 
-/// The living processes below this one, found by one pass over all processes. That is slower than following children,
-/// but needs no kernel option and misses no stopped process.
+/// The living processes below this one, found by one pass over all processes. That is slower than
+/// following children, but needs no kernel option and misses no stopped process.
 pub(super) fn own_descendants() -> Vec<i32> {
     if is_portable() {
         return snapshot::scan()
@@ -638,7 +649,8 @@ pub fn environment_variable(pid: i32, name: &str) -> Option<String> {
     variable_in(&environment(pid)?, name)
 }
 
-/// The initial environment of `pid`, which is empty if it is hidden. `None` on Linux while an exec is replacing it.
+/// The initial environment of `pid`, which is empty if it is hidden. `None` on Linux while an exec
+/// is replacing it.
 fn environment(pid: i32) -> Option<Vec<u8>> {
     if !is_portable() {
         return procfs::read_environment(pid);

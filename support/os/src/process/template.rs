@@ -1,8 +1,10 @@
-//! Starts a process by asking a *template* to fork: a program that has loaded what all its forks need.
+//! Starts a process by asking a *template* to fork: a program that has loaded what all its forks
+//! need.
 //!
-//! The request is a line on the template's socket, with two descriptors: the standard input of the fork, and a socket for the
-//! answer. The template forks twice, and waits for the process in the middle. The fork is then a child of this process, which
-//! is a subreaper. The answer is the ID of the fork in decimal digits, and ends when the template closes that socket.
+//! The request is a line on the template's socket, with two descriptors: the standard input of the
+//! fork, and a socket for the answer. The template forks twice, and waits for the process in the
+//! middle. The fork is then a child of this process, which is a subreaper. The answer is the ID of
+//! the fork in decimal digits, and ends when the template closes that socket.
 
 use std::ffi::OsString;
 use std::io::{self, IoSlice, Read, Write};
@@ -16,7 +18,8 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 
 use super::launch::Redirected;
 
-/// A start fails if the template has not answered within this time. Forking 100 GiB takes about a second.
+/// A start fails if the template has not answered within this time. Forking 100 GiB takes about a
+/// second.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
 /// The socket that is the standard input of a template.
@@ -28,8 +31,8 @@ impl Template {
         Self(Mutex::new(socket))
     }
 
-    /// Starts a fork with the standard input, the variables and the control group of `child`. Blocks until the fork exists, and
-    /// returns its ID.
+    /// Starts a fork with the standard input, the variables and the control group of `child`.
+    /// Blocks until the fork exists, and returns its ID.
     pub fn fork(&self, child: Redirected) -> io::Result<i32> {
         let input = child.stdin.as_ref().ok_or(io::ErrorKind::InvalidInput)?;
         let (answer, theirs) = UnixStream::pair()?;
@@ -58,7 +61,8 @@ fn is_child(pid: i32) -> bool {
     Pid::from_raw(pid.max(0)).is_some_and(|pid| waitid(WaitId::Pid(pid), options).is_ok())
 }
 
-/// Variables that are not UTF-8 are left out. They can only be the user's, which the template has already.
+/// Variables that are not UTF-8 are left out. They can only be the user's, which the template has
+/// already.
 fn request(variables: &[(OsString, OsString)]) -> String {
     let texts =
         variables.iter().filter_map(|(name, value)| Some((name.to_str()?, value.to_str()?)));

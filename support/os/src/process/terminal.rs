@@ -15,7 +15,8 @@ use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr}
 use super::groups::{is_in_foreground, own_group};
 use crate::signal::SignalSet;
 
-/// Whether this process has a controlling terminal. It loses the terminal when the terminal hangs up.
+/// Whether this process has a controlling terminal. It loses the terminal when the terminal hangs
+/// up.
 pub fn is_present() -> bool {
     File::open("/dev/tty").map_or_else(|error| super::is_shortage(&error), |_| true)
 }
@@ -68,8 +69,8 @@ impl Terminal {
         }
     }
 
-    /// Restores the terminal's settings after a command has failed. The command may have turned the echo off to ask for
-    /// a password.
+    /// Restores the terminal's settings after a command has failed. The command may have turned the
+    /// echo off to ask for a password.
     pub fn restore(&self) {
         if let Some(settings) = &self.settings {
             // An error means that the terminal is gone, and then it needs no settings.
@@ -86,7 +87,8 @@ impl Terminal {
         self.take_back();
     }
 
-    /// Gives the terminal to the command that was suspended, unless the run continues in the background.
+    /// Gives the terminal to the command that was suspended, unless the run continues in the
+    /// background.
     pub fn resume(&self) {
         let is_ours = is_in_foreground(&self.file) == Some(true);
         if let Some(reader) = self.lock().take().filter(|_| is_ours) {

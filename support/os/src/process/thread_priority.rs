@@ -7,7 +7,8 @@ mod linux;
 /// The scheduling policy of the thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SchedulingPolicy {
-    /// Before all ordinary threads. On Linux it needs a privilege (`CAP_SYS_NICE` or `RLIMIT_RTPRIO`).
+    /// Before all ordinary threads. On Linux it needs a privilege (`CAP_SYS_NICE` or
+    /// `RLIMIT_RTPRIO`).
     RealTime,
     /// An ordinary thread with short time slices, which is scheduled sooner (Linux 6.12).
     ShortSlice,

@@ -1,5 +1,6 @@
-//! Whether a process keeps an eye on the clock, judged by the system calls in which its threads sleep
-//! (proc_pid_syscall(5)). Outside Linux, and where the kernel hides the calls, nothing is known.
+//! Whether a process keeps an eye on the clock, judged by the system calls in which its threads
+//! sleep (proc_pid_syscall(5)). Outside Linux, and where the kernel hides the calls, nothing is
+//! known.
 
 use std::fs;
 use std::time::Duration;
@@ -9,7 +10,8 @@ use crate::kernel_file;
 
 /// A timer that is further away than this stands for "never", as the default limit of ctest does.
 const FAR: Duration = Duration::from_secs(600);
-/// An event loop that sleeps at least this long waits for input, and has a timer only for its upkeep.
+/// An event loop that sleeps at least this long waits for input, and has a timer only for its
+/// upkeep.
 const UPKEEP_FROM: Duration = Duration::from_secs(1);
 
 /// What a sleeping thread waits for.
@@ -24,15 +26,18 @@ enum Sleep {
     Timed,
 }
 
-/// Whether `process` may give up on itself or on a child if that is paused; `None` if that cannot be told at this moment.
+/// Whether `process` may give up on itself or on a child if that is paused; `None` if that cannot
+/// be told at this moment.
 ///
-/// It may if it has a handler for alarms, if a further thread is a timer, or if it waits for its children with a timeout.
+/// It may if it has a handler for alarms, if a further thread is a timer, or if it waits for its
+/// children with a timeout.
 pub fn has_deadline(process: &Process) -> Option<bool> {
     let pid = process.pid;
     let status = kernel_file::read(format!("/proc/{pid}/status")).ok()?;
     let caught = u128::from_str_radix(kernel_file::Rows::of(&status).value("SigCgt:")?, 16).ok()?;
     let is_caught = |signal: i32| caught & (1 << (signal - 1)) != 0;
-    // A program that cleans up after any fatal signal, as bash does, catches the alarm only as one of them.
+    // A program that cleans up after any fatal signal, as bash does, catches the alarm only as one
+    // of them.
     if is_caught(libc::SIGALRM) && !is_caught(libc::SIGVTALRM) {
         return Some(true);
     }

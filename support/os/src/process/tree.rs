@@ -1,8 +1,10 @@
-//! The processes of one command: measure, limit, pause, resume and kill them, and see whether any is left.
+//! The processes of one command: measure, limit, pause, resume and kill them, and see whether any
+//! is left.
 //!
-//! A [`Tree`] uses the command's [control group](super::cgroup) if it has one, and the [table of processes](super::table) otherwise. It
-//! decides nothing. Its owner measures it now and then, asks the rules, and repeats the pause, resumption or kill after
-//! each measurement, because a signal can miss a process that is being forked.
+//! A [`Tree`] uses the command's [control group](super::cgroup) if it has one, and the [table of
+//! processes](super::table) otherwise. It decides nothing. Its owner measures it now and then, asks
+//! the rules, and repeats the pause, resumption or kill after each measurement, because a signal
+//! can miss a process that is being forked.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,13 +29,14 @@ mod run_state;
 mod shared_pages;
 mod tmpfs_files;
 
-/// How long a command is paused before its memory goes to swap. Most pauses end sooner, by a kill or with more room.
+/// How long a command is paused before its memory goes to swap. Most pauses end sooner, by a kill
+/// or with more room.
 const SWAP_OUT_AFTER: Duration = Duration::from_secs(1);
-/// The least room that the kernel gives a command above its current use. Without any room, the command could not run
-/// until its next measurement.
+/// The least room that the kernel gives a command above its current use. Without any room, the
+/// command could not run until its next measurement.
 const KERNEL_ROOM_BYTES_MIN: u64 = 8 << 20;
-/// Mapped files up to this size are not subtracted from the kernel's figure for a peak, because that figure is too
-/// inexact.
+/// Mapped files up to this size are not subtracted from the kernel's figure for a peak, because
+/// that figure is too inexact.
 const LIBRARIES_BYTES_MAX: u64 = 16 << 20;
 /// A runtime has loaded its libraries by the time that its process has this size.
 const RUNTIME_BYTES_MIN: u64 = 16 << 20;
@@ -43,7 +46,8 @@ const RUNTIME_BYTES_MIN: u64 = 16 << 20;
 pub struct Tree {
     roots: Roots,
     group: Option<CommandGroup>,
-    /// The command's process group, if that group has outlived the process with which the command began.
+    /// The command's process group, if that group has outlived the process with which the command
+    /// began.
     process_group: Option<i32>,
     /// The processes that the last measurement found.
     processes: Processes,
@@ -56,15 +60,18 @@ pub struct Tree {
     shared: SharedPages,
     /// `None` if these files do not count, or if the control group counts them.
     tmpfs_files: Option<TmpfsFiles>,
-    /// The largest process of the last measurement that had a large one, its program, and its runtime.
+    /// The largest process of the last measurement that had a large one, its program, and its
+    /// runtime.
     runtime: Option<((i32, u64), Option<Runtime>)>,
     used_bytes: u64,
-    /// Whether `used_bytes` may be too high, because gVisor has not reported the memory of its sandbox in time.
+    /// Whether `used_bytes` may be too high, because gVisor has not reported the memory of its
+    /// sandbox in time.
     is_unconfirmed: bool,
     /// The highest value of `used_bytes` so far.
     peak_bytes: u64,
     limit_bytes: u64,
-    /// The room that the kernel was given since the last measurement, up to the soft and the hard limit.
+    /// The room that the kernel was given since the last measurement, up to the soft and the hard
+    /// limit.
     kernel_room_bytes: Option<[u64; 2]>,
     growth_rate: GrowthRate,
     demand: ProcessorDemand,
@@ -82,14 +89,15 @@ pub struct Tree {
 #[derive(Debug)]
 struct Roots {
     first: Option<i32>,
-    /// The adopted orphans of the command. `None` means that all other children of this process belong to the tree, and
-    /// that daemons among them are only measured: see [`Tree::of_all_children`].
+    /// The adopted orphans of the command. `None` means that all other children of this process
+    /// belong to the tree, and that daemons among them are only measured: see
+    /// [`Tree::of_all_children`].
     orphans: Option<Vec<i32>>,
 }
 
 impl Tree {
-    /// Creates the tree for one of several commands of this process. It is empty until it has a [first
-    /// process](Self::set_first).
+    /// Creates the tree for one of several commands of this process. It is empty until it has a
+    /// [first process](Self::set_first).
     pub fn new(group: Option<CommandGroup>, now: Instant) -> Self {
         Self {
             roots: Roots { first: None, orphans: Some(Vec::new()) },
@@ -117,9 +125,9 @@ impl Tree {
         }
     }
 
-    /// Creates the tree for the only command of this process, which began as `first`. Its daemons, which have left
-    /// their parent and their session, are measured but neither paused nor killed: other commands may use them, as
-    /// builds do with sccache.
+    /// Creates the tree for the only command of this process, which began as `first`. Its daemons,
+    /// which have left their parent and their session, are measured but neither paused nor killed:
+    /// other commands may use them, as builds do with sccache.
     pub fn of_all_children(first: i32, group: Option<CommandGroup>, now: Instant) -> Self {
         Self { roots: Roots { first: Some(first), orphans: None }, ..Self::new(group, now) }
     }
@@ -129,28 +137,32 @@ impl Tree {
         self.roots.first = Some(pid);
     }
 
-    /// Says that the first process `pid` is a fork of another command. The pages that they share count for that command.
+    /// Says that the first process `pid` is a fork of another command. The pages that they share
+    /// count for that command.
     pub fn share_with_template(&mut self, pid: i32) {
         self.shared.inherit(pid);
     }
 
-    /// Records that the first process was reaped. Pass its `process_group` if that still has members.
+    /// Records that the first process was reaped. Pass its `process_group` if that still has
+    /// members.
     pub fn first_has_ended(&mut self, process_group: Option<i32>) {
         (self.roots.first, self.process_group) = (None, process_group);
     }
 
-    /// Names the processes of the command that have lost their parent, and are children of this process now.
+    /// Names the processes of the command that have lost their parent, and are children of this
+    /// process now.
     pub fn set_orphans(&mut self, pids: Vec<i32>) {
         self.roots.orphans = Some(pids);
     }
 
-    /// Measures the memory of the processes. After a pause, it also checks whether all of them run again.
+    /// Measures the memory of the processes. After a pause, it also checks whether all of them run
+    /// again.
     ///
     /// # Errors
     /// If the system lacks a resource. The earlier measurement stays valid.
     pub fn measure(&mut self, now: Instant) -> io::Result<()> {
-        // Until its exec, the first process shows the memory of this process. It can be seen in that state, because
-        // `vfork` returns a moment before the exec is complete.
+        // Until its exec, the first process shows the memory of this process. It can be seen in
+        // that state, because `vfork` returns a moment before the exec is complete.
         if self.peak_bytes == 0
             && !self.shared.has_template()
             && self.roots.first.is_some_and(table::is_fork)
@@ -187,8 +199,8 @@ impl Tree {
         Ok(())
     }
 
-    /// A pause takes effect only when a system call returns. So a process that loads a file with one `read` goes on
-    /// growing until it has the whole file.
+    /// A pause takes effect only when a system call returns. So a process that loads a file with
+    /// one `read` goes on growing until it has the whole file.
     fn can_grow(&self) -> bool {
         !self.run_state.is_killed() && (!self.run_state.is_paused() || self.processes.has_busy)
     }
@@ -202,7 +214,8 @@ impl Tree {
         bytes + self.tmpfs_bytes()
     }
 
-    /// Corrects the `bytes` that gVisor reports. It counts a whole huge page for a process that has touched a part of it.
+    /// Corrects the `bytes` that gVisor reports. It counts a whole huge page for a process that has
+    /// touched a part of it.
     fn within_sandbox(&mut self, bytes: u64) -> u64 {
         /// A huge page for a thread's stack, and one for its heap.
         const THREAD_BYTES_MAX: u64 = 4 << 20;
@@ -230,13 +243,14 @@ impl Tree {
         self.runtime?.1
     }
 
-    /// Whether [`used_bytes`](Self::used_bytes) may be too high. A measurement after a pause settles that.
+    /// Whether [`used_bytes`](Self::used_bytes) may be too high. A measurement after a pause
+    /// settles that.
     pub fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed
     }
 
-    /// Whether [`used_bytes`](Self::used_bytes) may still lack pages that the command's forks had copied by `moment`.
-    /// Further measurements catch up.
+    /// Whether [`used_bytes`](Self::used_bytes) may still lack pages that the command's forks had
+    /// copied by `moment`. Further measurements catch up.
     pub fn lags_behind(&self, moment: Instant) -> bool {
         self.shared.lags_behind(moment)
     }
@@ -246,20 +260,23 @@ impl Tree {
         self.used_bytes
     }
 
-    /// The part of [`used_bytes`](Self::used_bytes) that is in files which only Tripod has attributed to the command. It may
-    /// hold back other commands, but must not make this command fail.
+    /// The part of [`used_bytes`](Self::used_bytes) that is in files which only Tripod has
+    /// attributed to the command. It may hold back other commands, but must not make this command
+    /// fail.
     pub fn tmpfs_bytes(&self) -> u64 {
         self.tmpfs_files.as_ref().map_or(0, TmpfsFiles::bytes)
     }
 
-    /// Stops counting [those files](Self::tmpfs_bytes), for a process that outlives the tasks which write them.
+    /// Stops counting [those files](Self::tmpfs_bytes), for a process that outlives the tasks which
+    /// write them.
     pub fn ignore_tmpfs(&mut self) {
         self.used_bytes -= self.tmpfs_bytes();
         self.tmpfs_files = None;
     }
 
-    /// The most that the ended command has needed. `largest_process_bytes` is the kernel's figure for the largest resident
-    /// set, which also shows a peak between two measurements, but includes mapped files.
+    /// The most that the ended command has needed. `largest_process_bytes` is the kernel's figure
+    /// for the largest resident set, which also shows a peak between two measurements, but includes
+    /// mapped files.
     pub fn peak_bytes(&self, largest_process_bytes: u64) -> u64 {
         // The kernel's figure would include the template.
         let largest_process_bytes =
@@ -292,14 +309,14 @@ impl Tree {
         self.group.is_some()
     }
 
-    /// Whether the kernel or systemd-oomd has killed a process of the command for memory; `None` without a control
-    /// group.
+    /// Whether the kernel or systemd-oomd has killed a process of the command for memory; `None`
+    /// without a control group.
     pub fn was_killed_for_memory(&self) -> Option<bool> {
         self.group.as_ref().map(CommandGroup::was_killed_for_memory)
     }
 
-    /// Whether the command has needed more than its [hard limit](Self::limit_by_kernel), or more than the limit of its
-    /// run.
+    /// Whether the command has needed more than its [hard limit](Self::limit_by_kernel), or more
+    /// than the limit of its run.
     pub fn has_hit_limit(&self) -> bool {
         self.group
             .as_ref()
@@ -311,13 +328,15 @@ impl Tree {
         self.group_time.max(self.processes.processor_time())
     }
 
-    /// The processor time of the ended command. A control group also knows the time since the last measurement.
+    /// The processor time of the ended command. A control group also knows the time since the last
+    /// measurement.
     pub fn final_processor_time(&self) -> Duration {
         let of_group = self.group.as_ref().map(CommandGroup::processor_time);
         of_group.unwrap_or_default().max(self.processor_time())
     }
 
-    /// The processor time so far, plus the time in which the command wanted a processor and did not get one.
+    /// The processor time so far, plus the time in which the command wanted a processor and did not
+    /// get one.
     pub fn wanted_time(&self) -> Duration {
         self.demand.time
     }
@@ -336,7 +355,8 @@ impl Tree {
         &self.processes.sizes
     }
 
-    /// Whether the last measurement has found a process that runs, or waits for a processor or a disk.
+    /// Whether the last measurement has found a process that runs, or waits for a processor or a
+    /// disk.
     pub fn has_busy_process(&self) -> bool {
         self.processes.has_busy || self.demand.is_starved()
     }
@@ -352,7 +372,8 @@ impl Tree {
         self.processes.all.iter().any(|it| it.is_stopped() && !self.is_held(it.pid))
     }
 
-    /// The processes of the last measurement, each after its parent, without the [spared daemons](Self::of_all_children).
+    /// The processes of the last measurement, each after its parent, without the [spared
+    /// daemons](Self::of_all_children).
     pub fn processes(&self) -> impl Iterator<Item = &Process> {
         let (own, mut spared) = (super::own_id(), Vec::new());
         self.processes.all.iter().filter(move |it| {
@@ -363,21 +384,22 @@ impl Tree {
         })
     }
 
-    /// Sets how much memory the command may use. The owner enforces the limit by measuring again within the [time to
-    /// the limit](Self::time_to_limit).
+    /// Sets how much memory the command may use. The owner enforces the limit by measuring again
+    /// within the [time to the limit](Self::time_to_limit).
     pub fn limit(&mut self, bytes: u64) {
         self.limit_bytes = bytes;
     }
 
-    /// Lets the kernel slow the command down above `soft_bytes`, and kill it above `hard_bytes`, if it has a control
-    /// group. `u64::MAX` sets no limit. Without a soft limit, there is no hard limit either.
+    /// Lets the kernel slow the command down above `soft_bytes`, and kill it above `hard_bytes`, if
+    /// it has a control group. `u64::MAX` sets no limit. Without a soft limit, there is no hard
+    /// limit either.
     pub fn limit_by_kernel(&mut self, soft_bytes: u64, hard_bytes: u64) {
         let room = |bytes: u64| match bytes {
             u64::MAX => bytes,
             _ => bytes.saturating_sub(self.used_bytes).max(KERNEL_ROOM_BYTES_MIN),
         };
-        // Keep the hard limit well above the soft limit, so that the kernel slows a growing command down before it
-        // kills it.
+        // Keep the hard limit well above the soft limit, so that the kernel slows a growing command
+        // down before it kills it.
         let room_bytes = [
             room(soft_bytes),
             room(hard_bytes).max(room(soft_bytes).saturating_add(2 * KERNEL_ROOM_BYTES_MIN)),
@@ -391,12 +413,14 @@ impl Tree {
         }
     }
 
-    /// Whether the kernel holds all processes at their [limit](Self::limit_by_kernel), however late the next measurement is.
+    /// Whether the kernel holds all processes at their [limit](Self::limit_by_kernel), however late
+    /// the next measurement is.
     pub fn is_limited_by_kernel(&self) -> bool {
         self.group.as_ref().is_some_and(CommandGroup::has_soft_limit) && self.escaped.is_empty()
     }
 
-    /// How soon after the last measurement the command may reach its limit; `None` if it does not grow.
+    /// How soon after the last measurement the command may reach its limit; `None` if it does not
+    /// grow.
     pub fn time_to_limit(&self) -> Option<Duration> {
         if !self.can_grow() {
             return None;
@@ -409,8 +433,8 @@ impl Tree {
         self.group.is_none() && self.processes.all.iter().any(Process::is_traced)
     }
 
-    /// Pauses the processes, by freezing their control group or by SIGSTOP. A traced process gets no signal: `gdb -batch`
-    /// would take it for the end of the program.
+    /// Pauses the processes, by freezing their control group or by SIGSTOP. A traced process gets
+    /// no signal: `gdb -batch` would take it for the end of the program.
     pub fn pause(&mut self, now: Instant) {
         if !self.run_state.is_paused() {
             self.paused = now;
@@ -427,7 +451,8 @@ impl Tree {
         self.group.as_ref()?.open_freezer().ok()
     }
 
-    /// Frees the memory of a tree that has been paused for a while, if there is swap and a control group.
+    /// Frees the memory of a tree that has been paused for a while, if there is swap and a control
+    /// group.
     pub fn swap_out(&mut self, now: Instant) {
         let is_due = self.run_state.is_paused() && now >= self.paused + SWAP_OUT_AFTER;
         if let Some(group) = self.group.as_mut().filter(|_| is_due) {
@@ -435,7 +460,8 @@ impl Tree {
         }
     }
 
-    /// Continues the processes after a pause. Does nothing once a measurement has seen them all run.
+    /// Continues the processes after a pause. Does nothing once a measurement has seen them all
+    /// run.
     pub fn resume(&mut self, now: Instant) {
         if self.run_state.is_paused() {
             self.expect_growth(now);
@@ -449,24 +475,26 @@ impl Tree {
         self.run_state.is_resuming()
     }
 
-    /// Kills all processes but the [spared daemons](Self::of_all_children). The tree can no longer be paused or
-    /// resumed.
+    /// Kills all processes but the [spared daemons](Self::of_all_children). The tree can no longer
+    /// be paused or resumed.
     pub fn kill(&mut self) {
         self.run_state.kill();
         self.send_due_signal();
     }
 
-    /// Whether the first process has left nothing in its process group or its control group. Killed processes stay
-    /// there until they have freed their memory.
+    /// Whether the first process has left nothing in its process group or its control group. Killed
+    /// processes stay there until they have freed their memory.
     pub fn is_empty(&self) -> bool {
         !self.process_group.is_some_and(groups::has_members)
             && !self.group.as_ref().is_some_and(CommandGroup::is_populated)
     }
 
-    /// Sends `signal` to every process. The [spared daemons](Self::of_all_children) get only SIGCONT.
+    /// Sends `signal` to every process. The [spared daemons](Self::of_all_children) get only
+    /// SIGCONT.
     ///
     /// # Errors
-    /// If the system lacks a resource. Processes that have left the command's process group may then be missed.
+    /// If the system lacks a resource. Processes that have left the command's process group may
+    /// then be missed.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         self.signal_except(signal, |_| false)
     }
@@ -517,8 +545,9 @@ impl Tree {
         }
     }
 
-    /// Lets the orphan `root` and the processes `pids` below it live on as a program of their own. The tree no longer
-    /// signals the process group that has outlived its first process, since they may be in it.
+    /// Lets the orphan `root` and the processes `pids` below it live on as a program of their own.
+    /// The tree no longer signals the process group that has outlived its first process, since they
+    /// may be in it.
     pub fn give_up(&mut self, root: i32, pids: &[i32]) {
         self.roots.orphans.iter_mut().for_each(|orphans| orphans.retain(|pid| *pid != root));
         self.process_group = None;
@@ -557,8 +586,8 @@ impl Tree {
         let is_pause = signal == Signal::STOP;
         let daemons = if is_pause { self.release_daemons() } else { Vec::new() };
         if self.group.as_mut().is_some_and(|group| group.set_frozen(is_pause)) && is_pause {
-            // A shell with job control would notice SIGSTOP, so only the processes that have escaped the freezer get
-            // the signal.
+            // A shell with job control would notice SIGSTOP, so only the processes that have
+            // escaped the freezer get the signal.
             let escaped = self.processes.all.iter().filter(|it| self.escaped.contains(&it.pid));
             for process in escaped.filter(|it| !daemons.contains(&it.pid) && !it.is_traced()) {
                 self.stopped.insert(process.pid);

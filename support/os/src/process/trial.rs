@@ -1,4 +1,5 @@
-//! Tests whether measuring, pausing and limiting work on this machine, by trying them on a small process.
+//! Tests whether measuring, pausing and limiting work on this machine, by trying them on a small
+//! process.
 #![allow(
     unsafe_code,
     reason = "the process of the trial maps memory, and ends without destructors"
@@ -15,11 +16,12 @@ use crate::signal::{self, SIGKILL};
 const MIB: usize = 1 << 20;
 /// How much memory the trial process keeps.
 const HELD_MIB: usize = 4;
-/// The memory limit of the trial process's control group. The process touches `TOUCHED_MIB` there, which is more.
+/// The memory limit of the trial process's control group. The process touches `TOUCHED_MIB` there,
+/// which is more.
 pub const LIMIT_MIB: usize = 16;
 pub const TOUCHED_MIB: usize = 32;
-/// How long a trial waits for the measurements to show the expected change before it gives up. The kernel updates the
-/// figures of a control group at least every two seconds.
+/// How long a trial waits for the measurements to show the expected change before it gives up. The
+/// kernel updates the figures of a control group at least every two seconds.
 const SEEN_WITHIN: Duration = Duration::from_secs(5);
 
 /// Which steps of the trial have worked.
@@ -30,8 +32,8 @@ pub struct Findings {
     pub was_held_by_kernel: bool,
 }
 
-/// Measures and pauses a process, and limits it if there are `groups`. Must be called while this process has a single
-/// thread.
+/// Measures and pauses a process, and limits it if there are `groups`. Must be called while this
+/// process has a single thread.
 ///
 /// # Errors
 /// If the process cannot be started in its group.
@@ -81,7 +83,8 @@ fn grow_and_wait(
     if let Some(group) = group {
         cgroup::enter(&group.entrance()?)?;
         for _ in 0..TOUCHED_MIB {
-            // The kernel can drop these pages at the limit. A kill would be logged, and shown by the desktop.
+            // The kernel can drop these pages at the limit. A kill would be logged, and shown by
+            // the desktop.
             // SAFETY: the mapping has this length, and is never read.
             unsafe { libc::madvise(touch(MIB)?, MIB, libc::MADV_FREE) };
         }

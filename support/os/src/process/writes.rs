@@ -1,4 +1,5 @@
-//! How much a process has written (proc_pid_io(5)), and where it can write. Outside Linux, nothing is known.
+//! How much a process has written (proc_pid_io(5)), and where it can write. Outside Linux, nothing
+//! is known.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,10 +19,11 @@ pub use crate::mounts::is_in_tmpfs;
 pub struct WriteCounts {
     /// The bytes of all calls such as `write`, whether to a file, a pipe or a socket.
     pub sent_bytes: u64,
-    /// The cached pages that were clean and then had to go to a disk. Some file systems add their own records, such as
-    /// the time of the last read. A tmpfs adds nothing.
+    /// The cached pages that were clean and then had to go to a disk. Some file systems add their
+    /// own records, such as the time of the last read. A tmpfs adds nothing.
     pub dirtied_bytes: u64,
-    /// The pages that were dropped before they reached the disk, because their file was removed or cut.
+    /// The pages that were dropped before they reached the disk, because their file was removed or
+    /// cut.
     pub cancelled_bytes: u64,
 }
 
@@ -39,7 +41,8 @@ pub fn counts(pid: i32) -> Option<WriteCounts> {
     })
 }
 
-/// The time that a file would get if it were changed now. The kernel takes it from a clock that lags by a few milliseconds.
+/// The time that a file would get if it were changed now. The kernel takes it from a clock that
+/// lags by a few milliseconds.
 pub fn file_time() -> SystemTime {
     on_linux! {
         let time = rustix::time::clock_gettime(rustix::time::ClockId::RealtimeCoarse);
@@ -48,8 +51,8 @@ pub fn file_time() -> SystemTime {
     SystemTime::now()
 }
 
-/// Writes all changed pages of the file system that holds `file` to its disk, so that the next write to each of them is
-/// counted. Outside Linux, this does nothing.
+/// Writes all changed pages of the file system that holds `file` to its disk, so that the next
+/// write to each of them is counted. Outside Linux, this does nothing.
 #[cfg_attr(
     any(miri, not(target_os = "linux")),
     allow(unused_variables, reason = "it does nothing")
@@ -69,7 +72,8 @@ pub fn name_of_pipe(pipe: impl AsFd) -> Option<PathBuf> {
     Some(format!("pipe:[{}]", rustix::fs::fstat(pipe).ok()?.st_ino).into())
 }
 
-/// Whether `pid` has nothing open for writing but files and these `pipes`. A descriptor above 2 that it has inherited from this process counts as unused.
+/// Whether `pid` has nothing open for writing but files and these `pipes`. A descriptor above 2
+/// that it has inherited from this process counts as unused.
 pub fn sends_only_to_files_and(pid: i32, pipes: &[PathBuf]) -> bool {
     let is_inherited = |link: &Path, target: &PathBuf| {
         let descriptor = link.file_name().and_then(|name| name.to_str()?.parse().ok());
@@ -81,8 +85,8 @@ pub fn sends_only_to_files_and(pid: i32, pipes: &[PathBuf]) -> bool {
     })
 }
 
-/// The size of the files without a name that `pid` has open, such as the output of a command of `parallel`: of all, and of
-/// those on disks.
+/// The size of the files without a name that `pid` has open, such as the output of a command of
+/// `parallel`: of all, and of those on disks.
 pub fn removed_open_bytes(pid: i32) -> [u64; 2] {
     let removed = writable(pid).filter(|(_, it)| is_deleted(it));
     // Standard output and standard error may be one file.
@@ -93,7 +97,8 @@ pub fn removed_open_bytes(pid: i32) -> [u64; 2] {
     [sizes.values().sum(), on_disks.sum()]
 }
 
-/// The size of the files on disks that `pid` has mapped for writing, as each JVM does with its counters.
+/// The size of the files on disks that `pid` has mapped for writing, as each JVM does with its
+/// counters.
 pub fn mapped_bytes(pid: i32) -> u64 {
     let text = kernel_file::read(format!("/proc/{pid}/maps")).unwrap_or_default();
     let files = text.lines().filter_map(Mapping::parse).filter(Mapping::is_of_named_file);

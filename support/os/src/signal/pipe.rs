@@ -6,10 +6,12 @@ use std::sync::OnceLock;
 
 use super::SignalAction;
 
-/// The pipe to which signal handlers write. Both ends stay open, since a handler may run at any time.
+/// The pipe to which signal handlers write. Both ends stay open, since a handler may run at any
+/// time.
 static PIPE: OnceLock<(PipeReader, PipeWriter)> = OnceLock::new();
 
-/// Catches `signals` from now on, and returns a pipe that gets the number of each. A process has one such pipe.
+/// Catches `signals` from now on, and returns a pipe that gets the number of each. A process has
+/// one such pipe.
 pub fn catch(signals: &[i32]) -> io::Result<OwnedFd> {
     let (reader, writer) = io::pipe()?;
     crate::files::set_nonblocking(&writer)?;

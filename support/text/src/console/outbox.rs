@@ -1,7 +1,7 @@
 //! Writes the log and messages to standard error, directly or without waiting for the reader.
 //!
-//! Once [started](start), a thread writes the lines. If the reader falls behind by a mebibyte, further lines are dropped
-//! and counted.
+//! Once [started](start), a thread writes the lines. If the reader falls behind by a mebibyte,
+//! further lines are dropped and counted.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 const WAITING_BYTES_MAX: usize = 1 << 20;
 
-/// How long an exiting process waits for its remaining lines to be written. Lines that are still unwritten then are
-/// lost.
+/// How long an exiting process waits for its remaining lines to be written. Lines that are still
+/// unwritten then are lost.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often the thread calls its `tick` while there is nothing to write.
@@ -59,8 +59,8 @@ impl Write for Stderr {
     }
 }
 
-/// Starts the writing thread, which also calls `tick` now and then. If the system refuses to create the thread, lines are
-/// written directly.
+/// Starts the writing thread, which also calls `tick` now and then. If the system refuses to create
+/// the thread, lines are written directly.
 pub(super) fn start(tick: fn()) {
     let thread = std::thread::Builder::new().name("log".to_owned());
     lock().has_thread = thread.spawn(move || write_lines(tick)).is_ok();

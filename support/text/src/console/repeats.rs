@@ -1,5 +1,5 @@
-//! Summarises a warning that keeps recurring. The log shows its first occurrences, and then one line a minute with a
-//! count.
+//! Summarises a warning that keeps recurring. The log shows its first occurrences, and then one
+//! line a minute with a count.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};
@@ -12,8 +12,8 @@ use tracing_subscriber::layer::{Context, Layer};
 
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// How many identical lines are written in full before they are only counted. Their timestamps may help to find the
-/// cause.
+/// How many identical lines are written in full before they are only counted. Their timestamps may
+/// help to find the cause.
 const WRITTEN_MAX: u64 = 3;
 
 /// How many different lines are counted. Any further line is always written.
@@ -50,7 +50,8 @@ impl Repeats {
         is_written
     }
 
-    /// Ends the periods that are over at `now`. Returns each line that was left out in those periods, with its count.
+    /// Ends the periods that are over at `now`. Returns each line that was left out in those
+    /// periods, with its count.
     fn take_sums(&mut self, now: Instant) -> Vec<(String, u64)> {
         let mut sums = Vec::new();
         self.0.retain(|text, seen| {

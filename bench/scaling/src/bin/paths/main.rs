@@ -1,6 +1,8 @@
-//! `paths NAME ROUNDS THREADS BATCH` repeats a hot path under valgrind, for `paths.py`. It runs only on Linux.
+//! `paths NAME ROUNDS THREADS BATCH` repeats a hot path under valgrind, for `paths.py`. It runs
+//! only on Linux.
 //!
-//! The threads take turns, and run `BATCH` operations in a round. So all counts are the same in every run.
+//! The threads take turns, and run `BATCH` operations in a round. So all counts are the same in
+//! every run.
 
 mod requests;
 
@@ -30,8 +32,8 @@ static ALLOCATOR: CountingAllocator = CountingAllocator::new();
 #[unsafe(no_mangle)]
 static TURN_MARK: AtomicBool = AtomicBool::new(false);
 
-/// Replaces the clock of the C library. The scheduler sizes its batches by time, and valgrind is slow. This clock is so
-/// far ahead that the timeouts of background threads never end.
+/// Replaces the clock of the C library. The scheduler sizes its batches by time, and valgrind is
+/// slow. This clock is so far ahead that the timeouts of background threads never end.
 #[allow(unsafe_code, reason = "the linker prefers it to the function of the C library")]
 #[unsafe(no_mangle)]
 extern "C" fn clock_gettime(
@@ -77,7 +79,8 @@ impl Plan {
             }
         };
         thread::scope(|scope| {
-            // Unlike the scope, this waits for the destructors of their caches, which would race with the exit.
+            // Unlike the scope, this waits for the destructors of their caches, which would race
+            // with the exit.
             let threads =
                 Vec::from_iter((0..self.threads).map(|own| scope.spawn(move || work(own))));
             threads.into_iter().for_each(|thread| thread.join().expect("it does not panic"));

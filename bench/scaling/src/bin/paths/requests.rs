@@ -95,8 +95,8 @@ where
     while poll_fn(|context| body.as_mut().poll_frame(context)).await.is_some() {}
 }
 
-/// Polls a request without the runtime, whose one queue both threads would write. The runtime gets a turn only if the request
-/// needs more polls than its handler does.
+/// Polls a request without the runtime, whose one queue both threads would write. The runtime gets
+/// a turn only if the request needs more polls than its handler does.
 async fn drive(request: impl Future<Output = ()>) {
     let mut request = pin!(request);
     let mut context = Context::from_waker(Waker::noop());

@@ -71,7 +71,8 @@ fn directory_failure(error: BackupDirectoryError) -> Failure {
     }
 }
 
-/// Converts an error to a failure, distinguishing errors of the download from errors of the backup file.
+/// Converts an error to a failure, distinguishing errors of the download from errors of the backup
+/// file.
 fn failure(file: &Path, error: BackupError) -> Failure {
     let in_file = |error| FileError::Contents(file.into(), error);
     match error {
@@ -114,8 +115,9 @@ pub(super) fn backup(args: &BackupArgs) -> VerbResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes the backup of a running server to `output`, and returns the number of its tasks. If a member fails meanwhile,
-/// the download starts over with the next member, unless the output is a pipe or the like.
+/// Writes the backup of a running server to `output`, and returns the number of its tasks. If a
+/// member fails meanwhile, the download starts over with the next member, unless the output is a
+/// pipe or the like.
 fn download(client: &Client, file: &Path, output: &mut Output) -> Result<usize, Failure> {
     let can_start_over = !is_stdout(file) && (file.is_file() || !file.exists());
     let mut others = if can_start_over { client.addresses() - 1 } else { 0 };

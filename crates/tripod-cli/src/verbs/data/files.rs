@@ -1,4 +1,5 @@
-//! The files in which a server keeps its data. Its directory may also contain other files, such as backups.
+//! The files in which a server keeps its data. Its directory may also contain other files, such as
+//! backups.
 
 use std::fs;
 use std::path::{Path, PathBuf};

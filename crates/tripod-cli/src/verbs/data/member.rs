@@ -1,5 +1,5 @@
-//! Examines the files of a member of a cluster. Its log is never truncated, because the other members rely on the
-//! entries that it has confirmed.
+//! Examines the files of a member of a cluster. Its log is never truncated, because the other
+//! members rely on the entries that it has confirmed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,8 +21,8 @@ pub(super) struct MemberReport {
     pub(super) advice: String,
 }
 
-/// Finds the directory of the member that `path` names or is inside. If `path` is a detached copy of a member's folder
-/// `cluster`, returns `path` itself.
+/// Finds the directory of the member that `path` names or is inside. If `path` is a detached copy
+/// of a member's folder `cluster`, returns `path` itself.
 pub(super) fn directory_of(path: &Path) -> Option<PathBuf> {
     let is_of_member =
         |path: &Path| !matches!(Standing::of(path), Standing::Empty | Standing::Single);

@@ -1,4 +1,5 @@
-//! The lines of `tripod doctor` about shims: which tools go through a shim, why a shim is not used, and how to fix that.
+//! The lines of `tripod doctor` about shims: which tools go through a shim, why a shim is not used,
+//! and how to fix that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -10,7 +11,8 @@ use super::Line;
 /// Version managers, which have their name in the path of their programs.
 const MANAGERS: [&str; 8] = ["asdf", "fnm", "mise", "nvm", "pyenv", "rbenv", "sdkman", "volta"];
 
-/// The lines about shims. There are none if no shims are installed, and there is one if all shims work.
+/// The lines about shims. There are none if no shims are installed, and there is one if all shims
+/// work.
 pub(super) fn lines() -> Vec<Line> {
     let mut groups = BTreeMap::<_, BTreeSet<String>>::new();
     for Shim { directory, tool, state } in installed_shims() {
@@ -52,8 +54,8 @@ fn describe(state: &ShimState, directory: &Path, tools: &[String]) -> Vec<String
     }
 }
 
-/// Returns two phrases: the tool that has put `folder` before the shims in PATH, if it is known, and the advice on when
-/// to put the shims first again.
+/// Returns two phrases: the tool that has put `folder` before the shims in PATH, if it is known,
+/// and the advice on when to put the shims first again.
 fn owner_and_remedy(folder: &Path) -> (String, String) {
     let is_environment =
         ["pyvenv.cfg", "conda-meta"].iter().any(|mark| folder.with_file_name(mark).exists());

@@ -29,7 +29,8 @@ impl KeyFile {
         Self::parse(path, File::open(path), given)
     }
 
-    /// Like [`read`](Self::read), but locks the file until [`replace`](Self::replace) has written the new keys.
+    /// Like [`read`](Self::read), but locks the file until [`replace`](Self::replace) has written
+    /// the new keys.
     pub(super) fn lock(path: &Path, given: Option<&Password>) -> Result<Self, KeyError> {
         Self::parse(path, open_locked(path), given)
     }
@@ -84,8 +85,8 @@ impl KeyFile {
     }
 }
 
-/// Whether a file begins like the output of `tripod key show`, with or without `--json`. False for a pipe,
-/// which cannot be read twice.
+/// Whether a file begins like the output of `tripod key show`, with or without `--json`. False for
+/// a pipe, which cannot be read twice.
 fn has_public_keys(file: &File) -> bool {
     let mut start = [0; 1024];
     let len = file.read_at(&mut start, 0).unwrap_or_default();
@@ -121,7 +122,8 @@ pub(super) struct NewKeyFile {
 }
 
 impl NewKeyFile {
-    /// Prepares the file. If the file already exists, this fails at once, before the user has to choose a password.
+    /// Prepares the file. If the file already exists, this fails at once, before the user has to
+    /// choose a password.
     pub(super) fn create(path: &Path) -> Result<Self, KeyError> {
         let output =
             Output::create_new(path, FILE_MODE).map_err(|error| KeyError::write(path, error))?;
@@ -140,8 +142,8 @@ impl NewKeyFile {
         }
     }
 
-    /// Writes the keys, and only then gives the file its name. For a file from `create`, this fails if the name is in
-    /// use by then.
+    /// Writes the keys, and only then gives the file its name. For a file from `create`, this fails
+    /// if the name is in use by then.
     pub(super) fn write(
         mut self,
         keyring: &Keyring,

@@ -9,7 +9,8 @@ use tripod_text::printable::one_line;
 
 /// Prints `what` and reads a line without echo.
 ///
-/// If the user interrupts or suspends the prompt, the terminal is restored; after a resume, the prompt is shown again.
+/// If the user interrupts or suspends the prompt, the terminal is restored; after a resume, the
+/// prompt is shown again.
 pub(super) fn ask(what: &str) -> Result<Password, PasswordError> {
     let terminal = File::options().read(true).write(true).open("/dev/tty").map_err(|error| {
         io::Error::new(error.kind(), "no terminal to ask for it; use --password-file")

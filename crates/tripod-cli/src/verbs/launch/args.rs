@@ -26,13 +26,15 @@ use tripod_batch::template::Shell;
 
 pub(crate) const RUN_HEADING: &str = "This run";
 
-/// The options that `tripod map` and `tripod run` share. `tripod parallel` and `tripod xargs` take some of them.
+/// The options that `tripod map` and `tripod run` share. `tripod parallel` and `tripod xargs` take
+/// some of them.
 #[derive(Debug, Args)]
 #[command(next_help_heading = RUN_HEADING)]
 pub(crate) struct BatchArgs {
     /// Memory budget for all commands together, such as 2G
     ///
-    /// The default is 80% of the available memory. All runs on the machine share that, whatever this says.
+    /// The default is 80% of the available memory. All runs on the machine share that, whatever
+    /// this says.
     #[arg(long, value_name = "SIZE", value_parser = PerMachine::memory, help_heading = HEADING)]
     pub(crate) mem: Option<PerMachine<u64>>,
 
@@ -43,9 +45,10 @@ pub(crate) struct BatchArgs {
 
     /// Number of commands to run at once, or `auto`
     ///
-    /// `auto` keeps the processors just busy: commands that wait make room for more, and each command is told its share
-    /// of threads. Otherwise write a number, a part of the processors such as 50%, so many more than processors such as +2, or 0 for as many as
-    /// fit into memory. The default is the number of processors.
+    /// `auto` keeps the processors just busy: commands that wait make room for more, and each
+    /// command is told its share of threads. Otherwise write a number, a part of the processors
+    /// such as 50%, so many more than processors such as +2, or 0 for as many as fit into memory.
+    /// The default is the number of processors.
     #[arg(
         short = 'j',
         short_alias = 'P',
@@ -113,8 +116,8 @@ pub(crate) struct BatchArgs {
     #[arg(long, help_heading = HEADING)]
     pub(crate) fail_fast: bool,
 
-    /// When to end the run early, such as soon,fail=3 or now,success=1; with `now`, running commands
-    /// are killed [default: never]
+    /// When to end the run early, such as soon,fail=3 or now,success=1; with `now`, running
+    /// commands are killed [default: never]
     #[arg(
         long,
         alias = "halt-on-error",
@@ -179,7 +182,8 @@ pub(crate) struct BatchArgs {
     #[arg(short = 'q', long, help_heading = HEADING, hide_short_help = true)]
     pub(crate) quiet: bool,
 
-    /// Show the run live in a browser at http://ADDR/, and serve Prometheus metrics at http://ADDR/metrics
+    /// Show the run live in a browser at http://ADDR/, and serve Prometheus metrics at
+    /// http://ADDR/metrics
     #[arg(long, value_name = "ADDR", help_heading = HEADING, hide_short_help = true)]
     pub(crate) metrics_addr: Option<SocketAddr>,
 
@@ -226,8 +230,8 @@ impl BatchArgs {
             log,
             ignore_env,
             output,
-            // These options only decide when and whether a command runs. If a command has failed at a limit,
-            // `--resume-failed` repeats it.
+            // These options only decide when and whether a command runs. If a command has failed at
+            // a limit, `--resume-failed` repeats it.
             mem: _,
             task_mem: _,
             jobs: _,
@@ -283,7 +287,8 @@ impl BatchArgs {
 
     pub(super) fn output_timing(&self) -> OutputTiming {
         let output = &self.output;
-        // With --tty, a question has to be seen before it is answered. One command runs at a time, so the output stays in order.
+        // With --tty, a question has to be seen before it is answered. One command runs at a time,
+        // so the output stays in order.
         if output.keep_order && !self.tty {
             OutputTiming::InOrder
         } else if output.json || output.results.is_some() {
@@ -298,7 +303,8 @@ impl BatchArgs {
     }
 }
 
-/// Like [`parse_duration`], but also accepts zero, and a number of seconds without a unit, as GNU parallel does.
+/// Like [`parse_duration`], but also accepts zero, and a number of seconds without a unit, as GNU
+/// parallel does.
 fn parse_delay(text: &str) -> Result<Duration, DurationError> {
     match text.parse::<f64>().map(Duration::try_from_secs_f64) {
         Ok(Ok(seconds)) => Ok(seconds),

@@ -48,8 +48,8 @@ pub(super) fn print_commands(work: &BatchWork, source: ArgumentSource) -> io::Re
     out.flush()
 }
 
-/// For each task, why it would certainly be skipped. A task is never certain to be skipped if one of its
-/// dependencies runs, because that may change its inputs.
+/// For each task, why it would certainly be skipped. A task is never certain to be skipped if one
+/// of its dependencies runs, because that may change its inputs.
 fn skips(tasks: &[NamedTask]) -> Vec<Option<Skip>> {
     let mut is_settled = Vec::<bool>::new();
     for task in tasks {

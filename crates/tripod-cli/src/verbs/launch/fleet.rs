@@ -33,8 +33,9 @@ const SILENCE_RANGE: std::ops::RangeInclusive<Duration> =
 pub(crate) struct FleetArgs {
     /// Run the commands on ssh://HOST,HOST, slurm, k8s or exec:COMMAND
     ///
-    /// It can be repeated. --jobs, --mem and --use then hold for each worker. A host is [PROCESSORS/][USER@]HOST[:PORT], or
-    /// `:` for this machine. COMMAND is one such as `docker exec -i box`.
+    /// It can be repeated. --jobs, --mem and --use then hold for each worker. A host is
+    /// [PROCESSORS/][USER@]HOST[:PORT], or `:` for this machine. COMMAND is one such as
+    /// `docker exec -i box`.
     #[arg(long, value_name = "WHERE", conflicts_with = "tty", hide_short_help = true)]
     pub(crate) on: Vec<Target>,
 
@@ -58,7 +59,8 @@ pub(crate) struct FleetArgs {
     )]
     pub(crate) returns: Vec<OsString>,
 
-    /// Pass the variable NAME to commands on other machines, and compare it for --resume; can be repeated
+    /// Pass the variable NAME to commands on other machines, and compare it for --resume; can be
+    /// repeated
     #[arg(long, value_name = "NAME", hide_short_help = true)]
     pub(crate) env: Vec<OsString>,
 
@@ -78,7 +80,8 @@ pub(crate) struct FleetArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "on", hide_short_help = true)]
     worker_time: Option<Duration>,
 
-    /// Keep the files of commands in DIR on each worker [default: its TMPDIR, or another that allows programs and has room]
+    /// Keep the files of commands in DIR on each worker [default: its TMPDIR, or another that
+    /// allows programs and has room]
     #[arg(long, value_name = "DIR", requires = "on", hide_short_help = true)]
     worker_tmp: Option<PathBuf>,
 
@@ -90,7 +93,8 @@ pub(crate) struct FleetArgs {
     #[arg(long, value_name = "FILE", requires = "on", hide_short_help = true)]
     pub(crate) pod_template: Option<PathBuf>,
 
-    /// One more word for ssh, srun or kubectl, such as --engine-arg=--partition=short; can be repeated
+    /// One more word for ssh, srun or kubectl, such as --engine-arg=--partition=short; can be
+    /// repeated
     ///
     /// With several engines, put ssh:, slurm: or k8s: before an option: --engine-arg=ssh:-Jgateway.
     #[arg(
@@ -106,7 +110,8 @@ pub(crate) struct FleetArgs {
     #[arg(long, value_name = "COMMAND", requires = "on", hide_short_help = true)]
     pub(crate) ssh: Option<String>,
 
-    /// How long a worker may be cut off before it kills its commands, and they run elsewhere [default: 2m]
+    /// How long a worker may be cut off before it kills its commands, and they run elsewhere
+    /// [default: 2m]
     #[arg(long, value_name = "TIME", value_parser = parse_silence, requires = "on", hide_short_help = true)]
     silence: Option<Duration>,
 }
@@ -129,8 +134,9 @@ pub(crate) enum WorkDirectory {
     /// In the directory where the worker starts.
     #[default]
     Own,
-    /// In the directory of the run. If a machine does not share it, commands run where the worker starts; with
-    /// `is_required`, that machine is not used. `is_expected` says that `--wd` is relative to this directory.
+    /// In the directory of the run. If a machine does not share it, commands run where the worker
+    /// starts; with `is_required`, that machine is not used. `is_expected` says that `--wd` is
+    /// relative to this directory.
     Shared {
         is_required: bool,
         is_expected: bool,
@@ -168,7 +174,8 @@ impl FleetArgs {
             env,
             image,
             pod_template,
-            // These options only choose the machines that do the work. A resumed run may use other machines.
+            // These options only choose the machines that do the work. A resumed run may use other
+            // machines.
             on: _,
             workers: _,
             worker_cpus: _,
@@ -192,8 +199,8 @@ impl FleetArgs {
         !(self.send.is_empty() && self.send_all.is_empty() && self.returns.is_empty())
     }
 
-    /// Checks the options, and builds the request for other machines; `None` for a run on this machine, and for a dry
-    /// run.
+    /// Checks the options, and builds the request for other machines; `None` for a run on this
+    /// machine, and for a dry run.
     pub(crate) fn request(
         &self,
         batch: &BatchArgs,
@@ -277,7 +284,8 @@ impl FleetRequest {
         NonZeroUsize::new(each.fold(0, usize::saturating_add)).unwrap_or(NonZeroUsize::MIN)
     }
 
-    /// Completes the request with the options of the run. `halts` says whether a failure may end the run.
+    /// Completes the request with the options of the run. `halts` says whether a failure may end
+    /// the run.
     pub(super) fn into_plan(self, args: &BatchArgs, halts: bool) -> io::Result<FleetPlan> {
         let Self {
             plan,

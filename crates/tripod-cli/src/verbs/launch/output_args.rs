@@ -43,7 +43,8 @@ pub(crate) struct OutputArgs {
     )]
     pub(crate) results: Option<PathBuf>,
 
-    /// Write a table of all commands to FILE, in the format of GNU parallel; +FILE adds to it, and - is standard output
+    /// Write a table of all commands to FILE, in the format of GNU parallel; +FILE adds to it,
+    /// and - is standard output
     #[arg(long, value_name = "FILE", value_parser = PathBufValueParser::new().map(Joblog::from), hide_short_help = true)]
     pub(crate) joblog: Option<Joblog>,
 
@@ -80,7 +81,8 @@ impl OutputArgs {
     }
 }
 
-/// Refuses a name such as `out.csv`, for which GNU parallel would write one table instead of a directory.
+/// Refuses a name such as `out.csv`, for which GNU parallel would write one table instead of a
+/// directory.
 fn refuse_table_file(path: PathBuf) -> Result<PathBuf, &'static str> {
     let is_table =
         path.extension().is_some_and(|end| end == "csv" || end == "tsv" || end == "json");

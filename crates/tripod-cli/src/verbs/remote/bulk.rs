@@ -79,8 +79,8 @@ impl SelectionArgs {
     }
 }
 
-/// How many other tasks would be cancelled by `action`, because they wait for one of `ids`. The answer is 0 if
-/// the server gives no preview, as an older server does.
+/// How many other tasks would be cancelled by `action`, because they wait for one of `ids`. The
+/// answer is 0 if the server gives no preview, as an older server does.
 async fn cancelled_dependents(client: &Client, action: BulkAction, ids: &[u64]) -> usize {
     if !matches!(action, BulkAction::Cancel | BulkAction::Prune) {
         return 0;
@@ -124,8 +124,8 @@ async fn apply(
     Ok(if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Finds the tasks that match. They are then changed by ID, so that only the tasks that the user has confirmed are
-/// affected.
+/// Finds the tasks that match. They are then changed by ID, so that only the tasks that the user
+/// has confirmed are affected.
 async fn find(client: &Client, search: &TaskQuery) -> Result<Vec<u64>, ClientError> {
     let mut pages = TaskPages::new(client, search.clone(), None);
     let mut ids = Vec::new();

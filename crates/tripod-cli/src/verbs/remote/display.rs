@@ -71,7 +71,8 @@ pub(crate) fn describe_end(task: &Task) -> String {
     format!("task {} {verb} {}{attempts}{error}", task.id, task.state.as_str())
 }
 
-/// Formats a share as a percentage, the memory of a command as a size, and everything else as the worker has sent it.
+/// Formats a share as a percentage, the memory of a command as a size, and everything else as the
+/// worker has sent it.
 pub(crate) fn progress_text(progress: &RawValue) -> String {
     let value = serde_json::from_str::<Value>(progress.get()).unwrap_or_default();
     match (value.as_f64(), value["memory_bytes"].as_u64(), value.as_str()) {

@@ -33,7 +33,8 @@ pub(crate) struct TaskFilterArgs {
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     search: Option<String>,
 
-    /// Only tasks that have last failed with this error, apart from numbers and IDs; `tripod ls --count` lists them
+    /// Only tasks that have last failed with this error, apart from numbers and IDs;
+    /// `tripod ls --count` lists them
     #[arg(long, value_name = "ERROR", value_parser = NonEmptyStringValueParser::new())]
     error: Option<String>,
 }

@@ -1,5 +1,5 @@
-//! Finds the address of the server and the access token: on the command line, in the environment, or by default the
-//! socket of the user's own server.
+//! Finds the address of the server and the access token: on the command line, in the environment,
+//! or by default the socket of the user's own server.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -21,7 +21,8 @@ use tripod_text::no_effect;
 
 const TOKEN_FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// How long a verb waits for the user's own server to start. Then the verb reports that there is no server.
+/// How long a verb waits for the user's own server to start. Then the verb reports that there is no
+/// server.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -30,7 +31,8 @@ const HEADING: &str = "Server";
 /// The options that select a server, for all client verbs.
 #[derive(Debug, Args)]
 pub(crate) struct ServerArgs {
-    /// Server to use: http://HOST:PORT, https://HOST or unix:PATH; comma-separated for members of a cluster [default: $TRIPOD_URL, or the socket of your own server]
+    /// Server to use: http://HOST:PORT, https://HOST or unix:PATH; comma-separated for members of a
+    /// cluster [default: $TRIPOD_URL, or the socket of your own server]
     #[arg(long, value_name = "URL", help_heading = HEADING)]
     server: Option<String>,
 
@@ -55,8 +57,8 @@ enum TokenFileError {
 }
 
 impl ServerArgs {
-    /// Returns a client. Without a named server, this first gives the user's own server time to start, so that a script
-    /// can continue right after `tripod serve DIR &`.
+    /// Returns a client. Without a named server, this first gives the user's own server time to
+    /// start, so that a script can continue right after `tripod serve DIR &`.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         if self.named().is_none() {
             wait_for_own_server();
@@ -64,7 +66,8 @@ impl ServerArgs {
         self.client_without_waiting()
     }
 
-    /// Like [`client`](Self::client), for a verb that only shows something. It does not wait unless a server may be on its way.
+    /// Like [`client`](Self::client), for a verb that only shows something. It does not wait unless
+    /// a server may be on its way.
     pub(crate) fn viewer(&self) -> Result<Client, Failure> {
         let is_hopeless =
             self.named().is_none() && socket::is_server_absent() && !may_server_come(START_TIMEOUT);
@@ -76,7 +79,8 @@ impl ServerArgs {
         Ok(self.client_and_variables()?.0)
     }
 
-    /// Returns a client, and the environment variables that lead another program to the same server.
+    /// Returns a client, and the environment variables that lead another program to the same
+    /// server.
     pub(crate) fn client_and_variables(
         &self,
     ) -> Result<(Client, Vec<(OsString, OsString)>), Failure> {
@@ -102,7 +106,8 @@ impl ServerArgs {
         files
     }
 
-    /// Warns that the given server options have no effect, for a verb that contacts no server. `when` ends the message.
+    /// Warns that the given server options have no effect, for a verb that contacts no server.
+    /// `when` ends the message.
     pub(crate) fn warn_of_all(&self, when: &str) {
         let Self { server, token_file, stale } = self;
         let options = [

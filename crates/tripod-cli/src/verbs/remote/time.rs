@@ -12,7 +12,8 @@ use tripod_text::units::{DurationError, Elapsed, parse_duration};
 /// The length of `2026-12-17`.
 const DATE_LEN: usize = 10;
 
-/// A time for `--at` that is longer ago than this causes a warning. It is probably a mistake, such as last year's date.
+/// A time for `--at` that is longer ago than this causes a warning. It is probably a mistake, such
+/// as last year's date.
 const LONG_AGO: Duration = Duration::from_secs(3_600);
 
 const EXAMPLES: &str = "write for example 2026-12-17T09:30, or 2026-12-17T09:30:00Z for UTC";
@@ -27,12 +28,14 @@ pub(crate) enum TimeError {
     TooOld,
 }
 
-/// Parses a time. A time without an offset is local time, and a date without a time of day means midnight.
+/// Parses a time. A time without an offset is local time, and a date without a time of day means
+/// midnight.
 fn parse_time(text: &str) -> Result<Time, TimeError> {
     parse_time_in(text.trim(), TimeZone::system())
 }
 
-/// Parses the start of a task: a [time](parse_time), or a time of day, which means the next such time.
+/// Parses the start of a task: a [time](parse_time), or a time of day, which means the next such
+/// time.
 pub(crate) fn parse_start(text: &str) -> Result<Time, TimeError> {
     next_time_of_day(text.trim(), &ZonedDateTime::now()).map_or_else(|| parse_time(text), Ok)
 }

@@ -10,7 +10,8 @@ pub(super) struct CommandCounts {
     pub(super) waiting: u64,
 }
 
-/// The activity at time 0 and after each change, with the times in milliseconds. Services are left out.
+/// The activity at time 0 and after each change, with the times in milliseconds. Services are left
+/// out.
 pub(super) fn over_time(log: &RunLog) -> Vec<(u64, CommandCounts)> {
     let jobs = log.attempts.iter().filter(|attempt| !log.commands[&attempt.number].flags.service);
     let pauses = jobs.flat_map(|attempt| &attempt.pauses_ms);

@@ -1,5 +1,5 @@
-//! Reads the end of a command's saved output, which usually says why it failed. The report shows it for failed
-//! commands, and `tripod why` for any command.
+//! Reads the end of a command's saved output, which usually says why it failed. The report shows it
+//! for failed commands, and `tripod why` for any command.
 
 use std::io::{self, Read};
 use std::path::PathBuf;

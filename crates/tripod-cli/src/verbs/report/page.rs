@@ -19,13 +19,13 @@ use tripod_batch::log::event::SampleEvent;
 use tripod_batch::log::machines::Machine;
 use tripod_batch::log::{AttemptEnd, LoggedAttempt, RunLog};
 
-/// The maximum number of attempts on the page: about 15 MB, which a browser opens in seconds. If the run has more, the page
-/// keeps the failed attempts and the longest ones.
+/// The maximum number of attempts on the page: about 15 MB, which a browser opens in seconds. If
+/// the run has more, the page keeps the failed attempts and the longest ones.
 const ATTEMPTS_MAX: usize = 200_000;
 /// The maximum number of points in a plot: more than a screen has columns.
 const POINTS_MAX: usize = 4000;
-/// The approximate limit for the length of all command texts together. Each text may have at least [`TEXT_CHARS_MIN`]
-/// characters.
+/// The approximate limit for the length of all command texts together. Each text may have at least
+/// [`TEXT_CHARS_MIN`] characters.
 const TEXTS_CHARS_MAX: usize = 8_000_000;
 const TEXT_CHARS_MIN: usize = 80;
 const TEXT_CHARS_MAX: usize = 1000;
@@ -105,7 +105,8 @@ impl<'a> PageData<'a> {
     }
 }
 
-/// Selects at most `count_max` attempts, in their order: the failed attempts take precedence, and then the longest.
+/// Selects at most `count_max` attempts, in their order: the failed attempts take precedence, and
+/// then the longest.
 fn select_attempts(attempts: &[LoggedAttempt], count_max: usize) -> Vec<&LoggedAttempt> {
     let mut selected: Vec<&LoggedAttempt> = attempts.iter().collect();
     if selected.len() > count_max {
@@ -116,8 +117,8 @@ fn select_attempts(attempts: &[LoggedAttempt], count_max: usize) -> Vec<&LoggedA
     selected
 }
 
-/// A column of numbers, each serialized as its difference to the previous number. Most differences are short, which makes
-/// the page smaller.
+/// A column of numbers, each serialized as its difference to the previous number. Most differences
+/// are short, which makes the page smaller.
 struct Deltas(Vec<u64>);
 
 impl Serialize for Deltas {
@@ -274,8 +275,8 @@ fn deduplicate<'a>(given: impl Iterator<Item = &'a str>) -> (Deltas, Vec<Cow<'a,
 /// The name of a column, and its value in a sample.
 type Column<T> = (&'static str, fn(&T) -> u64);
 
-/// Converts a series to columns of at most [`POINTS_MAX`] buckets. Each bucket has the maximum of its samples, so that
-/// peaks stay visible.
+/// Converts a series to columns of at most [`POINTS_MAX`] buckets. Each bucket has the maximum of
+/// its samples, so that peaks stay visible.
 fn plot<T>(series: &[(u64, T)], columns: &[Column<T>]) -> Value {
     let buckets = series.chunks(series.len().div_ceil(POINTS_MAX).max(1));
     let mut plot = json!({ "at_ms": Deltas(buckets.clone().map(|bucket| bucket[0].0).collect()) });

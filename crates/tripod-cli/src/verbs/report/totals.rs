@@ -5,8 +5,8 @@ use serde::Serialize;
 use tripod_batch::log::{AttemptEnd, RunLog, RunStatus};
 use tripod_batch::output::Summary;
 
-/// The totals of a run. The counts of commands come from the run's summary. If the run has no summary, they are counted
-/// from its events.
+/// The totals of a run. The counts of commands come from the run's summary. If the run has no
+/// summary, they are counted from its events.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct RunTotals {
     state: RunStatus,
@@ -14,8 +14,8 @@ pub(super) struct RunTotals {
     commands: u64,
     succeeded: u64,
     pub(super) failed: u64,
-    /// Commands that were started and have no final result. A summary counts the commands that the run has killed as
-    /// failed.
+    /// Commands that were started and have no final result. A summary counts the commands that the
+    /// run has killed as failed.
     unfinished: u64,
     not_run: u64,
     /// Tasks that did not have to run.

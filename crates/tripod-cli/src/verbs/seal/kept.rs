@@ -1,7 +1,8 @@
-//! Keeps the old contents of a file that is about to be replaced by much less data, as after a failed dump.
+//! Keeps the old contents of a file that is about to be replaced by much less data, as after a
+//! failed dump.
 //!
-//! The copies are called `PATH.kept`, `PATH.kept2` and so on. They have no other record: a copy's time of modification
-//! tells its age, and its length how much data it holds.
+//! The copies are called `PATH.kept`, `PATH.kept2` and so on. They have no other record: a copy's
+//! time of modification tells its age, and its length how much data it holds.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
@@ -14,8 +15,8 @@ use tripod_os::output_file::{Output, names_a_file};
 /// The most copies of one file.
 const COPIES_MAX: usize = 4;
 
-/// Makes a copy of the file at `path` if it holds much more data than `new_bytes`. Returns all copies that do, the
-/// newest first, including those of earlier calls.
+/// Makes a copy of the file at `path` if it holds much more data than `new_bytes`. Returns all
+/// copies that do, the newest first, including those of earlier calls.
 pub(super) fn keep(path: &Path, new_bytes: u64) -> io::Result<Vec<PathBuf>> {
     if !names_a_file(path) {
         return Ok(Vec::new());
@@ -41,7 +42,8 @@ fn name(path: &Path, number: usize) -> PathBuf {
     path.with_added_extension(if number == 1 { "kept".to_owned() } else { format!("kept{number}") })
 }
 
-/// Removes one of the `copies`, which are sorted by age, to make room for a copy with `next_bytes`. Returns its name.
+/// Removes one of the `copies`, which are sorted by age, to make room for a copy with `next_bytes`.
+/// Returns its name.
 fn remove_one(copies: &mut Vec<PathBuf>, next_bytes: u64) -> io::Result<PathBuf> {
     let sizes = Vec::from_iter(copies.iter().map(|copy| data_bytes(copy)).chain([next_bytes]));
     let name = copies.remove(least_useful(&sizes));
@@ -50,15 +52,17 @@ fn remove_one(copies: &mut Vec<PathBuf>, next_bytes: u64) -> io::Result<PathBuf>
 
 /// The position of the copy to give up, among three or more with these `sizes`, the oldest first.
 ///
-/// A failed dump is smaller than the last good one. So a copy for which there is a newer one of at least its size can
-/// go. If each copy is smaller than the one before, the largest stays, and so do the newest.
+/// A failed dump is smaller than the last good one. So a copy for which there is a newer one of at
+/// least its size can go. If each copy is smaller than the one before, the largest stays, and so do
+/// the newest.
 fn least_useful(sizes: &[u64]) -> usize {
     let is_superseded = |at: &usize| sizes[at + 1..].iter().any(|newer| *newer >= sizes[*at]);
     (0..sizes.len()).find(is_superseded).unwrap_or(1)
 }
 
 fn link_or_copy(path: &Path, copy: &Path) -> io::Result<()> {
-    // A second name takes no room, even for a large backup. But some file systems have no hard links.
+    // A second name takes no room, even for a large backup. But some file systems have no hard
+    // links.
     if fs::hard_link(path.canonicalize()?, copy).is_ok() {
         return Ok(());
     }
@@ -68,8 +72,8 @@ fn link_or_copy(path: &Path, copy: &Path) -> io::Result<()> {
     output.keep()
 }
 
-/// The length of the data in a sealed file, without its keys and signature. Any other file counts in full, as does one
-/// that cannot be read.
+/// The length of the data in a sealed file, without its keys and signature. Any other file counts
+/// in full, as does one that cannot be read.
 fn data_bytes(path: &Path) -> u64 {
     let Some(file) = path.metadata().ok().filter(Metadata::is_file) else { return 0 };
     let mut start = [0; 48];

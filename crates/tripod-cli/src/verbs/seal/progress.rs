@@ -9,7 +9,8 @@ const SHOW_AFTER: Duration = Duration::from_secs(1);
 /// A progress bar that counts bytes. It clears itself when it is dropped.
 pub(crate) struct ByteProgress {
     started: Instant,
-    /// The bar is hidden at first, but counts from the start, so that the speed is correct when it appears.
+    /// The bar is hidden at first, but counts from the start, so that the speed is correct when it
+    /// appears.
     bar: ProgressBar,
     is_shown: bool,
 }

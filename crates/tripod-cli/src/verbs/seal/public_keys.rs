@@ -17,8 +17,8 @@ use tripod_text::text_file;
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// When a key that a mail program has wrapped is joined again, no word is added beyond this length.
 const KEY_CHARS_MAX: usize = 4096;
-/// A word with at least this many key characters in a row may be a key of another program, and so is not ignored as plain
-/// text.
+/// A word with at least this many key characters in a row may be a key of another program, and so
+/// is not ignored as plain text.
 const FOREIGN_KEY_CHARS_MIN: usize = 32;
 
 const RECIPIENT: &str = "tripod_recipient";
@@ -225,7 +225,8 @@ fn continues(key: &str, word: &str) -> bool {
     key.len() + word.len() <= KEY_CHARS_MAX && word.bytes().all(is_key_char)
 }
 
-/// Whether `word` may be a key of another program, or a damaged or incomplete key. URLs do not count as keys.
+/// Whether `word` may be a key of another program, or a damaged or incomplete key. URLs do not
+/// count as keys.
 fn may_be_key(word: &str) -> bool {
     let is_key_char =
         |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=' | '-' | '_');

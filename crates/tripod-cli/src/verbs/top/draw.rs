@@ -14,7 +14,8 @@ use tripod_text::printable::one_line;
 use super::state::{Pane, TopState};
 use crate::verbs::remote::display::{between, command_line, progress_text, queue_note};
 
-/// The most rows in each of the lists of incidents, queues and dead tasks; the remaining height is for running tasks.
+/// The most rows in each of the lists of incidents, queues and dead tasks; the remaining height is
+/// for running tasks.
 const LINES_MAX: usize = 5;
 
 /// The height of the plot, its title included.

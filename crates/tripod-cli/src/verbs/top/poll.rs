@@ -45,7 +45,8 @@ pub(super) fn commands(events: &UnboundedSender<UiEvent>) {
     }
 }
 
-/// Polls for incidents until the receiver is gone. The longer the server takes to answer, the longer the pause.
+/// Polls for incidents until the receiver is gone. The longer the server takes to answer, the
+/// longer the pause.
 pub(super) async fn incidents(client: Client, events: UnboundedSender<UiEvent>) {
     loop {
         let started = Instant::now();
@@ -77,7 +78,8 @@ pub(super) async fn snapshot(client: &Client) -> Result<Snapshot, ClientError> {
     Ok(Snapshot { queues, running, dead, ended: BTreeMap::new() })
 }
 
-/// Counts the tasks that end, by queue; never completes. Opens the stream of events if the last one has ended.
+/// Counts the tasks that end, by queue; never completes. Opens the stream of events if the last one
+/// has ended.
 async fn count_ended(
     client: &Client,
     stream: &mut Option<BoxStream<'static, Result<Event, ClientError>>>,

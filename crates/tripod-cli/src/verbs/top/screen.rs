@@ -30,7 +30,8 @@ impl RawScreen {
 
 impl Drop for RawScreen {
     fn drop(&mut self) {
-        // After a panic, the terminal is already restored. Doing it twice would overwrite the message.
+        // After a panic, the terminal is already restored. Doing it twice would overwrite the
+        // message.
         if !std::thread::panicking() {
             restore(&self.terminal);
         }

@@ -76,7 +76,8 @@ impl TopState {
         }
     }
 
-    /// Updates the data. The selected tasks and queue stay selected, even if their lines have moved.
+    /// Updates the data. The selected tasks and queue stay selected, even if their lines have
+    /// moved.
     pub(super) fn update(&mut self, mut snapshot: Snapshot) {
         self.history.push_back(std::mem::take(&mut snapshot.ended));
         if self.history.len() > HISTORY_SECONDS {

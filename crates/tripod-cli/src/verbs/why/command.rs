@@ -16,8 +16,8 @@ use tripod_batch::output::Skip;
 /// How many of the last lines of standard error the text shows.
 const STDERR_LINES_MAX: usize = 20;
 
-/// A command of a run. Times are in milliseconds from the start of the run, without the time between the end of a run
-/// and its `--resume`.
+/// A command of a run. Times are in milliseconds from the start of the run, without the time
+/// between the end of a run and its `--resume`.
 #[derive(Debug, Serialize)]
 pub(super) struct CommandExplanation<'a> {
     number: u64,
@@ -71,8 +71,8 @@ enum CommandState {
 }
 
 impl<'a> CommandExplanation<'a> {
-    /// Explains command `number`; `None` if the run has no such command. `stderr` is the end of its standard error,
-    /// and the number of bytes before that.
+    /// Explains command `number`; `None` if the run has no such command. `stderr` is the end of its
+    /// standard error, and the number of bytes before that.
     pub(super) fn of(log: &'a RunLog, number: u64, stderr: Option<(String, u64)>) -> Option<Self> {
         let (stderr_tail, cut_bytes) = stderr.unwrap_or_default();
         let command = log.commands.get(&number)?;
@@ -116,7 +116,8 @@ impl<'a> CommandExplanation<'a> {
     }
 }
 
-/// A task whose failure has kept `task` from running, directly or through other tasks that were not run.
+/// A task whose failure has kept `task` from running, directly or through other tasks that were not
+/// run.
 fn failed_dependency<'a>(log: &'a RunLog, task: &'a LoggedCommand) -> Option<&'a str> {
     let mut unseen: HashMap<&str, &LoggedCommand> =
         log.commands.values().map(|command| (command.argument.as_str(), command)).collect();

@@ -14,7 +14,8 @@ use tripod_batch::log::{RunLog, RunStatus};
 
 const MACHINES_MAX: usize = 20;
 
-/// The run as a whole. Times are in milliseconds, without the time between the end of a run and its `--resume`.
+/// The run as a whole. Times are in milliseconds, without the time between the end of a run and its
+/// `--resume`.
 #[derive(Debug, Serialize)]
 pub(super) struct RunExplanation<'a> {
     state: RunStatus,

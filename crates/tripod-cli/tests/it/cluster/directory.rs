@@ -1,4 +1,5 @@
-//! Tests members whose files are damaged or gone: what starts, what `tripod data` says, and what `recover` saves.
+//! Tests members whose files are damaged or gone: what starts, what `tripod data` says, and what
+//! `recover` saves.
 
 use super::lab::Lab;
 use crate::harness::{stderr, stdout};

@@ -15,7 +15,8 @@ use crate::harness::{runner_of, send};
 use crate::serve::Server;
 use crate::serve_kill::{Client, Worker, check, finish, produce};
 
-/// Stops a file system without writing what is cached (`EXT4_IOC_SHUTDOWN`), and mounts a copy of its image.
+/// Stops a file system without writing what is cached (`EXT4_IOC_SHUTDOWN`), and mounts a copy of
+/// its image.
 const POWER_CUT: &str = r#"for name in a b c; do
     python3 -c "import fcntl, os, struct; fcntl.ioctl(os.open('$name/tasks', 0), 0x8004587D, struct.pack('I', 2))"
     cp $name/disk $name/copy; umount $name/tasks; mv $name/copy $name/disk; mount -o loop $name/disk $name/tasks

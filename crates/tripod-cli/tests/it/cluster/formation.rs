@@ -11,7 +11,8 @@ use crate::harness::{runner_of, send, stdout, wait};
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 
-/// Starts a server in the directory of a machine. `line` is run by a shell, and gets the program as `$0`.
+/// Starts a server in the directory of a machine. `line` is run by a shell, and gets the program as
+/// `$0`.
 fn spawn(lab: &Lab, name: Name, line: &str) -> Child {
     let home = lab.bench.path().join(name);
     let mut command = std::process::Command::new("sh");

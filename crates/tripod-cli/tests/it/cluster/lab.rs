@@ -1,5 +1,5 @@
-//! Machines for the members of a cluster: each is a network namespace and a directory. They reach only each other and
-//! the test, which runs in namespaces of its own, so nothing outlives it.
+//! Machines for the members of a cluster: each is a network namespace and a directory. They reach
+//! only each other and the test, which runs in namespaces of its own, so nothing outlives it.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -86,7 +86,8 @@ impl Lab {
         self.serve(name, &[]);
     }
 
-    /// `TRIPOD_CLUSTER_FROM` names an older program, which each member runs until its first restart.
+    /// `TRIPOD_CLUSTER_FROM` names an older program, which each member runs until its first
+    /// restart.
     fn serve(&mut self, name: Name, arguments: &[&str]) {
         let home = self.bench.path().join(name);
         let older = std::env::var("TRIPOD_CLUSTER_FROM")
@@ -119,7 +120,8 @@ impl Lab {
         self.servers.remove(name).unwrap()
     }
 
-    /// Runs a line in a shell, whose `tripod` asks the member `at`. `on NAME` runs a program in a machine's network.
+    /// Runs a line in a shell, whose `tripod` asks the member `at`. `on NAME` runs a program in a
+    /// machine's network.
     pub(super) fn try_sh(&self, at: Name, line: &str) -> Output {
         let on = r#"on() { net=/run/netns/$1; shift; nsenter --net=$net "$@"; }"#;
         crate::seal::shell(

@@ -158,7 +158,8 @@ fn a_link_on_another_site_opens_its_list() {
     );
     scene.open("/");
     scene.browser.send("Page.navigate", json!({ "url": site }));
-    // A click that leaves the page can lose its answer, and would be repeated on the next page. So it comes afterwards.
+    // A click that leaves the page can lose its answer, and would be repeated on the next page. So
+    // it comes afterwards.
     scene.browser.until("location.protocol === 'data:' && document.links.length === 1");
     scene.browser.evaluate("void setTimeout(() => document.links[0].click())");
     scene.browser.until_text("Cancel 2…");

@@ -63,7 +63,8 @@ fn a_large_family_is_counted_whole_and_lists_what_matters() {
     assert_eq!(json!([bad["parent"], bad["task"]["error"]]), json!([1, "blurred"]));
     assert_eq!(bad["steps"][0]["result"], format!("\"{}…", "é".repeat(99)));
 
-    // The last child of the first step has a large family too, which leaves little room for its parent's.
+    // The last child of the first step has a large family too, which leaves little room for its
+    // parent's.
     let first = server.post("/v1/leases", &json!({ "tasks_max": 12 })).body["leases"][11].take();
     steps["pages"] = json!([]);
     report(&server, "release", &first, json!({ "children": steps }));

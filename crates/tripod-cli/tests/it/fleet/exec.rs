@@ -153,8 +153,8 @@ fn a_command_that_kills_its_worker_fails_no_other() {
 
 #[test]
 fn a_command_that_exits_with_0_when_its_whole_job_is_ended_has_not_succeeded() {
-    // The supervisor is stopped, so that the command surely ends before the run or the worker hears of the signal.
-    // The command spins, to end as soon after the signal as it can.
+    // The supervisor is stopped, so that the command surely ends before the run or the worker hears
+    // of the signal. The command spins, to end as soon after the signal as it can.
     let script = r#"
         command='[ -e began ] && exec echo whole; : > began; read _ _ _ supervisor _ < /proc/$PPID/stat
             kill -STOP $supervisor; kill $supervisor $PPID; while grep -q "^ShdPnd.*4000" /proc/$PPID/status; do :; done

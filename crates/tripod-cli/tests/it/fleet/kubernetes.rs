@@ -1,4 +1,5 @@
-//! A control plane of Kubernetes. Its kubelet is played, so images, volumes and limits have no effect.
+//! A control plane of Kubernetes. Its kubelet is played, so images, volumes and limits have no
+//! effect.
 
 use super::{MEET, SAME_OUTPUT};
 

@@ -1,6 +1,7 @@
 //! Workers that say what they should not.
 
-/// Runs one command, which returns `out`, on a worker that answers it with `frames`. Returns the message of the run.
+/// Runs one command, which returns `out`, on a worker that answers it with `frames`. Returns the
+/// message of the run.
 #[track_caller]
 fn check(frames: &str, expected: &str) {
     let script = format!(

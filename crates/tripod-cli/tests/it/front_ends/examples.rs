@@ -1,4 +1,5 @@
-//! The examples of the installed manual and tutorial of GNU parallel, with the real program and with ours.
+//! The examples of the installed manual and tutorial of GNU parallel, with the real program and
+//! with ours.
 
 use std::fs::File;
 use std::io::read_to_string;
@@ -11,7 +12,8 @@ use super::oracle::{Case, Oracle, hold};
 
 const PAGES: [&str; 2] = ["man1/parallel.1", "man7/parallel_tutorial.7"];
 
-/// Examples that need a network, a terminal or a program with a window, or would write outside their directory.
+/// Examples that need a network, a terminal or a program with a window, or would write outside
+/// their directory.
 const LEFT_OUT: &str = r"SERVER|[sS]erver|ssh|http|ftp|-S |--slf|onall|--trc|wget|will block|300000000|num128|DBURL|--sql|--tty|--interactive|--tmux|zenity|CTRL-D|killall|chown|/var/tmp|sudo|^#!|\n#!";
 
 /// Examples whose output is left to chance, to the clock or to the name of the program.

@@ -1,6 +1,7 @@
 //! Draws command lines for GNU parallel and xargs: options, lists, templates and odd arguments.
 //!
-//! Some arguments run as code where a template leaves them unquoted, so none can reach outside the directory.
+//! Some arguments run as code where a template leaves them unquoted, so none can reach outside the
+//! directory.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;

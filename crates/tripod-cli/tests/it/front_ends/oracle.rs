@@ -1,5 +1,5 @@
-//! Runs a command line with the real program and with a link of the same name to `tripod`, and compares what they
-//! print, leave behind and exit with.
+//! Runs a command line with the real program and with a link of the same name to `tripod`, and
+//! compares what they print, leave behind and exit with.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -192,7 +192,8 @@ fn files_below(folder: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Judges `cases` on some threads. Fails if one differs in silence, or fewer than 90 % are the same.
+/// Judges `cases` on some threads. Fails if one differs in silence, or fewer than 90 % are the
+/// same.
 pub(crate) fn hold<N: std::fmt::Display>(
     oracle: &Oracle,
     threads: usize,

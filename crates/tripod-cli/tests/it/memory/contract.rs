@@ -1,7 +1,7 @@
 //! The contract of `docs/guide/memory.md`: no kill, rerun or pause gives a wrong result in silence.
 //!
-//! A program plays the kernel's part here: it raises the count in a /proc/vmstat of its own, and sends SIGKILL.
-//! `cargo xtask verify real-programs` has real kills.
+//! A program plays the kernel's part here: it raises the count in a /proc/vmstat of its own, and
+//! sends SIGKILL. `cargo xtask verify real-programs` has real kills.
 
 use tripod_testing::is_installed;
 
@@ -67,8 +67,8 @@ fn check(script: &str, expected: &str) {
     crate::fleet::check(None, &format!("{SETUP}\n{script}"), expected);
 }
 
-/// Like [`check`], in a tmpfs. Some file systems on disks count their own records as writes, and `parallel` then refuses
-/// a rerun now and then.
+/// Like [`check`], in a tmpfs. Some file systems on disks count their own records as writes, and
+/// `parallel` then refuses a rerun now and then.
 #[track_caller]
 fn check_in_tmpfs(script: &str, expected: &str) {
     let Ok(folder) = tempfile::tempdir_in("/dev/shm") else {

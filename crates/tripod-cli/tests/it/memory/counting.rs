@@ -76,7 +76,8 @@ fn the_kill_of_a_runtime_names_the_setting_for_its_heap() {
         return;
     }
     let bench = TestDir::new();
-    // A link would show the name of its target, and a copy by this process could be busy when it is executed.
+    // A link would show the name of its target, and a copy by this process could be busy when it is
+    // executed.
     let mut copy = bench.program("cp");
     assert!(copy.arg(hog()).arg("node").status().unwrap().success());
     let of_map = bench.run(&["--mem", "60M", "./node 80 {}", ":::", "1000"], b"");

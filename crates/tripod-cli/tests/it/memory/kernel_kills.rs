@@ -4,8 +4,8 @@ use std::process::{Command, Output};
 
 use crate::harness::{TestDir, can_mount, lacks_linux, run_on, stderr, within_deadline};
 
-/// Runs a verb on the script `job`, whose first attempt does `first` and then dies as under the OOM killer: the count
-/// in /proc/vmstat rises, and SIGKILL arrives. `None` without mount namespaces.
+/// Runs a verb on the script `job`, whose first attempt does `first` and then dies as under the OOM
+/// killer: the count in /proc/vmstat rises, and SIGKILL arrives. `None` without mount namespaces.
 fn killed_once(line: &[&str], first: &str) -> Option<Output> {
     if lacks_linux()
         || !can_mount("mount -t tmpfs none /sys/fs/cgroup && mount --bind /dev/null /proc/vmstat")

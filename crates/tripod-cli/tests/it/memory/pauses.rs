@@ -6,7 +6,8 @@ use tripod_testing::is_installed;
 
 use crate::harness::{TestDir, lacks_linux, records, stderr, stdout};
 
-/// What the programs of these tests can call. They grow slowly enough to be paused on a busy machine.
+/// What the programs of these tests can call. They grow slowly enough to be paused on a busy
+/// machine.
 const PRELUDE: &str = "
 import fcntl, json, os, signal, subprocess, sys, time
 held, is_first = [], sys.argv[1] == '1'

@@ -1,12 +1,13 @@
-//! HTTP requests as programs make them, with the fields that they read in the answers. All fields of tasks, queues and
-//! schedules are in the answers that the release gave for the stored data.
+//! HTTP requests as programs make them, with the fields that they read in the answers. All fields
+//! of tasks, queues and schedules are in the answers that the release gave for the stored data.
 
 use serde_json::Value;
 
 use crate::harness::TestDir;
 use crate::serve::{JSON, Server};
 
-/// A request, its body, the status of the answer and some of its fields, each as `a.0.b` or `a.0.b=text`.
+/// A request, its body, the status of the answer and some of its fields, each as `a.0.b` or
+/// `a.0.b=text`.
 ///
 /// `TOKEN` in a body stands for that of the last lease.
 type Exchange = (&'static str, &'static str, u16, &'static str);

@@ -6,7 +6,8 @@ use super::*;
 
 const MIB: u64 = 1 << 20;
 
-/// Has 100 MiB, and the kinds `large` with 95 and `small` with 10. Each task returns the token of its lease.
+/// Has 100 MiB, and the kinds `large` with 95 and `small` with 10. Each task returns the token of
+/// its lease.
 struct Worker {
     queue: RemoteQueue,
     tripod: Tripod,

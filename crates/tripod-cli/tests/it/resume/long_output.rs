@@ -14,7 +14,8 @@ fn the_log_takes_over_the_temporary_file() {
     if lacks_linux() {
         return;
     }
-    // The command ends after its output has gone to a file, because a pipe holds less than half of that output.
+    // The command ends after its output has gone to a file, because a pipe holds less than half of
+    // that output.
     let script = r#"map 'cat {} {}; for file in /proc/$PPID/fd/*; do
             case $(readlink $file) in $TMPDIR/*) stat -Lc %i $file >inode; esac; done' ::: long >/dev/null
         saved=.tripod/runs/1/output/1.stdout; cat long long | cmp - $saved

@@ -1,4 +1,5 @@
-//! Runs are interrupted, changed, damaged and resumed at random. The result is that of a fresh run, or a refusal.
+//! Runs are interrupted, changed, damaged and resumed at random. The result is that of a fresh run,
+//! or a refusal.
 
 use std::fs;
 use std::process::Output;

@@ -177,7 +177,8 @@ fn outputs_that_a_wider_pattern_of_inputs_matches_do_not_count() {
 #[test]
 fn tasks_that_share_a_directory_of_outputs_come_to_rest() {
     let bench = project();
-    // A plain `cp` empties its target for a moment, which the other copy would rightly take for a change.
+    // A plain `cp` empties its target for a moment, which the other copy would rightly take for a
+    // change.
     let copy = "cp source new$n; mv new$n out/$n";
     let tasks = task("prepare", "mkdir -p out", "outputs = 'out'")
         + &task("copy", copy, "matrix.n = [1, 2]\noutputs = 'out/${n}'")

@@ -3,7 +3,8 @@
 //!
 //! Each task writes a checksum of all that it may read: its sources, its variable, and the results
 //! of all tasks before it, whether these declare them or not. It reads the result of a service only
-//! if it names the service in `after`. Any other service may be starting for another task just then.
+//! if it names the service in `after`. Any other service may be starting for another task just
+//! then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};

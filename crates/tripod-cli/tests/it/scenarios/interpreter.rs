@@ -1,4 +1,5 @@
-//! Runs the programs of the scenarios. A list is an operation with its arguments; any other value stands for itself.
+//! Runs the programs of the scenarios. A list is an operation with its arguments; any other value
+//! stands for itself.
 
 use std::fs::{self, File};
 use std::io::Write;

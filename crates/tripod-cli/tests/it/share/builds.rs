@@ -9,7 +9,8 @@ use tripod_testing::{is_installed, wait_until};
 use super::{Caller, MIB, Machine, until_state};
 use crate::harness::{hog, lacks_linux, send, stderr};
 
-/// A machine with a Makefile that makes `1.out` to `3.out` by `recipe`, in which `./hog` is a program.
+/// A machine with a Makefile that makes `1.out` to `3.out` by `recipe`, in which `./hog` is a
+/// program.
 pub(super) fn project(recipe: &str) -> Machine {
     let machine = Machine::new();
     let makefile = format!("SHELL = bash\nall test: 1.out 2.out 3.out\n%.out:\n\t@{recipe}\n");
@@ -116,7 +117,8 @@ fn a_paused_job_is_listed_and_continues_when_all_of_tripod_is_killed() {
     until_state(job, |state| state != Some('T'));
 }
 
-/// Starts `script` on a machine whose memory is full, and waits until Tripod has killed the job `hog 80 1000`.
+/// Starts `script` on a machine whose memory is full, and waits until Tripod has killed the job
+/// `hog 80 1000`.
 pub(super) fn kill_of_job(machine: &Machine, script: &str) -> Option<Caller> {
     machine.set_available(1);
     let mut caller = machine.start_with_meminfo("", script)?;

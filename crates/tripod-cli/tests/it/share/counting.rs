@@ -17,7 +17,8 @@ fn peaks_mib(program: &str) -> [u64; 2] {
     [&ended, &records(&mapped)[0]].map(|record| record["memory_peak_bytes"].as_u64().unwrap() / MIB)
 }
 
-/// Python that waits until Tripod has measured a new child, which raises its score for the OOM killer.
+/// Python that waits until Tripod has measured a new child, which raises its score for the OOM
+/// killer.
 const UNTIL_MEASURED: &str = "
 import os, time
 def until_raised():
@@ -178,7 +179,8 @@ fn pkill_reaches_the_command_once_whether_its_pattern_matches_that_or_not() {
         return;
     }
     for (signal, pattern) in [("INT", "share --"), ("TERM", "share --"), ("INT", "sh command")] {
-        // Signals are passed on in order, so WINCH comes last. The shell spins, because a `sleep` would get them too.
+        // Signals are passed on in order, so WINCH comes last. The shell spins, because a `sleep`
+        // would get them too.
         let script = format!(
             r#"cat >command <<'END'
             trap 'echo got' {signal}; trap exit WINCH
@@ -192,7 +194,8 @@ END
 
 #[test]
 fn a_request_to_end_that_goes_to_the_whole_group_reaches_the_command_once() {
-    // The proxy is stopped until the command has had its own signal. Signals are passed on in order, so WINCH comes last.
+    // The proxy is stopped until the command has had its own signal. Signals are passed on in
+    // order, so WINCH comes last.
     let command = r#"trap 'echo term; kill -WINCH $1; kill -CONT $1' TERM; trap exit WINCH
         ulimit -t 60; kill -STOP $1; kill -TERM 0; while :; do :; done"#;
     let script = format!(

@@ -5,7 +5,8 @@ use tripod_testing::is_installed;
 use super::{MIB, Machine, state_of, until_state};
 use crate::harness::{lacks_linux, runner_of, send};
 
-/// Holds 40 MiB and accepts connections, until its input ends. Takes 60 MiB more for a client that sends `!`.
+/// Holds 40 MiB and accepts connections, until its input ends. Takes 60 MiB more for a client that
+/// sends `!`.
 const DAEMON: &str = "
 import os, socket, sys, threading
 listener = socket.socket(getattr(socket, sys.argv[1]))

@@ -6,7 +6,8 @@ use tripod_testing::is_installed;
 use super::Machine;
 use crate::harness::{assert_shell_session, hog, records, stdout};
 
-/// Runs a script in which `reserved` runs a command and prints its reservation in bytes, and `$hog N` takes N MiB.
+/// Runs a script in which `reserved` runs a command and prints its reservation in bytes, and
+/// `$hog N` takes N MiB.
 fn with_reserved(script: &str) -> String {
     let function = r#"reserved() { share --json -- "$@" 2>&1 | sed -n 's/.*"reserved_bytes":\([0-9]*\).*/\1/p'; }"#;
     Machine::new().shell(&format!("{function}\nhog={}\n{script}", hog().display()))

@@ -105,8 +105,9 @@ fn without_a_ledger_commands_run_unless_they_need_a_resource() {
     );
 }
 
-/// Callers come and go, and one of their processes after the other is killed. The kernel shows that no GPU has two users:
-/// each command locks a file for its own. Afterwards everything can be had at once.
+/// Callers come and go, and one of their processes after the other is killed. The kernel shows that
+/// no GPU has two users: each command locks a file for its own. Afterwards everything can be had at
+/// once.
 ///
 /// `TRIPOD_KILL_SECONDS` says for how long.
 #[test]

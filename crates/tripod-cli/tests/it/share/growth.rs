@@ -3,7 +3,8 @@
 use super::{MIB, Machine, until_state};
 use crate::harness::{hog, send};
 
-/// A command that says the ID of a process which grows to so many MiB, and ends when its input does.
+/// A command that says the ID of a process which grows to so many MiB, and ends when its input
+/// does.
 pub(super) fn grow(mib: u64) -> String {
     format!("{} {mib} 1000 & echo $!; read line; kill $!", hog().display())
 }
@@ -102,7 +103,8 @@ fn an_unknown_command_starts_at_once_and_is_paused_only_if_it_grows() {
     machine.shell("share -- sh -c 'echo first' large");
     let _build = machine.hold("--mem 375M");
     let _rest = machine.hold("--mem 25M");
-    // The first has only its verb in common with an earlier command, and the last is known to be small.
+    // The first has only its verb in common with an earlier command, and the last is known to be
+    // small.
     for script in ["echo first", "sleep 0.1", "sleep 0.1"] {
         let mut harmless = machine.start("", script);
         harmless.expect("started");

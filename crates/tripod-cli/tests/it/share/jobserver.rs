@@ -248,7 +248,8 @@ fn jobs_that_sleep_do_not_keep_others_from_starting() {
 
 #[test]
 fn each_version_of_make_gets_the_jobserver_in_its_own_form() {
-    // A stand-in for make, which prints what it gets. `pipe` stands for two descriptors, and `fifo` for a path.
+    // A stand-in for make, which prints what it gets. `pipe` stands for two descriptors, and `fifo`
+    // for a path.
     let start = r#"
         echo '#!/bin/sh
             test "$1" = --version && echo "GNU Make $VERSION" || echo "arguments [$*], MAKEFLAGS [$MAKEFLAGS]"' > make
@@ -270,7 +271,8 @@ fn each_version_of_make_gets_the_jobserver_in_its_own_form() {
 
 #[test]
 fn cargo_gets_a_jobserver_only_for_a_build_that_may_run_several_jobs() {
-    // A stand-in for cargo, which prints its arguments and those of three variables that have a value.
+    // A stand-in for cargo, which prints its arguments and those of three variables that have a
+    // value.
     let start = r#"
         export CARGO_HOME=$PWD/home
         echo '#!/bin/sh

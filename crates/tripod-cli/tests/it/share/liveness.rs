@@ -97,7 +97,8 @@ fn commands_that_are_known_to_work_for_long_take_turns_on_the_processors() {
         .map(|file| file.path())
         .find(|path| path.extension() == Some("runs".as_ref()))
         .unwrap();
-    // The only run has taken a minute, all of it on a processor (see `estimate/runs.rs` of `tripod-share`).
+    // The only run has taken a minute, all of it on a processor (see `estimate/runs.rs` of
+    // `tripod-share`).
     let mut bytes = std::fs::read(&file).unwrap()[..8 * 10].to_vec();
     for field in [7, 9] {
         bytes[8 * field..][..8].copy_from_slice(&60_000_u64.to_le_bytes());

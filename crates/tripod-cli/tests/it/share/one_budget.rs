@@ -6,7 +6,8 @@ use std::process::Command;
 use super::{Caller, HOLD, MIB, Machine};
 use crate::harness::{can_mount, records, stderr};
 
-/// Runs `command` with mounts of its own, which the script `mounts` makes. They may hide its program.
+/// Runs `command` with mounts of its own, which the script `mounts` makes. They may hide its
+/// program.
 fn with_mounts(machine: &Machine, mounts: &str, command: &Command) -> Command {
     let mut unshare = Command::new("unshare");
     let script = format!(r#"exec 7< "$0" && {mounts} && exec /proc/self/fd/7 "$@""#);

@@ -5,10 +5,12 @@ use tripod_testing::is_installed;
 use super::Machine;
 use crate::harness::assert_shell_session;
 
-/// Runs a script with an empty directory of shims at the front of `PATH`, and a `tool` in each of the next two.
+/// Runs a script with an empty directory of shims at the front of `PATH`, and a `tool` in each of
+/// the next two.
 ///
-/// Those are `new` and `old`. Each tool prints its directory, its arguments, and `shared` if it runs under
-/// `tripod share`. `program FILE LINE` writes an executable script. A command that fails ends the test.
+/// Those are `new` and `old`. Each tool prints its directory, its arguments, and `shared` if it
+/// runs under `tripod share`. `program FILE LINE` writes an executable script. A command that fails
+/// ends the test.
 fn with_tools(script: &str) -> String {
     let start = r#"
         export HOME=$PWD/"it's home"
@@ -360,7 +362,8 @@ fn no_shim_is_written_for_a_compiler_or_beside_other_programs() {
     ");
 }
 
-/// Writes the default shims, for tools that say whether they are shared and whether they see the shims.
+/// Writes the default shims, for tools that say whether they are shared and whether they see the
+/// shims.
 const RUNNERS: &str = r#"
     for name in bun bunx ctest gradle mvn npx python3 uv; do
         program new/$name 'echo ${TRIPOD_SHARED:+shared} $(command -v mvn | grep -o shared-bin)'

@@ -15,7 +15,8 @@ use crate::source::Point;
 
 use self::top::Top;
 
-/// Computes the result from the values of a group, at the given step index. The function may reorder the values.
+/// Computes the result from the values of a group, at the given step index. The function may
+/// reorder the values.
 type Reduce<'a> = Box<dyn Fn(usize, &mut [f64]) -> f64 + 'a>;
 
 /// An operation with its parameter at each step.
@@ -196,7 +197,8 @@ fn counted(
     Ok(builder.finish())
 }
 
-/// Adds the values without compensating for rounding errors, as Prometheus 2.42 does for sums over series.
+/// Adds the values without compensating for rounding errors, as Prometheus 2.42 does for sums over
+/// series.
 fn sum(values: &[f64]) -> f64 {
     values[1..].iter().fold(values[0], |sum, value| sum + value)
 }
@@ -227,7 +229,8 @@ fn variance(values: &[f64]) -> f64 {
     squares / values.len() as f64
 }
 
-/// The minimum or maximum of the values: the one that wins every comparison by `beats`. Any number wins against NaN.
+/// The minimum or maximum of the values: the one that wins every comparison by `beats`. Any number
+/// wins against NaN.
 fn extreme(values: &[f64], beats: impl Fn(f64, f64) -> bool) -> f64 {
     values[1..].iter().fold(values[0], |best, value| {
         if best.is_nan() || beats(*value, best) { *value } else { best }

@@ -13,8 +13,8 @@ use crate::source::Point;
 
 const BOUND_LABEL: &str = "le";
 
-/// The index of the histogram that a bucket series belongs to, and the bucket's upper bound. `None` if the series has
-/// no valid bound.
+/// The index of the histogram that a bucket series belongs to, and the bucket's upper bound. `None`
+/// if the series has no valid bound.
 type Membership = Option<(usize, f64)>;
 
 impl Evaluation<'_> {

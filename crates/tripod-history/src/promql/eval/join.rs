@@ -10,8 +10,8 @@ use super::{Evaluation, Grid};
 use crate::labels::{Labels, NAME_LABEL};
 use crate::source::Point;
 
-/// Applies an operator to two values. A comparison without `bool` is a filter: it returns `kept` if it is true, and
-/// otherwise `None`.
+/// Applies an operator to two values. A comparison without `bool` is a filter: it returns `kept` if
+/// it is true, and otherwise `None`.
 pub(super) fn combine(
     operator: Operator,
     returns_bool: bool,

@@ -23,8 +23,8 @@ impl Evaluation<'_> {
         self.each_last(selector, grid, |point| point.value)
     }
 
-    /// Returns the timestamp, in seconds, of the point that [`select`](Self::select) finds for each series at each
-    /// step.
+    /// Returns the timestamp, in seconds, of the point that [`select`](Self::select) finds for each
+    /// series at each step.
     pub(super) fn select_timestamps(
         &mut self,
         selector: &Selector,
@@ -182,8 +182,8 @@ impl Evaluation<'_> {
     fn windows(&mut self, range: &Range, grid: Grid) -> Result<Windows, QueryError> {
         match range {
             Range::Select { selector, range_ms } => {
-                // Ask for points at most a quarter of the window apart, so that each window contains points even at a
-                // lower resolution.
+                // Ask for points at most a quarter of the window apart, so that each window
+                // contains points even at a lower resolution.
                 let hint_ms = if grid.is_moment() { 0 } else { grid.step_ms.min(*range_ms) / 4 };
                 let read = self.read(selector, *range_ms, hint_ms, grid)?;
                 let fresh = read.into_iter().map(|SeriesPoints { labels, mut points }| {

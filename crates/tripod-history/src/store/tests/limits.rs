@@ -120,7 +120,8 @@ fn a_query_goes_on_while_files_are_merged_and_removed() {
     assert_eq!(store.stats().blocks_damaged, 0);
 }
 
-/// Appends ten new series each second, which end in the next. Returns how many labels the store holds then.
+/// Appends ten new series each second, which end in the next. Returns how many labels the store
+/// holds then.
 fn churn(config: StoreConfig, kind: ColumnKind, seconds: i64) -> usize {
     let store = Store::in_memory(config).expect("a valid configuration");
     for second in 1..=seconds {

@@ -1,6 +1,7 @@
 //! A set of small numbers as bits, with a summary bit per word.
 //!
-//! Insertion and removal touch two words. Finding the next member skips 4096 numbers per empty summary word.
+//! Insertion and removal touch two words. Finding the next member skips 4096 numbers per empty
+//! summary word.
 
 mod words;
 
@@ -23,7 +24,8 @@ impl Bits {
         bits.grow(capacity).then_some(bits)
     }
 
-    /// Grows the set so that it can hold `0..capacity`; it never shrinks. Returns false if the allocation fails.
+    /// Grows the set so that it can hold `0..capacity`; it never shrinks. Returns false if the
+    /// allocation fails.
     #[must_use]
     pub(super) fn grow(&mut self, capacity: u32) -> bool {
         let words = capacity.div_ceil(64) as usize;
@@ -96,8 +98,8 @@ impl Bits {
     }
 }
 
-/// Calls `each` with every word that overlaps `range`, and a mask of exactly the bits in the range (proof
-/// `mask_covers_its_range`).
+/// Calls `each` with every word that overlaps `range`, and a mask of exactly the bits in the range
+/// (proof `mask_covers_its_range`).
 fn for_words(range: Range<u32>, mut each: impl FnMut(usize, u64)) {
     let mut start = range.start;
     while start < range.end {

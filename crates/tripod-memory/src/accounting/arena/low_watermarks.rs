@@ -1,12 +1,12 @@
 //! The number of idle spans that an arena has not needed recently.
 //!
-//! Traffic rotates through many spans. After a burst, each span may be used now and then although most are idle at
-//! any moment, so the age of a single span says little. The lowest number of idle spans over some time shows how many
-//! can be returned.
+//! Traffic rotates through many spans. After a burst, each span may be used now and then although
+//! most are idle at any moment, so the age of a single span says little. The lowest number of idle
+//! spans over some time shows how many can be returned.
 
-/// For how many consecutive samples a span must be unneeded before it is returned. Two more samples can pass: one
-/// before the span reaches its arena, and the one in which it was last needed. All of them together are shorter than
-/// the time to live.
+/// For how many consecutive samples a span must be unneeded before it is returned. Two more samples
+/// can pass: one before the span reaches its arena, and the one in which it was last needed. All of
+/// them together are shorter than the time to live.
 pub(super) const SAMPLES: usize = 5;
 
 /// The lowest number of idle spans between two samples, for the latest samples.
@@ -23,8 +23,8 @@ impl LowWatermarks {
         self.current = self.current.min(u32::try_from(idle).unwrap_or(u32::MAX));
     }
 
-    /// Ends an interval that has lasted for `samples` sampling periods. The next interval starts with `idle` idle
-    /// spans.
+    /// Ends an interval that has lasted for `samples` sampling periods. The next interval starts
+    /// with `idle` idle spans.
     pub(super) fn sample(&mut self, samples: u64, idle: u64) {
         let samples = usize::try_from(samples).unwrap_or(SAMPLES).min(SAMPLES);
         self.before.rotate_left(samples);

@@ -1,9 +1,9 @@
 //! Regions with idle spans, by rank, then age, then number.
 //!
-//! A treap whose nodes are stored in one vector, indexed by region, so that changes do not allocate. Memory for a
-//! node is [allocated](Order::make_room) when its region is added, where an allocation can still fail. With the
-//! standard library's sets, returning a slot could fail. The priority of a node is a permutation of its region
-//! number, so priorities are unique.
+//! A treap whose nodes are stored in one vector, indexed by region, so that changes do not
+//! allocate. Memory for a node is [allocated](Order::make_room) when its region is added, where an
+//! allocation can still fail. With the standard library's sets, returning a slot could fail. The
+//! priority of a node is a permutation of its region number, so priorities are unique.
 
 /// No node.
 const NONE: u32 = u32::MAX;
@@ -50,12 +50,13 @@ impl Order {
         has_room
     }
 
-    /// Adds a key that is not in the set. [`make_room`](Self::make_room) must have covered its region.
+    /// Adds a key that is not in the set. [`make_room`](Self::make_room) must have covered its
+    /// region.
     pub(super) fn insert(&mut self, key: RegionOrderKey) {
         let (rank, oldest, region) = key;
         self.nodes[region as usize] = Node { rank, oldest, left: NONE, right: NONE };
-        // The new node takes the place of the first node on its path that has a lower priority. The subtree at that
-        // place is split into the new node's two children.
+        // The new node takes the place of the first node on its path that has a lower priority. The
+        // subtree at that place is split into the new node's two children.
         let (place, mut at) = self.seek(key, |at| priority(at) < priority(region));
         self.put(place, region);
         let mut before = Link::Left(region);
@@ -113,8 +114,8 @@ impl Order {
         (node.rank, node.oldest, at)
     }
 
-    /// Descends from the root towards `key` until `is_there` holds or the path ends. Returns that position and the
-    /// node there.
+    /// Descends from the root towards `key` until `is_there` holds or the path ends. Returns that
+    /// position and the node there.
     fn seek(&self, key: RegionOrderKey, is_there: impl Fn(u32) -> bool) -> (Link, u32) {
         let mut place = Link::Root;
         let mut at = self.root;

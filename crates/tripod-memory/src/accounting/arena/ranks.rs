@@ -1,20 +1,22 @@
 //! Regions ordered by how full they are.
 //!
-//! Fullness is rounded to 64 ranks, so most operations leave a region in its rank, and a change of rank flips two
-//! bits. Within a rank the lowest region number comes first, which keeps traffic in the same regions.
+//! Fullness is rounded to 64 ranks, so most operations leave a region in its rank, and a change of
+//! rank flips two bits. Within a rank the lowest region number comes first, which keeps traffic in
+//! the same regions.
 
 pub(super) const RANKS: usize = 64;
 
 /// How full a region is: 0 if no slot is taken, 63 if nearly all or all are.
 pub(super) fn rank(taken: u32, slots: u32) -> u8 {
-    // A region has fewer than 2^18 slots, so this does not overflow, and the quotient is at most 63.
+    // A region has fewer than 2^18 slots, so this does not overflow, and the quotient is at
+    // most 63.
     (taken * (RANKS as u32 - 1)).div_ceil(slots) as u8
 }
 
 /// Region numbers by rank; each occurs at most once.
 ///
-/// A row has one word per rank, with the bits of 64 regions. A class of 128 GiB has a thousand rows, a typical one
-/// has one. A separate set per rank would take 9 KiB for every class.
+/// A row has one word per rank, with the bits of 64 regions. A class of 128 GiB has a thousand
+/// rows, a typical one has one. A separate set per rank would take 9 KiB for every class.
 #[derive(Clone, Debug)]
 pub(super) struct Ranks {
     rows: Vec<[u64; RANKS]>,
@@ -44,8 +46,9 @@ impl Ranks {
         true
     }
 
-    /// Moves `region` from the rank `at` to the rank `belongs`, and updates `at`. `None` means that the region is not
-    /// in this set. [`make_room`](Self::make_room) must have been called for the region.
+    /// Moves `region` from the rank `at` to the rank `belongs`, and updates `at`. `None` means that
+    /// the region is not in this set. [`make_room`](Self::make_room) must have been called for the
+    /// region.
     pub(super) fn place(&mut self, region: u32, at: &mut Option<u8>, belongs: Option<u8>) {
         if *at == belongs {
             return;

@@ -1,8 +1,8 @@
 //! The spans and slots of one region.
 //!
-//! A span is vacant, committed or leaving. Only slots of committed spans are free or taken. A committed span without
-//! taken slots is *idle* and can leave. A committed span with both free and taken slots is *partial*; its slots are
-//! used before idle spans are touched.
+//! A span is vacant, committed or leaving. Only slots of committed spans are free or taken. A
+//! committed span without taken slots is *idle* and can leave. A committed span with both free and
+//! taken slots is *partial*; its slots are used before idle spans are touched.
 
 use std::ops::Range;
 
@@ -14,13 +14,14 @@ use crate::sys::{Base, heap};
 pub(super) struct Region {
     pub(super) base: Base,
     pub(super) counts: SpanCounts,
-    /// The region's positions in the sorted sets by which the arena chooses regions. The arena maintains them.
+    /// The region's positions in the sorted sets by which the arena chooses regions. The arena
+    /// maintains them.
     pub(super) filed: Filed,
-    /// Whether the region was handed out to be collapsed into huge pages, and none of its spans has been discarded
-    /// since.
+    /// Whether the region was handed out to be collapsed into huge pages, and none of its spans has
+    /// been discarded since.
     pub(super) huge: bool,
-    /// No idle span of this region has been idle since before this time. The bound may be too low, until a scan raises
-    /// it.
+    /// No idle span of this region has been idle since before this time. The bound may be too low,
+    /// until a scan raises it.
     oldest: u64,
     /// The free slots.
     free: Bits,
@@ -42,8 +43,8 @@ pub(super) struct SpanCounts {
     pub(super) leaving_spans: u32,
 }
 
-/// A region's positions in the sorted sets by which the arena chooses regions; `None` for a set that does not include
-/// it.
+/// A region's positions in the sorted sets by which the arena chooses regions; `None` for a set
+/// that does not include it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Filed {
     pub(super) with_free: Option<u8>,
@@ -67,8 +68,8 @@ enum State {
     Leaving,
 }
 
-/// Whether a span that became idle at the time `stamp` is old enough to be returned. An `idle_before` of `u64::MAX`
-/// accepts every age.
+/// Whether a span that became idle at the time `stamp` is old enough to be returned. An
+/// `idle_before` of `u64::MAX` accepts every age.
 pub(super) fn is_due(stamp: u64, idle_before: u64) -> bool {
     stamp < idle_before || idle_before == u64::MAX
 }
@@ -93,7 +94,8 @@ impl Region {
         })
     }
 
-    /// Returns the positions that the region should have in the arena's sorted sets, given its current state.
+    /// Returns the positions that the region should have in the arena's sorted sets, given its
+    /// current state.
     pub(super) fn belongs(&self, layout: &ClassLayout) -> Filed {
         let counts = &self.counts;
         let rank = rank(counts.taken_slots, layout.slots());
@@ -105,8 +107,8 @@ impl Region {
         }
     }
 
-    /// Passes up to `wanted` free slots to `give` and returns their number. Partial spans come first, then idle ones,
-    /// in ascending order.
+    /// Passes up to `wanted` free slots to `give` and returns their number. Partial spans come
+    /// first, then idle ones, in ascending order.
     pub(super) fn take(
         &mut self,
         layout: &ClassLayout,
@@ -155,7 +157,8 @@ impl Region {
         count
     }
 
-    /// Commits the lowest vacant span. Its slots are free, and its stamp is 0, so it counts as the oldest idle span.
+    /// Commits the lowest vacant span. Its slots are free, and its stamp is 0, so it counts as the
+    /// oldest idle span.
     pub(super) fn commit(&mut self, layout: &ClassLayout) {
         let span = self.vacant.first().expect("the arena chooses a region with vacant spans");
         self.vacant.remove(span);
@@ -210,8 +213,8 @@ impl Region {
 
     /// Removes the longest run of idle spans that are old enough, up to `spans_max`.
     ///
-    /// If there is none, the lower bound of the stamps is raised, so that the region is not scanned again for the
-    /// same age.
+    /// If there is none, the lower bound of the stamps is raised, so that the region is not scanned
+    /// again for the same age.
     pub(super) fn leave(
         &mut self,
         layout: &ClassLayout,
@@ -237,8 +240,8 @@ impl Region {
         Some(run)
     }
 
-    /// Returns the longest run of adjacent spans that have been idle since before `idle_before`, cut to `spans_max`
-    /// spans. Of equally long runs, the first one wins.
+    /// Returns the longest run of adjacent spans that have been idle since before `idle_before`,
+    /// cut to `spans_max` spans. Of equally long runs, the first one wins.
     fn longest_due(&self, idle_before: u64, spans_max: u32) -> Option<Range<u32>> {
         let mut longest = 0..0;
         let mut run = 0..0;

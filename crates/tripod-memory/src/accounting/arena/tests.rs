@@ -476,8 +476,8 @@ const REGIONS: usize = 32;
 const SLOTS: usize = 128;
 const ROUNDS: usize = 200_000;
 
-/// A burst fills all regions, 60 % of the slots are returned, and then each take follows the return of a random slot.
-/// Returns how many regions are empty.
+/// A burst fills all regions, 60 % of the slots are returned, and then each take follows the return
+/// of a random slot. Returns how many regions are empty.
 fn drained(mut take: impl FnMut() -> Slot, mut put: impl FnMut(Slot)) -> usize {
     let mut random = Rng::with_seed(0x9e37_79b9_7f4a_7c15);
     let mut out: Vec<Slot> = (0..REGIONS * SLOTS).map(|_| take()).collect();

@@ -27,8 +27,8 @@ impl BudgetSums {
         u64::MAX - self.charged
     }
 
-    /// Whether `bytes` can be charged just after `removed` bytes were removed: they fit, or they make no overdraft
-    /// larger than it was.
+    /// Whether `bytes` can be charged just after `removed` bytes were removed: they fit, or they
+    /// make no overdraft larger than it was.
     pub(crate) fn can_replace(&self, removed: u64, bytes: u64) -> bool {
         bytes <= removed || bytes <= self.room()
     }

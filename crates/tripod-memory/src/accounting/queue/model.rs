@@ -1,4 +1,5 @@
-//! Runs random programs against the queue and the ledger, as the engine does: with lines, turns and late polls.
+//! Runs random programs against the queue and the ledger, as the engine does: with lines, turns and
+//! late polls.
 
 use proptest::prelude::*;
 
@@ -10,7 +11,8 @@ use crate::accounting::ledger::Charge;
 pub(super) const A: NodeId = 1;
 pub(super) const AA: NodeId = 2;
 pub(super) const B: NodeId = 3;
-/// The limits of the four budgets. `A` and `B` are children of the root, and `AA` is a child of `A`.
+/// The limits of the four budgets. `A` and `B` are children of the root, and `AA` is a child of
+/// `A`.
 const LIMITS: [u64; 4] = [100, 60, 30, 70];
 pub(super) const TICKS_PER_TURN: u64 = 4;
 
@@ -20,7 +22,8 @@ pub(super) struct World {
     pub(super) queue: WaitQueue<()>,
     pub(super) plan: GrantPlan,
     ticks: u64,
-    /// Whether a future that probes is polled again before those that it has woken, as can happen with several threads.
+    /// Whether a future that probes is polled again before those that it has woken, as can happen
+    /// with several threads.
     is_hasty: bool,
     /// For each request, the bytes that have passed it within its line.
     passed_bytes: BTreeMap<Ticket, u64>,
@@ -132,8 +135,8 @@ impl World {
     }
 }
 
-/// A simulated client. It makes its requests one after the other, holds all the memory for a while, releases it, and
-/// begins again at once.
+/// A simulated client. It makes its requests one after the other, holds all the memory for a while,
+/// releases it, and begins again at once.
 #[derive(Clone, Debug)]
 struct Client {
     requests: Vec<MemoryRequest>,
@@ -208,7 +211,8 @@ proptest! {
         prop_assert!(all_go_on(world, clients), "a client starves");
     }
 
-    /// Jobs hold multiples of 30 bytes out of 100, so there is always room for one job's second request.
+    /// Jobs hold multiples of 30 bytes out of 100, so there is always room for one job's second
+    /// request.
     #[test]
     fn jobs_that_hold_one_sort_and_wait_for_the_other_all_go_on(
         jobs in prop::collection::vec((1..=3_u64, 0..LIMITS.len(), 1..=10_u64, 1..20_u64), 1..6),

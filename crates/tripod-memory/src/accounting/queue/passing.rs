@@ -1,14 +1,15 @@
 //! Lets a small buffer pass the buffers of its own line whose futures nobody polls.
 //!
-//! A loop over a buffered stream does not poll the stream while its body runs. If the body waited behind the stream's
-//! requests, it would wait for itself. But futures that are being polled must keep their order: a stream may release a
-//! later buffer only after it has got an earlier one.
+//! A loop over a buffered stream does not poll the stream while its body runs. If the body waited
+//! behind the stream's requests, it would wait for itself. But futures that are being polled must
+//! keep their order: a stream may release a later buffer only after it has got an earlier one.
 //!
-//! So the small request *probes* the line: it wakes the earlier futures, and then its own. If it is polled again and
-//! they were not, it passes. It probes the first future alone before all of them, which keeps a busy line cheap.
+//! So the small request *probes* the line: it wakes the earlier futures, and then its own. If it is
+//! polled again and they were not, it passes. It probes the first future alone before all of them,
+//! which keeps a busy line cheap.
 //!
-//! A future on another thread may just be late. So all buffers that have passed a request must together leave room for
-//! it, and none passes once the first request has waited for a turn.
+//! A future on another thread may just be late. So all buffers that have passed a request must
+//! together leave room for it, and none passes once the first request has waited for a turn.
 
 use super::{MemoryRequest, Supply, Ticket, WaitQueue};
 use crate::accounting::ledger::{NodeId, ROOT};
@@ -16,7 +17,8 @@ use crate::accounting::ledger::{NodeId, ROOT};
 /// A buffer passes at most this many others. That bounds the cost of a probe.
 const PASSED_MAX: usize = 256;
 
-/// How far a request has got with probing. The numbers are the queue's count of polls at the start of the probe.
+/// How far a request has got with probing. The numbers are the queue's count of polls at the start
+/// of the probe.
 #[derive(Clone, Copy, Debug, Default)]
 enum Probe {
     #[default]
@@ -100,8 +102,8 @@ impl<W> WaitQueue<W> {
         self.urged.insert(ticket);
     }
 
-    /// Returns the earlier requests of a buffer's line, if there are some and the buffer may pass them all, provided
-    /// that nobody polls them.
+    /// Returns the earlier requests of a buffer's line, if there are some and the buffer may pass
+    /// them all, provided that nobody polls them.
     fn passable(&mut self, ticket: Ticket, supply: Supply<'_>) -> Option<Vec<Ticket>> {
         let waiter =
             self.waiters.get(&ticket).filter(|it| !matches!(it.passing.probe, Probe::Over))?;
@@ -120,7 +122,8 @@ impl<W> WaitQueue<W> {
         may_pass.then_some(earlier)
     }
 
-    /// Whether `earlier` fits beside `later`, the buffers that have passed it before, and the memory of other lines.
+    /// Whether `earlier` fits beside `later`, the buffers that have passed it before, and the
+    /// memory of other lines.
     fn leaves_room(&self, later: MemoryRequest, earlier: Ticket, supply: Supply<'_>) -> bool {
         let earlier = &self.waiters[&earlier];
         supply.ledger.path(later.node).all(|node| {

@@ -23,7 +23,8 @@ impl World {
         self.queue.obstacle(new, true, supply(&self.ledger)).is_none()
     }
 
-    /// For each of the next seconds: `O` if the queue is open, `s` if it is strict, and otherwise `u`.
+    /// For each of the next seconds: `O` if the queue is open, `s` if it is strict, and otherwise
+    /// `u`.
     fn turns(&mut self, seconds: usize) -> String {
         let second = |_| {
             (0..TICKS_PER_TURN).for_each(|_| self.tick());

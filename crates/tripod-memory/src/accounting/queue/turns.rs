@@ -1,8 +1,8 @@
 //! The queue's one timer: how long the first request at a budget has waited.
 //!
-//! The queue cannot tell why a request still waits. The holder of the memory may be waiting behind the request, or
-//! small requests may keep taking the memory that it needs. So the queue tries both remedies in turn, each time for
-//! twice as long:
+//! The queue cannot tell why a request still waits. The holder of the memory may be waiting behind
+//! the request, or small requests may keep taking the memory that it needs. So the queue tries both
+//! remedies in turn, each time for twice as long:
 //!
 //! | the first request has waited | other lines |
 //! |---|---|
@@ -10,22 +10,24 @@
 //! | 1 to 2 s, 4 to 8 s, 16 to 32 s, … | the same, but they wait altogether if their memory is all that it lacks: the turn is *strict* |
 //! | 2 to 4 s, 8 to 16 s, 32 to 64 s, … | pass whenever they fit: the turn is *open* |
 //!
-//! A strict turn begins again whenever the request lacks fewer bytes than ever before, since that shows that the remedy
-//! works. For a request with a raised priority, the first strict turn takes all of the first 8 seconds.
+//! A strict turn begins again whenever the request lacks fewer bytes than ever before, since that
+//! shows that the remedy works. For a request with a raised priority, the first strict turn takes
+//! all of the first 8 seconds.
 //!
-//! If a request is served in an open turn, the next request's first second is open too. So a program that depends on
-//! open turns has to wait for one only once, and not for each request.
+//! If a request is served in an open turn, the next request's first second is open too. So a
+//! program that depends on open turns has to wait for one only once, and not for each request.
 
 use std::collections::BTreeMap;
 
 use super::{Supply, Ticket, WaitQueue};
 use crate::accounting::ledger::NodeId;
 
-/// How long the first request waits before the queue first changes the rule for passing it. Later turns double in
-/// length. A woken future also has this long to be polled, before other requests pass it.
+/// How long the first request waits before the queue first changes the rule for passing it. Later
+/// turns double in length. A woken future also has this long to be polled, before other requests
+/// pass it.
 pub(crate) const TURN_NS: u64 = 1_000_000_000;
-/// After this time, neither holding back other requests nor letting them pass has helped, and the wait is reported as a
-/// standstill.
+/// After this time, neither holding back other requests nor letting them pass has helped, and the
+/// wait is reported as a standstill.
 pub(crate) const STANDSTILL_NS: u64 = 8 * TURN_NS;
 
 /// When a request may pass the requests of other lines.
@@ -41,21 +43,24 @@ pub(super) enum PassingRule {
 pub(super) struct Turns {
     now_ns: u64,
     of_budget: BTreeMap<NodeId, Turn>,
-    /// The futures that were woken and not polled since, each with the time at which a review first noticed that.
+    /// The futures that were woken and not polled since, each with the time at which a review first
+    /// noticed that.
     pub(super) unpolled: BTreeMap<Ticket, Option<u64>>,
-    /// The time of the last review that found a waiting request or a new arrival, and the number of arrivals at that
-    /// time.
+    /// The time of the last review that found a waiting request or a new arrival, and the number of
+    /// arrivals at that time.
     active: Option<(u64, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Turn {
-    /// The first request at this budget, and the time since which it has been first. If it gives up, the next request
-    /// inherits that time. Otherwise a request that is repeated after a timeout would never get a turn.
+    /// The first request at this budget, and the time since which it has been first. If it gives
+    /// up, the next request inherits that time. Otherwise a request that is repeated after a
+    /// timeout would never get a turn.
     first: Option<(Ticket, u64)>,
     age_ns: u64,
     begins_open: bool,
-    /// Whether this budget, and not a budget above it, is the one that lacks room for the first request.
+    /// Whether this budget, and not a budget above it, is the one that lacks room for the first
+    /// request.
     is_its_stop: bool,
     /// Whether the first request would fit if the other lines held nothing.
     is_crowded_out: bool,
@@ -72,14 +77,15 @@ pub(crate) struct FirstWaiter {
 }
 
 impl FirstWaiter {
-    /// Whether the wait is long enough to count as a standstill, and is now in one of the periods that are never
-    /// strict.
+    /// Whether the wait is long enough to count as a standstill, and is now in one of the periods
+    /// that are never strict.
     pub(crate) fn is_open_standstill(self) -> bool {
         self.age_ns >= STANDSTILL_NS && period(self.age_ns).is_some_and(|period| period % 2 == 1)
     }
 }
 
-/// Numbers the periods of a wait: `None` in the first second, 0 from 1 to 2 seconds, 1 from 2 to 4 seconds, and so on.
+/// Numbers the periods of a wait: `None` in the first second, 0 from 1 to 2 seconds, 1 from 2 to 4
+/// seconds, and so on.
 fn period(age_ns: u64) -> Option<u32> {
     (age_ns / TURN_NS).checked_ilog2()
 }
@@ -94,8 +100,8 @@ impl Turn {
         }
     }
 
-    /// If the current turn is strict, which means that other lines may not pass the first request, returns how long
-    /// that request had waited when the turn began.
+    /// If the current turn is strict, which means that other lines may not pass the first request,
+    /// returns how long that request had waited when the turn began.
     fn strict_from_ns(&self) -> Option<u64> {
         let (first, _) = self.first.filter(|_| self.is_crowded_out)?;
         if first.priority.0 > 0 && self.age_ns < STANDSTILL_NS {
@@ -104,8 +110,8 @@ impl Turn {
         period(self.age_ns).filter(|period| period % 2 == 0).map(|period| TURN_NS << period)
     }
 
-    /// Records how many bytes the first request lacks. A new minimum restarts a strict turn, and the result is then the
-    /// age at which that turn began.
+    /// Records how many bytes the first request lacks. A new minimum restarts a strict turn, and
+    /// the result is then the age at which that turn began.
     fn note_lacking(&mut self, bytes: u64) -> Option<u64> {
         let before = self.least_lacking_bytes.unwrap_or(bytes);
         self.least_lacking_bytes = Some(before.min(bytes));
@@ -134,8 +140,8 @@ impl Turns {
 }
 
 impl<W> WaitQueue<W> {
-    /// Advances the time, and returns the budgets at which a new turn begins. The caller then wakes all futures that
-    /// wait for a buffer, to find out whether they are still being polled.
+    /// Advances the time, and returns the budgets at which a new turn begins. The caller then wakes
+    /// all futures that wait for a buffer, to find out whether they are still being polled.
     pub(crate) fn review(&mut self, now_ns: u64, supply: Supply<'_>) -> Vec<FirstWaiter> {
         self.note_time(now_ns);
         let plan = self.plan(supply);
@@ -178,8 +184,8 @@ impl<W> WaitQueue<W> {
         changed
     }
 
-    /// Gives new waiters a timestamp, and sets aside the futures that are not being polled. After a second without any
-    /// request, it resets all turns.
+    /// Gives new waiters a timestamp, and sets aside the futures that are not being polled. After a
+    /// second without any request, it resets all turns.
     fn note_time(&mut self, now_ns: u64) {
         self.turns.now_ns = now_ns;
         for waiter in self.waiters.values_mut() {
@@ -217,7 +223,8 @@ impl<W> WaitQueue<W> {
         Some(FirstWaiter { node, first, age_ns: turn.age_ns })
     }
 
-    /// Finds a budget whose queue has not moved for `timeout_ns`, and whose first request has itself waited that long.
+    /// Finds a budget whose queue has not moved for `timeout_ns`, and whose first request has
+    /// itself waited that long.
     pub(crate) fn stalled_for(&self, timeout_ns: u64) -> Option<FirstWaiter> {
         let mut all = self.turns.of_budget.keys().filter_map(|&node| self.first_waiter(node));
         all.find(|it| it.age_ns.min(self.waited_ns(it.first)) >= timeout_ns)

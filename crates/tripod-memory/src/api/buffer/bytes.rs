@@ -9,13 +9,13 @@ use ::bytes::{BufMut, Bytes};
 use super::Buffer;
 
 impl Buffer {
-    /// Converts a part of the buffer into `Bytes`. The part is copied only if it would otherwise keep too much memory
-    /// alive for its length.
+    /// Converts a part of the buffer into `Bytes`. The part is copied only if it would otherwise
+    /// keep too much memory alive for its length.
     ///
-    /// A slice of `Bytes` keeps the whole buffer alive, so 16 bytes can keep a megabyte out of its pool. Here, each
-    /// byte of the result may keep at most `held_bytes_max` bytes of this buffer. A smaller part is copied, and the
-    /// buffer is returned at once. With 1 it copies unless the part is the whole capacity, and with `usize::MAX` it
-    /// never copies.
+    /// A slice of `Bytes` keeps the whole buffer alive, so 16 bytes can keep a megabyte out of its
+    /// pool. Here, each byte of the result may keep at most `held_bytes_max` bytes of this buffer.
+    /// A smaller part is copied, and the buffer is returned at once. With 1 it copies unless the
+    /// part is the whole capacity, and with `usize::MAX` it never copies.
     ///
     /// Copies come from the global allocator and are not charged to a budget.
     ///
@@ -47,9 +47,11 @@ impl Buffer {
     }
 }
 
-/// Converts the visible bytes without a copy. Dropping the last clone returns the buffer to its pool.
+/// Converts the visible bytes without a copy. Dropping the last clone returns the buffer to its
+/// pool.
 ///
-/// Costs one small allocation. A slice of the `Bytes` keeps the whole buffer; see [`Buffer::slice_or_copy`].
+/// Costs one small allocation. A slice of the `Bytes` keeps the whole buffer; see
+/// [`Buffer::slice_or_copy`].
 ///
 /// # Examples
 /// ```
@@ -72,8 +74,8 @@ impl From<Buffer> for Bytes {
 
 /// Appends after the visible bytes, up to the capacity.
 ///
-/// As with a slice, the `put` methods panic if there is not enough room; [`remaining_mut`](BufMut::remaining_mut)
-/// returns how much there is.
+/// As with a slice, the `put` methods panic if there is not enough room;
+/// [`remaining_mut`](BufMut::remaining_mut) returns how much there is.
 // SAFETY: `chunk_mut` returns the room after the visible bytes, which only `advance_mut` changes.
 unsafe impl BufMut for Buffer {
     fn remaining_mut(&self) -> usize {

@@ -1,7 +1,8 @@
 //! Appending to a buffer from readers and through [`Write`].
 //!
-//! Data is appended after the visible bytes, directly in the buffer's memory, up to the capacity. Nothing is
-//! allocated or moved. Reading needs no code here: a slice implements `Read`, and a `Cursor` keeps a position.
+//! Data is appended after the visible bytes, directly in the buffer's memory, up to the capacity.
+//! Nothing is allocated or moved. Reading needs no code here: a slice implements `Read`, and a
+//! `Cursor` keeps a position.
 
 use std::io::{self, Read, Write};
 
@@ -10,8 +11,9 @@ use super::Buffer;
 impl Buffer {
     /// Reads once from `reader` and appends the data; returns how many bytes were added.
     ///
-    /// 0 means that the reader is at its end or the buffer is full; [`spare_capacity`](Self::spare_capacity) tells
-    /// which. The equivalent with tokio is `AsyncReadExt::read_buf(&mut buffer)`.
+    /// 0 means that the reader is at its end or the buffer is full;
+    /// [`spare_capacity`](Self::spare_capacity) tells which. The equivalent with tokio is
+    /// `AsyncReadExt::read_buf(&mut buffer)`.
     ///
     /// # Errors
     /// The reader's error. The visible bytes are then unchanged.
@@ -61,8 +63,8 @@ impl Buffer {
     }
 }
 
-/// Appends up to the capacity. Like a full slice, a full buffer accepts 0 bytes, so `write_all` fails with
-/// [`WriteZero`](io::ErrorKind::WriteZero).
+/// Appends up to the capacity. Like a full slice, a full buffer accepts 0 bytes, so `write_all`
+/// fails with [`WriteZero`](io::ErrorKind::WriteZero).
 ///
 /// # Examples
 /// ```

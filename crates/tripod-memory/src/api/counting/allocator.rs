@@ -1,8 +1,8 @@
 //! The allocator, and the tag behind each allocation.
 //!
-//! A tag is written when memory is allocated or resized. It is read when the memory is resized or freed, which only the
-//! memory's owner does. Because the tag comes after the contents, it needs no padding, and it mostly fits into the
-//! bytes that the inner allocator adds by rounding.
+//! A tag is written when memory is allocated or resized. It is read when the memory is resized or
+//! freed, which only the memory's owner does. Because the tag comes after the contents, it needs no
+//! padding, and it mostly fits into the bytes that the inner allocator adds by rounding.
 #![allow(unsafe_code, reason = "an allocator hands out raw memory and keeps a tag behind it")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -12,15 +12,17 @@ use super::tag::{TAG_BYTES, size_with_tag};
 use super::thread;
 
 /// A global allocator that counts the heap of each task of a scheduler, and of each
-/// [`AllocationAccount`](crate::AllocationAccount). It wraps another allocator, by default [`System`].
+/// [`AllocationAccount`](crate::AllocationAccount). It wraps another allocator, by default
+/// [`System`].
 ///
-/// Each allocation costs 4 more bytes and a few instructions. Within an `AllocationAccount` it also costs two atomic
-/// additions. No allocation fails or waits because of a budget. There is one case of waiting: a service or a batch is beyond its budget
-/// and at the limit of its control group, where the kernel would kill it. A thread outside the runtime may then wait for
-/// other threads to free memory, unless the scheduler's `allocator_brake` is off.
+/// Each allocation costs 4 more bytes and a few instructions. Within an `AllocationAccount` it also
+/// costs two atomic additions. No allocation fails or waits because of a budget. There is one case
+/// of waiting: a service or a batch is beyond its budget and at the limit of its control group,
+/// where the kernel would kill it. A thread outside the runtime may then wait for other threads to
+/// free memory, unless the scheduler's `allocator_brake` is off.
 ///
-/// Under Miri the allocator needs Tree Borrows (`-Zmiri-tree-borrows`). It reads its 4 extra bytes through the pointer
-/// of a `Box`, which Stacked Borrows forbids.
+/// Under Miri the allocator needs Tree Borrows (`-Zmiri-tree-borrows`). It reads its 4 extra bytes
+/// through the pointer of a `Box`, which Stacked Borrows forbids.
 ///
 /// # Examples
 /// ```standalone_crate
@@ -88,8 +90,8 @@ impl<A> CountingAllocator<A> {
     }
 }
 
-/// Returns the layout for `size` bytes plus a tag, with the alignment of `layout`; `None` if that is too large for an
-/// allocation.
+/// Returns the layout for `size` bytes plus a tag, with the alignment of `layout`; `None` if that
+/// is too large for an allocation.
 #[inline]
 fn with_tag(size: usize, layout: Layout) -> Option<Layout> {
     let size = size_with_tag(size, layout.align())?;
@@ -120,12 +122,13 @@ unsafe fn tagged(memory: *mut u8, size: usize, count: impl FnOnce() -> u32) -> *
     memory
 }
 
-/// Returns the same address as a pointer that may access the whole allocation of the inner allocator, including the
-/// tag.
+/// Returns the same address as a pointer that may access the whole allocation of the inner
+/// allocator, including the tag.
 ///
-/// The compiler assumes that a pointer from the global allocator is valid only for the requested bytes. If it sees an
-/// allocation and its release in one function, it treats reading the tag as impossible, and removes all code that
-/// follows. It cannot see through assembly, which unlike `black_box` keeps the pointer in a register.
+/// The compiler assumes that a pointer from the global allocator is valid only for the requested
+/// bytes. If it sees an allocation and its release in one function, it treats reading the tag as
+/// impossible, and removes all code that follows. It cannot see through assembly, which unlike
+/// `black_box` keeps the pointer in a register.
 #[inline]
 fn whole(contents: *mut u8) -> *mut u8 {
     cfg_select! {
@@ -148,10 +151,12 @@ unsafe fn read_tag(memory: *mut u8, size: usize) -> u32 {
 }
 
 impl<A: GlobalAlloc> CountingAllocator<A> {
-    /// Like `realloc` of the allocator below, and gives the pages of the old block back to the system.
+    /// Like `realloc` of the allocator below, and gives the pages of the old block back to the
+    /// system.
     ///
     /// # Safety
-    /// `below` has returned `memory` for the layout `old`. `new` is larger, and has the same alignment.
+    /// `below` has returned `memory` for the layout `old`. `new` is larger, and has the same
+    /// alignment.
     #[cold]
     pub(super) unsafe fn move_and_discard(
         &self,
@@ -173,8 +178,9 @@ impl<A: GlobalAlloc> CountingAllocator<A> {
     }
 }
 
-// SAFETY: memory comes from `below` with the same alignment and a larger size, and is returned to it with that layout.
-// Counting does not panic, and allocates and frees nothing while it holds a lock.
+// SAFETY: memory comes from `below` with the same alignment and a larger size, and is returned to
+// it with that layout. Counting does not panic, and allocates and frees nothing while it holds a
+// lock.
 unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -220,8 +226,8 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
         let tag = unsafe { read_tag(memory, layout.size()) };
         // SAFETY: the caller passes the layout of the allocation.
         let outer = unsafe { allocated(layout) };
-        // SAFETY: `below` returned this memory for this layout. The new size includes the tag, so it is not zero, and is
-        // a valid layout with the same alignment.
+        // SAFETY: `below` returned this memory for this layout. The new size includes the tag, so
+        // it is not zero, and is a valid layout with the same alignment.
         let moved = unsafe {
             match super::pages::is_discarded_on_growth(layout.size(), new_size) {
                 true => self.move_and_discard(memory, outer, new_outer),

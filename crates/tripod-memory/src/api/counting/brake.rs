@@ -1,12 +1,13 @@
 //! Holds back the threads of a service or a batch just before the kernel would kill it.
 //!
-//! A task that outgrows its forecast is paused at its next `await`. A job in `spawn_blocking` has no `await`. Its
-//! forecast can also be wrong or gone: the route is new, this job is larger than all before, or the client has left.
-//! The only place to stop such a job is the allocator, after the job has got a block and before it touches the pages.
-//! The [`rule`] decides how long it waits. No thread waits while the heap is within the budget.
+//! A task that outgrows its forecast is paused at its next `await`. A job in `spawn_blocking` has
+//! no `await`. Its forecast can also be wrong or gone: the route is new, this job is larger than
+//! all before, or the client has left. The only place to stop such a job is the allocator, after
+//! the job has got a block and before it touches the pages. The [`rule`] decides how long it waits.
+//! No thread waits while the heap is within the budget.
 //!
-//! This runs within the global allocator, so it allocates nothing. The atomics here synchronise no other memory, so all
-//! accesses are Relaxed.
+//! This runs within the global allocator, so it allocates nothing. The atomics here synchronise no
+//! other memory, so all accesses are Relaxed.
 
 mod rule;
 
@@ -30,8 +31,8 @@ static BUDGET_BYTES: AtomicU64 = AtomicU64::new(0);
 static BUFFER_BYTES: AtomicU64 = AtomicU64::new(0);
 /// The resident bytes minus the counted bytes. It is negative if allocated blocks stay untouched.
 static ERROR_BYTES: AtomicI64 = AtomicI64::new(0);
-/// The number of waiting threads. `WAITING_BYTES` is the size of their new blocks, which are counted but not touched
-/// yet.
+/// The number of waiting threads. `WAITING_BYTES` is the size of their new blocks, which are
+/// counted but not touched yet.
 static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
 static WAITING_BYTES: AtomicU64 = AtomicU64::new(0);
 static JOBS: AtomicU64 = AtomicU64::new(0);
@@ -78,8 +79,9 @@ fn error_for(resident_bytes: u64) -> i64 {
     resident_bytes.cast_signed() - counted_bytes().cast_signed()
 }
 
-/// Corrects the estimate of the process's resident memory, given that `bytes` are really resident. Bytes beyond the
-/// counted heap are believed only if `is_trimmed`, that is, after the allocator has returned its free pages.
+/// Corrects the estimate of the process's resident memory, given that `bytes` are really resident.
+/// Bytes beyond the counted heap are believed only if `is_trimmed`, that is, after the allocator
+/// has returned its free pages.
 pub(super) fn note_resident(bytes: u64, is_trimmed: bool) {
     let error = error_for(bytes);
     if is_trimmed && error > 0 {
@@ -90,7 +92,8 @@ pub(super) fn note_resident(bytes: u64, is_trimmed: bool) {
 }
 
 /// Called after this thread's heap has changed by `bytes`. A thread with a large heap counts as
-/// running a *job*, and may be made to wait; this begins or ends that job. The change is already in the process's sum.
+/// running a *job*, and may be made to wait; this begins or ends that job. The change is already in
+/// the process's sum.
 #[inline]
 pub(super) fn note_change(bytes: i64) {
     // A thread that runs async code never begins a job.
@@ -118,7 +121,8 @@ pub(super) fn note_end_of_thread() {
     note_change(0);
 }
 
-/// Identifies the calling thread by the address of a thread-local, because `std::thread::current` may allocate.
+/// Identifies the calling thread by the address of a thread-local, because `std::thread::current`
+/// may allocate.
 fn own_thread() -> usize {
     JOB_BYTES.with(|local| std::ptr::from_ref(local).addr())
 }
@@ -154,8 +158,8 @@ fn try_to_pass(bytes: u64, began: Instant) -> bool {
         own_resident_bytes().inspect(|bytes| ERROR_BYTES.store(error_for(*bytes), Relaxed));
     }
     let job = Job { thread: own_thread(), held_bytes: JOB_BYTES.get().saturating_sub(bytes) };
-    // Waiting can never make room for a block that is larger than the mark. So assume that its owner will not touch all
-    // of it.
+    // Waiting can never make room for a block that is larger than the mark. So assume that its
+    // owner will not touch all of it.
     let passes = bytes > room.mark_bytes
         || fits_budget(bytes)
         || brake.lets_pass(job, expected_bytes() + bytes, room, now);

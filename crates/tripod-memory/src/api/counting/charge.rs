@@ -1,8 +1,8 @@
 //! Charges the bytes of an allocation account to a budget.
 //!
-//! An allocator cannot wait, so the memory of an account is charged afterwards: each collection adjusts a reservation
-//! to the bytes of the account. Bytes that do not fit are not reserved, so the budget is never exceeded, but they are
-//! reported.
+//! An allocator cannot wait, so the memory of an account is charged afterwards: each collection
+//! adjusts a reservation to the bytes of the account. Bytes that do not fit are not reserved, so
+//! the budget is never exceeded, but they are reported.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,11 +15,13 @@ use crate::engine::collector;
 use crate::engine::housekeeping::ChargedAccount;
 use crate::sync::try_lock::TryLock;
 
-/// How many times to try growing the reservation; bytes that still do not fit stay uncharged until the next collection.
-/// One attempt is not enough, because the free room may change between two attempts.
+/// How many times to try growing the reservation; bytes that still do not fit stay uncharged until
+/// the next collection. One attempt is not enough, because the free room may change between two
+/// attempts.
 const ATTEMPTS: usize = 4;
 
-/// Keeps the bytes of an [`AllocationAccount`] reserved until it is dropped; comes from [`Budget::follow`].
+/// Keeps the bytes of an [`AllocationAccount`] reserved until it is dropped; comes from
+/// [`Budget::follow`].
 ///
 /// # Examples
 /// ```
@@ -46,14 +48,15 @@ pub(crate) struct Followed {
 }
 
 impl Budget {
-    /// Reserves the bytes that are allocated under `account`, as far as this budget and those above have room, and
-    /// adjusts the reservation at every collection.
+    /// Reserves the bytes that are allocated under `account`, as far as this budget and those above
+    /// have room, and adjusts the reservation at every collection.
     ///
-    /// So memory that a [`CountingAllocator`](crate::CountingAllocator) counts shares a budget with buffers and
-    /// reservations. It is charged with a delay: the account may exceed the reservation until the next collection,
-    /// which is about a second later with background collection. [`AccountCharge::uncharged_bytes`] and
-    /// [`MemoryStats::uncharged_bytes`](crate::MemoryStats::uncharged_bytes) report bytes that did not fit. An
-    /// account that is followed twice is reserved twice.
+    /// So memory that a [`CountingAllocator`](crate::CountingAllocator) counts shares a budget with
+    /// buffers and reservations. It is charged with a delay: the account may exceed the reservation
+    /// until the next collection, which is about a second later with background collection.
+    /// [`AccountCharge::uncharged_bytes`] and
+    /// [`MemoryStats::uncharged_bytes`](crate::MemoryStats::uncharged_bytes) report bytes that did
+    /// not fit. An account that is followed twice is reserved twice.
     ///
     /// # Examples
     /// ```standalone_crate

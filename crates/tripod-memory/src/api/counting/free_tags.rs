@@ -1,8 +1,8 @@
 //! The tags of accounts that have ended and hold no memory, for reuse.
 //!
-//! Each thread keeps a list of its own, and exchanges tags with the common list in batches. The lists are linked through a
-//! table, because the allocator frees accounts and must not allocate. A link is written only by the owner of its list, so the
-//! accesses are Relaxed.
+//! Each thread keeps a list of its own, and exchanges tags with the common list in batches. The
+//! lists are linked through a table, because the allocator frees accounts and must not allocate. A
+//! link is written only by the owner of its list, so the accesses are Relaxed.
 
 use std::cell::Cell;
 use std::sync::atomic::AtomicU32;

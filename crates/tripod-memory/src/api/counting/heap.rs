@@ -1,9 +1,11 @@
 //! The heap of tasks, for `tripod-scheduler`. It is not a stable interface.
 //!
-//! Each attempt of a task has a [`HeapAccount`]. An account that has ended stays in the table until its last byte is freed.
-//! A [`HeapLoad`] adds up all accounts of a scheduler, and the heap outside of them.
+//! Each attempt of a task has a [`HeapAccount`]. An account that has ended stays in the table until
+//! its last byte is freed. A [`HeapLoad`] adds up all accounts of a scheduler, and the heap outside
+//! of them.
 //!
-//! The allocator takes the lock of an account. So nothing may be allocated or freed while such a lock is held.
+//! The allocator takes the lock of an account. So nothing may be allocated or freed while such a
+//! lock is held.
 
 mod load;
 mod room;
@@ -24,8 +26,8 @@ use super::tally::not_negative;
 pub use super::thread::take_padded_sizes;
 use super::{UNCOUNTED, free_tags, thread};
 
-/// The granularity of the heap's figures. A thread reports its allocations once they add up to this many bytes, and the
-/// sums that count against a budget are rounded down to multiples of it.
+/// The granularity of the heap's figures. A thread reports its allocations once they add up to this
+/// many bytes, and the sums that count against a budget are rounded down to multiples of it.
 pub const STEP_BYTES: u64 = 64 << 10;
 
 static ACCOUNTS: ChunkedArray<Slot> = ChunkedArray::new();
@@ -42,8 +44,8 @@ struct Slot(Mutex<Account>);
 
 #[derive(Default)]
 struct Account {
-    /// The allocated bytes. This is negative while another thread has freed memory that the task's own thread has not
-    /// reported yet.
+    /// The allocated bytes. This is negative while another thread has freed memory that the task's
+    /// own thread has not reported yet.
     bytes: i64,
     peak_bytes: i64,
     /// The bytes that a reservation in the budget has already paid for.
@@ -55,8 +57,8 @@ struct Account {
     consumed_bytes: u64,
     /// How many [`HeapAccount`]s exist for this entry.
     handles: u32,
-    /// The total to which the account's bytes are added. A free slot keeps its total, because the next account usually has the
-    /// same one, whose reference count all threads share.
+    /// The total to which the account's bytes are added. A free slot keeps its total, because the
+    /// next account usually has the same one, whose reference count all threads share.
     total: Option<Arc<HeapTotal>>,
 }
 
@@ -80,8 +82,8 @@ fn change(tag: u32, edit: impl FnOnce(&mut Account)) {
     }
 }
 
-/// Adds `bytes` to an account. `high_bytes` is the highest that the change was in between, which counts for the peak.
-/// Returns that peak.
+/// Adds `bytes` to an account. `high_bytes` is the highest that the change was in between, which
+/// counts for the peak. Returns that peak.
 #[inline]
 pub(super) fn add(tag: u32, bytes: i64, high_bytes: i64) -> i64 {
     if tag == UNCOUNTED {
@@ -101,7 +103,8 @@ pub(super) fn add(tag: u32, bytes: i64, high_bytes: i64) -> i64 {
     peak_bytes
 }
 
-/// Subtracts memory that was freed by other code than the account's own task. Such memory is *consumed*.
+/// Subtracts memory that was freed by other code than the account's own task. Such memory is
+/// *consumed*.
 pub(super) fn consume(tag: u32, bytes: i64) {
     if tag == UNCOUNTED {
         return super::outside::add(-bytes);
@@ -206,8 +209,8 @@ impl HeapAccount {
         thread::within_task(self.0, code)
     }
 
-    /// Like [`count`](Self::count), and also returns the account's peak if `code` may have raised it. That saves the lock of
-    /// [`usage`](Self::usage).
+    /// Like [`count`](Self::count), and also returns the account's peak if `code` may have raised
+    /// it. That saves the lock of [`usage`](Self::usage).
     #[inline]
     pub fn count_with_peak<R>(&self, code: impl FnOnce() -> R) -> (R, u64) {
         let (result, peak_bytes) = thread::peak_within_task(self.0, code);
@@ -229,7 +232,8 @@ impl HeapAccount {
         change(self.0, |account| account.stage_peak_bytes = account.bytes);
     }
 
-    /// Returns the account's figures. They may lack up to [`STEP_BYTES`] that each other thread has not reported yet.
+    /// Returns the account's figures. They may lack up to [`STEP_BYTES`] that each other thread has
+    /// not reported yet.
     pub fn usage(&self) -> HeapUsage {
         thread::flush();
         let account = lock(&ACCOUNTS.get_or_add(self.0).0);
@@ -260,8 +264,8 @@ impl Drop for HeapAccount {
     }
 }
 
-/// The bytes of several accounts, such as all tasks of one kind. The sums synchronise no other memory, so all accesses
-/// are Relaxed.
+/// The bytes of several accounts, such as all tasks of one kind. The sums synchronise no other
+/// memory, so all accesses are Relaxed.
 #[derive(Debug, Default)]
 pub struct HeapTotal {
     bytes: Sum,
@@ -303,14 +307,15 @@ impl HeapTotal {
         not_negative(self.common.unallocated_bytes.load(Ordering::Relaxed))
     }
 
-    /// The bytes that all accounts of the scheduler have allocated beyond their reservations, rounded down to whole
-    /// steps.
+    /// The bytes that all accounts of the scheduler have allocated beyond their reservations,
+    /// rounded down to whole steps.
     pub fn excess_bytes(&self) -> u64 {
         thread::flush();
         self.common.excess_bytes.bytes() / STEP_BYTES * STEP_BYTES
     }
 
-    /// How many bytes of the scheduler's accounts were freed so far by other code than the task that allocated them.
+    /// How many bytes of the scheduler's accounts were freed so far by other code than the task
+    /// that allocated them.
     pub fn consumed_bytes(&self) -> u64 {
         self.common.consumed_bytes.bytes()
     }

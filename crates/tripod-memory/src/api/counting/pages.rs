@@ -1,15 +1,17 @@
 //! Makes the inner allocator return its free pages just before the kernel would kill the process.
 //!
-//! Free pages are worth keeping, since new ones cost page faults. But the allocator sometimes fails to reuse them, for
-//! instance when another thread has freed them. Only the kernel knows how much is resident, so a thread whose heap
-//! grows asks the kernel now and then.
+//! Free pages are worth keeping, since new ones cost page faults. But the allocator sometimes fails
+//! to reuse them, for instance when another thread has freed them. Only the kernel knows how much
+//! is resident, so a thread whose heap grows asks the kernel now and then.
 //!
-//! A trim is not enough for mimalloc. Each thread has pages of up to 4 MiB that only this thread can return, and only when they
-//! are empty: 32 threads keep some 80 MiB. So after a trim near the limit, freeing becomes *eager* until the process has shrunk. The pages of a
-//! large block then go back when the block is freed or moved, and each thread returns its empty pages after a poll.
+//! A trim is not enough for mimalloc. Each thread has pages of up to 4 MiB that only this thread
+//! can return, and only when they are empty: 32 threads keep some 80 MiB. So after a trim near the
+//! limit, freeing becomes *eager* until the process has shrunk. The pages of a large block then go
+//! back when the block is freed or moved, and each thread returns its empty pages after a poll.
 //!
-//! A trim is not enough for very large blocks either. glibc keeps up to 64 MiB at the end of each thread's arena, where no trim
-//! reaches them. So a block that is large for the container takes its pages back with it, unless the process is far below its limit.
+//! A trim is not enough for very large blocks either. glibc keeps up to 64 MiB at the end of each
+//! thread's arena, where no trim reaches them. So a block that is large for the container takes its
+//! pages back with it, unless the process is far below its limit.
 //!
 //! This runs within the global allocator, so it allocates nothing.
 
@@ -22,23 +24,24 @@ use tripod_os::memory::{is_mimalloc_global, own_resident_bytes, trim_heap, trim_
 
 use super::brake;
 
-/// The resident size is read from the kernel whenever the heap has grown by `MARK_BYTES`, the limit on resident memory,
-/// divided by this number.
+/// The resident size is read from the kernel whenever the heap has grown by `MARK_BYTES`, the limit
+/// on resident memory, divided by this number.
 const CHECKS_PER_MARK: u64 = 64;
-/// Freed pages stop going back to the system at once when the resident size falls below `MARK_BYTES`, the limit on
-/// resident memory, divided by this number.
+/// Freed pages stop going back to the system at once when the resident size falls below
+/// `MARK_BYTES`, the limit on resident memory, divided by this number.
 const RELAXED_PARTS: u64 = 4;
-/// The smallest block whose pages are returned when it is freed. A smaller block has too few whole pages to be worth a
-/// system call.
+/// The smallest block whose pages are returned when it is freed. A smaller block has too few whole
+/// pages to be worth a system call.
 const LARGE_BLOCK_BYTES: usize = 16 << 10;
-/// While memory is short (freeing is *eager*), a thread returns its empty pages once it has allocated and freed this
-/// much.
+/// While memory is short (freeing is *eager*), a thread returns its empty pages once it has
+/// allocated and freed this much.
 const TURNOVER_BYTES: u64 = 256 << 10;
 
 /// The *mark*: how many bytes the process may have resident; 0 without a limit.
 static MARK_BYTES: AtomicU64 = AtomicU64::new(0);
 static GROWN_BYTES: AtomicU64 = AtomicU64::new(0);
-/// The lowest resident size since the last trim. Growing threads wait for this lock while another thread trims.
+/// The lowest resident size since the last trim. Growing threads wait for this lock while another
+/// thread trims.
 static LOWEST_BYTES: Mutex<u64> = Mutex::new(0);
 static IS_MIMALLOC: AtomicBool = AtomicBool::new(false);
 static IS_EAGER: AtomicBool = AtomicBool::new(false);
@@ -48,7 +51,8 @@ thread_local! {
     static TURNED_OVER_BYTES: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Sets how many bytes the process may have resident. Unlike the other functions of this module, it allocates.
+/// Sets how many bytes the process may have resident. Unlike the other functions of this module, it
+/// allocates.
 pub(super) fn set_mark(bytes: u64) {
     IS_MIMALLOC.store(is_mimalloc_global(), Relaxed);
     MARK_BYTES.store(bytes, Relaxed);
@@ -71,8 +75,8 @@ pub(super) fn is_discarded_on_free(size: usize) -> bool {
     size >= LARGE_BLOCK_BYTES && (IS_EAGER.load(Relaxed) || is_large_for_container())
 }
 
-/// Whether the pages of a block go back to the system when the block grows to `new_size`. mimalloc moves a block that grows by
-/// more than a quarter in any case, and would keep its old pages.
+/// Whether the pages of a block go back to the system when the block grows to `new_size`. mimalloc
+/// moves a block that grows by more than a quarter in any case, and would keep its old pages.
 #[inline]
 pub(super) fn is_discarded_on_growth(size: usize, new_size: usize) -> bool {
     size >= LARGE_BLOCK_BYTES && new_size > size + size / 4 && IS_EAGER.load(Relaxed)
@@ -82,7 +86,8 @@ pub(super) fn note_turnover(bytes: u64) {
     TURNED_OVER_BYTES.set(TURNED_OVER_BYTES.get().saturating_add(bytes));
 }
 
-/// Returns this thread's empty pages if freeing is eager, because the thread may sleep for a long time after a poll.
+/// Returns this thread's empty pages if freeing is eager, because the thread may sleep for a long
+/// time after a poll.
 #[inline]
 pub(super) fn note_end_of_poll() {
     if IS_EAGER.load(Relaxed) && TURNED_OVER_BYTES.get() >= TURNOVER_BYTES {
@@ -91,8 +96,9 @@ pub(super) fn note_end_of_poll() {
     }
 }
 
-/// Counts `bytes` that were just allocated, and may not be touched yet. After enough growth it reads the resident size,
-/// and makes the allocator return its free pages if the process is about to exceed its limit.
+/// Counts `bytes` that were just allocated, and may not be touched yet. After enough growth it
+/// reads the resident size, and makes the allocator return its free pages if the process is about
+/// to exceed its limit.
 pub(super) fn note_growth(bytes: u64) {
     let mark_bytes = MARK_BYTES.load(Relaxed);
     if mark_bytes == 0

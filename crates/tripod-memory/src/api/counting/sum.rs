@@ -1,8 +1,9 @@
 //! A sum of bytes that every poll of every task changes.
 //!
-//! A thread adds to a cache line that only it writes, and moves the result to the common total once it reaches [`CARRY_BYTES`]. So
-//! the polls of small tasks write nothing that other threads share. Unlike a [`Tally`](super::tally::Tally), a sum has no peak, and
-//! can therefore carry far less often.
+//! A thread adds to a cache line that only it writes, and moves the result to the common total once
+//! it reaches [`CARRY_BYTES`]. So the polls of small tasks write nothing that other threads share.
+//! Unlike a [`Tally`](super::tally::Tally), a sum has no peak, and can therefore carry far less
+//! often.
 //!
 //! The accesses to a sum are Relaxed: no other memory depends on them.
 
@@ -65,7 +66,8 @@ impl Sum<AllLines> {
 }
 
 impl Default for Sum {
-    /// A service has a sum for each route, so this has only as many lines as the processors are likely to need.
+    /// A service has a sum for each route, so this has only as many lines as the processors are
+    /// likely to need.
     fn default() -> Self {
         static LINES: LazyLock<usize> = LazyLock::new(|| {
             std::thread::available_parallelism()
@@ -103,7 +105,8 @@ impl<L: AsRef<[Line]>> Sum<L> {
         not_negative(self.rough_bytes() + pending)
     }
 
-    /// The sum, give or take [`CARRY_BYTES`] for each thread. This reads one cache line, which rarely changes.
+    /// The sum, give or take [`CARRY_BYTES`] for each thread. This reads one cache line, which
+    /// rarely changes.
     #[inline]
     pub(super) fn rough_bytes(&self) -> i64 {
         self.total.0.load(Relaxed)

@@ -4,7 +4,8 @@
 
 pub(crate) const TAG_BYTES: usize = size_of::<u32>();
 
-/// `size` plus a tag; `None` if that is too large for an allocation. `size` and `align` are those of a valid layout.
+/// `size` plus a tag; `None` if that is too large for an allocation. `size` and `align` are those
+/// of a valid layout.
 #[inline]
 pub(crate) const fn size_with_tag(size: usize, align: usize) -> Option<usize> {
     let size = size + TAG_BYTES;

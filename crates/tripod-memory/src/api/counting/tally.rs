@@ -1,12 +1,12 @@
 //! Sums of bytes that many threads update.
 //!
-//! A thread adds to one of [`SHARDS`] cache lines, and moves the result to the common total once it reaches
-//! [`CARRY_BYTES`]. Larger allocations go to the total directly. So the sum of the total and the shards is exact when
-//! no operation is in progress, and the total alone is always close. The peak is updated only when bytes are moved,
-//! so small allocations write no shared memory.
+//! A thread adds to one of [`SHARDS`] cache lines, and moves the result to the common total once it
+//! reaches [`CARRY_BYTES`]. Larger allocations go to the total directly. So the sum of the total
+//! and the shards is exact when no operation is in progress, and the total alone is always close.
+//! The peak is updated only when bytes are moved, so small allocations write no shared memory.
 //!
-//! All accesses are Relaxed: no other memory depends on the counters. Each addition is an atomic read-modify-write,
-//! because several threads may share a shard.
+//! All accesses are Relaxed: no other memory depends on the counters. Each addition is an atomic
+//! read-modify-write, because several threads may share a shard.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
@@ -16,20 +16,22 @@ use tripod_os::own_threads;
 /// How many threads can count on separate cache lines.
 const SHARDS: usize = 16;
 
-/// A shard is a partial sum that one or a few threads update. Once it has changed by about this many bytes, they are
-/// added to the shared total.
+/// A shard is a partial sum that one or a few threads update. Once it has changed by about this
+/// many bytes, they are added to the shared total.
 const CARRY_BYTES: i64 = 4096;
 
 /// The number of allocated bytes and of allocations.
 pub(super) struct Tally {
     /// The allocated bytes, except the small changes that are still pending in the shards.
     total: AtomicI64,
-    /// The highest value of `total` so far. It is updated only when `total` changes, and not for each small allocation.
+    /// The highest value of `total` so far. It is updated only when `total` changes, and not for
+    /// each small allocation.
     peak: AtomicI64,
     shards: [Shard; SHARDS],
 }
 
-/// A partial sum: the changes that one or a few threads have made, and that are not in the shared total yet.
+/// A partial sum: the changes that one or a few threads have made, and that are not in the shared
+/// total yet.
 #[repr(align(128))]
 struct Shard {
     /// Negative if more was freed than allocated.
@@ -85,8 +87,8 @@ impl Tally {
         self.shards.iter().map(|shard| shard.allocations.load(Relaxed)).sum()
     }
 
-    /// Adds `bytes`, which may be negative. Sizes are at most `isize::MAX`, so the callers' conversions to `i64` are
-    /// exact.
+    /// Adds `bytes`, which may be negative. Sizes are at most `isize::MAX`, so the callers'
+    /// conversions to `i64` are exact.
     #[inline]
     fn add(&self, shard: &Shard, bytes: i64) {
         if bytes.abs() >= CARRY_BYTES {
@@ -114,8 +116,8 @@ impl Tally {
     fn add_to_total(&self, shard: &Shard, bytes: i64) {
         let pending = shard.pending.load(Relaxed);
         let before = self.total.fetch_add(bytes, Relaxed);
-        // Reset the shard's high mark: it was reached before this change, so it must not be added to the new total
-        // later.
+        // Reset the shard's high mark: it was reached before this change, so it must not be added
+        // to the new total later.
         let high = shard.high.swap(pending, Relaxed);
         self.peak.fetch_max(before + high.max(pending + bytes), Relaxed);
     }
@@ -126,8 +128,8 @@ impl Tally {
     }
 }
 
-/// Converts a sum to bytes, and treats a negative sum as 0. A sum is negative while a release has been counted but its
-/// allocation has not.
+/// Converts a sum to bytes, and treats a negative sum as 0. A sum is negative while a release has
+/// been counted but its allocation has not.
 pub(super) fn not_negative(bytes: i64) -> u64 {
     u64::try_from(bytes).unwrap_or(0)
 }

@@ -251,7 +251,8 @@ fn failures_of_the_inner_allocator_are_not_counted() {
 #[test]
 fn a_block_that_moves_without_its_pages_keeps_its_contents() {
     let (old, new) = (layout(20_000, 8), layout(40_000, 8));
-    // SAFETY: `System` is the allocator below, each block is used within its layout, and only the moved one is freed.
+    // SAFETY: `System` is the allocator below, each block is used within its layout, and only the
+    // moved one is freed.
     unsafe {
         let memory = System.alloc(old);
         memory.write_bytes(7, old.size());

@@ -1,8 +1,10 @@
-//! The sums of each thread's allocations and releases, which the thread passes on to the accounts in batches.
+//! The sums of each thread's allocations and releases, which the thread passes on to the accounts
+//! in batches.
 //!
-//! A thread keeps two sums: one for the task that it runs, and one for the other account whose memory it freed last.
-//! Each sum is passed on when it reaches [`BATCH_BYTES`], and when the thread begins or ends a poll. The second sum is
-//! never positive, so an account that has ended cannot reach zero while it still has memory.
+//! A thread keeps two sums: one for the task that it runs, and one for the other account whose
+//! memory it freed last. Each sum is passed on when it reaches [`BATCH_BYTES`], and when the thread
+//! begins or ends a poll. The second sum is never positive, so an account that has ended cannot
+//! reach zero while it still has memory.
 
 use std::cell::Cell;
 
@@ -11,23 +13,25 @@ use super::sum::Shard;
 use super::{STATIC, UNCOUNTED, pages, tally_of};
 
 const BATCH_BYTES: i64 = STEP_BYTES as i64;
-/// An allocation counts as at least this many bytes for a task. This is glibc's smallest block, and other allocators
-/// round up too.
+/// An allocation counts as at least this many bytes for a task. This is glibc's smallest block, and
+/// other allocators round up too.
 const BLOCK_BYTES_MIN: usize = 32;
 
-/// A block with at least this alignment is *padded* to cache lines, as data for other threads often is.
+/// A block with at least this alignment is *padded* to cache lines, as data for other threads often
+/// is.
 pub(super) const PADDED_BYTES: usize = 32;
 
 /// A placeholder that no allocation has as its tag.
 const NO_TAG: u32 = u32::MAX;
 
 struct Sums {
-    /// The tag for new allocations: the static account's tag if the thread has entered one, or else the task's tag.
+    /// The tag for new allocations: the static account's tag if the thread has entered one, or else
+    /// the task's tag.
     tag: Cell<u32>,
     static_tag: Cell<u32>,
     task_tag: Cell<u32>,
-    /// The tag whose releases are summed up in `task_bytes`. Normally this is the task's tag. It is [`NO_TAG`] while
-    /// nothing would pass the sums on at the end of the thread.
+    /// The tag whose releases are summed up in `task_bytes`. Normally this is the task's tag. It is
+    /// [`NO_TAG`] while nothing would pass the sums on at the end of the thread.
     summed_tag: Cell<u32>,
     task_bytes: Cell<i64>,
     /// The highest value of `task_bytes` since it was passed on.
@@ -36,7 +40,8 @@ struct Sums {
     other_freed_bytes: Cell<i64>,
     /// The highest peak that the task's account had when this thread passed a sum on to it.
     task_peak_bytes: Cell<i64>,
-    /// The thread's shard in all [sums](super::sum). It is `None` until the thread first changes its task.
+    /// The thread's shard in all [sums](super::sum). It is `None` until the thread first changes
+    /// its task.
     shard: Cell<Option<Shard>>,
 }
 
@@ -75,7 +80,8 @@ thread_local! {
     static PADDED_SIZES: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The bytes that an allocation of `size` counts for a task. Sizes are at most `isize::MAX`, so they fit into an `i64`.
+/// The bytes that an allocation of `size` counts for a task. Sizes are at most `isize::MAX`, so
+/// they fit into an `i64`.
 #[inline]
 fn block_bytes(size: usize) -> i64 {
     size.max(BLOCK_BYTES_MIN) as i64
@@ -103,8 +109,8 @@ pub(super) fn note_padded(size: usize) {
     }
 }
 
-/// The sizes of the blocks padded to cache lines that tasks have allocated on this thread since the last call, as a set of
-/// bits. Each size below 2 KiB has a bit of its own.
+/// The sizes of the blocks padded to cache lines that tasks have allocated on this thread since the
+/// last call, as a set of bits. Each size below 2 KiB has a bit of its own.
 #[inline]
 pub fn take_padded_sizes() -> u64 {
     PADDED_SIZES.take()
@@ -121,8 +127,8 @@ pub(super) fn free(tag: u32, size: usize) {
     });
 }
 
-/// Counts resized memory, and returns its tag. Memory that a task resizes becomes that task's, unless it belongs to a
-/// static account.
+/// Counts resized memory, and returns its tag. Memory that a task resizes becomes that task's,
+/// unless it belongs to a static account.
 #[inline]
 pub(super) fn resize(tag: u32, old_size: usize, new_size: usize) -> u32 {
     let current = SUMS.with(|sums| sums.tag.get());
@@ -149,7 +155,8 @@ fn resize_other(tag: u32, old_size: usize, new_size: usize) {
     }
 }
 
-/// Counts this thread's allocations towards the static account `tag` from now on, and returns the previous tag.
+/// Counts this thread's allocations towards the static account `tag` from now on, and returns the
+/// previous tag.
 pub(super) fn enter_static(tag: u32) -> u32 {
     SUMS.with(|sums| {
         let before = sums.static_tag.replace(tag);
@@ -174,7 +181,8 @@ pub(super) fn within_task<R>(tag: u32, code: impl FnOnce() -> R) -> R {
     code()
 }
 
-/// Like [`within_task`], and also returns the peak of the task's account; 0 if `code` has not changed that account.
+/// Like [`within_task`], and also returns the peak of the task's account; 0 if `code` has not
+/// changed that account.
 #[inline]
 pub(super) fn peak_within_task<R>(tag: u32, code: impl FnOnce() -> R) -> (R, i64) {
     within_task(tag, || {
@@ -232,7 +240,8 @@ fn enter_task(tag: u32) -> u32 {
     })
 }
 
-/// Whether this thread will pass on what it keeps when it ends. False for a thread that is already ending.
+/// Whether this thread will pass on what it keeps when it ends. False for a thread that is already
+/// ending.
 #[inline]
 pub(super) fn flushes_at_exit() -> bool {
     SUMS.with(Sums::flushes_at_exit)
@@ -245,8 +254,8 @@ pub(super) fn flush() {
 }
 
 impl Sums {
-    /// Whether the sums will be passed on when the thread ends. False for a thread that is already ending, which has to
-    /// pass each change on at once.
+    /// Whether the sums will be passed on when the thread ends. False for a thread that is already
+    /// ending, which has to pass each change on at once.
     #[inline]
     fn flushes_at_exit(&self) -> bool {
         self.summed_tag.get() != NO_TAG || self.arrange_flush_at_exit()

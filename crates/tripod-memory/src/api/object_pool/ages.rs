@@ -1,11 +1,12 @@
 //! Tracks how long objects on a stack have been idle, using only the height of the stack.
 //!
-//! If the height of a stack has not been below `h` since some time, then the `h` objects at its bottom have not moved
-//! since then. So objects need no timestamps, and pushing and popping read no clock. Popping records the lowest height
-//! since the last sample. A sample keeps a few *marks*: pairs of a height and the time since which the stack has been
-//! at least that high.
+//! If the height of a stack has not been below `h` since some time, then the `h` objects at its
+//! bottom have not moved since then. So objects need no timestamps, and pushing and popping read no
+//! clock. Popping records the lowest height since the last sample. A sample keeps a few *marks*:
+//! pairs of a height and the time since which the stack has been at least that high.
 //!
-//! Timestamps in each object would need more memory, and a scan of objects without one while the lock is held.
+//! Timestamps in each object would need more memory, and a scan of objects without one while the
+//! lock is held.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -102,7 +103,8 @@ mod tests {
             }
         }
 
-        /// Removes expired objects; asserts that each was idle for the TTL, and checks the longest time.
+        /// Removes expired objects; asserts that each was idle for the TTL, and checks the longest
+        /// time.
         fn collect(&mut self, now: Instant) -> usize {
             let expired = self.ages.sample(now, TTL, self.idle_since.len());
             for _ in 0..expired {
@@ -164,7 +166,8 @@ mod tests {
             ..Default::default()
         })]
 
-        /// `collect` asserts that no object expires early; this also asserts that none expires late.
+        /// `collect` asserts that no object expires early; this also asserts that none expires
+        /// late.
         #[test]
         fn objects_expire_on_time_whatever_is_pushed_and_popped(
             steps in proptest::collection::vec((0_usize..6, 0_usize..6, 0_u64..4), 1..200),
@@ -177,8 +180,8 @@ mod tests {
                 stack.pop(popped);
                 secs += pause;
                 stack.collect(at(start, secs));
-                // An object may be late by the distance between two marks, plus the pauses between the samples before
-                // and after.
+                // An object may be late by the distance between two marks, plus the pauses between
+                // the samples before and after.
                 let late_max = TTL + TTL / MARKS_PER_TTL + Duration::from_secs(3 * 3);
                 for &since in &stack.idle_since {
                     proptest::prop_assert!(at(start, secs) - since <= late_max);

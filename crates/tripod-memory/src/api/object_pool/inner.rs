@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use super::ObjectPoolStats;
 use super::shard::Shard;
 
-/// The most shards (stacks of idle objects, each with its own lock) in a pool. With more processors than this, they
-/// share shards.
+/// The most shards (stacks of idle objects, each with its own lock) in a pool. With more processors
+/// than this, they share shards.
 const SHARDS_MAX: usize = 64;
 
 /// Creates an object.
@@ -19,7 +19,8 @@ pub(crate) type Make<T> = Box<dyn Fn() -> T + Send + Sync>;
 /// Resets a returned object.
 pub(crate) type Reset<T> = Box<dyn Fn(&mut T) + Send + Sync>;
 
-/// The shared state of a pool. The counters are only statistics, so all accesses to them are Relaxed.
+/// The shared state of a pool. The counters are only statistics, so all accesses to them are
+/// Relaxed.
 pub(crate) struct PoolState<T> {
     /// The number of shards is a power of two.
     shards: Box<[Shard<T>]>,
@@ -101,8 +102,8 @@ impl<T> PoolState<T> {
 
     /// Wakes the collector if it sleeps because the pool was empty.
     fn wake_sleeping_collector(&self) {
-        // Pairs with the fence in `needs_collection`: either that call sees the new object, or this one sees that the
-        // collector sleeps.
+        // Pairs with the fence in `needs_collection`: either that call sees the new object, or this
+        // one sees that the collector sleeps.
         fence(Ordering::SeqCst);
         if self.at_rest.load(Ordering::Relaxed)
             && self.at_rest.swap(false, Ordering::Relaxed)
@@ -112,8 +113,8 @@ impl<T> PoolState<T> {
         }
     }
 
-    /// Whether the pool has idle objects or some in use. If not, `wake` is called once when the next object is
-    /// created.
+    /// Whether the pool has idle objects or some in use. If not, `wake` is called once when the
+    /// next object is created.
     pub(crate) fn needs_collection(&self, wake: fn()) -> bool {
         self.wake.get_or_init(|| wake);
         self.at_rest.store(true, Ordering::Relaxed);
@@ -126,7 +127,8 @@ impl<T> PoolState<T> {
         is_watched
     }
 
-    /// Finds the first other shard that has objects, moves half of them to the shard `home`, and takes one of them.
+    /// Finds the first other shard that has objects, moves half of them to the shard `home`, and
+    /// takes one of them.
     #[cold]
     fn take_from_others(&self, home: usize) -> Option<T> {
         let mut moved =
@@ -138,8 +140,8 @@ impl<T> PoolState<T> {
         object
     }
 
-    /// Puts objects that did not fit into the shard `home` into any shard with room, and drops the rest. This happens
-    /// if other objects were returned to `home` during the move.
+    /// Puts objects that did not fit into the shard `home` into any shard with room, and drops the
+    /// rest. This happens if other objects were returned to `home` during the move.
     fn keep_or_drop(&self, home: usize, mut moved: VecDeque<T>) {
         self.from(home).for_each(|shard| shard.keep(&mut moved));
         self.dropped.fetch_add(moved.len() as u64, Ordering::Relaxed);
@@ -168,7 +170,8 @@ impl<T> PoolState<T> {
 
     /// Drops up to `max` objects that have been idle for the time to live, and returns how many.
     pub(crate) fn collect(&self, now: Instant, max: usize) -> usize {
-        // All shards are sampled first, so that objects left over because of `max` do not look younger.
+        // All shards are sampled first, so that objects left over because of `max` do not look
+        // younger.
         self.shards.iter().for_each(|shard| shard.sample(now, self.ttl));
         let mut dropped = 0;
         for shard in &self.shards {
@@ -236,21 +239,22 @@ impl Drop for CountDropped<'_> {
     }
 }
 
-/// The number of shards: one per processor, rounded up to a power of two, but few enough that each has room for an
-/// object.
+/// The number of shards: one per processor, rounded up to a power of two, but few enough that each
+/// has room for an object.
 fn shards_count(processors: usize, idle_max: usize) -> usize {
     let wanted = processors.next_power_of_two().min(SHARDS_MAX);
     let with_room = 1 << idle_max.max(1).ilog2();
     wanted.min(with_room)
 }
 
-/// A number for the calling thread. Numbers are assigned in turn, so that concurrent threads mostly start at
-/// different shards.
+/// A number for the calling thread. Numbers are assigned in turn, so that concurrent threads mostly
+/// start at different shards.
 #[inline]
 pub(crate) fn this_thread() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
-        /// This thread-local has no destructor, so objects can still be returned while their thread ends.
+        /// This thread-local has no destructor, so objects can still be returned while their thread
+        /// ends.
         static NUMBER: Cell<Option<usize>> = const { Cell::new(None) };
     }
     NUMBER.with(|number| {

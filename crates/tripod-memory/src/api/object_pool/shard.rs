@@ -14,8 +14,8 @@ const MOVED_MAX: usize = 16;
 #[repr(align(128))]
 #[derive(Debug)]
 pub(crate) struct Shard<T> {
-    /// The number of objects. It is written only under the lock, and read without it to choose a shard. It may be
-    /// outdated, so readers check again under the lock; Relaxed for that reason.
+    /// The number of objects. It is written only under the lock, and read without it to choose a
+    /// shard. It may be outdated, so readers check again under the lock; Relaxed for that reason.
     len: AtomicUsize,
     room: usize,
     stack: Mutex<Stack<T>>,
@@ -100,7 +100,8 @@ impl<T> Shard<T> {
         Ok(())
     }
 
-    /// Takes one object of `moved` for a caller and keeps the others while there is room; the rest stays in `moved`.
+    /// Takes one object of `moved` for a caller and keeps the others while there is room; the rest
+    /// stays in `moved`.
     pub(crate) fn take_over(&self, moved: &mut VecDeque<T>) -> Option<T> {
         let wanted = moved.pop_back()?;
         let mut stack = self.lock();
@@ -174,7 +175,8 @@ impl<T> Shard<T> {
 
     fn push_locked(&self, stack: &mut Stack<T>, object: T) -> Result<(), T> {
         let has_room = !stack.closed && stack.idle.len() < self.room;
-        // If there is no memory to grow the stack, the object is dropped, and the process continues.
+        // If there is no memory to grow the stack, the object is dropped, and the process
+        // continues.
         if !has_room || stack.idle.try_reserve(1).is_err() {
             return Err(object);
         }

@@ -1,7 +1,7 @@
 //! The depot under loom, with two cells of two slots.
 //!
-//! `xtask/loom` says how to run it. The model with three threads tries two preemptions, as many as are possible
-//! within seconds; the others are complete.
+//! `xtask/loom` says how to run it. The model with three threads tries two preemptions, as many as
+//! are possible within seconds; the others are complete.
 
 use std::num::NonZeroUsize;
 use std::ptr::NonNull;

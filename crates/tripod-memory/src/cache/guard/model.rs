@@ -1,12 +1,13 @@
 //! The guard under loom, alone and with a real cache.
 //!
-//! `xtask/loom` says how to run it. The models with three threads or a whole cache try two or three preemptions, as
-//! many as are possible within seconds; the others are complete.
+//! `xtask/loom` says how to run it. The models with three threads or a whole cache try two or three
+//! preemptions, as many as are possible within seconds; the others are complete.
 //!
-//! The fences come from loom here: a light and a heavy one are both `SeqCst` fences, which matches the effect of
-//! `membarrier`. Each is necessary. Without the light one in `enter`, or without the heavy one,
-//! `a_cache_never_has_two_owners` fails. Without the light one in `leave`, `nothing_that_is_revoked_stays_behind`
-//! fails. Without the one in `is_open`, or without the records of taken items, the models of the fast path fail.
+//! The fences come from loom here: a light and a heavy one are both `SeqCst` fences, which matches
+//! the effect of `membarrier`. Each is necessary. Without the light one in `enter`, or without the
+//! heavy one, `a_cache_never_has_two_owners` fails. Without the light one in `leave`,
+//! `nothing_that_is_revoked_stays_behind` fails. Without the one in `is_open`, or without the
+//! records of taken items, the models of the fast path fail.
 
 use std::num::NonZeroUsize;
 use std::ptr::NonNull;
@@ -44,7 +45,8 @@ impl Guarded {
         self.kept.with_mut(|kept| change(unsafe { &mut *kept }))
     }
 
-    /// Adds one to the thread's own data. If that data is revoked, it adds one to the reclaimed data instead.
+    /// Adds one to the thread's own data. If that data is revoked, it adds one to the reclaimed
+    /// data instead.
     fn add(&self) {
         let must_yield = match self.guard.enter(CREDITS) {
             Ok(()) => {
@@ -119,8 +121,8 @@ fn nothing_that_is_revoked_stays_behind() {
     });
 }
 
-/// The second reclaimer needs another part, so the thread may also enter after reading the flags that the second
-/// reclaimer has stored.
+/// The second reclaimer needs another part, so the thread may also enter after reading the flags
+/// that the second reclaimer has stored.
 #[test]
 fn two_reclaimers_and_the_thread_lose_nothing() {
     for flags in [CREDITS, MAGAZINES] {
@@ -269,8 +271,8 @@ fn a_cache_whose_oldest_are_taken_loses_no_slot_and_doubles_none() {
     check_slots(Some(2));
 }
 
-/// One slot is taken and returned on the fast path while it is reclaimed twice. The thread then takes it from its new
-/// place.
+/// One slot is taken and returned on the fast path while it is reclaimed twice. The thread then
+/// takes it from its new place.
 #[test]
 fn the_newest_buffer_has_one_owner() {
     let mut model = loom::model::Builder::new();

@@ -1,8 +1,8 @@
 //! The heap that schedulers count.
 //!
-//! This heap shows in the figures of budgets, causes memory pressure, and displaces idle memory. But it is not in the
-//! ledger: the heap holds back only tasks. It never holds back a buffer or reservation, which running code may need in
-//! order to finish and free its heap.
+//! This heap shows in the figures of budgets, causes memory pressure, and displaces idle memory.
+//! But it is not in the ledger: the heap holds back only tasks. It never holds back a buffer or
+//! reservation, which running code may need in order to finish and free its heap.
 
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,8 +19,8 @@ type Measure = Box<dyn Fn() -> u64 + Send + Sync>;
 pub(crate) struct CountedHeap {
     /// The scheduler's budget and the budgets above it.
     path: Vec<BudgetOnPath>,
-    /// Measures the bytes that the scheduler's tasks have allocated or are expected to allocate, beyond their
-    /// reservations in the ledger.
+    /// Measures the bytes that the scheduler's tasks have allocated or are expected to allocate,
+    /// beyond their reservations in the ledger.
     of_tasks: Measure,
     /// Measures the heap outside of tasks; `None` without a counting allocator.
     outside: Option<fn() -> u64>,
@@ -56,7 +56,8 @@ impl fmt::Debug for CountedHeap {
 }
 
 impl Heaps {
-    /// The heaps that count at `node`. A scheduler's heap counts there if the scheduler's budget is `node` or below it.
+    /// The heaps that count at `node`. A scheduler's heap counts there if the scheduler's budget is
+    /// `node` or below it.
     fn within(&self, node: NodeId) -> Vec<Arc<CountedHeap>> {
         if !self.is_used.load(Relaxed) {
             return Vec::new();
@@ -69,7 +70,8 @@ impl Heaps {
             .collect()
     }
 
-    /// Whether a heap can change without the manager's knowledge, so that it has to be measured at intervals.
+    /// Whether a heap can change without the manager's knowledge, so that it has to be measured at
+    /// intervals.
     pub(super) fn is_any(&self) -> bool {
         self.within(ROOT).iter().any(|heap| heap.outside.is_some())
     }
@@ -82,13 +84,15 @@ impl Heaps {
         self.within(node).iter().map(|heap| (heap.of_tasks)()).sum()
     }
 
-    /// The bytes of heap that count at `node`. The heap outside of tasks counts only once, at the root.
+    /// The bytes of heap that count at `node`. The heap outside of tasks counts only once, at the
+    /// root.
     pub(crate) fn bytes(&self, node: NodeId) -> u64 {
         let outside = self.within(node).first().filter(|_| node == ROOT).and_then(|it| it.outside);
         self.of_tasks(node) + outside.map_or(0, |measure| measure())
     }
 
-    /// Records that `node` uses `used_bytes`, and returns its highest use so far; 0 if no heap counts there.
+    /// Records that `node` uses `used_bytes`, and returns its highest use so far; 0 if no heap
+    /// counts there.
     pub(crate) fn peak(&self, node: NodeId, used_bytes: u64) -> u64 {
         let heaps = self.within(node);
         let steps = heaps.iter().flat_map(|heap| &heap.path).filter(|step| step.node == node);
@@ -132,7 +136,8 @@ impl Engine {
         }
     }
 
-    /// The most bytes by which `node` or a budget above it exceeds its limit when the heap is counted too.
+    /// The most bytes by which `node` or a budget above it exceeds its limit when the heap is
+    /// counted too.
     pub(crate) fn heap_overdraft_bytes(&self, node: NodeId) -> u64 {
         let heaps = self.housekeeping.heaps.within(node);
         let limits = heaps
@@ -142,7 +147,8 @@ impl Engine {
         limits.map(|(step, limit)| self.node_bytes(step).0.saturating_sub(limit)).fold(0, u64::max)
     }
 
-    /// The budgets that lack room for the heap plus the first waiting task, each with the missing bytes.
+    /// The budgets that lack room for the heap plus the first waiting task, each with the missing
+    /// bytes.
     pub(super) fn heap_shortages(&self) -> Vec<(NodeId, u64)> {
         let mut shortages = Vec::new();
         for heap in self.housekeeping.heaps.within(ROOT) {

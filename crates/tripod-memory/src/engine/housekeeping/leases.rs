@@ -14,15 +14,15 @@ use crate::engine::collector;
 pub(crate) use self::table::LeaseRefusal;
 use self::table::LeaseTable;
 
-/// An expired lease may be released up to this much later, so that the background collector handles many leases in one
-/// run.
+/// An expired lease may be released up to this much later, so that the background collector handles
+/// many leases in one run.
 const DELAY_MAX: Duration = Duration::from_millis(20);
 
 /// Identifies a leased buffer; comes from [`MemoryManager::lease`](crate::MemoryManager::lease) and
 /// [`Budget::lease`](crate::Budget::lease).
 ///
-/// An ID does not own the buffer: it can be copied and sent to others. Once the lease has ended, the ID stays invalid,
-/// even if its entry is reused.
+/// An ID does not own the buffer: it can be copied and sent to others. Once the lease has ended,
+/// the ID stays invalid, even if its entry is reused.
 ///
 /// # Examples
 /// ```
@@ -42,13 +42,14 @@ pub struct LeaseId {
     generation: u64,
 }
 
-/// The leases of a manager. Buffers are dropped without the lock, because that takes the engine's lock and wakes
-/// tasks. The lock comes from the standard library even under loom: it only guards a table.
+/// The leases of a manager. Buffers are dropped without the lock, because that takes the engine's
+/// lock and wakes tasks. The lock comes from the standard library even under loom: it only guards a
+/// table.
 #[derive(Debug)]
 pub(crate) struct Leases {
     state: Mutex<LeaseState>,
-    /// The number of buffers that were removed from the table but not yet released; `leaving_bytes` is their capacity.
-    /// These are only statistics, so accesses are Relaxed.
+    /// The number of buffers that were removed from the table but not yet released; `leaving_bytes`
+    /// is their capacity. These are only statistics, so accesses are Relaxed.
     leaving: AtomicU64,
     leaving_bytes: AtomicU64,
 }
@@ -89,9 +90,9 @@ impl Leases {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends expired leases until `is_over` returns true. Calls `end` for each lease before it disappears, and passes
-    /// its buffer unless the buffer is in use. Returns how many leases were ended, and whether no expired lease is
-    /// left.
+    /// Ends expired leases until `is_over` returns true. Calls `end` for each lease before it
+    /// disappears, and passes its buffer unless the buffer is in use. Returns how many leases were
+    /// ended, and whether no expired lease is left.
     pub(crate) fn expire(
         &self,
         now: Instant,
@@ -125,8 +126,8 @@ impl Leases {
         drop(buffers);
     }
 
-    /// Records when the background collector runs next: after `sleep`, or earlier for the first lease that ends.
-    /// Returns the time until then.
+    /// Records when the background collector runs next: after `sleep`, or earlier for the first
+    /// lease that ends. Returns the time until then.
     pub(crate) fn plan(&self, now: Instant, sleep: Option<Duration>) -> Option<Duration> {
         let mut state = self.lock();
         let next = state.table.next_end();

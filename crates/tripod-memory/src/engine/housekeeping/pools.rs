@@ -14,19 +14,21 @@ const OBJECTS_AT_ONCE: usize = 16;
 /// The shortest time between two collections of a pool.
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
 
-/// An object pool as the collector sees it. A vault implements this too, with its keys as the objects.
+/// An object pool as the collector sees it. A vault implements this too, with its keys as the
+/// objects.
 pub(crate) trait Collect: Send + Sync {
-    /// Drops up to `max` objects that have been idle for the time to live, and returns how many; `None` if the pool no
-    /// longer exists.
+    /// Drops up to `max` objects that have been idle for the time to live, and returns how many;
+    /// `None` if the pool no longer exists.
     fn collect(&self, now: Instant, max: usize) -> Option<usize>;
 
-    /// Drops up to `max` idle objects, however young, and returns how many. `None` if the pool no longer exists.
+    /// Drops up to `max` idle objects, however young, and returns how many. `None` if the pool no
+    /// longer exists.
     fn drop_idle(&self, _max: usize) -> Option<usize> {
         Some(0)
     }
 
-    /// How often the pool needs a collection. `None` if it has no idle objects and none in use; then it calls `wake`
-    /// when it creates the next object.
+    /// How often the pool needs a collection. `None` if it has no idle objects and none in use;
+    /// then it calls `wake` when it creates the next object.
     fn interval(&self, wake: fn()) -> Option<Duration>;
 }
 
@@ -58,8 +60,8 @@ impl Pools {
         collector::wake();
     }
 
-    /// Drops expired objects until `is_over` returns true. Returns how many were dropped, and whether no expired object
-    /// is left.
+    /// Drops expired objects until `is_over` returns true. Returns how many were dropped, and
+    /// whether no expired object is left.
     pub(super) fn collect(&self, now: Instant, is_over: &impl Fn() -> bool) -> (u64, bool) {
         let pools = self.lock().clone();
         let mut dropped = 0;
@@ -72,7 +74,8 @@ impl Pools {
                             break;
                         }
                     }
-                    // A destructor has panicked. The other objects of this pool wait for the next collection.
+                    // A destructor has panicked. The other objects of this pool wait for the next
+                    // collection.
                     Some(None) => {
                         dropped += 1;
                         break;
@@ -99,10 +102,11 @@ impl Pools {
         dropped.sum::<usize>() > 0
     }
 
-    /// Calls `collect` and catches a panic. Returns `None` if the pool no longer exists, `Some(None)` after a panic,
-    /// and otherwise the count.
+    /// Calls `collect` and catches a panic. Returns `None` if the pool no longer exists,
+    /// `Some(None)` after a panic, and otherwise the count.
     fn catch_panic(&self, collect: impl FnOnce() -> Option<usize>) -> Option<Option<usize>> {
-        // A pool survives a panic: the object whose destructor panics is gone, and nothing else is affected.
+        // A pool survives a panic: the object whose destructor panics is gone, and nothing else is
+        // affected.
         match catch_unwind(AssertUnwindSafe(collect)) {
             Ok(count) => count.map(Some),
             Err(_) => {

@@ -1,11 +1,12 @@
 //! Calls registered spillers to free memory while requests wait.
 //!
-//! [`Spillers`] holds only [`Weak`] references and skips spillers that no longer exist. Spillers run without a lock, so
-//! they may reserve, release and register, and several threads can call this at once. A spiller is never called while
-//! it is already running: a spiller that needs memory in order to free memory is not called recursively.
+//! [`Spillers`] holds only [`Weak`] references and skips spillers that no longer exist. Spillers
+//! run without a lock, so they may reserve, release and register, and several threads can call this
+//! at once. A spiller is never called while it is already running: a spiller that needs memory in
+//! order to free memory is not called recursively.
 //!
-//! The number of bytes that a spiller reports is only a statistic. Before each call of a spiller, the engine reads from
-//! its ledger how many bytes are still missing.
+//! The number of bytes that a spiller reports is only a statistic. Before each call of a spiller,
+//! the engine reads from its ledger how many bytes are still missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,17 +18,20 @@ use crate::accounting::ledger::NodeId;
 use crate::engine::record::BudgetRecord;
 use crate::sync::try_lock::TryLock;
 
-/// A holder of memory that can free it on request, such as a cache, or a sort that can continue from a file.
+/// A holder of memory that can free it on request, such as a cache, or a sort that can continue
+/// from a file.
 ///
-/// A spiller is registered with [`MemoryManager::register_spiller`](crate::MemoryManager::register_spiller) or
-/// [`Budget::register_spiller`](crate::Budget::register_spiller). It is called while a request waits or a budget is
-/// [overdrawn](crate::Budget::overdraft_bytes), in the background, or by [`collect`](crate::MemoryManager::collect) if
-/// background collection is off. No lock is held. The spillers that hold the most are called first, one at a time,
-/// until nothing is missing or all have been called. While something is missing, they are called again ten times a
-/// second. Requests that do not wait (`acquire`, `try_reserve`) do not call spillers.
+/// A spiller is registered with
+/// [`MemoryManager::register_spiller`](crate::MemoryManager::register_spiller) or
+/// [`Budget::register_spiller`](crate::Budget::register_spiller). It is called while a request
+/// waits or a budget is [overdrawn](crate::Budget::overdraft_bytes), in the background, or by
+/// [`collect`](crate::MemoryManager::collect) if background collection is off. No lock is held. The
+/// spillers that hold the most are called first, one at a time, until nothing is missing or all
+/// have been called. While something is missing, they are called again ten times a second. Requests
+/// that do not wait (`acquire`, `try_reserve`) do not call spillers.
 ///
-/// One thread collects for all managers of the process, so nothing else is collected while a spiller runs. A spiller
-/// that waits for memory itself may wait forever.
+/// One thread collects for all managers of the process, so nothing else is collected while a
+/// spiller runs. A spiller that waits for memory itself may wait forever.
 ///
 /// # Examples
 /// ```
@@ -59,13 +63,14 @@ use crate::sync::try_lock::TryLock;
 /// assert_eq!(cache.spillable_bytes(), 4096);
 /// ```
 pub trait Spill: Send + Sync {
-    /// Returns how many bytes the spiller could free at this moment. If the result is 0, it is not asked to spill.
+    /// Returns how many bytes the spiller could free at this moment. If the result is 0, it is not
+    /// asked to spill.
     ///
     /// This is called often and should be fast.
     fn spillable_bytes(&self) -> u64;
 
-    /// Frees at least `wanted_bytes`, or as much as possible, by dropping buffers and reservations before it returns.
-    /// Returns how many bytes it has freed.
+    /// Frees at least `wanted_bytes`, or as much as possible, by dropping buffers and reservations
+    /// before it returns. Returns how many bytes it has freed.
     ///
     /// A panic is caught and counts as 0 bytes; the next spiller is called.
     fn spill(&self, wanted_bytes: u64) -> u64;
@@ -93,7 +98,8 @@ struct List {
 
 struct RegisteredSpiller {
     spiller: Weak<dyn Spill>,
-    /// The budget to which the spiller's bytes are charged. That budget cannot be removed while this entry exists.
+    /// The budget to which the spiller's bytes are charged. That budget cannot be removed while
+    /// this entry exists.
     node: NodeId,
     _budget: Option<Arc<BudgetRecord>>,
     /// Held while the spiller runs.
@@ -122,12 +128,12 @@ impl Spillers {
         SpillRegistration { shared: Arc::downgrade(&self.shared), id }
     }
 
-    /// Calls spillers one at a time, the largest first, until nothing is missing or each useful one has been called
-    /// once. Returns the sum of the bytes that they report.
+    /// Calls spillers one at a time, the largest first, until nothing is missing or each useful one
+    /// has been called once. Returns the sum of the bytes that they report.
     ///
-    /// Before each choice, `wanted` is called with the sum so far, and returns the shortages that remain, in the order
-    /// in which to relieve them. The spillers' sizes are read again too, since one spiller may change the size of
-    /// another.
+    /// Before each choice, `wanted` is called with the sum so far, and returns the shortages that
+    /// remain, in the order in which to relieve them. The spillers' sizes are read again too, since
+    /// one spiller may change the size of another.
     pub(crate) fn relieve(&self, mut wanted: impl FnMut(u64) -> Vec<SpillRequest>) -> u64 {
         let mut given_back: u64 = 0;
         let mut asked = BTreeSet::new();
@@ -160,7 +166,8 @@ impl Spillers {
     ) -> Option<Candidate> {
         let mut largest: Option<Candidate> = None;
         for (id, entry) in self.shared.entries() {
-            // Skip a spiller that another thread is already calling, because its size is about to change.
+            // Skip a spiller that another thread is already calling, because its size is about to
+            // change.
             if asked.contains(&id) || entry.lock.is_locked() || !is_within(entry.node) {
                 continue;
             }
@@ -226,9 +233,9 @@ pub(crate) struct SpillRequest {
 /// [`MemoryManager::register_spiller`](crate::MemoryManager::register_spiller) and
 /// [`Budget::register_spiller`](crate::Budget::register_spiller).
 ///
-/// The registration keeps neither the spiller nor the memory manager alive, so the spiller itself may hold it. A call
-/// in progress on another thread continues when the registration is dropped. No new call begins afterwards, except for
-/// a spiller that had already been chosen.
+/// The registration keeps neither the spiller nor the memory manager alive, so the spiller itself
+/// may hold it. A call in progress on another thread continues when the registration is dropped. No
+/// new call begins afterwards, except for a spiller that had already been chosen.
 ///
 /// # Examples
 /// ```
@@ -409,7 +416,8 @@ mod tests {
         let _kept = [&bad, &good].map(|holder| fixture.spillers.register((0, None), holder));
         fixture.check(40, 40, &[("bad", 40), ("good", 40)]);
         assert_eq!(fixture.spillers.panics(), 1);
-        // The spiller that panicked is called again the next time, because the cause may have been temporary.
+        // The spiller that panicked is called again the next time, because the cause may have been
+        // temporary.
         let _broken = fixture.spillers.register((0, None), &broken);
         fixture.check(100, 10, &[("bad", 100), ("good", 100)]);
         assert!(fixture.spillers.panics() >= 3);

@@ -32,8 +32,8 @@ fn insert<K: Hash + Eq>(notes: &mut Notes<K>, key: K, note: (CallSite, u64)) {
     }
 }
 
-/// Removes an entry. It also shrinks a mostly empty map, so that the map's memory is not mistaken for memory of the
-/// pools.
+/// Removes an entry. It also shrinks a mostly empty map, so that the map's memory is not mistaken
+/// for memory of the pools.
 fn remove<K: Hash + Eq>(notes: &mut Notes<K>, key: K) {
     notes.remove(&key);
     if notes.capacity() > 64 && notes.len() < notes.capacity() / 8 {
@@ -48,7 +48,8 @@ fn remove<K: Hash + Eq>(notes: &mut Notes<K>, key: K) {
 
 impl LeakTable {
     fn part(&self, slot: usize) -> MutexGuard<'_, Notes<usize>> {
-        // Mix several parts of the address, because slots are at least 16 bytes apart, and often whole pages.
+        // Mix several parts of the address, because slots are at least 16 bytes apart, and often
+        // whole pages.
         lock(&self.buffers[(slot >> 4 ^ slot >> 12 ^ slot >> 21) % PARTS])
     }
 

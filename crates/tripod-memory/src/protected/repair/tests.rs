@@ -32,7 +32,8 @@ fn certify(stripe: &mut Stripe) {
     stripe.checksums = checksums.collect();
 }
 
-/// Damages a stripe of 16 + 2, repairs it, and checks which members were damaged and which still are.
+/// Damages a stripe of 16 + 2, repairs it, and checks which members were damaged and which still
+/// are.
 #[track_caller]
 fn check(damage: impl FnOnce(&mut [Block]), damaged: &[usize], left: &[usize]) {
     let mut stripe = stripe(16, 2, &mut Rng::with_seed(11));
@@ -183,7 +184,8 @@ fn a_mirror_is_repaired_from_a_minority() {
     let mut stripe = stripe(1, 2, &mut Rng::with_seed(13));
     let whole = stripe.blocks.clone();
     assert!(whole[0] == whole[1] && whole[1] == whole[2]);
-    // Two copies agree on wrong bytes: merely comparing copies would overwrite the correct third one.
+    // Two copies agree on wrong bytes: merely comparing copies would overwrite the correct third
+    // one.
     stripe.blocks[0].fill(9);
     stripe.blocks[2].fill(9);
     assert_eq!(stripe.repair(), outcome(0b101, 0));

@@ -1,7 +1,8 @@
 //! A store under loom: a reader, a writer and the scrubber at the same stripe.
 //!
-//! `xtask/loom` says how to run it; it needs the feature `protected`. The bytes are in real memory, which loom does
-//! not track, so the store reports each access to loom. `claims.toml` lists bugs that the models must detect.
+//! `xtask/loom` says how to run it; it needs the feature `protected`. The bytes are in real memory,
+//! which loom does not track, so the store reports each access to loom. `claims.toml` lists bugs
+//! that the models must detect.
 
 use loom::sync::Arc;
 use loom::thread;
@@ -12,8 +13,8 @@ const OLD: Block = [1; BLOCK_BYTES];
 const NEW: Block = [2; BLOCK_BYTES];
 const HOME: BlockPosition = BlockPosition { stripe: 0, lane: 0 };
 
-/// Creates a store with one stripe of two data blocks and P. The first block holds [`OLD`], and its slot is returned
-/// too.
+/// Creates a store with one stripe of two data blocks and P. The first block holds [`OLD`], and its
+/// slot is returned too.
 fn store() -> (Arc<Store>, Slot) {
     let store = Store::new(Shape { data: 2, parity: 1 }, 1, 7, false).unwrap();
     let mut slot = Slot::new(HOME);
@@ -23,7 +24,8 @@ fn store() -> (Arc<Store>, Slot) {
 
 /// Flips a bit of a block without using the store.
 fn damage(store: &Store, place: BlockPosition) {
-    // SAFETY: loom runs one thread at a time, and no reference to the block is held across its steps here.
+    // SAFETY: loom runs one thread at a time, and no reference to the block is held across its
+    // steps here.
     let byte = unsafe { store.pages.block(place.stripe, place.lane).cast::<u8>().as_mut() };
     *byte ^= 4;
 }
@@ -61,8 +63,8 @@ fn a_reader_never_sees_a_change() {
             move || drop(store.repair(0))
         });
         let bytes = store.read(&slot).unwrap();
-        // Damage the block only after the read has checked it, so that the scrubber has something to repair while it is
-        // being read.
+        // Damage the block only after the read has checked it, so that the scrubber has something
+        // to repair while it is being read.
         damage(&store, HOME);
         let seen = *bytes;
         thread::yield_now();

@@ -18,8 +18,8 @@ struct Answer {
     tag: &'static str,
 }
 
-/// Test case 16 of "The Galois/Counter Mode of Operation" (McGrew and Viega, 2005), and test vectors 1 and 2
-/// for AEGIS-256X4 of draft-irtf-cfrg-aegis-aead.
+/// Test case 16 of "The Galois/Counter Mode of Operation" (McGrew and Viega, 2005), and test
+/// vectors 1 and 2 for AEGIS-256X4 of draft-irtf-cfrg-aegis-aead.
 const ANSWERS: [Answer; 3] = [
     Answer {
         suite: Suite::Aes256Gcm,

@@ -1,8 +1,9 @@
-//! The body of an envelope: chunks with a length before and a tag after them. The nonce consists of the chunk's
-//! number and whether it is the last (the STREAM construction of Hoang, Reyhanitabar, Rogaway and Vizár, 2015).
+//! The body of an envelope: chunks with a length before and a tag after them. The nonce consists of
+//! the chunk's number and whether it is the last (the STREAM construction of Hoang, Reyhanitabar,
+//! Rogaway and Vizár, 2015).
 //!
-//! So chunks cannot be moved, repeated or removed, and the end cannot be cut off. All chunks except the last have
-//! [`CHUNK_BYTES`]. The last has at least one byte, unless it is the only one.
+//! So chunks cannot be moved, repeated or removed, and the end cannot be cut off. All chunks except
+//! the last have [`CHUNK_BYTES`]. The last has at least one byte, unless it is the only one.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
@@ -91,7 +92,8 @@ impl Chunks {
         Self { derived, next: Some(0) }
     }
 
-    /// Returns the key for the chunks. It panics in a forked child, which would reuse the nonces of its parent.
+    /// Returns the key for the chunks. It panics in a forked child, which would reuse the nonces of
+    /// its parent.
     fn key(&self) -> Result<LessSafeKey, CryptoError> {
         let key = &self.derived.expose()[..32];
         Ok(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key)?))
@@ -117,8 +119,8 @@ impl Chunks {
         Ok(tag.as_ref().try_into().expect("a tag has 16 bytes"))
     }
 
-    /// Decrypts the next chunk in place. `chunk` holds the ciphertext followed by its tag. After an error, its contents
-    /// must not be used.
+    /// Decrypts the next chunk in place. `chunk` holds the ciphertext followed by its tag. After an
+    /// error, its contents must not be used.
     pub(super) fn open(&mut self, chunk: &mut [u8], is_last: bool) -> Result<(), OpenError> {
         let key = self.key()?;
         let number = self.take().ok_or(OpenError::Truncated)?;
@@ -171,8 +173,8 @@ impl Chunks {
     }
 }
 
-/// Builds the nonce of a chunk: seven zero bytes, the chunk's number in big-endian order, and a byte that is 1 for the
-/// last chunk.
+/// Builds the nonce of a chunk: seven zero bytes, the chunk's number in big-endian order, and a
+/// byte that is 1 for the last chunk.
 fn nonce(number: u32, is_last: bool) -> Nonce {
     let mut nonce = [0; 12];
     nonce[7..11].copy_from_slice(&number.to_be_bytes());

@@ -1,9 +1,10 @@
 //! The header of an envelope: its recipients, and a commitment to its key.
 //!
-//! The header contains the same *content key* for each recipient, wrapped with a different key. The key of the chunks
-//! and the commitment are derived from the content key and the hash of the header. The commitment is the last part of
-//! the header, and matches only one content key. With AES-GCM alone, an envelope could decrypt to different contents
-//! with different keys. So any change of the header is detected before the first chunk is opened.
+//! The header contains the same *content key* for each recipient, wrapped with a different key. The
+//! key of the chunks and the commitment are derived from the content key and the hash of the
+//! header. The commitment is the last part of the header, and matches only one content key. With
+//! AES-GCM alone, an envelope could decrypt to different contents with different keys. So any
+//! change of the header is detected before the first chunk is opened.
 
 use std::io::{self, Read};
 
@@ -85,7 +86,8 @@ impl HeaderTemplate {
 /// The header of an envelope that can be opened.
 pub(super) struct EnvelopeHeader {
     pub(super) chunks: Chunks,
-    /// The signer's public key, if the envelope is signed. The signature is at the end of the envelope.
+    /// The signer's public key, if the envelope is signed. The signature is at the end of the
+    /// envelope.
     pub(super) signer: Option<Box<[u8; SIGNER_BYTES]>>,
     /// The whole header, for the signature.
     pub(super) bytes: Vec<u8>,
@@ -110,8 +112,8 @@ impl EnvelopeHeader {
     }
 }
 
-/// The length of the header with which `envelope` begins, plus the signature if it has one; `None` if it is not an
-/// envelope.
+/// The length of the header with which `envelope` begins, plus the signature if it has one; `None`
+/// if it is not an envelope.
 pub(super) fn len_with_signature(mut envelope: &[u8]) -> Option<usize> {
     let mut start = [0; START_BYTES];
     read_start(&mut envelope, &mut start).ok()?;
@@ -119,7 +121,8 @@ pub(super) fn len_with_signature(mut envelope: &[u8]) -> Option<usize> {
     Some(start.header_len() + if start.is_signed { SIGNATURE_BYTES } else { 0 })
 }
 
-/// Reads the fixed start of the header. Data that is shorter than the magic, or has another magic, is not an envelope.
+/// Reads the fixed start of the header. Data that is shorter than the magic, or has another magic,
+/// is not an envelope.
 fn read_start(reader: &mut impl Read, start: &mut [u8]) -> Result<(), OpenError> {
     let (magic, rest) = start.split_at_mut(MAGIC.len());
     reader.read_exact(magic).map_err(|error| match error.kind() {
@@ -210,7 +213,8 @@ fn wrapping(shared: &Secret<32>) -> Result<LessSafeKey, CryptoError> {
     Ok(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, shared.expose())?))
 }
 
-/// Returns the nonce for wrapping a key. It can be constant, because each shared secret wraps only one key.
+/// Returns the nonce for wrapping a key. It can be constant, because each shared secret wraps only
+/// one key.
 fn once() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }

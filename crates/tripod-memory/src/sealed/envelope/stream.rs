@@ -39,8 +39,8 @@ impl Drop for Chunk {
 
 /// Seals the data that is written to it; comes from [`Sealer::writer`](super::Sealer::writer).
 ///
-/// Without [`finish`](Self::finish) the envelope has no end, and opening it fails. After an error of the inner writer
-/// it refuses more data, because a part would be missing.
+/// Without [`finish`](Self::finish) the envelope has no end, and opening it fails. After an error
+/// of the inner writer it refuses more data, because a part would be missing.
 ///
 /// # Panics
 /// If a forked child writes to it, because the parent uses the same nonces.
@@ -69,8 +69,8 @@ pub struct EnvelopeWriter<W> {
     chunk: Chunk,
     /// Bytes that are not sealed yet.
     filled: usize,
-    /// Set while a chunk is sealed and written, and permanently if that fails: a part of the chunk may have been
-    /// written.
+    /// Set while a chunk is sealed and written, and permanently if that fails: a part of the chunk
+    /// may have been written.
     is_broken: bool,
 }
 
@@ -158,8 +158,8 @@ impl<W> fmt::Debug for EnvelopeWriter<W> {
 
 /// Opens an envelope while reading it; comes from [`Opener::reader`](super::Opener::reader).
 ///
-/// All returned data is authentic. Only at the end is it certain that the envelope is complete and who signed it. If
-/// reading fails before that, discard the data that was already read.
+/// All returned data is authentic. Only at the end is it certain that the envelope is complete and
+/// who signed it. If reading fails before that, discard the data that was already read.
 ///
 /// # Examples
 /// ```
@@ -204,7 +204,8 @@ impl<R: Read> EnvelopeReader<R> {
         Ok(Self { reader, chunks, signing, chunk, number: 0, unread: 0..0, state: State::Within })
     }
 
-    /// Returns the next bytes, up to 64 KiB, or `None` at the end, when the whole envelope is verified.
+    /// Returns the next bytes, up to 64 KiB, or `None` at the end, when the whole envelope is
+    /// verified.
     ///
     /// If there is a signature, the last bytes are returned only if it is valid.
     ///
@@ -250,7 +251,8 @@ impl<R: Read> EnvelopeReader<R> {
         self.signing.as_ref().map(|(signer, _)| Verifier::of(signer))
     }
 
-    /// Returns the inner reader. If the whole envelope was read, its position is just after the envelope.
+    /// Returns the inner reader. If the whole envelope was read, its position is just after the
+    /// envelope.
     ///
     /// # Examples
     /// ```
@@ -269,8 +271,8 @@ impl<R: Read> EnvelopeReader<R> {
         self.reader
     }
 
-    /// Reads, verifies and decrypts the next chunk, unless the end is reached. After the last chunk it also verifies
-    /// the end of the envelope.
+    /// Reads, verifies and decrypts the next chunk, unless the end is reached. After the last chunk
+    /// it also verifies the end of the envelope.
     fn advance(&mut self) -> Result<(), OpenError> {
         match self.state {
             State::AtEnd => return Ok(()),

@@ -27,7 +27,8 @@ impl Case {
         Self { memory, opener: Opener::new([identity]), plaintext, envelope }
     }
 
-    /// Opens it as a buffer and as a stream. The results must agree, except for the order of the checks.
+    /// Opens it as a buffer and as a stream. The results must agree, except for the order of the
+    /// checks.
     fn open(&self, envelope: &[u8]) -> Result<Vec<u8>, OpenError> {
         let imported = self.opener.import(envelope, self.memory.root());
         let streamed = self.stream(envelope);
@@ -39,7 +40,8 @@ impl Case {
         imported.map(|imported| imported.buffer.to_vec())
     }
 
-    /// Opens it in one of the two ways, which must fail. Only one, because unoptimised C code is slow.
+    /// Opens it in one of the two ways, which must fail. Only one, because unoptimised C code is
+    /// slow.
     fn refuse(&self, envelope: &[u8], turn: usize) -> OpenError {
         let opened = match turn % 2 {
             0 => self.stream(envelope).map(drop),

@@ -1,7 +1,9 @@
-//! Functions of AWS-LC that its Rust crate does not offer: keys from seeds, and secrets that are written in place.
+//! Functions of AWS-LC that its Rust crate does not offer: keys from seeds, and secrets that are
+//! written in place.
 //!
-//! Each function writes its result through a reference, so a secret is never copied over the stack. While an
-//! [`MlKem768`] exists, AWS-LC keeps its keys on the heap, and wipes them when it frees them.
+//! Each function writes its result through a reference, so a secret is never copied over the stack.
+//! While an [`MlKem768`] exists, AWS-LC keeps its keys on the heap, and wipes them when it frees
+//! them.
 
 #![allow(unsafe_code, reason = "no safe interface takes seeds or writes in place")]
 
@@ -49,7 +51,8 @@ unsafe fn digest(
     output: &mut [u8],
 ) -> Result<(), CryptoError> {
     let mut len = output.len() as c_uint;
-    // SAFETY: `input` has the length that is passed, and the caller ensures that the digest fits into `output`.
+    // SAFETY: `input` has the length that is passed, and the caller ensures that the digest fits
+    // into `output`.
     done(unsafe {
         sys::EVP_Digest(
             input.as_ptr().cast(),
@@ -93,7 +96,8 @@ pub(super) fn x25519_public(private: &[u8; 32], public: &mut [u8; 32]) {
     unsafe { sys::X25519_public_from_private(public.as_mut_ptr(), private.as_ptr()) }
 }
 
-/// Computes the X25519 shared secret. It fails for points of small order, with which that secret would be predictable.
+/// Computes the X25519 shared secret. It fails for points of small order, with which that secret
+/// would be predictable.
 pub(super) fn x25519(
     private: &[u8; 32],
     peer: &[u8; 32],
@@ -139,7 +143,8 @@ impl MlKem768 {
         })
     }
 
-    /// Writes a new shared secret, and the ciphertext from which the holder of the private key can derive it.
+    /// Writes a new shared secret, and the ciphertext from which the holder of the private key can
+    /// derive it.
     pub(super) fn encapsulate(
         &self,
         ciphertext: &mut [u8; ML_KEM_CIPHERTEXT_BYTES],
@@ -160,8 +165,8 @@ impl MlKem768 {
         })
     }
 
-    /// Writes the shared secret. For a ciphertext that belongs to another key, this gives a different secret, not an
-    /// error.
+    /// Writes the shared secret. For a ciphertext that belongs to another key, this gives a
+    /// different secret, not an error.
     pub(super) fn decapsulate(
         &self,
         ciphertext: &[u8; ML_KEM_CIPHERTEXT_BYTES],

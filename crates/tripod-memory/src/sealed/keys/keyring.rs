@@ -1,4 +1,5 @@
-//! A user's current and earlier keys, and the file that stores them. `docs/formats/sealed.md` describes its bytes.
+//! A user's current and earlier keys, and the file that stores them. `docs/formats/sealed.md`
+//! describes its bytes.
 
 use std::io::{self, Read, Write};
 
@@ -72,7 +73,8 @@ impl Key {
     }
 }
 
-/// One or more keys. The newest is the default; the others still open envelopes that were sealed for them.
+/// One or more keys. The newest is the default; the others still open envelopes that were sealed
+/// for them.
 ///
 /// # Examples
 /// ```
@@ -114,10 +116,12 @@ impl Keyring {
         Ok(Self { keys: vec![Key::generate(created_s)?] })
     }
 
-    /// Generates a new key, which becomes the default. It counts as the newest even if the clock was set back.
+    /// Generates a new key, which becomes the default. It counts as the newest even if the clock
+    /// was set back.
     ///
     /// # Errors
-    /// [`KeyFileError::Full`] if there are already [`KEYS_MAX`](Self::KEYS_MAX) keys, or [`KeyFileError::Crypto`].
+    /// [`KeyFileError::Full`] if there are already [`KEYS_MAX`](Self::KEYS_MAX) keys, or
+    /// [`KeyFileError::Crypto`].
     ///
     /// # Examples
     /// ```
@@ -141,7 +145,8 @@ impl Keyring {
         Ok(())
     }
 
-    /// Adds the keys of `other` that are missing, and sorts all by age; returns how many were added.
+    /// Adds the keys of `other` that are missing, and sorts all by age; returns how many were
+    /// added.
     ///
     /// # Errors
     /// [`KeyFileError::Full`]; no key is added then.
@@ -197,8 +202,8 @@ impl Keyring {
 
     /// Returns how the secret keys are protected in memory: the weakest protection of any of them.
     ///
-    /// If the system provides neither secret memory nor locked pages, the keys are in ordinary pages, which may be
-    /// swapped out.
+    /// If the system provides neither secret memory nor locked pages, the keys are in ordinary
+    /// pages, which may be swapped out.
     ///
     /// # Examples
     /// ```
@@ -213,13 +218,16 @@ impl Keyring {
         seeds.map(|seed| seed.shelter()).fold(PageProtection::SecretMemory, Ord::min)
     }
 
-    /// Writes the secret keys, encrypted if there is a password. The file also stores the cost of trying a password.
+    /// Writes the secret keys, encrypted if there is a password. The file also stores the cost of
+    /// trying a password.
     ///
-    /// Without a password, everyone who can read the file has the keys, so only its owner should have access.
+    /// Without a password, everyone who can read the file has the keys, so only its owner should
+    /// have access.
     ///
     /// # Errors
-    /// [`KeyFileError::Io`] if the keys cannot be written, [`KeyFileError::Stretching`] if the parameters exceed the
-    /// limits, and [`KeyFileError::Crypto`], also for [`KdfParams`] that Argon2id does not support.
+    /// [`KeyFileError::Io`] if the keys cannot be written, [`KeyFileError::Stretching`] if the
+    /// parameters exceed the limits, and [`KeyFileError::Crypto`], also for [`KdfParams`] that
+    /// Argon2id does not support.
     ///
     /// # Panics
     /// In a forked child, which does not have the keys.
@@ -321,8 +329,8 @@ impl Header {
         Ok(Self(header))
     }
 
-    /// Returns the number of keys, and, if they are encrypted, the parameters for deriving the file's key from the
-    /// password.
+    /// Returns the number of keys, and, if they are encrypted, the parameters for deriving the
+    /// file's key from the password.
     fn check(&self) -> Result<(usize, Option<KdfParams>), KeyFileError> {
         if !self.0.starts_with(MAGIC) {
             return Err(KeyFileError::NoKeys);
@@ -379,8 +387,8 @@ impl Header {
             })
         };
         match unlock(&password.key(kdf_params, self.salt())?) {
-            // Older key files may have been encrypted with a password that includes an editor's carriage return or
-            // byte-order mark. So try again with those bytes.
+            // Older key files may have been encrypted with a password that includes an editor's
+            // carriage return or byte-order mark. So try again with those bytes.
             Err(KeyFileError::Wrong) if password.has_additions() => {
                 unlock(&password.key_as_read(kdf_params, self.salt())?)
             }
@@ -427,8 +435,8 @@ fn bounded(kdf_params: KdfParams) -> Result<KdfParams, KeyFileError> {
     }
 }
 
-/// Returns the nonce for a key file. It can be constant: the salt is new each time, so each derived key encrypts only
-/// one file.
+/// Returns the nonce for a key file. It can be constant: the salt is new each time, so each derived
+/// key encrypts only one file.
 fn once() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }

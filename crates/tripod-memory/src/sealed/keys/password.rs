@@ -12,13 +12,15 @@ use crate::sealed::secret::{Secret, SecretError, without_residue};
 
 const PASSWORD_BYTES_MAX: usize = 1023;
 
-/// How much of the stack is wiped after Argon2 has run: one and a half times as much as it writes to.
+/// How much of the stack is wiped after Argon2 has run: one and a half times as much as it writes
+/// to.
 const STACK_BYTES: usize = 96 << 10;
 
-/// A password, in secret pages like a [`Keyring`](super::Keyring): up to 1023 bytes without a line feed. A clone
-/// refers to the same bytes.
+/// A password, in secret pages like a [`Keyring`](super::Keyring): up to 1023 bytes without a line
+/// feed. A clone refers to the same bytes.
 ///
-/// Bytes that editors add are ignored: a carriage return before the line feed, and a byte-order mark.
+/// Bytes that editors add are ignored: a carriage return before the line feed, and a byte-order
+/// mark.
 ///
 /// # Examples
 /// ```
@@ -29,7 +31,8 @@ const STACK_BYTES: usize = 96 << 10;
 /// ```
 #[derive(Clone)]
 pub struct Password {
-    /// The password as it was read. There is room for one byte more than the limit, for the line feed.
+    /// The password as it was read. There is room for one byte more than the limit, for the line
+    /// feed.
     bytes: Arc<Secret<{ PASSWORD_BYTES_MAX + 1 }>>,
     /// The number of bytes read.
     len: usize,
@@ -40,7 +43,8 @@ const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
 const UTF16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 
 impl Password {
-    /// Reads one line, or up to the end. The line feed is not part of the password, and nothing after it is read.
+    /// Reads one line, or up to the end. The line feed is not part of the password, and nothing
+    /// after it is read.
     ///
     /// It reads single bytes, so that `reader` need not buffer the password.
     ///
@@ -83,8 +87,8 @@ impl Password {
         self.expose().len() < self.len
     }
 
-    /// Whether the password begins with a UTF-16 byte-order mark. UTF-16 encodes the same text in different bytes than
-    /// UTF-8.
+    /// Whether the password begins with a UTF-16 byte-order mark. UTF-16 encodes the same text in
+    /// different bytes than UTF-8.
     pub(super) fn is_utf16(&self) -> bool {
         UTF16_MARKS.iter().any(|mark| self.expose_as_read().starts_with(mark))
     }
@@ -98,8 +102,8 @@ impl Password {
         Self::key_of(self.expose(), kdf_params, salt)
     }
 
-    /// Derives a key like [`key`](Self::key), but from the password as it was read, including any byte-order mark or
-    /// carriage return that an editor has added.
+    /// Derives a key like [`key`](Self::key), but from the password as it was read, including any
+    /// byte-order mark or carriage return that an editor has added.
     pub(super) fn key_as_read(
         &self,
         kdf_params: KdfParams,
@@ -183,9 +187,9 @@ pub enum PasswordError {
 
 /// The parameters of Argon2id (RFC 9106), which determine the cost of trying a password.
 ///
-/// A key file determines the cost of reading it, and may come from an untrusted source. So there are two limits, which
-/// apply to writing too: [`MEMORY_KIB_MAX`](Self::MEMORY_KIB_MAX), and [`WORK_KIB_MAX`](Self::WORK_KIB_MAX) over all
-/// passes.
+/// A key file determines the cost of reading it, and may come from an untrusted source. So there
+/// are two limits, which apply to writing too: [`MEMORY_KIB_MAX`](Self::MEMORY_KIB_MAX), and
+/// [`WORK_KIB_MAX`](Self::WORK_KIB_MAX) over all passes.
 ///
 /// # Examples
 /// ```
@@ -199,7 +203,8 @@ pub struct KdfParams {
     pub memory_kib: u32,
     /// Passes over the memory. Default: 3.
     pub passes: u32,
-    /// Parts that could be computed in parallel. Default: 1. This implementation computes them one after the other.
+    /// Parts that could be computed in parallel. Default: 1. This implementation computes them one
+    /// after the other.
     pub lanes: u32,
 }
 

@@ -1,7 +1,7 @@
 //! Public keys as text: a prefix that names the kind, and base32 with a checksum.
 //!
-//! The text consists of lower-case letters, digits and underscores, so a double click selects all of it. White space is
-//! ignored, since mail programs wrap long lines.
+//! The text consists of lower-case letters, digits and underscores, so a double click selects all
+//! of it. White space is ignored, since mail programs wrap long lines.
 
 use aws_lc_rs::digest::{Context, SHA3_256};
 

@@ -1,9 +1,10 @@
 //! X-Wing: a key encapsulation of X25519 and ML-KEM-768, which is secure as long as one of them is.
 //!
-//! This module follows draft-connolly-cfrg-xwing-kem. A private key is a seed of 32 bytes. A public key consists of the
-//! public keys of ML-KEM and X25519. The shared secret is the SHA3-256 of both secrets, the ciphertext and public key
-//! of X25519, and a label. The seed is expanded for each use, which takes about 13 µs, so no other form of a key exists
-//! outside of secret memory after a call.
+//! This module follows draft-connolly-cfrg-xwing-kem. A private key is a seed of 32 bytes. A public
+//! key consists of the public keys of ML-KEM and X25519. The shared secret is the SHA3-256 of both
+//! secrets, the ciphertext and public key of X25519, and a label. The seed is expanded for each
+//! use, which takes about 13 µs, so no other form of a key exists outside of secret memory after a
+//! call.
 
 use aws_lc_rs::rand;
 
@@ -49,8 +50,8 @@ pub(crate) fn encapsulate(
 
 /// Derives the shared secret from `ciphertext`.
 ///
-/// If the ciphertext was changed or belongs to another key, the result is a wrong secret and not an error, except for
-/// points of small order in the X25519 part.
+/// If the ciphertext was changed or belongs to another key, the result is a wrong secret and not an
+/// error, except for points of small order in the X25519 part.
 pub(crate) fn decapsulate(
     seed: &Secret<SEED_BYTES>,
     public: &[u8; PUBLIC_BYTES],

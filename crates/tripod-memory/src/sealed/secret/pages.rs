@@ -19,13 +19,15 @@ use crate::sys::secret::{Area, Backing, FailedCall, exposure_to_dumps};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum PageProtection {
-    /// The pages are excluded from forked children, and on Linux and FreeBSD from core dumps. They may be swapped out,
-    /// and everyone who can read the memory of the process can read them.
+    /// The pages are excluded from forked children, and on Linux and FreeBSD from core dumps. They
+    /// may be swapped out, and everyone who can read the memory of the process can read them.
     Unlocked,
-    /// In addition, the pages are never swapped out (`mlock`). Hibernation still writes them to disk.
+    /// In addition, the pages are never swapped out (`mlock`). Hibernation still writes them to
+    /// disk.
     Locked,
-    /// `memfd_secret`: not even the kernel maps the pages. `/proc/PID/mem`, `process_vm_readv`, direct I/O and core
-    /// dumps cannot read them, and the machine cannot hibernate while they exist.
+    /// `memfd_secret`: not even the kernel maps the pages. `/proc/PID/mem`, `process_vm_readv`,
+    /// direct I/O and core dumps cannot read them, and the machine cannot hibernate while they
+    /// exist.
     SecretMemory,
 }
 
@@ -189,8 +191,8 @@ impl SecretPages {
         })
     }
 
-    /// Whether this process has mapped the pages. A forked child does not have their contents, and must not access
-    /// their addresses.
+    /// Whether this process has mapped the pages. A forked child does not have their contents, and
+    /// must not access their addresses.
     #[inline]
     pub(crate) fn are_here(&self) -> bool {
         self.area.is_here()

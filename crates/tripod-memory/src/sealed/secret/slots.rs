@@ -8,8 +8,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::pages::{PageProtection, SecretError, SecretPages};
 use crate::sys::page_bytes;
 
-/// The smallest size of a slot: a 64th of a page. So secrets do not share cache lines, and one word has a bit for each
-/// slot of a page.
+/// The smallest size of a slot: a 64th of a page. So secrets do not share cache lines, and one word
+/// has a bit for each slot of a page.
 fn slot_bytes_min() -> usize {
     page_bytes() / u64::BITS as usize
 }

@@ -1,12 +1,13 @@
 //! Thousands of random faults during reads, writes and scrubs.
 //!
-//! The test keeps a copy of every block, and causes damage [without using the pool](super::fault). If the pool
-//! promises to repair a fault, it must be gone from memory afterwards, not only from the results of reads. For other
-//! faults, every read returns the correct bytes or an error. A fault is never injected between the check of a block
-//! and its comparison, where a checksum cannot detect it.
+//! The test keeps a copy of every block, and causes damage [without using the pool](super::fault).
+//! If the pool promises to repair a fault, it must be gone from memory afterwards, not only from
+//! the results of reads. For other faults, every read returns the correct bytes or an error. A
+//! fault is never injected between the check of a block and its comparison, where a checksum cannot
+//! detect it.
 //!
-//! `TRIPOD_PROTECTED_FAULTS=1000000 cargo test -p tripod-memory --features protected --release protected::campaign --
-//! --nocapture` is the long run; `TRIPOD_PROTECTED_SEED` sets another seed.
+//! `TRIPOD_PROTECTED_FAULTS=1000000 cargo test -p tripod-memory --features protected --release
+//! protected::campaign -- --nocapture` is the long run; `TRIPOD_PROTECTED_SEED` sets another seed.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -275,7 +276,8 @@ fn choose(count: usize, random: &mut Rng) -> Vec<usize> {
     members
 }
 
-/// Injects this many faults while two other threads use the pool; returns how many of each kind were repaired.
+/// Injects this many faults while two other threads use the pool; returns how many of each kind
+/// were repaired.
 fn run(faults: u64, seed: u64) -> BTreeMap<Fault, (u64, u64)> {
     eprintln!("seed {seed}");
     let mut random = Rng::with_seed(seed);

@@ -1,5 +1,5 @@
-//! Lost pages, which raise SIGBUS when they are touched. They are created with `UFFDIO_POISON` if the kernel allows
-//! it, and by mapping beyond the end of a file.
+//! Lost pages, which raise SIGBUS when they are touched. They are created with `UFFDIO_POISON` if
+//! the kernel allows it, and by mapping beyond the end of a file.
 #![allow(unsafe_code, reason = "system calls that make a page unreadable")]
 
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -50,11 +50,13 @@ mod uffd {
 /// Calls an ioctl with a value that it reads and writes.
 fn call<T>(uffd: &OwnedFd, number: u64, argument: &mut T) -> bool {
     let request = uffd::request(number, size_of::<T>());
-    // SAFETY: the number contains the length of the argument, and the kernel keeps no pointer to it.
+    // SAFETY: the number contains the length of the argument, and the kernel keeps no pointer to
+    // it.
     unsafe { libc::ioctl(uffd.as_raw_fd(), request as _, std::ptr::from_mut(argument)) == 0 }
 }
 
-/// Makes a page permanently unreadable; `None` if the kernel does not support it (before 6.6) or does not allow it.
+/// Makes a page permanently unreadable; `None` if the kernel does not support it (before 6.6) or
+/// does not allow it.
 fn poison(address: usize) -> Option<OwnedFd> {
     // SAFETY: the call only takes flags.
     let uffd = unsafe { libc::syscall(libc::SYS_userfaultfd, libc::O_CLOEXEC | 1) };
@@ -148,8 +150,8 @@ fn a_lost_page_is_replaced_and_its_block_repaired() {
 
 const CODE: &str = "TRIPOD_TEST_SIGBUS";
 
-/// Runs the calling test again in a separate process, since signal handlers are global, to send a signal with that
-/// code.
+/// Runs the calling test again in a separate process, since signal handlers are global, to send a
+/// signal with that code.
 fn run_alone(code: i32) -> ExitStatus {
     let name = std::thread::current().name().unwrap().to_owned();
     let mut command = Command::new(std::env::current_exe().unwrap());
@@ -166,7 +168,8 @@ fn send(code: i32) {
     // SAFETY: all zeroes are a valid value.
     let mut info: libc::siginfo_t = unsafe { std::mem::zeroed() };
     (info.si_signo, info.si_code) = (libc::SIGBUS, code);
-    // SAFETY: the calls take numbers and a pointer to a live value. A thread may send itself any code.
+    // SAFETY: the calls take numbers and a pointer to a live value. A thread may send itself any
+    // code.
     let result = unsafe {
         let process = libc::getpid();
         let thread = libc::gettid();

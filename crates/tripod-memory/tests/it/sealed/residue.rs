@@ -1,10 +1,11 @@
 //! Searches a process for secrets from outside.
 //!
-//! A child process seals, opens, changes, rotates and shreds buffers. Its parent knows the contents. It also gets the
-//! keys, which the child lets the kernel copy out of the secret pages. It then searches everything that can be read
-//! of the child, its memory and a core dump, for any eight consecutive bytes of them. Two deliberately careless
-//! copies in the child must be found, or the test proves nothing. Some threads perform one operation and then sleep,
-//! so that its traces on the stack remain.
+//! A child process seals, opens, changes, rotates and shreds buffers. Its parent knows the
+//! contents. It also gets the keys, which the child lets the kernel copy out of the secret pages.
+//! It then searches everything that can be read of the child, its memory and a core dump, for any
+//! eight consecutive bytes of them. Two deliberately careless copies in the child must be found, or
+//! the test proves nothing. Some threads perform one operation and then sleep, so that its traces
+//! on the stack remain.
 
 #![allow(clippy::print_stdout, reason = "the parent waits for what the child says")]
 
@@ -147,7 +148,8 @@ impl Subject {
         lines.map(Result::unwrap).any(|line| line.contains(READY))
     }
 
-    /// All written memory that can be read of the child, by the method of reading; then the child continues.
+    /// All written memory that can be read of the child, by the method of reading; then the child
+    /// continues.
     fn look(&mut self, directory: &Path) -> Vec<(&'static str, Vec<u8>)> {
         let mut seen = vec![("/proc/PID/mem", self.memory())];
         match self.core(directory) {
@@ -295,7 +297,8 @@ fn use_all(memory: &MemoryManager, vault: &Vault) -> Vec<SealedBuffer> {
     vec![written, in_place, again, pool.write(100, |_| ()).unwrap()]
 }
 
-/// Lets the kernel copy all secret pages to a file, so that none of their bytes pass through this process.
+/// Lets the kernel copy all secret pages to a file, so that none of their bytes pass through this
+/// process.
 fn save_keys(directory: &Path) {
     let mut file = File::create(directory.join("keys")).unwrap();
     for line in fs::read_to_string("/proc/self/maps").unwrap().lines() {
@@ -316,7 +319,8 @@ fn stand_still() {
     std::io::stdin().read_line(&mut String::new()).unwrap();
 }
 
-/// A key of which a copy is left when it is wiped, as by a move, and one in a vector, on a thread that then sleeps.
+/// A key of which a copy is left when it is wiped, as by a move, and one in a vector, on a thread
+/// that then sleeps.
 fn keep_careless_copies(moment: &Barrier) {
     let vector = pattern::<32>(IN_A_VEC).to_vec();
     let key = Zeroizing::new(pattern::<32>(MOVED));

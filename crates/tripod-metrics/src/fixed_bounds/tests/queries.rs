@@ -12,8 +12,8 @@ use crate::push::{HttpTransport, QueueLimits, Step};
 use crate::remote_write::RemoteWriter;
 use crate::{Family, Histogram, MetricsCollector, protobuf};
 
-/// The process, the round in which it answers the requests, their route, their seconds and their number. The
-/// first rounds are idle, because a busy machine can lose a scrape.
+/// The process, the round in which it answers the requests, their route, their seconds and their
+/// number. The first rounds are idle, because a busy machine can lose a scrape.
 const REQUESTS: [(&str, usize, &str, f64, usize); 6] = [
     ("a", 6, "health", 0.001, 200),
     ("a", 7, "item", 0.012, 300),
@@ -26,7 +26,8 @@ const REQUESTS: [(&str, usize, &str, f64, usize); 6] = [
 /// Enough samples that `rate` extrapolates each process by nearly the same factor.
 const ROUNDS: usize = 24;
 
-/// Each query for classic buckets, the same for native histograms, and the true answer. `JOB` stands for a matcher.
+/// Each query for classic buckets, the same for native histograms, and the true answer. `JOB`
+/// stands for a matcher.
 const QUANTILES: [(&str, &str, f64); 6] = [
     (
         "histogram_quantile(0.25, sum by (le) (rate(request_seconds_bucket{JOB}[5m])))",
@@ -60,7 +61,8 @@ const QUANTILES: [(&str, &str, f64); 6] = [
     ),
 ];
 
-/// Like `QUANTILES`: the number of requests, the mean, the share of fast requests, and the Apdex score.
+/// Like `QUANTILES`: the number of requests, the mean, the share of fast requests, and the Apdex
+/// score.
 const RATIOS: [(&str, &str, f64); 4] = [
     ("sum(request_seconds_count{JOB})", "histogram_count(sum(request_seconds{JOB}))", 1000.0),
     (
@@ -129,7 +131,8 @@ fn check_queries(prometheus: &Prometheus, way: &str, buckets: Buckets) {
     RATIOS.into_iter().for_each(|query| check(query, 1.1));
 }
 
-/// Serves a page for each path `/FORMAT/PROCESS`, and returns the configuration that scrapes them all.
+/// Serves a page for each path `/FORMAT/PROCESS`, and returns the configuration that scrapes them
+/// all.
 fn serve_pages() -> String {
     let processes = Mutex::new(HashMap::new());
     let (port, requests) = oracle::serve(move |request| {

@@ -14,7 +14,8 @@ use crate::number::{write_canonical, write_float};
 
 const JOB: &str = "job";
 const INSTANCE: &str = "instance";
-/// The labels whose values are numbers. Prometheus rewrites these values in its canonical form, such as `1.0` for `1`.
+/// The labels whose values are numbers. Prometheus rewrites these values in its canonical form,
+/// such as `1.0` for `1`.
 const NUMBERS: [&str; 2] = ["le", "quantile"];
 
 /// A source of series with the labels of a scraped target.
@@ -48,8 +49,8 @@ impl Target {
         Labels::new(added.into_iter().chain(own).map(|(name, value)| (name, value.into_owned())))
     }
 
-    /// Queries the store with the matchers that can be applied to the stored labels. Returns the result and the
-    /// remaining matchers, which the caller must apply to the labels as scraped.
+    /// Queries the store with the matchers that can be applied to the stored labels. Returns the
+    /// result and the remaining matchers, which the caller must apply to the labels as scraped.
     fn ask<T>(
         &self,
         matchers: &[Matcher],
@@ -60,15 +61,15 @@ impl Target {
             [JOB, INSTANCE].contains(&matcher.name()) || NUMBERS.contains(&matcher.name())
         };
         let (changed, mut same): (Vec<_>, Vec<_>) = matchers.iter().cloned().partition(is_changed);
-        // Let the store filter by `le` and `quantile` too, so that one bucket of a histogram can be read without all
-        // the others.
+        // Let the store filter by `le` and `quantile` too, so that one bucket of a histogram can be
+        // read without all the others.
         same.extend(changed.iter().filter_map(matcher_for_all_forms));
         Ok((ask(&store, &same)?, changed))
     }
 }
 
-/// Turns a matcher such as `le="1"` into a regular expression that matches each way in which the store may have written
-/// the number. Returns `None` for any other matcher.
+/// Turns a matcher such as `le="1"` into a regular expression that matches each way in which the
+/// store may have written the number. Returns `None` for any other matcher.
 fn matcher_for_all_forms(matcher: &Matcher) -> Option<Matcher> {
     let value = matcher.equal_value().filter(|_| NUMBERS.contains(&matcher.name()))?;
     value.parse::<f64>().ok()?;
@@ -130,8 +131,9 @@ impl Source for Target {
     }
 }
 
-/// Sorts series by their labels, and merges series whose labels differ in the store but are equal as scraped. That
-/// happens, for example, when the program gets a constant label `job` with the value that it had by default.
+/// Sorts series by their labels, and merges series whose labels differ in the store but are equal
+/// as scraped. That happens, for example, when the program gets a constant label `job` with the
+/// value that it had by default.
 fn joined(series: Vec<SeriesPoints>) -> Vec<SeriesPoints> {
     let mut by_labels: BTreeMap<Labels, Vec<Point>> = BTreeMap::new();
     for SeriesPoints { labels, points } in series {

@@ -32,7 +32,8 @@ pub(super) const HARMS: [Harm; 6] =
     [Harm::Cut, Harm::Flip, Harm::Remove, Harm::Overwrite, Harm::Replace, Harm::Restore];
 
 impl Harm {
-    /// Harms a file of the server `at`, of whose disk `old` is an earlier copy. `place` chooses among the bytes in use.
+    /// Harms a file of the server `at`, of whose disk `old` is an earlier copy. `place` chooses
+    /// among the bytes in use.
     pub(super) fn apply(
         self,
         world: &World,
@@ -95,7 +96,8 @@ fn in_last(bytes: &[u8]) -> usize {
     bytes.windows(LAST.len()).position(|part| part == LAST).unwrap_or(0)
 }
 
-/// Lets 0 and 1 acknowledge `tasks` without 2, and cuts their power. Returns the disk of 1 from before.
+/// Lets 0 and 1 acknowledge `tasks` without 2, and cuts their power. Returns the disk of 1 from
+/// before.
 async fn acknowledge_by_two(world: &World, tasks: usize) -> SimulatedDisk {
     world.kill(2);
     let old = world.disk(1).copy();
@@ -120,7 +122,8 @@ async fn until_all_have(world: &World, tasks: usize) {
 #[test]
 #[ignore = "slow"]
 fn a_member_that_has_lost_something_elects_nobody_who_lacks_it() {
-    // With one task lost, its log is as short as that of 2, which stands. With one of two, it could stand itself.
+    // With one task lost, its log is as short as that of 2, which stands. With one of two, it could
+    // stand itself.
     let cases = [("log", 1), ("log", 2), ("snapshot", 2), ("marks", 2), ("confirmed", 2)]
         .map(|(kind, tasks)| HARMS.map(|harm| (kind, tasks, harm)));
     for (seed, (kind, tasks, harm)) in (0..).zip(cases.into_iter().flatten()) {

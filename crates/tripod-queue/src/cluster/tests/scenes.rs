@@ -208,7 +208,8 @@ fn a_leader_that_returns_does_not_go_on_with_its_old_time() {
     with_three(async |world| {
         world.state().servers[1].hardware.clock_ahead_ms.store(-3_600_000, Relaxed);
         let own = world.process(2);
-        // The first leader commits a round, but adds no task, which would keep the table from following the next clock.
+        // The first leader commits a round, but adds no task, which would keep the table from
+        // following the next clock.
         own.queue.configure("default", QueueSettings::default()).await.unwrap();
         own.cluster.lead("1").await.unwrap();
         add(world, 2).await.unwrap();

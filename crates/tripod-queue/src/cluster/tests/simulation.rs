@@ -1,7 +1,8 @@
-//! Random faults under load. Afterwards everything is repaired, and all tasks must end. With odd seeds, the files of a
-//! minority are harmed too.
+//! Random faults under load. Afterwards everything is repaired, and all tasks must end. With odd
+//! seeds, the files of a minority are harmed too.
 //!
-//! `TRIPOD_CLUSTER_SEEDS=0..5000` chooses the seeds. The default is 300 with `--profile simulation`, and 6 without.
+//! `TRIPOD_CLUSTER_SEEDS=0..5000` chooses the seeds. The default is 300 with
+//! `--profile simulation`, and 6 without.
 
 use std::cell::RefCell;
 use std::num::NonZeroUsize;
@@ -100,7 +101,8 @@ impl Run {
         let logs = files.iter().rfind(|path| path.extension().is_some_and(|end| end == "tql"));
         let any = files.get(world.below(files.len().max(1)));
         let Some(path) = logs.filter(|_| world.below(3) == 0).or(any) else { return };
-        // With another harm, that is a disk that is set back as a whole. `damage` has a test for each.
+        // With another harm, that is a disk that is set back as a whole. `damage` has a test for
+        // each.
         let harm = if harm == Harm::Overwrite && path == CONFIRMED { Harm::Replace } else { harm };
         let old = &copies[world.below(copies.len())];
         let dice = world.below(usize::MAX);
@@ -110,7 +112,8 @@ impl Run {
         harm.apply(world, *at, (path, old), place);
     }
 
-    /// The worst moment for that: only the leader and the victims have the last changes, and the leader is gone.
+    /// The worst moment for that: only the leader and the victims have the last changes, and the
+    /// leader is gone.
     async fn ambush(&self) {
         self.repair().await;
         sleep(ms(2_000)).await;

@@ -1,4 +1,5 @@
-//! A majority lives, but its disks or lines are slow, or work only in part. The cluster goes on, or says that it does not.
+//! A majority lives, but its disks or lines are slow, or work only in part. The cluster goes on, or
+//! says that it does not.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -62,7 +63,8 @@ fn members_find_each_other_on_a_line_that_is_longer_than_their_timeouts() {
         (0..3).for_each(|at| world.kill(at));
         world.state().distance_ms = 900;
         join_all((0..3).map(|at| world.start(at))).await;
-        // The members measure the line, wait for their old leader, and then need one round of pre-votes and one of votes.
+        // The members measure the line, wait for their old leader, and then need one round of
+        // pre-votes and one of votes.
         sleep(ms(16_000)).await;
         assert!(world.leader().is_some(), "the candidates give way to each other");
         until("a task is added", async || add(world, 1).await.is_ok()).await;

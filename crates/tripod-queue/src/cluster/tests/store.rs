@@ -91,7 +91,8 @@ fn released_promises_are_read() {
     simulate(0, async {
         let world = World::new(0);
         let host = world.host(world.buy());
-        // Member 0, no time of birth, a committed vote for 7 in term 2, entry 300 of term 2, nothing forgotten, level 2.
+        // Member 0, no time of birth, a committed vote for 7 in term 2, entry 300 of term 2,
+        // nothing forgotten, level 2.
         let mut bytes = vec![0, 0, 1, 2, 7, 1, 1, 2, 0xac, 2, 0, 2];
         bytes.resize(124, 0);
         let slot = [&crc32c::crc32c(&bytes).to_le_bytes()[..], &bytes].concat();

@@ -1,4 +1,5 @@
-//! The machines of a simulated cluster, the network between them, and the rules of Raft that must hold on it.
+//! The machines of a simulated cluster, the network between them, and the rules of Raft that must
+//! hold on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -252,7 +253,8 @@ impl World {
 
     pub(super) async fn start(&self, at: usize) {
         let Err(error) = self.try_start(at).await else { return };
-        // The first member has no list from its admission, so it may lose all it had. This stands for its replacement.
+        // The first member has no list from its admission, so it may lose all it had. This stands
+        // for its replacement.
         let has_lost_all = at == 0 && self.state().servers[at].is_harmed;
         assert!(has_lost_all && error.to_string().contains(LOST), "{error}");
         let peers = self.state().servers.iter().map(|server| server.member.clone()).collect();
@@ -284,7 +286,8 @@ impl World {
             knows_its_vote || node.store.doubt() == Some(VoteRestriction::Forgotten),
             "{at} has forgotten its vote"
         );
-        // A power failure may take entries that the others have committed, but none that this member has confirmed.
+        // A power failure may take entries that the others have committed, but none that this
+        // member has confirmed.
         let has_all = node.position().await.unwrap().1 >= confirmed || was_in_doubt;
         let has_all = has_all && purged <= node.replica.snapshot_last();
         assert!(

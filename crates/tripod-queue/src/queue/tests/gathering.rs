@@ -9,8 +9,8 @@ use super::*;
 
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// A queue that gathers calls, and a message for each write of its log. Its writer is past its first round, which takes
-/// all calls unasked.
+/// A queue that gathers calls, and a message for each write of its log. Its writer is past its
+/// first round, which takes all calls unasked.
 async fn open(directory: &Path) -> (DurableQueue, Receiver<()>) {
     let (tell, writes) = channel();
     let stage = move |step| {

@@ -1,7 +1,8 @@
 //! The slots of the recent starts under a rate limit. Times are in microseconds.
 //!
-//! A slot lies at the time of its start, or an interval after the previous slot if that is later. So slots form runs, and a
-//! burst of a million starts is one run. No slot is ever earlier than its start, which is what keeps the limit.
+//! A slot lies at the time of its start, or an interval after the previous slot if that is later.
+//! So slots form runs, and a burst of a million starts is one run. No slot is ever earlier than its
+//! start, which is what keeps the limit.
 
 use crate::codec::{Decode, DecodeError, Encode, record};
 
@@ -83,8 +84,9 @@ impl Window {
         self.tidy(interval_us);
     }
 
-    /// Removes the slot of a start at `started_us`. That slot is not known, but it is the first one from that time on, or a later
-    /// one. All slots from `now_us` on are later than any start, so the last of them can go instead.
+    /// Removes the slot of a start at `started_us`. That slot is not known, but it is the first one
+    /// from that time on, or a later one. All slots from `now_us` on are later than any start, so
+    /// the last of them can go instead.
     pub(super) fn remove_one(&mut self, started_us: u64, now_us: u64, interval_us: u64) {
         let mut earlier =
             self.0.iter().map(|run| (*run, run.count_before(started_us, interval_us))).enumerate();

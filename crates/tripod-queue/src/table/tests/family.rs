@@ -275,7 +275,8 @@ fn an_unknown_kind_neither_wakes_a_worker_nor_holds_up_its_key() {
     assert_eq!(fixture.apply(lease), [Effect::Leased(old)]);
 }
 
-/// Checks what must hold after any command. `seen` has the steps and the state that each task had before.
+/// Checks what must hold after any command. `seen` has the steps and the state that each task had
+/// before.
 fn check(table: &Table, seen: &mut BTreeMap<TaskId, (Vec<Step>, TaskState)>) {
     for (id, task) in table.tasks.from(0).filter(|(_, task)| !task.is_stub()) {
         let children = Vec::from_iter(task.children().map(|id| table.tasks.get(id)));

@@ -126,7 +126,8 @@ impl Book {
         self.life(claim.task).is_over |= is_held;
     }
 
-    /// The claim that is passed to the table. To model a queue without fencing, a stale token becomes the current one.
+    /// The claim that is passed to the table. To model a queue without fencing, a stale token
+    /// becomes the current one.
     fn shown(&self, bounds: Bounds, claim: Claim) -> Claim {
         let lease = self.fixture.task(claim.task).lease;
         match lease {

@@ -1,4 +1,5 @@
-//! Timeouts that leave time to stop, numbered calls, hooks, and the snapshots that hold their state.
+//! Timeouts that leave time to stop, numbered calls, hooks, and the snapshots that hold their
+//! state.
 
 use std::collections::BTreeMap;
 

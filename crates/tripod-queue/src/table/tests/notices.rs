@@ -14,7 +14,8 @@ fn watched() -> Fixture {
 }
 
 impl Fixture {
-    /// Lets time pass and restarts from a snapshot. Adds the notices that are due, and returns their payloads.
+    /// Lets time pass and restarts from a snapshot. Adds the notices that are due, and returns
+    /// their payloads.
     fn notices_after(&mut self, ms: u64) -> Vec<Value> {
         self.now_ms += ms;
         self.table = restored(&image(&mut self.table));

@@ -1,4 +1,5 @@
-//! The starts of a task: their history, tentative leases, expiry, and delays under a clock that is set back.
+//! The starts of a task: their history, tentative leases, expiry, and delays under a clock that is
+//! set back.
 
 use super::*;
 use crate::remark::{Remark, Remarks};

@@ -1,8 +1,8 @@
 //! Tasks that do not start soon go back to their queue, and are leased again when
 //! [their places](super::super::vacancies) start.
 //!
-//! While a task is back in its queue, other workers can take it and pausing the queue holds it. It uses up neither its
-//! time limit nor an attempt.
+//! While a task is back in its queue, other workers can take it and pausing the queue holds it. It
+//! uses up neither its time limit nor an attempt.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,8 +37,8 @@ pub(in crate::task_queue) enum LeaseOrigin {
 }
 
 impl LeaseWorker {
-    /// Returns tasks that have waited too long in the scheduler to their queue. All waiting tasks of a handler go back
-    /// together, so that they keep their order.
+    /// Returns tasks that have waited too long in the scheduler to their queue. All waiting tasks
+    /// of a handler go back together, so that they keep their order.
     pub(super) fn decline_late(&mut self, now: Instant) {
         if self.late_at.is_none_or(|at| now < at) {
             return;
@@ -63,8 +63,8 @@ impl LeaseWorker {
         self.late_at = self.held.values().filter(is_waiting).map(|held| held.late_at).min();
     }
 
-    /// Submits a vacant place for the successor of a task that is ending. Otherwise a task of lower priority would
-    /// start while the successor is being leased.
+    /// Submits a vacant place for the successor of a task that is ending. Otherwise a task of lower
+    /// priority would start while the successor is being leased.
     pub(super) fn keep_place_after(
         &mut self,
         id: tripod_scheduler::TaskId,
@@ -95,8 +95,8 @@ impl LeaseWorker {
                     drop(hold);
                 });
             }
-            // Abort a request that is waiting at a local queue. It would take the successor, and its answer would come
-            // only after the check.
+            // Abort a request that is waiting at a local queue. It would take the successor, and
+            // its answer would come only after the check.
             if let Some(request) = state.request.take_if(|_| state.waits != Some(FOR_ROOM)) {
                 request.abort();
                 state
@@ -116,8 +116,8 @@ impl LeaseWorker {
         due
     }
 
-    /// Begins the most urgent check for a queue, unless another check or a return of tasks is under way. The check
-    /// would miss the tasks that these have taken out of the queue.
+    /// Begins the most urgent check for a queue, unless another check or a return of tasks is under
+    /// way. The check would miss the tasks that these have taken out of the queue.
     fn check_queue(&mut self, queue: &Arc<str>) {
         let waits = |origin| {
             let mut held = self

@@ -1,11 +1,12 @@
 //! Lets the tasks that are added at the same time share one request.
 //!
-//! A caller sends its task itself unless another caller is doing so. The tasks that arrive meanwhile are gathered and
-//! sent from the lease thread. A caller must not send them, since it could be dropped, or its runtime could stop, in
-//! the middle of the shared request.
+//! A caller sends its task itself unless another caller is doing so. The tasks that arrive
+//! meanwhile are gathered and sent from the lease thread. A caller must not send them, since it
+//! could be dropped, or its runtime could stop, in the middle of the shared request.
 //!
-//! A server takes all tasks of a request or none. So after any error, each caller sends its own task again, and only
-//! the one at fault is refused. Each task has a unique key, so none is added twice.
+//! A server takes all tasks of a request or none. So after any error, each caller sends its own
+//! task again, and only the one at fault is refused. Each task has a unique key, so none is added
+//! twice.
 
 use std::sync::{Arc, Weak};
 
@@ -18,11 +19,12 @@ use super::server::Server;
 use crate::error::QueueError;
 
 const TASKS_MAX: usize = 200;
-/// How many shared requests may be in flight. Each waits for the server's disk, and the next tasks should not wait for that too.
+/// How many shared requests may be in flight. Each waits for the server's disk, and the next tasks
+/// should not wait for that too.
 const REQUESTS_MAX: usize = 8;
 
-/// A larger task is sent alone. It gains nothing from sharing a request, and would hold up the other
-/// tasks.
+/// A larger task is sent alone. It gains nothing from sharing a request, and would hold up the
+/// other tasks.
 const TASK_BYTES_MAX: usize = 64 << 10;
 
 /// A task as JSON, and the channel for its answer.
@@ -76,7 +78,8 @@ pub(super) async fn send_gathered(
         let mut calls = Vec::new();
         while requests.try_join_next().is_some() {}
         if requests.len() >= REQUESTS_MAX && !matches!(requests.join_next().await, Some(Ok(true))) {
-            // Drop the calls that have arrived meanwhile too, so that their callers need not wait for a second failed request.
+            // Drop the calls that have arrived meanwhile too, so that their callers need not wait
+            // for a second failed request.
             while waiting.try_recv().is_ok() {}
         }
         waiting.recv_many(&mut calls, TASKS_MAX).await;

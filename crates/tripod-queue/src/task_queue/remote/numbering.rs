@@ -32,7 +32,8 @@ impl Numbering {
     }
 
     pub(super) fn begin(&self) -> NumberedCall<'_> {
-        // The clock tells apart two copies of one process, which would draw the same random numbers.
+        // The clock tells apart two copies of one process, which would draw the same random
+        // numbers.
         let salt = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().subsec_nanos().into();
         let mut calls = self.lock();
         let call = calls.oldest + calls.are_over.len() as u64;

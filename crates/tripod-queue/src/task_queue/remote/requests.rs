@@ -1,5 +1,5 @@
-//! The requests of a worker to a server, with their time limits and retries. Rust handlers and `tripod work` both use
-//! them. Each request that is repeated takes effect only once.
+//! The requests of a worker to a server, with their time limits and retries. Rust handlers and
+//! `tripod work` both use them. Each request that is repeated takes effect only once.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,11 +15,12 @@ use super::Transport;
 use crate::error::QueueError;
 use crate::typed::to_json;
 
-/// A request without a response after this time counts as failed. The limit is needed because a connection can go
-/// silent without an error.
+/// A request without a response after this time counts as failed. The limit is needed because a
+/// connection can go silent without an error.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The first delay before a request is repeated. The delay doubles each time, up to `RETRY_DELAY_MAX`.
+/// The first delay before a request is repeated. The delay doubles each time, up to
+/// `RETRY_DELAY_MAX`.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(20);
 pub(super) const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 
@@ -41,27 +42,28 @@ struct Claims<'a, T> {
 
 #[allow(clippy::missing_errors_doc, reason = "the type says it once")]
 impl Requests {
-    /// Creates the sender, without sending anything. During an outage it repeats a request for `patience`, or for ever
-    /// if that is `None`.
+    /// Creates the sender, without sending anything. During an outage it repeats a request for
+    /// `patience`, or for ever if that is `None`.
     pub fn new(transport: impl Transport, patience: Option<Duration>) -> Self {
         Self { transport: Arc::new(transport), patience }
     }
 
-    /// Whether `error` means that the server is unavailable, so that the same request may succeed later.
+    /// Whether `error` means that the server is unavailable, so that the same request may succeed
+    /// later.
     #[must_use]
     pub fn is_outage(error: &QueueError) -> bool {
         matches!(error, QueueError::Unreachable(_) | QueueError::Server { status: 408 | 500.., .. })
     }
 
-    /// Whether `error` means that the lease in a request with one claim has ended. If the request adds children, the
-    /// same statuses can be about their queue instead.
+    /// Whether `error` means that the lease in a request with one claim has ended. If the request
+    /// adds children, the same statuses can be about their queue instead.
     #[must_use]
     pub fn is_lost(error: &QueueError) -> bool {
         matches!(error, QueueError::Server { status: 404 | 409, .. })
     }
 
-    /// Asks for tasks. `memory_bytes` is the most memory that the worker can give one task. The request is not
-    /// repeated, since a failed one may still have leased tasks.
+    /// Asks for tasks. `memory_bytes` is the most memory that the worker can give one task. The
+    /// request is not repeated, since a failed one may still have leased tasks.
     pub async fn lease(
         &self,
         request: &work::LeaseRequest,
@@ -73,7 +75,8 @@ impl Requests {
         Ok(answer.leases)
     }
 
-    /// Says that a task with a single attempt begins, and returns whether it may. Each such task needs this call.
+    /// Says that a task with a single attempt begins, and returns whether it may. Each such task
+    /// needs this call.
     pub async fn begin(&self, claim: api::Claim, lease: Duration) -> Result<bool, QueueError> {
         match self.report("heartbeat?begins=1", &[claim], Some(lease)).await {
             Ok(answers) => Ok(answers.iter().all(|it| it.state == Some(api::TaskState::Running))),
@@ -116,16 +119,16 @@ impl Requests {
         Ok(all)
     }
 
-    /// Returns the queues that run the tasks of a key one at a time, so that users rely on their order. The request is
-    /// not repeated.
+    /// Returns the queues that run the tasks of a key one at a time, so that users rely on their
+    /// order. The request is not repeated.
     pub async fn ordered_queues(&self) -> Result<BTreeSet<String>, QueueError> {
         let all: api::Queues = self.get_once("/v1/queues").await?;
         let ordered = all.queues.into_iter().filter(|it| it.settings.key_concurrency == Some(1));
         Ok(ordered.map(|queue| queue.name).collect())
     }
 
-    /// Renews leases, and returns for each whether its task may continue. The request is not repeated, since the next
-    /// renewal follows soon. It times out after a third of `lease`.
+    /// Renews leases, and returns for each whether its task may continue. The request is not
+    /// repeated, since the next renewal follows soon. It times out after a third of `lease`.
     pub async fn renew(
         &self,
         claims: &[api::Claim],
@@ -141,7 +144,8 @@ impl Requests {
         }
     }
 
-    /// Sends claims to a route below `/v1/leases`. For a heartbeat, `lease` is the time by which to renew the leases.
+    /// Sends claims to a route below `/v1/leases`. For a heartbeat, `lease` is the time by which to
+    /// renew the leases.
     pub async fn report(
         &self,
         route: &str,
@@ -224,8 +228,8 @@ impl fmt::Debug for Requests {
     }
 }
 
-/// Serializes a request, and refuses it if it is too long. A server may close the connection on such a body, which
-/// would look like an outage.
+/// Serializes a request, and refuses it if it is too long. A server may close the connection on
+/// such a body, which would look like an outage.
 pub(super) fn body(request: impl Serialize) -> Result<Vec<u8>, QueueError> {
     let what = "the request";
     let bytes_max = limits::BODY_BYTES_MAX;

@@ -1,4 +1,5 @@
-//! A server as the source of tasks for handlers: it turns their calls into [requests](super::requests).
+//! A server as the source of tasks for handlers: it turns their calls into
+//! [requests](super::requests).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,15 +27,15 @@ use crate::task_queue::leased::{Leased, Outcomes, ReportedAttempt, ResumeConditi
 /// How long a request is repeated while the server is unreachable. Then the caller gets the error.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
-/// How long the server may hold a lease request if no task is ready, before it answers with none. The time is short,
-/// since a shutdown waits for the answer.
+/// How long the server may hold a lease request if no task is ready, before it answers with none.
+/// The time is short, since a shutdown waits for the answer.
 const LEASE_WAIT_MS: u64 = 1_000;
 
 /// The maximum number of tasks that a server leases in one request.
 const LEASES_MAX: u32 = 1_000;
 
-/// How long the server remembers this client after its last new task. It is long, because a member of a cluster that was
-/// stalled can still act on a request long after the request was repeated.
+/// How long the server remembers this client after its last new task. It is long, because a member
+/// of a cluster that was stalled can still act on a request long after the request was repeated.
 const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(3_600);
 
 const READ_SETTINGS_EVERY: Duration = Duration::from_secs(5);
@@ -47,7 +48,8 @@ pub(in crate::task_queue) struct Server {
     worker: String,
     /// Whether a warning about the current failure to lease tasks has been logged.
     has_warned: AtomicBool,
-    /// The queues that run the tasks of a key in order, and when this list was read from the server.
+    /// The queues that run the tasks of a key in order, and when this list was read from the
+    /// server.
     ordered: Mutex<Option<(BTreeSet<String>, Instant)>>,
 }
 
@@ -123,7 +125,8 @@ impl Server {
     }
 
     pub(super) async fn wait(&self, id: TaskId) -> Result<TaskInfo, QueueError> {
-        // The wait is short, because a member that is cut off from the others reports that only to a new request.
+        // The wait is short, because a member that is cut off from the others reports that only to
+        // a new request.
         let path = format!("/v1/tasks/{id}/wait?timeout_ms=5000");
         loop {
             let task: api::Task = self.requests.get(&path).await?;
@@ -159,7 +162,8 @@ impl Server {
         })
     }
 
-    /// Whether the queue runs the tasks of a key one at a time. Also returns true while the server does not answer.
+    /// Whether the queue runs the tasks of a key one at a time. Also returns true while the server
+    /// does not answer.
     pub(in crate::task_queue) async fn keeps_order(&self, queue: &Arc<str>) -> bool {
         let ordered = || self.ordered.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((queues, _)) =
@@ -283,7 +287,8 @@ impl Server {
         wait: ResumeCondition,
     ) -> Result<(), QueueError> {
         let claims = [convert::suspension(ended, wait)?];
-        // Statuses 404 and 409 are not ignored here, because they can also be about the queue of a child.
+        // Statuses 404 and 409 are not ignored here, because they can also be about the queue of a
+        // child.
         self.requests.report("release", &claims, None).await.map(drop)
     }
 

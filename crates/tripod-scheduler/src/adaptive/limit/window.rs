@@ -6,17 +6,19 @@ use super::Sample;
 
 /// The fewest tasks in a window.
 const TASKS_MIN: u32 = 10;
-/// A window needs more tasks until the error of its latency is at most this share, which is about half of the
-/// variation that counts as noise.
+/// A window needs more tasks until the error of its latency is at most this share, which is about
+/// half of the variation that counts as noise.
 const ERROR_MAX: f64 = 0.1;
-/// A window with this many tasks no longer has to reach `ERROR_MAX`, which it may never do if latencies vary widely.
+/// A window with this many tasks no longer has to reach `ERROR_MAX`, which it may never do if
+/// latencies vary widely.
 const TASKS_MAX: u32 = 200;
 
 /// Statistics of the tasks that have ended since the last decision about the limit.
 ///
-/// A task counts only if it began after that decision, and after the number of running tasks had fallen within the
-/// limit. It is unknown what earlier tasks waited for (envoy#11579). The first tasks to end, as many as the limit,
-/// are skipped as well, because they are short and began together.
+/// A task counts only if it began after that decision, and after the number of running tasks had
+/// fallen within the limit. It is unknown what earlier tasks waited for (envoy#11579). The first
+/// tasks to end, as many as the limit, are skipped as well, because they are short and began
+/// together.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LatencyWindow {
     /// When the window began; `None` while more tasks run than the limit allows.

@@ -5,8 +5,9 @@ use std::time::Duration;
 use super::{Forecasts, Log, Outcome};
 use crate::queue::discipline::Discipline;
 
-/// The results of one start order, compared with starting tasks in order of arrival. Only the second half of a log
-/// counts, because the first half is needed for learning. The exception is `whole_ratio`.
+/// The results of one start order, compared with starting tasks in order of arrival. Only the
+/// second half of a log counts, because the first half is needed for learning. The exception is
+/// `whole_ratio`.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Row {
@@ -16,13 +17,14 @@ pub struct Row {
     pub forecasts: Forecasts,
     /// The mean time from arrival to end.
     pub mean_response: Duration,
-    /// The mean time from arrival to end over the whole log, as a multiple of its value in order of arrival.
-    pub whole_ratio: f64,
-    /// The share of the possible gain: 0 in order of arrival, 1 with the shortest first by exact forecasts; `None` if
-    /// no gain is possible.
-    pub gain: Option<f64>,
-    /// The time from arrival to end that 99 of 100 tasks do not exceed, as a multiple of its value in order of
+    /// The mean time from arrival to end over the whole log, as a multiple of its value in order of
     /// arrival.
+    pub whole_ratio: f64,
+    /// The share of the possible gain: 0 in order of arrival, 1 with the shortest first by exact
+    /// forecasts; `None` if no gain is possible.
+    pub gain: Option<f64>,
+    /// The time from arrival to end that 99 of 100 tasks do not exceed, as a multiple of its value
+    /// in order of arrival.
     pub p99_ratio: f64,
     /// The longest wait, as a multiple of its value in order of arrival.
     pub longest_wait_ratio: f64,
@@ -34,8 +36,8 @@ pub struct Row {
 pub struct Comparison {
     /// The mean time from arrival to end, if tasks start in order of arrival.
     pub fifo_response: Duration,
-    /// The mean time from arrival to end, if the shortest task starts first. This uses exact forecasts, which do not
-    /// exist in reality.
+    /// The mean time from arrival to end, if the shortest task starts first. This uses exact
+    /// forecasts, which do not exist in reality.
     pub oracle_response: Duration,
     /// The compared orders.
     pub rows: Vec<Row>,
@@ -45,7 +47,8 @@ pub struct Comparison {
 const GAIN_SHARE_MIN: f64 = 0.02;
 
 impl Comparison {
-    /// Returns whether another order could gain anything: not if tasks hardly wait, or all run equally long.
+    /// Returns whether another order could gain anything: not if tasks hardly wait, or all run
+    /// equally long.
     #[must_use]
     pub fn has_something_to_gain(&self) -> bool {
         let saved = self.fifo_response.saturating_sub(self.oracle_response);

@@ -11,9 +11,11 @@ use crate::queue::nanos;
 /// How long a refusal takes.
 const REFUSAL: Duration = Duration::from_millis(1);
 
-/// A simulated database or web service with a fixed capacity. Further requests wait, or are refused.
+/// A simulated database or web service with a fixed capacity. Further requests wait, or are
+/// refused.
 ///
-/// It is pure arithmetic, so the same service and limit give the same results everywhere, and quickly.
+/// It is pure arithmetic, so the same service and limit give the same results everywhere, and
+/// quickly.
 ///
 /// # Examples
 /// ```
@@ -72,8 +74,9 @@ impl Service {
         self
     }
 
-    /// Sets how much overload slows all work down; default: 0. Work takes `part` longer when there are twice as many
-    /// requests as the capacity, twice `part` longer with three times as many, and so on.
+    /// Sets how much overload slows all work down; default: 0. Work takes `part` longer when there
+    /// are twice as many requests as the capacity, twice `part` longer with three times as many,
+    /// and so on.
     ///
     /// # Examples
     /// ```

@@ -1,7 +1,8 @@
-//! The Standard Workload Format of the Parallel Workloads Archive, version 2.2 (Chapin et al. 1999; Feitelson).
+//! The Standard Workload Format of the Parallel Workloads Archive, version 2.2 (Chapin et al. 1999;
+//! Feitelson).
 //!
-//! Each line describes one job with 18 numbers, separated by blanks. An unknown value is -1. Lines that begin with `;`
-//! are comments.
+//! Each line describes one job with 18 numbers, separated by blanks. An unknown value is -1. Lines
+//! that begin with `;` are comments.
 
 use std::time::Duration;
 
@@ -49,8 +50,8 @@ pub enum SwfError {
 const FIELDS: usize = 18;
 
 impl Log {
-    /// Reads the Standard Workload Format. Jobs that did not run are left out; the user is the tenant, the application
-    /// the kind, and processors and requested time are the shape.
+    /// Reads the Standard Workload Format. Jobs that did not run are left out; the user is the
+    /// tenant, the application the kind, and processors and requested time are the shape.
     ///
     /// # Errors
     /// [`SwfError`] says which line cannot be read, and why.
@@ -74,7 +75,8 @@ impl Log {
     }
 }
 
-/// Shortens a field for an error message. In a binary file, one field may be as long as the whole file.
+/// Shortens a field for an error message. In a binary file, one field may be as long as the whole
+/// file.
 fn shortened(field: &str) -> String {
     const CHARS_MAX: usize = 30;
     match field.char_indices().nth(CHARS_MAX) {

@@ -1,4 +1,5 @@
-//! Decides whether a batch may take one more item, by measuring the processors for its [`BatchWindow`], and the memory.
+//! Decides whether a batch may take one more item, by measuring the processors for its
+//! [`BatchWindow`], and the memory.
 
 use std::pin::Pin;
 use std::task::Context;
@@ -38,8 +39,8 @@ impl BatchPacer {
         }
     }
 
-    /// Whether one more item may join the `running` ones, while `early` results wait for earlier ones. If not, `cx` is woken when
-    /// to ask again, unless the end of an item will do that.
+    /// Whether one more item may join the `running` ones, while `early` results wait for earlier
+    /// ones. If not, `cx` is woken when to ask again, unless the end of an item will do that.
     pub(super) fn has_room(
         &mut self,
         shared: &SchedulerCore,

@@ -1,18 +1,20 @@
-//! How many items of a batch run at once, as far as the processors decide. This is a plain state machine without clock or lock.
+//! How many items of a batch run at once, as far as the processors decide. This is a plain state
+//! machine without clock or lock.
 //!
-//! More items than processors gain nothing while the processors are busy, and each item may turn out to be large. So the *window*
-//! begins at one item for each processor, grows while processors are idle, and shrinks while they are busy.
+//! More items than processors gain nothing while the processors are busy, and each item may turn
+//! out to be large. So the *window* begins at one item for each processor, grows while processors
+//! are idle, and shrinks while they are busy.
 
-/// The largest window. Tasks that need little memory may still hold a file or a socket, and macOS allows a process 256 of these by
-/// default.
+/// The largest window. Tasks that need little memory may still hold a file or a socket, and macOS
+/// allows a process 256 of these by default.
 pub(super) const ITEMS_MAX: usize = 128;
 
 #[derive(Debug)]
 pub(super) struct BatchWindow {
     processors: usize,
     items: usize,
-    /// Whether the last look found a processor idle. One look can fall between two steps of an item, so the window grows only
-    /// from the second look on.
+    /// Whether the last look found a processor idle. One look can fall between two steps of an
+    /// item, so the window grows only from the second look on.
     was_idle: bool,
 }
 
@@ -25,8 +27,8 @@ impl BatchWindow {
         self.items
     }
 
-    /// Adapts the window to the number of threads that are `busy`, while `running` items run. Returns whether a processor is
-    /// idle.
+    /// Adapts the window to the number of threads that are `busy`, while `running` items run.
+    /// Returns whether a processor is idle.
     pub(super) fn adapt(&mut self, running: usize, busy: usize) -> bool {
         let is_idle = busy < self.processors;
         if !is_idle {

@@ -40,7 +40,8 @@ impl Calendar {
         Self::of(cron, expression, own_zone.as_deref().unwrap_or(zone))
     }
 
-    /// Creates a calendar from an expression that is already in the syntax of `croner`, without translating it.
+    /// Creates a calendar from an expression that is already in the syntax of `croner`, without
+    /// translating it.
     pub(super) fn verbatim(expression: &str, zone: &str) -> Result<Self, RecurrenceError> {
         let cron = parser(false).parse(expression).map_err(|_| explain(expression, expression))?;
         Self::of(cron, expression, zone)
@@ -52,7 +53,8 @@ impl Calendar {
             .filter(|found| !found.is_unknown())
             .ok_or_else(|| RecurrenceError::UnknownZone { name: zone.to_owned() })?;
         let calendar = Self { cron, zone };
-        // There is no field for the year, so an expression that ever matches also matches after 1970.
+        // There is no field for the year, so an expression that ever matches also matches
+        // after 1970.
         match calendar.after(SystemTime::UNIX_EPOCH) {
             Some(_) => Ok(calendar),
             None => Err(RecurrenceError::NeverFires { expression: expression.to_owned() }),
@@ -75,7 +77,8 @@ impl Calendar {
     }
 
     fn search(&self, from: SystemTime, inclusive: bool, to: Direction) -> Option<SystemTime> {
-        // Planned times are whole seconds, so the fraction can be dropped if the result is rounded down.
+        // Planned times are whole seconds, so the fraction can be dropped if the result is rounded
+        // down.
         let nanos = Timestamp::try_from(from).ok()?.as_nanosecond();
         let second = i64::try_from(nanos.div_euclid(1_000_000_000)).ok()?;
         let from = Timestamp::from_second(second).ok()?.to_zoned_datetime(self.zone.clone());
@@ -93,7 +96,8 @@ fn parser(wants_both_days: bool) -> CronParser {
     parser.fixed_time_rule(FixedTimeRule::NoWildcard).dom_and_dow(wants_both_days).build()
 }
 
-/// Finds the invalid field of `expression` by parsing each one alone. `plain` is the text that `croner` got.
+/// Finds the invalid field of `expression` by parsing each one alone. `plain` is the text that
+/// `croner` got.
 fn explain(expression: &str, plain: &str) -> RecurrenceError {
     let shape = RecurrenceError::Shape { expression: expression.to_owned() };
     let texts: Vec<&str> = plain.split_whitespace().collect();

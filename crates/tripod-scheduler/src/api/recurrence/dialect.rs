@@ -1,7 +1,7 @@
 //! Translates cron expressions of cron, Quartz and others to the syntax of `croner`.
 //!
-//! An expression that means different days in two of these dialects is refused. For example, Quartz counts weekdays
-//! from 1.
+//! An expression that means different days in two of these dialects is refused. For example, Quartz
+//! counts weekdays from 1.
 
 use super::RecurrenceError;
 
@@ -11,11 +11,13 @@ pub(super) struct Translated {
     pub(super) expression: String,
     /// The time zone from a leading `CRON_TZ=`.
     pub(super) zone: Option<String>,
-    /// Whether both day and weekday must match. cron(8) requires that if one of them begins with `*`, such as `*/2`.
+    /// Whether both day and weekday must match. cron(8) requires that if one of them begins with
+    /// `*`, such as `*/2`.
     pub(super) wants_both_days: bool,
 }
 
-/// A field whose values wrap around: its lowest and highest value, and the names from the lowest on.
+/// A field whose values wrap around: its lowest and highest value, and the names from the lowest
+/// on.
 struct Field {
     min: u32,
     max: u32,
@@ -70,8 +72,8 @@ fn split_zone(expression: &str) -> (Option<String>, &str) {
     }
 }
 
-/// Whether a number in the weekday field may come from Quartz, where Sunday is 1 instead of 0 as in cron. This is the
-/// case if the day field is `?`, and in forms such as `6L` and `6#2`.
+/// Whether a number in the weekday field may come from Quartz, where Sunday is 1 instead of 0 as in
+/// cron. This is the case if the day field is `?`, and in forms such as `6L` and `6#2`.
 fn counts_weekdays(text: &str, is_beside_question_mark: bool) -> bool {
     let counts = |item: &str| item.starts_with(|first: char| first.is_ascii_digit());
     let is_of_quartz = |item: &str| is_beside_question_mark || item.contains(['L', 'l', '#']);
@@ -79,7 +81,8 @@ fn counts_weekdays(text: &str, is_beside_question_mark: bool) -> bool {
 }
 
 impl Field {
-    /// Expands syntax that `croner` lacks: `0/5`, and ranges that wrap around, such as `FRI-MON` and `22-4`.
+    /// Expands syntax that `croner` lacks: `0/5`, and ranges that wrap around, such as `FRI-MON`
+    /// and `22-4`.
     fn item(&self, item: &str) -> String {
         let (range, step) = match item.split_once('/') {
             Some((range, step)) => (range, step.parse::<u32>().ok()),

@@ -10,7 +10,8 @@ use crate::engine::shared::SchedulerCore;
 use crate::queue::CreditPermit;
 
 impl Task<()> {
-    /// Whether the options that the user has set leave this task a placeholder of `kind` that needs only a permit.
+    /// Whether the options that the user has set leave this task a placeholder of `kind` that needs
+    /// only a permit.
     pub(crate) fn is_plain_placeholder(&self, kind: &Kind) -> bool {
         self.new_task.extra().is_some_and(|extra| {
             let is_of_kind = |name: &Option<Arc<str>>| name.as_deref() == Some(kind.name());
@@ -22,8 +23,9 @@ impl Task<()> {
         })
     }
 
-    /// Starts a [plain](Self::is_plain_placeholder) placeholder at once, or returns it if the queue has to decide. A request that
-    /// `is_extra` takes no permit. If the heap has no room for the request after all, it waits in the queue.
+    /// Starts a [plain](Self::is_plain_placeholder) placeholder at once, or returns it if the queue
+    /// has to decide. A request that `is_extra` takes no permit. If the heap has no room for the
+    /// request after all, it waits in the queue.
     pub(crate) fn start_in_place(
         mut self,
         shared: &Arc<SchedulerCore>,

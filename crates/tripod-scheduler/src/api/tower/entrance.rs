@@ -1,4 +1,5 @@
-//! Gives an HTTP request its task: one that starts in place while nothing is scarce, and otherwise one that waits in the queue.
+//! Gives an HTTP request its task: one that starts in place while nothing is scarce, and otherwise
+//! one that waits in the queue.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -17,8 +18,8 @@ use crate::engine::kind::Kind;
 use crate::heap::{Heap, LightForecast, Sort};
 use crate::reports::error::SubmitError;
 
-/// What all services of one layer share. A server clones its service for each request, so the reference count has a cache line of
-/// its own.
+/// What all services of one layer share. A server clones its service for each request, so the
+/// reference count has a cache line of its own.
 #[repr(align(128))]
 pub(super) struct LayerState<B> {
     pub(super) tasks: SchedulerLayer<Request<B>>,

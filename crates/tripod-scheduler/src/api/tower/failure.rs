@@ -10,7 +10,8 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 
 use crate::reports::error::{SubmitError, TaskError};
 
-/// The value of `Retry-After`. It is short, because a retry that comes too early can wait in the scheduler's queue.
+/// The value of `Retry-After`. It is short, because a retry that comes too early can wait in the
+/// scheduler's queue.
 const RETRY_AFTER_SECONDS: u16 = 1;
 
 /// The class of a failure. The values are gRPC status codes.
@@ -49,7 +50,8 @@ impl RequestFailure for TaskError {
     }
 }
 
-/// Whether the request is a gRPC call. gRPC-Web does not count, because it sends its status in the body.
+/// Whether the request is a gRPC call. gRPC-Web does not count, because it sends its status in the
+/// body.
 pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
     let rest =
         headers.get(CONTENT_TYPE).and_then(|it| it.as_bytes().strip_prefix(b"application/grpc"));

@@ -32,21 +32,24 @@ const READ_AHEAD_BYTES: u64 = 64 << 20;
 impl<B> SchedulerLayer<Request<B>> {
     /// Turns this layer into a layer for HTTP, which axum and tonic accept directly.
     ///
-    /// - A request holds its permit and its memory until the body of its response has ended or is dropped. A
-    ///   [timeout](Self::timeout) includes that time. If the heap is [counted](crate::TaskSchedulerBuilder::count_heap)
-    ///   against a budget, streams, long downloads and slow uploads give their permit up, since the budget bounds them.
-    /// - With a budget and no [concurrency](crate::TaskSchedulerBuilder::concurrency), requests start while processors are idle
-    ///   and memory has room.
-    /// - The handler is polled by the caller, so it sees task-locals and spans, and a panic reaches outer layers. Priorities
-    ///   decide which request starts next, but not which is polled next.
-    /// - The [kind](Self::kind) is `request` by default, and the length of the request's body is its
-    ///   [size](crate::Task::profile). If the heap is counted, memory is learned for each route and size: for the pattern
-    ///   that axum has matched, or the method of gRPC. Slow clients hold memory, so set a timeout.
-    /// - The body of a waiting HTTP/2 request is [read ahead](HttpSchedulerLayer::read_ahead_bytes), up to a limit.
-    /// - A request that is refused or stopped gets the status 503 with `Retry-After` and the cause, or 500 if it
-    ///   needs more memory than it can ever have.
-    ///   The [`SubmitError`] or [`TaskError`] is in the extensions of the response. A call of gRPC gets the error as its
-    ///   status: `UNAVAILABLE`, `RESOURCE_EXHAUSTED` or `DEADLINE_EXCEEDED`.
+    /// - A request holds its permit and its memory until the body of its response has ended or is
+    ///   dropped. A [timeout](Self::timeout) includes that time. If the heap is
+    ///   [counted](crate::TaskSchedulerBuilder::count_heap) against a budget, streams, long
+    ///   downloads and slow uploads give their permit up, since the budget bounds them.
+    /// - With a budget and no [concurrency](crate::TaskSchedulerBuilder::concurrency), requests
+    ///   start while processors are idle and memory has room.
+    /// - The handler is polled by the caller, so it sees task-locals and spans, and a panic reaches
+    ///   outer layers. Priorities decide which request starts next, but not which is polled next.
+    /// - The [kind](Self::kind) is `request` by default, and the length of the request's body is
+    ///   its [size](crate::Task::profile). If the heap is counted, memory is learned for each route
+    ///   and size: for the pattern that axum has matched, or the method of gRPC. Slow clients hold
+    ///   memory, so set a timeout.
+    /// - The body of a waiting HTTP/2 request is [read
+    ///   ahead](HttpSchedulerLayer::read_ahead_bytes), up to a limit.
+    /// - A request that is refused or stopped gets the status 503 with `Retry-After` and the cause,
+    ///   or 500 if it needs more memory than it can ever have. The [`SubmitError`] or [`TaskError`]
+    ///   is in the extensions of the response. A call of gRPC gets the error as its status:
+    ///   `UNAVAILABLE`, `RESOURCE_EXHAUSTED` or `DEADLINE_EXCEEDED`.
     ///
     /// # Examples
     /// ```
@@ -62,7 +65,8 @@ impl<B> SchedulerLayer<Request<B>> {
     /// ```
     #[must_use]
     pub fn http(mut self) -> HttpSchedulerLayer<B> {
-        // This thread usually goes on to accept the connections in `block_on`, so mark it as a thread that runs async code.
+        // This thread usually goes on to accept the connections in `block_on`, so mark it as a
+        // thread that runs async code.
         tripod_memory::heap::note_async_thread();
         self.kind.get_or_insert_with(|| "request".into());
         let budget =
@@ -77,12 +81,12 @@ impl<B> SchedulerLayer<Request<B>> {
 pub struct HttpSchedulerLayer<B>(Arc<LayerState<B>>);
 
 impl<B> HttpSchedulerLayer<B> {
-    /// Sets how many bytes the bodies of all waiting or paused HTTP/2 requests may take, beside the budget; default: a quarter of the
-    /// budget, or 64 MiB without one.
+    /// Sets how many bytes the bodies of all waiting or paused HTTP/2 requests may take, beside the
+    /// budget; default: a quarter of the budget, or 64 MiB without one.
     ///
-    /// These bodies have to be read, or they would block the running requests of their connection. A request with 16 KiB or
-    /// more that does not fit gets the status 503, with [`SubmitError::BodiesFull`]. Requests above [`Priority::Normal`] may
-    /// use twice the limit.
+    /// These bodies have to be read, or they would block the running requests of their connection.
+    /// A request with 16 KiB or more that does not fit gets the status 503, with
+    /// [`SubmitError::BodiesFull`]. Requests above [`Priority::Normal`] may use twice the limit.
     ///
     /// # Examples
     /// ```
@@ -99,9 +103,10 @@ impl<B> HttpSchedulerLayer<B> {
         Self(LayerState::new(self.0.tasks.clone(), Allowance::new(bytes), self.0.stall_timeout))
     }
 
-    /// Sets after how long a request gets the status 503, with [`SubmitError::Overloaded`], if the queue in which it waits
-    /// for memory or a permit does not move. By default, a request waits for a permit without limit, and for memory for 5
-    /// seconds if the heap is counted against a budget. Raise it if requests should wait for handlers that take longer.
+    /// Sets after how long a request gets the status 503, with [`SubmitError::Overloaded`], if the
+    /// queue in which it waits for memory or a permit does not move. By default, a request waits
+    /// for a permit without limit, and for memory for 5 seconds if the heap is counted against a
+    /// budget. Raise it if requests should wait for handlers that take longer.
     ///
     /// A handler that has begun is refused only if its method is safe, such as `GET`.
     ///
@@ -239,8 +244,8 @@ where
     }
 }
 
-/// Passes `request` to the service once that is ready, and then polls its `handler`. An `async` block would hold two copies of the
-/// request, and each poll would move the response.
+/// Passes `request` to the service once that is ready, and then polls its `handler`. An `async`
+/// block would hold two copies of the request, and each poll would move the response.
 #[inline]
 fn poll_service<S: Service<R>, R>(
     service: &mut S,

@@ -1,5 +1,5 @@
-//! Refuses a request whose line has stopped moving, or is longer than its clients will wait. Also keeps requests from
-//! waiting needlessly for permits.
+//! Refuses a request whose line has stopped moving, or is longer than its clients will wait. Also
+//! keeps requests from waiting needlessly for permits.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,11 +17,12 @@ use crate::heap::{Class, Heap, SETTLE_NS, STALL_NS};
 use crate::queue::{Executor, WaitingLine, nanos};
 use crate::reports::error::SubmitError;
 
-/// When a request without a response is first checked, to find out when a standstill began. Later checks come each
-/// [`SETTLE_NS`].
+/// When a request without a response is first checked, to find out when a standstill began. Later
+/// checks come each [`SETTLE_NS`].
 const FIRST_LOOK_NS: u64 = SETTLE_NS / 10;
 
-/// Watches a request until it has a response. If the watch is dropped before [`end`](Self::end), the client has left.
+/// Watches a request until it has a response. If the watch is dropped before [`end`](Self::end),
+/// the client has left.
 pub(super) struct StallWatch {
     task: TaskRef,
     /// The `stall_timeout` that the user has set.
@@ -32,8 +33,8 @@ pub(super) struct StallWatch {
     lacks_timer: bool,
     /// When the timer was set.
     arrival_ns: u64,
-    /// The line that the request waited in at the last check and the number of times that line had moved, with the
-    /// time since which both are unchanged.
+    /// The line that the request waited in at the last check and the number of times that line had
+    /// moved, with the time since which both are unchanged.
     seen: Option<((WaitingLine, u64), Instant)>,
     /// The request's route, once the request was seen waiting for memory.
     crowded_route: Option<Arc<Class>>,
@@ -107,8 +108,8 @@ impl StallWatch {
         Poll::Pending
     }
 
-    /// A light request waits in no line, and is polled again before it can be paused. But its client may keep it from using its
-    /// permit.
+    /// A light request waits in no line, and is polled again before it can be paused. But its
+    /// client may keep it from using its permit.
     #[inline]
     fn can_stall(&self) -> bool {
         let light = self.task.light();
@@ -150,8 +151,9 @@ impl StallWatch {
         waiter.is_some_and(|(heap, attempt)| heap.can_never_fit(&attempt, shared.clock.now_ns()))
     }
 
-    /// Whether the request would still be waiting for a permit if there were no extra requests. Such a wait has no limit by
-    /// default, unless the process is so full that even waiting connections are too much.
+    /// Whether the request would still be waiting for a permit if there were no extra requests.
+    /// Such a wait has no limit by default, unless the process is so full that even waiting
+    /// connections are too much.
     fn would_wait_for_permit(&self) -> bool {
         let shared = self.task.shared();
         let heap = self.task.extra().and_then(|extra| extra.holdings.heap.as_ref());
@@ -161,8 +163,8 @@ impl StallWatch {
             && shared.state().queue.is_default_reached()
     }
 
-    /// The line in which the request waits, and how often it has moved. A request that has waited for its client or in a
-    /// pause gives up its permit here.
+    /// The line in which the request waits, and how often it has moved. A request that has waited
+    /// for its client or in a pause gives up its permit here.
     fn line(&self) -> Option<(WaitingLine, u64)> {
         let shared = self.task.shared();
         let attempt = self.task.extra().and_then(|extra| extra.holdings.attempt());
@@ -219,8 +221,8 @@ fn route_of(task: &TaskRef) -> Option<Arc<Class>> {
     Some(kind.route(extra.holdings.heap.as_ref()?.route.as_ref()?.name.as_str()))
 }
 
-/// While permits are scarce, raises a request that is known to be very short to `Emergency`, so that it can use an
-/// emergency slot.
+/// While permits are scarce, raises a request that is known to be very short to `Emergency`, so
+/// that it can use an emergency slot.
 fn raise_if_trivial(task: &TaskRef) {
     let shared = task.shared();
     let is_trivial = || Some(route_of(task)?.is_trivial(task.extra()?.input_bytes()?));

@@ -1,7 +1,7 @@
 //! Reads the body of an HTTP/2 request while its task waits or is paused.
 //!
-//! The streams of a connection share one window (RFC 9113, section 5.2). Unread data of such requests would fill the
-//! window, and running requests would never get their data.
+//! The streams of a connection share one window (RFC 9113, section 5.2). Unread data of such
+//! requests would fill the window, and running requests would never get their data.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -16,8 +16,8 @@ use crate::reports::error::SubmitError;
 
 /// The memory overhead of keeping a frame, in addition to its data.
 const FRAME_BYTES: u64 = 128;
-/// Until a request has taken this much of the read-ahead allowance, it is not refused for exceeding that allowance. So
-/// large uploads do not shut out small calls.
+/// Until a request has taken this much of the read-ahead allowance, it is not refused for exceeding
+/// that allowance. So large uploads do not shut out small calls.
 const REFUSED_FROM_BYTES: u64 = 16 << 10;
 
 pub(super) type Next<B> = Option<Result<Frame<Bytes>, <B as Body>::Error>>;
@@ -44,8 +44,8 @@ pub(super) struct BufferedBody<B: Body> {
     allowance: Option<Allowance>,
     /// The part of the allowance that the frames in `ahead` use.
     taken_bytes: u64,
-    /// The waker of the task that waits for a frame. It is kept here because reading ahead replaces the waker that the
-    /// body has stored.
+    /// The waker of the task that waits for a frame. It is kept here because reading ahead replaces
+    /// the waker that the body has stored.
     reader: Option<Waker>,
 }
 
@@ -53,8 +53,8 @@ pub(super) fn lock<T: ?Sized>(source: &Mutex<T>) -> MutexGuard<'_, T> {
     source.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Copies the data of a frame. A frame may be a small part of a large buffer, which the server has allocated outside of
-/// any task.
+/// Copies the data of a frame. A frame may be a small part of a large buffer, which the server has
+/// allocated outside of any task.
 pub(super) fn copy(frame: Frame<Bytes>) -> Frame<Bytes> {
     frame.map_data(|data| Bytes::copy_from_slice(&data))
 }
@@ -121,8 +121,8 @@ impl<B: Body> Drop for BufferedBody<B> {
 
 /// A [`BufferedBody`] of any type.
 trait Fill: Send {
-    /// Reads the frames that have arrived. Returns the waker of the reader, and an error if the frames exceed the
-    /// allowance.
+    /// Reads the frames that have arrived. Returns the waker of the reader, and an error if the
+    /// frames exceed the allowance.
     fn fill(&mut self, cx: &mut Context<'_>) -> (Option<Waker>, Result<(), SubmitError>);
 }
 
@@ -144,7 +144,8 @@ impl<B: Body<Data = Bytes, Error: Send> + Send> Fill for BufferedBody<B> {
     }
 }
 
-/// Lets the layer read ahead in a body that the handler owns. The default value, for HTTP/1, reads nothing.
+/// Lets the layer read ahead in a body that the handler owns. The default value, for HTTP/1, reads
+/// nothing.
 #[derive(Default)]
 pub(super) struct ReadAhead(Option<Weak<Mutex<dyn Fill>>>);
 

@@ -13,11 +13,12 @@ use super::read_ahead::{BufferedBody, Next, copy, lock};
 use crate::admission::{Applicant, Holdings};
 use crate::engine::current;
 
-/// The body of a request. The server allocates its data outside of any task, so if the heap is counted, the task that reads
-/// it gets a copy.
+/// The body of a request. The server allocates its data outside of any task, so if the heap is
+/// counted, the task that reads it gets a copy.
 pub struct CountedBody<B: Body> {
     pub(super) source: Arc<Mutex<BufferedBody<B>>>,
-    /// Whether reads still count for the task's heap. False after the last data, or if the heap is not counted.
+    /// Whether reads still count for the task's heap. False after the last data, or if the heap is
+    /// not counted.
     is_counted: bool,
     /// The trailers, which are held back while the task waits for memory.
     trailers: Option<HeaderMap>,
@@ -56,8 +57,8 @@ impl<B: Body<Data = Bytes>> Body for CountedBody<B> {
         match next {
             Some(Ok(frame)) if frame.is_data() => Poll::Ready(Some(Ok(copy(frame)))),
             Some(Err(error)) => Poll::Ready(Some(Err(error))),
-            // Yield before the end of the body. The handler would otherwise start parsing in this same poll, and a task can
-            // be paused only between two polls.
+            // Yield before the end of the body. The handler would otherwise start parsing in this
+            // same poll, and a task can be paused only between two polls.
             end if attempt.is_some_and(|attempt| attempt.lacks_room_for_input()) => {
                 self.trailers = end.and_then(|frame| frame.ok()?.into_trailers().ok());
                 cx.waker().wake_by_ref();

@@ -18,8 +18,8 @@ use crate::api::placeholder::Placeholder;
 use crate::heap::{Attempt, HandlerEnding};
 use crate::reports::error::{SubmitError, TaskError};
 
-/// The maximum size of a response frame. A server takes the next frame only when it has sent most of the previous one,
-/// so the task lasts until nearly all its data is sent.
+/// The maximum size of a response frame. A server takes the next frame only when it has sent most
+/// of the previous one, so the task lasts until nearly all its data is sent.
 const FRAME_BYTES_MAX: usize = 256 << 10;
 
 /// A request that has started.
@@ -106,8 +106,8 @@ impl RunningRequest {
         }
     }
 
-    /// Polls a future as a part of the request's task, like [`Placeholder::poll`]. While the task is paused, it keeps
-    /// reading the request's body.
+    /// Polls a future as a part of the request's task, like [`Placeholder::poll`]. While the task
+    /// is paused, it keeps reading the request's body.
     #[inline]
     fn poll(
         &mut self,
@@ -162,8 +162,8 @@ impl RunningRequest {
             .attempt()
     }
 
-    /// Notes that the response body is being sent, and frees the permit if the body may be large. `length` is the length
-    /// of the body, if known.
+    /// Notes that the response body is being sent, and frees the permit if the body may be large.
+    /// `length` is the length of the body, if known.
     fn begin_sending(&mut self, length: Option<u64>) {
         self.is_sending = true;
         if length.is_some() {
@@ -185,8 +185,8 @@ pub(super) fn failed<R>(error: impl RequestFailure, is_grpc: bool) -> Response<S
     })
 }
 
-/// The body of a response, which holds the permit and the memory of its request. The body fails if the request's task is
-/// stopped.
+/// The body of a response, which holds the permit and the memory of its request. The body fails if
+/// the request's task is stopped.
 pub struct ScheduledBody<R>(Stage<R>);
 
 enum Stage<R> {
@@ -200,10 +200,12 @@ enum Stage<R> {
     Ending {
         handle: TaskHandle<()>,
         was_stopped: bool,
-        /// Whether the error can be sent as a gRPC status in the trailers. It cannot if that would cut a message short.
+        /// Whether the error can be sent as a gRPC status in the trailers. It cannot if that would
+        /// cut a message short.
         has_trailers: bool,
     },
-    /// The request was refused, or ended before its handler returned. This is the error text for the client.
+    /// The request was refused, or ended before its handler returned. This is the error text for
+    /// the client.
     Refused(Bytes),
     Ended,
 }
@@ -225,7 +227,8 @@ impl<R> ScheduledBody<R> {
 }
 
 impl<R> Drop for ScheduledBody<R> {
-    /// Ends the task normally. A server need not poll a body to its end, so a drop does not count as a cancellation.
+    /// Ends the task normally. A server need not poll a body to its end, so a drop does not count
+    /// as a cancellation.
     fn drop(&mut self) {
         self.finish(false);
     }

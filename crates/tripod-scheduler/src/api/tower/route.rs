@@ -19,7 +19,8 @@ const SHARDS: usize = 64;
 /// How many routes a shard keeps. Clients can make up paths, so a full shard begins anew.
 const KEPT_MAX: usize = 128;
 
-/// The routes whose requests may be light. Each thread has copies of its own, so that a request changes no shared reference count.
+/// The routes whose requests may be light. Each thread has copies of its own, so that a request
+/// changes no shared reference count.
 #[derive(Debug)]
 pub(super) struct LightRoutes(Box<[CachePadded<Mutex<Shard>>]>);
 
@@ -37,8 +38,8 @@ impl Default for LightRoutes {
 }
 
 impl LightRoutes {
-    /// Returns the route of a request. `kind` is the class of the layer's kind, if the request can be light and has that kind.
-    /// `size_bytes` is the size by which the route learns.
+    /// Returns the route of a request. `kind` is the class of the layer's kind, if the request can
+    /// be light and has that kind. `size_bytes` is the size by which the route learns.
     pub(super) fn of<B>(
         &self,
         request: &Request<B>,
@@ -65,8 +66,9 @@ impl LightRoutes {
     }
 }
 
-/// Writes the name of a request's route: its method and the pattern that axum has matched. Without a pattern, a path segment
-/// with a digit is treated as a parameter, except in the name of a gRPC method.
+/// Writes the name of a request's route: its method and the pattern that axum has matched. Without
+/// a pattern, a path segment with a digit is treated as a parameter, except in the name of a gRPC
+/// method.
 fn write_name<B>(name: &mut String, request: &Request<B>, is_grpc: bool) {
     name.clear();
     let method = request.method().as_str();

@@ -1,8 +1,9 @@
 //! The wait of a shutdown for the callbacks of ended tasks.
 //!
-//! A callback may itself wait for something that happens only after the shutdown, which cannot be told from slow work. So
-//! a wait without a time limit ends when no callback has returned for a long time. That time is real time, since the
-//! runtime's clock may be paused, and the runtime may have no timers.
+//! A callback may itself wait for something that happens only after the shutdown, which cannot be
+//! told from slow work. So a wait without a time limit ends when no callback has returned for a
+//! long time. That time is real time, since the runtime's clock may be paused, and the runtime may
+//! have no timers.
 
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -16,14 +17,16 @@ use crate::engine::panics::catch;
 
 /// How often the wait checks whether callbacks still return.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// After this long without a callback that has returned, the log warns, and a paused clock may advance again.
+/// After this long without a callback that has returned, the log warns, and a paused clock may
+/// advance again.
 const STALLED_AFTER: Duration = Duration::from_secs(3);
-/// After this long without a callback that has returned, a shutdown without a time limit stops waiting.
+/// After this long without a callback that has returned, a shutdown without a time limit stops
+/// waiting.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 impl CallbackThreads {
-    /// Waits until all callbacks have returned, no callback has returned for `patience`, or the system refuses the threads
-    /// that the wait depends on. All tasks must have ended.
+    /// Waits until all callbacks have returned, no callback has returned for `patience`, or the
+    /// system refuses the threads that the wait depends on. All tasks must have ended.
     pub(crate) async fn finish(self: &Arc<Self>, patience: Duration) {
         self.note_waiter();
         let PendingCallbacks { callbacks, mut returned, .. } = self.backlog();
@@ -69,7 +72,8 @@ fn warn_of_stall(backlog: &PendingCallbacks) {
     );
 }
 
-/// Sleeps with the help of another thread, which ends when the future is dropped. Fails if there is no such thread.
+/// Sleeps with the help of another thread, which ends when the future is dropped. Fails if there is
+/// no such thread.
 ///
 /// With `holds_clock`, tokio's paused clock does not jump to its next timer meanwhile.
 async fn sleep_in_real_time(
@@ -89,7 +93,8 @@ async fn sleep_in_real_time(
             && has_tokio_stopped()
     };
     let is_started = match Handle::try_current().ok().filter(is_paused) {
-        // tokio does not advance a paused clock while such a job runs. It panics if the system refuses a thread.
+        // tokio does not advance a paused clock while such a job runs. It panics if the system
+        // refuses a thread.
         Some(runtime) => catch(|| runtime.spawn_blocking(sleep)).is_ok(),
         None => std::thread::Builder::new().name("tripod-shutdown".to_owned()).spawn(sleep).is_ok(),
     };

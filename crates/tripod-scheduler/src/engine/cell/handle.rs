@@ -48,8 +48,8 @@ impl<T> HandleRef<T> {
         self.look_again()
     }
 
-    /// Checks for the result once more. If the task has ended, finalizes it here, because its driver may be busy with
-    /// a long poll.
+    /// Checks for the result once more. If the task has ended, finalizes it here, because its
+    /// driver may be busy with a long poll.
     fn look_again(&self) -> bool {
         let state = &self.task.header().state;
         if state.load(Ordering::SeqCst) & (ENDED | FINALIZED) == ENDED {
@@ -66,8 +66,8 @@ impl<T> HandleRef<T> {
         }
     }
 
-    /// Clears `WAITER`, so that the handle may replace its stored waker. Returns false if the task was finalized in the
-    /// meantime, which means that the result is ready.
+    /// Clears `WAITER`, so that the handle may replace its stored waker. Returns false if the task
+    /// was finalized in the meantime, which means that the result is ready.
     fn withdraw(&self) -> bool {
         let state = &self.task.header().state;
         let before = state.fetch_and(!WAITER, Ordering::AcqRel);

@@ -6,14 +6,16 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire};
 
 use crate::engine::extra::Extra;
 
-/// Like a `OnceLock<Box<Extra>>`, in half the space. The pointer is null or comes from a box, and never changes once it is set.
+/// Like a `OnceLock<Box<Extra>>`, in half the space. The pointer is null or comes from a box, and
+/// never changes once it is set.
 #[derive(Default)]
 pub(super) struct LateExtra(AtomicPtr<Extra>);
 
 impl LateExtra {
     #[inline]
     pub(super) fn get(&self) -> Option<&Extra> {
-        // SAFETY: the box lives as long as `self`. `Acquire` pairs with the exchange in `get_or_init`.
+        // SAFETY: the box lives as long as `self`. `Acquire` pairs with the exchange in
+        // `get_or_init`.
         unsafe { self.0.load(Acquire).as_ref() }
     }
 

@@ -1,4 +1,5 @@
-//! A loom model of a task whose waker, handle and canceller race with its poll; see [`crate::engine::model`].
+//! A loom model of a task whose waker, handle and canceller race with its poll; see
+//! [`crate::engine::model`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -34,8 +35,8 @@ fn drive(shared: &Shared, task: &TaskRef, first: Option<Token>) -> bool {
     false
 }
 
-/// Fails if `pause` ignores `SCHEDULED`, if `pause` or `begin` is `Relaxed`, or if `schedule` does not write when it
-/// changes nothing.
+/// Fails if `pause` ignores `SCHEDULED`, if `pause` or `begin` is `Relaxed`, or if `schedule` does
+/// not write when it changes nothing.
 #[test]
 fn a_waker_that_races_with_the_end_of_a_poll_is_heard_and_nobody_polls_twice_at_once() {
     check(3, || {
@@ -70,8 +71,8 @@ fn poll<T>(handle: &mut super::HandleRef<T>) -> Poll<Result<T, TaskError>> {
     handle.poll(&Context::from_waker(std::task::Waker::noop()))
 }
 
-/// Fails if `request_stop` returns true for an ended task, or if `end` reads `STOP` before the step that sets
-/// `ENDED`.
+/// Fails if `request_stop` returns true for an ended task, or if `end` reads `STOP` before the step
+/// that sets `ENDED`.
 #[test]
 fn a_cancel_that_races_with_the_end_says_what_came_of_it() {
     check(3, || {
@@ -123,8 +124,8 @@ fn a_handle_dropped_while_its_task_ends_leaves_nothing_behind() {
     });
 }
 
-/// Fails if `poll` writes a new waker without clearing `WAITER`, or if `finalize` reads that flag before the step
-/// that sets `FINALIZED`.
+/// Fails if `poll` writes a new waker without clearing `WAITER`, or if `finalize` reads that flag
+/// before the step that sets `FINALIZED`.
 #[test]
 fn a_handle_that_moves_to_another_waker_while_its_task_ends_is_woken_there() {
     check(3, || {

@@ -112,12 +112,12 @@ impl<T> NewTask<T> {
         self.task.ptr()
     }
 
-    /// Stores the scheduler in the cell, and sets the reference count to three: for the queue, the token and the
-    /// handle.
+    /// Stores the scheduler in the cell, and sets the reference count to three: for the queue, the
+    /// token and the handle.
     ///
     /// # Safety
-    /// The caller must call [`accepted`](Self::accepted) or [`refused`](Self::refused) before any thread uses the
-    /// pointer.
+    /// The caller must call [`accepted`](Self::accepted) or [`refused`](Self::refused) before any
+    /// thread uses the pointer.
     pub(crate) unsafe fn offer(&mut self, shared: &Arc<SchedulerCore>) {
         // SAFETY: no other thread has the cell.
         unsafe { *self.task.header().shared.get() = Some(Arc::clone(shared)) };
@@ -125,7 +125,8 @@ impl<T> NewTask<T> {
         self.task.header().state.store(SCHEDULED | HANDLE | (3 * REFERENCE), Ordering::Relaxed);
     }
 
-    /// Stores the task's ID. Called under the lock of the queue or of the inbox shard that has accepted the task.
+    /// Stores the task's ID. Called under the lock of the queue or of the inbox shard that has
+    /// accepted the task.
     ///
     /// # Safety
     /// Only once, after [`offer`](Self::offer).

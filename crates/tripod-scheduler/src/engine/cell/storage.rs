@@ -1,8 +1,9 @@
 //! The memory of cells: blocks that are reused.
 //!
-//! A task is often allocated on one thread and freed on another, which is slow with general allocators. So each
-//! thread keeps some free blocks of each size, and threads exchange them in batches. Blocks come from the global
-//! allocator. Most blocks are returned to the allocator when a scheduler is idle.
+//! A task is often allocated on one thread and freed on another, which is slow with general
+//! allocators. So each thread keeps some free blocks of each size, and threads exchange them in
+//! batches. Blocks come from the global allocator. Most blocks are returned to the allocator when a
+//! scheduler is idle.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::cell::RefCell;
@@ -18,7 +19,8 @@ const STEP_BYTES: usize = 64;
 const CLASSES: usize = 16;
 /// How many blocks threads exchange at a time.
 const BATCH: usize = 32;
-/// How many batches of each size an idle scheduler keeps. It returns the other batches to the allocator.
+/// How many batches of each size an idle scheduler keeps. It returns the other batches to the
+/// allocator.
 const BATCHES_KEPT: usize = 8;
 
 /// How many blocks ahead the processor prefetches.
@@ -52,7 +54,8 @@ impl Drop for Own {
     }
 }
 
-// Locks a list of the depot. The mutex is not loom's, because loom cannot model state that outlives a model.
+// Locks a list of the depot. The mutex is not loom's, because loom cannot model state that outlives
+// a model.
 fn lock(batches: &Mutex<Vec<Batch>>) -> MutexGuard<'_, Vec<Batch>> {
     batches.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -67,7 +70,8 @@ fn block_layout(class: usize) -> Layout {
     layout.expect("blocks are small, and aligned at a power of two")
 }
 
-/// Creates a cell in a block. `make` is called only once the block is known, which saves a copy of the cell.
+/// Creates a cell in a block. `make` is called only once the block is known, which saves a copy of
+/// the cell.
 #[inline]
 pub(super) fn store<C>(make: impl FnOnce() -> C) -> NonNull<C> {
     let layout = Layout::new::<C>();
@@ -134,7 +138,8 @@ fn fetch(class: usize) -> Block {
     if let Some(mut batch) = batch {
         BATCHES.fetch_sub(1, Ordering::Relaxed);
         let first = batch.pop();
-        // Append the rest of the batch to this thread's list, which keeps the list's existing allocation.
+        // Append the rest of the batch to this thread's list, which keeps the list's existing
+        // allocation.
         let rest = BLOCKS.try_with(|own| own.0[class].borrow_mut().append(&mut batch));
         if rest.is_err() {
             batch.into_iter().for_each(|block| free_block(class, block));

@@ -7,8 +7,9 @@ const COUNT_MAX: u64 = (1 << UNIT_SHIFT) - 1;
 /// The length of each unit in nanoseconds.
 const UNITS: [u64; 4] = [1, 1_000, 1_000_000, 1_000_000_000];
 
-/// A time limit that is exact to the nanosecond up to a second. Longer limits are rounded up to microseconds, from 17
-/// minutes on to milliseconds, and from 12 days on to seconds. More than 34 years count as no limit.
+/// A time limit that is exact to the nanosecond up to a second. Longer limits are rounded up to
+/// microseconds, from 17 minutes on to milliseconds, and from 12 days on to seconds. More than 34
+/// years count as no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Timeout(u32);
 

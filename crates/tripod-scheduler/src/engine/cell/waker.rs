@@ -19,8 +19,8 @@ pub(super) unsafe fn borrowed(task: &TaskRef) -> ManuallyDrop<Waker> {
 }
 
 /// # Safety
-/// `data` must come from one of these wakers, and the caller must own its reference, or borrow it and not drop the
-/// result.
+/// `data` must come from one of these wakers, and the caller must own its reference, or borrow it
+/// and not drop the result.
 unsafe fn reference(data: *const ()) -> TaskRef {
     // SAFETY: the pointer comes from a `NonNull` in `borrowed`.
     TaskRef(unsafe { NonNull::new_unchecked(data.cast_mut().cast::<CellHeader>()) })

@@ -1,4 +1,5 @@
-//! Loom models of drivers, submitters and waiting handles on threads of their own; see [`crate::engine::model`].
+//! Loom models of drivers, submitters and waiting handles on threads of their own; see
+//! [`crate::engine::model`].
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use crate::engine::shared::Shared;
 use crate::queue::drain::Drain;
 use crate::reports::error::TaskError;
 
-/// Fails if a driver checks for a waiter before it puts the ended task into its ring, or if a handle looks for ended
-/// tasks before it has set `WAITER`.
+/// Fails if a driver checks for a waiter before it puts the ended task into its ring, or if a
+/// handle looks for ended tasks before it has set `WAITER`.
 #[test]
 fn a_handle_polled_while_its_task_ends_gets_the_result_from_either_side() {
     check(3, || {
@@ -42,8 +43,8 @@ fn a_handle_polled_while_its_task_ends_gets_the_result_from_either_side() {
     });
 }
 
-/// Fails if a driver checks `is_scarce` before it puts the ended task into its ring, or if `apply` does not read the
-/// rings when permits are scarce.
+/// Fails if a driver checks `is_scarce` before it puts the ended task into its ring, or if `apply`
+/// does not read the rings when permits are scarce.
 #[test]
 fn a_permit_is_never_left_in_a_completion_ring_while_a_task_waits_for_it() {
     check(3, || {
@@ -119,8 +120,8 @@ fn with_drivers(drivers: usize, code: impl FnOnce(&Arc<Shared>)) {
     threads.into_iter().for_each(|thread| thread.join().unwrap());
 }
 
-/// Fails if a driver does not check for work again after it has registered as a sleeper, or if `submit` wakes one
-/// before the work is visible.
+/// Fails if a driver does not check for work again after it has registered as a sleeper, or if
+/// `submit` wakes one before the work is visible.
 #[test]
 fn a_task_submitted_while_its_driver_goes_to_sleep_is_run() {
     check(2, || {

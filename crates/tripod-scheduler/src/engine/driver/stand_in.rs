@@ -1,4 +1,5 @@
-//! A stand-in: polls one task while all drivers are blocked. The [pool](crate::engine::driver_pool) decides when one is called.
+//! A stand-in: polls one task while all drivers are blocked. The [pool](crate::engine::driver_pool)
+//! decides when one is called.
 
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -19,8 +20,8 @@ pub(crate) fn stand_in(shared: &SchedulerCore) {
     shared.follow_up(outcome, now);
 }
 
-/// Takes the most urgent task. It may be a task that a blocked driver has left in its run queue, a woken task, or a new
-/// task.
+/// Takes the most urgent task. It may be a task that a blocked driver has left in its run queue, a
+/// woken task, or a new task.
 fn take(shared: &SchedulerCore) -> Option<Token> {
     let top = |rows: u8| rows.checked_ilog2().map(|row| row as usize);
     let level = top(shared.work(SeqCst));

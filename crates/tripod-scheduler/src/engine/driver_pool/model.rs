@@ -1,4 +1,5 @@
-//! Loom models of drivers that go to sleep while other threads add work; see [`crate::engine::model`].
+//! Loom models of drivers that go to sleep while other threads add work; see
+//! [`crate::engine::model`].
 
 use std::sync::Arc;
 
@@ -64,7 +65,8 @@ fn each_of_two_wakes_a_driver_that_goes_to_sleep() {
     check(2, || two_submit_for_two(false));
 }
 
-/// Fails if `stop_search` does nothing. Its ordering has no effect here, because `add_sleeper` follows it.
+/// Fails if `stop_search` does nothing. Its ordering has no effect here, because `add_sleeper`
+/// follows it.
 #[test]
 fn work_that_arrives_during_a_search_is_found() {
     check(2, || two_submit_for_two(true));

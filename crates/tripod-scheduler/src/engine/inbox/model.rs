@@ -44,7 +44,8 @@ fn who_takes_a_task_takes_all_that_came_before_it() {
     });
 }
 
-/// Fails if `announce` is called without the lock of the shard, or if `take_all` clears the bits without that lock.
+/// Fails if `announce` is called without the lock of the shard, or if `take_all` clears the bits
+/// without that lock.
 #[test]
 fn for_all_tasks_that_are_taken_together_somebody_was_told_to_wake_a_driver() {
     check(3, || {

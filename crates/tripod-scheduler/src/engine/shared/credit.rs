@@ -1,11 +1,13 @@
 //! Starts and ends tasks on [credit](crate::engine::credit), and recalls the credit.
 //!
-//! While no task waits, the order of starts does not matter, so no central decision is needed. A *recall* ends that state: the
-//! queue takes the permits back, adopts the running tasks and records the ended ones. It is then exactly as if it had started
-//! these tasks itself. [`SchedulerCore::state`] recalls the credit, so whoever asks about a task or changes a limit sees every task. So
-//! does a change after which a task would have to wait.
+//! While no task waits, the order of starts does not matter, so no central decision is needed. A
+//! *recall* ends that state: the queue takes the permits back, adopts the running tasks and records
+//! the ended ones. It is then exactly as if it had started these tasks itself.
+//! [`SchedulerCore::state`] recalls the credit, so whoever asks about a task or changes a limit
+//! sees every task. So does a change after which a task would have to wait.
 //!
-//! Credit is drawn only under the lock of the state. So no task starts on credit while a thread holds that lock after a recall.
+//! Credit is drawn only under the lock of the state. So no task starts on credit while a thread
+//! holds that lock after a recall.
 
 #[cfg(any(feature = "tower", test))]
 mod in_place;
@@ -75,7 +77,8 @@ impl SchedulerCore {
         }
     }
 
-    /// Reports the ends of a shard, and brings its permits to a batch, as far as the queue can spare them.
+    /// Reports the ends of a shard, and brings its permits to a batch, as far as the queue can
+    /// spare them.
     pub(super) fn renew_credit(
         &self,
         state: &mut SchedulerState,
@@ -104,8 +107,8 @@ impl SchedulerCore {
 
 /// The life of a task on credit.
 impl SchedulerCore {
-    /// Starts the oldest tasks of the inbox with this thread's credit, up to `room` of them. Returns false if the queue has to
-    /// decide which tasks start.
+    /// Starts the oldest tasks of the inbox with this thread's credit, up to `room` of them.
+    /// Returns false if the queue has to decide which tasks start.
     pub(crate) fn start_on_credit(
         &self,
         now: u64,
@@ -153,8 +156,9 @@ impl SchedulerCore {
         change(&mut self.credits.lock(place.shard()), place)
     }
 
-    /// Starts the timeout of a task on credit; false if the queue knows the task. The task gets a timer only if it still runs at the
-    /// next recall, for which the alarm is set. So requests with a timeout of 30 s take the lock of the state once in 30 s.
+    /// Starts the timeout of a task on credit; false if the queue knows the task. The task gets a
+    /// timer only if it still runs at the next recall, for which the alarm is set. So requests with
+    /// a timeout of 30 s take the lock of the state once in 30 s.
     pub(super) fn limit_run_on_credit(&self, task: &TaskRef, due_ns: u64) -> bool {
         // An alarm that goes off for nothing would advance a paused clock.
         if self.clock.follows_tokio() && task.place() != CreditSlot::NONE {
@@ -188,7 +192,8 @@ impl SchedulerCore {
         freed.is_some()
     }
 
-    /// Ends a task on credit, and wakes its handle. Otherwise returns the task, which the queue then knows.
+    /// Ends a task on credit, and wakes its handle. Otherwise returns the task, which the queue
+    /// then knows.
     #[inline]
     pub(crate) fn end_on_credit(&self, ended: EndedTask, now: u64) -> Result<(), EndedTask> {
         let task = ended.task();

@@ -1,8 +1,9 @@
 //! Keeps the items of a batch from handing off more work than the processors can do.
 //!
-//! Many items may wait for a download together, and then each pass its data to `spawn_blocking`. All these jobs would grow at once,
-//! and any of them may be far larger than its forecast. So while jobs keep all processors busy, further items wait for their turn
-//! to be polled, the oldest first. By then the earlier jobs have been measured.
+//! Many items may wait for a download together, and then each pass its data to `spawn_blocking`.
+//! All these jobs would grow at once, and any of them may be far larger than its forecast. So while
+//! jobs keep all processors busy, further items wait for their turn to be polled, the oldest first.
+//! By then the earlier jobs have been measured.
 //!
 //! No loom model has a batch, so this module uses the locks of the standard library.
 
@@ -17,7 +18,8 @@ use crate::engine::cell::TaskRef;
 use crate::engine::panics::catch;
 use crate::heap::{STALL_NS, Seniority};
 
-/// The items that wait for their turn, each with its waker and the time at which it was last polled.
+/// The items that wait for their turn, each with its waker and the time at which it was last
+/// polled.
 #[derive(Debug, Default)]
 pub(super) struct Crowd(Mutex<BTreeMap<Seniority, (Waker, u64)>>);
 
@@ -26,8 +28,9 @@ impl SchedulerCore {
         self.crowd.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether an item of a batch has to wait for its turn. The item may have time limits of its own, such as that of a download.
-    /// So it waits for no more than [`STALL_NS`] in all, and not at all if the scheduler knows of such a limit.
+    /// Whether an item of a batch has to wait for its turn. The item may have time limits of its
+    /// own, such as that of a download. So it waits for no more than [`STALL_NS`] in all, and not
+    /// at all if the scheduler knows of such a limit.
     pub(super) fn waits_for_turn(&self, task: &TaskRef, cx: &Context<'_>) -> bool {
         let of_task = task.holdings().and_then(|holdings| holdings.heap.as_ref());
         let Some((heap, of_task)) = self.admission.heap.as_ref().zip(of_task) else { return false };

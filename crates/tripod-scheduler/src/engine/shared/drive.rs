@@ -1,4 +1,5 @@
-//! The operations that drivers run under the lock: handing in completed tasks, and taking new tasks.
+//! The operations that drivers run under the lock: handing in completed tasks, and taking new
+//! tasks.
 
 use tripod_model::Priority;
 
@@ -9,9 +10,11 @@ use crate::engine::credit::Credits;
 use crate::queue::{Executor, TaskStart};
 
 impl SchedulerCore {
-    /// Finalizes the `completed` tasks, and adds new ones of `priority` or less to `starts`, all with one lock.
+    /// Finalizes the `completed` tasks, and adds new ones of `priority` or less to `starts`, all
+    /// with one lock.
     ///
-    /// `room_at` gets a level of priority and the length of `starts`, and returns the length that `starts` may reach.
+    /// `room_at` gets a level of priority and the length of `starts`, and returns the length that
+    /// `starts` may reach.
     #[inline]
     pub(crate) fn exchange(
         &self,
@@ -33,7 +36,8 @@ impl SchedulerCore {
             let shard = Credits::own_shard();
             self.renew_credit(&mut state, shard, &mut self.credits.lock(shard));
         }
-        // Prefetch the tasks. Another thread has written them, so they are not in this processor's caches.
+        // Prefetch the tasks. Another thread has written them, so they are not in this processor's
+        // caches.
         starts.iter().for_each(|start| start.payload.prefetch());
         self.apply(&mut state, now, deferred);
         drop(state);
@@ -55,7 +59,8 @@ impl SchedulerCore {
         self.run_deferred(deferred);
     }
 
-    /// Undoes the starts of tasks, which then are the next ones in the queue again. Those that were told to stop remain in `starts`.
+    /// Undoes the starts of tasks, which then are the next ones in the queue again. Those that were
+    /// told to stop remain in `starts`.
     #[cold]
     pub(crate) fn put_back(&self, starts: &mut Vec<TaskStart<TaskPtr>>) {
         starts.reverse();
@@ -73,7 +78,8 @@ impl SchedulerCore {
         self.begin(&starts.pop()?, self.clock.now_ns())
     }
 
-    /// If any task could be polled, wakes a driver, or spawns a stand-in to poll in place of blocked drivers.
+    /// If any task could be polled, wakes a driver, or spawns a stand-in to poll in place of
+    /// blocked drivers.
     pub(crate) fn wake_for_work(&self) {
         if self.has_work() {
             self.drivers.wake_one();

@@ -1,9 +1,11 @@
 //! Starts [extra](crate::queue) requests while the processors are idle and memory has room.
 //!
-//! One request starts at a time, and the end of its first poll lets the next one start. So each decision sees what the earlier
-//! requests do. The patrol looks again while requests wait for busy processors.
+//! One request starts at a time, and the end of its first poll lets the next one start. So each
+//! decision sees what the earlier requests do. The patrol looks again while requests wait for busy
+//! processors.
 //!
-//! No loom model has such requests, so this module uses the atomics of the standard library. They synchronise no other memory.
+//! No loom model has such requests, so this module uses the atomics of the standard library. They
+//! synchronise no other memory.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
@@ -35,8 +37,8 @@ impl SchedulerCore {
                 && self.processors.runnable_threads(working) < self.processors.count())
     }
 
-    /// Whether memory and processors decide how many requests and items of a batch run: there is a budget, and the user has set
-    /// no concurrency.
+    /// Whether memory and processors decide how many requests and items of a batch run: there is a
+    /// budget, and the user has set no concurrency.
     pub(crate) fn allows_extra(&self) -> bool {
         self.admission.limited_heap().is_some() && !self.extra_requests.is_forbidden.load(Relaxed)
     }
@@ -46,12 +48,13 @@ impl SchedulerCore {
         self.extra_requests.is_forbidden.store(true, Relaxed);
     }
 
-    /// Starts a request that waits only for the default concurrency, if there is one and it may start.
+    /// Starts a request that waits only for the default concurrency, if there is one and it may
+    /// start.
     pub(crate) fn start_extra_request(&self) {
         let Some(heap) = self.admission.limited_heap() else { return };
         let Some(id) = self.first_extra_request() else { return };
-        // With a counting allocator, the rule for the heap decides about every request. Without one, it sees only the extra
-        // ones, so these leave room for the others.
+        // With a counting allocator, the rule for the heap decides about every request. Without
+        // one, it sees only the extra ones, so these leave room for the others.
         let has_room = || {
             if heap.is_counted {
                 return heap.is_within_budget() || !self.hands_off_unchecked(id);
@@ -86,8 +89,9 @@ impl SchedulerCore {
         self.is_scarce().then(|| self.state_without_recall().queue.first_extra())?
     }
 
-    /// Whether a request is expected to hand off so little work that the rule for the heap lets it start in any case. If that
-    /// forecast is wrong, no pause helps, and only the default concurrency bounds the excess.
+    /// Whether a request is expected to hand off so little work that the rule for the heap lets it
+    /// start in any case. If that forecast is wrong, no pause helps, and only the default
+    /// concurrency bounds the excess.
     fn hands_off_unchecked(&self, id: TaskId) -> bool {
         let hands_off = |task: TaskRef| {
             let route = task.task_heap()?.route.as_ref()?;
@@ -99,7 +103,8 @@ impl SchedulerCore {
         self.live_task(id).and_then(hands_off) == Some(true)
     }
 
-    /// Notes that a task has started. A request on credit has not waited, so no other waits for its first poll.
+    /// Notes that a task has started. A request on credit has not waited, so no other waits for its
+    /// first poll.
     pub(super) fn note_unpolled(&self, task: &TaskRef) {
         if let Some(heap) = task.holdings().and_then(|it| it.heap.as_ref())
             && heap.may_be_extra

@@ -1,4 +1,5 @@
-//! The gauges that read the scheduler at each scrape: the lengths of the queue, and the series of single tasks.
+//! The gauges that read the scheduler at each scrape: the lengths of the queue, and the series of
+//! single tasks.
 
 use std::collections::HashMap;
 use std::panic::Location;
@@ -13,8 +14,8 @@ use crate::admission::Applicant;
 use crate::queue::TaskId;
 use crate::reports::error::TelemetryError;
 
-/// A task gets a metric series for its heap only once it has been at least this large for `NAMED_AFTER`. Each series
-/// costs memory in a metrics history.
+/// A task gets a metric series for its heap only once it has been at least this large for
+/// `NAMED_AFTER`. Each series costs memory in a metrics history.
 const NAMED_HEAP_BYTES_MIN: u64 = 1 << 20;
 const NAMED_AFTER: Duration = Duration::from_secs(1);
 
@@ -97,8 +98,8 @@ impl SchedulerCore {
         move || read(&*shared.upgrade()?)
     }
 
-    /// Gives a metric series to each task that blocks its thread or is among the largest, and removes the series of
-    /// all other tasks.
+    /// Gives a metric series to each task that blocks its thread or is among the largest, and
+    /// removes the series of all other tasks.
     pub(crate) fn name_tasks(self: &Arc<Self>, named: &mut NamedTasks) {
         let tasks = self.blocking_tasks().into_iter().map(|it| (it.id, it.kind, it.location));
         self.renew(

@@ -117,8 +117,9 @@ impl AdmissionHost for SchedulerCore {
         self.start_extra_request();
     }
 
-    /// Resolves the waits of awaited tasks for memory. If one of these tasks fits beside the memory that the awaiting tasks
-    /// hold, it goes first. Otherwise the latest task fails, so that the task that awaits it can continue.
+    /// Resolves the waits of awaited tasks for memory. If one of these tasks fits beside the memory
+    /// that the awaiting tasks hold, it goes first. Otherwise the latest task fails, so that the
+    /// task that awaits it can continue.
     fn resolve_memory_waits(&self, limit_bytes: u64) {
         self.change(|state, now| {
             let (waiting, holders) = state.queue.awaited_memory();

@@ -1,6 +1,8 @@
-//! Warns that tasks wait in vain for the permits of `concurrency`, when the [watch](crate::engine::permit_watch) says so.
+//! Warns that tasks wait in vain for the permits of `concurrency`, when the
+//! [watch](crate::engine::permit_watch) says so.
 //!
-//! The watchdog's thread keeps the time, because the runtime may have no timers. On a paused clock, the alarm does.
+//! The watchdog's thread keeps the time, because the runtime may have no timers. On a paused clock,
+//! the alarm does.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +27,8 @@ impl SchedulerCore {
         }
     }
 
-    /// Logs the warning if it is due on a real clock. Returns the time until the next call is needed, if one is.
+    /// Logs the warning if it is due on a real clock. Returns the time until the next call is
+    /// needed, if one is.
     pub(crate) fn patrol_permits(&self) -> Option<Duration> {
         if self.clock.follows_tokio() {
             return None;

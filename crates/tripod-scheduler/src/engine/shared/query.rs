@@ -18,8 +18,8 @@ use crate::sync::{MutexGuard, Ordering};
 const SEARCH_SLOTS: u32 = 4096;
 
 impl SchedulerCore {
-    /// Returns a consistent snapshot of the statistics. It is consistent because the counters change only under the
-    /// lock.
+    /// Returns a consistent snapshot of the statistics. It is consistent because the counters
+    /// change only under the lock.
     pub(crate) fn stats(&self) -> SchedulerStats {
         let mut stats = {
             let queue = &self.current_state().queue;
@@ -69,8 +69,8 @@ impl SchedulerCore {
         }
     }
 
-    /// Locks the state, after bringing it up to date with all tasks that were submitted or have ended. The caller must
-    /// only read the state.
+    /// Locks the state, after bringing it up to date with all tasks that were submitted or have
+    /// ended. The caller must only read the state.
     pub(crate) fn current_state(&self) -> MutexGuard<'_, SchedulerState> {
         self.finalize_all();
         self.state()
@@ -102,7 +102,8 @@ impl SchedulerCore {
         self.look_up(id)
     }
 
-    /// Returns the information that the state has on a task now, without finalizing completed tasks first.
+    /// Returns the information that the state has on a task now, without finalizing completed tasks
+    /// first.
     fn look_up(&self, id: TaskId) -> Option<TaskInfo> {
         let now = self.clock.now_ns();
         let state = self.state();
@@ -206,8 +207,9 @@ impl SchedulerCore {
         }
     }
 
-    /// Whether the queue is almost full. Callers of `submit_when_free` then wait until a quarter of the queue is
-    /// free, so that they submit many tasks at once instead of one for each task that leaves.
+    /// Whether the queue is almost full. Callers of `submit_when_free` then wait until a quarter of
+    /// the queue is free, so that they submit many tasks at once instead of one for each task that
+    /// leaves.
     #[inline]
     pub(crate) fn is_nearly_full(&self) -> bool {
         self.is_nearly_full.load(Ordering::Relaxed)

@@ -21,8 +21,8 @@ use crate::reports::stats::LongPoll;
 use crate::sync::Ordering;
 
 impl SchedulerCore {
-    /// Prepares a task that the queue has started, and returns its token. Returns `None` if the task's memory is not free;
-    /// the task then waits for the memory.
+    /// Prepares a task that the queue has started, and returns its token. Returns `None` if the
+    /// task's memory is not free; the task then waits for the memory.
     pub(crate) fn begin(&self, start: &TaskStart<TaskPtr>, now: u64) -> Option<Token> {
         // SAFETY: this is the only token of this start.
         let token = unsafe { start.payload.token() };
@@ -36,7 +36,8 @@ impl SchedulerCore {
             extra.begin_attempt(start.id, start.priority);
             self.note_unpolled(token.task());
             if extra.holdings.heap.as_ref().is_some_and(|heap| heap.is_blocking) {
-                // Wake the watchdog, because only the watchdog can see the heap of a blocking task grow.
+                // Wake the watchdog, because only the watchdog can see the heap of a blocking task
+                // grow.
                 self.watchdog.wake();
             }
             if let Some(kind) = &extra.kind {
@@ -52,8 +53,9 @@ impl SchedulerCore {
         Some(token)
     }
 
-    /// Handles a poll that blocked a worker of the runtime for a long time. Counts it in the metrics, keeps it if it is
-    /// the longest so far, and enables stand-ins, which poll tasks while all drivers are blocked.
+    /// Handles a poll that blocked a worker of the runtime for a long time. Counts it in the
+    /// metrics, keeps it if it is the longest so far, and enables stand-ins, which poll tasks while
+    /// all drivers are blocked.
     #[cold]
     pub(crate) fn note_long_poll(
         &self,
@@ -74,8 +76,8 @@ impl SchedulerCore {
         });
     }
 
-    /// Puts a task back into the queue until its next attempt. If the task was told to stop in the meantime, returns its
-    /// token, and the caller must poll it.
+    /// Puts a task back into the queue until its next attempt. If the task was told to stop in the
+    /// meantime, returns its token, and the caller must poll it.
     #[must_use]
     pub(crate) fn postpone(&self, token: Token, now: u64, delay_ns: u64) -> Option<Token> {
         let task = token.task().clone();
@@ -108,7 +110,8 @@ impl SchedulerCore {
         }
     }
 
-    /// Polls a task that has a [caller](crate::engine::caller) on this thread. Such a poll runs no user code, so it needs no driver.
+    /// Polls a task that has a [caller](crate::engine::caller) on this thread. Such a poll runs no
+    /// user code, so it needs no driver.
     pub(crate) fn poll_here(&self, token: Token, now: u64) {
         let outcome = token.run(|task, is_timed| self.start_timeout(task, is_timed, now));
         if let PollOutcome::Ended(ended, _) = &outcome {
@@ -117,7 +120,8 @@ impl SchedulerCore {
         self.follow_up(outcome, now);
     }
 
-    /// Starts the timeout of a task that was first polled at `begin_ns`, unless it `is_timed` already.
+    /// Starts the timeout of a task that was first polled at `begin_ns`, unless it `is_timed`
+    /// already.
     #[inline]
     pub(crate) fn start_timeout(&self, task: &TaskRef, is_timed: &mut bool, begin_ns: u64) {
         if !*is_timed && task.timeout_ns() != NEVER {
@@ -143,8 +147,8 @@ impl SchedulerCore {
         true
     }
 
-    /// If tokio's clock is paused, lets blocking and compute tasks hold it from now on. A test can pause the clock at any
-    /// time, but only in a runtime with one thread.
+    /// If tokio's clock is paused, lets blocking and compute tasks hold it from now on. A test can
+    /// pause the clock at any time, but only in a runtime with one thread.
     pub(super) fn notice_paused_clock(self: &Arc<Self>) {
         if self.runtime.runtime_flavor() == RuntimeFlavor::CurrentThread && has_tokio_stopped() {
             self.clock_hold.jobs.set(self, Self::hold_clock);
@@ -239,8 +243,8 @@ impl SchedulerCore {
         }
     }
 
-    /// Refuses new tasks and stops existing ones as `drain` says. Returns how many tasks had not ended, or 0 if the
-    /// scheduler was closed before.
+    /// Refuses new tasks and stops existing ones as `drain` says. Returns how many tasks had not
+    /// ended, or 0 if the scheduler was closed before.
     pub(crate) fn close(&self, drain: Drain, gives_back: bool) -> usize {
         self.closing.cancel();
         self.finalize_all();
@@ -262,7 +266,8 @@ impl SchedulerCore {
         live
     }
 
-    /// Makes the next poll drop each async task that is running, without waiting for its grace period to end.
+    /// Makes the next poll drop each async task that is running, without waiting for its grace
+    /// period to end.
     pub(crate) fn abort_all(&self) {
         for task in self.running_tasks(Executor::Driver) {
             if let Some(token) = task.abort() {
@@ -300,8 +305,8 @@ impl SchedulerCore {
         });
     }
 
-    /// Notes that a driver was dropped. This means that the runtime is ending, unless the driver has panicked and other
-    /// drivers remain.
+    /// Notes that a driver was dropped. This means that the runtime is ending, unless the driver
+    /// has panicked and other drivers remain.
     pub(crate) fn remove_driver(&self) {
         let is_last = self.drivers_left.fetch_sub(1, Ordering::SeqCst) == 1;
         if is_last || !std::thread::panicking() {
@@ -309,9 +314,9 @@ impl SchedulerCore {
         }
     }
 
-    /// Returns a future that ends all tasks when the runtime drops it at shutdown. The drivers are not enough for this:
-    /// the runtime cannot drop a driver that is within `block_in_place`, and that driver's task may be waiting for the
-    /// destructor of another task.
+    /// Returns a future that ends all tasks when the runtime drops it at shutdown. The drivers are
+    /// not enough for this: the runtime cannot drop a driver that is within `block_in_place`, and
+    /// that driver's task may be waiting for the destructor of another task.
     pub(crate) fn watch_runtime(self: Arc<Self>) -> impl Future<Output = ()> {
         struct Guard(Arc<SchedulerCore>);
         impl Drop for Guard {
@@ -326,8 +331,8 @@ impl SchedulerCore {
         }
     }
 
-    /// Cancels all tasks because the runtime ends, and drops the futures of the async ones. A task that is being polled
-    /// is dropped after that poll.
+    /// Cancels all tasks because the runtime ends, and drops the futures of the async ones. A task
+    /// that is being polled is dropped after that poll.
     fn end_with_runtime(&self) {
         self.clock_hold.end();
         if self.termination.is_over() {
@@ -338,8 +343,8 @@ impl SchedulerCore {
             let (_, token) = task.request_stop(LifecycleEnd::Cancelled);
             [token, task.abort()].into_iter().flatten().for_each(|token| self.wake(token));
         }
-        // Set the flag as late as possible, because from now on a thread that wakes a task drops it, whatever locks it
-        // holds.
+        // Set the flag as late as possible, because from now on a thread that wakes a task drops
+        // it, whatever locks it holds.
         self.has_runtime_ended.store(true, Ordering::SeqCst);
         self.drop_woken();
     }

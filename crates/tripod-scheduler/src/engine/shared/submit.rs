@@ -14,7 +14,8 @@ use crate::sync::{MutexGuard, Ordering};
 
 /// How many tasks ahead the processor prefetches.
 const AHEAD: usize = 4;
-/// Once so many tasks wait in a shard of the inbox, their submitter moves them into the queue, where they take less memory.
+/// Once so many tasks wait in a shard of the inbox, their submitter moves them into the queue,
+/// where they take less memory.
 const BACKLOG_MAX: usize = 4 * IDS_PER_SHARD;
 
 /// What happens to a task that finds the queue full.
@@ -27,8 +28,8 @@ pub(crate) enum IfFull {
 }
 
 impl SchedulerState {
-    /// Adds a task to the queue. This function is not generic, so that the queue's code is compiled once, and not again
-    /// in every crate that submits tasks.
+    /// Adds a task to the queue. This function is not generic, so that the queue's code is compiled
+    /// once, and not again in every crate that submits tasks.
     fn submit(
         &mut self,
         now: u64,
@@ -46,8 +47,8 @@ impl SchedulerState {
 }
 
 impl SchedulerCore {
-    /// Locks the state, and moves all tasks from the inbox into the queue. The caller must [`apply`](Self::apply) the
-    /// change. This does not recall the credit.
+    /// Locks the state, and moves all tasks from the inbox into the queue. The caller must
+    /// [`apply`](Self::apply) the change. This does not recall the credit.
     pub(crate) fn state_with_submissions(&self) -> MutexGuard<'_, SchedulerState> {
         let mut state = self.state_without_recall();
         if self.inbox.arrived(Ordering::Relaxed) != 0 {
@@ -56,7 +57,8 @@ impl SchedulerCore {
         state
     }
 
-    /// Moves all tasks from the inbox into the queue, and reserves up to `ids` IDs for each shard that is running low.
+    /// Moves all tasks from the inbox into the queue, and reserves up to `ids` IDs for each shard
+    /// that is running low.
     fn enter_submissions(&self, state: &mut SchedulerState, ids: usize) {
         // Keeps later tasks from starting on credit before these.
         if !self.has_queued.load(Ordering::Relaxed) {
@@ -84,8 +86,8 @@ impl SchedulerCore {
         self.telemetry.submitted(counts);
     }
 
-    /// Empties the inbox, and gives its unused IDs back to the queue. Without IDs, new tasks go directly to the queue,
-    /// which can refuse them.
+    /// Empties the inbox, and gives its unused IDs back to the queue. Without IDs, new tasks go
+    /// directly to the queue, which can refuse them.
     pub(crate) fn return_unused_ids(&self, state: &mut SchedulerState) {
         // The IDs of tasks on credit count as reserved until the queue knows these tasks.
         self.recall(state);
@@ -104,7 +106,8 @@ impl SchedulerCore {
     ) -> Result<HandleRef<T>, (SubmitRefusal, NewTask<T>)> {
         let cold = new_task.take_cold_fields();
         let now = self.clock.now_ns();
-        // With listeners the inbox is skipped, because they get an event for each task as soon as it is in the queue.
+        // With listeners the inbox is skipped, because they get an event for each task as soon as
+        // it is in the queue.
         let is_plain = cold.is_none() && executor == Executor::Driver && self.learner.is_none();
         if is_plain && !self.events.has_listeners() {
             let with_new_ids = |new_task| {
@@ -177,7 +180,8 @@ impl SchedulerCore {
         if state.queue.is_full() {
             self.return_unused_ids(&mut state);
         }
-        // Keep a copy of the options if the queue is full, because the caller can submit the refused task again.
+        // Keep a copy of the options if the queue is full, because the caller can submit the
+        // refused task again.
         let spare = if state.queue.is_full() { cold.clone() } else { None };
         if self.refuses(&state, cold.as_deref()) {
             self.refuse(state, now, cold.as_deref(), new_task.location());
@@ -206,7 +210,8 @@ impl SchedulerCore {
         state.queue.is_closed() && (state.queue.refuses_all() || !self.is_subtask(state, cold))
     }
 
-    /// Whether a running task of this scheduler makes a submission: this thread polls that task, or uses its context.
+    /// Whether a running task of this scheduler makes a submission: this thread polls that task, or
+    /// uses its context.
     #[cold]
     fn is_subtask(&self, state: &SchedulerState, cold: Option<&ColdFields>) -> bool {
         let polled = current::task().filter(|task| std::ptr::eq(&**task.shared(), self));
@@ -216,8 +221,8 @@ impl SchedulerCore {
                 .any(|it| matches!(it, CancelScope::Of(parent) if state.queue.is_running(*parent)))
     }
 
-    /// Counts a submission that a shutdown refuses. Warns at once of the first one that a running task makes, because
-    /// the shutdown may never get to its report.
+    /// Counts a submission that a shutdown refuses. Warns at once of the first one that a running
+    /// task makes, because the shutdown may never get to its report.
     #[cold]
     fn refuse(
         &self,

@@ -1,4 +1,5 @@
-//! The [native](crate::heap::share) memory of an attempt, and what the attempt teaches its class about such memory.
+//! The [native](crate::heap::share) memory of an attempt, and what the attempt teaches its class
+//! about such memory.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -10,8 +11,8 @@ use crate::heap::forecast::{NativeForecast, faded};
 
 /// Native memory counts in whole steps of the room for it divided by this number.
 const STEPS_PER_ROOM: u64 = 1024;
-/// A task is also charged with what the rest of the process adds during its poll, as for new connections. So a forecast of fewer
-/// steps than this counts only once half of the room is full.
+/// A task is also charged with what the rest of the process adds during its poll, as for new
+/// connections. So a forecast of fewer steps than this counts only once half of the room is full.
 const DOUBTFUL_STEPS: u64 = 8;
 
 impl AttemptState {
@@ -21,9 +22,10 @@ impl AttemptState {
 }
 
 impl Attempt {
-    /// The native memory that the attempt is expected to need. An encoder takes as much for a small input as for a large one, so the
-    /// peak of the class is never scaled down. It is scaled up for an input that is larger than all before, unless that is a
-    /// request, which may claim any length.
+    /// The native memory that the attempt is expected to need. An encoder takes as much for a small
+    /// input as for a large one, so the peak of the class is never scaled down. It is scaled up for
+    /// an input that is larger than all before, unless that is a request, which may claim any
+    /// length.
     pub(super) fn native_need(&self, reading: &ClassForecast) -> u64 {
         let ClassForecast { native_bytes, largest_input_bytes, .. } = *reading;
         let bytes = match self.task.size_bytes.filter(|_| self.task.sort != Sort::Request) {
@@ -53,8 +55,8 @@ impl Attempt {
         (bytes / step_bytes * step_bytes, peak_bytes / step_bytes * step_bytes)
     }
 
-    /// Takes note of a new share, and reports a new peak to the class at once. Returns whether the attempt holds another
-    /// amount than before.
+    /// Takes note of a new share, and reports a new peak to the class at once. Returns whether the
+    /// attempt holds another amount than before.
     pub(in crate::heap) fn measure_native(&self, state: &mut AttemptState, now_ns: u64) -> bool {
         let (bytes, peak_bytes) = self.native_bytes(state);
         if matches!(state.status, GateStatus::Ended | GateStatus::Paused) {
@@ -69,16 +71,19 @@ impl Attempt {
         std::mem::replace(&mut state.native_bytes, bytes) != bytes
     }
 
-    /// The native memory that an ended attempt has left behind, if that is so much that similar attempts could hardly run.
+    /// The native memory that an ended attempt has left behind, if that is so much that similar
+    /// attempts could hardly run.
     pub(in crate::heap) fn large_native_rest(&self, state: &AttemptState) -> Option<u64> {
         Some(state.native_bytes).filter(|bytes| *bytes > self.limits.native_bytes / 4)
     }
 
-    /// Lowers the forecast after an attempt has ended. `lasting_bytes` of its peak stay in use, such as a model for all tasks.
+    /// Lowers the forecast after an attempt has ended. `lasting_bytes` of its peak stay in use,
+    /// such as a model for all tasks.
     ///
-    /// An attempt that reuses the allocator's free pages seems to need nothing. Those pages are returned when room is short,
-    /// so the forecast fades only while tasks wait. A short peak can also fall between two readings. So a large forecast does not fade
-    /// below `touched_bytes`, which the process has touched while the attempt ran; that is `None` if no task waits.
+    /// An attempt that reuses the allocator's free pages seems to need nothing. Those pages are
+    /// returned when room is short, so the forecast fades only while tasks wait. A short peak can
+    /// also fall between two readings. So a large forecast does not fade below `touched_bytes`,
+    /// which the process has touched while the attempt ran; that is `None` if no task waits.
     pub(in crate::heap) fn teach_native_end(
         &self,
         state: &AttemptState,

@@ -6,14 +6,16 @@ use super::{Attempt, AttemptState, GateStatus, Sort, in_steps};
 use crate::heap::forecast::{HandlerEnding, HeapNeed, PeakSample, with_tolerance};
 use crate::heap::rule::SMALL_PARTS;
 
-/// Until a similar task has ended, a task is expected to need this many times the size of its input. A tree of parsed
-/// JSON takes up to ninety times the size of its text, and a task cannot be paused while it parses.
+/// Until a similar task has ended, a task is expected to need this many times the size of its
+/// input. A tree of parsed JSON takes up to ninety times the size of its text, and a task cannot be
+/// paused while it parses.
 const GUESS_FACTOR: u64 = 128;
 
-/// After a handoff, this many tasks that await something have to end without one, before attempts can be light again. By then
-/// the forecast for the work of that handoff has faded too.
+/// After a handoff, this many tasks that await something have to end without one, before attempts
+/// can be light again. By then the forecast for the work of that handoff has faded too.
 const HANDOFF_DOUBTS: u32 = 64;
-/// A task is *brief* if its polls take no more than this time in all, which is about ten times what it costs to queue a request.
+/// A task is *brief* if its polls take no more than this time in all, which is about ten times what
+/// it costs to queue a request.
 const BRIEF_NS: u64 = 200_000;
 
 /// What the forecasts of a class say about an input of one size.
@@ -68,7 +70,8 @@ impl Attempt {
         let native_bytes = if state.exchange.is_sending { 0 } else { self.native_need(&reading) };
         let own_bytes = match has_forecast {
             _ if self.is_async_without_kind() => work.usual_bytes,
-            // Until a request proves to be an outlier, it needs room only for the poll that would prove it.
+            // Until a request proves to be an outlier, it needs room only for the poll that would
+            // prove it.
             true if self.may_become_outlier(state) => {
                 let until_proof = |need: HeapNeed| {
                     need.own_bytes.min(with_tolerance(need.usual_bytes).max(need.leap_bytes))
@@ -78,7 +81,8 @@ impl Attempt {
             true => work.own_bytes.max(sending.own_bytes),
             false => work.own_bytes.max(self.guess_bytes(state)),
         };
-        // The peak of a single unfinished task may be an outlier, so it counts only up to half of the budget.
+        // The peak of a single unfinished task may be an outlier, so it counts only up to half of
+        // the budget.
         let usual_bytes = if has_usual {
             work.usual_bytes.max(sending.usual_bytes)
         } else {
@@ -91,21 +95,24 @@ impl Attempt {
         HeapNeed { own_bytes, outside_bytes, usual_bytes, native_bytes, ..work }
     }
 
-    /// A request keeps its connection open, whose memory is not the request's heap. That matters if the handler leaves a task
-    /// behind, as for a websocket. At the safe limit, it matters for every request that takes time.
+    /// A request keeps its connection open, whose memory is not the request's heap. That matters if
+    /// the handler leaves a task behind, as for a websocket. At the safe limit, it matters for
+    /// every request that takes time.
     fn connection_bytes(&self, state: &AttemptState, need: HeapNeed) -> u64 {
         let matters = need.spawns || (self.limits.is_full && !need.is_instant);
         let is_arriving = self.task.sort == Sort::Request && state.status == GateStatus::Unstarted;
         if is_arriving && matters && self.limits.is_counted { STEP_BYTES } else { 0 }
     }
 
-    /// A batch is new until two items have ended, because the first to end is often one that has failed early.
+    /// A batch is new until two items have ended, because the first to end is often one that has
+    /// failed early.
     fn is_of_new_batch(&self, ended: u64) -> bool {
         self.task.batch.is_some() && ended < 2
     }
 
-    /// Whether this is an async item whose input is of a higher power of two than all before. Libraries change their strategy with
-    /// the size, so such an item tries its polls first, as it would compute alone under `buffer_unordered`.
+    /// Whether this is an async item whose input is of a higher power of two than all before.
+    /// Libraries change their strategy with the size, so such an item tries its polls first, as it
+    /// would compute alone under `buffer_unordered`.
     fn is_of_new_magnitude(&self, reading: &ClassForecast) -> bool {
         let magnitude = self.task.size_bytes.and_then(u64::checked_ilog2);
         self.task.batch.is_some()
@@ -118,35 +125,37 @@ impl Attempt {
         self.task.sort == Sort::Request && !state.is_outlier
     }
 
-    /// How much more an attempt that has outgrown its reservation may need: up to the usual peak of its class, and beyond
-    /// that, half of the budget.
+    /// How much more an attempt that has outgrown its reservation may need: up to the usual peak of
+    /// its class, and beyond that, half of the budget.
     pub(super) fn unforeseen_bytes(&self, state: &AttemptState) -> u64 {
         let need = self.read_forecasts(state).work;
         let left_bytes = (need.usual_bytes + STEP_BYTES / 2).checked_sub(state.used_bytes);
         left_bytes.filter(|_| !state.is_producer).map_or(self.limits.budget_bytes / 2, in_steps)
     }
 
-    /// The expected size of the response body: the memory that the handler allocates and the response keeps. Memory
-    /// that a stream allocates later does not count, because it belongs to work that ends by itself.
+    /// The expected size of the response body: the memory that the handler allocates and the
+    /// response keeps. Memory that a stream allocates later does not count, because it belongs to
+    /// work that ends by itself.
     pub(super) fn body_bytes(&self, state: &AttemptState) -> u64 {
         let ClassForecast { work, sending, .. } = self.read_forecasts(state);
         work.bytes().min(sending.bytes())
     }
 
-    /// Guesses the need from the size of the input. A request may claim any length, or process its body as it arrives.
-    /// So for a request only the input that it actually holds counts.
+    /// Guesses the need from the size of the input. A request may claim any length, or process its
+    /// body as it arrives. So for a request only the input that it actually holds counts.
     fn guess_bytes(&self, state: &AttemptState) -> u64 {
         let input_bytes = match self.task.sort {
             _ if !self.limits.is_counted => 0,
             Sort::Request => state.exchange.received_bytes.min(self.usage().bytes),
             Sort::Async | Sort::Blocking => self.size_bytes(state),
         };
-        // Cap the guess at just over half of the budget. Two large guesses then do not fit together, but one fits
-        // beside tasks that never end.
+        // Cap the guess at just over half of the budget. Two large guesses then do not fit
+        // together, but one fits beside tasks that never end.
         input_bytes.saturating_mul(GUESS_FACTOR).min(self.limits.budget_bytes / 2 + STEP_BYTES)
     }
 
-    /// Reports to the class how a new peak has begun: in the first poll, or in a leap beyond the usual need.
+    /// Reports to the class how a new peak has begun: in the first poll, or in a leap beyond the
+    /// usual need.
     pub(super) fn teach_start(
         &self,
         state: &mut AttemptState,
@@ -174,22 +183,24 @@ impl Attempt {
         state.is_outlier |= has_leapt && peak_bytes > self.limits.budget_bytes / SMALL_PARTS;
     }
 
-    /// Reports the peak of the current stage to the attempt's class. A request has two stages, its handler and the
-    /// sending of its response; other tasks have one. Without an `ending`, the peak is only a lower bound.
+    /// Reports the peak of the current stage to the attempt's class. A request has two stages, its
+    /// handler and the sending of its response; other tasks have one. Without an `ending`, the peak
+    /// is only a lower bound.
     pub(in crate::heap) fn teach(&self, state: &AttemptState, ending: Option<HandlerEnding>) {
         let own_bytes = self.usage().stage_peak_bytes;
         let size_bytes = self.size_bytes(state);
         let awaited_bytes = Some(self.probe.peak_bytes())
             .filter(|bytes| state.has_awaited && (!state.was_light || *bytes >= STEP_BYTES));
         self.change_forecasts(state, |forecasts| {
-            // The first items of a batch run nearly alone, so their probes measure only their own work.
+            // The first items of a batch run nearly alone, so their probes measure only their own
+            // work.
             let sure_bytes = if self.is_of_new_batch(forecasts.ended) {
                 u64::MAX
             } else {
                 self.probe.sure_bytes()
             };
-            // While sending, ignore the probe. A stream is woken so often that its probe would measure the work of other
-            // tasks.
+            // While sending, ignore the probe. A stream is woken so often that its probe would
+            // measure the work of other tasks.
             let (forecast, outside_bytes) = match state.exchange.is_sending {
                 true => (&mut forecasts.sending, Some(state.exchange.body_outside_bytes)),
                 false => (&mut forecasts.work, awaited_bytes),
@@ -205,8 +216,9 @@ impl Attempt {
         });
     }
 
-    /// Counts the attempt as ended. If the first task of a class leaves much memory behind, it may have loaded a model for
-    /// all. Its peak would never fit beside that model, so no later task could correct the forecast.
+    /// Counts the attempt as ended. If the first task of a class leaves much memory behind, it may
+    /// have loaded a model for all. Its peak would never fit beside that model, so no later task
+    /// could correct the forecast.
     pub(in crate::heap) fn teach_end(&self, state: &AttemptState) {
         let left_bytes = self.usage().bytes.saturating_sub(state.exchange.whole_bytes.unwrap_or(0));
         self.change_forecasts(state, |forecasts| {

@@ -1,9 +1,12 @@
-//! Which polls of a new class are *trials*, of which only [a few](crate::heap::rule) may be under way at once.
+//! Which polls of a new class are *trials*, of which only [a few](crate::heap::rule) may be under
+//! way at once.
 //!
-//! Until a task of a class has ended, any poll may allocate much, or [hand off](crate::heap::handoff) work that does. So one
-//! task tries each step first, and the others follow as soon as that step has proved to take little. For tasks that only wait,
-//! a trial lasts for one poll, and no time passes. A trial lasts longer only while the task awaits work that it has handed off,
-//! or once the class is *heavy*: its tasks have begun to take a real share of the budget.
+//! Until a task of a class has ended, any poll may allocate much, or [hand
+//! off](crate::heap::handoff) work that does. So one task tries each step first, and the others
+//! follow as soon as that step has proved to take little. For tasks that only wait, a trial lasts
+//! for one poll, and no time passes. A trial lasts longer only while the task awaits work that it
+//! has handed off, or once the class is *heavy*: its tasks have begun to take a real share of the
+//! budget.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -22,8 +25,9 @@ impl AttemptState {
 }
 
 impl Attempt {
-    /// Whether trials can last for this attempt while its class is unknown. The size of an async task's input gives a guess
-    /// instead. Without a counting allocator there is no guess, and one task for each processor runs without a trial.
+    /// Whether trials can last for this attempt while its class is unknown. The size of an async
+    /// task's input gives a guess instead. Without a counting allocator there is no guess, and one
+    /// task for each processor runs without a trial.
     pub(super) fn needs_trial(&self) -> bool {
         if !self.limits.is_counted {
             return self.task.is_extra;
@@ -33,10 +37,11 @@ impl Attempt {
             || !(self.is_async_without_kind() || self.task.size_bytes.is_some() || is_urgent)
     }
 
-    /// Whether the polls of this attempt can still become trials. The tasks of some classes never end, so trials cover only
-    /// a task's first seconds.
+    /// Whether the polls of this attempt can still become trials. The tasks of some classes never
+    /// end, so trials cover only a task's first seconds.
     pub(in crate::heap) fn is_new(&self, state: &AttemptState, need: HeapNeed) -> bool {
-        // A guess says nothing about native memory, so the items of a batch try each poll first in any case.
+        // A guess says nothing about native memory, so the items of a batch try each poll first in
+        // any case.
         let is_counted_item = self.limits.is_counted && self.task.batch.is_some();
         !need.is_known && state.polled_age_ns < STALL_NS && (self.needs_trial() || is_counted_item)
     }
@@ -49,8 +54,8 @@ impl Attempt {
             || (self.is_new(state, need) && (self.is_heavy(state, need) || is_first()))
     }
 
-    /// Whether the class would hold more than a quarter of its room if each of its tasks took as much as the largest has so far. For
-    /// a task that keeps growing, a little is enough.
+    /// Whether the class would hold more than a quarter of its room if each of its tasks took as
+    /// much as the largest has so far. For a task that keeps growing, a little is enough.
     fn is_heavy(&self, state: &AttemptState, need: HeapNeed) -> bool {
         let parts = if state.growth.step_bytes > 0 { LITTLE_PARTS } else { 4 };
         let members = self.class.members.load(Relaxed);
@@ -80,8 +85,8 @@ impl Attempt {
         }
     }
 
-    /// Ends the trial of a poll, unless the attempt may still take much. A poll that was not expected to be a trial can
-    /// become one here.
+    /// Ends the trial of a poll, unless the attempt may still take much. A poll that was not
+    /// expected to be a trial can become one here.
     pub(super) fn review_trial(&self, state: &mut AttemptState, now_ns: u64) {
         if self.task.sort == Sort::Blocking || !(state.trial.is_some() || state.awaits_work) {
             return;

@@ -1,9 +1,10 @@
-//! How long tasks wait for a *consumer*: code that frees memory which it has not allocated, such as the last stage of a
-//! pipeline.
+//! How long tasks wait for a *consumer*: code that frees memory which it has not allocated, such as
+//! the last stage of a pipeline.
 //!
-//! A slow consumer looks like code that collects all results. So the waiters have a limited patience. When a wait was in
-//! vain, they exceed the budget without waiting until the consumer frees something, and the next wait is [shorter](shortened). Waits
-//! that succeed earn patience back. So vain waits cost 8 seconds once, and after that about as much as the successful waits
+//! A slow consumer looks like code that collects all results. So the waiters have a limited
+//! patience. When a wait was in vain, they exceed the budget without waiting until the consumer
+//! frees something, and the next wait is [shorter](shortened). Waits that succeed earn patience
+//! back. So vain waits cost 8 seconds once, and after that about as much as the successful waits
 //! before them.
 
 use super::exemption::{SETTLE_NS, STALL_NS, START_NS, shortened};
@@ -13,9 +14,11 @@ use crate::heap::forecast::with_tolerance;
 #[derive(Debug)]
 pub(super) struct Consumer {
     patience_ns: u64,
-    /// The longest successful wait since the last vain one. One slow moment does not cut the patience below this pace.
+    /// The longest successful wait since the last vain one. One slow moment does not cut the
+    /// patience below this pace.
     pace_ns: u64,
-    /// [`HeapSituation::consumed_bytes`] when the last wait ended in vain; `None` once the consumer has freed more.
+    /// [`HeapSituation::consumed_bytes`] when the last wait ended in vain; `None` once the consumer
+    /// has freed more.
     given_up_at_bytes: Option<u64>,
     /// Whether the tasks' own heap has had room since the last wait that was in vain.
     has_had_room: bool,
@@ -40,7 +43,8 @@ impl Consumer {
         self.lasting_bytes
     }
 
-    /// Looks for signs of the consumer. `foreign_bytes` is the heap outside of tasks that no forecast explains.
+    /// Looks for signs of the consumer. `foreign_bytes` is the heap outside of tasks that no
+    /// forecast explains.
     pub(super) fn watch(&mut self, foreign_bytes: u64, at: &HeapSituation<'_>) {
         let fallen_bytes = self.lasting_bytes.saturating_sub(foreign_bytes);
         self.given_up_at_bytes
@@ -70,13 +74,15 @@ impl Consumer {
 }
 
 impl<T: GatedTask> Gate<T> {
-    /// The memory in the budget that no started task holds, such as results, rows in a channel, and buffers.
+    /// The memory in the budget that no started task holds, such as results, rows in a channel, and
+    /// buffers.
     pub(super) fn left_bytes(&self, at: &HeapSituation<'_>) -> u64 {
         at.load.used_bytes.saturating_sub(self.given_bytes + self.own_bytes)
     }
 
-    /// Whether a consumer could make room for a waiter. A request does not wait for one, and neither does a consumer itself,
-    /// or the first task of a class, which may be the consumer. Nor does a paused task that is not expected to grow.
+    /// Whether a consumer could make room for a waiter. A request does not wait for one, and
+    /// neither does a consumer itself, or the first task of a class, which may be the consumer. Nor
+    /// does a paused task that is not expected to grow.
     pub(super) fn may_have_consumer(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let foreign_bytes = self.foreign_bytes.saturating_sub(at.initial_bytes);
         let has_producer =
@@ -95,7 +101,8 @@ impl<T: GatedTask> Gate<T> {
 
     pub(super) fn waits_for_consumer(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let Consumer { patience_ns, given_up_at_bytes, has_had_room, .. } = self.consumer;
-        // When results have filled the budget anew, a short wait lets a consumer earn patience back.
+        // When results have filled the budget anew, a short wait lets a consumer earn patience
+        // back.
         let is_new_backlog = has_had_room
             && !self.paused.contains(&it.key)
             && self.left_bytes(at) > at.load.limit_bytes / 2;
@@ -106,7 +113,8 @@ impl<T: GatedTask> Gate<T> {
             && at.now_ns < self.still_since_ns(it.key).max(fallen_ns) + wait_ns
     }
 
-    /// Counts the heap outside of tasks as lasting, if a task has waited in vain for a consumer to free it.
+    /// Counts the heap outside of tasks as lasting, if a task has waited in vain for a consumer to
+    /// free it.
     pub(super) fn accept_lasting_heap(&mut self, heads: &[Candidate], at: &HeapSituation<'_>) {
         let has_waited = |it: &Candidate| !it.claim.is_request && !self.waits_for_consumer(it, at);
         if self.foreign_bytes > self.consumer.lasting_bytes.max(at.lasting_bytes_max())

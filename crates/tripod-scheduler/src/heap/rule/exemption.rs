@@ -1,8 +1,9 @@
 //! The *exemption*: the right of one task, the *exempt task*, to grow beyond the budget.
 //!
-//! A waiter gets the exemption when nothing else is expected to free memory: neither the tasks at work, nor a
-//! [consumer](super::consumer). A task at a barrier looks like a task in a slow query. So evidence of work only delays the
-//! exemption, and each wait that was in vain [shortens](shortened) the next wait for the same task.
+//! A waiter gets the exemption when nothing else is expected to free memory: neither the tasks at
+//! work, nor a [consumer](super::consumer). A task at a barrier looks like a task in a slow query.
+//! So evidence of work only delays the exemption, and each wait that was in vain
+//! [shortens](shortened) the next wait for the same task.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +11,16 @@ use tripod_memory::heap::Margin;
 
 use super::{Candidate, Gate, GatedTask, HeapSituation, Holder, Seniority, WorkEvidence};
 
-/// A line of waiting tasks that has not moved for this long is at a *standstill*. Most queries take less time, and most
-/// clients wait longer.
+/// A line of waiting tasks that has not moved for this long is at a *standstill*. Most queries take
+/// less time, and most clients wait longer.
 pub(crate) const STALL_NS: u64 = 5_000_000_000;
 /// The shortest time that counts as a rest.
 pub(crate) const SETTLE_NS: u64 = 1_000_000_000;
-/// A task that has not started holds nothing that others need, so it waits longer than a paused task.
+/// A task that has not started holds nothing that others need, so it waits longer than a paused
+/// task.
 pub(super) const START_NS: u64 = 4 * STALL_NS;
-/// Tasks that wait for each other can exceed the budget by its own size in this time. No wait at the safe limit is longer.
+/// Tasks that wait for each other can exceed the budget by its own size in this time. No wait at
+/// the safe limit is longer.
 pub(super) const LONGEST_NS: u64 = 3600 * SETTLE_NS;
 
 /// The tasks that are known to await other tasks, and the tasks that they await.
@@ -42,13 +45,14 @@ pub(super) enum Obstacle {
 struct Patience {
     /// The wait for a task that shows no sign of work.
     wait_ns: u64,
-    /// How many quarters of the budget were granted by exemptions and are not yet freed. Each shortens the wait of a paused task, because
-    /// the program then really needs more than its budget.
+    /// How many quarters of the budget were granted by exemptions and are not yet freed. Each
+    /// shortens the wait of a paused task, because the program then really needs more than its
+    /// budget.
     lost_quarters: u32,
 }
 
-/// Cuts a wait to a quarter for each earlier wait that was in vain. All these waits together then take only a third longer
-/// than the first.
+/// Cuts a wait to a quarter for each earlier wait that was in vain. All these waits together then
+/// take only a third longer than the first.
 pub(super) fn shortened(wait_ns: u64, expired_waits: u32) -> u64 {
     wait_ns.unbounded_shr(expired_waits.saturating_mul(2))
 }
@@ -63,7 +67,8 @@ impl<T: GatedTask> Gate<T> {
         Some(self.candidate(*key, at)).filter(|it| self.is_eligible(it, at))
     }
 
-    /// The waiter that gets the exemption now. Paused tasks come before tasks that have not started, because they hold memory.
+    /// The waiter that gets the exemption now. Paused tasks come before tasks that have not
+    /// started, because they hold memory.
     pub(super) fn next_exempt_task(
         &self,
         heads: &[Candidate],
@@ -84,8 +89,9 @@ impl<T: GatedTask> Gate<T> {
         heads.iter().copied().find(may_exceed)
     }
 
-    /// The paused tasks that the limits of their class let proceed: the exempt task, the leaders, the
-    /// [furthest](Self::furthest_paused), and then all by seniority. If one is held back, so are those behind it in its line.
+    /// The paused tasks that the limits of their class let proceed: the exempt task, the leaders,
+    /// the [furthest](Self::furthest_paused), and then all by seniority. If one is held back, so
+    /// are those behind it in its line.
     pub(super) fn eligible_paused(
         &self,
         at: &HeapSituation<'_>,
@@ -106,8 +112,9 @@ impl<T: GatedTask> Gate<T> {
         }))
     }
 
-    /// The paused task that holds most in the line of the most senior one. The tasks of a line have the same forecast, so this
-    /// task needs the smallest exemption, and frees the most when it ends.
+    /// The paused task that holds most in the line of the most senior one. The tasks of a line have
+    /// the same forecast, so this task needs the smallest exemption, and frees the most when it
+    /// ends.
     fn furthest_paused(&self) -> Option<Seniority> {
         let line = &self.lines[&self.waiters[self.paused.first()?].line];
         line.paused_by_hold.first().map(|&(priority, _, arrival)| (priority, arrival))
@@ -132,7 +139,8 @@ impl<T: GatedTask> Gate<T> {
         }
     }
 
-    /// Whether the exempt task, or tasks that together hold more than a little, are still expected to free memory.
+    /// Whether the exempt task, or tasks that together hold more than a little, are still expected
+    /// to free memory.
     fn waits_for_work(&self, it: &Candidate, awaits: &Awaits, at: &HeapSituation<'_>) -> bool {
         if self.exempt_task == Some(it.key) && !it.claim.may_refuse {
             return false;
@@ -148,8 +156,8 @@ impl<T: GatedTask> Gate<T> {
             })
     }
 
-    /// Whether a request probably needs little more, and fits into the headroom. It may have finished growing, or wait only
-    /// because outliers have raised its forecast.
+    /// Whether a request probably needs little more, and fits into the headroom. It may have
+    /// finished growing, or wait only because outliers have raised its forecast.
     pub(super) fn is_usually_small_request(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let has_grown_up = it.lacking_bytes == 0 && self.paused.contains(&it.key);
         let has_waited = at.now_ns >= self.waiters[&it.key].since_ns + SETTLE_NS;
@@ -262,7 +270,8 @@ impl<T: GatedTask> Gate<T> {
         idle.map(|holder| &holder.task)
     }
 
-    /// Notes that a holder has not moved when it was expected to. Its [`WorkEvidence`] predicts nothing from now on.
+    /// Notes that a holder has not moved when it was expected to. Its [`WorkEvidence`] predicts
+    /// nothing from now on.
     pub(crate) fn note_false_activity(&mut self, key: Seniority) {
         if let Some(holder) = self.holders.get_mut(&key) {
             holder.has_stood_still = true;

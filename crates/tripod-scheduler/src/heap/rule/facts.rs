@@ -17,7 +17,8 @@ pub(crate) struct GateFacts {
     pub(crate) body_bytes: u64,
     /// The heap of the task's class, including memory that ended tasks have left behind.
     pub(crate) class_bytes: u64,
-    /// How much the task's next poll adds, if the task has outgrown its forecast and goes on as before.
+    /// How much the task's next poll adds, if the task has outgrown its forecast and goes on as
+    /// before.
     pub(crate) step_bytes: u64,
     /// How much more the task may need until its end, if it has outgrown its forecast.
     pub(crate) unforeseen_bytes: u64,
@@ -28,18 +29,20 @@ pub(crate) struct GateFacts {
     pub(crate) is_producer: bool,
     /// Whether the task frees the memory of other tasks.
     pub(crate) is_consumer: bool,
-    /// Whether the task would have started and would now be paused, if it had not waited for the trials of its class.
+    /// Whether the task would have started and would now be paused, if it had not waited for the
+    /// trials of its class.
     pub(crate) counts_as_paused: bool,
     /// Whether the task is a request that can still be refused with a 503.
     pub(crate) may_refuse: bool,
-    /// Whether the task's next poll is a [trial](super::TRIAL_NS): its need is unknown, so only a few such polls may be under
-    /// way at once.
+    /// Whether the task's next poll is a [trial](super::TRIAL_NS): its need is unknown, so only a
+    /// few such polls may be under way at once.
     pub(crate) is_trial: bool,
     /// Whether the task has started, and is paused only for the trials of its class.
     pub(crate) only_tries: bool,
     /// Whether the task starts beyond the default of one for each processor.
     pub(crate) is_extra: bool,
-    /// Whether the task's result has to wait for the result of an earlier task, which frees memory by itself.
+    /// Whether the task's result has to wait for the result of an earlier task, which frees memory
+    /// by itself.
     pub(crate) is_ahead: bool,
 }
 
@@ -66,9 +69,11 @@ pub(crate) struct HeldMemory {
     /// The task's heap or its reservation, whichever is more.
     pub(crate) own_bytes: u64,
     pub(crate) outside_bytes: u64,
-    /// The part of `own_bytes` and `outside_bytes` that is, or will be, the body of the task's response.
+    /// The part of `own_bytes` and `outside_bytes` that is, or will be, the body of the task's
+    /// response.
     pub(crate) body_bytes: u64,
-    /// The task's native memory or its reservation for that, whichever is more, and the part that is not resident yet.
+    /// The task's native memory or its reservation for that, whichever is more, and the part that
+    /// is not resident yet.
     pub(crate) native_bytes: u64,
     pub(crate) coming_native_bytes: u64,
     pub(crate) trial: Option<Trial>,
@@ -94,8 +99,8 @@ impl HeldMemory {
 pub(crate) struct HeapSituation<'a> {
     pub(crate) now_ns: u64,
     pub(crate) load: Load,
-    /// The lowest value that the heap outside of tasks has had. It consists of data that stays, for example data that `main`
-    /// has loaded.
+    /// The lowest value that the heap outside of tasks has had. It consists of data that stays, for
+    /// example data that `main` has loaded.
     pub(crate) initial_bytes: u64,
     /// The memory that tasks have reserved and not yet allocated.
     pub(crate) promised_bytes: u64,
@@ -104,7 +109,8 @@ pub(crate) struct HeapSituation<'a> {
     pub(crate) is_strict: bool,
     /// Whether the allocator counts the heap. If not, all memory of tasks is native.
     pub(crate) is_counted: bool,
-    /// Whether the control group of the process has room for the given number of additional resident bytes.
+    /// Whether the control group of the process has room for the given number of additional
+    /// resident bytes.
     pub(crate) fits_group: &'a dyn Fn(u64, Margin) -> bool,
 }
 
@@ -122,8 +128,8 @@ impl HeapSituation<'_> {
         (self.load.limit_bytes - self.load.limit_bytes / 4).saturating_add(self.load.spare_bytes)
     }
 
-    /// The most memory that requests may fill. The heap that existed before the first request is added, so that it cannot
-    /// shut out all requests.
+    /// The most memory that requests may fill. The heap that existed before the first request is
+    /// added, so that it cannot shut out all requests.
     pub(super) fn headroom_bytes(&self, may_exceed: bool) -> u64 {
         let Load { limit_bytes, spare_bytes, .. } = self.load;
         if self.is_strict {

@@ -1,8 +1,8 @@
 //! Leaves one task room to finish, when several tasks of a class grow beyond their forecast.
 //!
-//! If all of them grew evenly, they would reach the safe limit half done, and none could end. So the first to outgrow its
-//! forecast *leads*, and the others leave it room below the safe limit. The lead lapses when the leader stops growing, since
-//! the leader may be waiting for the others.
+//! If all of them grew evenly, they would reach the safe limit half done, and none could end. So
+//! the first to outgrow its forecast *leads*, and the others leave it room below the safe limit.
+//! The lead lapses when the leader stops growing, since the leader may be waiting for the others.
 
 use super::exemption::SETTLE_NS;
 use super::{Candidate, Gate, GatedTask, HeapSituation, Seniority};
@@ -32,7 +32,8 @@ impl<T: GatedTask> Gate<T> {
         }
     }
 
-    /// Whether a waiter has to leave its room to the leader. A request that can be refused never gets stuck, so it need not.
+    /// Whether a waiter has to leave its room to the leader. A request that can be refused never
+    /// gets stuck, so it need not.
     pub(super) fn yields_to_leader(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let bytes = it.lacking_bytes.max(it.claim.step_bytes);
         let lead = it.class.lead.filter(|lead| lead.key != it.key && at.now_ns <= lead.until_ns);

@@ -1,4 +1,5 @@
-//! The bookkeeping of the gate: which tasks wait, how much each task holds, and the totals of these amounts.
+//! The bookkeeping of the gate: which tasks wait, how much each task holds, and the totals of these
+//! amounts.
 
 use std::cmp::Reverse;
 
@@ -136,16 +137,16 @@ impl<T: GatedTask> Gate<T> {
         self.consumer.note_success(waited_ns);
     }
 
-    /// Called when a task ends. Returns whether a wait for a task of its class has been in vain since the last such call, and
-    /// whether a wait for this task has.
+    /// Called when a task ends. Returns whether a wait for a task of its class has been in vain
+    /// since the last such call, and whether a wait for this task has.
     pub(crate) fn take_standstill(&mut self, key: Seniority, task: &T) -> (bool, bool) {
         let class = self.classes.get_mut(&task.class());
         let of_class = class.is_some_and(|class| std::mem::take(&mut class.has_stood_still));
         (of_class, self.holders.get(&key).is_some_and(|holder| holder.has_stood_still))
     }
 
-    /// Called when a task has done its work. This counts as progress for the lines that wait behind the task, and so
-    /// restarts their stall timers.
+    /// Called when a task has done its work. This counts as progress for the lines that wait behind
+    /// the task, and so restarts their stall timers.
     pub(crate) fn note_done(&mut self, key: Seniority, now_ns: u64) {
         if !self.waiters.contains_key(&key) {
             self.note_move(key.1, now_ns);
@@ -170,7 +171,8 @@ impl<T: GatedTask> Gate<T> {
         }
     }
 
-    /// Restarts the stall timer of each line whose first task arrived with the number `arrival` or later.
+    /// Restarts the stall timer of each line whose first task arrived with the number `arrival` or
+    /// later.
     pub(super) fn note_move(&mut self, arrival: u64, now_ns: u64) {
         let behind = self
             .lines
@@ -179,14 +181,15 @@ impl<T: GatedTask> Gate<T> {
         behind.for_each(|line| line.moved_ns = now_ns);
     }
 
-    /// When the line of a waiting task last moved, or when the task began to wait if that is later; `None` if the task
-    /// does not wait. Callers only check whether the value has changed.
+    /// When the line of a waiting task last moved, or when the task began to wait if that is later;
+    /// `None` if the task does not wait. Callers only check whether the value has changed.
     #[cfg(any(test, feature = "tower"))]
     pub(crate) fn moves_for(&self, key: Seniority) -> Option<u64> {
         self.waiters.contains_key(&key).then(|| self.still_since_ns(key))
     }
 
-    /// How many bytes the first waiter lacks, and since when its line has not moved; `None` if no task waits.
+    /// How many bytes the first waiter lacks, and since when its line has not moved; `None` if no
+    /// task waits.
     pub(crate) fn first_wait(&self, at: &HeapSituation<'_>) -> Option<(u64, u64)> {
         let key = *self.waiters.keys().next()?;
         Some((self.candidate(key, at).lacking_bytes, self.still_since_ns(key)))
@@ -210,7 +213,8 @@ impl<T: GatedTask> Gate<T> {
         self.waiters.values().map(|waiter| &waiter.task)
     }
 
-    /// What the holders have reserved for their work outside of tasks, and for native memory that is not resident yet.
+    /// What the holders have reserved for their work outside of tasks, and for native memory that
+    /// is not resident yet.
     pub(crate) fn reserved_beside_tasks(&self) -> (u64, u64) {
         (self.outside_bytes, self.coming_native_bytes)
     }

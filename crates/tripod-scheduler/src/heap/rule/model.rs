@@ -34,7 +34,8 @@ struct Task {
     reserved_bytes: u64,
     is_waiting: bool,
     has_ended: bool,
-    /// When this task's line last moved (`None` if it does not wait), and when the model first saw that value.
+    /// When this task's line last moved (`None` if it does not wait), and when the model first saw
+    /// that value.
     seen: (Option<u64>, u64),
 }
 

@@ -1,7 +1,8 @@
 //! Holds [native](crate::heap::share) memory against the container and the machine.
 //!
-//! The budget is for the counted heap, so a program may have far more native memory than its budget. Only without a counting
-//! allocator does the budget bound the native memory of extra tasks, since nothing else would.
+//! The budget is for the counted heap, so a program may have far more native memory than its
+//! budget. Only without a counting allocator does the budget bound the native memory of extra
+//! tasks, since nothing else would.
 
 use tripod_memory::heap::Margin;
 
@@ -23,10 +24,12 @@ impl<T: GatedTask> Gate<T> {
         self.fits_group(bytes, margin, at)
     }
 
-    /// Whether an exemption would take the process beyond the safe limit, while tasks at work will free native memory.
+    /// Whether an exemption would take the process beyond the safe limit, while tasks at work will
+    /// free native memory.
     ///
-    /// The peak of a running task may be a model for all tasks. So it keeps an exemption only from an extra task, which the program
-    /// can do without. Likewise, a task that has started is not kept from finishing.
+    /// The peak of a running task may be a model for all tasks. So it keeps an exemption only from
+    /// an extra task, which the program can do without. Likewise, a task that has started is not
+    /// kept from finishing.
     pub(super) fn exceeds_native_safe_limit(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let is_sure =
             it.claim.is_extra || (it.claim.need.is_known && !self.paused.contains(&it.key));

@@ -1,7 +1,8 @@
-//! The *safe limit*, at which exemptions wait: what the container and the machine can hold, or in strict mode the budget.
+//! The *safe limit*, at which exemptions wait: what the container and the machine can hold, or in
+//! strict mode the budget.
 //!
-//! Forecasts and margins are estimates, so they only delay a task. When the wait was in vain, the task gets a *last try*.
-//! It fails only if the memory is really full.
+//! Forecasts and margins are estimates, so they only delay a task. When the wait was in vain, the
+//! task gets a *last try*. It fails only if the memory is really full.
 
 use tripod_memory::heap::Margin;
 
@@ -18,8 +19,8 @@ impl<T: GatedTask> Gate<T> {
             && (at.fits_group)(self.likely_bytes(it, at).min(at.small_bytes()), Margin::Least)
     }
 
-    /// Whether a wait at the safe limit is over. It is long if tasks are at work, or if the waiter would add to a backlog of
-    /// its own class.
+    /// Whether a wait at the safe limit is over. It is long if tasks are at work, or if the waiter
+    /// would add to a backlog of its own class.
     fn has_wait_expired(&self, it: &Candidate, awaits: &Awaits, at: &HeapSituation<'_>) -> bool {
         let working_bytes = self.working_bytes(it, awaits);
         let left_bytes = it.claim.class_bytes.saturating_sub(it.class.held_bytes);
@@ -32,7 +33,8 @@ impl<T: GatedTask> Gate<T> {
         !at.is_strict && at.now_ns >= self.still_since_ns(it.key) + wait_ns
     }
 
-    /// Notes whether a grant is a last try, so that the next steps of the class need not wait again.
+    /// Notes whether a grant is a last try, so that the next steps of the class need not wait
+    /// again.
     pub(super) fn note_safe_limit(
         &mut self,
         it: &Candidate,
@@ -60,7 +62,8 @@ impl<T: GatedTask> Gate<T> {
         }
         // A paused task that is not expected to grow can free its memory only by continuing.
         let only_frees = bytes == 0 && self.paused.contains(&it.key);
-        // With an empty heap, no wait can help, and only a try can show whether the forecast is right.
+        // With an empty heap, no wait can help, and only a try can show whether the forecast is
+        // right.
         let lasting_bytes = if at.is_strict { 0 } else { at.initial_bytes };
         let is_empty = at.allocated_bytes().saturating_sub(lasting_bytes) <= at.little_bytes();
         only_frees
@@ -68,8 +71,9 @@ impl<T: GatedTask> Gate<T> {
             || at.fits_safe_limit(self.likely_bytes(it, at))
     }
 
-    /// How much a waiter would add. That a task repeats its last step is only a guess, which may delay the task but must not
-    /// fail it. So at a standstill, a large step counts only where waiting is known or chosen to be the remedy.
+    /// How much a waiter would add. That a task repeats its last step is only a guess, which may
+    /// delay the task but must not fail it. So at a standstill, a large step counts only where
+    /// waiting is known or chosen to be the remedy.
     fn likely_bytes(&self, it: &Candidate, at: &HeapSituation<'_>) -> u64 {
         let counts_step = at.is_strict
             || it.claim.is_producer
@@ -78,7 +82,8 @@ impl<T: GatedTask> Gate<T> {
         it.usual_bytes().max(it.claim.step_bytes.min(step_bytes_max))
     }
 
-    /// The first waiter that cannot be refused, if its line is at a standstill that only the safe limit keeps from ending.
+    /// The first waiter that cannot be refused, if its line is at a standstill that only the safe
+    /// limit keeps from ending.
     fn first_at_safe_limit(&self, awaits: &Awaits, at: &HeapSituation<'_>) -> Option<Candidate> {
         let mut all = self.eligible_paused(at).chain(self.heads(at));
         all.find(|it| !it.claim.may_refuse)
@@ -98,7 +103,8 @@ impl<T: GatedTask> Gate<T> {
         at: &HeapSituation<'_>,
     ) -> Option<(T, u64)> {
         self.first_at_safe_limit(awaits, at).filter(|it| self.has_wait_expired(it, awaits, at))?;
-        // Failing a task that has not started would free nothing for a paused one, and one that has barely begun not enough.
+        // Failing a task that has not started would free nothing for a paused one, and one that has
+        // barely begun not enough.
         let holds_much = |key: &&_| {
             self.holders.get(key).is_some_and(|holder| holder.hold.bytes() > at.little_bytes())
         };

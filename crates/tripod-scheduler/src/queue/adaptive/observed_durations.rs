@@ -1,14 +1,15 @@
 //! The real durations of tasks, by expected length.
 //!
-//! Forecasts can be biased, and the tasks that wait longest are often the ones whose forecast was too long. So the
-//! simulations use the real durations of earlier tasks with a similar forecast.
+//! Forecasts can be biased, and the tasks that wait longest are often the ones whose forecast was
+//! too long. So the simulations use the real durations of earlier tasks with a similar forecast.
 
 use tripod_model::Magnitude;
 
 /// The mean follows a change within about this many tasks.
 const TASKS_IN_MEAN: u64 = 100;
 
-/// How many adjacent steps on the scale of expected durations share one mean, so that each mean has enough tasks.
+/// How many adjacent steps on the scale of expected durations share one mean, so that each mean has
+/// enough tasks.
 const STEPS: usize = 2;
 const CLASSES: usize = Magnitude::COUNT / STEPS;
 
@@ -18,7 +19,8 @@ fn class(length: Magnitude) -> usize {
 
 #[derive(Debug)]
 pub(super) struct ObservedDurations {
-    /// How many tasks of each class have ended, and their total run time. The last element is for all tasks.
+    /// How many tasks of each class have ended, and their total run time. The last element is for
+    /// all tasks.
     count: [u64; CLASSES + 1],
     sum_ns: [u64; CLASSES + 1],
 }
@@ -30,8 +32,8 @@ impl Default for ObservedDurations {
 }
 
 impl ObservedDurations {
-    /// Returns the mean duration of tasks with this expected length. If there were few such tasks, the result is
-    /// close to the mean of all tasks.
+    /// Returns the mean duration of tasks with this expected length. If there were few such tasks,
+    /// the result is close to the mean of all tasks.
     pub(super) fn ns(&self, length: Magnitude) -> u64 {
         let class = class(length);
         self.sum_ns[class].saturating_add(self.mean_ns()) / (self.count[class] + 1)

@@ -1,7 +1,7 @@
 //! The maximum of recent numbers, in constant space.
 //!
-//! The maximum is taken over means of several numbers in a row. Waiting times rise and fall slowly, so an outlier is
-//! more often an error of the estimate than a longer wait.
+//! The maximum is taken over means of several numbers in a row. Waiting times rise and fall slowly,
+//! so an outlier is more often an error of the estimate than a longer wait.
 
 use std::collections::VecDeque;
 

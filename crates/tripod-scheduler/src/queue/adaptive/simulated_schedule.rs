@@ -1,8 +1,8 @@
 //! Simulates the same tasks in another order.
 //!
-//! There are as many servers as permits. A task arrives when it really does, and its run time is known as soon as it
-//! has really ended. Until then the mean of similar tasks is used. The next task makes up for the error, so errors do
-//! not accumulate.
+//! There are as many servers as permits. A task arrives when it really does, and its run time is
+//! known as soon as it has really ended. Until then the mean of similar tasks is used. The next
+//! task makes up for the error, so errors do not accumulate.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -136,7 +136,8 @@ impl SimulatedSchedule {
             let Some(next) = next else { continue };
             let record = &mut records[next];
             let expected_ns = record.ran_ns.unwrap_or_else(|| observed.ns(record.length));
-            // Makes up for a part of earlier errors, but keeps at least a tenth of the expected time.
+            // Makes up for a part of earlier errors, but keeps at least a tenth of the expected
+            // time.
             let least = -(expected_ns as i64 / 10 * 9);
             let repaid_ns = self.owed_ns.max(least);
             self.owed_ns -= repaid_ns;

@@ -485,8 +485,9 @@ impl Model {
         }
     }
 
-    /// If a task starts with a loan: how many others run without a permit of their own, and so do not stand in its way.
-    /// Those have borrowed from a task of priority `urgent` or above, or from one that has stopped running since.
+    /// If a task starts with a loan: how many others run without a permit of their own, and so do
+    /// not stand in its way. Those have borrowed from a task of priority `urgent` or above, or from
+    /// one that has stopped running since.
     fn beyond_limit(&self, number: usize, urgent: Priority) -> u32 {
         let is_beyond = |(other, task): &(usize, &Task)| {
             let lender = self.lenders(*other).next();

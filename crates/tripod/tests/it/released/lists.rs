@@ -1,8 +1,8 @@
-//! Lists of what a release has made public. Compiling one is the test: it fails once an item is gone, has another
-//! name, or takes or gives something else.
+//! Lists of what a release has made public. Compiling one is the test: it fails once an item is
+//! gone, has another name, or takes or gives something else.
 //!
-//! A list that ends in `..` may grow, since the type was `#[non_exhaustive]` or has private fields. Where a function
-//! is generic, the list names types that it took.
+//! A list that ends in `..` may grow, since the type was `#[non_exhaustive]` or has private fields.
+//! Where a function is generic, the list names types that it took.
 
 /// Holds the functions of a type, with `Self` for the type.
 #[expect(dead_code, reason = "it is there to be compiled")]

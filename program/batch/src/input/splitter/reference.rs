@@ -1,5 +1,5 @@
-//! A plain implementation of the splitter, which sees the whole input at once and ignores speed. The seeded test and the
-//! fuzz target compare the two.
+//! A plain implementation of the splitter, which sees the whole input at once and ignores speed.
+//! The seeded test and the fuzz target compare the two.
 
 use std::io::{self, BufReader, Cursor, Read};
 
@@ -30,8 +30,8 @@ impl Read for Pieces {
     }
 }
 
-/// Checks that the splitter finds the same records, fields and error in `input` as the reference. The `choices` select the
-/// format, the limit, and the length of the pieces.
+/// Checks that the splitter finds the same records, fields and error in `input` as the reference.
+/// The `choices` select the format, the limit, and the length of the pieces.
 pub fn check(choices: [u8; 3], input: &[u8]) {
     let format = format(choices[0]);
     let bytes_max = usize::from(choices[1]);
@@ -114,7 +114,8 @@ fn rows(
     open.map_or(Ok(()), |place| Err(SplitError::UnclosedField { place }))
 }
 
-/// The start of the quoted field in which `row` ends. If the row is complete, checks its fields instead.
+/// The start of the quoted field in which `row` ends. If the row is complete, checks its fields
+/// instead.
 fn open_field(
     row: &[u8],
     csv: Csv,
@@ -146,7 +147,8 @@ fn open_field(
     Ok(None)
 }
 
-/// Adds the text up to the closing quotation mark to `field`, and returns the bytes after that mark.
+/// Adds the text up to the closing quotation mark to `field`, and returns the bytes after that
+/// mark.
 fn unquote<'a>(mut rest: &'a [u8], field: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         match rest {
@@ -189,7 +191,8 @@ fn words(
     Ok(())
 }
 
-/// Adds the first word of `input` to `text`. Returns its end, or the quote that is not closed, and the bytes after it.
+/// Adds the first word of `input` to `text`. Returns its end, or the quote that is not closed, and
+/// the bytes after it.
 fn word<'a>(
     input: &'a [u8],
     splits_at_blanks: bool,

@@ -26,7 +26,8 @@ fn random_input_is_split_as_by_the_reference() {
         "\t", "\x0b", "\u{e9}",
     ];
     for _ in 0..20_000 {
-        // Some parts are left out, because otherwise most inputs would end early at an unclosed quote.
+        // Some parts are left out, because otherwise most inputs would end early at an unclosed
+        // quote.
         let parts = Vec::from_iter(parts.into_iter().filter(|part| *part == "a" || random.bool()));
         let input: String =
             (0..random.usize(..30)).filter_map(|_| random.choice(&parts).copied()).collect();

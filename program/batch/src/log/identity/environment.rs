@@ -15,8 +15,8 @@ use sha2::{Digest, Sha256};
 
 use crate::named_files::paths_in;
 
-/// Variables that say where a run takes place, and differ in each login, terminal or job. A name that ends in `_` is a
-/// prefix.
+/// Variables that say where a run takes place, and differ in each login, terminal or job. A name
+/// that ends in `_` is a prefix.
 const SESSION_VARIABLES: &str = "COLORTERM COLUMNS CUDA_VISIBLE_DEVICES DBUS_ DISPLAY GNOME_ GPG_TTY HOSTNAME \
     INVOCATION_ID ITERM_ JOURNAL_STREAM KITTY_ KONSOLE_ KRB5CCNAME LINES LSB_ MAKEFLAGS OLDPWD PBS_ PWD SHLVL \
     SLURM_ SLURMD_ SSH_ STY SYSTEMD_ TERM TERM_ TMPDIR TMUX TMUX_ TRIPOD_ VSCODE_ WAYLAND_DISPLAY WINDOWID \
@@ -34,8 +34,8 @@ pub(super) struct HashedEnvironment {
 }
 
 impl HashedEnvironment {
-    /// Hashes the present environment. Variables that belong to the login session are left out, unless they are in
-    /// `passed`.
+    /// Hashes the present environment. Variables that belong to the login session are left out,
+    /// unless they are in `passed`.
     pub(super) fn now(passed: &[OsString]) -> Self {
         Self::with_salt(format!("{:016x}", fastrand::u64(..)), passed)
     }
@@ -52,7 +52,8 @@ impl HashedEnvironment {
         Self { variables: counted.map(hash).collect(), salt }
     }
 
-    /// The variables that are new, gone or different. An exported bash function is listed under the name of the function.
+    /// The variables that are new, gone or different. An exported bash function is listed under the
+    /// name of the function.
     pub(super) fn changed(&self, passed: &[OsString]) -> Vec<String> {
         let now = Self::with_salt(self.salt.clone(), passed).variables;
         let mut names = BTreeSet::from_iter(self.variables.keys().chain(now.keys()));
@@ -82,7 +83,8 @@ pub(crate) fn used_variables(command: &OsStr) -> Vec<(OsString, OsString)> {
     env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_used)).collect()
 }
 
-/// The first of `names` that is a word of `command`, or of a script or an exported function that the command names.
+/// The first of `names` that is a word of `command`, or of a script or an exported function that
+/// the command names.
 pub(super) fn first_used<'a>(
     names: &'a [String],
     command: &OsStr,
@@ -95,8 +97,9 @@ pub(super) fn first_used<'a>(
     names.find(|name| words.contains(name.as_bytes()))
 }
 
-/// Whether a command that names this variable counts as using it. `PATH` does not count: scripts name it in order to
-/// extend it, and it differs between two shells of one user. Session variables do not count either.
+/// Whether a command that names this variable counts as using it. `PATH` does not count: scripts
+/// name it in order to extend it, and it differs between two shells of one user. Session variables
+/// do not count either.
 pub(crate) fn can_be_used(name: &str) -> bool {
     name != "PATH" && !is_session_variable(name.as_ref())
 }

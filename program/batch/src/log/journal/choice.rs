@@ -1,5 +1,5 @@
-//! Chooses the run that `--resume` continues. Among the runs with the same [work](Identity), it takes the run that has
-//! most of the present arguments. In a tie, it takes the latest run.
+//! Chooses the run that `--resume` continues. Among the runs with the same [work](Identity), it
+//! takes the run that has most of the present arguments. In a tie, it takes the latest run.
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
@@ -15,7 +15,8 @@ use crate::log::identity::{Difference, Identity};
 use crate::log::lines::EventLines;
 use crate::log::location::{EVENTS, latest_begun, numbers, of_number};
 
-/// The number of the run to resume. If several runs have the same work, this function reads ahead in `source`.
+/// The number of the run to resume. If several runs have the same work, this function reads ahead
+/// in `source`.
 pub(super) fn choose(identity: &Identity, source: &mut ArgumentSource) -> Option<u64> {
     let mut runs = runs_of(&identity.command);
     runs.retain(|(_, run)| run.changes_to(identity).for_all.is_none());
@@ -27,7 +28,8 @@ pub(super) fn choose(identity: &Identity, source: &mut ArgumentSource) -> Option
         for (number, run) in runs.iter().rev() {
             let overlap = Overlap::of(*number, run, sample);
             overlaps.push(overlap);
-            // Stop searching: this run has the whole sample, and was more than a trial with the first few arguments.
+            // Stop searching: this run has the whole sample, and was more than a trial with the
+            // first few arguments.
             if overlap.shared == sample.len() && overlap.total > sample.len() {
                 break;
             }
@@ -40,8 +42,8 @@ pub(super) fn choose(identity: &Identity, source: &mut ArgumentSource) -> Option
         let count = sample.len();
         let overlaps = overlaps(&sample.into_iter().collect());
         let best = overlaps.iter().max_by_key(|it| (it.shared, it.number))?;
-        // If the input is slow, the sample may so far contain only the arguments of a short trial run. A longer run may
-        // then match better once more is read.
+        // If the input is slow, the sample may so far contain only the arguments of a short trial
+        // run. A longer run may then match better once more is read.
         let may_be_overtaken = best.has_read_all
             && count <= 2 * best.total
             && overlaps.iter().any(|other| other.total > best.total);
@@ -106,8 +108,8 @@ pub(super) fn explain_no_match(identity: &Identity) -> Option<String> {
         .or_else(other_command)
 }
 
-/// Finds a run that has the same template but other variables, and was active after the run in `folder`. Such a run may
-/// have replaced files.
+/// Finds a run that has the same template but other variables, and was active after the run in
+/// `folder`. Such a run may have replaced files.
 pub(super) fn later_variant(identity: &Identity, folder: &Path) -> Option<u64> {
     let mut runs = runs_of(&identity.command);
     runs.retain(|(number, run)| {
@@ -117,13 +119,14 @@ pub(super) fn later_variant(identity: &Identity, folder: &Path) -> Option<u64> {
     runs.pop().map(|(number, _)| number)
 }
 
-/// The starts in other runs of the template that may have replaced the files of a saved result. For each task or
-/// argument, the map has the time of the latest start and the number of its run.
+/// The starts in other runs of the template that may have replaced the files of a saved result. For
+/// each task or argument, the map has the time of the latest start and the number of its run.
 pub(super) type OtherStarts = HashMap<OsString, (SystemTime, u64)>;
 
-/// Collects the starts in other runs of the template since the run `own` began. A task may have changed between two runs,
-/// so each of its starts counts. A command of `map` is the same in all runs. Its start counts only if the command has not
-/// succeeded, because it may then have left half a file.
+/// Collects the starts in other runs of the template since the run `own` began. A task may have
+/// changed between two runs, so each of its starts counts. A command of `map` is the same in all
+/// runs. Its start counts only if the command has not succeeded, because it may then have left half
+/// a file.
 pub(super) fn other_starts(identity: &Identity, own: &RunBegan) -> OtherStarts {
     let began = UNIX_EPOCH + Duration::from_millis(own.started_unix_ms);
     let mut starts = OtherStarts::new();
@@ -143,7 +146,8 @@ fn add_starts(starts: &mut OtherStarts, number: u64, run: &RunBegan) {
     while let Ok(Some((_, line))) = lines.next_with(&["\"queued\"", "\"started\"", "\"ended\""]) {
         let time = UNIX_EPOCH + Duration::from_millis(run.started_unix_ms + line.at_ms);
         match line.event {
-            // Services and tasks with `always` start in every run, so their starts say nothing about their dependents.
+            // Services and tasks with `always` start in every run, so their starts say nothing
+            // about their dependents.
             LogEvent::Queued(queued) if queued.flags.service || queued.flags.always => {}
             LogEvent::Queued(queued) => {
                 names.extend(queued.argument().map(|name| (queued.number, name)));
@@ -173,8 +177,8 @@ fn modified(folder: &Path) -> Option<SystemTime> {
 pub(super) fn runs_of(command: &[OsString]) -> Vec<(u64, RunBegan)> {
     let begun = numbers().into_iter().filter_map(|it| Some((it, first_run(&of_number(it))?)));
     let mut runs = Vec::from_iter(begun.filter(|(_, run)| run.words().as_deref() == Some(command)));
-    // Filter by the index in Slurm's job array only if the template names that index. Otherwise the array tasks may be a
-    // chain that continues one run.
+    // Filter by the index in Slurm's job array only if the template names that index. Otherwise the
+    // array tasks may be a chain that continues one run.
     let names_index = command.iter().any(|word| word.to_string_lossy().contains(ARRAY_TASK));
     if let Some(task) = array_task().filter(|_| names_index) {
         // Old logs lack the index.

@@ -1,8 +1,8 @@
 //! Finds the directory of a run log, and locks it for one run at a time.
 //!
-//! The directory is opened and locked before the process splits into supervisor and runner process, so that both hold
-//! the lock. The lock is free only when both have ended, and with them all their commands. If both were killed at once,
-//! the next run kills their commands.
+//! The directory is opened and locked before the process splits into supervisor and runner process,
+//! so that both hold the lock. The lock is free only when both have ended, and with them all their
+//! commands. If both were killed at once, the next run kills their commands.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -117,8 +117,8 @@ impl From<NotPrivate> for RunLogDirError {
 }
 
 impl RunLogDir {
-    /// Opens the directory. If another run still uses it, a resumed run waits for the end of that run, and a new run
-    /// fails.
+    /// Opens the directory. If another run still uses it, a resumed run waits for the end of that
+    /// run, and a new run fails.
     ///
     /// # Errors
     /// If the directory cannot be written, or contains a run that this run cannot resume.
@@ -154,9 +154,9 @@ impl RunLogDir {
         Ok(log_dir)
     }
 
-    /// Kills the commands that earlier runs have left because their supervisor and their runner process were killed at
-    /// once. This covers the last `holder` of this log and the latest numbered runs. Their commands would write the same
-    /// files as the commands of this run.
+    /// Kills the commands that earlier runs have left because their supervisor and their runner
+    /// process were killed at once. This covers the last `holder` of this log and the latest
+    /// numbered runs. Their commands would write the same files as the commands of this run.
     fn kill_leftovers(&self, holder: &Holder) {
         let beside = self.runs.iter().map(private::path_of).flat_map(|runs| {
             let numbers = BTreeSet::from_iter(numbers_in(&runs));
@@ -175,8 +175,8 @@ impl RunLogDir {
         private::path_of(&self.handle)
     }
 
-    /// Unlocks the directory of all runs, so that other runs can continue to look for a run to resume. The log must have
-    /// its first event by now.
+    /// Unlocks the directory of all runs, so that other runs can continue to look for a run to
+    /// resume. The log must have its first event by now.
     pub(super) fn announce(&self) {
         // This fails only on a file system on which locking has failed too.
         let _ = self.runs.as_ref().map(File::unlock);
@@ -200,7 +200,8 @@ impl RunLogDir {
         Ok(DiskSpace::new(self.handle.try_clone()?, runs))
     }
 
-    /// Begins to remove the oldest runs beside this one, which may take long. The result is notified at the end.
+    /// Begins to remove the oldest runs beside this one, which may take long. The result is
+    /// notified at the end.
     pub(super) fn remove_old_runs(&self, measured: old_runs::Sizes) -> Option<Arc<Notify>> {
         let runs = self.runs.as_ref()?.try_clone().ok()?;
         let bytes_max = self.old_bytes_max;
@@ -221,7 +222,8 @@ impl RunLogDir {
         if self.resume == Resume::No {
             return Err(RunLogDirError::Taken { path: self.path.clone() });
         }
-        // Refuse a run that cannot be resumed before waiting for it: that run may be waiting for this one.
+        // Refuse a run that cannot be resumed before waiting for it: that run may be waiting for
+        // this one.
         self.find_begun()?;
         if Holder::of(&self.files()).is_ok_and(|it| it.local_pid().is_some_and(table::is_ancestor))
         {
@@ -285,8 +287,9 @@ impl RunLogDir {
     }
 }
 
-/// A file in `path` that has the name of a log file but other contents, and so must not be replaced. A run that was
-/// killed early has left empty files, or the beginning of their first lines.
+/// A file in `path` that has the name of a log file but other contents, and so must not be
+/// replaced. A run that was killed early has left empty files, or the beginning of their first
+/// lines.
 fn foreign_file(path: &Path) -> Option<&'static str> {
     let start = |name: &str| {
         let mut start = Vec::new();
@@ -310,7 +313,8 @@ fn foreign_file(path: &Path) -> Option<&'static str> {
     checks.into_iter().find(|(_, is_of_log)| !is_of_log).map(|(name, _)| name)
 }
 
-/// Finds the run to resume, or creates the directory of the next one. Returns its path, and the directory of all runs.
+/// Finds the run to resume, or creates the directory of the next one. Returns its path, and the
+/// directory of all runs.
 fn choose_run(
     LogDirChoice { location, joblog, .. }: LogDirChoice<'_>,
     resume: Resume,
@@ -333,8 +337,8 @@ fn choose_run(
         LogLocation::Home => private::create_folders(&path).map_err(unusable)?,
     }
     let runs = PrivateFolder::open(&path)?.handle;
-    // Another `--resume` may have found no run too, and be about to create one. So look again under the lock, which a run
-    // keeps until `RunLogDir::announce`.
+    // Another `--resume` may have found no run too, and be about to create one. So look again under
+    // the lock, which a run keeps until `RunLogDir::announce`.
     if resume != Resume::No
         && lock::take_turn(&runs)
         && let Some(number) = same()

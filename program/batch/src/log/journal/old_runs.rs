@@ -18,7 +18,8 @@ use crate::log::lock::RunLock;
 
 /// The maximum number of runs to keep for a directory.
 const RUNS_MAX: usize = 50;
-/// How many of the latest runs stay whatever their size, because the user may be about to ask about the previous run.
+/// How many of the latest runs stay whatever their size, because the user may be about to ask about
+/// the previous run.
 const LATEST: usize = 2;
 /// A log is small if it takes less than one part in this many of the limit for all logs.
 const SMALL_PARTS: u64 = 1000;
@@ -27,15 +28,18 @@ const SMALL_PARTS: u64 = 1000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sizes {
     All,
-    /// If the logs that have been written since the earlier runs checked the limit are small, no log goes for its size.
+    /// If the logs that have been written since the earlier runs checked the limit are small, no
+    /// log goes for its size.
     UnlessLatestAreSmall,
 }
 
-/// Removes the runs in `runs` that are older than the latest [`RUNS_MAX`], or that take too much space.
+/// Removes the runs in `runs` that are older than the latest [`RUNS_MAX`], or that take too much
+/// space.
 ///
-/// A run that has succeeded is removed if it needs more than `bytes_max` together with all later runs. Any other run
-/// may still be resumed, and its log may stand for hours of work. So neither its own size nor a later success counts
-/// against it: it stays until the later runs that may be resumed need more than `bytes_max`.
+/// A run that has succeeded is removed if it needs more than `bytes_max` together with all later
+/// runs. Any other run may still be resumed, and its log may stand for hours of work. So neither
+/// its own size nor a later success counts against it: it stays until the later runs that may be
+/// resumed need more than `bytes_max`.
 ///
 /// Active runs stay, and so do the [`LATEST`].
 pub(super) fn remove(runs: &File, bytes_max: u64, measured: Sizes) {
@@ -127,7 +131,8 @@ fn remove_run(path: &Path, part: Part) -> io::Result<()> {
         return Ok(());
     }
     let lock = files.join(LOCK).exists().then(|| RunLock::open(&files)).transpose()?;
-    // Keep a run that is active. A run without a lock file is left over from an interrupted removal.
+    // Keep a run that is active. A run without a lock file is left over from an interrupted
+    // removal.
     if lock.as_ref().is_some_and(|lock| !lock.try_take(&files).unwrap_or(false)) {
         return Ok(());
     }
@@ -217,7 +222,8 @@ mod tests {
         check(|run| symlink("/etc/passwd", run.join(JOBLOG)).unwrap(), 55);
     }
 
-    /// Which of five runs with 1 MiB of output are left within `bytes_max`. All but the `interrupted` have succeeded.
+    /// Which of five runs with 1 MiB of output are left within `bytes_max`. All but the
+    /// `interrupted` have succeeded.
     fn left(interrupted: &[u64], bytes_max: u64) -> Vec<u64> {
         let runs = runs(5, |run| fs::write(run.join("output/stdout"), vec![1; 1 << 20]).unwrap());
         for number in (1..=5).filter(|number| !interrupted.contains(number)) {

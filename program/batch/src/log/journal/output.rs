@@ -1,9 +1,9 @@
 //! Keeps the output of commands in the run log.
 //!
-//! Most outputs are short. They are copied in memory, and the thread that writes the events appends them to two files
-//! that all commands share; waking another thread for each output would take three times as long as writing that output.
-//! A long output gets files of its own. So does every output in a directory that the user has named, because scripts look
-//! for it there.
+//! Most outputs are short. They are copied in memory, and the thread that writes the events appends
+//! them to two files that all commands share; waking another thread for each output would take
+//! three times as long as writing that output. A long output gets files of its own. So does every
+//! output in a directory that the user has named, because scripts look for it there.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -16,11 +16,11 @@ use crate::log::location;
 use crate::log::output::KeptOutput;
 use crate::output::{Capture, CapturedStream};
 
-/// Output up to this length, both streams together, counts as short: it is copied in memory and appended to the shared
-/// files. Longer output gets files of its own.
+/// Output up to this length, both streams together, counts as short: it is copied in memory and
+/// appended to the shared files. Longer output gets files of its own.
 const SHORT_BYTES_MAX: u64 = 64 << 10;
-/// Once this many bytes of short outputs wait to be written, further outputs go to files of their own instead of being
-/// copied in memory.
+/// Once this many bytes of short outputs wait to be written, further outputs go to files of their
+/// own instead of being copied in memory.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 
 pub(super) const STREAMS: [Stream; 2] = [Stream::Out, Stream::Err];
@@ -38,7 +38,8 @@ impl ShortOutputs {
         Self { end: file.initial_len, waiting: Vec::new() }
     }
 
-    /// Copies an output that [`is_short`], and returns the place that it will have in the shared file.
+    /// Copies an output that [`is_short`], and returns the place that it will have in the shared
+    /// file.
     pub(super) fn add(&mut self, stored: &CapturedStream) -> KeptOutput {
         let at = self.end;
         let mut checksum = 0;
@@ -65,8 +66,8 @@ pub(super) fn is_short(output: &Capture) -> bool {
     !output.is_in_files() && out + err <= SHORT_BYTES_MAX
 }
 
-/// Stores output of any length in files of its own, replacing the files of an earlier attempt. Returns the checksums of
-/// both streams. This may take long.
+/// Stores output of any length in files of its own, replacing the files of an earlier attempt.
+/// Returns the checksums of both streams. This may take long.
 pub(super) fn write(folder: &Path, number: u64, output: &Capture) -> io::Result<[u32; 2]> {
     let mut checksums = [0; 2];
     for (path, stream) in location::outputs(folder, number).iter().zip(STREAMS) {

@@ -1,9 +1,11 @@
 //! Reads from the log of an earlier run which commands are already done.
 //!
-//! A command is identified by its argument and its text. Equal commands are told apart by their order. So new arguments
-//! and a different order do no harm. The variables of a task must match as well.
+//! A command is identified by its argument and its text. Equal commands are told apart by their
+//! order. So new arguments and a different order do no harm. The variables of a task must match as
+//! well.
 //!
-//! A log can have millions of commands, so only a hash and the position of the last event are kept for each.
+//! A log can have millions of commands, so only a hash and the position of the last event are kept
+//! for each.
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
@@ -44,8 +46,8 @@ pub struct PreviousRun {
     pub(crate) other_starts: OtherStarts,
     memory: MemoryManager,
     path: PathBuf,
-    /// The earlier run, with its commands sorted by key. Among commands with equal keys, the taken commands come first,
-    /// and the others follow by number.
+    /// The earlier run, with its commands sorted by key. Among commands with equal keys, the taken
+    /// commands come first, and the others follow by number.
     past: PastEvents,
     events: Option<BufReader<File>>,
 }
@@ -53,7 +55,8 @@ pub struct PreviousRun {
 /// The state of a command in the log.
 #[derive(Debug, Default)]
 pub struct JobHistory {
-    /// The number of the command in the log. It equals the number in the input unless the input has changed.
+    /// The number of the command in the log. It equals the number in the input unless the input has
+    /// changed.
     pub entry: u64,
     /// Whether the resumed run had this job, with the same command and variables.
     pub is_resumed: bool,
@@ -112,8 +115,8 @@ impl JobHistory {
 struct PastCommand {
     number: u64,
     key: Key,
-    /// The offset in the log of the event with the command's final result. It is never zero, because a log begins with a
-    /// `run` event.
+    /// The offset in the log of the event with the command's final result. It is never zero,
+    /// because a log begins with a `run` event.
     ended_at: Option<NonZeroU64>,
     attempts: u32,
     memory_stops: u16,
@@ -123,8 +126,8 @@ struct PastCommand {
 }
 
 impl PastCommand {
-    /// If the command has a result, forgets that result and its attempts, so that the command runs as if for the first
-    /// time.
+    /// If the command has a result, forgets that result and its attempts, so that the command runs
+    /// as if for the first time.
     fn forget_result(&mut self) {
         if self.ended_at.is_some() {
             *self = Self { number: self.number, key: self.key, ..Self::default() };
@@ -154,7 +157,8 @@ pub(super) struct PastEvents {
     /// The commands of the run, sorted by their numbers.
     commands: Vec<PastCommand>,
     variables_hashes: HashMap<u64, String>,
-    /// The files that killed attempts have left. They are remembered even if a command's result is forgotten.
+    /// The files that killed attempts have left. They are remembered even if a command's result is
+    /// forgotten.
     partial_files: HashMap<u64, PartialFiles>,
     /// The ended commands whose output is gone.
     pub(super) lost: Vec<u64>,
@@ -171,9 +175,9 @@ pub(super) struct PastEvents {
 }
 
 impl PastEvents {
-    /// Reads the log in `folder`, and removes an incomplete last line. `shown` is the folder's path in messages.
-    /// `has_numbers` says that the argument alone does not identify a command, for example because the command contains
-    /// its number.
+    /// Reads the log in `folder`, and removes an incomplete last line. `shown` is the folder's path
+    /// in messages. `has_numbers` says that the argument alone does not identify a command, for
+    /// example because the command contains its number.
     ///
     /// # Errors
     /// If a file cannot be read or truncated.
@@ -185,8 +189,8 @@ impl PastEvents {
     ) -> io::Result<Self> {
         let mut past = Self { has_numbers, ..Self::default() };
         let events = folder.join(EVENTS);
-        // Reserve enough for all commands at once. Unused capacity takes no memory, whereas a growing list would be
-        // copied.
+        // Reserve enough for all commands at once. Unused capacity takes no memory, whereas a
+        // growing list would be copied.
         let count_max = events.metadata().map_or(0, |file| file.len() / COMMAND_BYTES_MIN);
         let _ = past.commands.try_reserve_exact(usize::try_from(count_max).unwrap_or(0));
         let file = match private::open_own(&events, File::options().read(true).write(true)) {
@@ -205,8 +209,9 @@ impl PastEvents {
         Ok(past)
     }
 
-    /// Marks commands as not done if their output is missing, as after a power failure. The log must record the loss
-    /// before it gets more output, because new output would take the positions of the lost output in the shared files.
+    /// Marks commands as not done if their output is missing, as after a power failure. The log
+    /// must record the loss before it gets more output, because new output would take the positions
+    /// of the lost output in the shared files.
     fn forget_lost(&mut self) {
         for record in self.commands.iter_mut().filter(|record| record.is_output_lost) {
             self.lost.extend(record.ended_at.map(|_| record.number));
@@ -245,8 +250,8 @@ impl PastEvents {
         self.periods[..count].last().expect("a result counts only after a `run` event")
     }
 
-    /// The key that identifies a command. In an old log that lacks a `context`, the details are ignored, and the text
-    /// of the command counts only with `has_numbers`.
+    /// The key that identifies a command. In an old log that lacks a `context`, the details are
+    /// ignored, and the text of the command counts only with `has_numbers`.
     fn key(&self, argument: &OsStr, command: &OsStr, details: &[String]) -> Key {
         let has_context = self.run.as_ref().is_some_and(|run| run.context.is_some());
         let mut hash = Sha256::new_with_prefix(argument.as_bytes());
@@ -298,8 +303,9 @@ impl PastEvents {
         Ok(())
     }
 
-    /// Records that a command has started, and forgets its earlier result, because the command overwrites its files. For
-    /// a task, this also forgets the result of the version of the task that started last.
+    /// Records that a command has started, and forgets its earlier result, because the command
+    /// overwrites its files. For a task, this also forgets the result of the version of the task
+    /// that started last.
     fn add_started(&mut self, number: u64) {
         self.forget_result(number);
         if let Some(name) = self.task_names.get(&number)
@@ -363,7 +369,8 @@ impl PreviousRun {
         std::mem::take(&mut self.past.workers)
     }
 
-    /// The differences between the present run and the run that wrote the result at the position `ended_at`.
+    /// The differences between the present run and the run that wrote the result at the position
+    /// `ended_at`.
     pub(crate) fn changes_since(&self, ended_at: u64) -> &Changes {
         &self.past.period_at(ended_at).changes
     }
@@ -375,8 +382,8 @@ impl PreviousRun {
         }
     }
 
-    /// Takes the state of the first logged command that matches all four parameters and was not taken before; `None` if
-    /// the command is new.
+    /// Takes the state of the first logged command that matches all four parameters and was not
+    /// taken before; `None` if the command is new.
     ///
     /// # Errors
     /// If its result cannot be read again.

@@ -1,8 +1,8 @@
 //! Limits the disk space of a log, so that the log does not fill a disk that the commands need.
 //!
-//! Each byte in the log may also be printed to the same disk, so the log leaves twice its own size free. If it cannot, it
-//! removes its copies of output, and the affected commands run again after a `--resume`. That price is too high for a
-//! small log, which therefore always stays.
+//! Each byte in the log may also be printed to the same disk, so the log leaves twice its own size
+//! free. If it cannot, it removes its copies of output, and the affected commands run again after a
+//! `--resume`. That price is too high for a small log, which therefore always stays.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,11 +14,11 @@ use tripod_os::{files, private};
 use super::old_runs;
 use crate::log::location;
 
-/// A log counts as small while it takes at most the free space at its start divided by this number. A small log is never
-/// removed to free disk space.
+/// A log counts as small while it takes at most the free space at its start divided by this number.
+/// A small log is never removed to free disk space.
 const SMALL_PARTS: u64 = 16;
-/// No log has to leave more free space than this. The free space is read each second, and few disks can write this much
-/// in a second.
+/// No log has to leave more free space than this. The free space is read each second, and few disks
+/// can write this much in a second.
 const RESERVE_BYTES_MAX: u64 = 4 << 30;
 
 #[derive(Debug)]
@@ -28,12 +28,13 @@ pub(super) struct DiskSpace {
     runs: Option<File>,
     small_bytes: u64,
     taken_bytes: u64,
-    /// The disk space that removing the output of older runs would free. It is counted when the disk first gets tight.
+    /// The disk space that removing the output of older runs would free. It is counted when the
+    /// disk first gets tight.
     old_bytes: Option<u64>,
     /// The commands of this run whose output has files of its own.
     own_outputs: Vec<u64>,
-    /// The lengths of the shared files at the start. A resumed run has yet to print the output in that part of the files,
-    /// so it is never removed.
+    /// The lengths of the shared files at the start. A resumed run has yet to print the output in
+    /// that part of the files, so it is never removed.
     initial_bytes: [u64; 2],
     has_given_way: bool,
 }
@@ -58,7 +59,8 @@ impl DiskSpace {
     /// Asks for room before `bytes` are written.
     ///
     /// # Errors
-    /// If the log has to stop because the disk is nearly full. Its copies of output are then removed.
+    /// If the log has to stop because the disk is nearly full. Its copies of output are then
+    /// removed.
     pub(super) fn take(&mut self, bytes: u64) -> io::Result<()> {
         self.taken_bytes += bytes;
         let free_bytes = files::free_bytes(&self.folder).unwrap_or(u64::MAX);
@@ -93,8 +95,8 @@ impl DiskSpace {
         self.has_given_way && self.runs.is_some()
     }
 
-    /// Removes this run's copies of output, unless the user has named the log. Errors are ignored: a file that cannot be
-    /// removed only keeps its space.
+    /// Removes this run's copies of output, unless the user has named the log. Errors are ignored:
+    /// a file that cannot be removed only keeps its space.
     fn remove_copies(&mut self) {
         if self.runs.is_none() {
             return;

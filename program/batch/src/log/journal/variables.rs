@@ -22,8 +22,8 @@ pub fn hash(variables: &Variables) -> Option<String> {
         return None;
     }
     let mut salt = [0; SALT_BYTES];
-    // If no salt is available, the task gets no hash. Its variables then count as changed, so a resumed run runs it
-    // again.
+    // If no salt is available, the task gets no hash. Its variables then count as changed, so a
+    // resumed run runs it again.
     tripod_os::random::fill(&mut salt).ok()?;
     let tag = tag(&salt, variables).finalize().into_bytes();
     Some(STANDARD.encode([&salt[..], &tag].concat()))
@@ -43,8 +43,8 @@ fn tag(salt: &[u8], variables: &Variables) -> Hmac<Sha256> {
     tag.chain_update(bytes_of(variables))
 }
 
-/// Encodes `variables` as bytes. Different variables give different bytes, since neither names nor values contain a NUL
-/// byte.
+/// Encodes `variables` as bytes. Different variables give different bytes, since neither names nor
+/// values contain a NUL byte.
 fn bytes_of(variables: &Variables) -> Vec<u8> {
     let texts = variables.iter().flat_map(|(name, value)| [name, value]);
     texts.flat_map(|text| text.as_bytes().iter().copied().chain([0])).collect()

@@ -88,8 +88,8 @@ impl LogFiles {
 }
 
 impl LogWriter {
-    /// Starts the thread. `began_ms` is the current time of the log, and `unfinished` the number of commands that an
-    /// earlier run has left.
+    /// Starts the thread. `began_ms` is the current time of the log, and `unfinished` the number of
+    /// commands that an earlier run has left.
     pub(super) fn start(
         mut files: LogFiles,
         room: DiskSpace,
@@ -149,7 +149,8 @@ impl LogWriter {
 
     /// Closes the log with its `last` event, and waits until the thread has written everything.
     pub(super) async fn close(&self, last: LogEvent<'_>) {
-        // Add the event and close the log under one lock, so that the thread cannot add a sample after the event.
+        // Add the event and close the log under one lock, so that the thread cannot add a sample
+        // after the event.
         self.add_with(|lines| {
             lines.is_closed = true;
             last

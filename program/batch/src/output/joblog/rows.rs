@@ -1,4 +1,5 @@
-//! The rows that a job log already has, so that a resumed run can restore the rows that a crash has torn or lost.
+//! The rows that a job log already has, so that a resumed run can restore the rows that a crash has
+//! torn or lost.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -40,7 +41,8 @@ impl KnownRows {
     }
 }
 
-/// Whether `rest`, the text after the last line feed, is the beginning of a row. A power failure may have zeroed it.
+/// Whether `rest`, the text after the last line feed, is the beginning of a row. A power failure
+/// may have zeroed it.
 pub fn is_torn(rest: &[u8]) -> bool {
     let mut number = rest.iter().take_while(|byte| ![b'\t', 0].contains(byte));
     !rest.is_empty() && (number.all(u8::is_ascii_digit) || HEADER.as_bytes().starts_with(rest))

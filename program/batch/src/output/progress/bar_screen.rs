@@ -1,7 +1,7 @@
 //! The terminal as the progress bar sees it.
 //!
-//! `indicatif` pads the last line of the bar with blanks. The `^C` or `^Z` that the terminal echoes would then wrap
-//! to another line, and `indicatif` would clear one line too few.
+//! `indicatif` pads the last line of the bar with blanks. The `^C` or `^Z` that the terminal echoes
+//! would then wrap to another line, and `indicatif` would clear one line too few.
 
 use std::io::{self, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,8 @@ use indicatif::TermLike;
 /// The columns at the end of a line that stay free, for `^C`.
 pub(super) const MARGIN: usize = 3;
 
-/// Collects the text that the bar draws, and writes it to standard error in one piece, without trailing blanks.
+/// Collects the text that the bar draws, and writes it to standard error in one piece, without
+/// trailing blanks.
 #[derive(Debug, Default)]
 pub(super) struct BarScreen {
     drawn: Mutex<String>,
@@ -23,8 +24,8 @@ impl BarScreen {
         self.drawn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a control sequence that moves the cursor by `count`. Terminals read a count of zero as one, so nothing is
-    /// added for zero.
+    /// Adds a control sequence that moves the cursor by `count`. Terminals read a count of zero as
+    /// one, so nothing is added for zero.
     fn move_cursor(&self, count: usize, direction: char) -> io::Result<()> {
         if count > 0 { self.write_str(&format!("\x1b[{count}{direction}")) } else { Ok(()) }
     }

@@ -19,7 +19,8 @@ use crate::template::{interpreter_of, quote};
 /// Variables that a command does not inherit, because its shell or the run sets them.
 pub(super) const NOT_INHERITED: [&str; 6] = ["_", "OLDPWD", "PWD", "SHLVL", SLOT, MARKER];
 
-/// Turns on `pipefail`. A shell that lacks this option would exit when it is set, so a subshell tries it first.
+/// Turns on `pipefail`. A shell that lacks this option would exit when it is set, so a subshell
+/// tries it first.
 const PIPEFAIL: &str = "(set -o pipefail) 2>/dev/null && set -o pipefail; ";
 
 /// The field `command`.
@@ -27,10 +28,12 @@ const PIPEFAIL: &str = "(set -o pipefail) 2>/dev/null && set -o pipefail; ";
 pub(super) struct TaskCommand {
     /// The script, without the assignments of variables before it.
     text: String,
-    /// The variables of the file and of the matrix that the script gets, and the commands that set them.
+    /// The variables of the file and of the matrix that the script gets, and the commands that set
+    /// them.
     vars: Pairs,
     assignments: String,
-    /// Those of `vars` whose values are secret, and go through the environment. `--resume` compares them.
+    /// Those of `vars` whose values are secret, and go through the environment. `--resume` compares
+    /// them.
     pub(super) borrowed: Pairs,
     stops_on_error: bool,
 }
@@ -57,9 +60,9 @@ impl TaskCommand {
         Ok(Self { text, vars, assignments, borrowed, stops_on_error })
     }
 
-    /// The variables of the environment that the task uses, with their values. These are the variables that the script
-    /// names as `$NAME`, `${NAME}` or `$((NAME + 1))`, and any that the `whole` script of the task uses in other ways,
-    /// for example in a script file.
+    /// The variables of the environment that the task uses, with their values. These are the
+    /// variables that the script names as `$NAME`, `${NAME}` or `$((NAME + 1))`, and any that the
+    /// `whole` script of the task uses in other ways, for example in a script file.
     pub(super) fn inherited(
         &self,
         whole: &OsStr,
@@ -87,7 +90,8 @@ impl TaskCommand {
     pub(super) fn script(&self, directory: Option<&str>, exports: &str) -> String {
         let mut script = String::new();
         if let Some(directory) = directory {
-            // The prefix `./` keeps `cd` from parsing the directory as an option or searching CDPATH.
+            // The prefix `./` keeps `cd` from parsing the directory as an option or searching
+            // CDPATH.
             let here = if directory.starts_with('/') { "" } else { "./" };
             script += &format!("cd {} || exit; ", quoted(&format!("{here}{directory}")));
         }
@@ -107,12 +111,13 @@ pub(super) fn export(name: &str, value: &str) -> String {
     format!("export {name}={}; ", quoted(value))
 }
 
-/// The command that gives a variable of `vars` to a script. The script is logged, so a value from the environment appears
-/// only as a reference.
+/// The command that gives a variable of `vars` to a script. The script is logged, so a value from
+/// the environment appears only as a reference.
 fn assignment(name: &str, value: &str, scope: Scope<'_>) -> String {
     let Some(pieces) = scope.borrowed(name) else { return export(name, value) };
     if !pieces.iter().all(|piece| is_still_there(piece, scope)) {
-        // The task gives another value to a name, so the finished value comes through the environment.
+        // The task gives another value to a name, so the finished value comes through the
+        // environment.
         return format!("export {name}=\"${{{name}?}}\"; ");
     }
     let parts =
@@ -127,7 +132,8 @@ fn is_still_there(ValuePiece { text, source }: &ValuePiece, scope: Scope<'_>) ->
     })
 }
 
-/// Whether the references in the [`assignment`] of a variable are not enough to give it its value, or to notice a change.
+/// Whether the references in the [`assignment`] of a variable are not enough to give it its value,
+/// or to notice a change.
 fn needs_passing(name: &str, scope: Scope<'_>) -> bool {
     let is_enough = |piece: &ValuePiece| {
         is_still_there(piece, scope) && piece.source.as_deref().is_none_or(can_be_used)
@@ -136,7 +142,8 @@ fn needs_passing(name: &str, scope: Scope<'_>) -> bool {
 }
 
 fn of_words(written: &[String], scope: Scope<'_>) -> Result<String, FieldError> {
-    // The run sets `THREADS` at the start. Its value here is never used, since the word keeps the reference.
+    // The run sets `THREADS` at the start. Its value here is never used, since the word keeps the
+    // reference.
     let of_run = |name: &str, form| (name == THREADS && form == Form::Braced).then(|| "1".into());
     let find = &mut |name: &str, form| Ok(scope.find(name, form).or_else(|| of_run(name, form)));
     let expanded: Vec<_> = written.iter().map(|word| reference::parts(word, find)).collect();
@@ -158,8 +165,9 @@ fn of_words(written: &[String], scope: Scope<'_>) -> Result<String, FieldError> 
     Ok(words.join(" "))
 }
 
-/// Quotes a `word` that is program text for `interpreter`, without replacing its references. The interpreter knows only
-/// the environment, so a reference to a variable of `vars` or of the matrix is refused.
+/// Quotes a `word` that is program text for `interpreter`, without replacing its references. The
+/// interpreter knows only the environment, so a reference to a variable of `vars` or of the matrix
+/// is refused.
 fn program_text(
     word: &str,
     interpreter: &'static str,
@@ -173,8 +181,8 @@ fn program_text(
     }
 }
 
-/// Joins `parts` into one quoted word. Variables of the environment stay references for the shell to expand, because the
-/// script is logged and their values may be secret.
+/// Joins `parts` into one quoted word. Variables of the environment stay references for the shell
+/// to expand, because the script is logged and their values may be secret.
 fn shell_word(parts: &[ExpandedPart<'_>], scope: Scope<'_>) -> String {
     let is_in_environment = |name: &&str| {
         (scope.var(name).is_none() || scope.borrowed(name).is_some())

@@ -34,7 +34,8 @@ enum DotenvValueError {
     Expand(#[from] ExpandError),
 }
 
-/// Adds the variables of `text` to `variables`. If `inherited` returns a value for a variable, that value wins.
+/// Adds the variables of `text` to `variables`. If `inherited` returns a value for a variable, that
+/// value wins.
 ///
 /// # Errors
 /// The first line that is not a variable, a comment or blank.
@@ -119,7 +120,8 @@ fn value(
     }
 }
 
-/// Returns the unescaped text up to the closing `"`, split at each `\$`, and the text after that quote.
+/// Returns the unescaped text up to the closing `"`, split at each `\$`, and the text after that
+/// quote.
 fn unescape(inside: &str) -> Option<(Vec<String>, &str)> {
     let mut parts = Vec::new();
     let mut part = String::new();

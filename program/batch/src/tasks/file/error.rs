@@ -115,7 +115,8 @@ pub(super) enum FieldError {
     Pattern(#[from] PatternError),
 }
 
-/// Why a sheet or a pattern gives a matrix no values. That is an error only for the tasks that are to run.
+/// Why a sheet or a pattern gives a matrix no values. That is an error only for the tasks that are
+/// to run.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SourceError {
     #[error("cannot read {path}: {error}")]

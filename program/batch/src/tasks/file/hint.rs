@@ -35,7 +35,8 @@ pub(super) fn unknown_field(name: &str, fields: &[&str]) -> FieldError {
         return FieldError::ForWholeFile;
     }
     let remedy = match SYNONYMS.iter().find(|(_, others)| others.contains(&name)) {
-        // Other task runners take a list of commands, but here a list means a program and its arguments.
+        // Other task runners take a list of commands, but here a list means a program and its
+        // arguments.
         Some(("command", _)) => {
             "write `command`, with several commands as lines of one text".into()
         }

@@ -1,7 +1,7 @@
 //! The field `matrix`: the combinations of values for which a task is run.
 //!
-//! A variable has a list of values, or takes them from a [sheet] or from the names of [files]. Variables with the same
-//! source take their values from the same row or file.
+//! A variable has a list of values, or takes them from a [sheet] or from the names of [files].
+//! Variables with the same source take their values from the same row or file.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use super::vars::Scope;
 mod files;
 mod sheet;
 
-/// The most combinations that a matrix may have. More are surely a mistake, and a short file could fill the memory with
-/// them.
+/// The most combinations that a matrix may have. More are surely a mistake, and a short file could
+/// fill the memory with them.
 const COMBINATIONS_MAX: usize = 100_000;
 
 /// The values for one task.
@@ -26,7 +26,8 @@ pub(super) struct Combination {
     pub(super) values: Pairs,
     /// The other columns of the task's rows in sheets.
     pub(super) columns: Pairs,
-    /// The columns that have no value, because the task stands for several rows that differ in them.
+    /// The columns that have no value, because the task stands for several rows that differ in
+    /// them.
     pub(super) differing: Vec<String>,
 }
 
@@ -37,7 +38,8 @@ enum Source {
     Files(Vec<String>),
 }
 
-/// The sources that were read, each with the names of its variables. So all tasks of a file see the same rows.
+/// The sources that were read, each with the names of its variables. So all tasks of a file see the
+/// same rows.
 #[derive(Debug, Default, Clone)]
 pub struct Sources(BTreeMap<(Source, Vec<String>), Found>);
 
@@ -61,7 +63,8 @@ impl Sources {
         })
     }
 
-    /// Reads the sources again. Returns a warning if one of them now has values that the run did not know.
+    /// Reads the sources again. Returns a warning if one of them now has values that the run did
+    /// not know.
     pub(crate) fn warning_of_change(&self) -> Option<String> {
         let has_news = |((source, names), known): &(&(Source, Vec<String>), &Found)| {
             let known = HashSet::<_>::from_iter(known.iter());
@@ -85,8 +88,8 @@ impl Sources {
     }
 }
 
-/// All combinations of the values in a table of lists and sources. For several such tables, the combinations of each table
-/// follow one another.
+/// All combinations of the values in a table of lists and sources. For several such tables, the
+/// combinations of each table follow one another.
 pub(super) fn combinations(
     matrix: &Value,
     scope: Scope<'_>,

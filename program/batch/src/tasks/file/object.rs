@@ -7,7 +7,8 @@ use std::{fmt, iter};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
-/// The fields of a JSON object, in their order. Neither the object nor any nested object has duplicate keys.
+/// The fields of a JSON object, in their order. Neither the object nor any nested object has
+/// duplicate keys.
 pub(super) struct Object(pub(super) Vec<(String, Value)>);
 
 impl<'de> Deserialize<'de> for Object {

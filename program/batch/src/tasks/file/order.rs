@@ -8,8 +8,8 @@ use super::hint::suggest;
 use super::task::FileTask;
 use crate::tasks::positions::Positions;
 
-/// Sorts `tasks` topologically, by Kahn's algorithm. As far as dependencies allow, tasks keep their order, except that
-/// tasks with `always` come last.
+/// Sorts `tasks` topologically, by Kahn's algorithm. As far as dependencies allow, tasks keep their
+/// order, except that tasks with `always` come last.
 ///
 /// # Errors
 /// All duplicate and unknown names, or else a cycle.
@@ -46,7 +46,8 @@ pub(super) fn sort(mut tasks: Vec<FileTask>) -> Result<Vec<FileTask>, Vec<Proble
     Ok(tasks)
 }
 
-/// Keeps the tasks at the positions in `order`, in that order, and renumbers the dependencies among them.
+/// Keeps the tasks at the positions in `order`, in that order, and renumbers the dependencies among
+/// them.
 fn rearrange(tasks: Vec<FileTask>, order: &[usize]) -> Vec<FileTask> {
     let mut new = vec![None; tasks.len()];
     order.iter().zip(0..).for_each(|(old, position)| new[*old] = Some(position));
@@ -58,8 +59,8 @@ fn rearrange(tasks: Vec<FileTask>, order: &[usize]) -> Vec<FileTask> {
     order.iter().filter_map(|old| tasks[*old].take()).map(renumber).collect()
 }
 
-/// Replaces each dependency that has no command with its own dependencies, so that a task can use the services in a
-/// group.
+/// Replaces each dependency that has no command with its own dependencies, so that a task can use
+/// the services in a group.
 fn flatten_groups(tasks: &mut [FileTask]) {
     let is_group = Vec::from_iter(tasks.iter().map(|task| task.is_group));
     for position in 0..tasks.len() {
@@ -145,9 +146,9 @@ fn cycle(tasks: &[FileTask], needs: &[Positions], missing: &[usize], task: usize
     Problem { line: tasks[path[start]].after_line, text }
 }
 
-/// Keeps the tasks with `names` and all their dependencies; without names, keeps all tasks. Tasks without a command are
-/// dropped. A task with `always` is kept if it depends on a kept task, or on nothing. Its other dependencies are then
-/// dropped.
+/// Keeps the tasks with `names` and all their dependencies; without names, keeps all tasks. Tasks
+/// without a command are dropped. A task with `always` is kept if it depends on a kept task, or on
+/// nothing. Its other dependencies are then dropped.
 pub(super) fn select(
     mut tasks: Vec<FileTask>,
     names: &[String],
@@ -171,7 +172,8 @@ pub(super) fn select(
     Ok(rearrange(tasks, &kept))
 }
 
-/// The positions of the tasks with `names`. A task without a command also stands for its dependencies.
+/// The positions of the tasks with `names`. A task without a command also stands for its
+/// dependencies.
 fn asked_for(tasks: &[FileTask], names: &[String]) -> Result<Vec<usize>, TaskFileError> {
     let named = positions(tasks);
     let mut asked = Vec::new();

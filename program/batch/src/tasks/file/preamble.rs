@@ -13,7 +13,8 @@ use super::{dotenv, value};
 
 pub(super) const KEYS: [&str; 4] = ["vars", "dotenv", "env", "stop_on_error"];
 
-/// A larger dotenv file is an error. This size is more than the system allows for the environment of a program.
+/// A larger dotenv file is an error. This size is more than the system allows for the environment
+/// of a program.
 const DOTENV_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Debug, Default)]
@@ -84,8 +85,8 @@ fn check_given(given: &[(String, String)], vars: &VariableValues) -> Result<(), 
     Err(FieldError::UnknownVariable { name: name.clone(), remedy })
 }
 
-/// Adds the variables of the dotenv file at `path`. A missing file is not an error, because secrets may be in a file on
-/// one machine and in the environment on another.
+/// Adds the variables of the dotenv file at `path`. A missing file is not an error, because secrets
+/// may be in a file on one machine and in the environment on another.
 fn add_dotenv(path: &str, variables: &mut VariableValues) -> Result<(), FieldError> {
     match text_file::read(Path::new(path), DOTENV_BYTES_MAX) {
         Ok(text) => dotenv::read(&text, variables, inherited)

@@ -1,11 +1,12 @@
 //! References to variables in a text: `${NAME}`, `${NAME:-default}`, and `$${` for a literal `${`.
 //!
-//! Braces that do not contain the name of a variable, such as `${1}` or `${a.b}`, stay plain text. No message repeats a
-//! value, which may be a secret.
+//! Braces that do not contain the name of a variable, such as `${1}` or `${a.b}`, stay plain text.
+//! No message repeats a value, which may be a secret.
 
 use super::value::{is_in_name, is_name};
 
-/// The greatest depth of nested defaults, and of variables that refer to other variables. Deeper nesting is an error.
+/// The greatest depth of nested defaults, and of variables that refer to other variables. Deeper
+/// nesting is an error.
 pub(super) const DEPTH_MAX: usize = 100;
 
 /// Why a text cannot be expanded.
@@ -69,7 +70,8 @@ pub(super) fn parts<'a>(
     Ok(parts)
 }
 
-/// Expands the reference at the start of `text`, which follows a `$`. Also returns the text after the reference.
+/// Expands the reference at the start of `text`, which follows a `$`. Also returns the text after
+/// the reference.
 fn reference<'a>(
     text: &'a str,
     find: &mut Find<'_>,

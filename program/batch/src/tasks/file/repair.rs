@@ -8,10 +8,11 @@ const BLANKS: [char; 2] = ['\u{a0}', '\u{202f}'];
 const QUOTES: [(char, char, char); 2] =
     [('\u{201c}', '\u{201d}', '"'), ('\u{2018}', '\u{2019}', '\'')];
 
-/// Replaces no-break spaces and typographic quotation marks, and removes comments. In JSON, also removes a comma after the
-/// last item. Every line keeps its number.
+/// Replaces no-break spaces and typographic quotation marks, and removes comments. In JSON, also
+/// removes a comma after the last item. Every line keeps its number.
 ///
-/// Returns `None` if a string has such characters too: they would become a part of a command, and may be just as wrong.
+/// Returns `None` if a string has such characters too: they would become a part of a command, and
+/// may be just as wrong.
 pub(super) fn repaired(mut text: &str, is_json: bool) -> Option<String> {
     let mut repaired = String::with_capacity(text.len());
     let (mut has_replaced, mut has_doubtful_string) = (false, false);

@@ -1,4 +1,5 @@
-//! Finds and reads the task file: the file that the command line names, or the nearest `tasks.toml`.
+//! Finds and reads the task file: the file that the command line names, or the nearest
+//! `tasks.toml`.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -26,10 +27,11 @@ pub struct TaskFile {
 }
 
 impl TaskFile {
-    /// Finds and reads the task file for the `words` of the command line. Also returns the words that name tasks.
+    /// Finds and reads the task file for the `words` of the command line. Also returns the words
+    /// that name tasks.
     ///
-    /// The first word names the task file if that file has tasks. If the word names any other file, it can still name a
-    /// task, because a task often creates a file with its own name.
+    /// The first word names the task file if that file has tasks. If the word names any other file,
+    /// it can still name a task, because a task often creates a file with its own name.
     pub fn find(words: &[OsString]) -> Result<(Self, &[OsString]), TaskFileError> {
         let Some((first, rest)) = words.split_first() else {
             return Ok((Self::nearest().ok_or(TaskFileError::NoFile)??, words));

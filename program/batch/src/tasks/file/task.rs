@@ -82,10 +82,12 @@ pub(super) struct FileTask {
     pub(super) is_service: bool,
     pub(super) is_always: bool,
     pub(super) may_fail: bool,
-    /// Problems with variables that are not set, or with the source of a matrix. They count only if the task is selected to run.
+    /// Problems with variables that are not set, or with the source of a matrix. They count only if
+    /// the task is selected to run.
     pub(super) unset: Vec<Problem>,
     ready: Option<Readiness>,
-    /// The files that the task reads. An empty set means that it reads no files, and `None` that this is unknown.
+    /// The files that the task reads. An empty set means that it reads no files, and `None` that
+    /// this is unknown.
     inputs: Option<FileSet>,
     outputs: FileSet,
     command: TaskCommand,
@@ -219,8 +221,8 @@ impl FileTask {
     ) -> Vec<Problem> {
         let mut problems = Vec::new();
         let mut own_env = Pairs::new();
-        // Set `env` first, because the other fields see its variables. Set `ready` last, because its command runs in
-        // `directory`.
+        // Set `env` first, because the other fields see its variables. Set `ready` last, because
+        // its command runs in `directory`.
         let mut fields: Vec<_> = entry.fields.iter().collect();
         fields.sort_by_key(|field| (field.name != "env", field.name == "ready"));
         for field in fields {
@@ -307,8 +309,8 @@ impl FileTask {
         match self {
             Self { is_service: true, .. } => Tracking::Transparent,
             _ if self.has_files() => Tracking::Recorded,
-            // A task with `may_fail` is not transparent: without a record, its fingerprint would be the same after a
-            // failure.
+            // A task with `may_fail` is not transparent: without a record, its fingerprint would be
+            // the same after a failure.
             Self { inputs: Some(_), may_fail: false, .. } => Tracking::Transparent,
             _ => Tracking::Opaque,
         }
@@ -338,8 +340,8 @@ impl FileTask {
 
     /// The program for `sh -c`, and the variables that are added to its environment.
     ///
-    /// The values of `env`, and those that `vars` takes from the environment, are not in the script: every user can read
-    /// the arguments of a process, and the script is shown and logged.
+    /// The values of `env`, and those that `vars` takes from the environment, are not in the
+    /// script: every user can read the arguments of a process, and the script is shown and logged.
     pub(super) fn wording(&self, preamble: &Preamble) -> Wording {
         let borrowed = BTreeMap::from_iter(
             self.borrowed.iter().map(|(name, value)| (name.into(), value.into())),
@@ -389,7 +391,8 @@ fn references(text: &str) -> Vec<String> {
     starts.map(|rest| split_name(rest).0.to_owned()).collect()
 }
 
-/// The variables that the script files of a task may read: as `$name`, or as in `os.environ["name"]`.
+/// The variables that the script files of a task may read: as `$name`, or as in
+/// `os.environ["name"]`.
 fn names_in_scripts(entry: &TaskEntry) -> Vec<String> {
     let texts_in = |name: &str| {
         let field = entry.fields.iter().find(|field| field.name == name);
@@ -412,7 +415,8 @@ fn problem(entry: &TaskEntry, field: &Field, error: &FieldError) -> Problem {
     Problem { line: field.line, text: format!("task `{}`: {}: {error}", entry.name, field.name) }
 }
 
-/// Parses the field `use`: a text such as `"gpu=1"`, a list of such texts, or a table such as `{ gpu = 1 }`.
+/// Parses the field `use`: a text such as `"gpu=1"`, a list of such texts, or a table such as
+/// `{ gpu = 1 }`.
 fn requests(value: &Value) -> Result<Vec<ResourceRequest>, FieldError> {
     match value {
         Value::Object(counts) => counts

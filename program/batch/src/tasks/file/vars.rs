@@ -1,6 +1,7 @@
 //! Resolves references to variables: in `vars`, in an `env`, and in the fields of a task.
 //!
-//! Nothing is replaced in a script: the shell gets the variables and expands them, so that a value never becomes code.
+//! Nothing is replaced in a script: the shell gets the variables and expands them, so that a value
+//! never becomes code.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -16,7 +17,8 @@ use super::value::{Pairs, is_in_name};
 /// The values of variables, by their names.
 pub(super) type VariableValues = BTreeMap<String, String>;
 
-/// The entries of `vars` that contain a value from the environment, each with its pieces. Such a value may be secret.
+/// The entries of `vars` that contain a value from the environment, each with its pieces. Such a
+/// value may be secret.
 pub(super) type Borrowed = BTreeMap<String, Vec<ValuePiece>>;
 
 /// A piece of the value of a variable.
@@ -33,7 +35,8 @@ pub(super) fn inherited(name: &str) -> Option<String> {
     if name != "PWD" {
         return value;
     }
-    // Only a shell keeps `PWD` up to date, so use the variable only if it names the working directory.
+    // Only a shell keeps `PWD` up to date, so use the variable only if it names the working
+    // directory.
     let id = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
     let is_here = |path: &String| id(path.as_ref()) == id(".".as_ref());
     value.filter(is_here).or_else(|| env::current_dir().ok()?.into_os_string().into_string().ok())
@@ -58,7 +61,8 @@ pub(super) struct Resolver<'a> {
 }
 
 impl<'a> Resolver<'a> {
-    /// Creates a resolver. The values in `given` override the entries of `vars`, and are not expanded.
+    /// Creates a resolver. The values in `given` override the entries of `vars`, and are not
+    /// expanded.
     pub(super) fn new(
         [vars, env]: [&'a VariableValues; 2],
         given: &[(String, String)],
@@ -106,7 +110,8 @@ impl<'a> Resolver<'a> {
         Ok(value)
     }
 
-    /// Remembers which `parts` of the entry `name` of `vars` come from the environment, even through other entries.
+    /// Remembers which `parts` of the entry `name` of `vars` come from the environment, even
+    /// through other entries.
     fn note_sources(&mut self, name: &str, parts: Vec<ExpandedPart<'_>>) {
         let pieces_of = |part: ExpandedPart<'_>| {
             let (var, source) = match part.name {
@@ -124,8 +129,9 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// Looks up a reference. An entry that refers to itself gets the value from outside its table. In `env`, such a
-    /// reference needs no braces, because `PATH = "bin:$PATH"` is never meant as plain text.
+    /// Looks up a reference. An entry that refers to itself gets the value from outside its table.
+    /// In `env`, such a reference needs no braces, because `PATH = "bin:$PATH"` is never meant as
+    /// plain text.
     fn find(&mut self, name: &str, form: Form) -> Result<Option<String>, ExpandError> {
         let from = self.open.last();
         let key = from.map(|from| from.0);
@@ -144,8 +150,8 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// The variables that one task sees. A name is looked up in the fields of this struct, in their order, and then in the
-/// environment of this process.
+/// The variables that one task sees. A name is looked up in the fields of this struct, in their
+/// order, and then in the environment of this process.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scope<'a> {
     /// The task's values from the matrix.
@@ -208,8 +214,8 @@ impl Scope<'_> {
         written.into_iter().map(fill).collect()
     }
 
-    /// The variables to give to `script`: the values of the matrix, and the columns and `vars` that the script names. So a
-    /// changed variable affects only the tasks that use it.
+    /// The variables to give to `script`: the values of the matrix, and the columns and `vars` that
+    /// the script names. So a changed variable affects only the tasks that use it.
     pub(super) fn for_script(&self, script: &str) -> Pairs {
         let words = script.split(|letter| !is_in_name(letter));
         let names = words.chain(self.combination.iter().map(|(name, _)| name.as_str()));

@@ -1,4 +1,5 @@
-//! Hashes the contents of files, except for files that surely have not changed since they were last hashed.
+//! Hashes the contents of files, except for files that surely have not changed since they were last
+//! hashed.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -12,8 +13,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::file_set::Unreadable;
 
-/// The resolution of the coarsest file system clock. A file that has changed within this time can change again and keep
-/// its timestamps.
+/// The resolution of the coarsest file system clock. A file that has changed within this time can
+/// change again and keep its timestamps.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 const READ_BYTES: usize = 64 << 10;
 
@@ -77,7 +78,8 @@ impl FileState {
             || (new.changed != old.changed && !is_linked)
     }
 
-    /// Whether `path` still has these contents. The file is read only if its inode number, size or times have changed.
+    /// Whether `path` still has these contents. The file is read only if its inode number, size or
+    /// times have changed.
     pub(super) fn is_still_at(&self, path: &Path) -> bool {
         fs::metadata(path).is_ok_and(|file| Some(Inode::of(&file)) == self.inode)
             || of_file(SystemTime::now(), path, None)
@@ -134,8 +136,8 @@ fn of_file(now: SystemTime, path: &Path, known: Option<&Digest>) -> io::Result<F
     let target = own.is_symlink().then(|| fs::read_link(path)).transpose()?;
     let metadata = if target.is_some() { fs::metadata(path).ok() } else { Some(own) };
     let Some(metadata) = metadata.filter(Metadata::is_file) else {
-        // Identify a link that leads to no regular file by its target. Do not read other kinds of file: reading a pipe
-        // may never end.
+        // Identify a link that leads to no regular file by its target. Do not read other kinds of
+        // file: reading a pipe may never end.
         let sha256 = of_bytes(target.unwrap_or_default().as_os_str().as_encoded_bytes());
         return Ok(FileState { digest: Digest { sha256, ..Digest::default() }, inode: None });
     };
@@ -163,8 +165,8 @@ fn of_contents(path: &Path) -> io::Result<String> {
     Ok(hex(&hash.finalize()))
 }
 
-/// The stamp of a file; `None` if the file has just changed. The stamp includes the change time of the inode, which no
-/// program can set back.
+/// The stamp of a file; `None` if the file has just changed. The stamp includes the change time of
+/// the inode, which no program can set back.
 fn stamp(now: SystemTime, file: &Metadata) -> Option<String> {
     let changed = Duration::new(file.ctime().try_into().ok()?, file.ctime_nsec().try_into().ok()?);
     let is_settled = UNIX_EPOCH + changed + SETTLED_AFTER < now;

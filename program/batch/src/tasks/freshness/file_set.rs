@@ -50,8 +50,8 @@ struct Match {
     precision: Precision,
 }
 
-/// How specific a pattern is: the number of names before its first wildcard, then the number of its parts other
-/// than `**`. So `**/*.js` < `dist` < `dist/*.js` < `dist/main.js`.
+/// How specific a pattern is: the number of names before its first wildcard, then the number of its
+/// parts other than `**`. So `**/*.js` < `dist` < `dist/*.js` < `dist/main.js`.
 type Precision = (usize, usize);
 
 /// A file or directory that cannot be read.
@@ -96,8 +96,8 @@ impl FileSet {
         Ok(self.find(directory).map_err(io::Error::other)?.files().cloned().collect())
     }
 
-    /// Finds the paths that the patterns match, relative to `directory`. An empty `directory` means the working
-    /// directory.
+    /// Finds the paths that the patterns match, relative to `directory`. An empty `directory` means
+    /// the working directory.
     pub(super) fn find(&self, directory: &Path) -> Result<MatchedPaths, Unreadable> {
         let mut found = MatchedPaths::default();
         for pattern in &self.0 {
@@ -200,8 +200,8 @@ struct Search {
     precision: Precision,
     /// The directories that are being searched at any depth, outermost first.
     open: Vec<DirectoryId>,
-    /// The directories that a link has led to, each with the number of parts left in the pattern. Each is entered
-    /// once, because a tree of linked packages has countless paths.
+    /// The directories that a link has led to, each with the number of parts left in the pattern.
+    /// Each is entered once, because a tree of linked packages has countless paths.
     linked: HashSet<(DirectoryId, usize)>,
 }
 
@@ -248,8 +248,8 @@ impl Search {
         Ok(())
     }
 
-    /// Searches a directory and all directories below it for the `rest` of a pattern. If `rest` is `None`, adds all their
-    /// files.
+    /// Searches a directory and all directories below it for the `rest` of a pattern. If `rest` is
+    /// `None`, adds all their files.
     fn descend(
         &mut self,
         path: &Path,

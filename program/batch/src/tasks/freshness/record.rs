@@ -1,12 +1,12 @@
 //! The file that describes the last success of a task: a [`TaskRecord`] as JSON.
 //!
-//! It is `.tripod/tasks/KEY.json`, or `tripod/tasks/NAME-HASH/KEY.json` below `$XDG_STATE_HOME` with `--logs home`. `KEY`
-//! is the start of the SHA-256 of the path of the task file and the name of the task. An older record that lacks fields
-//! stays valid as long as its other fields match and none of the task's dependencies has run. It gets the missing fields
-//! when the task is skipped.
+//! It is `.tripod/tasks/KEY.json`, or `tripod/tasks/NAME-HASH/KEY.json` below `$XDG_STATE_HOME`
+//! with `--logs home`. `KEY` is the start of the SHA-256 of the path of the task file and the name
+//! of the task. An older record that lacks fields stays valid as long as its other fields match and
+//! none of the task's dependencies has run. It gets the missing fields when the task is skipped.
 //!
-//! The file is replaced as a whole, but not synced: without a readable record, the task simply runs. Runs in the same
-//! directory share a lock file, in which each task locks one byte.
+//! The file is replaced as a whole, but not synced: without a readable record, the task simply
+//! runs. Runs in the same directory share a lock file, in which each task locks one byte.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -26,8 +26,8 @@ use crate::log::location::LogLocation;
 pub(super) const VERSION: u32 = 1;
 const NAME_DIGITS: usize = 32;
 const LOCKS: &str = "lock";
-/// How many hex digits of a record's name select its byte in the lock file. File offsets are signed, so this is one digit
-/// less than a `usize` can hold.
+/// How many hex digits of a record's name select its byte in the lock file. File offsets are
+/// signed, so this is one digit less than a `usize` can hold.
 const LOCK_DIGITS: usize = usize::BITS as usize / 4 - 1;
 
 /// A salted hash for each name; the values may be secret.
@@ -41,9 +41,11 @@ pub(super) struct TaskRecord {
     pub(super) variables: Hashes,
     #[serde(default)]
     pub(super) inherited: Hashes,
-    /// The fingerprints of the task's dependencies. Old records lack both this field and `inherited`.
+    /// The fingerprints of the task's dependencies. Old records lack both this field and
+    /// `inherited`.
     pub(super) after: Option<Hashes>,
-    /// Whether this record was converted from an old record without `after`, and the task has not run since.
+    /// Whether this record was converted from an old record without `after`, and the task has not
+    /// run since.
     #[serde(default)]
     pub(super) migrated: bool,
     /// Whether the success was a rerun after an attempt that had written files.
@@ -63,8 +65,8 @@ pub struct RecordStore {
     locks: OnceLock<Option<Arc<ByteLocks>>>,
 }
 
-/// A lock that keeps other runs from running a task, until the lock is dropped. It has no effect if the file system has
-/// no locks.
+/// A lock that keeps other runs from running a task, until the lock is dropped. It has no effect if
+/// the file system has no locks.
 #[derive(Debug)]
 pub(super) struct TaskLock(Option<(Arc<ByteLocks>, usize)>);
 
@@ -86,8 +88,8 @@ impl RecordStore {
         }
     }
 
-    /// Reads the record of a task; `None` if the record is missing or damaged, belongs to another user, or has another
-    /// version.
+    /// Reads the record of a task; `None` if the record is missing or damaged, belongs to another
+    /// user, or has another version.
     pub(super) fn read(&self, task: &str) -> Option<TaskRecord> {
         let path = self.folder().ok()?.join(self.name(task));
         let file = private::open_own(&path, File::options().read(true)).ok()?;

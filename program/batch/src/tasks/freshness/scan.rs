@@ -29,8 +29,8 @@ pub(super) struct TaskScan {
 }
 
 impl TaskScan {
-    /// Hashes the files of a task. A file whose stamp matches the record `old` is not read again. Without `old`, the
-    /// outputs are left out.
+    /// Hashes the files of a task. A file whose stamp matches the record `old` is not read again.
+    /// Without `old`, the outputs are left out.
     ///
     /// # Errors
     /// Why the task cannot be up to date.
@@ -83,8 +83,8 @@ impl TaskScan {
         })
     }
 
-    /// The reasons why the task is not up to date. If the task `has_succeeded` since its dependencies last ran, the
-    /// dependencies need no fingerprints.
+    /// The reasons why the task is not up to date. If the task `has_succeeded` since its
+    /// dependencies last ran, the dependencies need no fingerprints.
     pub(super) fn changes(&self, old: &TaskRecord, has_succeeded: bool) -> Vec<Change> {
         let new = &self.record;
         let mut changes = Vec::new();
@@ -110,8 +110,8 @@ impl TaskScan {
         changes
     }
 
-    /// The inputs that `old` lacks. A file that both `inputs` and `outputs` match counts if the task has not
-    /// produced it.
+    /// The inputs that `old` lacks. A file that both `inputs` and `outputs` match counts if the
+    /// task has not produced it.
     fn new_inputs(&self, old: &TaskRecord) -> impl Iterator<Item = String> {
         let among_outputs = self.named.iter().filter(|path| self.outputs.contains_key(*path));
         let all: BTreeSet<_> = self.inputs.keys().chain(among_outputs).collect();
@@ -133,10 +133,11 @@ impl TaskScan {
         changed.chain(unknown.iter().map(|name| ChangeKind::DependencyUnknown.of(*name))).collect()
     }
 
-    /// Finds an input that has changed since the scan `before`, which was taken before the task ran.
+    /// Finds an input that has changed since the scan `before`, which was taken before the task
+    /// ran.
     ///
-    /// A file may also have changed and changed back, which only its times show. Times are ignored for outputs,
-    /// because tasks that share a directory would keep each other out of date.
+    /// A file may also have changed and changed back, which only its times show. Times are ignored
+    /// for outputs, because tasks that share a directory would keep each other out of date.
     pub(super) fn change_since(&self, before: &Self) -> Option<PathBuf> {
         let has_changed = |path: &&PathBuf| match (before.inputs.get(*path), self.inputs.get(*path))
         {
@@ -154,8 +155,9 @@ impl TaskScan {
         self.inputs.contains_key(path) || self.outputs.contains_key(path)
     }
 
-    /// The state that the task's dependents need; `None` if the task has no fingerprint. The fingerprint leaves out the
-    /// outputs. Those files count as inputs of each dependent, unless the dependent writes them too.
+    /// The state that the task's dependents need; `None` if the task has no fingerprint. The
+    /// fingerprint leaves out the outputs. Those files count as inputs of each dependent, unless
+    /// the dependent writes them too.
     pub(super) fn into_state(self) -> Option<Fingerprinted> {
         let inputs = self.record.inputs.iter().map(|(name, digest)| (name, digest.identity()));
         self.unknown.is_empty().then_some(Fingerprinted {
@@ -191,7 +193,8 @@ fn fingerprints(tasks: &[&TrackedNode]) -> Vec<(OsString, OsString)> {
     pairs
 }
 
-/// Hashes each of `values`. A value that has not changed keeps its hash from `known`, and so its salt.
+/// Hashes each of `values`. A value that has not changed keeps its hash from `known`, and so its
+/// salt.
 fn hashes(values: &[(OsString, OsString)], known: Option<&Hashes>) -> Hashes {
     let hash = |pair: &(OsString, OsString)| {
         let name = pair.0.to_string_lossy();
@@ -207,7 +210,8 @@ fn differing<'a>(old: &'a Hashes, new: &'a Hashes) -> BTreeSet<&'a String> {
     old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).collect()
 }
 
-/// A change for each file of `old` that differs in `new` or is missing there, with the kind `changed` or `gone`.
+/// A change for each file of `old` that differs in `new` or is missing there, with the kind
+/// `changed` or `gone`.
 fn differences(
     old: &Digests,
     new: &Digests,

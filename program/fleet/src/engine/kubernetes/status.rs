@@ -11,8 +11,8 @@ const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
 /// The reasons that no retry can change. The kubelet retries all others, such as `ErrImagePull`.
 const FINAL: [&str; 2] = ["InvalidImageName", "ErrImageNeverPull"];
 
-/// The status according to a Job and its pod. `None` if the events have to be read: the pod's events if there is a pod,
-/// and otherwise the Job's.
+/// The status according to a Job and its pod. `None` if the events have to be read: the pod's
+/// events if there is a pod, and otherwise the Job's.
 pub(super) fn of_objects(job: Option<&Value>, pod: Option<&Value>) -> Option<RequestStatus> {
     if let Some(pod) = pod {
         return of_pod(pod);
@@ -84,8 +84,8 @@ pub(super) fn of_events(events: &[Value], pod: Option<&Value>) -> RequestStatus 
     }
 }
 
-/// The status of a delayed pod. It keeps waiting for room on a node or for a volume, but a missing claim or secret is
-/// unlikely to appear.
+/// The status of a delayed pod. It keeps waiting for room on a node or for a volume, but a missing
+/// claim or secret is unlikely to appear.
 fn of_delay(reason: String) -> RequestStatus {
     if reason.contains("not found") {
         RequestStatus::Doubtful(RequestObstacle::new(reason))

@@ -1,5 +1,5 @@
-//! The user's arguments for `srun`. They come from `--engine-arg`, and from the variables that `sbatch` or `srun` would
-//! follow.
+//! The user's arguments for `srun`. They come from `--engine-arg`, and from the variables that
+//! `sbatch` or `srun` would follow.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -7,7 +7,8 @@ use std::time::Duration;
 use crate::engine::arguments::ArgumentEngine;
 use crate::engine::{EngineOptions, PlanError};
 
-/// Options of `srun`, each with the name of its environment variable without the prefix `SBATCH_` or `SLURM_`.
+/// Options of `srun`, each with the name of its environment variable without the prefix `SBATCH_`
+/// or `SLURM_`.
 const VARIABLES: [(&str, &str); 11] = [
     ("--account", "ACCOUNT"),
     ("--clusters", "CLUSTERS"),
@@ -21,16 +22,16 @@ const VARIABLES: [(&str, &str); 11] = [
     ("--time", "TIMELIMIT"),
     ("--wckey", "WCKEY"),
 ];
-/// The memory options, of which only one can be given, with their variables. Slurm sets the `SLURM_` forms in every
-/// job, so only the `SBATCH_` forms show a wish of the user.
+/// The memory options, of which only one can be given, with their variables. Slurm sets the
+/// `SLURM_` forms in every job, so only the `SBATCH_` forms show a wish of the user.
 const MEMORY_VARIABLES: [(&str, &str); 3] = [
     ("--mem", "SBATCH_MEM_PER_NODE"),
     ("--mem-per-cpu", "SBATCH_MEM_PER_CPU"),
     ("--mem-per-gpu", "SBATCH_MEM_PER_GPU"),
 ];
 
-/// The options that would take the standard streams from a worker, or start it several times. Each has its short form, and
-/// the only value that does no harm.
+/// The options that would take the standard streams from a worker, or start it several times. Each
+/// has its short form, and the only value that does no harm.
 const FIXED: [(&str, Option<&str>, &str); 5] = [
     ("--output", Some("-o"), "all"),
     ("--input", Some("-i"), "all"),
@@ -41,14 +42,14 @@ const FIXED: [(&str, Option<&str>, &str); 5] = [
 /// The options without a value that would change the bytes on those streams.
 const FORBIDDEN: [&str; 3] = ["--label", "-l", "--pty"];
 
-/// The arguments for `srun`, in order of rising precedence: `srun` uses the last value of an option that is given
-/// twice.
+/// The arguments for `srun`, in order of rising precedence: `srun` uses the last value of an option
+/// that is given twice.
 #[derive(Debug)]
 pub(super) struct Arguments(Vec<OsString>);
 
 impl Arguments {
-    /// Collects the arguments. `--engine-arg` overrides `--worker-time` and `--worker-mem`, and these two options
-    /// override the variables.
+    /// Collects the arguments. `--engine-arg` overrides `--worker-time` and `--worker-mem`, and
+    /// these two options override the variables.
     pub(super) fn new(options: &EngineOptions, variable: impl Fn(&str) -> Option<String>) -> Self {
         let given = Self::given(options);
         let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
@@ -169,8 +170,8 @@ pub(super) fn parse_time(text: &str) -> Option<Option<Duration>> {
     Some(Some(Duration::from_secs(seconds)))
 }
 
-/// Parses a size as Slurm does: a number without a unit is in mebibytes. `None` also for 0, which means all memory of
-/// the node.
+/// Parses a size as Slurm does: a number without a unit is in mebibytes. `None` also for 0, which
+/// means all memory of the node.
 fn parse_memory(text: &str) -> Option<u64> {
     let digits = text.trim_end_matches(char::is_alphabetic);
     let unit = text[digits.len()..].chars().next().unwrap_or('M');

@@ -1,7 +1,8 @@
 //! The options with which a worker's step gets all GPUs that its job has on a node.
 //!
-//! A step that names no GPUs repeats the request of its job. For a step with one task on one node, `--gpus=4` can then be
-//! too much, and `--gpus-per-task=1` too little. So each step names the share of its node, which `scontrol` tells.
+//! A step that names no GPUs repeats the request of its job. For a step with one task on one node,
+//! `--gpus=4` can then be too much, and `--gpus-per-task=1` too little. So each step names the
+//! share of its node, which `scontrol` tells.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsStr;
@@ -10,7 +11,8 @@ use super::host_names;
 use crate::engine::PlanError;
 use crate::engine::tool::ask;
 
-/// The beginnings of the variables by which `srun` would repeat the job's request, or bind a task to some of the GPUs.
+/// The beginnings of the variables by which `srun` would repeat the job's request, or bind a task
+/// to some of the GPUs.
 const VARIABLES: [&str; 8] = [
     "SLURM_GPUS",
     "SLURM_NTASKS_PER_GPU",
@@ -32,7 +34,8 @@ pub(super) fn options_by_node(id: &str) -> Result<HashMap<String, Vec<String>>, 
     let job = details_of(id, &jobs);
     let mut by_node = HashMap::new();
     for (count, lists) in nodes_by_count(job) {
-        // Slurm refuses `--gres=gpu:N` above the smallest share of any node, and a type that the job has not asked for.
+        // Slurm refuses `--gres=gpu:N` above the smallest share of any node, and a type that the
+        // job has not asked for.
         let options = [format!("--gpus={count}")].into_iter().chain(other_resources(job));
         let options = Vec::from_iter(options);
         let names = host_names(OsStr::new(&lists.join(",")))?;
@@ -41,8 +44,8 @@ pub(super) fn options_by_node(id: &str) -> Result<HashMap<String, Vec<String>>, 
     Ok(by_node)
 }
 
-/// The part of `jobs` that is about the job with this `id`. With the first job of an array or of a heterogeneous job,
-/// `scontrol` also shows the others.
+/// The part of `jobs` that is about the job with this `id`. With the first job of an array or of a
+/// heterogeneous job, `scontrol` also shows the others.
 fn details_of<'a>(id: &str, jobs: &'a str) -> &'a str {
     let start = format!("JobId={id} ");
     jobs.split("\n\n").find(|job| job.trim_start().starts_with(&start)).unwrap_or_default()
@@ -70,7 +73,8 @@ fn gpu_count(resources: &str) -> u64 {
     resources.split(')').filter_map(count).sum()
 }
 
-/// The option for the job's other generic resources. A step that names GPUs no longer inherits them.
+/// The option for the job's other generic resources. A step that names GPUs no longer inherits
+/// them.
 fn other_resources(job: &str) -> Option<String> {
     let list = job.lines().find_map(|line| line.trim().strip_prefix("TresPerNode="))?;
     // Depending on its version, Slurm writes `gres:ssd:100`, `gres/ssd:100` or `gres/ssd=100`.

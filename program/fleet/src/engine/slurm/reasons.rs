@@ -1,13 +1,15 @@
 //! Decides which of Slurm's reasons for a wait go away by themselves. The reasons are listed in
 //! <https://slurm.schedmd.com/job_reason_codes.html>.
 //!
-//! A limit on a *sum* of jobs stops applying when other jobs end: `AssocGrpCpuLimit`, `QOSMaxJobsPerUserLimit`,
-//! `MaxCpuPerAccount`. Waits for a turn in the queue, a reservation, a hold or an outage end too. A limit on *one* job
-//! never goes away. An unknown reason is shown and waited for, since giving up would lose the job's place in the queue.
+//! A limit on a *sum* of jobs stops applying when other jobs end: `AssocGrpCpuLimit`,
+//! `QOSMaxJobsPerUserLimit`, `MaxCpuPerAccount`. Waits for a turn in the queue, a reservation, a
+//! hold or an outage end too. A limit on *one* job never goes away. An unknown reason is shown and
+//! waited for, since giving up would lose the job's place in the queue.
 
 use crate::engine::pool::{GrantedResources, RequestObstacle, RequestStatus, Resource};
 
-/// The reasons that mean that the request can never be granted. Slurm prints some of these reasons as sentences.
+/// The reasons that mean that the request can never be granted. Slurm prints some of these reasons
+/// as sentences.
 const FINAL: [&str; 15] = [
     "AccountNotAllowed",
     "BadConstraints",
@@ -29,7 +31,8 @@ const FINAL: [&str; 15] = [
 const FAILED: [&str; 4] =
     ["BurstBufferOperation", "JobHoldMaxRequeue", "JobLaunchFailure", "launch failed"];
 
-/// The jobs whose sum a `reason` limits, as an option of `squeue`. `None` if the reason is no limit on a sum.
+/// The jobs whose sum a `reason` limits, as an option of `squeue`. `None` if the reason is no limit
+/// on a sum.
 pub(super) fn group_of(reason: &str, account: &str, qos: &str) -> Option<String> {
     if reason.contains("PerUser") {
         Some(super::user_option())
@@ -41,7 +44,8 @@ pub(super) fn group_of(reason: &str, account: &str, qos: &str) -> Option<String>
     }
 }
 
-/// The arguments are fields of `squeue`. `is_alone` says that no job of the reason's [group](group_of) is seen to run.
+/// The arguments are fields of `squeue`. `is_alone` says that no job of the reason's
+/// [group](group_of) is seen to run.
 pub(super) fn status_of(id: &str, state: &str, reason: &str, is_alone: bool) -> RequestStatus {
     match state {
         "PENDING" => status_of_pending(id, reason, is_alone),
@@ -63,7 +67,8 @@ fn status_of_pending(id: &str, reason: &str, is_alone: bool) -> RequestStatus {
             _ => Resource::named_in(code),
         },
     };
-    // These limits count past jobs too, so the allowance of the group is used up and waiting does not help.
+    // These limits count past jobs too, so the allowance of the group is used up and waiting does
+    // not help.
     let is_used_up = code.contains("Grp")
         && !code.contains("RunMinutes")
         && (code.contains("Minutes") || code.contains("Wall"));
@@ -74,8 +79,8 @@ fn status_of_pending(id: &str, reason: &str, is_alone: bool) -> RequestStatus {
             "the account or QOS has too little time left ({reason})"
         )))
     } else if code.contains("PerUser") && is_alone {
-        // With no other job running, the job alone seems to exceed the user's limit. But the reason may also be left
-        // over from a job that has just ended.
+        // With no other job running, the job alone seems to exceed the user's limit. But the reason
+        // may also be left over from a job that has just ended.
         RequestStatus::Doubtful(limit())
     } else if let Some(scarce) = Resource::named_in(code).filter(|_| is_alone) {
         // The site may hide the jobs of other users, so the limit may still be in use.

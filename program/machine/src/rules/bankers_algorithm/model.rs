@@ -1,8 +1,8 @@
 //! A model check of the rule, over all orders in which three commands arrive, grow and end.
 //!
-//! A command asks before each unit of memory that it takes, so the model leaves out growth between two measurements.
-//! The [simulator](super::simulator) covers that growth. Each step makes progress and kills are counted, so no run is
-//! endless.
+//! A command asks before each unit of memory that it takes, so the model leaves out growth between
+//! two measurements. The [simulator](super::simulator) covers that growth. Each step makes progress
+//! and kills are counted, so no run is endless.
 
 use std::cmp::Reverse;
 
@@ -15,7 +15,8 @@ use crate::estimates::{Estimate, Prior};
 use crate::tuning::KILLS_BEFORE_RUNNING_ALONE;
 
 const BUDGET: u64 = 5;
-/// The peak, the expected size and the claim of each program. The last two programs claim too little.
+/// The peak, the expected size and the claim of each program. The last two programs claim too
+/// little.
 const PROGRAMS: [[u64; 3]; 5] = [[2, 2, 2], [3, 1, 3], [4, 1, 5], [3, 1, 1], [5, 1, 2]];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -23,8 +24,8 @@ struct Process {
     arrival: u64,
     program: [u64; 3],
     priority: Priority,
-    /// Whether the process can end only while no other runs, like a process that waits for a lock that the others
-    /// hold.
+    /// Whether the process can end only while no other runs, like a process that waits for a lock
+    /// that the others hold.
     ends_last: bool,
     used: u64,
     asks: bool,

@@ -3,8 +3,8 @@
 //! It is the order of seniority, with two exceptions among the run's commands of one priority:
 //!
 //! - The holder of a lock that others want goes first, since they cannot end before it lets go.
-//! - If the oldest command cannot reach its guessed claim, a larger command that lacks less goes first. Otherwise both
-//!   would become large, and neither could end without a kill.
+//! - If the oldest command cannot reach its guessed claim, a larger command that lacks less goes
+//!   first. Otherwise both would become large, and neither could end without a kill.
 
 use super::{CommandFacts, EndOutlook, Pool, Scope};
 use crate::tuning;
@@ -32,7 +32,8 @@ fn better_leader(pools: &[Pool], running: &[CommandFacts], places: &[usize]) -> 
     should_pass(&running[largest], oldest, pools, running).then_some(largest)
 }
 
-/// Whether a `younger` command should go first, because the `oldest` can no longer reach its guessed claim.
+/// Whether a `younger` command should go first, because the `oldest` can no longer reach its
+/// guessed claim.
 pub(in crate::rules) fn should_pass(
     younger: &CommandFacts,
     oldest: &CommandFacts,

@@ -1,7 +1,8 @@
 //! The rule and the estimates, on generated workloads and a simulated clock.
 //!
-//! As under the runner, a command grows unseen between two measurements, which come sooner when room is short, and at
-//! most every millisecond. Each job has a processor. Commands are submitted in their order, and nothing was learned before.
+//! As under the runner, a command grows unseen between two measurements, which come sooner when
+//! room is short, and at most every millisecond. Each job has a processor. Commands are submitted
+//! in their order, and nothing was learned before.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -17,8 +18,8 @@ mod workload;
 
 const MIB: f64 = (1 << 20) as f64;
 const STEP_SECONDS_MIN: f64 = 0.001;
-/// The longest step during the `FIRST_SECONDS`, which matches the runner's, and the longest step afterwards, which is
-/// longer to save time.
+/// The longest step during the `FIRST_SECONDS`, which matches the runner's, and the longest step
+/// afterwards, which is longer to save time.
 const STEP_SECONDS_MAX: [f64; 2] = [0.1, 1.0];
 const FIRST_SECONDS: f64 = 5.0;
 /// How many more commands are submitted than there are jobs.
@@ -77,7 +78,8 @@ impl Simulation {
         self.submitted.insert(number, process);
     }
 
-    /// Asks the rule, and lets time pass until the next measurement. Returns whether any command is left.
+    /// Asks the rule, and lets time pass until the next measurement. Returns whether any command is
+    /// left.
     fn step(&mut self) -> bool {
         while self.submitted.len() < self.jobs + AHEAD
             && let Some((number, program)) = self.backlog.pop_front()
@@ -172,12 +174,13 @@ impl Simulation {
     }
 }
 
-/// The simulated machines. Each has a budget, as a multiple of the largest command, and a number of jobs.
+/// The simulated machines. Each has a budget, as a multiple of the largest command, and a number of
+/// jobs.
 const MACHINES: [(f64, usize); 8] =
     [(1.2, 2), (1.2, 16), (2.1, 2), (3.0, 16), (4.5, 128), (10.0, 16), (50.0, 8), (50.0, 128)];
 
-/// Simulates these sizes in each shape on each machine, and compares the result with a fixed `-P` that is safe for the
-/// largest command.
+/// Simulates these sizes in each shape on each machine, and compares the result with a fixed `-P`
+/// that is safe for the largest command.
 #[allow(clippy::print_stdout, reason = "the figures are for whoever changes a number of the rule")]
 fn compare_with_safe_jobs(sizes: Sizes) {
     let shapes = [Shape::AtOnce, Shape::Slowly, Shape::AtTheEnd];

@@ -28,8 +28,8 @@ impl<'a> Vacancy<'a> {
 
     fn admits(&self, new: &CommandFacts, running: &[CommandFacts]) -> bool {
         let Estimate { expected_bytes, claim_bytes } = new.estimate;
-        // A new command goes before the running commands of lower priority from its start. So there must already be
-        // room for the most that it may need.
+        // A new command goes before the running commands of lower priority from its start. So there
+        // must already be room for the most that it may need.
         let juniors = running.iter().rev().take_while(|it| it.priority < new.priority);
         let junior_bytes: u64 =
             juniors.filter(|it| it.scope == Scope::Run).map(|it| it.used_bytes).sum();
@@ -51,8 +51,8 @@ impl<'a> Vacancy<'a> {
         self.beside_claims_bytes = self.beside_claims_bytes.saturating_sub(new.promised_bytes());
     }
 
-    /// Keeps memory for `first`, the first command that has to wait. Later commands may take only the memory that
-    /// `first` does not need.
+    /// Keeps memory for `first`, the first command that has to wait. Later commands may take only
+    /// the memory that `first` does not need.
     fn keep_for(&mut self, first: &CommandFacts, running: &[CommandFacts]) {
         let overtakers = running.iter().filter(|it| it.arrival > first.arrival && !it.is_service);
         let overtakers = overtakers.map(CommandFacts::reserved_bytes);
@@ -63,7 +63,8 @@ impl<'a> Vacancy<'a> {
 }
 
 impl Pool {
-    /// Whether this pool alone has room for `new` to start beside the `running` commands, which are in their order.
+    /// Whether this pool alone has room for `new` to start beside the `running` commands, which are
+    /// in their order.
     pub fn admits(&self, new: &CommandFacts, running: &[CommandFacts]) -> bool {
         Vacancy::of(self, running).admits(new, running)
     }
@@ -94,7 +95,8 @@ impl MemorySituation<'_> {
                 return Err(StartObstacle::Jobs);
             }
             if !new.is_service && (gathers_processors || !occupancy.admits(new.threads)) {
-                // A command with stated threads would never start if others could take each processor that becomes free.
+                // A command with stated threads would never start if others could take each
+                // processor that becomes free.
                 gathers_processors |= new.threads.stated.is_some();
                 return Err(StartObstacle::Processors);
             }

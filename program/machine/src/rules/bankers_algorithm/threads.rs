@@ -1,12 +1,14 @@
-//! The part of the rule that keeps the processors just busy, and gives each command its share of threads.
+//! The part of the rule that keeps the processors just busy, and gives each command its share of
+//! threads.
 //!
-//! A running command takes **places**, of which there is one for each processor: the threads that the user has stated for
-//! it, or else one. Under `-j auto`, a command with a larger share takes as many places as it really uses. A new command
-//! starts if it finds its places. Under `-j auto`, it also starts if the **load** of all commands then exceeds the
-//! processors by less than one thread.
+//! A running command takes **places**, of which there is one for each processor: the threads that
+//! the user has stated for it, or else one. Under `-j auto`, a command with a larger share takes as
+//! many places as it really uses. A new command starts if it finds its places. Under `-j auto`, it
+//! also starts if the **load** of all commands then exceeds the processors by less than one thread.
 //!
-//! For example, 16 downloads take all places of 16 processors. But together they keep only one thread runnable, so more
-//! commands start. Since each takes only one place, commands that wait for each other finish as they do with `-j 16`.
+//! For example, 16 downloads take all places of 16 processors. But together they keep only one
+//! thread runnable, so more commands start. Since each takes only one place, commands that wait for
+//! each other finish as they do with `-j 16`.
 
 use std::num::NonZeroU32;
 
@@ -27,7 +29,8 @@ pub struct Threads {
     pub stated: Option<NonZeroU32>,
     /// The number that a running command was told; `None` if it was told nothing.
     pub share: Option<NonZeroU32>,
-    /// The mean number of its runnable threads. Of a waiting command, it is the number expected with one thread.
+    /// The mean number of its runnable threads. Of a waiting command, it is the number expected
+    /// with one thread.
     pub load: f32,
     /// How many commands of the run were running or ready when this one was submitted.
     pub ready_commands: usize,
@@ -37,7 +40,8 @@ pub struct Threads {
 #[derive(Debug)]
 pub(super) struct Occupancy {
     processors: Processors,
-    /// The places of a command without stated threads. With `-j 64` on 16 processors, it is a quarter.
+    /// The places of a command without stated threads. With `-j 64` on 16 processors, it is a
+    /// quarter.
     usual_places: f32,
     has_stated: bool,
     jobs: usize,
@@ -93,8 +97,8 @@ impl Occupancy {
         }
     }
 
-    /// The threads that `new` is told. Besides the running commands, `waiting` commands have been submitted, and memory
-    /// has room for `fitting` commands; `new` is one of each.
+    /// The threads that `new` is told. Besides the running commands, `waiting` commands have been
+    /// submitted, and memory has room for `fitting` commands; `new` is one of each.
     pub(super) fn share_for(
         &self,
         new: Threads,

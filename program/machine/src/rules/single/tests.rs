@@ -58,7 +58,8 @@ fn runaways(available_mib: u64, free_swap_bytes: u64) -> Vec<u64> {
     runaways.map(|it| it.member).collect()
 }
 
-/// The most that so many unknown commands use together, if each grows to `size_mib` and they start `gap` rounds apart.
+/// The most that so many unknown commands use together, if each grows to `size_mib` and they start
+/// `gap` rounds apart.
 fn peak_mib(count: u64, size_mib: u64, gap: u64) -> u64 {
     let mut commands: Vec<(Entry, SingleCommand)> = Vec::new();
     let mut coming = (0..count).peekable();

@@ -1,14 +1,16 @@
 //! Decides whether a server that a command has left behind is still needed.
 //!
-//! Two scripts look alike, and need opposite answers. In `gpg -d {}`, the first command starts an agent that all others
-//! use. In `server --port 800{%} & test {}`, each command starts a server of its own, and needs the port that an earlier
-//! command had. A connection proves the first case, and a server in each running command the second. Until either
-//! shows, the server stays for the running commands of the same kind, and new commands of that kind wait. So a new command
-//! never meets a server that only its owner has used.
+//! Two scripts look alike, and need opposite answers. In `gpg -d {}`, the first command starts an
+//! agent that all others use. In `server --port 800{%} & test {}`, each command starts a server of
+//! its own, and needs the port that an earlier command had. A connection proves the first case, and
+//! a server in each running command the second. Until either shows, the server stays for the
+//! running commands of the same kind, and new commands of that kind wait. So a new command never
+//! meets a server that only its owner has used.
 
 use std::time::Duration;
 
-/// How long new commands wait for a sign that a server is shared. After that, the run waits no more for that program.
+/// How long new commands wait for a sign that a server is shared. After that, the run waits no more
+/// for that program.
 pub(crate) const DOUBT_LASTS: Duration = Duration::from_secs(10);
 
 /// What is known of the use of a server by other commands than its owner, which has started it.
@@ -21,7 +23,8 @@ pub(crate) enum ServerUsage {
     Seen,
 }
 
-/// The other commands of the run. One that may never end, or waits for a lock that the server may hold, does not work.
+/// The other commands of the run. One that may never end, or waits for a lock that the server may
+/// hold, does not work.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct OtherCommands {
     /// Whether one of them is connected to the server, or waits to be.

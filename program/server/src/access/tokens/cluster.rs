@@ -1,5 +1,5 @@
-//! The tokens of a cluster. Raft stores them as the cluster's settings, and `tripod token` changes them through the
-//! socket of a member.
+//! The tokens of a cluster. Raft stores them as the cluster's settings, and `tripod token` changes
+//! them through the socket of a member.
 
 use std::path::Path;
 
@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Role, TokenError, TokenSet};
 
-/// The maximum length of the JSON text of a cluster's tokens. A request with a longer text is refused. The limit is
-/// enough for 5,000 tokens.
+/// The maximum length of the JSON text of a cluster's tokens. A request with a longer text is
+/// refused. The limit is enough for 5,000 tokens.
 const CHARS_MAX: usize = 1 << 20;
 
 /// A change of the tokens of a cluster.
@@ -25,7 +25,8 @@ pub struct Replacement {
 }
 
 impl Replacement {
-    /// Applies `change` to the tokens in the JSON text `old`. Returns the replacement, and the result of `change`.
+    /// Applies `change` to the tokens in the JSON text `old`. Returns the replacement, and the
+    /// result of `change`.
     pub fn of<T>(
         old: String,
         change: impl Fn(&mut TokenSet) -> Result<T, TokenError>,

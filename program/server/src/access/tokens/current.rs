@@ -1,4 +1,5 @@
-//! The server's copy of the tokens, from the file in its directory or from the settings of its cluster.
+//! The server's copy of the tokens, from the file in its directory or from the settings of its
+//! cluster.
 //!
 //! A new request sees changes of the file after at most 0.1 s. An open request waits for
 //! [`Tokens::changes`], for which [`Tokens::follow`] reads the file even without new requests.
@@ -15,8 +16,9 @@ use tripod::queue::cluster::Cluster;
 use super::sessions::{SessionCreator, Sessions};
 use super::{Role, Token, TokenError, TokenSet, hash, is_same_hash, path, read};
 
-/// If the server's copy of the tokens is older than this when a request arrives, the file is checked for changes first.
-/// In a cluster, a member whose state may be older than this catches up even before a request that only writes.
+/// If the server's copy of the tokens is older than this when a request arrives, the file is
+/// checked for changes first. In a cluster, a member whose state may be older than this catches up
+/// even before a request that only writes.
 pub(crate) const AGE_MAX: Duration = Duration::from_millis(100);
 
 /// How often the background task checks the tokens for changes.
@@ -85,7 +87,8 @@ impl Tokens {
         Ok(Self::new(source, TokenSet::in_directory(directory)?, version))
     }
 
-    /// The tokens of a cluster. All requests that need one are refused until the member has received them.
+    /// The tokens of a cluster. All requests that need one are refused until the member has
+    /// received them.
     pub(crate) fn of(cluster: Cluster) -> Self {
         let none = TokenSet { tokens: Vec::new(), is_open: false };
         Self::new(TokenSource::Cluster(cluster), none, None)

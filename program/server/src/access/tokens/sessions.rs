@@ -1,6 +1,8 @@
-//! The sessions of the dashboard: single-use codes, and the session tokens that they are exchanged for.
+//! The sessions of the dashboard: single-use codes, and the session tokens that they are exchanged
+//! for.
 //!
-//! Sessions are kept in memory only. They do not count as tokens of the server, so a server without tokens stays open.
+//! Sessions are kept in memory only. They do not count as tokens of the server, so a server without
+//! tokens stays open.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

@@ -1,5 +1,6 @@
-//! Resolves the host names of members. Each look-up has its own thread, since an unreachable name server can block it
-//! for long. The last address that worked is kept as a fallback in `cluster/addresses.json`, which may be deleted.
+//! Resolves the host names of members. Each look-up has its own thread, since an unreachable name
+//! server can block it for long. The last address that worked is kept as a fallback in
+//! `cluster/addresses.json`, which may be deleted.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -30,8 +31,8 @@ struct Names {
 }
 
 impl Addresses {
-    /// Loads the cached addresses from `file`. A file that cannot be read counts as empty, since names usually resolve
-    /// without it.
+    /// Loads the cached addresses from `file`. A file that cannot be read counts as empty, since
+    /// names usually resolve without it.
     pub(super) fn in_file(file: PathBuf) -> Self {
         let worked = fs::read(&file).ok().and_then(|text| serde_json::from_slice(&text).ok());
         let names = Names { worked: worked.unwrap_or_default(), ..Names::default() };
@@ -86,7 +87,8 @@ impl Addresses {
             return;
         }
         if let (Some(path), Ok(text)) = (&self.file, serde_json::to_vec(&names.worked)) {
-            // The file matters only for a start while the name server is down, so errors are ignored.
+            // The file matters only for a start while the name server is down, so errors are
+            // ignored.
             let _ = replace_file(path, 0o666, Durability::Unsynced, |file| file.write_all(&text));
         }
     }

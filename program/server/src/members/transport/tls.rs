@@ -1,7 +1,8 @@
-//! TLS 1.3 between members, with raw public keys (RFC 7250): there is no certificate authority, and nothing expires.
+//! TLS 1.3 between members, with raw public keys (RFC 7250): there is no certificate authority, and
+//! nothing expires.
 //!
-//! A handshake proves only that each side owns the key that it presents. The caller checks whether that is a member's
-//! key, since a server that asks to join must be able to connect too.
+//! A handshake proves only that each side owns the key that it presents. The caller checks whether
+//! that is a member's key, since a server that asks to join must be able to connect too.
 
 use std::io;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Decides when a job may be paused. A pause does harm only if it makes a timeout expire.
 //!
-//! The job's own processes decide, together with those that supervise it: its ancestors up to the nearest build tool. What
-//! has started that tool makes no difference.
+//! The job's own processes decide, together with those that supervise it: its ancestors up to the
+//! nearest build tool. What has started that tool makes no difference.
 
 use tripod_machine::rules::jobs::Pausing;
 use tripod_os::process::daemons::sockets_of;
@@ -11,7 +11,8 @@ use super::{FamilyProcess, ProcessFamily};
 use crate::jobs::program::BuildRole;
 
 impl ProcessFamily {
-    /// Notes which processes have opened a socket. Coding agents give their commands sockets as standard streams.
+    /// Notes which processes have opened a socket. Coding agents give their commands sockets as
+    /// standard streams.
     pub(in crate::jobs) fn find_sockets(&mut self) {
         let may_talk =
             |it: &&mut FamilyProcess| matches!(it.program.role, BuildRole::Other | BuildRole::Test);
@@ -22,7 +23,8 @@ impl ProcessFamily {
         }
     }
 
-    /// Notes which processes in and above the jobs of these `heads` keep an eye on the clock. One sign of that lasts.
+    /// Notes which processes in and above the jobs of these `heads` keep an eye on the clock. One
+    /// sign of that lasts.
     pub(in crate::jobs) fn find_deadlines(&mut self, heads: &[i32]) {
         let all = heads.iter().flat_map(|head| self.with_supervisors(*head));
         let open = all.filter(|it| it.has_deadline != Some(true) && !it.process.is_stopped());
@@ -95,7 +97,8 @@ impl ProcessFamily {
         it.has_socket || (it.was_large && it.program.role == BuildRole::Other && is_supervisor())
     }
 
-    /// Whether the kernel shows no sign of a timeout for the job of `head`. Tests limit the waits between their threads.
+    /// Whether the kernel shows no sign of a timeout for the job of `head`. Tests limit the waits
+    /// between their threads.
     fn shows_no_timeout(&self, head: i32, is_test: bool) -> bool {
         let may_wait = |it: &&FamilyProcess| {
             self.is_worker(it) || (is_test && it.process.has_several_threads())
@@ -104,8 +107,8 @@ impl ProcessFamily {
             && !self.members(head).iter().any(may_wait)
     }
 
-    /// Whether the process works together with others, which may wait for it with a timeout: it is a fork, shares memory,
-    /// has a socket, or gets its input from its parent.
+    /// Whether the process works together with others, which may wait for it with a timeout: it is
+    /// a fork, shares memory, has a socket, or gets its input from its parent.
     fn is_worker(&self, it: &FamilyProcess) -> bool {
         let parent = self.get(it.process.parent());
         let is_fed = it.pipes[0].is_some()

@@ -1,4 +1,5 @@
-//! The handler for SIGBUS. It makes only system calls, which need no locks and no heap of the process.
+//! The handler for SIGBUS. It makes only system calls, which need no locks and no heap of the
+//! process.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -47,8 +48,8 @@ fn exchange(new: Option<&libc::sigaction>) -> io::Result<libc::sigaction> {
     // SAFETY: all zeroes are a valid value.
     let mut old: libc::sigaction = unsafe { std::mem::zeroed() };
     let new = new.map_or(ptr::null(), ptr::from_ref);
-    // SAFETY: the pointers are null or point to live values, and the new handler follows the rules for signal
-    // handlers.
+    // SAFETY: the pointers are null or point to live values, and the new handler follows the rules
+    // for signal handlers.
     let result = unsafe { libc::sigaction(libc::SIGBUS, new, &raw mut old) };
     if result == 0 { Ok(old) } else { Err(io::Error::last_os_error()) }
 }
@@ -71,18 +72,20 @@ fn put_empty_page(page: usize) -> bool {
     let at = ptr::without_provenance_mut::<libc::c_void>(page);
     let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_FIXED;
     let protection = libc::PROT_READ | libc::PROT_WRITE;
-    // SAFETY: the page belongs to a pool from which the interrupted thread copies, and its contents are lost. No
-    // thread borrows it, because in such a pool all of them copy. The block cannot have been rewritten since, because
-    // writers wait until this thread has read it. Other stripes may lose a block or checksums that were written
-    // meanwhile, which parity or the two other copies restore.
+    // SAFETY: the page belongs to a pool from which the interrupted thread copies, and its contents
+    // are lost. No thread borrows it, because in such a pool all of them copy. The block cannot
+    // have been rewritten since, because writers wait until this thread has read it. Other stripes
+    // may lose a block or checksums that were written meanwhile, which parity or the two other
+    // copies restore.
     unsafe { libc::mmap(at, page_bytes(), protection, flags, -1, 0) == at }
 }
 
 /// Does what would have happened without this handler.
 ///
-/// A thread that has touched a lost page touches it again when the handler returns, and the restored action then
-/// applies. A signal from elsewhere is not raised again, so this handler stays installed and calls the previous one.
-/// The standard library's handler, for example, would remove itself and all others.
+/// A thread that has touched a lost page touches it again when the handler returns, and the
+/// restored action then applies. A signal from elsewhere is not raised again, so this handler stays
+/// installed and calls the previous one. The standard library's handler, for example, would remove
+/// itself and all others.
 fn pass_on(signal: i32, info: *mut libc::siginfo_t, context: *mut libc::c_void) {
     let Some(previous) = PREVIOUS.get() else { return };
     // SAFETY: the system has passed a live value.
@@ -92,8 +95,8 @@ fn pass_on(signal: i32, info: *mut libc::siginfo_t, context: *mut libc::c_void) 
         libc::SIG_DFL | libc::SIG_IGN if is_touch => drop(exchange(Some(previous))),
         libc::SIG_DFL if code <= 0 => {
             drop(exchange(Some(previous)));
-            // SAFETY: the call has no preconditions. The signal is delivered when the handler returns, and ends the
-            // process.
+            // SAFETY: the call has no preconditions. The signal is delivered when the handler
+            // returns, and ends the process.
             unsafe { libc::raise(signal) };
         }
         // The machine has reported a lost page that was not touched yet.

@@ -1,5 +1,5 @@
-//! An area consists of a marker page that detects forks, a guard page, the secret pages and another guard page. In a
-//! child, the marker is invalid, and the kernel omits the secret pages.
+//! An area consists of a marker page that detects forks, a guard page, the secret pages and another
+//! guard page. In a child, the marker is invalid, and the kernel omits the secret pages.
 
 use std::ffi::c_int;
 use std::mem::ManuallyDrop;
@@ -12,22 +12,24 @@ use super::{Backing, FailedCall};
 use crate::memory::page_bytes;
 use crate::memory::unix::{ANONYMOUS, READ_WRITE};
 
-/// The length of the two pages before the secret pages: the marker page, by which a fork is detected, and a guard page.
+/// The length of the two pages before the secret pages: the marker page, by which a fork is
+/// detected, and a guard page.
 fn before() -> usize {
     2 * page_bytes()
 }
 
-/// The length of the whole mapping for `len` secret bytes, including both guard pages and the marker page that detects
-/// a fork.
+/// The length of the whole mapping for `len` secret bytes, including both guard pages and the
+/// marker page that detects a fork.
 fn whole(len: usize) -> usize {
     len.saturating_add(before() + page_bytes())
 }
 
-/// The name of the call that replaces pages of an area. If it fails, the kernel may have unmapped those pages already.
+/// The name of the call that replaces pages of an area. If it fails, the kernel may have unmapped
+/// those pages already.
 const REPLACING_CALL: &str = "mmap(memfd_secret)";
 
-/// The value that a valid marker has in this process. On systems whose kernel does not wipe the markers in a forked
-/// child, the child increments this value instead.
+/// The value that a valid marker has in this process. On systems whose kernel does not wipe the
+/// markers in a forked child, the child increments this value instead.
 static HERE: AtomicU32 = AtomicU32::new(1);
 
 /// Secret pages between guard pages. `start` is the address of the marker page before them.
@@ -58,7 +60,8 @@ impl Area {
         }
     }
 
-    /// Unmaps an area whose preparation has failed at `call`, and whose marker may not be readable yet.
+    /// Unmaps an area whose preparation has failed at `call`, and whose marker may not be readable
+    /// yet.
     fn abandon(self, call: &str) {
         let area = ManuallyDrop::new(self);
         if call == REPLACING_CALL {
@@ -136,8 +139,8 @@ impl Area {
         Ok(())
     }
 
-    /// Backs the secret pages with `memfd_secret`. The descriptor is closed at the end of the function; the mapping
-    /// remains.
+    /// Backs the secret pages with `memfd_secret`. The descriptor is closed at the end of the
+    /// function; the mapping remains.
     #[cfg(target_os = "linux")]
     fn map_secret_memory(&self) -> Result<(), FailedCall> {
         use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -163,15 +166,15 @@ impl Area {
 
     /// Makes the kernel provide each page now.
     ///
-    /// Some kernels, such as Linux 7.3, check the limit of locked memory at the first access and not in `mmap`. Beyond
-    /// it, an access of ours would end the process by SIGBUS, while one by a system call only fails. `mlock` and
-    /// `MADV_POPULATE_WRITE` refuse secret memory.
+    /// Some kernels, such as Linux 7.3, check the limit of locked memory at the first access and
+    /// not in `mmap`. Beyond it, an access of ours would end the process by SIGBUS, while one by a
+    /// system call only fails. `mlock` and `MADV_POPULATE_WRITE` refuse secret memory.
     #[cfg(target_os = "linux")]
     fn touch_pages(&self) -> Result<(), FailedCall> {
         for offset in (0..self.len).step_by(page_bytes()) {
             let byte = self.base().as_ptr().wrapping_add(offset);
-            // SAFETY: it writes one byte of this area, to which nothing refers. The function of libc might do so
-            // without the kernel.
+            // SAFETY: it writes one byte of this area, to which nothing refers. The function of
+            // libc might do so without the kernel.
             let written =
                 unsafe { libc::syscall(libc::SYS_getrandom, byte, 1_usize, libc::GRND_INSECURE) };
             check("locking a page of memfd_secret", if written == 1 { 0 } else { -1 })?;
@@ -181,7 +184,8 @@ impl Area {
         Ok(())
     }
 
-    /// Unmaps these bytes of the area. Call it only when the area is discarded, and nothing refers to its pages.
+    /// Unmaps these bytes of the area. Call it only when the area is discarded, and nothing refers
+    /// to its pages.
     fn unmap(&self, bytes: Range<usize>) {
         let start = self.start.as_ptr().wrapping_add(bytes.start);
         // SAFETY: the range belongs to this area, which ends here.
@@ -196,7 +200,8 @@ impl Area {
 
     #[inline]
     pub fn base(&self) -> NonNull<u8> {
-        // SAFETY: the area is longer than that: `whole` does not wrap, and the kernel has mapped that many bytes.
+        // SAFETY: the area is longer than that: `whole` does not wrap, and the kernel has mapped
+        // that many bytes.
         unsafe { self.start.add(before()) }
     }
 
@@ -240,7 +245,8 @@ fn check(call: &'static str, result: c_int) -> Result<(), FailedCall> {
     if result == 0 { Ok(()) } else { Err(FailedCall::last(call)) }
 }
 
-/// How many bytes this process may lock, if there is a limit. It does not apply to privileged processes.
+/// How many bytes this process may lock, if there is a limit. It does not apply to privileged
+/// processes.
 pub fn lockable_bytes() -> Option<u64> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the call writes to the structure that is passed.

@@ -34,8 +34,8 @@ impl Area {
         Ok(area)
     }
 
-    /// Locks the pages in memory, and enlarges the process's minimum working set if necessary. A process can lock no
-    /// more than that set, which is 200 KiB at first.
+    /// Locks the pages in memory, and enlarges the process's minimum working set if necessary. A
+    /// process can lock no more than that set, which is 200 KiB at first.
     fn lock(&self) -> Result<(), FailedCall> {
         static WORKING_SET: Mutex<()> = Mutex::new(());
         let _turn = WORKING_SET.lock();

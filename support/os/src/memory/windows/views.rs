@@ -1,7 +1,8 @@
 //! Files as parts of mappings.
 //!
-//! A view of a file cannot replace a part of an ordinary reservation, and its address and offset are multiples of 64 KiB.
-//! So the mapping moves: its first page becomes a reservation of its own, and the view follows that.
+//! A view of a file cannot replace a part of an ordinary reservation, and its address and offset
+//! are multiples of 64 KiB. So the mapping moves: its first page becomes a reservation of its own,
+//! and the view follows that.
 
 use std::fs::File;
 use std::io;
@@ -18,8 +19,8 @@ use windows_sys::Win32::System::Memory::{
 use super::{PAGE_BYTES_MIN, region_at, reserve, unmap};
 
 const VIEW_ALIGN: usize = 64 << 10;
-/// How many times to try to map a view before failing with `OutOfMemory`. An attempt fails if another thread takes the
-/// addresses that were just found to be free.
+/// How many times to try to map a view before failing with `OutOfMemory`. An attempt fails if
+/// another thread takes the addresses that were just found to be free.
 const TRIES_MAX: usize = 1000;
 
 /// # Safety
@@ -74,7 +75,8 @@ fn place(
     let view = base.as_ptr().wrapping_add(VIEW_ALIGN).cast();
     let high = (offset >> 32) as u32;
     let low = offset as u32;
-    // SAFETY: nothing refers to the reservation or the page. Both calls that map fail if their addresses are in use.
+    // SAFETY: nothing refers to the reservation or the page. Both calls that map fail if their
+    // addresses are in use.
     unsafe {
         unmap(base, 0);
         if VirtualAlloc(page, PAGE_BYTES_MIN, MEM_RESERVE | MEM_COMMIT, PAGE_READWRITE).is_null() {

@@ -133,7 +133,8 @@ pub(super) fn unix_peers() -> io::Result<Vec<(u32, u32)>> {
 
     let mut pairs = Vec::new();
     let mut answer = vec![0; 32 << 10];
-    // The kernel prepares the next part of its answer while the previous part is read, so no read has to wait.
+    // The kernel prepares the next part of its answer while the previous part is read, so no read
+    // has to wait.
     while let Ok(len @ 1..) = kernel.read(&mut answer) {
         let mut rest = &answer[..len];
         while let Some(len @ 1..) = field(rest, 0).map(u32::from_ne_bytes)
@@ -146,8 +147,8 @@ pub(super) fn unix_peers() -> io::Result<Vec<(u32, u32)>> {
     Ok(pairs)
 }
 
-/// The inodes of a socket and its peer, from a message that consists of a `nlmsghdr`, a `unix_diag_msg` and its first
-/// attribute.
+/// The inodes of a socket and its peer, from a message that consists of a `nlmsghdr`, a
+/// `unix_diag_msg` and its first attribute.
 fn parse_message(message: &[u8]) -> Option<(u32, u32)> {
     let kinds = [field(message, 4)?, field(message, 34)?].map(u16::from_ne_bytes);
     let inodes = [field(message, 20)?, field(message, 36)?].map(u32::from_ne_bytes);

@@ -1,7 +1,7 @@
 //! Which processes listen for connections, and who is connected to them.
 //!
-//! A process is *hidden* if its sockets cannot be listed. Agents that keep secrets, such as those of gpg and ssh, hide from
-//! their own user. Outside Linux, all processes are hidden.
+//! A process is *hidden* if its sockets cannot be listed. Agents that keep secrets, such as those
+//! of gpg and ssh, hide from their own user. Outside Linux, all processes are hidden.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashMap};
@@ -12,7 +12,8 @@ use super::connections::{self, Listener};
 use super::{Visits, sockets_of};
 use crate::process::{groups, table};
 
-/// The sockets of the machine. The kernel's tables are read when they are first needed, and are not read again.
+/// The sockets of the machine. The kernel's tables are read when they are first needed, and are not
+/// read again.
 #[derive(Debug, Default)]
 pub struct Sockets {
     unix: OnceCell<HashMap<u32, Option<Listener>>>,
@@ -27,8 +28,8 @@ struct Tcp {
 }
 
 impl Sockets {
-    /// Whether `pid` listens on a Unix or TCP socket that this process has not passed on to it. A hidden process counts if
-    /// it has a session of its own.
+    /// Whether `pid` listens on a Unix or TCP socket that this process has not passed on to it. A
+    /// hidden process counts if it has a session of its own.
     pub fn listens(&self, pid: i32) -> bool {
         if is_hidden(pid) {
             return groups::has_left_session(pid);
@@ -45,8 +46,8 @@ impl Sockets {
         sockets.any(|it| !unix().contains_key(&it) && self.listener(it).is_some())
     }
 
-    /// Begins to watch for connections to the Unix sockets of these processes. A hidden process may name its socket in its
-    /// arguments.
+    /// Begins to watch for connections to the Unix sockets of these processes. A hidden process may
+    /// name its socket in its arguments.
     pub fn watch_visits(&self, pids: &[i32]) -> Visits {
         let paths_of = |&pid: &i32| {
             let names = match is_hidden(pid) {
@@ -58,8 +59,8 @@ impl Sockets {
         Visits::watch(pids.iter().flat_map(paths_of))
     }
 
-    /// Whether both sets of processes are known to listen at one address. Of two programs that have bound the same path,
-    /// the later one has replaced the earlier.
+    /// Whether both sets of processes are known to listen at one address. Of two programs that have
+    /// bound the same path, the later one has replaced the earlier.
     pub fn share_address(&self, one: &[i32], other: &[i32]) -> bool {
         let [one, other] = [one, other].map(|pids| {
             BTreeSet::from_iter(
@@ -74,8 +75,8 @@ impl Sockets {
         self.listeners_of(server).any(|listener| listener.has_waiting)
     }
 
-    /// Whether one of the processes `server` is hidden, and one of the `clients` is connected to a Unix socket that belongs
-    /// to none of them.
+    /// Whether one of the processes `server` is hidden, and one of the `clients` is connected to a
+    /// Unix socket that belongs to none of them.
     pub fn may_be_connected(&self, server: &[i32], clients: impl FnOnce() -> Vec<i32>) -> bool {
         if crate::portable::is_selected() || !server.iter().copied().any(is_hidden) {
             return false;
@@ -85,7 +86,8 @@ impl Sockets {
         self.unix_peers().iter().any(|(end, other)| own.contains(end) && !own.contains(other))
     }
 
-    /// Whether one of the processes `server` is connected to one of the `clients`. These are listed only if necessary.
+    /// Whether one of the processes `server` is connected to one of the `clients`. These are listed
+    /// only if necessary.
     pub fn are_connected(&self, server: &[i32], clients: impl FnOnce() -> Vec<i32>) -> bool {
         let own = visible_sockets_of(server);
         let ends = own.iter().filter_map(|it| self.peer(*it)).filter(|it| !own.contains(it));

@@ -1,7 +1,8 @@
 //! Whether anyone has connected to a Unix socket, however briefly.
 //!
-//! A connection counts as an access to the socket's file. So the time of the last access is set to 1970, and any other time
-//! shows a connection. That shows nothing for abstract sockets, or on a file system that is mounted with `noatime`.
+//! A connection counts as an access to the socket's file. So the time of the last access is set to
+//! 1970, and any other time shows a connection. That shows nothing for abstract sockets, or on a
+//! file system that is mounted with `noatime`.
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::PathBuf;
@@ -29,7 +30,8 @@ impl Visits {
 
     pub fn has_any(&self) -> bool {
         let is_visited = |(path, inode): &(PathBuf, u64)| {
-            // A socket that has replaced the watched one has the same time for its creation and its last access.
+            // A socket that has replaced the watched one has the same time for its creation and its
+            // last access.
             let is_later = |it: &std::fs::Metadata| it.accessed().ok() > it.modified().ok();
             path.metadata().is_ok_and(|it| it.ino() == *inode && is_later(&it))
         };

@@ -1,8 +1,9 @@
 //! Starts children that borrow the parent's memory until they execute their program.
 //!
-//! [`std::process::Command`] can enter a control group, or ask to be killed when the parent dies, only after a fork,
-//! which copies this process. Otherwise it uses `posix_spawn`, after copying and sorting the environment. glibc's
-//! `posix_spawn` then maps a stack, and makes two system calls for each of 64 signals.
+//! [`std::process::Command`] can enter a control group, or ask to be killed when the parent dies,
+//! only after a fork, which copies this process. Otherwise it uses `posix_spawn`, after copying and
+//! sorting the environment. glibc's `posix_spawn` then maps a stack, and makes two system calls for
+//! each of 64 signals.
 #![allow(unsafe_code, reason = "clone and exec are not offered by a safe crate")]
 
 use std::ffi::{CString, OsStr, OsString, c_char, c_int, c_void};
@@ -19,15 +20,16 @@ use super::{ProgramStart, Redirected};
 use crate::process::{cgroup, inherited};
 use crate::signal::{self, SignalSet};
 
-/// The environment of this process, as pairs of a name and its `NAME=VALUE` entry. It is read once, since only the
-/// portable code sets a variable later.
+/// The environment of this process, as pairs of a name and its `NAME=VALUE` entry. It is read once,
+/// since only the portable code sets a variable later.
 static ENVIRONMENT: LazyLock<Vec<(OsString, CString)>> = LazyLock::new(|| {
     let with_entry =
         |(name, value): (OsString, OsString)| entry(&name, &value).ok().map(|entry| (name, entry));
     env::vars_os().filter_map(with_entry).collect()
 });
 
-/// The arguments for the child's exec. The parent prepares them, because the child must not allocate.
+/// The arguments for the child's exec. The parent prepares them, because the child must not
+/// allocate.
 struct ExecRequest<'a> {
     program: CString,
     words: Vec<*const c_char>,
@@ -37,7 +39,8 @@ struct ExecRequest<'a> {
     error: Option<io::Error>,
 }
 
-/// Starts a program that dies with this process, with the signal `mask`. The caller has blocked all signals.
+/// Starts a program that dies with this process, with the signal `mask`. The caller has blocked all
+/// signals.
 pub(crate) fn spawn(
     call: ProgramStart<'_>,
     mask: SignalSet,
@@ -47,7 +50,8 @@ pub(crate) fn spawn(
     let parent = crate::process::own_id();
     let prepare = || {
         let _ = set_parent_process_death_signal(Some(Signal::KILL));
-        // If entering the control group fails, the command is measured like a process that has left its group.
+        // If entering the control group fails, the command is measured like a process that has left
+        // its group.
         let _ = group.map(cgroup::enter);
         least_niceness.into_iter().for_each(super::raise_niceness);
         inherited::restore();
@@ -60,8 +64,9 @@ pub(crate) fn spawn(
     unsafe { start(&call, &[], &prepare) }
 }
 
-/// Starts a program in a process group of its own, with the standard streams, directory and control group that `child`
-/// gives. Returns its process ID. This implements [`Redirected::spawn`] on Linux.
+/// Starts a program in a process group of its own, with the standard streams, directory and control
+/// group that `child` gives. Returns its process ID. This implements [`Redirected::spawn`] on
+/// Linux.
 pub(super) fn spawn_redirected(child: Redirected) -> io::Result<i32> {
     let Redirected { words, name, variables, withheld, directory, stdin, stdout, stderr, group } =
         child;
@@ -69,7 +74,8 @@ pub(super) fn spawn_redirected(child: Redirected) -> io::Result<i32> {
     let stdin = stdin.map_or_else(|| File::open("/dev/null"), Ok)?;
     let mask = SignalSet::of(signal::numbers()).block();
     let prepare = || {
-        // None of these descriptors is 0, 1 or 2 itself, because Rust opens the standard streams before `main`.
+        // None of these descriptors is 0, 1 or 2 itself, because Rust opens the standard streams
+        // before `main`.
         dup2_stdin(stdin.as_fd())?;
         dup2_stdout(stdout.as_fd())?;
         dup2_stderr(stderr.as_fd())?;
@@ -88,10 +94,12 @@ pub(super) fn spawn_redirected(child: Redirected) -> io::Result<i32> {
     started
 }
 
-/// Starts a child that calls `prepare`, and then executes the program without the `withheld` variables of this process.
+/// Starts a child that calls `prepare`, and then executes the program without the `withheld`
+/// variables of this process.
 ///
 /// # Safety
-/// All signals are blocked. `prepare` neither allocates nor takes a lock, and unblocks no signal that has a handler.
+/// All signals are blocked. `prepare` neither allocates nor takes a lock, and unblocks no signal
+/// that has a handler.
 unsafe fn start(
     ProgramStart { words, name, variables }: &ProgramStart<'_>,
     withheld: &[&str],
@@ -118,8 +126,8 @@ unsafe fn start(
     let mut stack = Vec::<u128>::with_capacity(4096 + words.len());
     let top = stack.spare_capacity_mut().as_mut_ptr_range().end;
     let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
-    // SAFETY: this thread sleeps until the child has executed the program or ended, so the stack and `request` are the
-    // child's alone. No signal handler runs there.
+    // SAFETY: this thread sleeps until the child has executed the program or ended, so the stack
+    // and `request` are the child's alone. No signal handler runs there.
     let pid = unsafe { libc::clone(execute, top.cast(), flags, (&raw mut request).cast()) };
     if pid < 0 {
         return Err(io::Error::last_os_error());

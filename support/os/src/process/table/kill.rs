@@ -12,24 +12,25 @@ use crate::process::groups::{group_of, has_members, session_of};
 use crate::process::own_id;
 use crate::signal::{self, SIGKILL};
 
-/// Killing gives up once it has made no progress for this long. A process may not react because it belongs to another
-/// user, or waits for a disk.
+/// Killing gives up once it has made no progress for this long. A process may not react because it
+/// belongs to another user, or waits for a disk.
 const REACTS_WITHIN: Duration = Duration::from_secs(2);
-/// Killing gives up after this time in total, even if processes are still exiting. The time is long, because a process
-/// keeps its locks and ports until its memory is freed.
+/// Killing gives up after this time in total, even if processes are still exiting. The time is
+/// long, because a process keeps its locks and ports until its memory is freed.
 const EXITS_WITHIN: Duration = Duration::from_secs(30);
 const ROUND_EVERY: Duration = Duration::from_millis(1);
 
 static INHERITED: OnceLock<Inherited> = OnceLock::new();
 
-/// The children that a program inherits from the shell that executes it, as in `tripod map > >(sort)` or
-/// `helper & exec tripod serve`.
+/// The children that a program inherits from the shell that executes it, as in
+/// `tripod map > >(sort)` or `helper & exec tripod serve`.
 struct Inherited {
     /// The process that inherited the children. Its forks do not have them.
     heir: i32,
     /// The inherited children, and their descendants at the start of this process.
     pids: HashSet<i32>,
-    /// The name and value of an environment variable that marks the descendants which this process has started itself.
+    /// The name and value of an environment variable that marks the descendants which this process
+    /// has started itself.
     variable: &'static [String; 2],
 }
 
@@ -37,7 +38,8 @@ fn inherited() -> Option<&'static Inherited> {
     INHERITED.get().filter(|it| it.heir == own_id())
 }
 
-/// Keeps the present children of this process from being killed. Must be called while it has a single thread.
+/// Keeps the present children of this process from being killed. Must be called while it has a
+/// single thread.
 pub(crate) fn spare_present_children() {
     if has_children() {
         let pids = HashSet::from_iter(own_descendants());
@@ -54,8 +56,8 @@ pub(crate) fn started_descendants() -> Vec<i32> {
     all
 }
 
-/// Kills everything below this process with SIGKILL, except for the trees of children that it has inherited. Returns
-/// the number of processes.
+/// Kills everything below this process with SIGKILL, except for the trees of children that it has
+/// inherited. Returns the number of processes.
 ///
 /// The caller is a child subreaper and adopts all orphans, so the rounds end when no process is
 /// left. The caller must reap them.
@@ -63,8 +65,8 @@ pub fn kill_all_descendants() -> usize {
     kill_in_rounds(|| Some(started_descendants()).filter(|found| !found.is_empty()))
 }
 
-/// As [`kill_all_descendants`], but spares the processes in sessions of their own: other commands may use them. The
-/// session of the command's `first` process is not spared.
+/// As [`kill_all_descendants`], but spares the processes in sessions of their own: other commands
+/// may use them. The session of the command's `first` process is not spared.
 pub fn kill_all_but_daemons(first: Option<i32>) {
     let is_of_command = |pid: &i32| [None, session_of(0), first].contains(&session_of(*pid));
     kill_in_rounds(|| {
@@ -73,8 +75,9 @@ pub fn kill_all_but_daemons(first: Option<i32>) {
     });
 }
 
-/// As [`kill_all_descendants`], but also spares the daemons that inherited children have started. Such a daemon cannot
-/// be told from a command that hides its environment, so use this only when all commands should have ended anyway.
+/// As [`kill_all_descendants`], but also spares the daemons that inherited children have started.
+/// Such a daemon cannot be told from a command that hides its environment, so use this only when
+/// all commands should have ended anyway.
 pub(crate) fn kill_known_descendants() -> usize {
     match inherited() {
         Some(Inherited { variable: [name, value], .. }) => {
@@ -107,10 +110,12 @@ impl Mark<'_> {
     }
 }
 
-/// Kills every process with `mark`, regardless of its parent. Its descendants and the process group that it leads are
-/// killed too, since they may have dropped the variable. Returns the number of processes.
+/// Kills every process with `mark`, regardless of its parent. Its descendants and the process group
+/// that it leads are killed too, since they may have dropped the variable. Returns the number of
+/// processes.
 ///
-/// The marked tree in which this process runs is spared: it may be a terminal multiplexer that a command has started.
+/// The marked tree in which this process runs is spared: it may be a terminal multiplexer that a
+/// command has started.
 pub fn kill_marked(mark: Mark<'_>) -> usize {
     let is_marked = |pid: &i32| environment(*pid).is_some_and(|all| mark.is_on(*pid, &all));
     let spared = lineage(own_id()).filter(is_marked).last();
@@ -125,8 +130,9 @@ pub fn kill_marked(mark: Mark<'_>) -> usize {
     killed
 }
 
-/// Kills the processes that `find` returns, in rounds, until it returns `None`. Returns the number of killed processes.
-/// A process may fork during a scan, so each round finds the processes that the previous round missed.
+/// Kills the processes that `find` returns, in rounds, until it returns `None`. Returns the number
+/// of killed processes. A process may fork during a scan, so each round finds the processes that
+/// the previous round missed.
 fn kill_in_rounds(mut find: impl FnMut() -> Option<Vec<i32>>) -> usize {
     let start = Instant::now();
     let mut killed = HashSet::new();
@@ -146,7 +152,8 @@ fn kill_in_rounds(mut find: impl FnMut() -> Option<Vec<i32>>) -> usize {
     killed.len()
 }
 
-/// The processes for [`kill_marked`]. They are remembered, since a process loses its environment when it begins to exit.
+/// The processes for [`kill_marked`]. They are remembered, since a process loses its environment
+/// when it begins to exit.
 #[derive(Debug, Default)]
 struct MarkedProcesses {
     living: HashSet<i32>,
@@ -157,7 +164,8 @@ struct MarkedProcesses {
 }
 
 impl MarkedProcesses {
-    /// Drops the processes that have ended, and adds new ones. Returns false if it may have missed one.
+    /// Drops the processes that have ended, and adds new ones. Returns false if it may have missed
+    /// one.
     fn scan(&mut self, mark: Mark<'_>) -> bool {
         let known = std::mem::take(&mut self.living);
         let mut others = Vec::new();

@@ -1,8 +1,9 @@
 //! Takes the pages of named files out of the size of a process.
 //!
-//! Linux counts a mapped file in a tmpfs as shared memory of each process that reads it, although only its writer has taken
-//! that memory. gVisor reports a single size, which includes all mapped files. The list of a process's mappings tells these
-//! pages from its own (proc_pid_maps(5), proc_pid_smaps(5)).
+//! Linux counts a mapped file in a tmpfs as shared memory of each process that reads it, although
+//! only its writer has taken that memory. gVisor reports a single size, which includes all mapped
+//! files. The list of a process's mappings tells these pages from its own (proc_pid_maps(5),
+//! proc_pid_smaps(5)).
 
 use std::path::Path;
 

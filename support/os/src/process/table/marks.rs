@@ -1,8 +1,9 @@
 //! Recognises an orphan as a descendant of this process, where no process can be a child subreaper.
 //!
-//! Descendants inherit a variable. But a command can drop it, and macOS hides the environment of its own programs. So
-//! the IDs of descendants are noted too, since they are also the IDs of their process groups. A fork shares the
-//! variable and the noted IDs with its parent, so the parent can find the commands after the fork is killed.
+//! Descendants inherit a variable. But a command can drop it, and macOS hides the environment of
+//! its own programs. So the IDs of descendants are noted too, since they are also the IDs of their
+//! process groups. A fork shares the variable and the noted IDs with its parent, so the parent can
+//! find the commands after the fork is killed.
 #![allow(unsafe_code, reason = "changes the environment, and maps shared memory")]
 
 use std::collections::BTreeSet;
@@ -20,8 +21,8 @@ static MARKS: OnceLock<Marks> = OnceLock::new();
 
 struct Marks {
     variable: &'static [String; 2],
-    /// Whether a process is a noted descendant, indexed by process ID, in memory that forks share. Relaxed is enough,
-    /// since the other process reads the flags only after this one has ended.
+    /// Whether a process is a noted descendant, indexed by process ID, in memory that forks share.
+    /// Relaxed is enough, since the other process reads the flags only after this one has ended.
     is_noted: &'static [AtomicBool],
     /// The IDs that this process itself has noted.
     noted: Mutex<BTreeSet<i32>>,
@@ -39,7 +40,8 @@ pub(crate) fn begin() -> io::Result<()> {
     if start == libc::MAP_FAILED {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the mapping is full of zeroes, is used only through these atomics, and is never removed.
+    // SAFETY: the mapping is full of zeroes, is used only through these atomics, and is never
+    // removed.
     let is_noted = unsafe { std::slice::from_raw_parts(start.cast(), PIDS) };
     MARKS.get_or_init(|| Marks { variable: variable(), is_noted, noted: Mutex::default() });
     Ok(())
@@ -50,8 +52,8 @@ pub(super) fn are_used() -> bool {
     MARKS.get().is_some()
 }
 
-/// The name and value of a variable that all future descendants inherit. The first call sets it, and must be made while
-/// the process has a single thread.
+/// The name and value of a variable that all future descendants inherit. The first call sets it,
+/// and must be made while the process has a single thread.
 pub(super) fn variable() -> &'static [String; 2] {
     static VARIABLE: OnceLock<[String; 2]> = OnceLock::new();
     VARIABLE.get_or_init(|| {
@@ -63,8 +65,8 @@ pub(super) fn variable() -> &'static [String; 2] {
     })
 }
 
-/// Records `pid` as a descendant, in memory that is shared with forks of this process. Does nothing unless `begin` was
-/// called.
+/// Records `pid` as a descendant, in memory that is shared with forks of this process. Does nothing
+/// unless `begin` was called.
 pub(crate) fn note(pid: i32) {
     let Some(marks) = MARKS.get() else { return };
     let mut noted = marks.noted.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,7 +1,7 @@
 //! Finds the children of processes where the kernel's lists of children are of no use.
 //!
-//! Linux has those lists only with `CONFIG_PROC_CHILDREN`. gVisor has none, or lists that name each thread as a process. But
-//! all of them list the processes in /proc, each with its parent.
+//! Linux has those lists only with `CONFIG_PROC_CHILDREN`. gVisor has none, or lists that name each
+//! thread as a process. But all of them list the processes in /proc, each with its parent.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,8 +27,8 @@ pub(super) fn are_needed() -> bool {
     !crate::portable::is_selected() && (marks::are_used() || *ARE_NEEDED.get_or_init(lacks_lists))
 }
 
-/// Lists all processes. A process gets another parent only when its parent ends. So unless `reads_all`, the scan reads only
-/// new processes, and those whose parent is gone.
+/// Lists all processes. A process gets another parent only when its parent ends. So unless
+/// `reads_all`, the scan reads only new processes, and those whose parent is gone.
 pub(super) fn scan(reads_all: bool) -> io::Result<()> {
     let mut pids = all_pids()?;
     pids.sort_unstable();

@@ -16,11 +16,12 @@ use crate::process::{is_shortage, own_id};
 const PF_EXITING: u64 = 0x4;
 const PF_FORKNOEXEC: u64 = 0x40;
 
-/// Whether two processes have one address space, as from `vfork` until the child executes a program. Both then report
-/// all of it as their own.
+/// Whether two processes have one address space, as from `vfork` until the child executes a
+/// program. Both then report all of it as their own.
 pub(super) fn have_same_memory(parent: i32, child: i32) -> bool {
     compare_memory(parent, child).unwrap_or_else(|| {
-        // A real fork begins without the pages of its program and libraries, and loads only those that it uses.
+        // A real fork begins without the pages of its program and libraries, and loads only those
+        // that it uses.
         let [of_parent, of_child] = [parent, child].map(|pid| {
             let status = kernel_file::read(format!("/proc/{pid}/status")).ok()?;
             kernel_file::kibibytes(&status, "RssFile:").filter(|bytes| *bytes > 0)
@@ -45,7 +46,8 @@ fn compare_memory(_: i32, _: i32) -> Option<bool> {
     None
 }
 
-/// Whether `pid` is a fork under gVisor, which does not mark forks. An exec gives a process new, random addresses.
+/// Whether `pid` is a fork under gVisor, which does not mark forks. An exec gives a process new,
+/// random addresses.
 pub(super) fn is_unmarked_fork(pid: i32, stat: Stat) -> bool {
     let addresses =
         |pid: i32| fs::read(format!("/proc/{pid}/auxv")).ok().filter(|it| it.len() > 16);
@@ -73,7 +75,8 @@ pub(super) fn sleep_of(pid: i32) -> Option<Sleep> {
         (options & libc::WUNTRACED as u64 != 0).then_some(Sleep::StopOfChild)
     };
     match number {
-        // A process that sleeps in `fcntl` waits for a lock, since no other use of that call sleeps.
+        // A process that sleeps in `fcntl` waits for a lock, since no other use of that call
+        // sleeps.
         libc::SYS_flock | libc::SYS_fcntl => Some(Sleep::Lock),
         libc::SYS_write | libc::SYS_writev => Some(Sleep::Write),
         libc::SYS_nanosleep | libc::SYS_clock_nanosleep => Some(Sleep::Timer),
@@ -114,8 +117,8 @@ pub(super) fn append_children_of_thread(
     Ok(())
 }
 
-/// Whether the first thread of this process has children. The file in /proc stays open, since this is called after
-/// every command.
+/// Whether the first thread of this process has children. The file in /proc stays open, since this
+/// is called after every command.
 pub(super) fn main_thread_has_children() -> io::Result<bool> {
     thread_local! {
         /// One for each thread, because the monitor's thread has its own table of descriptors.
@@ -131,7 +134,8 @@ pub(super) fn main_thread_has_children() -> io::Result<bool> {
     })
 }
 
-/// The result of a read in /proc; `None` if the process or the file is gone, or access is denied for good.
+/// The result of a read in /proc; `None` if the process or the file is gone, or access is denied
+/// for good.
 ///
 /// # Errors
 /// If the system lacks a resource, which says nothing about the process.
@@ -158,8 +162,8 @@ pub(super) fn read_start_tick(pid: i32) -> Option<u64> {
     stat_fields(&fs::read(format!("/proc/{pid}/stat")).ok()?)?.nth(22 - 3)?.parse().ok()
 }
 
-/// The fields of proc_pid_stat(5), from the third on. The name in parentheses may hold anything, so they are counted
-/// from the last closing one.
+/// The fields of proc_pid_stat(5), from the third on. The name in parentheses may hold anything, so
+/// they are counted from the last closing one.
 fn stat_fields(line: &[u8]) -> Option<impl Iterator<Item = &str>> {
     let name_end = line.iter().rposition(|byte| *byte == b')')?;
     Some(std::str::from_utf8(&line[name_end + 1..]).ok()?.split_ascii_whitespace())
@@ -241,8 +245,8 @@ fn read_at_once(path: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Whether an empty environment was read only because of an exec: by this line of proc_pid_stat(5), the process is
-/// still loading its program, or has an environment by now.
+/// Whether an empty environment was read only because of an exec: by this line of proc_pid_stat(5),
+/// the process is still loading its program, or has an environment by now.
 fn expects_environment(line: &[u8]) -> bool {
     let [size, code_start, environment_start, environment_end] =
         [23, 26, 50, 51].map(|number| stat_fields(line)?.nth(number - 3));

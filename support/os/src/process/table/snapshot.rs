@@ -1,8 +1,10 @@
-//! Reads processes with `sysinfo`, where there is no /proc, and follows the descendants of this process.
+//! Reads processes with `sysinfo`, where there is no /proc, and follows the descendants of this
+//! process.
 //!
-//! Reading all processes of a Mac is too slow for each measurement. So a scan lists their IDs, and reads only the
-//! descendants and new processes. A descendant whose parent has ended is shown as a child of this process, as it would
-//! be under a child subreaper. A descendant that lost its parent before any scan is recognised by its [marks].
+//! Reading all processes of a Mac is too slow for each measurement. So a scan lists their IDs, and
+//! reads only the descendants and new processes. A descendant whose parent has ended is shown as a
+//! child of this process, as it would be under a child subreaper. A descendant that lost its parent
+//! before any scan is recognised by its [marks].
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -20,12 +22,14 @@ use crate::process::own_id;
 /// A scan is reused for measurements for this many times as long as it took.
 const REUSE_FACTOR: u32 = 2;
 const REUSED_FOR_MAX: Duration = Duration::from_millis(10);
-/// How long scans keep checking whether a new orphan is a descendant. One check is not enough, since a process shows no
-/// marks in the middle of an exec.
+/// How long scans keep checking whether a new orphan is a descendant. One check is not enough,
+/// since a process shows no marks in the middle of an exec.
 const DOUBTFUL_FOR: Duration = Duration::from_secs(1);
-/// After this long without a scan, the ID of a process that was known not to be a descendant may have been reused.
+/// After this long without a scan, the ID of a process that was known not to be a descendant may
+/// have been reused.
 const STRANGERS_KNOWN_FOR: Duration = Duration::from_secs(5);
-/// macOS shows a sleeping process as running, so it is busy only if it has used a processor within this time.
+/// macOS shows a sleeping process as running, so it is busy only if it has used a processor within
+/// this time.
 const BUSY_FOR: Duration = Duration::from_millis(250);
 
 static SNAPSHOT: Mutex<Option<Snapshot>> = Mutex::new(None);
@@ -34,8 +38,8 @@ static SNAPSHOT: Mutex<Option<Snapshot>> = Mutex::new(None);
 pub(super) struct Row {
     pub(super) stat: Stat,
     pub(super) used_bytes: u64,
-    /// When the process started, in seconds since 1970, or 0 if that is unknown. A different value shows that the ID
-    /// was reused.
+    /// When the process started, in seconds since 1970, or 0 if that is unknown. A different value
+    /// shows that the ID was reused.
     started: u64,
     /// The part of the processor time that ended children have used.
     reaped_time: Duration,
@@ -57,14 +61,15 @@ struct Snapshot {
     valid_until: Instant,
 }
 
-/// The row of any process, taken from the last scan for a descendant; `None` if the process has ended or is hidden.
+/// The row of any process, taken from the last scan for a descendant; `None` if the process has
+/// ended or is hidden.
 pub(super) fn row(pid: i32) -> Option<Row> {
     let known = lock().as_ref().and_then(|snapshot| snapshot.descendants.get(&pid).copied());
     known.or_else(|| current_row(pid))
 }
 
-/// Reads the state of a process from the system now, whereas [`row`] may use the last scan. The result has the real
-/// parent, even for an adopted orphan.
+/// Reads the state of a process from the system now, whereas [`row`] may use the last scan. The
+/// result has the real parent, even for an adopted orphan.
 pub(super) fn current_row(pid: i32) -> Option<Row> {
     read_rows(&[pid]).remove(&pid)
 }
@@ -85,8 +90,8 @@ pub(super) fn adopted() -> Vec<i32> {
     all.filter(|(_, row)| row.is_adopted && !row.stat.is_zombie).map(|(pid, _)| *pid).collect()
 }
 
-/// Scans the processes of the system, unless the last scan is recent and either has found `descendant` or that process
-/// is gone.
+/// Scans the processes of the system, unless the last scan is recent and either has found
+/// `descendant` or that process is gone.
 pub(super) fn scan_for(descendant: i32) -> io::Result<()> {
     let is_good = |it: &Snapshot| {
         Instant::now() < it.valid_until
@@ -160,7 +165,8 @@ impl Snapshot {
         Ok(())
     }
 
-    /// Takes the known descendants out of `rows`, and gives the processor time of ended ones to their ancestors.
+    /// Takes the known descendants out of `rows`, and gives the processor time of ended ones to
+    /// their ancestors.
     fn update_descendants(&mut self, rows: &mut HashMap<i32, Row>) {
         let has_ended = |pid: &i32, old: &mut Row| match rows.get(pid) {
             Some(&new) if new.started == old.started || new.started.min(old.started) == 0 => {

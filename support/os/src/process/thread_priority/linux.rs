@@ -50,7 +50,8 @@ fn attributes() -> io::Result<libc::sched_attr> {
     let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
     let this_thread = 0;
     let no_flags = 0;
-    // SAFETY: sched_getattr(2) writes at most `size` bytes to the struct, which is valid during the call.
+    // SAFETY: sched_getattr(2) writes at most `size` bytes to the struct, which is valid during the
+    // call.
     let failed = unsafe {
         libc::syscall(libc::SYS_sched_getattr, this_thread, &raw mut attributes, size, no_flags)
     };

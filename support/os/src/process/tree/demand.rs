@@ -1,10 +1,10 @@
-//! How long a command has wanted a processor. A command that other programs starve gets little processor time, but is
-//! not idle.
+//! How long a command has wanted a processor. A command that other programs starve gets little
+//! processor time, but is not idle.
 
 use std::time::Duration;
 
-/// A command counts as starved once this many measurements in a row have found it busy, although it got little
-/// processor time. A loop that sleeps and polls is seldom found busy that often.
+/// A command counts as starved once this many measurements in a row have found it busy, although it
+/// got little processor time. A loop that sleeps and polls is seldom found busy that often.
 const BUSY_IN_A_ROW_MIN: u8 = 3;
 /// How often to check all threads of a command that seems to sleep.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -18,8 +18,8 @@ pub(super) struct ProcessorDemand {
 }
 
 impl ProcessorDemand {
-    /// Adds a measurement. `is_busy` returns whether any thread runs or waits for a processor. It is slow, so it is
-    /// called only when needed.
+    /// Adds a measurement. `is_busy` returns whether any thread runs or waits for a processor. It
+    /// is slow, so it is called only when needed.
     pub(super) fn observe(
         &mut self,
         elapsed: Duration,

@@ -7,8 +7,9 @@
 
 use std::time::Duration;
 
-/// The expected growth rate is `GROWTH_SAFETY` times the observed rate, within two bounds. The upper bound is the rate
-/// at which one processor can touch memory. The lower bound is the rate of a command that begins to grow.
+/// The expected growth rate is `GROWTH_SAFETY` times the observed rate, within two bounds. The
+/// upper bound is the rate at which one processor can touch memory. The lower bound is the rate of
+/// a command that begins to grow.
 const GROWTH_BYTES_PER_SECOND_MAX: u64 = 4 << 30;
 const GROWTH_BYTES_PER_SECOND_MIN: u64 = 256 << 20;
 const GROWTH_SAFETY: u64 = 4;

@@ -10,7 +10,8 @@ use crate::signal::{self, SIGCONT, SIGSTOP};
 /// How often held processes are measured. Only a signal from outside can change them.
 const READ_EVERY: Duration = Duration::from_millis(500);
 
-/// A larger process may have work of its own beside its held child. The shell of libtool takes 3 MiB.
+/// A larger process may have work of its own beside its held child. The shell of libtool takes
+/// 3 MiB.
 const WAITER_BYTES_MAX: u64 = 4 << 20;
 
 #[derive(Debug, Default)]
@@ -22,11 +23,11 @@ pub(super) struct HeldProcesses {
 }
 
 impl Tree {
-    /// Stops exactly these processes, and continues those that an earlier call has stopped. Repeat the call after each
-    /// measurement.
+    /// Stops exactly these processes, and continues those that an earlier call has stopped. Repeat
+    /// the call after each measurement.
     ///
-    /// `watching_parents` are parents that would notice the stop of a child, as a shell with job control does. They stop before
-    /// their children, and continue after them.
+    /// `watching_parents` are parents that would notice the stop of a child, as a shell with job
+    /// control does. They stop before their children, and continue after them.
     pub fn hold(&mut self, pids: &BTreeSet<i32>, watching_parents: BTreeSet<i32>) {
         let earlier = std::mem::replace(&mut self.held.pids, pids | &watching_parents);
         self.held.watching_parents = watching_parents;
@@ -55,7 +56,8 @@ impl Tree {
         }
     }
 
-    /// The processes that need not be measured now: the held ones, and shells and the like that only wait for one of them.
+    /// The processes that need not be measured now: the held ones, and shells and the like that
+    /// only wait for one of them.
     pub(super) fn unchanged_processes(&mut self) -> BTreeMap<i32, Process> {
         let mut unchanged = BTreeMap::new();
         if self.held.read.is_none_or(|read| read.elapsed() >= READ_EVERY) {

@@ -11,8 +11,8 @@
 
 use crate::signal::Signal;
 
-/// After SIGCONT has reached all processes this many times, the command counts as running, even if a process is still
-/// stopped.
+/// After SIGCONT has reached all processes this many times, the command counts as running, even if
+/// a process is still stopped.
 const SENT_TO_ALL_MAX: u8 = 3;
 
 /// The intended state of a command, and whether it is confirmed.
@@ -54,7 +54,8 @@ impl RunState {
         *self = Self::Killed;
     }
 
-    /// Marks a resuming command as running if a measurement of all its processes has found none stopped.
+    /// Marks a resuming command as running if a measurement of all its processes has found none
+    /// stopped.
     pub(super) fn observe(&mut self, has_stopped: bool) {
         if self.is_resuming() && !has_stopped {
             *self = Self::Running;
@@ -71,8 +72,8 @@ impl RunState {
         }
     }
 
-    /// Records that the signal was sent, and whether it reached all processes. Once it has reached all of them
-    /// `SENT_TO_ALL_MAX` times, a resuming command counts as running.
+    /// Records that the signal was sent, and whether it reached all processes. Once it has reached
+    /// all of them `SENT_TO_ALL_MAX` times, a resuming command counts as running.
     pub(super) fn sent(&mut self, is_to_all: bool) {
         if let Self::Resuming { sent_to_all } = self
             && is_to_all

@@ -1,12 +1,13 @@
 //! Counts a page once, although several processes of a command have it.
 //!
-//! The size of a fork includes all pages of its parent. Only a walk through the page tables shows which pages are still
-//! shared, and that takes a second for 64 forks of 1 GiB. So such a *count* runs on a thread of its own, and the latest count
-//! gives each process a discount. Where nothing is known, the lower figure applies: a new fork shares all that it has. So no
-//! command is paused or killed for pages that were counted twice.
+//! The size of a fork includes all pages of its parent. Only a walk through the page tables shows
+//! which pages are still shared, and that takes a second for 64 forks of 1 GiB. So such a *count*
+//! runs on a thread of its own, and the latest count gives each process a discount. Where nothing
+//! is known, the lower figure applies: a new fork shares all that it has. So no command is paused
+//! or killed for pages that were counted twice.
 //!
-//! A command can itself be a fork of another command, its *template*. The template counts in full, so such a command counts
-//! only the pages that no other process has.
+//! A command can itself be a fork of another command, its *template*. The template counts in full,
+//! so such a command counts only the pages that no other process has.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -15,7 +16,8 @@ use std::time::{Duration, Instant};
 
 use crate::process::table::{Process, Proportion};
 
-/// After a count, the next one waits this many times as long as it took, for each command that needs counts.
+/// After a count, the next one waits this many times as long as it took, for each command that
+/// needs counts.
 const COUNT_PAUSE_FACTOR: u32 = 20;
 
 /// How many commands of this process need counts.
@@ -70,7 +72,8 @@ impl SharedPages {
         self.inherited.is_some()
     }
 
-    /// The memory of the `processes`, with each page counted once. If they run, it begins a count when one is due.
+    /// The memory of the `processes`, with each page counted once. If they run, it begins a count
+    /// when one is due.
     pub(super) fn used_bytes(&mut self, processes: &[Process], do_run: bool, now: Instant) -> u64 {
         self.receive_count(now);
         let discount_of = |process: &Process| {
@@ -147,7 +150,8 @@ impl Drop for SharedPages {
     }
 }
 
-/// The discounts of the survivors are too high when a process ends, but the command still has its largest process.
+/// The discounts of the survivors are too high when a process ends, but the command still has its
+/// largest process.
 fn anonymous_bytes<'a>(
     all: impl Iterator<Item = (&'a Process, Discount)>,
     inherited_bytes: u64,
@@ -160,7 +164,8 @@ fn anonymous_bytes<'a>(
     sum_bytes.max(largest_bytes.saturating_sub(inherited_bytes))
 }
 
-/// A process grows when it reads shared memory that another has written, so growth since the count is not summed up.
+/// A process grows when it reads shared memory that another has written, so growth since the count
+/// is not summed up.
 fn shared_memory_bytes<'a>(all: impl Iterator<Item = (&'a Process, Discount)>) -> u64 {
     let (mut sum_bytes, mut largest_bytes) = (0, 0);
     for (process, discount) in all {

@@ -83,7 +83,8 @@ fn a_shell_with_job_control_does_not_see_a_pause() {
     let mut command = Command::new("bash");
     command.args(["-c", "set -m; sh -c 'echo up; read line; exit 3'; exit $?"]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
-    // SAFETY: `setsid` is async-signal-safe. In a session of its own, the shell cannot take the terminal of the tests.
+    // SAFETY: `setsid` is async-signal-safe. In a session of its own, the shell cannot take the
+    // terminal of the tests.
     #[allow(unsafe_code, reason = "the standard library cannot start a session yet")]
     unsafe {
         command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?))
@@ -138,8 +139,8 @@ fn without_descriptors<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| scope.spawn(in_thread).join().unwrap())
 }
 
-// Without descriptors, memory cannot be read and signals cannot be sent: neither may count as no memory, or as a signal
-// that has arrived.
+// Without descriptors, memory cannot be read and signals cannot be sent: neither may count as no
+// memory, or as a signal that has arrived.
 #[test]
 fn without_descriptors_nothing_is_forgotten_and_a_paused_command_can_go_on() {
     let now = Instant::now();

@@ -1,7 +1,9 @@
-//! The files that a command has written to a tmpfs, such as `/dev/shm`. They take memory, but no process shows it.
+//! The files that a command has written to a tmpfs, such as `/dev/shm`. They take memory, but no
+//! process shows it.
 //!
-//! As in the kernel, such a file counts for its writer, and not for its readers. The command's open and mapped files are
-//! looked at only when the shared memory of the machine has changed. A file that is open only between two looks goes unseen.
+//! As in the kernel, such a file counts for its writer, and not for its readers. The command's open
+//! and mapped files are looked at only when the shared memory of the machine has changed. A file
+//! that is open only between two looks goes unseen.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,7 +80,8 @@ impl TmpfsFiles {
         {
             let began = Instant::now();
             self.look(processes);
-            // gVisor tells neither the holes nor the age of a file, but the command has written no more than all have.
+            // gVisor tells neither the holes nor the age of a file, but the command has written no
+            // more than all have.
             if is_gvisor() {
                 self.bytes = self.bytes.min(machine_bytes - self.lowest_bytes);
             }
@@ -136,7 +139,8 @@ impl Drop for TmpfsFiles {
     }
 }
 
-/// The files that count for some command of this process. If several write one file, it counts for the first.
+/// The files that count for some command of this process. If several write one file, it counts for
+/// the first.
 fn claimed() -> MutexGuard<'static, BTreeSet<Identity>> {
     static CLAIMED: Mutex<BTreeSet<Identity>> = Mutex::new(BTreeSet::new());
     CLAIMED.lock().unwrap_or_else(PoisonError::into_inner)

@@ -1,8 +1,9 @@
 //! The clients of the services. They run outside the container, and link nothing of Tripod.
 //!
-//! `real-crates-clients SERVICE ADDRESS CLIENTS INPUT...` makes one request for each input, with so many clients at once.
-//! Each line of the output has the name of an input, and a digest of the answer or `refused` for a 503. Any other status,
-//! or a lost connection, ends the program with an error.
+//! `real-crates-clients SERVICE ADDRESS CLIENTS INPUT...` makes one request for each input, with so
+//! many clients at once. Each line of the output has the name of an input, and a digest of the
+//! answer or `refused` for a 503. Any other status, or a lost connection, ends the program with an
+//! error.
 
 use std::collections::HashMap;
 use std::{env, fs};
@@ -70,7 +71,8 @@ impl Load<'_> {
         requests.buffer_unordered(self.clients).try_collect().await
     }
 
-    /// Keeps all sockets open until the last is, and then uses each again. A single client closes each before the next.
+    /// Keeps all sockets open until the last is, and then uses each again. A single client closes
+    /// each before the next.
     async fn hold_sockets(&self) -> Result<()> {
         let files = self.read_files()?;
         let open_max = if self.clients == 1 { 1 } else { self.names.len() };

@@ -1,4 +1,5 @@
-//! The global allocator, which a variable chooses for the life of the process, so that one binary serves all runs.
+//! The global allocator, which a variable chooses for the life of the process, so that one binary
+//! serves all runs.
 #![allow(unsafe_code, reason = "a global allocator is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -45,7 +46,8 @@ macro_rules! forward {
         #[inline]
         unsafe fn $method(&self, $($argument: $type),*) -> $result {
             let choice = CHOICE.load(Ordering::Relaxed);
-            // SAFETY: the caller fulfils the contract that all allocators share, and the choice never changes.
+            // SAFETY: the caller fulfils the contract that all allocators share, and the choice
+            // never changes.
             unsafe {
                 match if choice == UNDECIDED { choose() } else { choice } {
                     COUNTED_GLIBC => CountingAllocator::over(System).$method($($argument),*),
@@ -58,7 +60,8 @@ macro_rules! forward {
     };
 }
 
-// SAFETY: each call goes unchanged to one allocator, which is the same for the whole life of the process.
+// SAFETY: each call goes unchanged to one allocator, which is the same for the whole life of the
+// process.
 unsafe impl GlobalAlloc for Chosen {
     forward!(alloc(layout: Layout) -> *mut u8);
     forward!(alloc_zeroed(layout: Layout) -> *mut u8);

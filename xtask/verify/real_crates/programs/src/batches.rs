@@ -55,7 +55,8 @@ pub async fn zstd_stream(mode: Mode, paths: Vec<String>) -> Result<()> {
     .await
 }
 
-/// Runs without `CountingAllocator`. The plain program spawns its items, so that they compute in parallel too.
+/// Runs without `CountingAllocator`. The plain program spawns its items, so that they compute in
+/// parallel too.
 pub async fn csv(mode: Mode, paths: Vec<String>) -> Result<()> {
     let items = stream::iter(paths).map(sort_table);
     match mode {
@@ -70,7 +71,8 @@ async fn sort_table(path: String) -> Result<String> {
     Ok(format!("{path} {}", digest_of_rows(&rows)?))
 }
 
-/// Has large results, which must come in the order of the inputs. The first item is slow, so all others could end before it.
+/// Has large results, which must come in the order of the inputs. The first item is slow, so all
+/// others could end before it.
 pub async fn in_order(mode: Mode, paths: Vec<String>) -> Result<()> {
     let line = |(path, json): (String, Vec<u8>)| format!("{path} {}", digest(&json));
     let paths = stream::iter(paths).enumerate();

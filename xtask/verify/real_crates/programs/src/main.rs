@@ -1,6 +1,8 @@
-//! Batch jobs and services on published crates, written as a user would write them, with and without Tripod.
+//! Batch jobs and services on published crates, written as a user would write them, with and
+//! without Tripod.
 //!
-//! `real-crates-programs PROGRAM MODE [INPUT...]` runs one of them. `compare.py` makes the inputs and judges the outputs.
+//! `real-crates-programs PROGRAM MODE [INPUT...]` runs one of them. `compare.py` makes the inputs
+//! and judges the outputs.
 
 mod allocator;
 mod batches;

@@ -1,4 +1,5 @@
-//! The axum services. Each has the one route `/{name}`, where the name is that of an input. No handler knows of Tripod.
+//! The axum services. Each has the one route `/{name}`, where the name is that of an input. No
+//! handler knows of Tripod.
 
 use std::sync::Arc;
 
@@ -79,7 +80,8 @@ pub fn cache() -> Router {
     Router::new().route(ROUTE, get(page)).with_state(pages)
 }
 
-/// Compresses large responses with zstd, whose encoder lives in C's memory until the client has read all.
+/// Compresses large responses with zstd, whose encoder lives in C's memory until the client has
+/// read all.
 pub fn compression() -> Router {
     let page = async |Path(name): Path<String>| render(&name).await;
     Router::new().route(ROUTE, get(page)).layer(CompressionLayer::new())
@@ -95,7 +97,8 @@ async fn render(name: &str) -> Answer<Vec<u8>> {
     serde_json::to_vec_pretty(&document).map_err(failure)
 }
 
-/// Answers questions about a table of prices. A socket is mostly idle, but keeps its buffers after its request has ended.
+/// Answers questions about a table of prices. A socket is mostly idle, but keeps its buffers after
+/// its request has ended.
 pub fn websockets() -> Router {
     async fn connect(State(prices): State<Arc<[u64]>>, upgrade: WebSocketUpgrade) -> Response {
         query_database().await;

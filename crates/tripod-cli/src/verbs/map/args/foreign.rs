@@ -1,4 +1,5 @@
-//! Options of GNU parallel and xargs that `tripod map` lacks. Some are ignored; the others are refused with advice.
+//! Options of GNU parallel and xargs that `tripod map` lacks. Some are ignored; the others are
+//! refused with advice.
 
 use clap::Args;
 use clap::error::{ContextKind, ContextValue, ErrorKind};

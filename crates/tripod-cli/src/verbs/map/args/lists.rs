@@ -72,7 +72,8 @@ pub(crate) struct ListArgs {
 
     /// Give each command up to N arguments
     ///
-    /// They are {1} to {N}, or all of them {}. With 0, a command runs for each argument and gets none.
+    /// They are {1} to {N}, or all of them {}. With 0, a command runs for each argument and gets
+    /// none.
     #[arg(short = 'n', short_alias = 'N', long, alias = "max-replace-args", value_name = "N")]
     max_args: Option<usize>,
 
@@ -89,8 +90,8 @@ pub(crate) struct ListArgs {
     mark: Option<String>,
 }
 
-/// Parses a separator such as `:::`, which begins a list after COMMAND. Returns whether files follow it, and whether the
-/// list is linked to the previous list.
+/// Parses a separator such as `:::`, which begins a list after COMMAND. Returns whether files
+/// follow it, and whether the list is linked to the previous list.
 fn separator(word: &OsString) -> Option<(bool, bool)> {
     let word = word.to_str()?;
     matches!(word, ":::" | ":::+" | "::::" | "::::+")
@@ -130,7 +131,8 @@ impl ListArgs {
     pub(crate) fn identify(&self, identity: &mut Identity) {
         let Self {
             mark,
-            // The effect of these options already shows in the argument and the text of each command.
+            // The effect of these options already shows in the argument and the text of each
+            // command.
             arg_file: _,
             null: _,
             delimiter: _,
@@ -148,8 +150,8 @@ impl ListArgs {
         identity.add("-I", mark.iter().filter(|mark| *mark != "{}"));
     }
 
-    /// Describes the input: the lists in the order of the command line, and how their arguments are split and
-    /// grouped. With `-X`, the last arguments are spread evenly over `jobs` commands.
+    /// Describes the input: the lists in the order of the command line, and how their arguments are
+    /// split and grouped. With `-X`, the last arguments are spread evenly over `jobs` commands.
     pub(crate) fn input(
         &self,
         given: Vec<ListSpec>,
@@ -274,7 +276,8 @@ fn parse_separator(text: &str) -> Result<Regex, InvalidSeparator> {
     RegexBuilder::new(&pattern).unicode(false).build().map_err(InvalidSeparator)
 }
 
-/// An invalid regular expression. The message is the last line of the error, without the drawing of the pattern above it.
+/// An invalid regular expression. The message is the last line of the error, without the drawing of
+/// the pattern above it.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.to_string().lines().last().unwrap_or_default())]
 struct InvalidSeparator(regex::Error);

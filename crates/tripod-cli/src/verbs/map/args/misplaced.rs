@@ -1,5 +1,5 @@
-//! Detects words that became part of COMMAND by mistake: options of `tripod map`, arguments without `:::`, and shell
-//! operators.
+//! Detects words that became part of COMMAND by mistake: options of `tripod map`, arguments without
+//! `:::`, and shell operators.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -39,14 +39,16 @@ pub(crate) fn operator_as_word(command: &[OsString]) -> Option<String> {
     ))
 }
 
-/// Whether `word` is an operator, a redirection with its file, or a placeholder that ends a command.
+/// Whether `word` is an operator, a redirection with its file, or a placeholder that ends a
+/// command.
 fn is_operator(word: &[u8]) -> bool {
     let redirection = match word {
         [b'0'..=b'9' | b'&', rest @ ..] => rest,
         _ => word,
     };
     match redirection {
-        // This is a comparison such as `>=`, not a redirection. The next arm excludes a tag such as `<b>`.
+        // This is a comparison such as `>=`, not a redirection. The next arm excludes a tag such as
+        // `<b>`.
         [b'<' | b'>', b'=', ..] => false,
         [b'<', rest @ ..] => !rest.contains(&b'>'),
         [b'>', ..] => true,
@@ -54,8 +56,8 @@ fn is_operator(word: &[u8]) -> bool {
     }
 }
 
-/// A hint if the blank after `:::` is missing, or if the last word is an existing file. Such a file is probably an
-/// argument for which `:::` is missing.
+/// A hint if the blank after `:::` is missing, or if the last word is an existing file. Such a file
+/// is probably an argument for which `:::` is missing.
 fn missing_separator(command: &[OsString]) -> Option<String> {
     if let Some(word) = command.iter().find(|word| word.as_bytes().starts_with(b":::")) {
         return Some(format!("{} is a word of the command; write a blank after :::", quoted(word)));
@@ -71,9 +73,9 @@ pub(crate) fn quoted(word: &OsStr) -> String {
 
 /// A hint if a word of the command looks like an option of `tripod map`.
 ///
-/// Such a word may also be meant for the program. So only words after the last placeholder count, because people append
-/// the options that they have forgotten. A short option counts only after a shell script, because a script contains the
-/// options of its programs itself.
+/// Such a word may also be meant for the program. So only words after the last placeholder count,
+/// because people append the options that they have forgotten. A short option counts only after a
+/// shell script, because a script contains the options of its programs itself.
 fn misplaced_option(command: &[OsString]) -> Option<String> {
     let has_placeholder = |word: &OsString| word.to_string_lossy().contains('{');
     let first = command.iter().rposition(has_placeholder).unwrap_or(0) + 1;

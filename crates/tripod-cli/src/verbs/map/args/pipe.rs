@@ -48,8 +48,8 @@ impl PipeArgs {
         let Self {
             pipe,
             pipe_part,
-            // These options need not be recorded: the argument of each command has the position and the checksum of its
-            // block.
+            // These options need not be recorded: the argument of each command has the position and
+            // the checksum of its block.
             block: _,
             recend: _,
             recstart: _,

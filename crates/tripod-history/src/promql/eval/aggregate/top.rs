@@ -1,7 +1,8 @@
 //! Selects the largest or smallest values.
 //!
-//! PromQL does not define which of several equal values remain, but the result should be the same as in Prometheus. So
-//! the values are kept in a binary heap that moves them in the same way as Go's `container/heap`. NaN is removed first.
+//! PromQL does not define which of several equal values remain, but the result should be the same
+//! as in Prometheus. So the values are kept in a binary heap that moves them in the same way as
+//! Go's `container/heap`. NaN is removed first.
 
 use std::cmp::Ordering;
 

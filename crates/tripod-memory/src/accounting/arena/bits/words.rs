@@ -7,8 +7,8 @@ pub(crate) const fn split(bit: u32) -> (usize, u32) {
     ((bit / 64) as usize, bit % 64)
 }
 
-/// The first word that overlaps `start..end`, the mask of the range's bits in that word, and where the rest of the range
-/// starts. The range must not be empty.
+/// The first word that overlaps `start..end`, the mask of the range's bits in that word, and where
+/// the rest of the range starts. The range must not be empty.
 pub(crate) fn first_word(start: u32, end: u32) -> (usize, u64, u32) {
     let (word, at) = split(start);
     let count = (64 - at).min(end - start);

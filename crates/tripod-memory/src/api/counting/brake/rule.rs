@@ -1,25 +1,28 @@
-//! Decides which thread may grow while the process is at its *mark*, the most memory that it should have resident. This
-//! is a plain state machine without clock or lock.
+//! Decides which thread may grow while the process is at its *mark*, the most memory that it should
+//! have resident. This is a plain state machine without clock or lock.
 //!
-//! If all threads waited, jobs that are half done would never free their memory. So one thread, the *leader*, may go a
-//! tenth beyond the mark. After it has waited for [`PATIENCE`], it may grow without a bound. Another thread becomes the
-//! leader when the leader has ended or has stopped growing. The job that holds the most memory goes next, since it
-//! needs the least to finish and then frees the most.
+//! If all threads waited, jobs that are half done would never free their memory. So one thread, the
+//! *leader*, may go a tenth beyond the mark. After it has waited for [`PATIENCE`], it may grow
+//! without a bound. Another thread becomes the leader when the leader has ended or has stopped
+//! growing. The job that holds the most memory goes next, since it needs the least to finish and
+//! then frees the most.
 //!
-//! Waiting is of use only if jobs end. They might not: the leader can need a lock that a waiting thread holds, or run
-//! for ever. So if no job has ended for twice `PATIENCE`, no thread waits any more until a job ends.
+//! Waiting is of use only if jobs end. They might not: the leader can need a lock that a waiting
+//! thread holds, or run for ever. So if no job has ended for twice `PATIENCE`, no thread waits any
+//! more until a job ends.
 
 use std::time::{Duration, Instant};
 
-/// After this time, a thread is assumed to have touched the memory that it was allowed, and to have asked again if it
-/// needs more.
+/// After this time, a thread is assumed to have touched the memory that it was allowed, and to have
+/// asked again if it needs more.
 pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(1);
-/// How long the leader waits before it may grow without a bound. The other jobs may be waiting for the leader, for
-/// instance on a lock.
+/// How long the leader waits before it may grow without a bound. The other jobs may be waiting for
+/// the leader, for instance on a lock.
 const PATIENCE: Duration = Duration::from_secs(20);
 const LEAD_PARTS: u64 = 10;
-/// A thread counts as running a *job* once its heap has grown by the mark (the limit on resident memory) divided by
-/// this number. Other threads never wait, because they may be logging or shrinking caches.
+/// A thread counts as running a *job* once its heap has grown by the mark (the limit on resident
+/// memory) divided by this number. Other threads never wait, because they may be logging or
+/// shrinking caches.
 pub(super) const JOB_PARTS: u64 = 256;
 
 /// How far the process may grow.
@@ -30,8 +33,9 @@ pub(super) struct Headroom {
 }
 
 impl Headroom {
-    /// The limit for all threads except the leader, which is the one thread that may grow further. It falls with the
-    /// number of jobs: the more jobs share the memory, the more the leader still needs to finish.
+    /// The limit for all threads except the leader, which is the one thread that may grow further.
+    /// It falls with the number of jobs: the more jobs share the memory, the more the leader still
+    /// needs to finish.
     pub(super) fn common_bytes(self) -> u64 {
         self.mark_bytes - (self.mark_bytes / JOB_PARTS * self.jobs).min(self.mark_bytes / 4)
     }
@@ -50,7 +54,8 @@ pub(super) struct Brake {
     next: Option<(Job, Instant)>,
     /// When a thread was last let through, or when `take_settled` last returned true.
     moved: Option<Instant>,
-    /// The start and the latest moment of the period in which threads have kept asking for room and no job has ended.
+    /// The start and the latest moment of the period in which threads have kept asking for room and
+    /// no job has ended.
     standstill: Option<(Instant, Instant)>,
 }
 
@@ -67,7 +72,8 @@ impl Brake {
         Self { leader: None, next: None, moved: None, standstill: None }
     }
 
-    /// Whether `job` may grow the process to a total of `bytes`. A thread that is refused asks again soon.
+    /// Whether `job` may grow the process to a total of `bytes`. A thread that is refused asks
+    /// again soon.
     pub(super) fn lets_pass(&mut self, job: Job, bytes: u64, room: Headroom, now: Instant) -> bool {
         self.leader.take_if(|leader| now - leader.asked >= SETTLED_AFTER);
         self.next
@@ -91,7 +97,8 @@ impl Brake {
         self.standstill = None;
     }
 
-    /// Notes that a thread lacks room. Returns how long threads have lacked room without any job ending.
+    /// Notes that a thread lacks room. Returns how long threads have lacked room without any job
+    /// ending.
     fn note_standstill(&mut self, now: Instant) -> Duration {
         self.standstill.take_if(|(_, asked)| now - *asked >= SETTLED_AFTER);
         let (since, asked) = self.standstill.get_or_insert((now, now));
@@ -118,8 +125,8 @@ impl Brake {
         fits || now - leader.had_room >= PATIENCE
     }
 
-    /// Whether no thread was let through for `SETTLED_AFTER`, so that the kernel's figure of resident bytes is
-    /// complete. It returns true at most once in each such period.
+    /// Whether no thread was let through for `SETTLED_AFTER`, so that the kernel's figure of
+    /// resident bytes is complete. It returns true at most once in each such period.
     pub(super) fn take_settled(&mut self, now: Instant) -> bool {
         let is_settled = self.moved.is_none_or(|moved| now - moved >= SETTLED_AFTER);
         if is_settled {
@@ -137,8 +144,8 @@ mod tests {
     const MARK: u64 = 512;
     const TICK: Duration = Duration::from_millis(100);
 
-    /// Simulates jobs that grow to `size` in steps, and returns the peak of their sum. Each job then holds its memory
-    /// for `hold_ticks`, or with `None` until all jobs have grown.
+    /// Simulates jobs that grow to `size` in steps, and returns the peak of their sum. Each job
+    /// then holds its memory for `hold_ticks`, or with `None` until all jobs have grown.
     fn peak(jobs: usize, size: u64, step: u64, hold_ticks: Option<u32>) -> u64 {
         let mut brake = Brake::new();
         let mut running = Vec::from_iter((0..jobs).map(|thread| (thread, 0, 0)));

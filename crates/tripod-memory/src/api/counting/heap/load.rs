@@ -10,11 +10,12 @@ use crate::api::counting::outside;
 use crate::api::counting::tally::not_negative;
 use crate::engine::housekeeping::heaps::CountedHeap;
 
-/// This much heap outside of tasks is assumed to belong to the runtime, and is not counted. Otherwise four tasks of 64
-/// MiB would not fit into a budget of 256 MiB.
+/// This much heap outside of tasks is assumed to belong to the runtime, and is not counted.
+/// Otherwise four tasks of 64 MiB would not fit into a budget of 256 MiB.
 const RUNTIME_BYTES: u64 = 2 << 20;
 
-/// Shows the heap of a scheduler's tasks in its budget, and the heap outside of tasks in the root budget.
+/// Shows the heap of a scheduler's tasks in its budget, and the heap outside of tasks in the root
+/// budget.
 #[derive(Debug)]
 pub struct HeapLoad {
     budget: Budget,
@@ -27,12 +28,13 @@ pub struct HeapLoad {
 pub struct Load {
     /// The limit of the budget.
     pub limit_bytes: u64,
-    /// The bytes of buffers, reservations and the heap of tasks. Bytes that a full parent budget cannot give count as
-    /// used too.
+    /// The bytes of buffers, reservations and the heap of tasks. Bytes that a full parent budget
+    /// cannot give count as used too.
     pub used_bytes: u64,
     /// The heap outside of tasks.
     pub outside_bytes: u64,
-    /// How large the heap outside of tasks can be before it takes room from this budget; 0 for the root.
+    /// How large the heap outside of tasks can be before it takes room from this budget; 0 for the
+    /// root.
     pub spare_bytes: u64,
     /// How many threads wait in the allocator.
     pub waiting_threads: usize,
@@ -59,9 +61,9 @@ impl HeapLoad {
         self.budget.limit_bytes()
     }
 
-    /// The heap of the process, and what this scheduler's tasks have reserved by forecast, give or take a few [`STEP_BYTES`] for each
-    /// thread. Some bytes count twice, so only its changes mean something. It takes no lock, and reads only cache lines that rarely
-    /// change.
+    /// The heap of the process, and what this scheduler's tasks have reserved by forecast, give or
+    /// take a few [`STEP_BYTES`] for each thread. Some bytes count twice, so only its changes mean
+    /// something. It takes no lock, and reads only cache lines that rarely change.
     #[inline]
     pub fn rough_level_bytes(&self) -> i64 {
         let expected_bytes = self.total.common.expected_bytes.load(Relaxed);
@@ -90,7 +92,8 @@ impl HeapLoad {
         load
     }
 
-    /// Sets how many bytes the first waiting task needs, so that idle memory and caches make room; 0 if no task waits.
+    /// Sets how many bytes the first waiting task needs, so that idle memory and caches make room;
+    /// 0 if no task waits.
     pub fn set_wanted(&self, bytes: u64) {
         self.budget.engine().want_heap(&self.counted, bytes);
     }

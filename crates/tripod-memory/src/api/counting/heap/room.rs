@@ -1,36 +1,42 @@
 //! How much more heap the control group of the process and the machine have room for.
 //!
-//! A budget counts requested bytes, but the kernel kills for resident ones. Free pages that the allocator keeps count
-//! as room, since they are [returned in time](crate::api::counting::pages). Memory that stays resident beside the heap
-//! after a trim does not count as room: stacks, the memory of C libraries, and the allocator's waste.
+//! A budget counts requested bytes, but the kernel kills for resident ones. Free pages that the
+//! allocator keeps count as room, since they are [returned in time](crate::api::counting::pages).
+//! Memory that stays resident beside the heap after a trim does not count as room: stacks, the
+//! memory of C libraries, and the allocator's waste.
 
 use crate::api::budget::Budget;
 use crate::api::counting::{brake, pages};
 use crate::pressure::SystemMemory;
 
-/// Allocators round small blocks up. The rounding is estimated as the requested bytes divided by this number.
+/// Allocators round small blocks up. The rounding is estimated as the requested bytes divided by
+/// this number.
 const ROUNDING_PARTS: u64 = 4;
-/// Overhead up to the limit on resident memory divided by this number is assumed to be gaps in the allocator's pages,
-/// which the rounding can fill.
+/// Overhead up to the limit on resident memory divided by this number is assumed to be gaps in the
+/// allocator's pages, which the rounding can fill.
 const GAP_PARTS: u64 = 16;
-/// How often the control group's limit is read, and the overhead is measured while it matters. Near the limit, the overhead
-/// is measured ten times as often. Each such measurement needs a trim, which causes page faults afterwards.
+/// How often the control group's limit is read, and the overhead is measured while it matters. Near
+/// the limit, the overhead is measured ten times as often. Each such measurement needs a trim,
+/// which causes page faults afterwards.
 const LIMIT_EVERY_NS: u64 = 1_000_000_000;
 /// How often the resident bytes are read.
 const RESIDENT_EVERY_NS: u64 = 10_000_000;
 
-/// The part of the limit that is kept free for the kernel, the program's code, and tasks that outgrow their forecast.
+/// The part of the limit that is kept free for the kernel, the program's code, and tasks that
+/// outgrow their forecast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Margin {
-    /// Keep an eighth of the control group's limit free, in addition to an allowance for the allocator's rounding.
+    /// Keep an eighth of the control group's limit free, in addition to an allowance for the
+    /// allocator's rounding.
     Usual,
-    /// Keep free an eighth of all that the control group and the machine can hold, by the kernel's current figure. This is for
-    /// memory that the allocator does not count.
+    /// Keep free an eighth of all that the control group and the machine can hold, by the kernel's
+    /// current figure. This is for memory that the allocator does not count.
     Wide,
-    /// Keep free a sixteenth of all that the control group and the machine can hold, swap included. This is the *safe limit* for
-    /// the one task that grows beyond the budget.
+    /// Keep free a sixteenth of all that the control group and the machine can hold, swap included.
+    /// This is the *safe limit* for the one task that grows beyond the budget.
     Narrow,
-    /// Keep free only a sixty-fourth, for the kernel and the program's code. This is for a task that would otherwise fail.
+    /// Keep free only a sixty-fourth, for the kernel and the program's code. This is for a task
+    /// that would otherwise fail.
     Least,
 }
 
@@ -43,7 +49,8 @@ pub struct GroupRoom {
     /// The resident bytes beyond the counted heap, including the allocator's free pages.
     beside_bytes: u64,
     resident_due_ns: u64,
-    /// The resident bytes beyond the counted heap right after the last trim, that is, without free pages.
+    /// The resident bytes beyond the counted heap right after the last trim, that is, without free
+    /// pages.
     overhead_bytes: u64,
     trimmed_ns: Option<u64>,
     has_brake: bool,
@@ -54,7 +61,8 @@ pub struct GroupRoom {
 }
 
 impl GroupRoom {
-    /// Creates a `GroupRoom` that reads the system's figures from the same source as the manager of `budget`.
+    /// Creates a `GroupRoom` that reads the system's figures from the same source as the manager of
+    /// `budget`.
     pub fn new(budget: &Budget) -> Self {
         let system = budget.engine().housekeeping.pressure.system();
         Self {
@@ -82,8 +90,9 @@ impl GroupRoom {
         self.limit_bytes
     }
 
-    /// Turns on the brake: threads outside the runtime wait in the allocator when they would exceed the budget and fill the
-    /// control group. `buffer_bytes` is the memory in the budget that is not heap.
+    /// Turns on the brake: threads outside the runtime wait in the allocator when they would exceed
+    /// the budget and fill the control group. `buffer_bytes` is the memory in the budget that is
+    /// not heap.
     pub fn set_brake(&mut self, budget_bytes: u64, buffer_bytes: u64) {
         self.has_brake = true;
         brake::set(self.mark_bytes().unwrap_or(0), budget_bytes, buffer_bytes);
@@ -103,7 +112,8 @@ impl GroupRoom {
         self.system.own_touched_bytes().unwrap_or(0)
     }
 
-    /// If the process has had a new peak since the last call, returns how far it has fallen from there, and otherwise 0.
+    /// If the process has had a new peak since the last call, returns how far it has fallen from
+    /// there, and otherwise 0.
     pub fn take_fall_bytes(&mut self) -> u64 {
         let (peak_bytes, fall_bytes) = self.system.own_peak_and_fall_bytes().unwrap_or_default();
         if std::mem::replace(&mut self.peak_bytes, peak_bytes) < peak_bytes {
@@ -113,7 +123,8 @@ impl GroupRoom {
         }
     }
 
-    /// The most that the control group and the machine can hold, swap included, while `allocated_bytes` are in use.
+    /// The most that the control group and the machine can hold, swap included, while
+    /// `allocated_bytes` are in use.
     pub fn capacity_bytes(&mut self, now_ns: u64, allocated_bytes: u64) -> Option<u64> {
         if now_ns >= self.capacity_due_ns {
             let resident_bytes = self.resident_bytes().unwrap_or(allocated_bytes);
@@ -123,14 +134,16 @@ impl GroupRoom {
         self.capacity_bytes
     }
 
-    /// Makes the allocator return its free pages now. Returns by how many bytes the process has shrunk.
+    /// Makes the allocator return its free pages now. Returns by how many bytes the process has
+    /// shrunk.
     pub fn return_free_pages(&self) -> u64 {
         let before_bytes = self.resident_bytes().unwrap_or(0);
         pages::trim();
         before_bytes.saturating_sub(self.resident_bytes().unwrap_or(0))
     }
 
-    /// Whether `bytes` more can be resident, while `allocated_bytes` are in use. True if no limit is known.
+    /// Whether `bytes` more can be resident, while `allocated_bytes` are in use. True if no limit
+    /// is known.
     pub fn fits(&mut self, now_ns: u64, bytes: u64, allocated_bytes: u64, margin: Margin) -> bool {
         match margin {
             Margin::Usual => self.fits_mark(now_ns, bytes, allocated_bytes),
@@ -140,8 +153,8 @@ impl GroupRoom {
         }
     }
 
-    /// A task can fail at the safe limit, so the kernel's figure counts here. Capacity that a program never touches is no
-    /// reason to fail. One of the capacity's `parts` stays free.
+    /// A task can fail at the safe limit, so the kernel's figure counts here. Capacity that a
+    /// program never touches is no reason to fail. One of the capacity's `parts` stays free.
     fn fits_safe_limit(
         &mut self,
         now_ns: u64,
@@ -175,7 +188,8 @@ impl GroupRoom {
         self.overhead_bytes.min(self.beside_bytes) <= left_bytes
     }
 
-    /// Makes the allocator return its free pages, and measures what remains; false if that was done within `every_ns`.
+    /// Makes the allocator return its free pages, and measures what remains; false if that was done
+    /// within `every_ns`.
     fn trim(&mut self, now_ns: u64, every_ns: u64, allocated_bytes: u64) -> bool {
         let is_due = self.trimmed_ns.is_none_or(|then_ns| now_ns >= then_ns + every_ns);
         if is_due {

@@ -1,8 +1,9 @@
 //! The table of leases: a plain state machine that gets the time from its caller.
 //!
-//! A lease is identified by an entry in the table and the generation of that entry. When the lease ends, the entry is
-//! reused under the next generation, so an ID never refers to another lease's content. While a content is in use, it
-//! is removed from its entry, and the table only records that.
+//! A lease is identified by an entry in the table and the generation of that entry. When the lease
+//! ends, the entry is reused under the next generation, so an ID never refers to another lease's
+//! content. While a content is in use, it is removed from its entry, and the table only records
+//! that.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -68,7 +69,8 @@ impl<B> LeaseTable<B> {
         self.alive(now, id)?.content.take().ok_or(LeaseRefusal::InUse)
     }
 
-    /// Puts content back into its lease. If the lease has ended meanwhile, the content is returned to the caller.
+    /// Puts content back into its lease. If the lease has ended meanwhile, the content is returned
+    /// to the caller.
     pub(crate) fn put_back(&mut self, now: Instant, id: LeaseId, content: B) -> Option<B> {
         match self.alive(now, id) {
             Ok(lease) => {
@@ -108,8 +110,8 @@ impl<B> LeaseTable<B> {
         Ok(content)
     }
 
-    /// Ends one expired lease; `None` if there is none. The inner value is `None` if the content is in use;
-    /// [`put_back`](Self::put_back) returns it later.
+    /// Ends one expired lease; `None` if there is none. The inner value is `None` if the content is
+    /// in use; [`put_back`](Self::put_back) returns it later.
     pub(crate) fn expire(&mut self, now: Instant) -> Option<Option<B>> {
         let &(ends, place) = self.ends.first()?;
         (ends <= now).then(|| self.remove(place))
@@ -197,7 +199,8 @@ mod tests {
         assert_eq!(second.place, first.place);
         assert_eq!(table.take(start, first), Err(LeaseRefusal::Over));
         assert_eq!(table.take(start, second), Ok("second"));
-        // Putting back the content of an ended lease does not overwrite the lease that now has its entry.
+        // Putting back the content of an ended lease does not overwrite the lease that now has its
+        // entry.
         assert_eq!(table.put_back(start, first, "stray"), Some("stray"));
         assert_eq!(table.take(start, second), Err(LeaseRefusal::InUse));
     }

@@ -131,7 +131,8 @@ fn a_password_saved_on_windows_is_the_same_and_opens_older_files() {
     for text in ["secret\n", "secret\r\n", "\u{feff}secret\r\n"] {
         assert!(opens(text, &file), "{text:?}");
     }
-    // Only the last carriage return is ignored, so the key belongs to `secret\r`, as in older files.
+    // Only the last carriage return is ignored, so the key belongs to `secret\r`, as in older
+    // files.
     let file = locked_by("secret\r\r");
     assert!(opens("secret\r\n", &file));
     assert!(!opens("secret\n", &file));

@@ -77,8 +77,9 @@ mod other {
     }
 }
 
-/// The test vectors of draft-connolly-cfrg-xwing-kem, appendix C. Seeds and results are enough: the shared secret is
-/// a hash that includes the public key, and ML-KEM derives a different secret from a wrong ciphertext.
+/// The test vectors of draft-connolly-cfrg-xwing-kem, appendix C. Seeds and results are enough: the
+/// shared secret is a hash that includes the public key, and ML-KEM derives a different secret from
+/// a wrong ciphertext.
 #[test]
 fn the_vectors_of_the_specification_hold() {
     let vectors = [

@@ -81,7 +81,8 @@ fn vector_registers_are_cleared() {
     extern "C" fn clear() {
         super::clear_registers();
     }
-    // One block fills two registers that a function need not preserve, makes the call, and reads them.
+    // One block fills two registers that a function need not preserve, makes the call, and reads
+    // them.
     let after = |call: extern "C" fn()| {
         let mut low = 7.0_f64;
         let mut high = 7.0_f64;

@@ -1,4 +1,5 @@
-//! Turns and notices in the naive model. It charges every key at each start and stop, and searches all tasks.
+//! Turns and notices in the naive model. It charges every key at each start and stop, and searches
+//! all tasks.
 
 use super::*;
 

@@ -10,8 +10,8 @@ use crate::queue::{CreditPermit, NEVER, StartedOnCredit, TaskStart};
 use crate::sync::Ordering;
 
 impl SchedulerCore {
-    /// Starts a task on this thread, if no task has to go first. `permit` says whether it needs a permit. The caller must
-    /// [`begin`](Self::begin) the task.
+    /// Starts a task on this thread, if no task has to go first. `permit` says whether it needs a
+    /// permit. The caller must [`begin`](Self::begin) the task.
     pub(crate) fn start_in_place<T>(
         self: &Arc<Self>,
         now: u64,
@@ -40,7 +40,8 @@ impl SchedulerCore {
             });
             credit = self.credits.lock(shard);
         }
-        // A limit that was set before the last recall is visible here, and a later one recalls this task.
+        // A limit that was set before the last recall is visible here, and a later one recalls this
+        // task.
         let is_limited =
             new_task.extra().and_then(|it| it.kind.as_ref()).is_some_and(|it| it.is_limited());
         if !is_enough(&credit) || is_limited || credit.is_crowded() || self.reports_all() {

@@ -1,4 +1,5 @@
-//! Loom models of tasks that start and end on credit while another thread recalls it; see [`crate::engine::model`].
+//! Loom models of tasks that start and end on credit while another thread recalls it; see
+//! [`crate::engine::model`].
 
 use std::future::pending;
 use std::sync::Arc;
@@ -70,7 +71,8 @@ fn no_task_waits_for_a_permit_that_another_thread_draws_and_leaves_unused() {
     });
 }
 
-/// Fails if a driver starts tasks on credit while earlier ones are on their way from the inbox into the queue.
+/// Fails if a driver starts tasks on credit while earlier ones are on their way from the inbox into
+/// the queue.
 #[test]
 fn no_task_starts_on_credit_before_an_earlier_one() {
     check(3, || {
@@ -157,7 +159,8 @@ fn a_shutdown_either_refuses_a_request_or_waits_for_it() {
     });
 }
 
-/// Fails if a recall leaves the time of the next recall in place, on which later tasks then rely in vain.
+/// Fails if a recall leaves the time of the next recall in place, on which later tasks then rely in
+/// vain.
 #[test]
 fn the_alarm_is_set_for_a_timeout_on_credit_whenever_the_recall_comes() {
     check(3, || {

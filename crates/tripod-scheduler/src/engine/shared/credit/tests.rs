@@ -1,4 +1,5 @@
-//! Tasks on credit on real threads. These tests also run under Miri, which checks that each task is freed exactly once.
+//! Tasks on credit on real threads. These tests also run under Miri, which checks that each task is
+//! freed exactly once.
 
 use std::sync::Arc;
 

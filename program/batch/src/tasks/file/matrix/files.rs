@@ -1,7 +1,7 @@
 //! The values of a matrix from the names of files.
 //!
-//! With the pattern `reads/{sample}.fq`, the file `reads/a.fq` gives the variable `sample` the value `a`. A variable that the
-//! pattern does not name gets the whole path.
+//! With the pattern `reads/{sample}.fq`, the file `reads/a.fq` gives the variable `sample` the
+//! value `a`. A variable that the pattern does not name gets the whole path.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +12,8 @@ use super::Combination;
 use crate::tasks::file::error::SourceError;
 use crate::tasks::freshness::FileSet;
 
-/// A combination for each distinct set of values that the files have for these `names`, in alphabetical order.
+/// A combination for each distinct set of values that the files have for these `names`, in
+/// alphabetical order.
 pub(super) fn combinations(
     patterns: &[String],
     names: &[String],
@@ -45,7 +46,8 @@ pub(super) fn combinations(
     Ok(found.into_iter().map(named).collect())
 }
 
-/// A pattern as a regular expression. Its first group is the path, which may also be that of a file's folder.
+/// A pattern as a regular expression. Its first group is the path, which may also be that of a
+/// file's folder.
 struct Matcher {
     regex: Regex,
     /// For each further group, the position of its variable among the names.
@@ -68,8 +70,8 @@ impl Matcher {
         Ok(Self { regex: Regex::new(&format!("(?s)^({text})(?:/.*)?$"))?, variables })
     }
 
-    /// The values of `count` variables in `path`; `None` if it does not match. A variable that the pattern names twice
-    /// must have the same value in both places.
+    /// The values of `count` variables in `path`; `None` if it does not match. A variable that the
+    /// pattern names twice must have the same value in both places.
     fn values(&self, path: &str, count: usize) -> Option<Vec<String>> {
         let groups = self.regex.captures(path)?;
         let value_of = |variable: usize| {
@@ -82,8 +84,9 @@ impl Matcher {
     }
 }
 
-/// Translates one `part` of a path, and adds the `variables` that it names. As in a shell, a wildcard at the start of a name
-/// does not match a dot, so files such as the `._a.fq` of macOS are no samples.
+/// Translates one `part` of a path, and adds the `variables` that it names. As in a shell, a
+/// wildcard at the start of a name does not match a dot, so files such as the `._a.fq` of macOS are
+/// no samples.
 fn translate(part: &str, names: &[String], variables: &mut Vec<usize>) -> String {
     let (mut text, mut rest, mut depth) = (String::new(), part, 0);
     while let Some(letter) = rest.chars().next() {

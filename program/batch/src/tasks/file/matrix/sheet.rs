@@ -9,7 +9,8 @@ use crate::input::Sheet;
 use crate::tasks::file::error::SourceError;
 use crate::tasks::file::value::{is_in_name, is_name};
 
-/// A combination for each distinct set of values in the columns with these `names`, in the order of the rows.
+/// A combination for each distinct set of values in the columns with these `names`, in the order of
+/// the rows.
 pub(super) fn combinations(path: &str, names: &[String]) -> Result<Vec<Combination>, SourceError> {
     let has_all = |columns: &[String]| names.iter().all(|name| position(columns, name).is_some());
     let Sheet { names: columns, rows } = Sheet::read(Path::new(path), COMBINATIONS_MAX, has_all)
@@ -44,7 +45,8 @@ pub(super) fn combinations(path: &str, names: &[String]) -> Result<Vec<Combinati
     Ok(all)
 }
 
-/// What is wrong with a `row` of a table that is `width` columns wide. The row has these `values` for the matrix.
+/// What is wrong with a `row` of a table that is `width` columns wide. The row has these `values`
+/// for the matrix.
 fn fault_of(row: &[String], width: usize, values: &[(String, String)]) -> Option<String> {
     if row.iter().skip(width).any(|cell| !cell.trim().is_empty()) {
         return Some(
@@ -58,15 +60,16 @@ fn fault_of(row: &[String], width: usize, values: &[(String, String)]) -> Option
     Some(format!("a row without a `{name}`"))
 }
 
-/// The column for the variable `name`. As for `tripod map`, letter case, blanks and punctuation may differ.
+/// The column for the variable `name`. As for `tripod map`, letter case, blanks and punctuation may
+/// differ.
 fn position(columns: &[String], name: &str) -> Option<usize> {
     let letters = |name: &str| name.to_lowercase().replace(|it: char| !it.is_alphanumeric(), "");
     let exact = columns.iter().position(|column| column == name);
     exact.or_else(|| columns.iter().position(|column| letters(column) == letters(name)))
 }
 
-/// The names of the variables for the `columns`, each with its position. `Read 1` is both `Read_1` and `read_1`. A column
-/// such as `PATH` hides no variable of the environment.
+/// The names of the variables for the `columns`, each with its position. `Read 1` is both `Read_1`
+/// and `read_1`. A column such as `PATH` hides no variable of the environment.
 fn variables(columns: &[String]) -> Vec<(String, usize)> {
     let written = Vec::from_iter(columns.iter().map(|column| {
         let words = column.split(|letter| !is_in_name(letter)).filter(|word| !word.is_empty());

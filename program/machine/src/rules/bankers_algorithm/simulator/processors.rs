@@ -1,7 +1,7 @@
 //! `-j auto` on a simulated machine, beside every setting of jobs and threads by hand.
 //!
-//! The runnable threads share the processors evenly. Threads that spin at barriers, as those of OpenMP do, work ten times
-//! slower while there are more runnable threads than processors.
+//! The runnable threads share the processors evenly. Threads that spin at barriers, as those of
+//! OpenMP do, work ten times slower while there are more runnable threads than processors.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -56,7 +56,8 @@ struct Run {
     /// The rest of each running command, and its number of threads.
     running: BTreeMap<u64, (Program, u32)>,
     seconds: f64,
-    /// The threads of each command in the order of starts, and the most commands and runnable threads at once.
+    /// The threads of each command in the order of starts, and the most commands and runnable
+    /// threads at once.
     shares: Vec<u32>,
     most_commands: usize,
     most_threads: u32,

@@ -20,7 +20,8 @@ pub(super) enum Shape {
     AtOnce,
     /// Evenly, during three quarters of its time.
     Slowly,
-    /// The command holds a seventh of its peak, and takes the rest when a fifth of its time is left.
+    /// The command holds a seventh of its peak, and takes the rest when a fifth of its time is
+    /// left.
     AtTheEnd,
 }
 
@@ -46,8 +47,8 @@ impl Program {
     }
 }
 
-/// Generates `count` commands of 10 to 30 seconds each. With `follows_input`, their input sizes are roughly
-/// proportional to their peaks; otherwise the sizes are random.
+/// Generates `count` commands of 10 to 30 seconds each. With `follows_input`, their input sizes are
+/// roughly proportional to their peaks; otherwise the sizes are random.
 pub(super) fn generate(
     count: usize,
     sizes: Sizes,

@@ -77,7 +77,8 @@ fn import_and_query(path: &str) -> Result<String> {
     Ok(format!("{path} {}", digest(totals.as_bytes())))
 }
 
-/// Mostly waits. Each item downloads a document of unknown size, and holds it during a second request.
+/// Mostly waits. Each item downloads a document of unknown size, and holds it during a second
+/// request.
 pub async fn http_client(mode: Mode, names: Vec<String>) -> Result<()> {
     let origin = std::env::var("REAL_CRATES_ORIGIN")?;
     let client = reqwest::Client::builder().no_proxy().build()?;
