@@ -4,6 +4,7 @@
 //! own file. All checks always run, so that one run shows all problems.
 
 mod claims;
+mod comments;
 mod cycles;
 mod imports;
 mod layers;
@@ -55,7 +56,7 @@ impl fmt::Display for Finding {
 /// A rule of the tree: its name and how it is checked.
 type Check = (&'static str, fn(&Tree) -> Vec<Finding>);
 
-const CHECKS: [Check; 14] = [
+const CHECKS: [Check; 15] = [
     ("map", map::check),
     ("layers", layers::check),
     ("module-layers", module_layers::check),
@@ -66,6 +67,7 @@ const CHECKS: [Check; 14] = [
     ("pre-releases", pre_releases::check),
     ("test-modules", test_modules::check),
     ("mod-files", check_mod_files),
+    ("comments", comments::check),
     ("links", links::check),
     ("machine-paths", machine_paths::check),
     ("claims", claims::check),
