@@ -65,7 +65,7 @@ spec:
                 matchLabels: {app: tripod}
       containers:
         - name: tripod
-          image: registry.example/tripod:0.1.4
+          image: registry.example/tripod:0.1.5
           command: [tripod, serve, /data/tasks]
           args:
             - --peers=tripod-0.tripod-members,tripod-1.tripod-members,tripod-2.tripod-members
