@@ -42,7 +42,8 @@ pub struct NewTasks {
     pub tasks: Vec<NewTask>,
 }
 
-/// A [`Submission`] of [`GivenTask`]s, with the same JSON.
+/// A [`Submission`] that also records whether the caller has set each task's priority and delay
+/// explicitly; see [`GivenTask`]. The JSON is the same as that of a `Submission`.
 #[derive(Clone, Debug)]
 pub enum GivenSubmission {
     /// One task.
@@ -80,8 +81,8 @@ impl<'de> Deserialize<'de> for Submission {
     }
 }
 
-/// The first key distinguishes the variants. An untagged enum would first parse everything into a
-/// tree, including payloads.
+/// The object is a list of tasks if its first key is `tasks`, and otherwise a single task. Serde's
+/// `untagged` is not used, because it would first parse everything into a tree, including payloads.
 impl<'de> Deserialize<'de> for GivenSubmission {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(FirstKey)

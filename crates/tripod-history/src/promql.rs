@@ -2,8 +2,9 @@
 //!
 //! For float series, the results are the same as in Prometheus 2.42, up to rounding in the last
 //! digits. The same queries fail, too. A test compares the two engines on thousands of generated
-//! queries. A query only depends on its text, the source and the given times. No query, however
-//! long or nested, overflows a stack of 2 MiB or exceeds the limits.
+//! queries. The result of a query depends only on its text, the source and the given times. No
+//! query, however long or nested, overflows a stack of 2 MiB. A query that would exceed the
+//! [`Limits`] fails with an error.
 //!
 //! The evaluator is our own, because each existing evaluator in Rust depends on the storage of its
 //! own database.
@@ -17,15 +18,16 @@
 //! In four cases Prometheus 2.42 departs from its documentation, and this engine does not:
 //! 1. For `predict_linear(x[5m] @ t, s)` in a range query, Prometheus moves the window.
 //! 2. For `timestamp(x offset 1m @ t)`, Prometheus ignores the offset.
-//! 3. In the parameter of an aggregation, Prometheus overlooks `@`, and computes the parameter once
-//!    if only the argument is constant.
+//! 3. In the parameter of an aggregation, such as `k` in `topk(k, x)`, Prometheus overlooks `@`. If
+//!    `x` is the same at every step, Prometheus also computes `k` only once, even if `k` varies.
 //! 4. For `x @ t` in a subquery that starts exactly when the query does, Prometheus computes the
 //!    wrong moment.
 //!
 //! # Limits
-//! A query has at most 64 KiB, 64 open brackets and 128 operators. Syntax errors that the parser
-//! finds have no position. Queries have no priorities, and a source that blocks is not interrupted.
-//! Listing series or labels reads whole points if the source has no index.
+//! A query has at most 64 KiB, 64 brackets open at once and 128 operators. Syntax errors that the
+//! parser finds do not say where in the query they are. No query takes priority over another, and a
+//! call to a source that blocks is not interrupted. Listing series or labels also reads their
+//! points if the source has no index.
 //!
 //! # Examples
 //! ```

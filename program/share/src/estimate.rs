@@ -1,8 +1,10 @@
 //! Estimates the memory and time that a command needs, from the earlier [runs] of the most similar
 //! commands.
 //!
-//! From most to least similar, these are: the same words in the same directory; the same words at
-//! the same place in another worktree of the repository; the same program and verb at that place.
+//! From most to least similar, these are: the same words in the same directory; the same words in
+//! the corresponding directory of another worktree of the repository; the same program and verb,
+//! such as `cargo test`, in either directory. [`CommandIdentity::likeness`] numbers these levels 3,
+//! 2 and 1.
 
 use std::ffi::OsString;
 use std::io;
@@ -25,11 +27,11 @@ mod runs;
 pub(super) use identity::is_query;
 pub(super) use job_peaks::JobPeaks;
 
-/// A run below both this duration and this size is not saved if the command's own earlier runs were
-/// trivial too. It is not worth a write to the disk.
+/// A run below both this duration and this peak in bytes is trivial. If the command's own earlier
+/// runs were trivial too, the run is not worth a write to the disk and is not saved.
 const TRIVIAL: (Duration, u64) = (Duration::from_millis(500), 64 << 20);
-/// In its own directory, a command is judged by this many complete runs. A new worktree has to
-/// build everything, so all stored runs count there.
+/// The estimate uses this many of the latest complete runs in the command's own directory. For runs
+/// in other worktrees there is no such limit, because a new worktree has to build everything.
 const RECENT_RUNS: usize = 8;
 /// A run no longer counts if it ended this long before the latest complete run.
 const FADES_AFTER: Duration = Duration::from_hours(30 * 24);
@@ -52,8 +54,9 @@ pub(super) struct RunUsage {
     /// How long the command ran, without its pauses.
     pub(super) ran: Duration,
     pub(super) peak_bytes: u64,
-    /// As in [`LearnedRun`].
+    /// The peak memory of the command, not counting the jobs that can be paused.
     pub(super) base_bytes: u64,
+    /// Whether the run was killed for memory, or would have been without pauses of its jobs.
     pub(super) overflows: bool,
     /// The processor time of the run; zero if it was not measured.
     pub(super) processor_time: Duration,
@@ -62,7 +65,7 @@ pub(super) struct RunUsage {
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Expectation {
     peak_bytes: Option<u64>,
-    /// The peak outside of the jobs that can wait.
+    /// The peak memory of the command, not counting the jobs that can be paused.
     base_bytes: u64,
     duration: Option<Duration>,
     /// The total processor time and the total duration of the runs whose processor time was
@@ -107,8 +110,8 @@ impl Estimate {
         Some(tuning::with_margin(self.expected.peak_bytes?, may_be_killed))
     }
 
-    /// The memory with which a build can start, because its jobs can wait for theirs; `None` for
-    /// other commands.
+    /// The smaller reservation with which a build can start: its peak without the jobs that can be
+    /// paused until memory is free, plus a margin. `None` if earlier runs had no such jobs.
     pub(super) fn base_bytes(&self) -> Option<u64> {
         let bytes = self.expected.base_bytes;
         (bytes < self.expected.peak_bytes?).then(|| tuning::with_margin(bytes, false))
@@ -136,7 +139,8 @@ impl Estimate {
     /// does not count as complete.
     pub(super) fn learn(&self, status: ExitStatus, was_signalled: bool, used: RunUsage) {
         let RunUsage { ran, peak_bytes, base_bytes, overflows, processor_time } = used;
-        // `timeout` and shells report the end of their program by these codes.
+        // `timeout` exits with 124 when the time is up, and a shell exits with 128 + N when signal
+        // N has killed its program. Neither run is complete.
         let is_complete = !was_signalled
             && matches!(status, ExitStatus::Code(code) if !matches!(code, 124 | 129..=192));
         let Expectation { peak_bytes: expected_bytes, duration, is_own, .. } = self.expected;
@@ -225,8 +229,8 @@ impl Expectation {
 }
 
 /// Forgets the runs in this repository or directory that have the program and verb of `words`, or
-/// all its runs if `words` is empty. The peaks of its jobs go in either case. Returns how many runs
-/// were removed.
+/// all runs there if `words` is empty. In either case, the memory peaks of all jobs there are
+/// forgotten too. Returns how many runs were removed.
 pub(super) fn forget(words: &[OsString]) -> io::Result<usize> {
     let mark = new_run(CommandIdentity::of(words), RunEnding::Forgotten);
     let Some(file) = RunFile::of(&mark.identity) else { return Ok(0) };
@@ -263,9 +267,9 @@ fn new_run(identity: CommandIdentity, outcome: RunEnding) -> LearnedRun {
     }
 }
 
-/// Reads the estimate for this command from the older file format, which has no single runs. There,
-/// the key of a command (its kind) is the directory and the words, joined by NUL. The name of the
-/// file is the checksum of the key modulo 64.
+/// Reads the estimate for this command from the older file format, which stores a summary instead
+/// of individual runs. There, the key of a command (its kind) is the directory and the words,
+/// joined by NUL. The name of the file is the checksum of the key modulo 64.
 fn inherited_run(words: &[OsString], identity: CommandIdentity) -> Option<LearnedRun> {
     let directory = std::env::current_dir().unwrap_or_default().into_os_string();
     let words: Vec<_> =

@@ -1,11 +1,14 @@
 //! `tripod share`: runs one command in the foreground, as a member of the machine's [ledger].
 //!
-//! The process that the user has started [waits](wait) for room, and then forks. It stays as the
-//! [proxy] for the command: it passes signals on, and stops and ends as the command does. The other
-//! process, the [watcher](watch), starts and measures the command, and takes its turns in the
-//! ledger. All three are in the caller's process group, so the terminal is the command's. If the
-//! proxy or the watcher is killed, the other kills the command before the ledger gives its share
-//! away.
+//! The process that the user has started [waits](wait) until the ledger admits the command, and
+//! then forks. The parent stays as the [proxy] for the command: it passes signals on, and stops and
+//! ends as the command does. The child, the [watcher](watch), starts and measures the command. The
+//! watcher also takes repeated turns in the ledger: in a turn, it publishes the command's entry and
+//! reads the other entries.
+//!
+//! The proxy, the watcher and the command are all in the caller's process group, so the command
+//! keeps the terminal. If the proxy or the watcher is killed, the survivor kills the command before
+//! the ledger gives the command's share away.
 
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
@@ -190,11 +193,12 @@ struct Invocation {
     surroundings: StartEnvironment,
     /// The command's request to the ledger.
     entry: Entry,
-    /// The size given with `--mem`. `limit_bytes` is the size given with `--max-mem`.
+    /// The size given with `--mem`.
     given_bytes: Option<u64>,
+    /// The size given with `--max-mem`.
     limit_bytes: Option<u64>,
-    /// Whether jobs within the command may be paused. `--max-wait` does not end that, since the
-    /// command makes progress.
+    /// Whether jobs within the command may be paused. Such pauses go on after `--max-wait` is used
+    /// up, since the command as a whole still makes progress.
     may_slow: bool,
     pauses_early: bool,
     /// The number of jobs that the caller has asked for.
@@ -255,8 +259,9 @@ pub fn main(program: clap::Command, arguments: impl IntoIterator<Item = OsString
     {
         return run(ShareArgs { verb: None, command });
     }
-    // Move the verb `install` in front of its option. Otherwise the line would run the system's
-    // program `install`, which would copy one tool over the other.
+    // Read `--max-wait 5m install make` as `install --max-wait 5m make`, and likewise with
+    // `--shims`. Otherwise the line would run the system's program `install`, which, given two
+    // tools, would copy one over the other.
     let mut before_command = arguments.iter().take_while(|word| *word != "--");
     if let Some(at) = before_command.position(|word| word == "install")
         && matches!(&arguments[..at], [option, _] if option == "--max-wait" || option == "--shims")
@@ -357,6 +362,8 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
                 admitted => admitted,
             }
         };
+    // If the ledger has admitted a build with no more than its base size, lower the saved request
+    // too. The watcher may ask for that reservation again later.
     if let Some((bytes, own)) = base_bytes.zip(member.entry(COMMAND))
         && own.need_bytes <= bytes
     {

@@ -1,9 +1,10 @@
 //! Preallocated files for the next segments.
 //!
 //! Appending to a preallocated and zeroed file is 1.5 to 1.8 times as fast as growing one (measured
-//! on ext4). So a background thread always prepares one ahead, and released segments are reused.
-//! The old records in a reused file have another key, so they cannot pass for new ones. The
-//! prepared file is also the log's [reserve](crate::room).
+//! on ext4). So a background thread always prepares one file ahead, and the files of released
+//! segments are reused. Each record is tied to the [key](super::record::SegmentKey) of its segment,
+//! so the old records in a reused file cannot pass for new ones. The prepared file also [reserves
+//! space](crate::room) for the log in case the disk fills up.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -45,7 +46,7 @@ struct Maker {
     directory: PathBuf,
     /// The length of a regular segment.
     segment_bytes: u64,
-    /// Set when the file is no longer needed.
+    /// Set when [`PreallocatedFiles`] is dropped, so that the background thread stops zeroing.
     is_cancelled: Arc<AtomicBool>,
 }
 
@@ -124,8 +125,8 @@ impl PreallocatedFiles {
         }
     }
 
-    /// Creates a file with half of the free space, but at most half a segment. Fails if that is
-    /// less than `bytes`.
+    /// Creates a smaller file, for a disk that has no room for a regular segment. The file takes
+    /// half of the free space, but at most half a segment. Fails if that size is less than `bytes`.
     pub(super) fn take_rest(&mut self, bytes: u64) -> io::Result<PathBuf> {
         let half_bytes = self.maker.free_bytes().unwrap_or(0).min(self.maker.segment_bytes) / 2;
         if half_bytes < bytes {

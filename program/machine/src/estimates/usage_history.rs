@@ -1,4 +1,5 @@
-//! What the measurements of a running command show: whether it grows, and whether it works.
+//! What the measurements of a running command show: whether its memory grows, and whether the
+//! command is busy or idle.
 
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ pub struct Observation {
 }
 
 impl Observation {
-    /// A measurement that says nothing about work.
+    /// A measurement of only the run time and the memory, without processor time or flags.
     pub fn of_size(ran: Duration, used_bytes: u64) -> Self {
         Self { ran, used_bytes, ..Self::default() }
     }
@@ -52,14 +53,14 @@ impl Observation {
 pub struct UsageHistory {
     pub(crate) last: Observation,
     pub(crate) peak_bytes: u64,
-    /// When the command last grew notably beyond its earlier peak. `grown_to_bytes` is the size
-    /// that it reached then.
+    /// The command's run time when it last grew notably beyond its earlier peak.
     grew_until: Duration,
+    /// The peak that the command reached at `grew_until`.
     grown_to_bytes: u64,
     /// The command's size when it was last allowed to keep growing, or less if it has shrunk since.
     granted_bytes: u64,
-    /// How long the command has been idle since it last grew. Time spent working reduces this
-    /// value.
+    /// How long the command has been idle since it last grew. Time spent working is subtracted
+    /// [`tuning::WORKING_PARTS`] times over.
     rested: Duration,
 }
 
@@ -87,6 +88,8 @@ impl UsageHistory {
         self.last.used_bytes > tuning::grown_from(self.granted_bytes)
     }
 
+    /// Records that the command may continue at its present size. [`Self::is_growing`] is then
+    /// false until the command grows further.
     pub(crate) fn grant(&mut self) {
         if self.is_growing() {
             self.granted_bytes = self.last.used_bytes;
@@ -104,9 +107,11 @@ impl UsageHistory {
         self.last.ran > tuning::settled_at(self.grew_until)
     }
 
-    /// Whether the command has not grown for so long that it is hardly just between two steps of
-    /// its growth. For a command that has written files, a wrong guess costs more than time, so no
-    /// rest is long enough.
+    /// Whether the command has probably reached its final size: it has settled, and has also slept
+    /// or gone without growth for too long to be between two steps of its growth.
+    ///
+    /// Always false for a command that has written files. A wrong guess could get the command
+    /// killed, and its rerun might write those files twice.
     pub(crate) fn has_reached_size(&self) -> bool {
         let has_long_settled = self.last.ran > self.grew_until + tuning::IDLE_AFTER;
         !self.last.has_written_files

@@ -1,5 +1,5 @@
-//! The steps of a start that concern a cluster: becoming a member, and connecting to the other
-//! members.
+//! The steps of the server's startup that concern a cluster: becoming a member, and connecting to
+//! the other members.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -15,9 +15,11 @@ use crate::{MemberOptions, Requirement, ServeError, ServerOptions};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// Refuses a directory that lacks what `options.require` asks for. Also refuses a member's
-/// directory that has lost the file that marks it as one, unless the options show that it should
-/// run as a member.
+/// Checks that the data directory has what `options.require` asks for.
+///
+/// A member's directory has a file that marks it as a member's. If that mark is lost or damaged,
+/// this function restores the mark when the options ask for a member (an invitation, peers or
+/// [`Requirement::Member`]), and otherwise refuses the directory.
 pub(super) fn check_directory(options: &ServerOptions) -> Result<(), ServeError> {
     let ServerOptions { directory, require, member, .. } = options;
     match (Standing::of(directory), *require) {
@@ -48,14 +50,15 @@ pub(super) fn join(options: &ServerOptions) -> Result<(), ServeError> {
         return Ok(invitation.check_accepted(directory)?);
     }
     // Check the options first. Otherwise wrong options would use up the invitation, and leave the
-    // cluster with a member that does not run.
+    // cluster with a member that does not run. `true` assumes that there are access tokens, since a
+    // new member gets them from the cluster later.
     check_options(options, true)?;
     drop(members::bind(address, member.listen)?);
     Ok(invitation.accept(directory, member.name.as_deref(), address)?)
 }
 
 /// Forms a cluster with the peers in the options, unless the server is a member already. Returns
-/// false if a signal came first.
+/// true if the startup can go on, and false if a signal to stop came before the cluster formed.
 pub(super) fn form(
     options: &ServerOptions,
     secret: Option<&Secret>,
@@ -64,6 +67,8 @@ pub(super) fn form(
     let ServerOptions { directory, member, .. } = options;
     let wanted = member.peers.as_ref().zip(secret).filter(|_| !is_member(directory));
     let Some((peers, secret)) = wanted else { return Ok(true) };
+    // Check the options as if there were access tokens (`true`). Then check them without tokens, to
+    // learn whether the server's address is refused as insecure in that case.
     check_options(options, true)?;
     let needs_tokens = matches!(check_options(options, false), Err(ServeError::Insecure { .. }));
     let formation = Formation { directory, options: member, peers, secret, needs_tokens };
@@ -85,8 +90,8 @@ pub(super) fn form(
     formed
 }
 
-/// Begins to talk to the other members. A new member waits for their state, which includes the
-/// tokens.
+/// Begins to talk to the other members. A new member waits until it has received the cluster's
+/// state, which includes the clients' access tokens.
 pub(super) async fn connect(
     server: &Arc<Server>,
     membership: &Arc<Membership>,
@@ -125,9 +130,9 @@ async fn wait_until(is_done: impl Fn() -> bool, warning: &str) {
     }
 }
 
-/// Whether a majority of the peers have become voting members. Before that, the loss of one disk
-/// could lead to a second cluster. A cluster that was recovered or has shrunk is small on purpose,
-/// and counts as formed.
+/// Whether a majority of the peers have become voting members. Before that, the cluster may have
+/// only one member. If that member lost its disk, the peers would found a second cluster. A cluster
+/// that was recovered or has shrunk is small on purpose, and counts as formed.
 fn is_formed(options: &MemberOptions, cluster: &Cluster) -> bool {
     options.peers.as_ref().filter(|_| cluster.has_only_grown()).is_none_or(|peers| {
         2 * cluster.status().members.iter().filter(|member| member.votes).count() > peers.0.len()

@@ -34,8 +34,8 @@ fn parse_time(text: &str) -> Result<Time, TimeError> {
     parse_time_in(text.trim(), TimeZone::system())
 }
 
-/// Parses the start of a task: a [time](parse_time), or a time of day, which means the next such
-/// time.
+/// Parses the earliest start of a task: a [date with an optional time](parse_time), or a time of
+/// day such as `23:00`, which means the next time that the local clock shows 23:00.
 pub(crate) fn parse_start(text: &str) -> Result<Time, TimeError> {
     next_time_of_day(text.trim(), &ZonedDateTime::now()).map_or_else(|| parse_time(text), Ok)
 }
@@ -64,7 +64,8 @@ fn parse_time_in(text: &str, zone: TimeZone) -> Result<Time, TimeError> {
         return Ok(time);
     }
     let invalid = || TimeError::Invalid(text.to_owned());
-    // Jiff ignores offsets and time zones here, so refuse them.
+    // A time with a valid offset was accepted above, so only local times should remain. Jiff's
+    // `DateTime` would silently ignore an offset or a time zone, so refuse a text that has one.
     let has_offset = text.get(DATE_LEN..).is_some_and(|time| time.contains('-'));
     let is_local =
         !has_offset && text.bytes().all(|byte| byte.is_ascii_digit() || b"-:.Tt ".contains(&byte));

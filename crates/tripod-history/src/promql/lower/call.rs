@@ -1,7 +1,8 @@
-//! Calls of functions.
+//! Converts calls of PromQL functions from the parser's syntax tree into nodes of the plan.
 //!
-//! The parser has checked the number of arguments and most types; the remaining errors are detected
-//! here.
+//! The parser has checked the number of arguments and most types. Unsupported functions and the
+//! remaining type errors are refused here. An invalid pattern in `label_replace` fails only when
+//! the query runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
