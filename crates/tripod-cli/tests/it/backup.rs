@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use serde_json::json;
 
+use crate::harness::server::Server;
 use crate::harness::{TestDir, assert_session, stdout, transcript_with};
 use crate::seal::shell;
-use crate::serve::Server;
 
 #[track_caller]
 fn sh(bench: &TestDir, line: &str) -> String {

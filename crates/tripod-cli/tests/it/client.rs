@@ -2,46 +2,41 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::thread::JoinHandle;
+use std::path::PathBuf;
+use std::process::{Command, Output, Stdio};
 
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use tripod_testing::{is_installed, skip, wait_until};
 
+use crate::harness::server::Server;
 use crate::harness::{
-    PipeReader, assert_session, send, stderr, stdout, transcript_with, within_deadline,
+    PipeReader, TestDir, assert_session, send, stderr, stdout, transcript_with, within_deadline,
 };
 
-/// A server in a temporary directory; stopped on drop.
-struct Server {
-    folder: TempDir,
-    child: Child,
-    /// The URL of the server.
-    address: String,
-    /// Reads standard error until the last process of the server has ended.
-    errors: Option<JoinHandle<()>>,
+/// A user with a server of their own, which is stopped on drop.
+struct Session {
+    folder: TestDir,
+    server: Option<Server>,
 }
 
-impl Server {
+impl Session {
     fn start() -> Self {
-        Self::start_in(tempfile::tempdir().unwrap(), &[])
+        Self::start_in(TestDir::new(), &[])
     }
 
-    fn start_in(folder: TempDir, arguments: &[&str]) -> Self {
-        let (child, address, errors) = launch(folder.path(), arguments);
-        Self { folder, child, address, errors: Some(errors) }
+    fn start_in(folder: TestDir, arguments: &[&str]) -> Self {
+        Self { server: Some(launch(&folder, arguments)), folder }
+    }
+
+    fn server(&self) -> &Server {
+        self.server.as_ref().unwrap()
     }
 
     /// Kills the server, and starts another one with the same tasks.
     fn crash(&mut self) {
-        send("-KILL", self.child.id());
-        let _ = self.child.wait();
-        let errors = self.errors.take().unwrap();
-        within_deadline(move || errors.join().unwrap());
-        let (child, address, errors) = launch(self.folder.path(), &[]);
-        (self.child, self.address, self.errors) = (child, address, Some(errors));
+        send("-KILL", self.server().id());
+        self.server.take().unwrap().ended();
+        self.server = Some(launch(&self.folder, &[]));
     }
 
     /// A client command that finds the server by its socket.
@@ -97,27 +92,20 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for Session {
     fn drop(&mut self) {
-        send("-TERM", self.child.id());
-        let _ = self.child.wait();
+        self.server.take().map(Server::stop);
     }
 }
 
-/// Starts a server, and waits until it is reachable.
-fn launch(folder: &Path, arguments: &[&str]) -> (Child, String, JoinHandle<()>) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_tripod"));
-    command.arg("serve").arg(folder.join("tasks")).args(["--listen", "127.0.0.1:0", "--jobs", "2"]);
-    command.env("XDG_RUNTIME_DIR", folder).env("XDG_DATA_HOME", folder).env_remove("TRIPOD_LOG");
-    command.args(arguments).current_dir(folder);
-    let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-    let mut errors = BufReader::new(child.stderr.take().unwrap());
-    let mut line = String::new();
-    errors.read_line(&mut line).unwrap();
-    let address = line.split(' ').find(|word| word.starts_with("http")).expect(&line).to_owned();
-    // Discard the rest of the log.
-    let errors = std::thread::spawn(move || drop(std::io::copy(&mut errors, &mut std::io::sink())));
-    (child, address, errors)
+/// Starts a server at the default socket, where the client verbs find it.
+fn launch(folder: &TestDir, arguments: &[&str]) -> Server {
+    let mut command = client(folder.path().into(), &["serve"]);
+    command.arg(folder.path().join("tasks")).args(["--listen", "127.0.0.1:0", "--jobs", "2"]);
+    command.args(arguments).env("XDG_DATA_HOME", folder.path()).current_dir(folder.path());
+    let server = Server::of(&mut command, folder);
+    server.forward_log("server");
+    server
 }
 
 fn client(runtime: PathBuf, words: &[&str]) -> Command {
@@ -140,7 +128,7 @@ fn check_failure(output: &Output, code: i32, message: &str) {
 
 #[test]
 fn without_a_server_every_verb_names_the_remedy() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = TestDir::new();
     let verbs = [
         &["ls"][..],
         &["add", "--", "ls"],
@@ -166,11 +154,11 @@ fn without_a_server_every_verb_names_the_remedy() {
 
 #[test]
 fn a_verb_waits_for_a_server_that_is_just_starting() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = TestDir::new();
     let begin = std::time::Instant::now();
     let mut add = client(folder.path().into(), &["add", "--", "true"]);
     let add = add.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let _server = Server::start_in(folder, &[]);
+    let _session = Session::start_in(folder, &[]);
     // On a very busy machine, the server can take longer than a verb waits.
     let was_too_slow = begin.elapsed().as_secs() >= 3;
     let output = add.wait_with_output().unwrap();
@@ -200,77 +188,78 @@ fn ls_waits_only_if_a_server_may_be_on_its_way() {
 
 #[test]
 fn wait_names_the_dead_task_behind_a_chain_and_ends_after_its_retry() {
-    let server = Server::start();
+    let session = Session::start();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("input");
-    server.ok(&["add", "--", "cat", file.to_str().unwrap()]);
-    server.ok(&["add", "--after", "1", "--", "true"]);
-    server.ok(&["add", "--after", "2", "--", "true"]);
-    let mut wait = server.command(&["wait", "3"]).stderr(Stdio::piped()).spawn().unwrap();
+    session.ok(&["add", "--", "cat", file.to_str().unwrap()]);
+    session.ok(&["add", "--after", "1", "--", "true"]);
+    session.ok(&["add", "--after", "2", "--", "true"]);
+    let mut wait = session.command(&["wait", "3"]).stderr(Stdio::piped()).spawn().unwrap();
     let errors = BufReader::new(wait.stderr.take().unwrap());
     let line = within_deadline(move || errors.lines().next().unwrap().unwrap());
     assert!(line.starts_with("tripod: task 3 is blocked: task 1 is dead;"), "{line}");
-    assert!(server.ok(&["ls"]).contains("after 2"));
+    assert!(session.ok(&["ls"]).contains("after 2"));
     std::fs::write(file, "").unwrap();
-    server.ok(&["retry", "1"]);
+    session.ok(&["retry", "1"]);
     assert!(within_deadline(move || wait.wait().unwrap().success()));
 }
 
 #[test]
 fn cancel_counts_the_tasks_that_it_cancels_with_their_dependency() {
-    let server = Server::start();
-    server.ok(&["add", "--delay", "1h", "--", "true"]);
-    server.ok(&["add", "--after", "1", "--", "true"]);
-    let output = server.run(&["cancel", "1"]);
+    let session = Session::start();
+    session.ok(&["add", "--delay", "1h", "--", "true"]);
+    session.ok(&["add", "--after", "1", "--", "true"]);
+    let output = session.run(&["cancel", "1"]);
     assert_eq!(stdout(&output), "1 task: 1 cancelled\n");
     assert_eq!(stderr(&output), "tripod: this also cancels 1 dependent task\n");
-    assert_eq!(stderr(&server.run(&["cancel", "1"])), "");
+    assert_eq!(stderr(&session.run(&["cancel", "1"])), "");
 }
 
 #[test]
 fn commands_are_limited_by_key_instead_of_by_queue() {
-    let server = Server::start();
-    let refused = server.run(&["add", "--queue", "gpu", "--", "true"]);
+    let session = Session::start();
+    let refused = session.run(&["add", "--queue", "gpu", "--", "true"]);
     check_failure(&refused, 2, "`tripod queues --set commands --key-concurrency 1`");
-    server.ok(&["queues", "--set", "commands", "--key-concurrency", "1"]);
+    session.ok(&["queues", "--set", "commands", "--key-concurrency", "1"]);
     for _ in 0..2 {
-        server.ok(&["add", "--key", "gpu", "--", "sleep", "600"]);
+        session.ok(&["add", "--key", "gpu", "--", "sleep", "600"]);
     }
-    server.ok(&["add", "--wait", "--", "true"]);
-    assert!(server.ok(&["why", "--task", "2"]).contains("gpu"));
-    server.ok(&["cancel", "2", "1"]);
+    session.ok(&["add", "--wait", "--", "true"]);
+    assert!(session.ok(&["why", "--task", "2"]).contains("gpu"));
+    session.ok(&["cancel", "2", "1"]);
 }
 
 #[test]
 fn an_empty_list_points_to_the_commands_beside_the_server() {
-    let server = Server::start();
-    assert_eq!(stderr(&server.run(&["ls"])), "");
-    let mut shared = server.command(&["share", "--", env!("CARGO_BIN_EXE_tripod"), "ls"]);
-    shared.env("XDG_DATA_HOME", server.folder.path()).env_remove("TRIPOD_SHARED");
+    let session = Session::start();
+    assert_eq!(stderr(&session.run(&["ls"])), "");
+    let mut shared = session.command(&["share", "--", env!("CARGO_BIN_EXE_tripod"), "ls"]);
+    shared.env("XDG_DATA_HOME", session.folder.path()).env_remove("TRIPOD_SHARED");
     check_failure(&shared.output().unwrap(), 0, "the server has no tasks; `tripod top`");
 }
 
 #[test]
 fn a_task_is_added_listed_and_shown() {
-    let server = Server::start();
-    server.ok(&["queues", "--add", "mail"]);
+    let session = Session::start();
+    session.ok(&["queues", "--add", "mail"]);
     let words = ["add", "--queue", "mail", "--json-payload", "{\"to\": 1.0}", "--label", "team=a"];
-    assert_eq!(server.ok(&words), "1\n");
-    let again = server.json(&["add", "--json-payload", "7", "--unique", "x", "--priority", "high"]);
+    assert_eq!(session.ok(&words), "1\n");
+    let again =
+        session.json(&["add", "--json-payload", "7", "--unique", "x", "--priority", "high"]);
     assert_eq!(again, [json!({ "id": 2, "is_new": true })]);
-    let again = server.json(&["add", "--json-payload", "8", "--unique", "x"]);
+    let again = session.json(&["add", "--json-payload", "8", "--unique", "x"]);
     assert_eq!(again, [json!({ "id": 2, "is_new": false })]);
 
     let ids = |words: &[&str]| {
-        let tasks = server.json(&[&["ls"], words].concat());
+        let tasks = session.json(&[&["ls"], words].concat());
         tasks.iter().map(|task| task["id"].as_u64().unwrap()).collect::<Vec<_>>()
     };
     assert_eq!(ids(&[]), [2, 1]);
     assert_eq!(ids(&["-n", "1"]), [2]);
     assert_eq!(ids(&["--queue", "mail", "--state", "queued,dead", "--since", "1h"]), [1]);
     assert_eq!(ids(&["--label", "team=b"]), [0; 0]);
-    assert_eq!(server.json(&["show", "1"])[0]["payload"], json!({ "to": 1.0 }));
-    assert_session!(server.terminal(), @r#"
+    assert_eq!(session.json(&["show", "1"])[0]["payload"], json!({ "to": 1.0 }));
+    assert_session!(session.terminal(), @r#"
     $ tripod ls
     TASK  STATE   QUEUE    KIND     AGE  NOTE
     2     queued  default  default  [DURATION]
@@ -323,25 +312,25 @@ fn a_task_is_added_listed_and_shown() {
 
 #[test]
 fn a_payload_is_read_from_a_file_or_standard_input() {
-    let server = Server::start();
-    std::fs::write(server.folder.path().join("payload.json"), "[1,\n2]\n").unwrap();
-    server.ok(&["add", "--json-payload", "@payload.json"]);
-    let mut child = server.command(&["add", "--json-payload", "-"]);
+    let session = Session::start();
+    std::fs::write(session.folder.path().join("payload.json"), "[1,\n2]\n").unwrap();
+    session.ok(&["add", "--json-payload", "@payload.json"]);
+    let mut child = session.command(&["add", "--json-payload", "-"]);
     let mut child = child.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(b"\"in\"").unwrap();
     assert!(child.wait().unwrap().success());
-    let payload = |id| server.json(&["show", id])[0]["payload"].clone();
+    let payload = |id| session.json(&["show", id])[0]["payload"].clone();
     assert_eq!((payload("1"), payload("2")), (json!([1, 2]), json!("in")));
 }
 
 #[test]
 fn tasks_are_cancelled_and_retried_by_id_and_by_filter() {
-    let server = Server::start();
+    let session = Session::start();
     for queue in ["a", "a", "b"] {
-        server.ok(&["queues", "--add", queue]);
-        server.ok(&["add", "--json-payload", "1", "--queue", queue]);
+        session.ok(&["queues", "--add", queue]);
+        session.ok(&["add", "--json-payload", "1", "--queue", queue]);
     }
-    assert_session!(server.terminal(), @r#"
+    assert_session!(session.terminal(), @r#"
     $ tripod cancel
     exit code: 2
     --- stderr
@@ -370,15 +359,15 @@ fn tasks_are_cancelled_and_retried_by_id_and_by_filter() {
 
 #[test]
 fn waiting_tasks_are_moved_and_ended_ones_are_deleted() {
-    let server = Server::start();
-    server.ok(&["add", "--json-payload", "1", "--at", "2100-01-01T00:00"]);
-    server.ok(&["add", "--json-payload", "1"]);
-    assert_eq!(server.ok(&["reschedule", "1"]), "1 task: 1 queued\n");
-    let decade = || server.json(&["show", "1"])[0]["run_at"].as_str().unwrap()[..3].to_owned();
+    let session = Session::start();
+    session.ok(&["add", "--json-payload", "1", "--at", "2100-01-01T00:00"]);
+    session.ok(&["add", "--json-payload", "1"]);
+    assert_eq!(session.ok(&["reschedule", "1"]), "1 task: 1 queued\n");
+    let decade = || session.json(&["show", "1"])[0]["run_at"].as_str().unwrap()[..3].to_owned();
     assert_eq!(decade(), "202");
-    server.ok(&["reschedule", "1", "--at", "2105-01-01T00:00"]);
+    session.ok(&["reschedule", "1", "--at", "2105-01-01T00:00"]);
     assert_eq!(decade(), "210");
-    assert_session!(server.terminal(), @r"
+    assert_session!(session.terminal(), @r"
     $ tripod prune 1
     exit code: 1
     --- stderr
@@ -403,15 +392,15 @@ fn schedules_are_listed_run_and_removed() {
     if !is_installed("curl") {
         return;
     }
-    let server = Server::start();
-    assert_eq!(server.ok(&["schedules"]), "");
+    let session = Session::start();
+    assert_eq!(session.ok(&["schedules"]), "");
     let put = r#"{"cron": "30 2 * * *", "zone": "Europe/Berlin", "task": {"payload": 7}}"#;
-    let url = format!("{}/v1/schedules/every%20night", server.address);
+    let url = format!("{}/v1/schedules/every%20night", session.server().url);
     let json = "Content-Type: application/json";
     let added = Command::new("curl").args(["-sf", "-XPUT", &url, "-d", put, "-H", json]).output();
     let added = added.unwrap();
     assert!(added.status.success(), "{added:?}");
-    assert_session!(server.terminal(), @r#"
+    assert_session!(session.terminal(), @r#"
     $ tripod schedules --run 'every night'
     SCHEDULE     CRON        ZONE           QUEUE    NEXT
     every night  30 2 * * *  Europe/Berlin  default  in [DURATION]
@@ -423,28 +412,28 @@ fn schedules_are_listed_run_and_removed() {
     tripod: schedule "x" does not exist, or this time was already processed
     $ tripod schedules --remove 'every night'
     "#);
-    assert_eq!(server.json(&["show", "1"])[0]["payload"], json!(7));
+    assert_eq!(session.json(&["show", "1"])[0]["payload"], json!(7));
 }
 
 #[test]
 fn a_wait_ends_with_the_task_and_reports_its_state() {
-    let server = Server::start();
-    server.ok(&["add", "--json-payload", "1"]);
-    server.fails(&["wait", "1", "9"], 1, "there is no task 9");
-    let mut waiting = server.command(&["wait", "1"]);
+    let session = Session::start();
+    session.ok(&["add", "--json-payload", "1"]);
+    session.fails(&["wait", "1", "9"], 1, "there is no task 9");
+    let mut waiting = session.command(&["wait", "1"]);
     let waiting = waiting.stderr(Stdio::piped()).spawn().unwrap();
-    server.ok(&["cancel", "1"]);
+    session.ok(&["cancel", "1"]);
     let output = within_deadline(move || waiting.wait_with_output().unwrap());
     check_failure(&output, 1, "task 1 is cancelled");
 }
 
 #[test]
 fn a_paused_queue_is_reported_as_the_reason() {
-    let server = Server::start();
-    server.ok(&["queues", "--add", "a-b.c"]);
-    server.ok(&["add", "--json-payload", "1", "--queue", "a-b.c"]);
+    let session = Session::start();
+    session.ok(&["queues", "--add", "a-b.c"]);
+    session.ok(&["add", "--json-payload", "1", "--queue", "a-b.c"]);
     // Without a run log in this directory, the number after `why` means a task.
-    assert_session!(server.terminal(), @r#"
+    assert_session!(session.terminal(), @r#"
     $ tripod pause a-b.c
     $ tripod queues
     QUEUE     BLOCKED  QUEUED  RUNNING  SUCCEEDED  DEAD  CANCELLED  NOTE
@@ -462,33 +451,33 @@ fn a_paused_queue_is_reported_as_the_reason() {
     --- stderr
     tripod: `tripod top` needs a terminal; `tripod share ls`, `tripod queues` and `tripod ls` do not
     "#);
-    assert_eq!(server.json(&["queues"])[2]["is_paused"], true);
-    assert_eq!(server.json(&["why", "--task", "1"])[0]["reasons"][0]["type"], "paused");
-    assert_eq!(server.json(&["resume", "a-b.c"])[0]["is_paused"], false);
+    assert_eq!(session.json(&["queues"])[2]["is_paused"], true);
+    assert_eq!(session.json(&["why", "--task", "1"])[0]["reasons"][0]["type"], "paused");
+    assert_eq!(session.json(&["resume", "a-b.c"])[0]["is_paused"], false);
 }
 
 #[test]
 fn a_command_gets_its_arguments_and_its_output_is_stored() {
-    let server = Server::start();
-    assert_eq!(server.ok(&["add", "--wait", "--", "printf", "%s,", "a  b", "$HOME", ""]), "1\n");
-    assert_eq!(server.ok(&["log", "1"]), "a  b,$HOME,,");
-    let folder = server.folder.path().canonicalize().unwrap();
+    let session = Session::start();
+    assert_eq!(session.ok(&["add", "--wait", "--", "printf", "%s,", "a  b", "$HOME", ""]), "1\n");
+    assert_eq!(session.ok(&["log", "1"]), "a  b,$HOME,,");
+    let folder = session.folder.path().canonicalize().unwrap();
     let script = "pwd; echo $X; echo aside >&2";
-    server.ok(&["add", "--wait", "--env", "X=1", "--split-output", "--", script]);
-    let output = server.run(&["log", "2"]);
+    session.ok(&["add", "--wait", "--env", "X=1", "--split-output", "--", script]);
+    let output = session.run(&["log", "2"]);
     assert_eq!(stdout(&output), format!("{}\n1\n", folder.display()));
     assert_eq!(stderr(&output), "aside\n");
-    let task = &server.json(&["show", "1"])[0];
+    let task = &session.json(&["show", "1"])[0];
     assert_eq!((&task["kind"], &task["state"]), (&"printf".into(), &"succeeded".into()));
     // As with `sudo`, options after the name of the command belong to the command.
-    server.ok(&["add", "--wait", "echo", "--json", "-x"]);
-    assert_eq!(server.ok(&["log", "3"]), "--json -x\n");
+    session.ok(&["add", "--wait", "echo", "--json", "-x"]);
+    assert_eq!(session.ok(&["log", "3"]), "--json -x\n");
 }
 
 #[test]
 fn a_failed_command_is_not_retried_and_its_wait_fails() {
-    let server = Server::start();
-    assert_session!(server.terminal(), @r"
+    let session = Session::start();
+    assert_session!(session.terminal(), @r"
     $ tripod add --wait -- 'echo x >> runs; exit 3'
     exit code: 1
     1
@@ -513,15 +502,15 @@ fn a_failed_command_is_not_retried_and_its_wait_fails() {
             0 cancelled
             1 failed with: exit code 3
     ");
-    assert_eq!(std::fs::read_to_string(server.folder.path().join("runs")).unwrap(), "x\nx\n");
+    assert_eq!(std::fs::read_to_string(session.folder.path().join("runs")).unwrap(), "x\nx\n");
 }
 
 #[test]
 fn a_closed_pipe_does_not_end_a_wait_with_success() {
-    let server = Server::start();
+    let session = Session::start();
     for words in [&["add", "--wait", "false"][..], &["wait", "--json", "1"]] {
         let (_, closed) = std::io::pipe().map(|(reader, writer)| (drop(reader), writer)).unwrap();
-        let mut command = server.command(words);
+        let mut command = session.command(words);
         let output = within_deadline(move || command.stdout(closed).output().unwrap());
         assert_eq!(output.status.code(), Some(1), "{words:?}: {}", stderr(&output));
     }
@@ -529,22 +518,22 @@ fn a_closed_pipe_does_not_end_a_wait_with_success() {
 
 #[test]
 fn following_fails_if_the_server_stops_before_the_command() {
-    let server = Server::start();
-    server.ok(&["add", "echo start; exec sleep 1000"]);
-    let mut log = server.command(&["log", "-f", "1"]);
+    let session = Session::start();
+    session.ok(&["add", "echo start; exec sleep 1000"]);
+    let mut log = session.command(&["log", "-f", "1"]);
     let mut log = log.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(log.stdout.take().unwrap()).lines();
     assert_eq!(lines.next().unwrap().unwrap(), "start");
-    send("-TERM", server.child.id());
+    send("-TERM", session.server().id());
     let output = within_deadline(move || log.wait_with_output().unwrap());
     assert_eq!(output.status.code(), Some(3), "{}", stderr(&output));
 }
 
 #[test]
 fn the_output_says_that_work_in_the_background_was_stopped() {
-    let server = Server::start();
-    server.ok(&["add", "--wait", "mkfifo up; (echo > up; sleep 1000; true) & read line < up"]);
-    let output = server.ok(&["log", "1"]);
+    let session = Session::start();
+    session.ok(&["add", "--wait", "mkfifo up; (echo > up; sleep 1000; true) & read line < up"]);
+    let output = session.ok(&["log", "1"]);
     assert!(
         output.starts_with("tripod: stopped a process that the command left in the background"),
         "{output}"
@@ -553,11 +542,11 @@ fn the_output_says_that_work_in_the_background_was_stopped() {
 
 #[test]
 fn output_is_followed_until_the_command_ends() {
-    let server = Server::start();
-    let fifo = server.folder.path().join("fifo");
+    let session = Session::start();
+    let fifo = session.folder.path().join("fifo");
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
-    server.ok(&["add", "--", "echo begin; cat fifo"]);
-    let mut log = server.command(&["log", "-f", "1"]).stdout(Stdio::piped()).spawn().unwrap();
+    session.ok(&["add", "--", "echo begin; cat fifo"]);
+    let mut log = session.command(&["log", "-f", "1"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(log.stdout.take().unwrap()).lines();
     let (first, mut lines) = within_deadline(move || (lines.next(), lines));
     assert_eq!(first.unwrap().unwrap(), "begin");
@@ -569,50 +558,50 @@ fn output_is_followed_until_the_command_ends() {
 
 #[test]
 fn a_command_that_is_leased_ahead_is_shown_as_queued() {
-    let server = Server::start();
-    let fifo = server.folder.path().join("fifo");
+    let session = Session::start();
+    let fifo = session.folder.path().join("fifo");
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
     // One more than can run at once.
     for _ in 0..3 {
-        server.ok(&["add", "--", "exec > fifo; echo; exec sleep 600"]);
+        session.ok(&["add", "--", "exec > fifo; echo; exec sleep 600"]);
     }
     PipeReader::open(&fifo).lines(2);
-    wait_until(|| !server.json(&["show", "3"])[0]["lease"].is_null());
-    let table = server.ok(&["ls"]);
+    wait_until(|| !session.json(&["show", "3"])[0]["lease"].is_null());
+    let table = session.ok(&["ls"]);
     let [_, third, second, first] = table.lines().collect::<Vec<_>>()[..] else {
         panic!("{table}")
     };
     assert!(third.contains("queued") && third.ends_with("waits in line"), "{table}");
     assert!([first, second].iter().all(|row| row.contains("running")), "{table}");
-    assert_eq!(server.ok(&["why", "--task", "3"]), "task 3 is queued: waits in line\n");
+    assert_eq!(session.ok(&["why", "--task", "3"]), "task 3 is queued: waits in line\n");
 }
 
 #[test]
 fn a_running_command_is_stopped_when_its_task_is_cancelled() {
-    let server = Server::start();
-    server.ok(&["add", "--", "sleep", "600"]);
-    server.ok(&["cancel", "1"]);
-    server.fails(&["wait", "1"], 1, "task 1 is cancelled");
+    let session = Session::start();
+    session.ok(&["add", "--", "sleep", "600"]);
+    session.ok(&["cancel", "1"]);
+    session.fails(&["wait", "1"], 1, "task 1 is cancelled");
 }
 
 #[test]
 fn a_command_runs_again_after_a_server_crash() {
-    let mut server = Server::start();
-    let fifo = server.folder.path().join("fifo");
+    let mut session = Session::start();
+    let fifo = session.folder.path().join("fifo");
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
     let script = "echo x >> runs; [ $(wc -l < runs) = 2 ] || { : > fifo; sleep 600; }";
-    server.ok(&["add", "--", script]);
+    session.ok(&["add", "--", script]);
     // The first run opens the pipe and does not end.
     drop(within_deadline(move || File::open(fifo).unwrap()));
-    server.crash();
-    assert_eq!(server.ok(&["wait", "1"]), "");
-    assert_eq!(std::fs::read_to_string(server.folder.path().join("runs")).unwrap(), "x\nx\n");
-    assert_eq!(server.json(&["show", "1"])[0]["attempts"], 1);
+    session.crash();
+    assert_eq!(session.ok(&["wait", "1"]), "");
+    assert_eq!(std::fs::read_to_string(session.folder.path().join("runs")).unwrap(), "x\nx\n");
+    assert_eq!(session.json(&["show", "1"])[0]["attempts"], 1);
 }
 
 #[test]
 fn a_remote_server_is_used_with_a_token_and_tls() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = TestDir::new();
     let mut openssl = Command::new("openssl");
     openssl.args([
         "req",
@@ -635,10 +624,10 @@ fn a_remote_server_is_used_with_a_token_and_tls() {
     let add = ["token", "add", "tasks", "ci", "--role", "submit"];
     let token = client(folder.path().into(), &add).current_dir(folder.path()).output().unwrap();
     let arguments = ["--tls-cert", "cert.pem", "--tls-key", "key.pem"];
-    let server = Server::start_in(folder, &arguments);
+    let session = Session::start_in(folder, &arguments);
     let run = |words: &[&str], certificates: &str, token: &str| {
-        let mut command = server.command(words);
-        command.env("TRIPOD_URL", &server.address).env("SSL_CERT_FILE", certificates);
+        let mut command = session.command(words);
+        command.env("TRIPOD_URL", &session.server().url).env("SSL_CERT_FILE", certificates);
         command.env("TRIPOD_TOKEN", token).output().unwrap()
     };
     let token = stdout(&token);
@@ -651,8 +640,8 @@ fn a_remote_server_is_used_with_a_token_and_tls() {
 
 #[test]
 fn failed_attempts_and_paused_schedules_survive_a_crash() {
-    let mut server = Server::start();
-    server.ok(&[
+    let mut session = Session::start();
+    session.ok(&[
         "add",
         "--wait",
         "--attempts",
@@ -660,11 +649,11 @@ fn failed_attempts_and_paused_schedules_survive_a_crash() {
         "--",
         "test -e seen || { touch seen; exit 7; }",
     ]);
-    server.ok(&["add", "--schedule", "nightly", "--cron", "@daily", "--", "true"]);
-    server.ok(&["schedules", "--pause", "nightly"]);
-    server.crash();
-    assert_eq!(server.json(&["show", "1"])[0]["failures"][0]["error"], "exit code 7");
-    assert_session!(server.terminal(), @r"
+    session.ok(&["add", "--schedule", "nightly", "--cron", "@daily", "--", "true"]);
+    session.ok(&["schedules", "--pause", "nightly"]);
+    session.crash();
+    assert_eq!(session.json(&["show", "1"])[0]["failures"][0]["error"], "exit code 7");
+    assert_session!(session.terminal(), @r"
     $ tripod show 1
     task      1
     state     succeeded
@@ -690,9 +679,9 @@ fn failed_attempts_and_paused_schedules_survive_a_crash() {
 
 #[test]
 fn rules_are_changed_one_by_one() {
-    let server = Server::start();
-    server.ok(&["queues", "--add", "mail", "--concurrency", "4", "--rate", "10/s"]);
-    assert_session!(server.terminal(), @r#"
+    let session = Session::start();
+    session.ok(&["queues", "--add", "mail", "--concurrency", "4", "--rate", "10/s"]);
+    assert_session!(session.terminal(), @r#"
     $ tripod queues --set mail --rate none --key-rate 5/2h --close mail
     QUEUE     BLOCKED  QUEUED  RUNNING  SUCCEEDED  DEAD  CANCELLED  NOTE
     default   0        0       0        0          0     0
@@ -703,16 +692,16 @@ fn rules_are_changed_one_by_one() {
     --- stderr
     tripod: there is no queue "male"; --add creates it
     "#);
-    assert_eq!(server.run(&["queues", "--rate", "1/s"]).status.code(), Some(2));
+    assert_eq!(session.run(&["queues", "--rate", "1/s"]).status.code(), Some(2));
 }
 
 #[test]
 fn tasks_are_searched_and_counted() {
-    let server = Server::start();
+    let session = Session::start();
     for payload in [r#""Ann""#, r#""Bob""#, r#""Joanna""#] {
-        server.ok(&["add", "--json-payload", payload]);
+        session.ok(&["add", "--json-payload", payload]);
     }
-    assert_session!(server.terminal(), @r"
+    assert_session!(session.terminal(), @r"
     $ tripod ls --count --search ann
             0 blocked
             2 queued

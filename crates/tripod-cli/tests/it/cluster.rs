@@ -11,7 +11,7 @@ use tripod_testing::{until, wait_until};
 
 use crate::browser::Browser;
 use crate::harness::PipeReader;
-use crate::serve::JSON;
+use crate::harness::http::JSON;
 use lab::{Lab, THREE};
 
 #[test]
@@ -62,7 +62,7 @@ fn any_member_answers_any_request() {
     let mut events = lab.stream("a", "/v1/events");
     assert!(events.any(|line| line.contains("from now on")));
 
-    let add = |server: &crate::serve::Server| {
+    let add = |server: &crate::harness::server::Server| {
         server.ask("POST", "/v1/tasks", &format!("Idempotency-Key: k\r\n{JSON}"), "{}").body
     };
     std::thread::scope(|scope| {

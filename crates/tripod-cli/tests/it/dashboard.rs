@@ -15,8 +15,8 @@ mod tokens;
 use serde_json::{Value, json};
 
 use crate::browser::Browser;
+use crate::harness::server::Server;
 use crate::harness::{TestDir, stdout};
-use crate::serve::Server;
 
 /// What somebody may call a task.
 const HOSTILE: &str = "<script>alert(1)</script><b>\u{202e}gpj";
@@ -26,7 +26,7 @@ const HOSTILE_SHOWN: &str = r"<script>alert(1)</script><b>\u{202e}gpj";
 /// Adds tasks, and lets a worker fail them.
 fn add_dead_tasks(server: &Server, queue: &str, errors: &[&str]) {
     assert_eq!(
-        server.ask("PUT", &format!("/v1/queues/{queue}"), crate::serve::JSON, "{}").status,
+        server.ask("PUT", &format!("/v1/queues/{queue}"), crate::harness::http::JSON, "{}").status,
         200
     );
     let task = json!({ "queue": queue, "kind": HOSTILE, "attempts": 1 });
@@ -81,7 +81,10 @@ impl Scene {
 
     fn add(&self, task: &Value, count: usize) {
         let body = format!(r#"{{"tasks":[{}]}}"#, vec![task.to_string(); count].join(","));
-        assert_eq!(self.server.ask("POST", "/v1/tasks", crate::serve::JSON, &body).status, 201);
+        assert_eq!(
+            self.server.ask("POST", "/v1/tasks", crate::harness::http::JSON, &body).status,
+            201
+        );
     }
 
     fn count(&self, queue: &str, state: &str) -> u64 {
@@ -106,7 +109,7 @@ fn the_page_shows_what_a_token_allows() {
     let admin = token("admin", "admin");
     let submitter = token("submitter", "submit");
     let server = Server::start(&bench, &[]);
-    let headers = format!("X-Tripod-Token: {admin}\r\n{}", crate::serve::JSON);
+    let headers = format!("X-Tripod-Token: {admin}\r\n{}", crate::harness::http::JSON);
     assert_eq!(server.ask("POST", "/v1/tasks", &headers, "{}").status, 201);
 
     browser.open(&origin(&server), "/#/tasks?state=queued");
@@ -193,7 +196,10 @@ fn schedules_are_run_paused_and_removed() {
     let schedule =
         json!({ "cron": "30 2 * * *", "zone": "Europe/Berlin", "task": { "payload": 7 } });
     let path = "/v1/schedules/every%20night";
-    assert_eq!(server.ask("PUT", path, crate::serve::JSON, &schedule.to_string()).status, 200);
+    assert_eq!(
+        server.ask("PUT", path, crate::harness::http::JSON, &schedule.to_string()).status,
+        200
+    );
     browser.open(&origin(&server), "/#/schedules");
     browser.click("button", "Run now");
     browser.click("nav a", "Tasks");

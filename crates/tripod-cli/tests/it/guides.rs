@@ -11,8 +11,8 @@ use std::process::Command;
 
 use tripod_testing::is_installed;
 
+use crate::harness::server::Server;
 use crate::harness::{TestDir, run_on, stderr, stdout, within_deadline};
-use crate::serve::Server;
 
 struct Page {
     name: &'static str,

@@ -11,6 +11,9 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, mpsc};
 use tempfile::TempDir;
 use tripod_testing::{DEADLINE, skip};
 
+pub(crate) mod http;
+pub(crate) mod server;
+
 /// Locked by every test that loads the machine, shared or exclusively.
 static MACHINE: RwLock<()> = RwLock::new(());
 

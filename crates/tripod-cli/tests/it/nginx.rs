@@ -11,8 +11,9 @@ use std::time::Duration;
 use serde_json::json;
 use tripod_testing::{skip, wait_until};
 
+use crate::harness::http::{CLOSE, JSON, Reply, read, request};
+use crate::harness::server::Server;
 use crate::harness::{TestDir, run_on, stdout, uninterrupted};
-use crate::serve::{JSON, Reply, Server, read};
 
 /// Less than the 15 s between two keep-alive comments, which could push an event through a buffer.
 const AT_ONCE: Duration = Duration::from_secs(10);
@@ -78,13 +79,8 @@ impl Nginx {
 
     fn send(&self, method: &str, path: &str, headers: &str, body: &str) -> UnixStream {
         let mut stream = UnixStream::connect(&self.socket).unwrap();
-        let length = body.len();
-        write!(
-            stream,
-            "{method} {path} HTTP/1.1\r\nHost: tasks.example.org\r\nConnection: close\r\n\
-             Content-Length: {length}\r\n{headers}\r\n{body}"
-        )
-        .unwrap();
+        let headers = format!("Host: tasks.example.org\r\n{CLOSE}{headers}");
+        stream.write_all(request(method, path, &headers, body).as_bytes()).unwrap();
         stream
     }
 

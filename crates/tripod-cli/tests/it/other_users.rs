@@ -6,10 +6,10 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::harness::server::Server;
 use crate::harness::{
     OTHER_USER, TestDir, as_other_user, can_be_another_user, run_on, stderr, stdout, wait,
 };
-use crate::serve::Server;
 
 const FIRST_EVENT: &str = r#"{"type":"run","v":1,"started_unix_ms":1000,"command":["echo {}"],"jobs":1,"memory_budget_bytes":1,"resumed":false,"reruns_failed":false,"at_ms":0}"#;
 

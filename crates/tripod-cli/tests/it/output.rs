@@ -6,6 +6,7 @@ use std::process::Stdio;
 
 use tripod_testing::skip;
 
+use crate::harness::http::ask;
 use crate::harness::{PipeReader, TestDir, records, stderr, stdout, wait};
 
 #[test]
@@ -392,10 +393,8 @@ fn metrics_are_served_during_the_run() {
     let address = address.strip_suffix("/metrics").unwrap();
     // The second command holds the run until the page was read.
     let mut release = std::fs::File::options().write(true).open(&fifo).unwrap();
-    let mut stream = TcpStream::connect(address).unwrap();
-    write!(stream, "GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
-    let mut page = String::new();
-    stream.read_to_string(&mut page).unwrap();
+    let reply = ask(TcpStream::connect(address).unwrap(), "GET", "/metrics", "Host: x\r\n", "");
+    let page = format!("{}\r\n\r\n{}", reply.head, reply.body.as_str().unwrap());
     release.write_all(b"done").unwrap();
     drop(release);
     assert!(page.starts_with("HTTP/1.1 200"), "{page}");

@@ -8,8 +8,8 @@ use std::process::Command;
 
 use serde_json::json;
 
+use crate::harness::server::Server;
 use crate::harness::{TestDir, stderr, stdout, wait};
-use crate::serve::Server;
 use crate::terminal::Terminal;
 
 /// Contains a colour code, a bell, a text direction override, invisible characters, a tab and a

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
+use crate::harness::server::Server;
 use crate::harness::{TestDir, assert_session, run_on, transcript_with};
 use crate::seal::shell;
-use crate::serve::Server;
 
 /// Runs the lines of a session, and hides the sizes, offsets and numbers of files.
 fn terminal(bench: &TestDir) -> impl Fn(&str) -> String {

@@ -13,9 +13,10 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+use crate::harness::http::JSON;
+use crate::harness::server::Server;
 use crate::harness::{TestDir, run_on, stderr, stdout};
 use crate::seal::{done, shell, tripod};
-use crate::serve::{JSON, Server};
 
 /// What is read by people, or goes on with the clock.
 const CHANGES: [&str; 4] = ["why", "until", "started_at", "next"];

@@ -16,9 +16,9 @@ use tripod::queue::{Attempt, Failure, NewTask, QueueError, RemoteQueue, TaskId, 
 use tripod::{Drain, Priority, TaskScheduler, Tripod};
 use tripod_client::{Address, Client};
 
+use crate::harness::server::Server;
 use crate::harness::{TestDir, run_on, stdout};
 use crate::python::with_package;
-use crate::serve::Server;
 
 mod waiting;
 

@@ -19,9 +19,9 @@ use tripod::queue::{DurableQueue, NewTask, RemoteQueue, TaskId, TaskQueue, TaskS
 use tripod_testing::is_installed;
 
 use crate::harness::TestDir;
+use crate::harness::server::Server;
 use crate::python::with_package;
 use crate::remote_queue::{client, soon, token};
-use crate::serve::Server;
 use place::Place;
 
 /// Enough for all scenarios but the last.

@@ -3,8 +3,9 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 
+use crate::harness::http::JSON;
+use crate::harness::server::Server;
 use crate::harness::{TestDir, within_deadline};
-use crate::serve::{JSON, Server};
 
 const HOST: &str = "Host: localhost\r\n";
 

@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tripod_testing::{skip, wait_until};
 
+use crate::harness::http::{JSON, Reply, text};
+use crate::harness::server::Server;
 use crate::harness::{TestDir, assert_session, run_on, stderr, stdout, transcript};
 use crate::seal::shell;
-use crate::serve::{JSON, Reply, Server, text};
 
 mod commands;
 mod expiry;

@@ -9,8 +9,8 @@ use std::process::Command;
 
 use serde_json::Value;
 
+use crate::harness::server::Server;
 use crate::harness::{TestDir, run_on, stderr, stdout};
-use crate::serve::Server;
 
 /// Runs `script` in a directory with the document of a new server and the file `life` of
 /// `serve_clients`. `$TOOLS` is a directory that lasts, `$URL` the server, and `$TOKEN` may do all.

@@ -7,10 +7,11 @@ use std::net::TcpStream;
 use serde_json::json;
 use tripod_testing::wait_until;
 
+use crate::harness::http::{CLOSE, head};
+use crate::harness::server::Server;
 use crate::harness::{
     PipeReader, TestDir, run_on, runner_of, send, stderr, stdout, within_deadline,
 };
-use crate::serve::Server;
 
 /// Adds a command that writes its process ID to `fifo` and does not end. If an earlier attempt
 /// still holds its lock, it closes `fifo` without a line.
@@ -126,12 +127,9 @@ fn a_client_that_sends_its_whole_body_first_gets_the_refusal() {
         let answer = within_deadline(move || {
             let mut stream = TcpStream::connect(address).unwrap();
             let body = vec![b' '; 17 << 20];
-            let head = format!(
-                "POST /v1/tasks HTTP/1.1\r\nHost: localhost\r\nContent-Type: {kind}\r\n\
-                 Content-Length: {}\r\nConnection: close\r\n\r\n",
-                body.len()
-            );
-            stream.write_all(head.as_bytes()).unwrap();
+            let headers =
+                format!("Content-Type: {kind}\r\nContent-Length: {}\r\n{CLOSE}", body.len());
+            stream.write_all(head("POST", "/v1/tasks", &headers).as_bytes()).unwrap();
             stream.write_all(&body).unwrap();
             let mut answer = String::new();
             stream.read_to_string(&mut answer).unwrap();

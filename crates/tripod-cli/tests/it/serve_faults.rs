@@ -8,10 +8,11 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use tripod_testing::{skip, until, wait_until};
 
+use crate::harness::http::Reply;
+use crate::harness::server::Server;
 use crate::harness::{
     TestDir, can_mount, run_on, runner_of, stderr, stdout, wait, within_deadline,
 };
-use crate::serve::{Reply, Server};
 
 /// While the file `broken` exists in the working directory, syncs fail. With `ahead` or `behind`,
 /// the clock is wrong by an hour.

@@ -12,8 +12,9 @@ use fastrand::Rng;
 use serde_json::{Value, json};
 
 use crate::book::{Book, Event, Seen};
+use crate::harness::http::{JSON, request};
+use crate::harness::server::Server;
 use crate::harness::{PipeReader, TestDir};
-use crate::serve::{JSON, Server};
 use crate::serve_faults::add_shim;
 
 /// The maximum number of restarts with the same directory.
@@ -39,11 +40,7 @@ impl Client {
     }
 
     fn send(&mut self, method: &str, path: &str, body: &str) -> io::Result<()> {
-        let length = body.len();
-        let text = format!(
-            "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{JSON}Content-Length: {length}\r\n\r\n{body}"
-        );
-        self.stream.get_mut().write_all(text.as_bytes())
+        self.stream.get_mut().write_all(request(method, path, JSON, body).as_bytes())
     }
 
     fn ask(&mut self, method: &str, path: &str, body: &str) -> io::Result<(u16, Value)> {

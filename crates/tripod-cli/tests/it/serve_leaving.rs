@@ -10,13 +10,11 @@ use serde_json::{Value, json};
 use tripod_testing::wait_until;
 
 use crate::harness::TestDir;
-use crate::serve::{JSON, Server};
+use crate::harness::http::{JSON, request};
+use crate::harness::server::Server;
 
 fn post(path: &str, body: &Value) -> String {
-    let length = body.to_string().len();
-    format!(
-        "POST {path} HTTP/1.1\r\nHost: localhost\r\n{JSON}Content-Length: {length}\r\n\r\n{body}"
-    )
+    request("POST", path, JSON, &body.to_string())
 }
 
 fn lease() -> String {

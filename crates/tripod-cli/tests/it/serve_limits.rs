@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::harness::TestDir;
-use crate::serve::{JSON, Reply, Server};
+use crate::harness::http::{JSON, Reply};
+use crate::harness::server::Server;
 
 const BODY_BYTES_MAX: u64 = 16 << 20;
 

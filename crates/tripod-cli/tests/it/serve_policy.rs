@@ -4,8 +4,9 @@ use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 
+use crate::harness::http::Reply;
+use crate::harness::server::Server;
 use crate::harness::{TestDir, stderr, stdout};
-use crate::serve::{Reply, Server};
 
 fn tripod(bench: &TestDir, line: &str) -> Output {
     let words = shlex::split(line).unwrap();

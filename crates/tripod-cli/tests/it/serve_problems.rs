@@ -6,7 +6,8 @@ use std::net::TcpStream;
 use serde_json::{Value, json};
 
 use crate::harness::TestDir;
-use crate::serve::{JSON, Reply, Server, read};
+use crate::harness::http::{CLOSE, JSON, Reply, head, read};
+use crate::harness::server::Server;
 
 /// Checks that `reply` is a problem of this kind, and returns its detail.
 #[track_caller]
@@ -71,8 +72,8 @@ fn a_large_body_is_refused_before_it_is_sent() {
     let bench = TestDir::new();
     let server = Server::start(&bench, &[]);
     let mut stream = TcpStream::connect(&server.address).unwrap();
-    let head = format!("POST /v1/tasks HTTP/1.1\r\nHost: localhost\r\n{JSON}");
-    write!(stream, "{head}Connection: close\r\nContent-Length: 99999999\r\n\r\n").unwrap();
+    let headers = format!("{JSON}{CLOSE}Content-Length: 99999999\r\n");
+    stream.write_all(head("POST", "/v1/tasks", &headers).as_bytes()).unwrap();
     let said = check(&read(stream), 413, "too-large");
     assert!(said.contains("larger than 16777216 bytes"), "{said}");
 

@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 use fastrand::Rng;
 use tripod_testing::skip;
 
+use crate::harness::server::Server;
 use crate::harness::{TestDir, run_on, stderr, stdout};
-use crate::serve::Server;
 
 /// A request that matches the schema can still be refused, such as one with an invalid cron
 /// expression or a task that depends on itself.

@@ -5,7 +5,8 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::harness::TestDir;
-use crate::serve::{Reply, Server};
+use crate::harness::http::Reply;
+use crate::harness::server::Server;
 
 /// Leases the next task of a kind; `null` if there is none.
 pub(crate) fn lease(server: &Server, kind: &str) -> Value {

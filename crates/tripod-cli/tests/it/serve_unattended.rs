@@ -8,9 +8,11 @@ use std::os::unix::net::UnixStream;
 use serde_json::{Value, json};
 use tripod_testing::{is_installed, until, wait_until};
 
+use crate::harness::http::read;
+use crate::harness::http::{CLOSE, head};
+use crate::harness::server::Server;
 use crate::harness::{TestDir, heed_signals, send, stderr, stdout};
 use crate::seal::shell;
-use crate::serve::{Server, read};
 
 const TLS: [&str; 4] = ["--tls-cert", "cert.pem", "--tls-key", "key.pem"];
 
@@ -261,8 +263,7 @@ fn a_backup_whose_reader_stalls_ends_once_it_costs_much_memory() {
     let ids = Vec::from_iter((0..45).map(|_| server.add(&large)));
     let begin_backup = || {
         let mut reader = UnixStream::connect(&server.socket).unwrap();
-        write!(reader, "GET /v1/backup HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-            .unwrap();
+        reader.write_all(head("GET", "/v1/backup", CLOSE).as_bytes()).unwrap();
         reader.read_exact(&mut [0; 1000]).unwrap();
         reader
     };

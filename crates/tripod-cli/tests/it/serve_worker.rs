@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tripod_testing::wait_until;
 
 use crate::harness::TestDir;
-use crate::serve::Server;
+use crate::harness::server::Server;
 
 /// The body that completes the lease in `reply`, and asks for the next.
 fn next(reply: &Value, lease: Value) -> Value {

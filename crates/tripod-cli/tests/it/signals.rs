@@ -10,10 +10,10 @@ use std::process::{Child, ChildStderr, Command, Stdio};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tripod_testing::{skip, wait_until};
 
+use crate::harness::server::Server;
 use crate::harness::{
     PipeReader, TestDir, heed_signals, records, runner_of, send, stderr, wait, within_deadline,
 };
-use crate::serve::Server;
 
 /// Processes of every kind below a command: in its pipeline, in the background, in a session of
 /// their own, orphaned.

@@ -7,9 +7,10 @@ use std::process::{Command, Output};
 use serde_json::json;
 use tripod_testing::skip;
 
+use crate::harness::http::JSON;
+use crate::harness::server::Server;
 use crate::harness::{TestDir, run_on, stderr, stdout};
 use crate::seal::{done, shell, tripod, two_people};
-use crate::serve::{JSON, Server};
 
 /// `text` in UTF-8 and in UTF-16 of both byte orders, each with a byte-order mark and Windows line
 /// ends.

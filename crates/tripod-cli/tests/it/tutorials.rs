@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use tripod_testing::{is_installed, skip};
 
 use crate::browser::Browser;
+use crate::harness::server::Server;
 use crate::harness::{TestDir, within_deadline};
-use crate::serve::Server;
 
 const COMMANDS: &str = include_str!("../../../../docs/tutorial/commands.md");
 const LIBRARY: &str = include_str!("../../../../docs/tutorial/library.md");

@@ -11,8 +11,8 @@ use tripod_testing::{until, wait_until};
 
 use super::lab::{Lab, Name, THREE, ip};
 use crate::book::{Book, Event};
+use crate::harness::server::Server;
 use crate::harness::{runner_of, send};
-use crate::serve::Server;
 use crate::serve_kill::{Client, Worker, check, finish, produce};
 
 /// Stops a file system without writing what is cached (`EXT4_IOC_SHUTDOWN`), and mounts a copy of

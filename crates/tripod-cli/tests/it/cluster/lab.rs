@@ -9,8 +9,8 @@ use std::process::{Command, Output};
 use serde_json::Value;
 use tripod_testing::{DEADLINE, skip, until};
 
+use crate::harness::server::Server;
 use crate::harness::{TestDir, shared_machine, stderr, stdout};
-use crate::serve::Server;
 use crate::serve_faults::add_shim;
 
 pub(super) type Name = &'static str;

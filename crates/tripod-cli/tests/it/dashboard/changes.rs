@@ -3,8 +3,9 @@
 use serde_json::json;
 
 use super::{Scene, add_dead_tasks};
+use crate::harness::http::JSON;
+use crate::harness::server::Server;
 use crate::harness::{TestDir, wait};
-use crate::serve::{JSON, Server};
 use crate::terminal::Terminal;
 
 /// The IDs of the tasks that match, the newest first.

@@ -6,9 +6,9 @@ use serde_json::json;
 use tripod_testing::wait_until;
 
 use super::{IS_LIVE, Scene, origin};
+use crate::harness::server::Server;
 use crate::harness::{runner_of, send};
 use crate::nginx::Nginx;
-use crate::serve::Server;
 
 const IS_GREY: &str =
     "document.querySelector('main[data-old]') && !document.querySelector('main button')";

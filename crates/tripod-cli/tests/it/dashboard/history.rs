@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::looks::inspect;
 use super::{HOSTILE, HOSTILE_SHOWN, Scene, add_dead_tasks};
 use crate::browser::Browser;
-use crate::serve::Server;
+use crate::harness::server::Server;
 use crate::serve_steps::report;
 
 const TRACEBACK: &str =

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::Scene;
 use crate::browser::Browser;
 use crate::harness::TestDir;
-use crate::serve::Server;
+use crate::harness::server::Server;
 
 /// Leases the tasks that are due, and fails them until tomorrow.
 fn fail_all(server: &Server, error: &str) {

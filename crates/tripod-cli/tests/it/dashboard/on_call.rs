@@ -6,7 +6,8 @@ use super::looks::inspect;
 use super::{HOSTILE, HOSTILE_SHOWN, Scene};
 use crate::browser::Browser;
 use crate::harness::TestDir;
-use crate::serve::{JSON, Server};
+use crate::harness::http::JSON;
+use crate::harness::server::Server;
 use crate::serve_steps::{claim, lease, report};
 
 /// The colors of the light theme.

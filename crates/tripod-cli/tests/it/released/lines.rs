@@ -2,9 +2,9 @@
 
 use std::fs;
 
+use crate::harness::server::Server;
 use crate::harness::{TestDir, run_on, stderr, stdout};
 use crate::seal::shell;
-use crate::serve::Server;
 
 /// Every option of the release, with a value that it took; short ones have a line of their own.
 const OPTIONS: &str = "

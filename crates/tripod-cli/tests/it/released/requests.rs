@@ -4,7 +4,8 @@
 use serde_json::Value;
 
 use crate::harness::TestDir;
-use crate::serve::{JSON, Server};
+use crate::harness::http::JSON;
+use crate::harness::server::Server;
 
 /// A request, its body, the status of the answer and some of its fields, each as `a.0.b` or
 /// `a.0.b=text`.

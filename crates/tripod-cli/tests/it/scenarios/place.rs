@@ -3,7 +3,7 @@
 use serde_json::json;
 use tripod::queue::{DurableQueue, NewTask, RemoteQueue, TaskId, TaskInfo};
 
-use crate::serve::Server;
+use crate::harness::server::Server;
 
 pub(super) enum Place {
     Local(DurableQueue),

@@ -8,7 +8,8 @@ use serde_json::json;
 
 use super::{SOON, add, new_token, send, token, until_status};
 use crate::harness::TestDir;
-use crate::serve::{JSON, Server};
+use crate::harness::http::JSON;
+use crate::harness::server::Server;
 
 /// A request whose response is not complete.
 struct Open {

@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 
 use super::{add, new_token, send, token, until_status};
 use crate::harness::TestDir;
-use crate::serve::{Reply, Server};
+use crate::harness::http::Reply;
+use crate::harness::server::Server;
 
 /// Leases the next task, and returns the claim.
 #[track_caller]

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use super::{add, new_token, send, until_status};
 use crate::harness::TestDir;
-use crate::serve::{Reply, Server};
+use crate::harness::http::Reply;
+use crate::harness::server::Server;
 
 /// A sender of requests.
 enum Client<'a> {

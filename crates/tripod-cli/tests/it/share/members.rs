@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::{Caller, MIB, Machine, finish};
+use crate::harness::server::Server;
 use crate::harness::{hog, records, send, stderr, stdout};
-use crate::serve::Server;
 
 #[test]
 fn map_waits_for_others_whatever_its_own_budget_and_not_on_the_time_of_its_commands() {
