@@ -3,6 +3,8 @@
 //! The escapes are the same as those of the command line. [`view`](crate::view) applies them to all
 //! text of the page.
 
+use tripod_encoding::is_hidden;
+
 /// Escapes the hidden characters of `text`. If `is_block` is true, line breaks and tabs stay.
 pub(crate) fn escaped(text: String, is_block: bool) -> String {
     let is_escaped = |letter| is_hidden(letter) && !(is_block && matches!(letter, '\n' | '\t'));
@@ -19,31 +21,6 @@ pub(crate) fn escaped(text: String, is_block: bool) -> String {
         }
     }
     shown
-}
-
-/// Whether a character is a control character, separates lines, sets the direction of text, or may
-/// be invisible. Variation selectors are permitted, since emoji use them.
-pub(crate) fn is_hidden(letter: char) -> bool {
-    letter.is_control()
-        || matches!(
-            letter,
-            '\u{ad}'
-                | '\u{34f}'
-                | '\u{61c}'
-                | '\u{115f}'..='\u{1160}'
-                | '\u{17b4}'..='\u{17b5}'
-                | '\u{180b}'..='\u{180f}'
-                | '\u{200b}'..='\u{200f}'
-                | '\u{2028}'..='\u{202e}'
-                | '\u{2060}'..='\u{206f}'
-                | '\u{3164}'
-                | '\u{feff}'
-                | '\u{ffa0}'
-                | '\u{fff0}'..='\u{fffb}'
-                | '\u{1bca0}'..='\u{1bca3}'
-                | '\u{1d173}'..='\u{1d17a}'
-                | '\u{e0000}'..='\u{e0fff}'
-        )
 }
 
 #[cfg(test)]

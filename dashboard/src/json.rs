@@ -5,7 +5,8 @@ mod objects;
 use serde::{Deserialize, Serialize};
 use tripod_api::RawValue;
 
-use crate::escape::is_hidden;
+use tripod_encoding::is_hidden;
+
 use objects::ObjectsOnly;
 
 /// Indented JSON is cut off after this many bytes.

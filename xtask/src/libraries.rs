@@ -7,8 +7,8 @@ use crate::ci::cargo_program;
 use crate::error::TaskError;
 use crate::{manifest, process};
 
-const PARTS: [&str; 8] =
-    ["os", "history", "frames", "metrics", "memory", "model", "scheduler", "queue"];
+const PARTS: [&str; 9] =
+    ["os", "encoding", "history", "frames", "metrics", "memory", "model", "scheduler", "queue"];
 
 /// Runs the tests of the libraries with all features of the crate `tripod`. `arguments` are passed
 /// to `cargo test`.

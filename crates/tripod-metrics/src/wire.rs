@@ -6,7 +6,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use tripod_frames::varint::{self, zigzag};
+use tripod_encoding::varint::{self, zigzag};
 
 const VARINT: u64 = 0;
 const FIXED64: u64 = 1;

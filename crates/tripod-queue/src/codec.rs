@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tripod_encoding::varint::{self, VarintError};
 use tripod_scheduler::Priority;
 
 use crate::time::Timestamp;
@@ -156,32 +157,22 @@ impl Decode for bool {
 
 impl Encode for u64 {
     fn encode(&self, out: &mut Vec<u8>) {
-        let mut rest = *self;
-        while rest >= 0x80 {
-            out.push(rest as u8 | 0x80);
-            rest >>= 7;
-        }
-        out.push(rest as u8);
+        varint::put(out, *self);
     }
 }
 
 impl Decode for u64 {
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = u8::decode(input)?;
-            let bits = u64::from(byte & 0x7f);
-            // The tenth byte has room for one bit, and a last byte of zero would be a second
-            // encoding of the same number.
-            if (shift == 63 && bits > 1) || (byte == 0 && shift > 0) {
-                return Err(DecodeError::Invalid("number"));
-            }
-            value |= bits << shift;
-            if byte < 0x80 {
-                return Ok(value);
-            }
+        let before = *input;
+        let value = varint::take(input).map_err(|error| match error {
+            VarintError::Truncated => DecodeError::Short,
+            VarintError::Overflow => DecodeError::Invalid("number"),
+        })?;
+        match before[..before.len() - input.len()] {
+            // A last byte of zero would be a second encoding of the same number.
+            [_, .., 0] => Err(DecodeError::Invalid("number")),
+            _ => Ok(value),
         }
-        Err(DecodeError::Invalid("number"))
     }
 }
 

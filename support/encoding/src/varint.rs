@@ -1,6 +1,6 @@
 //! Variable-length integers: 7 bits per byte, least significant first, as in protocol buffers.
 //!
-//! Used by the live stream, the protobuf messages and the windows of summaries.
+//! The queue's log, the history of metrics and the live stream store their numbers so.
 
 /// Appends `value` in 1 to 10 bytes.
 #[inline]
@@ -10,6 +10,37 @@ pub fn put(out: &mut Vec<u8>, mut value: u64) {
         value >>= 7;
     }
     out.push(value as u8);
+}
+
+/// Why bytes do not begin with a number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VarintError {
+    /// The bytes end within the number.
+    Truncated,
+    /// The number has more than 64 bits.
+    Overflow,
+}
+
+/// Takes a number from the front of `bytes`.
+///
+/// # Errors
+/// If the bytes end too early, or the number is too large.
+#[inline]
+pub fn take(bytes: &mut &[u8]) -> Result<u64, VarintError> {
+    let mut value = 0;
+    for shift in (0..64).step_by(7) {
+        let (&byte, rest) = bytes.split_first().ok_or(VarintError::Truncated)?;
+        *bytes = rest;
+        // The tenth byte has room for one bit.
+        if shift == 63 && byte > 1 {
+            break;
+        }
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Ok(value);
+        }
+    }
+    Err(VarintError::Overflow)
 }
 
 /// Maps small numbers of either sign to small unsigned ones: 0, -1, 1, -2 to 0, 1, 2, 3.
@@ -40,7 +71,17 @@ mod tests {
             let mut out = Vec::new();
             put(&mut out, value);
             assert_eq!(out, expected, "{value}");
+            out.push(7);
+            let mut rest = &out[..];
+            assert_eq!((take(&mut rest), rest), (Ok(value), &[7][..]));
         }
+    }
+
+    #[test]
+    fn a_number_that_is_cut_or_too_large_is_refused() {
+        assert_eq!(take(&mut &[0x80][..]), Err(VarintError::Truncated));
+        let too_large = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2];
+        assert_eq!(take(&mut &too_large[..]), Err(VarintError::Overflow));
     }
 
     #[test]

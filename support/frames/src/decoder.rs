@@ -4,11 +4,12 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
+use tripod_encoding::varint;
+
 use super::kind::Kind;
 use super::read::{FrameReader, Ids, Malformed};
 use super::table::{FamilyRow, FrameDictionary, Row, SeriesView};
 use super::value::{self, Number};
-use super::varint;
 use super::{FrameKind, LABELS_MAX, MAGIC, SERIES_MAX, VERSION};
 
 /// Why a frame was not applied.

@@ -5,10 +5,11 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
+use tripod_encoding::varint;
+
 use super::kind::Kind;
 use super::table::{FamilyInfo, FamilyRow, FrameDictionary, Full, Row, SeriesView};
 use super::value::{self, Number};
-use super::varint;
 use super::{
     FAMILIES_MAX, Frame, FrameKind, LABELS_MAX, MAGIC, SERIES_MAX, SYMBOL_BYTES_MAX, VERSION,
 };

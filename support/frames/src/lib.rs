@@ -16,7 +16,6 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod value;
-pub mod varint;
 
 pub use decoder::{DecodeError, Decoder};
 pub use encoder::{AddError, Encoder};

@@ -1,5 +1,7 @@
 //! Reads a frame. All input is validated, and no allocation trusts a length field.
 
+use tripod_encoding::varint::{self, VarintError};
+
 /// What is wrong with a frame, and where.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Malformed {
@@ -42,18 +44,10 @@ impl<'a> FrameReader<'a> {
     }
 
     pub(super) fn varint(&mut self) -> Result<u64, Malformed> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            if shift == 63 && byte > 1 {
-                break;
-            }
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok(value);
-            }
-        }
-        Err(self.malformed("a number of more than 64 bits"))
+        varint::take(&mut self.rest).map_err(|error| match error {
+            VarintError::Truncated => self.malformed("the frame is truncated"),
+            VarintError::Overflow => self.malformed("a number of more than 64 bits"),
+        })
     }
 
     /// Reads a number, which must be below `limit`.

@@ -345,7 +345,7 @@ fn counts_that_the_frame_cannot_hold_take_no_memory() {
     for fields_before in 0..3 {
         frame.truncate(short);
         frame.extend(std::iter::repeat_n(0, fields_before));
-        varint::put(&mut frame, u64::MAX);
+        tripod_encoding::varint::put(&mut frame, u64::MAX);
         let refused = Decoder::new().apply(&frame).unwrap_err();
         assert!(matches!(refused, DecodeError::Malformed { .. }), "{refused}");
     }

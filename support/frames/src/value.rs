@@ -5,8 +5,9 @@
 //! their last digit. The encoder and the decoder compute the difference with the same IEEE
 //! operations, so they agree on every machine.
 
+use tripod_encoding::varint;
+
 use super::read::{FrameReader, Malformed};
-use super::varint;
 
 /// A value of a series.
 ///

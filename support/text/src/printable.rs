@@ -12,6 +12,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::error::{ContextKind, ContextValue};
+use tripod_encoding::is_hidden;
 
 /// Escapes `text` for one line: trims its ends, and turns line breaks and tabs into blanks.
 pub fn one_line(text: impl AsRef<OsStr>) -> String {
@@ -106,34 +107,6 @@ fn escaped(bytes: &[u8]) -> String {
         text.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
     }
     text
-}
-
-/// Whether a character controls the terminal or may be invisible.
-///
-/// These are control characters, line and paragraph separators, and the
-/// `Default_Ignorable_Code_Point`s of Unicode, such as bidirectional overrides, zero-width spaces
-/// and tags. Variation selectors are permitted, since emoji use them.
-fn is_hidden(character: char) -> bool {
-    character.is_control()
-        || matches!(
-            character,
-            '\u{ad}'
-                | '\u{34f}'
-                | '\u{61c}'
-                | '\u{115f}'..='\u{1160}'
-                | '\u{17b4}'..='\u{17b5}'
-                | '\u{180b}'..='\u{180f}'
-                | '\u{200b}'..='\u{200f}'
-                | '\u{2028}'..='\u{202e}'
-                | '\u{2060}'..='\u{206f}'
-                | '\u{3164}'
-                | '\u{feff}'
-                | '\u{ffa0}'
-                | '\u{fff0}'..='\u{fffb}'
-                | '\u{1bca0}'..='\u{1bca3}'
-                | '\u{1d173}'..='\u{1d17a}'
-                | '\u{e0000}'..='\u{e0fff}'
-        )
 }
 
 #[cfg(test)]

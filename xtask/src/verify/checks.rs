@@ -462,7 +462,7 @@ fn hot_paths() -> Check {
     }
 }
 
-/// Code outside a feature does not need code behind it. README's first command builds the program
+/// Code outside a feature does not need code behind it. README's `cargo run` builds the program
 /// this way.
 fn lints_without_features() -> Check {
     // One by one, since cargo joins the features of all packages in one call.

@@ -1,22 +1,16 @@
-//! Variable-length integers: 7 bits per byte, least significant first (LEB128).
+//! Writes and reads variable-length integers, and the bytes between them.
 //!
 //! Reading never goes past the end. No length is trusted: compare it with [`ByteReader::left`]
 //! before allocating memory.
 
-use super::CodecError;
+pub(crate) use tripod_encoding::varint::put;
+use tripod_encoding::varint::{self, VarintError, unzigzag, zigzag};
 
-/// Appends a number.
-pub(crate) fn put(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
+use super::CodecError;
 
 /// Appends a signed number; small absolute values take few bytes.
 pub(crate) fn put_signed(out: &mut Vec<u8>, number: i64) {
-    put(out, ((number << 1) ^ (number >> 63)) as u64);
+    put(out, zigzag(number));
 }
 
 /// Reads bytes from the front.
@@ -62,24 +56,14 @@ impl<'a> ByteReader<'a> {
     }
 
     pub(crate) fn varint(&mut self) -> Result<u64, CodecError> {
-        let mut number = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            let bits = u64::from(byte & 0x7f);
-            if shift == 63 && bits > 1 {
-                break;
-            }
-            number |= bits << shift;
-            if byte & 0x80 == 0 {
-                return Ok(number);
-            }
-        }
-        Err(CodecError::Malformed("a number of more than 64 bits"))
+        varint::take(&mut self.bytes).map_err(|error| match error {
+            VarintError::Truncated => CodecError::Short,
+            VarintError::Overflow => CodecError::Malformed("a number of more than 64 bits"),
+        })
     }
 
     pub(crate) fn signed(&mut self) -> Result<i64, CodecError> {
-        let folded = self.varint()?;
-        Ok((folded >> 1) as i64 ^ -((folded & 1) as i64))
+        self.varint().map(unzigzag)
     }
 
     /// Reads a number of items, each of which takes at least `bytes_each` of the remaining bytes.

@@ -1,6 +1,6 @@
 //! Counts by bucket as plain data, with differences, totals, quantiles and a compact encoding.
 
-use tripod_frames::varint::{put, unzigzag, zigzag};
+use tripod_encoding::varint::{put, take, unzigzag, zigzag};
 
 use super::Scale;
 
@@ -105,7 +105,7 @@ pub(crate) struct Packed(Box<[u8]>);
 
 impl Packed {
     pub(crate) fn unpack(&self) -> Distribution {
-        let mut bytes = self.0.iter().copied();
+        let mut bytes = self.0.as_ref();
         let zero = get(&mut bytes);
         let positive = unpack_side(&mut bytes);
         let negative = unpack_side(&mut bytes);
@@ -133,7 +133,7 @@ fn pack_side(bytes: &mut Vec<u8>, buckets: &[(i32, u64)]) {
     }
 }
 
-fn unpack_side(bytes: &mut impl Iterator<Item = u8>) -> Vec<(i32, u64)> {
+fn unpack_side(bytes: &mut &[u8]) -> Vec<(i32, u64)> {
     let mut buckets = Vec::new();
     let mut at = 0_i64;
     let mut last = 0_u64;
@@ -148,17 +148,9 @@ fn unpack_side(bytes: &mut impl Iterator<Item = u8>) -> Vec<(i32, u64)> {
     buckets
 }
 
-/// Reads a number written by [`put`]. The bytes never come from outside the process, so they are
-/// not validated.
-fn get(bytes: &mut impl Iterator<Item = u8>) -> u64 {
-    let mut number = 0;
-    for (place, byte) in bytes.take(10).enumerate() {
-        number |= u64::from(byte & 0x7f) << (7 * place);
-        if byte < 0x80 {
-            break;
-        }
-    }
-    number
+/// Reads a number written by [`put`]. The bytes never come from outside the process.
+fn get(bytes: &mut &[u8]) -> u64 {
+    take(bytes).unwrap_or(0)
 }
 
 #[cfg(test)]

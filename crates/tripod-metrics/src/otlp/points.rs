@@ -1,6 +1,6 @@
 //! The data points of OTLP, one per series. Field numbers differ between types of points.
 
-use tripod_frames::varint;
+use tripod_encoding::varint;
 
 use super::{EXPONENTIAL_BUCKETS_MAX, write_attributes};
 use crate::snapshot::{
