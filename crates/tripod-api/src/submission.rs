@@ -101,7 +101,7 @@ impl<'de> Visitor<'de> for FirstKey {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<GivenSubmission, A::Error> {
         let first: Option<String> = map.next_key()?;
         if first.as_deref() != Some("tasks") {
-            let fields = MapAccessDeserializer::new(Unread { first, rest: map });
+            let fields = MapAccessDeserializer::new(WithFirstKey { first, rest: map });
             return GivenTask::deserialize(fields).map(|task| GivenSubmission::One(Box::new(task)));
         }
         let tasks = map.next_value()?;
@@ -113,12 +113,12 @@ impl<'de> Visitor<'de> for FirstKey {
 }
 
 /// Wraps a map whose first key was already read, and yields that key again before the others.
-struct Unread<A> {
+struct WithFirstKey<A> {
     first: Option<String>,
     rest: A,
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Unread<A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for WithFirstKey<A> {
     type Error = A::Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(

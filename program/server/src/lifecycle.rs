@@ -80,7 +80,7 @@ pub fn run(
     if private::is_planted(&options.directory) {
         return Err(ServeError::Planted(options.directory.clone()));
     }
-    joining::check_directory(options)?;
+    joining::check_directory_and_restore_mark(options)?;
     let result = directory::make_private(&options.directory);
     let warning = PermissionWarning { directory: &options.directory, result };
     let last_server = directory::last_server(&options.directory);

@@ -57,7 +57,7 @@ pub(super) struct RunUsage {
     /// The peak memory of the command, not counting the jobs that can be paused.
     pub(super) base_bytes: u64,
     /// Whether the run was killed for memory, or would have been without pauses of its jobs.
-    pub(super) overflows: bool,
+    pub(super) jobs_exceed_memory: bool,
     /// The processor time of the run; zero if it was not measured.
     pub(super) processor_time: Duration,
 }
@@ -85,10 +85,10 @@ pub(super) struct Estimate {
     file: Option<RunFile>,
     /// A run that an earlier version of Tripod has stored in its own format. It is copied to `file`
     /// with the next run.
-    inherited: Option<LearnedRun>,
+    legacy_run: Option<LearnedRun>,
     expected: Expectation,
     /// Whether the last run of the same command has shown that its jobs do not fit together.
-    pub(super) overflows: bool,
+    pub(super) jobs_exceed_memory: bool,
 }
 
 impl Estimate {
@@ -96,13 +96,24 @@ impl Estimate {
         let identity = CommandIdentity::of(words);
         let file = learns.then(|| RunFile::of(&identity)).flatten();
         let mut runs = file.as_ref().map(RunFile::read).unwrap_or_default();
-        let is_replaced = runs.iter().any(|run| run.identity == identity || run.forgets(&identity));
-        let inherited =
-            file.as_ref().filter(|_| !is_replaced).and_then(|_| inherited_run(words, identity));
-        runs.extend(inherited);
-        let overflows =
-            runs.iter().rfind(|run| run.identity == identity).is_some_and(|run| run.overflows);
-        Self { expected: Expectation::of(&identity, &runs), overflows, identity, file, inherited }
+        let supersedes_legacy_run =
+            runs.iter().any(|run| run.identity == identity || run.forgets(&identity));
+        let legacy_run = file
+            .as_ref()
+            .filter(|_| !supersedes_legacy_run)
+            .and_then(|_| read_legacy_run(words, identity));
+        runs.extend(legacy_run);
+        let jobs_exceed_memory = runs
+            .iter()
+            .rfind(|run| run.identity == identity)
+            .is_some_and(|run| run.jobs_exceed_memory);
+        Self {
+            expected: Expectation::of(&identity, &runs),
+            jobs_exceed_memory,
+            identity,
+            file,
+            legacy_run,
+        }
     }
 
     /// The memory to reserve, including a margin; `None` if no similar command has run.
@@ -138,7 +149,7 @@ impl Estimate {
     /// ones were trivial. `was_signalled` says that the command was asked to end, so that the run
     /// does not count as complete.
     pub(super) fn learn(&self, status: ExitStatus, was_signalled: bool, used: RunUsage) {
-        let RunUsage { ran, peak_bytes, base_bytes, overflows, processor_time } = used;
+        let RunUsage { ran, peak_bytes, base_bytes, jobs_exceed_memory, processor_time } = used;
         // `timeout` exits with 124 when the time is up, and a shell exits with 128 + N when signal
         // N has killed its program. Neither run is complete.
         let is_complete = !was_signalled
@@ -152,11 +163,12 @@ impl Estimate {
             ran,
             peak_bytes,
             base_bytes,
-            overflows,
+            jobs_exceed_memory,
             processor_time,
             ..new_run(self.identity, outcome)
         };
-        if let Err(error) = file.update(|runs| runs.extend(self.inherited.into_iter().chain([run])))
+        if let Err(error) =
+            file.update(|runs| runs.extend(self.legacy_run.into_iter().chain([run])))
         {
             tracing::warn!(%error, "cannot save the estimates");
         }
@@ -262,7 +274,7 @@ fn new_run(identity: CommandIdentity, outcome: RunEnding) -> LearnedRun {
         ran: Duration::ZERO,
         peak_bytes: 0,
         base_bytes: 0,
-        overflows: false,
+        jobs_exceed_memory: false,
         processor_time: Duration::ZERO,
     }
 }
@@ -270,7 +282,7 @@ fn new_run(identity: CommandIdentity, outcome: RunEnding) -> LearnedRun {
 /// Reads the estimate for this command from the older file format, which stores a summary instead
 /// of individual runs. There, the key of a command (its kind) is the directory and the words,
 /// joined by NUL. The name of the file is the checksum of the key modulo 64.
-fn inherited_run(words: &[OsString], identity: CommandIdentity) -> Option<LearnedRun> {
+fn read_legacy_run(words: &[OsString], identity: CommandIdentity) -> Option<LearnedRun> {
     let directory = std::env::current_dir().unwrap_or_default().into_os_string();
     let words: Vec<_> =
         [&directory].into_iter().chain(words).map(|word| word.to_string_lossy()).collect();
@@ -301,7 +313,7 @@ mod tests {
             processor_time: Duration::from_secs(2),
             peak_bytes,
             base_bytes: peak_bytes,
-            overflows: false,
+            jobs_exceed_memory: false,
         }
     }
 

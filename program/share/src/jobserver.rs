@@ -20,7 +20,7 @@ use tripod_machine::rules::{Entry, EntryState, LedgerView};
 use tripod_os::process::busy;
 use tripod_os::{capacity, fifo};
 
-use super::COMMAND;
+use super::COMMAND_NUMBER;
 use client::{Client, Form};
 use sleepers::Sleepers;
 
@@ -136,10 +136,10 @@ impl Jobserver {
             resting_until: now,
             next_rest: REST_MIN,
         };
-        let entry = member.entry_mut(COMMAND)?;
+        let entry = member.entry_mut(COMMAND_NUMBER)?;
         jobserver.report(entry, false);
         if let Ok(ledger) = member.turn() {
-            jobserver.follow(&ledger, member.entry(COMMAND)?);
+            jobserver.follow(&ledger, member.entry(COMMAND_NUMBER)?);
         }
         Some((jobserver, client.variables(&address)))
     }

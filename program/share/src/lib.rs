@@ -35,7 +35,7 @@ use ended::EndedCommand;
 use estimate::{Estimate, RunUsage, SizeSource};
 use jobs::NestedCall;
 use notice::Notices;
-use shims::{Repeats, StartEnvironment};
+use shims::{SelfCalls, StartEnvironment};
 use wait::{NotAdmitted, WaitAllowance};
 
 mod channel;
@@ -65,7 +65,7 @@ const EXIT_CANNOT_RUN: u8 = 126;
 const EXIT_NOT_FOUND: u8 = 127;
 
 /// The number of this process's command in the ledger. `tripod share` runs only one command.
-const COMMAND: u64 = 0;
+const COMMAND_NUMBER: u64 = 0;
 
 const AFTER_HELP: &str = "\
 A parallel build that does not fit into memory is slowed: its jobs take turns.
@@ -141,7 +141,7 @@ struct CommandArgs {
     locks: Vec<ResourceRequest>,
 
     /// Give up with exit code 75 if the command cannot start within TIME, such as 10m; 0 does not
-    /// wait. Pauses count too, and end when TIME is used up
+    /// wait. Pauses of the whole command count too, and end when TIME is used up
     #[arg(long, value_name = "TIME", value_parser = parse_max_wait)]
     max_wait: Option<Duration>,
 
@@ -190,7 +190,7 @@ enum Verb {
 #[derive(Debug)]
 struct Invocation {
     words: Vec<OsString>,
-    surroundings: StartEnvironment,
+    environment: StartEnvironment,
     /// The command's request to the ledger.
     entry: Entry,
     /// The size given with `--mem`.
@@ -199,13 +199,13 @@ struct Invocation {
     limit_bytes: Option<u64>,
     /// Whether jobs within the command may be paused. Such pauses go on after `--max-wait` is used
     /// up, since the command as a whole still makes progress.
-    may_slow: bool,
+    may_pause_jobs: bool,
     pauses_early: bool,
     /// The number of jobs that the caller has asked for.
     jobs: Option<NonZeroUsize>,
     estimate: Estimate,
     notices: Notices,
-    patience: WaitAllowance,
+    wait_allowance: WaitAllowance,
     /// The record for the list of ended commands, filled in as far as it is known.
     ended: EndedCommand,
 }
@@ -317,54 +317,57 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     tripod_os::process::inherited::survive_file_size_limit();
     let uses = settings.uses(&[&args.uses[..], &args.locks].concat()).map_err(Failure::usage)?;
     let label = Label::here(&args.words);
-    let repeats = Repeats::of(&args.words, args.shim);
-    let mut surroundings = find_program(&mut args, &repeats)?;
-    surroundings.nested = (settings.is_enabled && !settings.accounts).then(|| NestedCall {
+    let self_calls = SelfCalls::of(&args.words, args.shim);
+    let mut environment = find_program(&mut args, &self_calls)?;
+    environment.nested = (settings.is_enabled && !settings.accounts).then(|| NestedCall {
         pid: std::process::id(),
         may_pause: !args.no_pause,
         given_bytes: args.mem,
         pauses_early: args.pause_early,
     });
     if args.shim && runner::starts_application(&args.words) {
-        return Ok(replace_with(args.words, &StartEnvironment::default(), args.jobs, &repeats));
+        return Ok(replace_with(args.words, &StartEnvironment::default(), args.jobs, &self_calls));
     }
     let has_events = args.json && settings.accounts;
     settings.accounts &= args.mem.is_some() || !estimate::is_query(&args.words);
     let may_run_unwatched = uses.is_empty() && args.max_mem.is_none();
     if may_run_unwatched && !settings.accounts && !has_events {
-        return Ok(replace_with(args.words, &surroundings, args.jobs, &repeats));
+        return Ok(replace_with(args.words, &environment, args.jobs, &self_calls));
     }
-    let may_slow = settings.accounts && !args.no_pause;
+    let may_pause_jobs = settings.accounts && !args.no_pause;
     let mut member = Member::new(settings, label.clone());
     let estimate = Estimate::of(&args.words, !args.no_learn);
     let (mut entry, need) = request(&args, &estimate, uses);
-    let base_bytes = estimate.base_bytes().filter(|_| may_slow && args.mem.is_none());
+    let base_bytes = estimate.base_bytes().filter(|_| may_pause_jobs && args.mem.is_none());
     let mut notices = Notices::new(args.json, args.quiet);
-    let mut patience = WaitAllowance::new(args.max_wait);
+    let mut wait_allowance = WaitAllowance::new(args.max_wait);
     let started = entry.arrived;
     let running = Entry { state: EntryState::Running, started, active: started, ..entry };
-    let admitted =
-        if need == SizeSource::Learned && !args.json && watch::ends_before_first_turn(&entry) {
-            // Start without asking the ledger, since using its files would take longer than the
-            // command. If the command runs longer than expected, its first turn adds it to the
-            // ledger.
-            member.add(running);
-            Ok(())
-        } else {
-            member.add(entry);
-            match wait::until_admitted(&mut member, need, base_bytes, &mut notices, &mut patience) {
-                // The jobs of a build can take turns without a ledger, as in a container in which
-                // nothing is writable.
-                Err(NotAdmitted::LedgerUnusable) if may_run_unwatched && may_slow => {
-                    member.add(running);
-                    Ok(())
-                }
-                admitted => admitted,
+    let admitted = if need == SizeSource::Learned
+        && !args.json
+        && watch::ends_before_first_turn(&entry)
+    {
+        // Start without asking the ledger, since using its files would take longer than the
+        // command. If the command runs longer than expected, its first turn adds it to the
+        // ledger.
+        member.add(running);
+        Ok(())
+    } else {
+        member.add(entry);
+        match wait::until_admitted(&mut member, need, base_bytes, &mut notices, &mut wait_allowance)
+        {
+            // The jobs of a build can take turns without a ledger, as in a container in which
+            // nothing is writable.
+            Err(NotAdmitted::LedgerUnusable) if may_run_unwatched && may_pause_jobs => {
+                member.add(running);
+                Ok(())
             }
-        };
+            admitted => admitted,
+        }
+    };
     // If the ledger has admitted a build with no more than its base size, lower the saved request
     // too. The watcher may ask for that reservation again later.
-    if let Some((bytes, own)) = base_bytes.zip(member.entry(COMMAND))
+    if let Some((bytes, own)) = base_bytes.zip(member.entry(COMMAND_NUMBER))
         && own.need_bytes <= bytes
     {
         entry.need_bytes = entry.need_bytes.min(bytes);
@@ -376,16 +379,16 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
         Ok(()) => {
             let invocation = Invocation {
                 words: args.words,
-                surroundings,
+                environment,
                 entry,
                 given_bytes: args.mem,
                 limit_bytes: args.max_mem,
-                may_slow,
+                may_pause_jobs,
                 pauses_early: args.pause_early,
                 jobs: args.jobs,
                 estimate,
                 notices,
-                patience,
+                wait_allowance,
                 ended,
             };
             proxy::run(member, invocation)
@@ -397,7 +400,7 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
         // A build should not fail because the ledger is unusable, so run it unwatched. That is not
         // possible for a command with resources, locks or `--max-mem`.
         Err(NotAdmitted::LedgerUnusable) if may_run_unwatched => {
-            replace_with(args.words, &surroundings, args.jobs, &repeats)
+            replace_with(args.words, &environment, args.jobs, &self_calls)
         }
         Err(NotAdmitted::LedgerUnusable) => ExitCode::from(EXIT_OWN_FAILURE),
     })
@@ -408,7 +411,7 @@ fn request(args: &CommandArgs, estimate: &Estimate, uses: Uses) -> (Entry, SizeS
     let need_bytes = args.mem.or_else(|| estimate.memory_bytes(args.rerun)).unwrap_or(0);
     let need = if args.mem.is_some() { SizeSource::Given } else { estimate.need() };
     let entry = Entry {
-        number: COMMAND,
+        number: COMMAND_NUMBER,
         priority: args.priority,
         arrived: ledger::now(),
         expected: estimate.duration(),
@@ -425,33 +428,36 @@ fn request(args: &CommandArgs, estimate: &Estimate, uses: Uses) -> (Entry, SizeS
 
 /// If the caller is a shim, replaces the first word with the path of the real program. Refuses a
 /// command that keeps calling itself.
-fn find_program(args: &mut CommandArgs, repeats: &Repeats) -> Result<StartEnvironment, Failure> {
+fn find_program(
+    args: &mut CommandArgs,
+    self_calls: &SelfCalls,
+) -> Result<StartEnvironment, Failure> {
     let program = &mut args.words[0];
     let name = program.display().to_string();
-    if repeats.count >= Repeats::MAX {
+    if self_calls.count >= SelfCalls::MAX {
         return Err(Failure::new(CallError::CallsItself(name)).exit_code(EXIT_CANNOT_RUN));
     }
     if !args.shim {
         return Ok(StartEnvironment::of_program(program));
     }
-    let found = shims::find_tool(program, repeats)
+    let found = shims::find_tool(program, self_calls)
         .ok_or_else(|| Failure::new(CallError::OnlyShim(name)).exit_code(EXIT_NOT_FOUND))?;
-    let surroundings = StartEnvironment::of_tool(program, &found);
+    let environment = StartEnvironment::of_tool(program, &found);
     *program = found.into();
-    Ok(surroundings)
+    Ok(environment)
 }
 
 /// Replaces this process with the command. Returns only if that fails.
 fn replace_with(
     mut words: Vec<OsString>,
-    surroundings: &StartEnvironment,
+    environment: &StartEnvironment,
     jobs: Option<NonZeroUsize>,
-    repeats: &Repeats,
+    self_calls: &SelfCalls,
 ) -> ExitCode {
     let mut variables = jobserver::limits::of_jobs(&mut words, jobs);
-    variables.push(repeats.variable());
-    variables.extend(surroundings.variables());
-    let call = ProgramStart { words: &words, name: surroundings.name.as_deref(), variables };
+    variables.push(self_calls.variable());
+    variables.extend(environment.variables());
+    let call = ProgramStart { words: &words, name: environment.name.as_deref(), variables };
     ExitCode::from(cannot_start(&words, &launch::replace(call)))
 }
 

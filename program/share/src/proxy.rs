@@ -12,7 +12,7 @@ use tripod_os::signal::{SIGCHLD, SIGKILL};
 use tripod_text::console::say;
 
 use super::channel::{self, Channel, Forked, ProxyMessage};
-use super::{COMMAND, EXIT_OWN_FAILURE, Invocation, watch};
+use super::{COMMAND_NUMBER, EXIT_OWN_FAILURE, Invocation, watch};
 
 /// Runs the command of `member`, which the ledger has admitted.
 pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
@@ -29,7 +29,7 @@ pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
             inherited::release_descriptors();
             let status = relay(&signals, &channel, watcher).unwrap_or_else(|| {
                 table::kill_all_but_daemons(None);
-                member.remove(COMMAND);
+                member.remove(COMMAND_NUMBER);
                 ExitStatus::Signal(SIGKILL)
             });
             reaper::wait_for(watcher);
@@ -41,7 +41,7 @@ pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
             ending::end_with(status)
         }
         Err(error) => {
-            member.remove(COMMAND);
+            member.remove(COMMAND_NUMBER);
             say(format_args!("cannot start: {error}"));
             ExitCode::from(EXIT_OWN_FAILURE)
         }

@@ -183,12 +183,12 @@ pub(super) fn uninstall(args: &UninstallArgs) -> VerbResult {
 /// Finds the real program for the shim of `tool`: the next match in `PATH`. That program may be a
 /// wrapper that calls the shim again, if the shim's directory is still in its `PATH`. A tool may
 /// also just restart itself, so a script is tried twice before the next match is chosen.
-pub(super) fn find_tool(tool: &OsStr, repeats: &Repeats) -> Option<PathBuf> {
+pub(super) fn find_tool(tool: &OsStr, self_calls: &SelfCalls) -> Option<PathBuf> {
     let mut found = in_path(tool).map(|path| (is_shim(&path), path));
     let before: Vec<_> = found.by_ref().take_while(|(is_shim, _)| !is_shim).collect();
     let mut others = found.chain(before).filter_map(|(is_shim, path)| (!is_shim).then_some(path));
     let mut chosen = others.next()?;
-    for next in others.take(repeats.count / 2) {
+    for next in others.take(self_calls.count / 2) {
         if head_of(&chosen).starts_with(b"#!") {
             chosen = next;
         }
@@ -290,13 +290,13 @@ fn is_compiler(tool: &str) -> bool {
 /// How often the same command has already called `share` again: in this process, or for a shim also
 /// in its ancestors. It detects endless loops.
 #[derive(Debug)]
-pub(super) struct Repeats {
+pub(super) struct SelfCalls {
     /// A hash of the process ID, the directory and the words.
     key: u64,
     pub(super) count: usize,
 }
 
-impl Repeats {
+impl SelfCalls {
     const VARIABLE: &str = "TRIPOD_SHARE_REPEATS";
     /// After this many repeated calls, the command is refused, because it seems to call itself for
     /// ever.

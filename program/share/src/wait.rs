@@ -6,7 +6,7 @@ use tripod_machine::ledger::reason::WaitExplanation;
 use tripod_machine::ledger::{self, Member};
 use tripod_machine::rules::{Entry, LedgerView, WaitCause};
 
-use super::COMMAND;
+use super::COMMAND_NUMBER;
 use super::estimate::SizeSource;
 use super::notice::Notices;
 
@@ -79,7 +79,7 @@ pub(super) fn until_admitted(
     need: SizeSource,
     base_bytes: Option<u64>,
     notices: &mut Notices,
-    patience: &mut WaitAllowance,
+    wait_allowance: &mut WaitAllowance,
 ) -> Result<(), NotAdmitted> {
     let failure = loop {
         let ledger = match member.turn() {
@@ -89,9 +89,9 @@ pub(super) fn until_admitted(
                 break NotAdmitted::LedgerUnusable;
             }
         };
-        let waits = !member.entry(COMMAND).is_some_and(Entry::is_holder);
-        let Some(left) = patience.count(waits, Instant::now()) else { return Ok(()) };
-        if let Some((entry, bytes)) = member.entry_mut(COMMAND).zip(base_bytes)
+        let waits = !member.entry(COMMAND_NUMBER).is_some_and(Entry::is_holder);
+        let Some(left) = wait_allowance.count(waits, Instant::now()) else { return Ok(()) };
+        if let Some((entry, bytes)) = member.entry_mut(COMMAND_NUMBER).zip(base_bytes)
             && bytes < entry.need_bytes
             && waits_for_memory(&ledger, entry)
         {
@@ -99,7 +99,7 @@ pub(super) fn until_admitted(
             continue;
         }
         if let Some(entry) =
-            member.entry_mut(COMMAND).filter(|it| need.should_drop_reservation(&ledger, it))
+            member.entry_mut(COMMAND_NUMBER).filter(|it| need.should_drop_reservation(&ledger, it))
         {
             entry.need_bytes = 0;
             entry.is_guess = true;
@@ -110,21 +110,21 @@ pub(super) fn until_admitted(
             if reason.as_ref().is_some_and(|reason| reason.obstacle == WaitCause::Processors) {
                 // Do not give up only for lack of processors: start anyway, since the command then
                 // merely runs more slowly.
-                member.entry_mut(COMMAND).expect("it waits").load = 0;
+                member.entry_mut(COMMAND_NUMBER).expect("it waits").load = 0;
                 continue;
             }
-            notices.gave_up(member.viewer(), reason.as_ref(), patience.waited());
+            notices.gave_up(member.viewer(), reason.as_ref(), wait_allowance.waited());
             break NotAdmitted::GaveUp;
         }
-        if member.entry(COMMAND).is_some_and(|entry| ledger::is_deadlocked(&ledger, entry)) {
+        if member.entry(COMMAND_NUMBER).is_some_and(|entry| ledger::is_deadlocked(&ledger, entry)) {
             let reason = WaitExplanation::of_member(&ledger, member.id());
-            notices.deadlocked(member.viewer(), reason.as_ref(), patience.waited());
+            notices.deadlocked(member.viewer(), reason.as_ref(), wait_allowance.waited());
             break NotAdmitted::GaveUp;
         }
         report_reason(member, &ledger, notices);
         member.wait(ledger, left);
     };
-    member.remove(COMMAND);
+    member.remove(COMMAND_NUMBER);
     Err(failure)
 }
 

@@ -28,7 +28,7 @@ use super::estimate::RunUsage;
 use super::group_signals::GroupSignals;
 use super::jobs::{self, Jobs};
 use super::started::StartedCommand;
-use super::{COMMAND, Invocation, cannot_start, jobserver};
+use super::{COMMAND_NUMBER, Invocation, cannot_start, jobserver};
 use turn::TURN_EVERY_MIN;
 
 mod lookout;
@@ -125,8 +125,8 @@ impl Watcher {
         let (jobserver, mut variables) =
             jobserver::share_processors(&mut self.member, &mut words, self.invocation.jobs);
         let entry = *self.entry();
-        variables.extend(self.member.variables(COMMAND));
-        variables.extend(self.invocation.surroundings.variables());
+        variables.extend(self.member.variables(COMMAND_NUMBER));
+        variables.extend(self.invocation.environment.variables());
         // Signals that came before the start have not reached the command.
         self.receive_signals();
         self.group_signals = GroupSignals::default();
@@ -135,7 +135,7 @@ impl Watcher {
         let group = self.groups.as_ref().and_then(|groups| groups.take(dies_whole).ok());
         let call = ProgramStart {
             words: &words,
-            name: self.invocation.surroundings.name.as_deref(),
+            name: self.invocation.environment.name.as_deref(),
             variables,
         };
         let niceness = processors::niceness(entry.priority);
@@ -150,7 +150,7 @@ impl Watcher {
             SingleCommand::new(&entry, self.killed_bytes),
             Jobs::new(
                 self.invocation.estimate.job_peaks(),
-                self.invocation.estimate.overflows || self.invocation.pauses_early,
+                self.invocation.estimate.jobs_exceed_memory || self.invocation.pauses_early,
             ),
             group,
             jobserver,
@@ -159,8 +159,9 @@ impl Watcher {
             supervisor::detach_stdio();
             inherited::release_descriptors();
         }
-        let may_burst =
-            self.invocation.may_slow && entry.budget_bytes > 0 && jobs::is_build_tool(&words[0]);
+        let may_burst = self.invocation.may_pause_jobs
+            && entry.budget_bytes > 0
+            && jobs::is_build_tool(&words[0]);
         let time =
             if may_burst { slowing::time_for_burst(entry.budget_bytes) } else { Duration::MAX };
         self.turn_due = Instant::now() + time.min(TURN_EVERY_MIN);
@@ -319,17 +320,17 @@ impl Watcher {
             if !matches!(status, ExitStatus::Signal(_)) {
                 self.invocation.notices.check_budget(&entry, peak_bytes);
             }
-            self.member.remove(COMMAND);
+            self.member.remove(COMMAND_NUMBER);
             let processor_time = started.tree.final_processor_time();
             started
                 .jobs
                 .finish(started.signalled.is_none() && matches!(status, ExitStatus::Code(_)));
             let summary = &started.jobs.summary;
             let base_bytes = summary.base_bytes().map_or(peak_bytes, |bytes| bytes.min(peak_bytes));
-            let overflows = ((started.was_runaway || started.has_lost_job)
+            let jobs_exceed_memory = ((started.was_runaway || started.has_lost_job)
                 && summary.was_crowded(peak_bytes))
-                || (self.invocation.estimate.overflows && summary.has_paused_late);
-            let used = RunUsage { ran, peak_bytes, base_bytes, overflows, processor_time };
+                || (self.invocation.estimate.jobs_exceed_memory && summary.has_paused_late);
+            let used = RunUsage { ran, peak_bytes, base_bytes, jobs_exceed_memory, processor_time };
             self.invocation.notices.slowed(summary);
             if matches!(status, ExitStatus::Code(1..))
                 && started.signalled.is_none()
@@ -340,7 +341,7 @@ impl Watcher {
             self.invocation.record_end(status, started.signalled.is_some(), used);
             self.invocation.notices.ended(status, ran, peak_bytes);
         } else {
-            self.member.remove(COMMAND);
+            self.member.remove(COMMAND_NUMBER);
             self.invocation.notices.clear();
         }
         while self.is_proxy_stopped {
@@ -358,6 +359,6 @@ impl Watcher {
     }
 
     fn entry(&self) -> &Entry {
-        self.member.entry(COMMAND).expect("the command has an entry until it ends")
+        self.member.entry(COMMAND_NUMBER).expect("the command has an entry until it ends")
     }
 }

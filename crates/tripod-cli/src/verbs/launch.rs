@@ -348,7 +348,7 @@ fn log_failure(error: RunLogDirError) -> Failure {
         RunLogDirError::OtherFile { .. } | RunLogDirError::Enclosing { .. } => {
             "choose another directory with --log"
         }
-        RunLogDirError::OtherWork { .. } => "repeat it was, or choose a new --log directory",
+        RunLogDirError::OtherWork { .. } => "repeat it as it was, or choose a new --log directory",
         RunLogDirError::Newer { .. } => "use a newer tripod",
         RunLogDirError::OtherCommand { own: None, .. } => return Failure::usage(error),
         RunLogDirError::OtherCommand { own: Some(log), .. } => {

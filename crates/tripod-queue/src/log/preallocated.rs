@@ -20,7 +20,7 @@ const READY_MAX: usize = 4;
 
 /// The number of bytes zeroed between two syncs of a new file. It bounds the data that a sync of
 /// the log may have to wait for.
-const ZEROED_BYTES: usize = 1 << 20;
+const ZERO_CHUNK_BYTES: usize = 1 << 20;
 
 /// Prepares files, and holds the finished ones.
 #[derive(Debug)]
@@ -98,7 +98,7 @@ impl PreallocatedFiles {
         let number = self.take_number();
         let thread = thread::Builder::new().name("log-spare".into());
         // If the thread cannot be created, the file is created when it is needed.
-        self.preparing = thread.spawn(move || maker.make_ordinary(number)).ok();
+        self.preparing = thread.spawn(move || maker.make_regular(number)).ok();
     }
 
     /// Whether a spare file is ready or is expected soon. If none is ready, this also tries again
@@ -127,7 +127,7 @@ impl PreallocatedFiles {
 
     /// Creates a smaller file, for a disk that has no room for a regular segment. The file takes
     /// half of the free space, but at most half a segment. Fails if that size is less than `bytes`.
-    pub(super) fn take_rest(&mut self, bytes: u64) -> io::Result<PathBuf> {
+    pub(super) fn take_smaller(&mut self, bytes: u64) -> io::Result<PathBuf> {
         let half_bytes = self.maker.free_bytes().unwrap_or(0).min(self.maker.segment_bytes) / 2;
         if half_bytes < bytes {
             return Err(io::ErrorKind::StorageFull.into());
@@ -152,7 +152,7 @@ impl PreallocatedFiles {
             // because there is free space again.
             _ => {
                 let number = self.take_number();
-                self.maker.make_ordinary(number)
+                self.maker.make_regular(number)
             }
         }
     }
@@ -190,7 +190,7 @@ impl Drop for PreallocatedFiles {
 }
 
 impl Maker {
-    fn make_ordinary(&self, number: u64) -> io::Result<PathBuf> {
+    fn make_regular(&self, number: u64) -> io::Result<PathBuf> {
         self.check_room(self.segment_bytes)?;
         self.make(number, self.segment_bytes, true)
     }
@@ -229,13 +229,13 @@ impl Maker {
         if !is_zeroed {
             return Ok(());
         }
-        let zeros = vec![0; ZEROED_BYTES];
+        let zeros = vec![0; ZERO_CHUNK_BYTES];
         let mut offset = 0;
         while offset < bytes {
             if self.is_cancelled.load(Ordering::SeqCst) {
                 return Err(io::ErrorKind::Interrupted.into());
             }
-            let part = (bytes - offset).min(ZEROED_BYTES as u64);
+            let part = (bytes - offset).min(ZERO_CHUNK_BYTES as u64);
             file.write_at(&zeros[..part as usize], offset)?;
             file.sync_data()?;
             offset += part;

@@ -162,7 +162,7 @@ impl SegmentLog {
         let file_bytes = RECORDS_START + bytes as u64;
         let is_forced = self.active.is_none() || header.key.epoch != self.epoch;
         let taken = match self.preallocated.take(file_bytes) {
-            Err(error) if is_full(&error) && is_forced => self.take_rest(file_bytes),
+            Err(error) if is_full(&error) && is_forced => self.take_smaller(file_bytes),
             taken => taken,
         };
         let spare = match taken {
@@ -185,7 +185,7 @@ impl SegmentLog {
 
     /// Creates a smaller file on a full disk, when the log must start a new segment although the
     /// last one is not full. The unused end of the last segment is freed first.
-    fn take_rest(&mut self, bytes: u64) -> io::Result<PathBuf> {
+    fn take_smaller(&mut self, bytes: u64) -> io::Result<PathBuf> {
         if let Some(last) = self.segments.last_mut() {
             // Keep room for the end mark.
             let used_bytes = last.end + HEADER_BYTES as u64;
@@ -195,7 +195,7 @@ impl SegmentLog {
                 last.file_bytes = used_bytes;
             }
         }
-        self.preallocated.take_rest(bytes)
+        self.preallocated.take_smaller(bytes)
     }
 
     /// Measures what the disk has room for. If space is tight, removes all spare segments but one.

@@ -93,7 +93,7 @@ fn an_unknown_command_that_has_written_files_keeps_its_claim_through_a_rest() {
 fn a_sleeping_command_becomes_idle_and_then_lasting_but_a_starved_one_works() {
     use EndOutlook::{Idle, Lasting, Working};
     let after = |is_busy, usual| {
-        [10, 11, 121, 601].map(|seconds| history(&vec![50; seconds], is_busy).activity(usual))
+        [10, 11, 121, 601].map(|seconds| history(&vec![50; seconds], is_busy).end_outlook(usual))
     };
     assert_eq!(after(false, None), [Working, Idle, Lasting, Lasting]);
     assert_eq!(after(true, None), [Working, Working, Working, Idle]);

@@ -54,14 +54,14 @@ pub struct UsageHistory {
     pub(crate) last: Observation,
     pub(crate) peak_bytes: u64,
     /// The command's run time when it last grew notably beyond its earlier peak.
-    grew_until: Duration,
-    /// The peak that the command reached at `grew_until`.
+    last_grew_at: Duration,
+    /// The peak that the command reached at `last_grew_at`.
     grown_to_bytes: u64,
     /// The command's size when it was last allowed to keep growing, or less if it has shrunk since.
     granted_bytes: u64,
     /// How long the command has been idle since it last grew. Time spent working is subtracted
     /// [`tuning::WORKING_PARTS`] times over.
-    rested: Duration,
+    idle_time: Duration,
 }
 
 impl UsageHistory {
@@ -69,17 +69,17 @@ impl UsageHistory {
         let elapsed = new.ran.saturating_sub(self.last.ran).min(tuning::GAP_MAX);
         let computed = new.processor_time.saturating_sub(self.last.processor_time);
         let worked = if new.is_busy && self.last.is_busy { elapsed } else { computed };
-        self.rested = (self.rested + elapsed).saturating_sub(worked * tuning::WORKING_PARTS);
-        self.rested = self.rested.min(tuning::LASTING_AFTER);
+        self.idle_time = (self.idle_time + elapsed).saturating_sub(worked * tuning::WORKING_PARTS);
+        self.idle_time = self.idle_time.min(tuning::LASTING_AFTER);
         self.peak_bytes = self.peak_bytes.max(new.used_bytes);
         self.granted_bytes = self.granted_bytes.min(new.used_bytes);
         if self.peak_bytes > tuning::grown_from(self.grown_to_bytes) {
             self.grown_to_bytes = self.peak_bytes;
-            self.grew_until = new.ran;
+            self.last_grew_at = new.ran;
         }
         self.last = new;
         if self.is_growing() {
-            self.rested = Duration::ZERO;
+            self.idle_time = Duration::ZERO;
         }
     }
 
@@ -99,12 +99,12 @@ impl UsageHistory {
     /// Whether the command has grown in the last second, or in the later three quarters of its
     /// life.
     pub(crate) fn has_grown_lately(&self) -> bool {
-        self.last.ran < 4 * self.grew_until + tuning::RESTED_AFTER
+        self.last.ran < 4 * self.last_grew_at + tuning::RESTED_AFTER
     }
 
     /// Whether the command seems to have reached its peak.
     pub(crate) fn has_settled(&self) -> bool {
-        self.last.ran > tuning::settled_at(self.grew_until)
+        self.last.ran > tuning::settled_at(self.last_grew_at)
     }
 
     /// Whether the command has probably reached its final size: it has settled, and has also slept
@@ -113,27 +113,27 @@ impl UsageHistory {
     /// Always false for a command that has written files. A wrong guess could get the command
     /// killed, and its rerun might write those files twice.
     pub(crate) fn has_reached_size(&self) -> bool {
-        let has_long_settled = self.last.ran > self.grew_until + tuning::IDLE_AFTER;
+        let has_long_settled = self.last.ran > self.last_grew_at + tuning::IDLE_AFTER;
         !self.last.has_written_files
             && self.has_settled()
-            && (has_long_settled || self.rested >= tuning::RESTED_AFTER)
+            && (has_long_settled || self.idle_time >= tuning::RESTED_AFTER)
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.rested >= tuning::IDLE_AFTER
+        self.idle_time >= tuning::IDLE_AFTER
     }
 
     /// Classifies the command as working, idle or lasting. `usual` is the normal duration of
     /// commands of its kind.
-    pub(crate) fn activity(&self, usual: Option<Duration>) -> EndOutlook {
+    pub(crate) fn end_outlook(&self, usual: Option<Duration>) -> EndOutlook {
         let ran = self.last.ran;
         if self.last.waits_for_lock {
             EndOutlook::Lasting
         } else if usual.is_some_and(|usual| ran / tuning::OVERDUE_FACTOR < usual) {
             EndOutlook::Working
-        } else if self.rested >= tuning::LASTING_AFTER {
+        } else if self.idle_time >= tuning::LASTING_AFTER {
             EndOutlook::Lasting
-        } else if self.is_idle() || ran >= self.grew_until + tuning::CLAIM_LASTS {
+        } else if self.is_idle() || ran >= self.last_grew_at + tuning::CLAIM_LASTS {
             EndOutlook::Idle
         } else {
             EndOutlook::Working

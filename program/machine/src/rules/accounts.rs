@@ -172,8 +172,8 @@ impl Account {
         self.history.has_settled()
     }
 
-    pub fn activity(&self) -> EndOutlook {
-        self.history.activity(self.request.usual_duration)
+    pub fn end_outlook(&self) -> EndOutlook {
+        self.history.end_outlook(self.request.usual_duration)
     }
 
     fn command(&self) -> CommandFacts {
@@ -190,7 +190,7 @@ impl Account {
                 && self.stage != AccountStage::Resting,
             is_growing: self.history.is_growing() && self.stage != AccountStage::Ending,
             activity: match self.stage {
-                AccountStage::Running if !is_service => self.activity(),
+                AccountStage::Running if !is_service => self.end_outlook(),
                 AccountStage::Ending => EndOutlook::Ending,
                 _ => EndOutlook::Lasting,
             },

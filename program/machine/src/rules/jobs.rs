@@ -147,7 +147,7 @@ impl JobAccounts {
     pub fn is_idle(&self, number: u64) -> bool {
         let job = &self[number];
         !job.is_paused
-            && (job.stands_still || self.accounts[number].activity() != EndOutlook::Working)
+            && (job.stands_still || self.accounts[number].end_outlook() != EndOutlook::Working)
     }
 
     /// The least memory that lets a running job end, if the same jobs have run before; otherwise 0.
@@ -331,7 +331,7 @@ impl JobAccounts {
             };
             // An idle job may be waiting for a paused one. So others keep waiting for it only to
             // avoid a kill.
-            account.request.is_service = match account.activity() {
+            account.request.is_service = match account.end_outlook() {
                 EndOutlook::Working if job.stands_still => holds_another || !job.is_of_build,
                 // Such a job may also poll or spin while it waits, so it keeps its room only while
                 // it grows.

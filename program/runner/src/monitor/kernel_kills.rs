@@ -189,7 +189,7 @@ fn largest_processes(commands: &[MonitoredCommand]) -> Vec<(i32, u64, u64)> {
     all
 }
 
-/// Says for each suspect, given by its kill_status and its last known size, whether it counts as a
+/// Says for each suspect, given by its status and its last known size, whether it counts as a
 /// victim of the `kills`.
 fn victims(kills: u64, suspects: &[(KillStatus, u64)]) -> Vec<bool> {
     let others = || suspects.iter().filter(|(kill_status, _)| *kill_status != KillStatus::Killed);

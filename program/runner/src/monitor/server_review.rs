@@ -201,7 +201,7 @@ impl Commands {
             match account.stage {
                 AccountStage::Waiting | AccountStage::Admitted => any_waits = true,
                 AccountStage::Running if !(has_owner_ended && number == server.owner_number) => {
-                    let works = account.activity() != EndOutlook::Lasting;
+                    let works = account.end_outlook() != EndOutlook::Lasting;
                     any_runs = true;
                     any_works |= works;
                     peers += usize::from(works && account.request.features.kind == server.kind);

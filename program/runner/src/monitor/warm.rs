@@ -89,7 +89,7 @@ impl Commands {
                 && it.paused_for().is_none()
                 && !it.tree.has_busy_process()
                 && self.accounts[it.entry.number].stage == AccountStage::Running
-                && self.accounts[it.entry.number].activity() != EndOutlook::Working
+                && self.accounts[it.entry.number].end_outlook() != EndOutlook::Working
         };
         let matters = self.has_paused() || self.all.iter().any(|it| it.waits_at_server);
         if !matters || self.servers_compared.is_some_and(|last| now < last + COMPARE_SERVERS_EVERY)

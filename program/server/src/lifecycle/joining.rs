@@ -20,7 +20,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// A member's directory has a file that marks it as a member's. If that mark is lost or damaged,
 /// this function restores the mark when the options ask for a member (an invitation, peers or
 /// [`Requirement::Member`]), and otherwise refuses the directory.
-pub(super) fn check_directory(options: &ServerOptions) -> Result<(), ServeError> {
+pub(super) fn check_directory_and_restore_mark(options: &ServerOptions) -> Result<(), ServeError> {
     let ServerOptions { directory, require, member, .. } = options;
     match (Standing::of(directory), *require) {
         (Standing::Member, _) | (Standing::Single, Some(Requirement::Data)) => Ok(()),

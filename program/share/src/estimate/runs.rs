@@ -60,7 +60,7 @@ pub(super) struct LearnedRun {
     /// The peak outside of the jobs that can wait.
     pub(super) base_bytes: u64,
     /// Whether the run was killed for memory, or would have been without pauses of its jobs.
-    pub(super) overflows: bool,
+    pub(super) jobs_exceed_memory: bool,
     /// The processor time of the run; zero if it was not measured.
     pub(super) processor_time: Duration,
 }
@@ -142,9 +142,9 @@ fn encode(runs: &[LearnedRun]) -> Vec<u8> {
             whole_ms(run.processor_time),
         ];
         bytes.extend(fields.into_iter().flat_map(u64::to_le_bytes));
-        if run.base_bytes != run.peak_bytes || run.overflows {
+        if run.base_bytes != run.peak_bytes || run.jobs_exceed_memory {
             let note: [u64; FIELDS] =
-                [0, 0, 0, 0, NOTE, 0, 0, run.base_bytes, run.overflows.into()];
+                [0, 0, 0, 0, NOTE, 0, 0, run.base_bytes, run.jobs_exceed_memory.into()];
             bytes.extend(note.into_iter().flat_map(u64::to_le_bytes));
         }
     }
@@ -167,15 +167,15 @@ fn decode(bytes: &[u8]) -> Option<Vec<LearnedRun>> {
             ran: Duration::from_millis(ran_ms),
             peak_bytes,
             base_bytes: peak_bytes,
-            overflows: false,
+            jobs_exceed_memory: false,
             processor_time: Duration::from_millis(processor_ms),
         })
     };
     let mut runs: Vec<LearnedRun> = Vec::new();
     for fields in records.as_chunks().0.as_chunks::<FIELDS>().0 {
         match (fields.map(u64::from_le_bytes), runs.last_mut()) {
-            ([.., NOTE, _, _, base_bytes, overflows], Some(last)) => {
-                (last.base_bytes, last.overflows) = (base_bytes, overflows == 1);
+            ([.., NOTE, _, _, base_bytes, jobs_exceed_memory], Some(last)) => {
+                (last.base_bytes, last.jobs_exceed_memory) = (base_bytes, jobs_exceed_memory == 1);
             }
             _ => runs.extend(run(fields)),
         }
@@ -194,7 +194,7 @@ mod tests {
         ran: Duration::from_millis(7),
         peak_bytes: 8,
         base_bytes: 8,
-        overflows: false,
+        jobs_exceed_memory: false,
         processor_time: Duration::from_millis(9),
     };
 
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_note_follows_its_run_as_a_record_that_older_releases_skip() {
-        let runs = [LearnedRun { base_bytes: 5, overflows: true, ..RUN }, RUN];
+        let runs = [LearnedRun { base_bytes: 5, jobs_exceed_memory: true, ..RUN }, RUN];
         let bytes = encode(&runs);
         assert_eq!(bytes[..80], encode(&[RUN])[..80]);
         assert_eq!(bytes[80..152], [0_u64, 0, 0, 0, 3, 0, 0, 5, 1].map(u64::to_le_bytes).concat());

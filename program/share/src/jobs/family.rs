@@ -260,7 +260,7 @@ impl ProcessFamily {
 
     /// The parents that would notice if the processes `pids` were stopped, and those that would
     /// notice in turn. A stopped parent no longer shows how it waits, so the `earlier`
-    /// watching_parents count without a look.
+    /// ones count without a look.
     pub(super) fn watching_parents(
         &self,
         pids: &BTreeSet<i32>,

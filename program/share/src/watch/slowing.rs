@@ -29,7 +29,7 @@ impl Watcher {
             self.lookout.watch_ends(&[]);
             return;
         };
-        if self.invocation.may_slow && !started.is_ending() && !started.is_interactive() {
+        if self.invocation.may_pause_jobs && !started.is_ending() && !started.is_interactive() {
             let viewer = self.member.viewer();
             let swap_bytes = if ledger.is_short() { viewer.memory().free_swap_bytes() } else { 0 };
             let is_budget_given = viewer.settings().budget_bytes.is_some();

@@ -15,7 +15,7 @@ use tripod_text::units::whole_ms;
 
 use super::Watcher;
 use crate::started::StartedCommand;
-use crate::{COMMAND, EXIT_WAIT_TIMED_OUT, Invocation};
+use crate::{COMMAND_NUMBER, EXIT_WAIT_TIMED_OUT, Invocation};
 
 /// The time between two turns: shorter for a command that grows while the budget has little room.
 pub(super) const TURN_EVERY_MIN: Duration = Duration::from_millis(10);
@@ -75,9 +75,10 @@ impl Watcher {
         }
         if let Ok(used_bytes) = measured {
             started.observe_jobs(used_bytes);
-            self.member.observe(COMMAND, used_bytes, Some(started.tree.wanted_time()));
+            self.member.observe(COMMAND_NUMBER, used_bytes, Some(started.tree.wanted_time()));
         }
-        let entry = self.member.entry_mut(COMMAND).expect("the command has an entry until it ends");
+        let entry =
+            self.member.entry_mut(COMMAND_NUMBER).expect("the command has an entry until it ends");
         entry.may_pause = self.invocation.entry.may_pause
             && !started.is_ending()
             && !started.is_interactive()
@@ -134,7 +135,8 @@ impl Watcher {
         }
         self.invocation.notices.is_build = started.jobs.summary.budget_bytes.is_some();
         self.invocation.notices.check_budget(&entry, entry.used_bytes);
-        let own = self.member.entry_mut(COMMAND).expect("the command has an entry until it ends");
+        let own =
+            self.member.entry_mut(COMMAND_NUMBER).expect("the command has an entry until it ends");
         if own.need_bytes == 0 && own.used_bytes > ledger.allowance_bytes(own) {
             // The command has started without its reservation, but turns out to need real memory.
             // Ask for the reservation after all.
@@ -219,8 +221,8 @@ impl Watcher {
     fn enforce_max_wait(&mut self, ledger: Option<&LedgerView>) -> Option<ExitStatus> {
         let is_paused =
             |started: &StartedCommand| started.is_paused() && started.suspended.is_none();
-        let Invocation { patience, notices, entry, .. } = &mut self.invocation;
-        patience
+        let Invocation { wait_allowance, notices, entry, .. } = &mut self.invocation;
+        wait_allowance
             .count(self.started.as_ref().is_none_or(is_paused), Instant::now())
             .filter(Duration::is_zero)?;
         if self.started.is_some() {
@@ -228,7 +230,7 @@ impl Watcher {
             return None;
         }
         let reason = ledger.and_then(|ledger| WaitExplanation::of_member(ledger, self.member.id()));
-        notices.gave_up(self.member.viewer(), reason.as_ref(), patience.waited());
+        notices.gave_up(self.member.viewer(), reason.as_ref(), wait_allowance.waited());
         Some(ExitStatus::Code(EXIT_WAIT_TIMED_OUT))
     }
 

@@ -32,7 +32,7 @@ impl Lower {
         if let Some(function) = RangeFunction::named(name) {
             return self.over_time(call, function);
         }
-        if let Some(function) = map_function(name) {
+        if let Some(function) = elementwise_function(name) {
             return Ok(Vector::Map { function, of: self.vector_argument(call, 0)? });
         }
         if let Some(part) = date_part(name) {
@@ -40,7 +40,7 @@ impl Lower {
             let of = given.then(|| self.vector_argument(call, 0)).transpose()?;
             return Ok(Vector::Date { part, of });
         }
-        let of = |place| self.vector_argument(call, place);
+        let of = |index| self.vector_argument(call, index);
         Ok(match name {
             "vector" => Vector::Of(Box::new(self.scalar_argument(call, 0)?)),
             "timestamp" => Vector::Timestamp(of(0)?),
@@ -64,9 +64,9 @@ impl Lower {
     }
 
     fn over_time(self, call: &Call, function: RangeFunction) -> Result<Vector, QueryError> {
-        let place = usize::from(function == RangeFunction::Quantile);
-        let range = self.range(argument(call, place)?)?;
-        let others = (0..call.args.len()).filter(|other| *other != place);
+        let index = usize::from(function == RangeFunction::Quantile);
+        let range = self.range(argument(call, index)?)?;
+        let others = (0..call.args.len()).filter(|other| *other != index);
         let scalars = others.map(|other| self.scalar_argument(call, other));
         Ok(Vector::OverTime { function, range, scalars: scalars.collect::<Result<_, _>>()? })
     }
@@ -79,7 +79,7 @@ impl Lower {
             _ => (Some(1), Some(2)),
         };
         let bound =
-            |place: Option<usize>| place.map(|place| self.scalar_argument(call, place)).transpose();
+            |index: Option<usize>| index.map(|index| self.scalar_argument(call, index)).transpose();
         Ok(Vector::Clamp { of, least: bound(least)?, greatest: bound(greatest)? })
     }
 
@@ -101,18 +101,18 @@ impl Lower {
         Ok(Vector::AbsentOverTime { range, labels })
     }
 
-    fn vector_argument(self, call: &Call, place: usize) -> Result<Box<Vector>, QueryError> {
-        self.vector(argument(call, place)?).map(Box::new)
+    fn vector_argument(self, call: &Call, index: usize) -> Result<Box<Vector>, QueryError> {
+        self.vector(argument(call, index)?).map(Box::new)
     }
 
-    fn scalar_argument(self, call: &Call, place: usize) -> Result<Scalar, QueryError> {
-        self.scalar(argument(call, place)?)
+    fn scalar_argument(self, call: &Call, index: usize) -> Result<Scalar, QueryError> {
+        self.scalar(argument(call, index)?)
     }
 }
 
-fn argument(call: &Call, place: usize) -> Result<&Expr, QueryError> {
+fn argument(call: &Call, index: usize) -> Result<&Expr, QueryError> {
     let missing = || QueryError::parse(format!("{} lacks an argument", call.func.name));
-    call.args.args.get(place).map(|expr| &**expr).ok_or_else(missing)
+    call.args.args.get(index).map(|expr| &**expr).ok_or_else(missing)
 }
 
 fn unknown(name: &str) -> QueryError {
@@ -134,7 +134,7 @@ fn expected_labels(selector: &Selector) -> Labels {
     Labels::new(labels)
 }
 
-fn map_function(name: &str) -> Option<fn(f64) -> f64> {
+fn elementwise_function(name: &str) -> Option<fn(f64) -> f64> {
     Some(match name {
         "abs" => f64::abs,
         "ceil" => f64::ceil,
@@ -189,7 +189,7 @@ fn label_replace(call: &Call) -> Result<LabelReplace, QueryError> {
 }
 
 fn label_join(call: &Call) -> Result<LabelJoin, QueryError> {
-    let from = (3..call.args.len()).map(|place| text(argument(call, place)?));
+    let from = (3..call.args.len()).map(|index| text(argument(call, index)?));
     Ok(LabelJoin {
         to: text(argument(call, 1)?)?,
         separator: text(argument(call, 2)?)?,
