@@ -42,7 +42,10 @@ const BESIDE_TEST: [Step; 4] = [
     step("clippy", "cargo clippy --workspace --all-targets --all-features --locked -- -D warnings"),
     // In the workspace, the program turns on features of the crates below the three parts. A user's
     // program does not.
-    step("parts-alone", "cargo clippy --package=tripod-scheduler --locked -- -D warnings"),
+    step(
+        "parts-alone",
+        "cargo clippy --package=tripod-scheduler --release --locked -- -D warnings",
+    ),
     // The tests leave time on the processors, and the step `real-crates` then finds its programs
     // built.
     step("real-crates-build", "xtask/verify/real_crates/compare.py --quick --build-only"),

@@ -29,7 +29,8 @@ pub(crate) const GUESS_HALF_LIFE: Duration = Duration::from_millis(500);
 
 /// A command that has exceeded its claim is assumed to end up exceeding it by this many times as
 /// much. With a lower factor, commands that grow together fill the budget before the oldest is
-/// done.
+/// done. A command or job of unknown size begins with a claim of 0, so it claims this multiple of
+/// its peak.
 pub(crate) const SURPRISE_FACTOR: u64 = 8;
 
 /// The most that a command claims on a guess: three quarters of the budget while it may still grow.
@@ -117,8 +118,9 @@ pub const NEGLIGIBLE_BYTES: u64 = 16 * MIB;
 
 // The jobs of a build
 
-/// The most that a job claims on a guess: half of the machine's memory, which is 5/9 of the budget.
-pub(crate) fn guessed_job_claim_bytes(budget_bytes: u64) -> u64 {
+/// The most to which [`job_claim_bytes`] raises a claim: half of the machine's memory, which is 5/9
+/// of the budget.
+pub(crate) fn raised_job_claim_bytes_max(budget_bytes: u64) -> u64 {
     budget_bytes / 9 * 5
 }
 
@@ -126,7 +128,10 @@ pub(crate) fn guessed_job_claim_bytes(budget_bytes: u64) -> u64 {
 /// and the small files of a project say little about its large ones. So a job may be `factor` times
 /// as large.
 pub(crate) fn job_claim_bytes(claim_bytes: u64, factor: u64, budget_bytes: u64) -> u64 {
-    claim_bytes.saturating_mul(factor).min(guessed_job_claim_bytes(budget_bytes)).max(claim_bytes)
+    claim_bytes
+        .saturating_mul(factor)
+        .min(raised_job_claim_bytes_max(budget_bytes))
+        .max(claim_bytes)
 }
 
 /// How many times as much a job may need as in the last build. The job grows when a header file

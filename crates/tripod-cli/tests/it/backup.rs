@@ -10,16 +10,16 @@ use crate::harness::{TestDir, assert_session, stdout, transcript_with};
 use crate::seal::shell;
 
 #[track_caller]
-fn sh(bench: &TestDir, line: &str) -> String {
-    let output = shell(bench, &format!("set -e; export TRIPOD_URL=unix:socket; {line}"));
+fn sh(dir: &TestDir, line: &str) -> String {
+    let output = shell(dir, &format!("set -e; export TRIPOD_URL=unix:socket; {line}"));
     assert!(output.status.success(), "{line}: {output:?}");
     stdout(&output).trim().to_owned()
 }
 
-fn terminal(bench: &TestDir) -> impl Fn(&str) -> String {
+fn terminal(dir: &TestDir) -> impl Fn(&str) -> String {
     |line| {
         transcript_with(
-            &shell(bench, &format!("export TRIPOD_URL=unix:socket; {line}")),
+            &shell(dir, &format!("export TRIPOD_URL=unix:socket; {line}")),
             &[(r"byte \d+", "byte [N]")],
         )
     }
@@ -31,10 +31,10 @@ const STATE: &str = "tripod show --json 1; tripod schedules --json; tripod token
 
 #[test]
 fn a_backup_under_load_has_all_that_was_acknowledged() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     assert_eq!(server.get("/v1/backup").status, 403);
-    sh(&bench, "tripod queues --add mail; tripod pause mail; tripod add --wait -- true
+    sh(&dir, "tripod queues --add mail; tripod pause mail; tripod add --wait -- true
         tripod add --schedule s --cron '0 0 29 2 *' --json-payload 1; tripod token add tasks ci --role read");
     let acknowledged = AtomicU64::new(0);
     let is_over = AtomicBool::new(false);
@@ -46,20 +46,20 @@ fn a_backup_under_load_has_all_that_was_acknowledged() {
     let (state, before) = std::thread::scope(|scope| {
         scope
             .spawn(|| (0..200).take_while(|_| !is_over.load(Ordering::SeqCst)).for_each(|_| add()));
-        let known = (sh(&bench, STATE), acknowledged.load(Ordering::SeqCst));
-        sh(&bench, "echo old > running; chmod 644 running; tripod data backup running");
+        let known = (sh(&dir, STATE), acknowledged.load(Ordering::SeqCst));
+        sh(&dir, "echo old > running; chmod 644 running; tripod data backup running");
         is_over.store(true, Ordering::SeqCst);
         known
     });
-    assert_eq!(bench.path().join("running").metadata().unwrap().mode() & 0o777, 0o600);
-    assert_session!(terminal(&bench), @r"
+    assert_eq!(dir.path().join("running").metadata().unwrap().mode() & 0o777, 0o600);
+    assert_session!(terminal(&dir), @r"
     $ tripod data backup x --directory tasks
     exit code: 2
     --- stderr
     tripod: tasks is in use; leave out --directory to ask its server, which --server can name
     ");
     server.kill();
-    assert_session!(terminal(&bench), @r"
+    assert_session!(terminal(&dir), @r"
     $ tripod data backup running
     exit code: 3
     --- stderr
@@ -81,20 +81,20 @@ fn a_backup_under_load_has_all_that_was_acknowledged() {
     --- stderr
     tripod: cannot use the backup tasks/tokens.json: it does not begin as a backup does
     ");
-    sh(&bench, "test ! -e none; test ! -e x; tripod data backup - --directory tasks > stopped");
+    sh(&dir, "test ! -e none; test ! -e x; tripod data backup - --directory tasks > stopped");
 
     let mut highest_id = acknowledged.into_inner();
     for (file, last) in [("running", before), ("stopped", highest_id), ("running", before)] {
-        sh(&bench, &format!("rm -r tasks; tripod data restore {file} tasks"));
-        let server = Server::start(&bench, &["--require", "data"]);
-        let count: u64 = sh(&bench, "tripod ls --json --limit 1000 | wc -l").parse().unwrap();
+        sh(&dir, &format!("rm -r tasks; tripod data restore {file} tasks"));
+        let server = Server::start(&dir, &["--require", "data"]);
+        let count: u64 = sh(&dir, "tripod ls --json --limit 1000 | wc -l").parse().unwrap();
         assert!(count >= last, "{file} has {count} tasks of {last}");
-        let id = sh(&bench, "tripod add --json-payload 1").parse().unwrap();
+        let id = sh(&dir, "tripod add --json-payload 1").parse().unwrap();
         assert!(
             std::mem::replace(&mut highest_id, id) < id,
             "the ID {id} may have been given before"
         );
-        assert_eq!(sh(&bench, STATE), state);
+        assert_eq!(sh(&dir, STATE), state);
         assert_eq!(server.get("/v1/queues").status, 401);
         server.stop();
     }
@@ -102,14 +102,14 @@ fn a_backup_under_load_has_all_that_was_acknowledged() {
 
 #[test]
 fn a_backup_can_be_checked_and_restored_without_running_its_tasks() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     sh(
-        &bench,
+        &dir,
         "tripod add --delay 1h -- touch ran; tripod queues --add old; tripod pause old; tripod data backup saved",
     );
     server.stop();
-    assert_session!(terminal(&bench), @r"
+    assert_session!(terminal(&dir), @r"
     $ tripod data check saved
     the backup is intact: 1 task in 3 queues, as of [TIME]
     $ head -c -1 saved | tripod data check -
@@ -117,35 +117,35 @@ fn a_backup_can_be_checked_and_restored_without_running_its_tasks() {
     --- stderr
     tripod: cannot use the backup -: it is damaged or incomplete from byte [N] on
     ");
-    let said = sh(&bench, "rm -r tasks; tripod data restore --paused saved tasks 2>&1");
+    let said = sh(&dir, "rm -r tasks; tripod data restore --paused saved tasks 2>&1");
     assert!(said.ends_with("until `tripod resume QUEUE`: default, commands"), "{said}");
-    let _server = Server::start(&bench, &[]);
-    assert!(sh(&bench, "tripod reschedule 1 >&2; tripod why --task 1").contains("paused"));
-    sh(&bench, "test ! -e ran; tripod resume commands; tripod wait 1; test -e ran");
+    let _server = Server::start(&dir, &[]);
+    assert!(sh(&dir, "tripod reschedule 1 >&2; tripod why --task 1").contains("paused"));
+    sh(&dir, "test ! -e ran; tripod resume commands; tripod wait 1; test -e ran");
 }
 
 #[test]
 fn the_ids_of_tasks_that_a_repair_discards_are_not_given_again() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     for payload in ["kept", "damaged", "lost"] {
         server.add(&json!({ "payload": payload }));
     }
     server.kill();
-    sh(&bench, "sed -i s/damaged/DAMAGED/ tasks/log-*; tripod data repair --truncate tasks");
-    let server = Server::start(&bench, &[]);
+    sh(&dir, "sed -i s/damaged/DAMAGED/ tasks/log-*; tripod data repair --truncate tasks");
+    let server = Server::start(&dir, &[]);
     assert_eq!([1, 2, 3].map(|id| server.get(&format!("/v1/tasks/{id}")).status), [200, 404, 404]);
     assert!(server.add(&json!({})) > 3);
 }
 
 #[test]
 fn a_backup_of_version_2_is_restored() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/backup-2");
-    sh(&bench, &format!("tripod data restore '{file}' tasks"));
-    let server = Server::start(&bench, &[]);
+    sh(&dir, &format!("tripod data restore '{file}' tasks"));
+    let server = Server::start(&dir, &[]);
     assert_eq!(server.ask_at_socket("GET", "/v1/tasks/1").body["payload"], "kept");
-    assert_session!(terminal(&bench), @r"
+    assert_session!(terminal(&dir), @r"
     $ tripod token ls tasks
     ci	read	[TIME]
     $ tripod schedules

@@ -205,7 +205,7 @@ fn without_a_majority_each_verb_says_what_to_do() {
 fn a_command_waits_for_its_member_unless_any_may_run_it() {
     let Some(mut lab) = Lab::new() else { return };
     lab.found();
-    let fifo = lab.bench.fifo();
+    let fifo = lab.dir.fifo();
     lab.sh("a", "tripod add --on any -- 'echo $MACHINE; test -e ../moved || { exec 3> ../fifo; echo $MACHINE >&3; sleep 1000; }'");
     let (pipe_reader, lines) = PipeReader::open(&fifo).lines(1);
     let [first, other] = [true, false]

@@ -13,7 +13,7 @@ use crate::harness::{
 };
 
 struct Server {
-    bench: TestDir,
+    dir: TestDir,
     child: Child,
     orders: ChildStdin,
     answers: Option<BufReader<ChildStdout>>,
@@ -24,15 +24,15 @@ impl Server {
         Self::start_on(TestDir::new(), budget_mib, jobs)
     }
 
-    fn start_on(bench: TestDir, budget_mib: u64, jobs: usize) -> Self {
+    fn start_on(dir: TestDir, budget_mib: u64, jobs: usize) -> Self {
         let mut command = Command::new(example("commands"));
         command.arg("output").args([budget_mib.to_string(), jobs.to_string()]);
-        command.env("TRIPOD_SHARE_DIR", bench.ledger());
-        command.current_dir(bench.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.env("TRIPOD_SHARE_DIR", dir.ledger());
+        command.current_dir(dir.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let orders = child.stdin.take().unwrap();
         let answers = child.stdout.take().unwrap();
-        Self { bench, child, orders, answers: Some(BufReader::new(answers)) }
+        Self { dir, child, orders, answers: Some(BufReader::new(answers)) }
     }
 
     fn order(&mut self, order: &Value) {
@@ -62,7 +62,7 @@ impl Server {
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.bench.path().join("output").join(name)
+        self.dir.path().join("output").join(name)
     }
 
     fn output(&self, name: &str) -> String {
@@ -103,7 +103,7 @@ fn arguments_are_passed_unchanged() {
 #[test]
 fn a_command_has_its_directory_variables_and_joined_output() {
     let mut server = Server::start(100, 2);
-    std::fs::create_dir(server.bench.path().join("a b")).unwrap();
+    std::fs::create_dir(server.dir.path().join("a b")).unwrap();
     let script =
         "pwd | sed 's:.*/::'; for i in 1 2 3; do echo $i; echo \"$WORD\" >&2; done; exit 3";
     let end = server.ask(&json!({
@@ -132,7 +132,7 @@ fn failed_commands_have_a_reason() {
 #[test]
 fn output_is_readable_during_the_run_and_limited() {
     let mut server = Server::start(100, 2);
-    let fifo = server.bench.fifo();
+    let fifo = server.dir.fifo();
     server.order(
         &json!({"run": 1, "script": "echo first; cat fifo > /dev/null; yes | head -c 2000000"}),
     );
@@ -190,7 +190,7 @@ fn commands_beyond_the_budget_run_one_after_the_other() {
 fn the_capacity_exceeds_the_jobs_by_a_few_commands() {
     let mut server = Server::start(300, 2);
     assert_eq!(server.ask(&json!({"capacity": null}))["capacity"], 6);
-    server.bench.fifo();
+    server.dir.fifo();
     for id in 1..=6 {
         server.order(&json!({"run": id, "script": "cat fifo > /dev/null"}));
     }
@@ -206,7 +206,7 @@ fn the_capacity_exceeds_the_jobs_by_a_few_commands() {
 #[test]
 fn a_cancelled_command_can_clean_up_and_leaves_no_process() {
     let mut server = Server::start(100, 2);
-    let fifo = server.bench.fifo();
+    let fifo = server.dir.fifo();
     let script = format!("trap 'echo tidy; exit 0' TERM; {TREE} sleep 1000 & wait");
     server.order(&json!({"run": 1, "script": script}));
     let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
@@ -221,7 +221,7 @@ fn a_cancelled_command_can_clean_up_and_leaves_no_process() {
 #[test]
 fn a_stop_waits_for_commands_until_its_deadline() {
     let mut server = Server::start(100, 2);
-    let fifo = server.bench.fifo();
+    let fifo = server.dir.fifo();
     // This command ignores SIGTERM.
     server.order(&json!({"run": 1, "script": format!("trap '' TERM; {TREE} sleep 1000")}));
     let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
@@ -239,7 +239,7 @@ fn a_stop_waits_for_commands_until_its_deadline() {
 #[test]
 fn kill_9_of_the_server_leaves_no_process() {
     let mut server = Server::start(100, 2);
-    let fifo = server.bench.fifo();
+    let fifo = server.dir.fifo();
     server.order(&json!({"run": 1, "script": format!("{TREE} sleep 1000")}));
     let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
     send("-KILL", runner_of(server.child.id()).unwrap());
@@ -248,7 +248,7 @@ fn kill_9_of_the_server_leaves_no_process() {
 
 #[test]
 fn a_placeholder_keeps_its_value_where_the_parameters_of_the_script_change() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for script in [
         "f() { echo out/{}; }; f other",
         "function f { echo out/{}; }; f",
@@ -257,7 +257,7 @@ fn a_placeholder_keeps_its_value_where_the_parameters_of_the_script_change() {
         "f() { echo out/{}; }; export -f f; bash -c f",
     ] {
         assert_eq!(
-            crate::harness::stdout(&bench.run(&["-q", script, ":::", "a b"], b"")),
+            crate::harness::stdout(&dir.run(&["-q", script, ":::", "a b"], b"")),
             "out/a b\n",
             "{script}"
         );

@@ -48,13 +48,13 @@ fn origin(server: &Server) -> String {
 struct Scene {
     browser: Browser,
     server: Server,
-    bench: TestDir,
+    dir: TestDir,
 }
 
 impl Scene {
     fn new() -> Option<Self> {
-        let bench = TestDir::new();
-        Some(Self { browser: Browser::start()?, server: Server::start(&bench, &[]), bench })
+        let dir = TestDir::new();
+        Some(Self { browser: Browser::start()?, server: Server::start(&dir, &[]), dir })
     }
 
     fn open(&mut self, address: &str) {
@@ -65,7 +65,7 @@ impl Scene {
     #[track_caller]
     fn sh(&self, line: &str) -> String {
         let output = crate::seal::shell(
-            &self.bench,
+            &self.dir,
             &format!("set -e; export TRIPOD_URL=unix:socket; {line}"),
         );
         assert!(output.status.success(), "{line}: {output:?}");
@@ -99,16 +99,16 @@ const IS_LIVE: &str = "document.querySelector('.state.on') !== null";
 #[test]
 fn the_page_shows_what_a_token_allows() {
     let Some(mut browser) = Browser::start() else { return };
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let token = |name: &str, role: &str| {
-        let mut command = bench.tripod("token");
+        let mut command = dir.tripod("token");
         let output = command.args(["add", "tasks", name, "--role", role]).output().unwrap();
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     };
     let reader = token("reader", "read");
     let admin = token("admin", "admin");
     let submitter = token("submitter", "submit");
-    let server = Server::start(&bench, &[]);
+    let server = Server::start(&dir, &[]);
     let headers = format!("X-Tripod-Token: {admin}\r\n{}", crate::harness::http::JSON);
     assert_eq!(server.ask("POST", "/v1/tasks", &headers, "{}").status, 201);
 
@@ -127,7 +127,7 @@ fn the_page_shows_what_a_token_allows() {
     assert_eq!(browser.evaluate("document.querySelectorAll('td button').length"), json!(0));
     browser.assert_faultless();
 
-    let removed = bench.tripod("token").args(["rm", "tasks", "reader"]).status().unwrap();
+    let removed = dir.tripod("token").args(["rm", "tasks", "reader"]).status().unwrap();
     assert!(removed.success());
     browser.until_text("This server needs a token");
     browser.type_into("input[type=password]", &submitter);
@@ -151,10 +151,10 @@ fn the_page_shows_what_a_token_allows() {
 #[ignore = "slow"]
 fn a_link_signs_in_the_owner_who_may_cancel_a_command() {
     let Some(mut browser) = Browser::start() else { return };
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let client = |verb: &str, arguments: &[&str]| {
-        let output = bench.tripod(verb).args(["--server", "unix:socket"]).args(arguments).output();
+        let output = dir.tripod(verb).args(["--server", "unix:socket"]).args(arguments).output();
         let output = output.unwrap();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
@@ -191,8 +191,8 @@ fn a_link_signs_in_the_owner_who_may_cancel_a_command() {
 #[ignore = "slow"]
 fn schedules_are_run_paused_and_removed() {
     let Some(mut browser) = Browser::start() else { return };
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let schedule =
         json!({ "cron": "30 2 * * *", "zone": "Europe/Berlin", "task": { "payload": 7 } });
     let path = "/v1/schedules/every%20night";

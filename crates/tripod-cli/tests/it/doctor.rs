@@ -4,12 +4,12 @@ use crate::harness::{TestDir, stdout};
 
 #[test]
 fn it_names_the_budget_and_why_the_kernel_does_not_hold_it() {
-    let bench = TestDir::new();
-    let mut doctor = bench.tripod("doctor");
+    let dir = TestDir::new();
+    let mut doctor = dir.tripod("doctor");
     // The developer may have shims.
-    doctor.env("HOME", bench.home()).env("PATH", "/usr/bin:/bin");
+    doctor.env("HOME", dir.home()).env("PATH", "/usr/bin:/bin");
     let output = doctor.env("TRIPOD_SHARE_MEM", "300M").output().unwrap();
-    let report = stdout(&output).replace(bench.ledger().to_str().unwrap(), "[ledger]");
+    let report = stdout(&output).replace(dir.ledger().to_str().unwrap(), "[ledger]");
     let (memory, rest) = report.split_once('\n').unwrap();
     assert!(output.status.success() && memory.contains("iB available"), "{output:?}");
     if crate::harness::is_portable() {
@@ -40,9 +40,9 @@ fn it_names_the_budget_and_why_the_kernel_does_not_hold_it() {
 #[cfg(target_os = "linux")]
 #[ignore = "slow"]
 fn it_runs_under_valgrind() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let arguments = ["--quiet", "--tool=none", env!("CARGO_BIN_EXE_tripod"), "doctor"];
-    let Ok(output) = bench.program("valgrind").args(arguments).output() else {
+    let Ok(output) = dir.program("valgrind").args(arguments).output() else {
         return tripod_testing::skip("valgrind (Debian package `valgrind`)");
     };
     assert!(output.status.success() && stdout(&output).contains("iB available"), "{output:?}");

@@ -11,8 +11,8 @@ fn holds(arguments: &str) {
     if !is_installed("python3") {
         return;
     }
-    let bench = TestDir::new();
-    let mut sweep = bench.program(SWEEP);
+    let dir = TestDir::new();
+    let mut sweep = dir.program(SWEEP);
     sweep.args([env!("CARGO_BIN_EXE_tripod"), "--jobs=1"]).args(shlex::split(arguments).unwrap());
     let output = sweep.output().unwrap();
     assert!(output.status.success(), "{}{}", stdout(&output), stderr(&output));

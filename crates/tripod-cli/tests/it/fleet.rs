@@ -69,8 +69,8 @@ pub(crate) fn check(engine: Option<&str>, script: &str, expected: &str) {
     if engine.is_some() && !can_be_another_user() {
         return;
     }
-    let bench = TestDir::new();
-    let mut command = bench.program("timeout");
+    let dir = TestDir::new();
+    let mut command = dir.program("timeout");
     command.args(["--kill-after=5", "900"]);
     command.args(
         engine.map(|name| {
@@ -82,10 +82,10 @@ pub(crate) fn check(engine: Option<&str>, script: &str, expected: &str) {
     command
         .env("PATH", path)
         .env("HOG", hog())
-        .env("XDG_CACHE_HOME", bench.home())
-        .env("PARALLEL_HOME", bench.home());
+        .env("XDG_CACHE_HOME", dir.home())
+        .env("PARALLEL_HOME", dir.home());
     // Files, since a process that is left would hold a pipe open.
-    let [out, err] = ["out", "err"].map(|name| bench.home().join(name));
+    let [out, err] = ["out", "err"].map(|name| dir.home().join(name));
     command
         .stdout(std::fs::File::create(&out).unwrap())
         .stderr(std::fs::File::create(&err).unwrap());

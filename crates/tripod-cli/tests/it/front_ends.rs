@@ -83,16 +83,16 @@ fn scripts_do_the_same_with_links_of_those_names() {
     }
 }
 
-fn run(bench: &TestDir, line: &[&str], input: &'static [u8]) -> Output {
-    let mut command = bench.tripod(line[0]);
-    command.args(&line[1..]).env("HOME", bench.home()).env("PARALLEL_SHELL", "sh");
+fn run(dir: &TestDir, line: &[&str], input: &'static [u8]) -> Output {
+    let mut command = dir.tripod(line[0]);
+    command.args(&line[1..]).env("HOME", dir.home()).env("PARALLEL_SHELL", "sh");
     within_deadline(move || run_on(command, input))
 }
 
 #[test]
 fn a_missing_option_is_refused_by_name_with_the_way_to_do_it() {
-    let bench = TestDir::new();
-    assert_session!(bench.terminal(""), @r"
+    let dir = TestDir::new();
+    assert_session!(dir.terminal(""), @r"
     $ tripod parallel --nonall touch ::: ran
     exit code: 255
     --- stderr
@@ -114,32 +114,32 @@ fn a_missing_option_is_refused_by_name_with_the_way_to_do_it() {
     --- stderr
     tripod: --max can mean --max-lines or --max-args; write more of the name
     ");
-    assert!(!bench.path().join("ran").exists());
+    assert!(!dir.path().join("ran").exists());
 }
 
 #[test]
 fn there_is_no_summary_and_no_log_unless_asked_for() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     // Settings of `tripod map` would change what the line means.
-    std::fs::write(bench.path().join("tripod.toml"), "retries = 5\ntag = true\nquiet = false\n")
+    std::fs::write(dir.path().join("tripod.toml"), "retries = 5\ntag = true\nquiet = false\n")
         .unwrap();
     for verb in ["parallel", "xargs"] {
-        let output = run(&bench, &[verb, "sh", "-c", "false"], b"a\n");
+        let output = run(&dir, &[verb, "sh", "-c", "false"], b"a\n");
         assert_eq!((stdout(&output), stderr(&output)), (String::new(), String::new()));
-        assert!(!bench.path().join(".tripod").exists());
+        assert!(!dir.path().join(".tripod").exists());
     }
-    let output = run(&bench, &["xargs", "--summary", "--logs", "here", "echo"], b"a\n");
+    let output = run(&dir, &["xargs", "--summary", "--logs", "here", "echo"], b"a\n");
     assert!(stderr(&output).contains("1 succeeded"), "{}", stderr(&output));
-    assert!(stdout(&run(&bench, &["why", "1"], b"")).contains("#1 succeeded: echo a"));
+    assert!(stdout(&run(&dir, &["why", "1"], b"")).contains("#1 succeeded: echo a"));
 }
 
 #[test]
 fn the_oldest_command_goes_on_beyond_the_budget_with_a_message() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let hog = hog();
     for verb in ["parallel", "xargs"] {
         let output = run(
-            &bench,
+            &dir,
             &[verb, "--mem", "40M", "-P3", "-n1", hog.to_str().unwrap()],
             b"100\n100\n100\n",
         );
@@ -151,10 +151,10 @@ fn the_oldest_command_goes_on_beyond_the_budget_with_a_message() {
 
 #[test]
 fn a_hangup_lets_running_commands_finish_and_sigterm_stops_them() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     for (signal, expected, code) in [("-HUP", "a\n", 0), ("-TERM", "", 255)] {
-        let mut command = bench.tripod("parallel");
+        let mut command = dir.tripod("parallel");
         // The command waits until the test closes the standard input of `tripod`'s runner process.
         command.args([
             "-j1",
@@ -163,7 +163,7 @@ fn a_hangup_lets_running_commands_finish_and_sigterm_stops_them() {
             "a",
             "b",
         ]);
-        command.env("PARALLEL_SHELL", "sh").env("HOME", bench.home()).stdin(Stdio::piped());
+        command.env("PARALLEL_SHELL", "sh").env("HOME", dir.home()).stdin(Stdio::piped());
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
         send(signal, child.id());

@@ -130,7 +130,7 @@ const NOT_RUN: &[(&str, &str)] = &[
 
 /// A user who types the commands.
 struct Reader {
-    bench: TestDir,
+    dir: TestDir,
     server: Option<Server>,
     /// The shell variables set so far.
     variables: String,
@@ -139,8 +139,8 @@ struct Reader {
 
 impl Reader {
     fn new() -> Self {
-        let bench = TestDir::new();
-        let programs = bench.home().join("bin");
+        let dir = TestDir::new();
+        let programs = dir.home().join("bin");
         fs::create_dir(&programs).unwrap();
         std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_tripod"), programs.join("tripod")).unwrap();
         std::os::unix::fs::symlink(
@@ -149,17 +149,17 @@ impl Reader {
         )
         .unwrap();
         // curl fails if the status is 400 or higher.
-        fs::write(bench.home().join(".curlrc"), "fail-with-body\nsilent\nnoproxy = *\n").unwrap();
-        Self { bench, server: None, variables: String::new(), output: String::new() }
+        fs::write(dir.home().join(".curlrc"), "fail-with-body\nsilent\nnoproxy = *\n").unwrap();
+        Self { dir, server: None, variables: String::new(), output: String::new() }
     }
 
     fn bash(&self, program: &str) -> Command {
         let mut bash = Command::new("bash");
-        let home = self.bench.home();
-        bash.args(["-xeo", "pipefail", "-c", program]).current_dir(self.bench.path());
+        let home = self.dir.home();
+        bash.args(["-xeo", "pipefail", "-c", program]).current_dir(self.dir.path());
         let path = std::env::var("PATH").unwrap();
         bash.env("PATH", format!("{}:{path}", home.join("bin").display())).env("HOME", home);
-        bash.env("TRIPOD_SHARE_DIR", self.bench.ledger())
+        bash.env("TRIPOD_SHARE_DIR", self.dir.ledger())
             .env_remove("TRIPOD_SHARED")
             .env_remove("CUDA_VISIBLE_DEVICES");
         for name in ["XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_RUNTIME_DIR"] {
@@ -194,7 +194,7 @@ impl Reader {
 
     fn serve(&self, line: &str) -> Server {
         let line = line.split('&').next().unwrap().replace("--listen 0.0.0.0:8747", "");
-        Server::of(&mut self.bash(&format!("exec {line} --listen 127.0.0.1:0")), &self.bench)
+        Server::of(&mut self.bash(&format!("exec {line} --listen 127.0.0.1:0")), &self.dir)
     }
 
     fn run(&mut self, commands: &str) {
@@ -247,7 +247,7 @@ fn the_commands_of_the_guides_succeed() {
         let mut reader = Reader::new();
         for file in blocks(&text, "python").chain(blocks(&text, "js")) {
             let name = file.split_whitespace().nth(1).unwrap();
-            fs::write(reader.bench.path().join(name), file).unwrap();
+            fs::write(reader.dir.path().join(name), file).unwrap();
         }
         reader.enter(page.setup);
         for block in &commands {
@@ -266,8 +266,8 @@ fn the_commands_of_the_guides_succeed() {
 
 #[test]
 fn every_route_is_in_the_manual() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let document = server.get("/v1/openapi.json").body;
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/formats/serve.md");
     let page = fs::read_to_string(page).unwrap();

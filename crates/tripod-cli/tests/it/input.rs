@@ -6,8 +6,8 @@ use crate::harness::{TestDir, run_on, stderr, stdout};
 
 #[test]
 fn arguments_come_from_standard_input_a_file_or_the_command_line() {
-    let bench = TestDir::new();
-    fs::write(bench.path().join("list"), "a\nb c\n").unwrap();
+    let dir = TestDir::new();
+    fs::write(dir.path().join("list"), "a\nb c\n").unwrap();
     for (arguments, input) in [
         (&["-kq", "echo", "-a", "list"][..], "ignored as part of the command"),
         (&["-kq", "-a", "list", "echo"], ""),
@@ -15,7 +15,7 @@ fn arguments_come_from_standard_input_a_file_or_the_command_line() {
         (&["-kq", "-0", "echo"], "a\0b c"),
         (&["-kq", "echo", ":::", "a", "b c"], "not read"),
     ] {
-        let output = bench.run(arguments, input.as_bytes());
+        let output = dir.run(arguments, input.as_bytes());
         let expected = match arguments.contains(&"-a") && arguments[1] == "echo" {
             true => "-a list ignored as part of the command\n",
             false => "a\nb c\n",
@@ -26,8 +26,8 @@ fn arguments_come_from_standard_input_a_file_or_the_command_line() {
 
 #[test]
 fn the_number_and_the_parts_of_a_path_are_filled_in() {
-    let bench = TestDir::new();
-    let output = bench.run(&["-kq", "echo {#} {} {.} {/} {//}", ":::", "d/a.txt", "b.tar.gz"], b"");
+    let dir = TestDir::new();
+    let output = dir.run(&["-kq", "echo {#} {} {.} {/} {//}", ":::", "d/a.txt", "b.tar.gz"], b"");
     assert_eq!(stdout(&output), "1 d/a.txt d/a a.txt d\n2 b.tar.gz b.tar b.tar.gz .\n");
 }
 
@@ -59,37 +59,37 @@ fn an_operator_stays_a_word_and_one_line_says_so() {
 
 #[test]
 fn a_count_of_lines_with_blanks_names_the_option_that_splits_them() {
-    let bench = TestDir::new();
-    fs::write(bench.path().join("a file"), "").unwrap();
+    let dir = TestDir::new();
+    fs::write(dir.path().join("a file"), "").unwrap();
     for (option, input, count) in [
         ("-L1", "a b\nc d\n", 1),
         ("-n2", "a b\n", 1),
         ("-n2", "a file\nb\n", 0),
         ("-k", "a b\n", 0),
     ] {
-        let said = stderr(&bench.run(&[option, "true"], input.as_bytes()));
+        let said = stderr(&dir.run(&[option, "true"], input.as_bytes()));
         assert_eq!(said.matches("--words").count(), count, "{option} {input}: {said}");
     }
 }
 
 #[test]
 fn words_are_counted_by_lines_as_xargs_does() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let input = b"a 'b c'\n\n  \nd \ne\nf\\ \ng\nh\\\ni ''\n";
     for count in ["-L1", "-L2", "-n2"] {
         let words = [count, "sh", "-c", "printf '[%s]' \"$@\"; echo", "sh"];
         let mut xargs = std::process::Command::new("xargs");
         xargs.args(words);
-        let output = bench.run(&[&["-k", "--words"], &words[..]].concat(), input);
+        let output = dir.run(&[&["-k", "--words"], &words[..]].concat(), input);
         assert_eq!(stdout(&output), stdout(&run_on(xargs, input)), "{count}");
     }
 }
 
 #[test]
 fn borrowed_options_mean_what_they_do_in_gnu_parallel() {
-    let bench = TestDir::new();
-    fs::write(bench.path().join("A"), "a\nb\n").unwrap();
-    fs::write(bench.path().join("B"), "1\n2\n").unwrap();
+    let dir = TestDir::new();
+    fs::write(dir.path().join("A"), "a\nb\n").unwrap();
+    fs::write(dir.path().join("B"), "1\n2\n").unwrap();
     for (line, expected) in [
         ("echo ::::+ A B", "a 1\nb 2\n"),
         ("-N0 echo x :::: A", "x\nx\n"),
@@ -99,28 +99,28 @@ fn borrowed_options_mean_what_they_do_in_gnu_parallel() {
         ("-I @ --tag echo @ ::: a", "a\ta\n"),
     ] {
         let words: Vec<_> = ["-k"].into_iter().chain(line.split(' ')).collect();
-        assert_eq!(stdout(&bench.run(&words, b"")), expected, "{line}");
+        assert_eq!(stdout(&dir.run(&words, b"")), expected, "{line}");
     }
 }
 
 #[test]
 fn a_job_log_is_continued_after_a_plus_and_printed_for_a_dash() {
-    let bench = TestDir::new();
-    let run = |log, argument| stdout(&bench.run(&["--joblog", log, "true", ":::", argument], b""));
+    let dir = TestDir::new();
+    let run = |log, argument| stdout(&dir.run(&["--joblog", log, "true", ":::", argument], b""));
     let commands = |table: String| -> Vec<_> {
         table.lines().map(|line| line.rsplit('\t').next().unwrap().to_owned()).collect()
     };
     run("log", "a");
     run("+log", "b");
-    let table = fs::read_to_string(bench.path().join("log")).unwrap();
+    let table = fs::read_to_string(dir.path().join("log")).unwrap();
     assert_eq!(commands(table), ["Command", "true a", "true b"]);
     assert_eq!(commands(run("-", "c")), ["Command", "true c"]);
 }
 
 #[test]
 fn a_script_gives_what_bash_gives() {
-    let bench = TestDir::new();
-    fs::write(bench.path().join("settings"), "level=9").unwrap();
+    let dir = TestDir::new();
+    fs::write(dir.path().join("settings"), "level=9").unwrap();
     let scripts = [
         "[ a == a ] && echo same",
         "echo {in,out} {1..3}",
@@ -132,34 +132,34 @@ fn a_script_gives_what_bash_gives() {
     ];
     let bash = std::process::Command::new("bash")
         .args(["-c", &scripts.join("\n")])
-        .current_dir(bench.path())
+        .current_dir(dir.path())
         .output();
     let expected = stdout(&bash.unwrap());
-    assert_eq!(stdout(&bench.run(&["-k"], scripts.join("\n").as_bytes())), expected, "as lines");
+    assert_eq!(stdout(&dir.run(&["-k"], scripts.join("\n").as_bytes())), expected, "as lines");
     let templates =
-        scripts.map(|script| stdout(&bench.run(&[&format!("{script}; : {{}}"), ":::", "a"], b"")));
+        scripts.map(|script| stdout(&dir.run(&[&format!("{script}; : {{}}"), ":::", "a"], b"")));
     assert_eq!(templates.concat(), expected, "as templates");
     let tasks = scripts.iter().enumerate().map(|(name, script)| {
         format!("{}\n", serde_json::json!({"name": format!("t{name}"), "command": script}))
     });
-    let mut run = bench.tripod("run");
+    let mut run = dir.tripod("run");
     run.args(["-kq", "-"]);
     assert_eq!(stdout(&run_on(run, tasks.collect::<String>().as_bytes())), expected, "as tasks");
-    assert_eq!(stdout(&bench.run(&["echo {} | cat", ":::", "C:\\new"], b"")), "C:\\new\n");
+    assert_eq!(stdout(&dir.run(&["echo {} | cat", ":::", "C:\\new"], b"")), "C:\\new\n");
 }
 
 #[test]
 fn a_script_that_relies_on_sh_gives_what_sh_gives() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for script in ["echo \"a\\tb\"", "UID=7; echo $UID", "set -e; a=$(false; echo b); echo $a"] {
         let sh = std::process::Command::new("/bin/sh").args(["-c", script]).output().unwrap();
-        assert_eq!(stdout(&bench.run(&[":::", script], b"")), stdout(&sh), "{script}");
+        assert_eq!(stdout(&dir.run(&[":::", script], b"")), stdout(&sh), "{script}");
     }
 }
 
 #[test]
 fn a_name_that_no_column_has_is_refused_with_the_columns() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for (header, said) in [
         ("From,To\nFROM,TO", "\"From\", \"To\""),
         ("from,TO,To", "\"TO\", \"To\""),
@@ -168,7 +168,7 @@ fn a_name_that_no_column_has_is_refused_with_the_columns() {
         for command in
             [&["echo", "{from}", "{to.}"][..], &["echo {from} > '{to}'"], &["--wd", "{to}", "ls"]]
         {
-            let output = bench.run(
+            let output = dir.run(
                 &[&["--csv", "--header", ":"], command].concat(),
                 format!("{header}\na,b\n").as_bytes(),
             );
@@ -182,7 +182,7 @@ fn a_name_that_no_column_has_is_refused_with_the_columns() {
 
 #[test]
 fn a_table_may_be_saved_in_any_usual_way() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for table in [
         "sample_id,note\na,\"x, y\"\nb,z\n",
         "sample_id,note\r\n,\r\na,\"x, y\"\n\n  \n\"\",\r\nb,z\r\n,\r\n",
@@ -197,14 +197,14 @@ fn a_table_may_be_saved_in_any_usual_way() {
         "```csv\nsample_id,note\na,\"x, y\"\nb,z\n```\n",
     ] {
         let options = ["-k", "--csv", "--header", ":", "echo {#}={sample_id}={note}"];
-        let output = bench.run(&options, table.as_bytes());
+        let output = dir.run(&options, table.as_bytes());
         assert_eq!(stdout(&output), "1=a=x, y\n2=b=z\n", "{table}: {}", stderr(&output));
     }
 }
 
 #[test]
 fn a_table_is_read_in_another_way_only_if_the_command_needs_that() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for (options, table, expected) in [
         (&["--csv", "echo {1}"][..], "a;b\n", "a;b\n"),
         (&["--csv", "echo {2}"], "a;b\n", "b\n"),
@@ -218,23 +218,23 @@ fn a_table_is_read_in_another_way_only_if_the_command_needs_that() {
         ),
         (&["--colsep", ",", "echo {1}={2}={3}", "::::", "-", ":::", "1"], ",\na,b\n", "a=b=1\n"),
     ] {
-        let output = bench.run(&[&["-k"], options].concat(), table.as_bytes());
+        let output = dir.run(&[&["-k"], options].concat(), table.as_bytes());
         assert_eq!(stdout(&output), expected, "{options:?}: {}", stderr(&output));
     }
 }
 
 #[test]
 fn only_the_command_fails_whose_argument_would_become_code() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let script = "sqlite3() { echo \"$2\"; }; sqlite3 db \"select '{}'\"";
     let arguments = ["-k", script, ":::", "a b", "'; drop table t; --", "c"];
-    let output = bench.run(&arguments, b"");
+    let output = dir.run(&arguments, b"");
     assert_eq!((output.status.code(), &*stdout(&output)), (Some(1), "select 'a b'\nselect 'c'\n"));
     assert!(
         stderr(&output).contains("`sqlite3` would run a part of the argument as code"),
         "{output:?}"
     );
-    let printed = bench.run(&[&["--dry-run"], &arguments[..]].concat(), b"");
+    let printed = dir.run(&[&["--dry-run"], &arguments[..]].concat(), b"");
     assert!(
         stdout(&printed).lines().count() == 2 && stderr(&printed).contains("as code"),
         "{printed:?}"
@@ -250,16 +250,16 @@ fn braces_of_other_programs_stay_text_beside_columns() {
 
 #[test]
 fn lines_may_end_in_cr() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let table =
-        bench.run(&["-k", "--csv", "--header", ":", "echo {to}"], b"from,to\ra,\"b\nc\"\rd,e\r");
+        dir.run(&["-k", "--csv", "--header", ":", "echo {to}"], b"from,to\ra,\"b\nc\"\rd,e\r");
     assert_eq!(stdout(&table), "b\nc\ne\n");
-    assert_eq!(stdout(&bench.run(&["-k", "echo"], b"a\rb\r")), "a\nb\n");
+    assert_eq!(stdout(&dir.run(&["-k", "echo"], b"a\rb\r")), "a\nb\n");
 }
 
 #[test]
 fn a_long_column_that_the_command_does_not_use_does_no_harm() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let long = "A".repeat(200_000);
     for (options, table) in [
         (&["--colsep", "\\t+"][..], format!("a\t{long}\t\tx\nb\tshort\ty\n")),
@@ -269,7 +269,7 @@ fn a_long_column_that_the_command_does_not_use_does_no_harm() {
         (&["-d", ";", "--colsep", ","], format!("a,{long},x;b,short,y")),
     ] {
         for verb in ["map", "parallel"] {
-            let mut command = bench.tripod(verb);
+            let mut command = dir.tripod(verb);
             command.args(options).args(["-k", "echo", "{1}", "{3}"]);
             let output = run_on(command, table.as_bytes());
             assert_eq!(stdout(&output), "a x\nb y\n", "{verb} {options:?}: {}", stderr(&output));
@@ -279,11 +279,11 @@ fn a_long_column_that_the_command_does_not_use_does_no_harm() {
 
 #[test]
 fn a_long_line_gives_all_its_words() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let words: Vec<_> = (0..2000).map(|number| format!("{number:0100}")).collect();
     for option in ["-X", "-L1"] {
         let output =
-            bench.run(&["-k", "--words", option, "printf", "%s\\n"], words.join(" ").as_bytes());
+            dir.run(&["-k", "--words", option, "printf", "%s\\n"], words.join(" ").as_bytes());
         assert!(stdout(&output).lines().eq(&words), "{option}: {}", stderr(&output));
     }
 }
@@ -297,8 +297,8 @@ fn only_the_command_fails_that_uses_a_value_too_long_for_the_system() {
 
 #[test]
 fn input_that_cannot_be_split_is_refused_with_its_place() {
-    let bench = TestDir::new();
-    fs::write(bench.path().join("stray"), "a\n\"b\nc\n").unwrap();
+    let dir = TestDir::new();
+    fs::write(dir.path().join("stray"), "a\n\"b\nc\n").unwrap();
     for (line, printed, said) in [
         ("map -a /dev/zero echo", "", "/dev/zero: line 1 is longer than 16 MiB"),
         ("parallel -a /dev/zero echo", "", "/dev/zero: line 1 is longer than 16 MiB"),
@@ -309,7 +309,7 @@ fn input_that_cannot_be_split_is_refused_with_its_place() {
         ("xargs -a stray echo", "a\n", "unmatched \" in line 2"),
     ] {
         let (verb, words) = line.split_once(' ').unwrap();
-        let mut command = bench.tripod(verb);
+        let mut command = dir.tripod(verb);
         command.args(words.split(' '));
         let output = run_on(command, b"");
         assert!(!output.status.success() && stderr(&output).contains(said), "{line}: {output:?}");

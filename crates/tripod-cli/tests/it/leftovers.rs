@@ -24,10 +24,10 @@ fn check(script: &str, expected: &str) {
     if !is_installed("pgrep") {
         return;
     }
-    let bench = TestDir::new();
-    bench.fifo();
+    let dir = TestDir::new();
+    dir.fifo();
     let programs = Path::new(env!("CARGO_BIN_EXE_tripod")).parent().unwrap();
-    let mut bash = bench.program("timeout");
+    let mut bash = dir.program("timeout");
     bash.env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").unwrap()));
     let output = bash.args(["90", "bash", "-c", &format!("{PRELUDE}{script}")]).output().unwrap();
     assert_eq!(stdout(&output), expected, "{script}\n{}", stderr(&output));

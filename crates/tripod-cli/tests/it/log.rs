@@ -13,11 +13,11 @@ fn events(folder: &Path) -> Vec<serde_json::Value> {
 
 #[test]
 fn a_run_leaves_a_log_of_what_it_did() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let program = "printf 'out %s\\n' {}; [ {} != b ] || { echo why >&2; exit 3; }; : two\n: lines";
-    let output = bench.run(&["-kj1", program, ":::", "a", "b"], b"");
+    let output = dir.run(&["-kj1", program, ":::", "a", "b"], b"");
     assert_eq!(output.status.code(), Some(1));
-    let folder = bench.path().join(".tripod/runs/1");
+    let folder = dir.path().join(".tripod/runs/1");
 
     let events = events(&folder);
     let types: Vec<_> = events.iter().map(|event| event["type"].as_str().unwrap()).collect();
@@ -53,19 +53,19 @@ fn a_run_leaves_a_log_of_what_it_did() {
         (&ended(2)["stdout"], &ended(2)["stderr"]),
         (&place(6, b"out b\n"), &place(0, b"why\n"))
     );
-    let ignored = fs::read_to_string(bench.path().join(".tripod/.gitignore")).unwrap();
+    let ignored = fs::read_to_string(dir.path().join(".tripod/.gitignore")).unwrap();
     assert_eq!(ignored, "*\n");
 }
 
 #[test]
 fn only_long_outputs_have_files_of_their_own() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let program = "printf '%*s\\n' {} x; echo {} >&2";
     let sizes = ["10", "70000", "60000", "3000000"];
-    let run = |more: &[&str]| bench.run(&[more, &["-kq", program, ":::"], &sizes].concat(), b"");
+    let run = |more: &[&str]| dir.run(&[more, &["-kq", program, ":::"], &sizes].concat(), b"");
     let first = run(&[]);
     assert_eq!(first.stdout.len(), 3_130_014);
-    let mut files: Vec<_> = fs::read_dir(bench.path().join(".tripod/runs/1/output"))
+    let mut files: Vec<_> = fs::read_dir(dir.path().join(".tripod/runs/1/output"))
         .unwrap()
         .map(|file| file.unwrap().file_name().into_string().unwrap())
         .collect();
@@ -81,28 +81,25 @@ fn only_long_outputs_have_files_of_their_own() {
 
 #[test]
 fn commands_whose_output_was_lost_run_again() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let program = "echo {} >> ran; echo out {}";
-    let run =
-        |more: &[&str]| bench.run(&[more, &["-kqj1", program, ":::", "a", "b"]].concat(), b"");
+    let run = |more: &[&str]| dir.run(&[more, &["-kqj1", program, ":::", "a", "b"]].concat(), b"");
     assert_eq!(stdout(&run(&[])), "out a\nout b\n");
-    let output =
-        File::options().write(true).open(bench.path().join(".tripod/runs/1/output/stdout"));
+    let output = File::options().write(true).open(dir.path().join(".tripod/runs/1/output/stdout"));
     output.unwrap().set_len(8).unwrap();
     assert_eq!(stdout(&run(&["--resume"])), "out a\nout b\n");
-    assert_eq!(fs::read_to_string(bench.path().join("ran")).unwrap(), "a\nb\nb\n");
+    assert_eq!(fs::read_to_string(dir.path().join("ran")).unwrap(), "a\nb\nb\n");
 }
 
 #[test]
 fn lost_output_stays_lost_when_more_is_added() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let run = |more: &[&str], arguments: &[&str]| {
         let words = [more, &["-kqj1", "echo out {}", ":::"], arguments].concat();
-        stdout(&bench.run(&words, b""))
+        stdout(&dir.run(&words, b""))
     };
     assert_eq!(run(&[], &["a", "b", "c"]), "out a\nout b\nout c\n");
-    let output =
-        File::options().write(true).open(bench.path().join(".tripod/runs/1/output/stdout"));
+    let output = File::options().write(true).open(dir.path().join(".tripod/runs/1/output/stdout"));
     output.unwrap().set_len(8).unwrap();
     assert_eq!(run(&["--resume"], &["a", "c"]), "out a\nout c\n");
     assert_eq!(run(&["--resume"], &["a", "b", "c"]), "out a\nout b\nout c\n");
@@ -111,11 +108,11 @@ fn lost_output_stays_lost_when_more_is_added() {
 #[test]
 fn files_that_are_not_of_a_log_are_not_touched() {
     for (name, text) in [("events.jsonl", "{\"x\":1}"), ("lock", "key")] {
-        let bench = TestDir::new();
-        let file = bench.path().join("d").join(name);
+        let dir = TestDir::new();
+        let file = dir.path().join("d").join(name);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(&file, text).unwrap();
-        let output = bench.run(&["--log", "d", "echo", ":::", "a"], b"");
+        let output = dir.run(&["--log", "d", "echo", ":::", "a"], b"");
         assert_eq!((output.status.code(), stdout(&output)), (Some(2), String::new()), "{name}");
         assert!(stderr(&output).contains("belongs to no run log"), "{}", stderr(&output));
         assert_eq!(fs::read_to_string(&file).unwrap(), text);
@@ -124,64 +121,62 @@ fn files_that_are_not_of_a_log_are_not_touched() {
 
 #[test]
 fn a_log_can_share_its_directory_with_the_arguments() {
-    let bench = TestDir::new();
-    fs::create_dir(bench.path().join("output")).unwrap();
-    fs::write(bench.path().join("output/data"), "").unwrap();
-    let run = || bench.run(&["-kq", "--log", ".", "echo"], b"a\noutput/data\nlock\n./lock\n7\n");
+    let dir = TestDir::new();
+    fs::create_dir(dir.path().join("output")).unwrap();
+    fs::write(dir.path().join("output/data"), "").unwrap();
+    let run = || dir.run(&["-kq", "--log", ".", "echo"], b"a\noutput/data\nlock\n./lock\n7\n");
     assert_eq!(stdout(&run()), "a\noutput/data\nlock\n7\n", "only a file of the log is left out");
     // Scripts make room for the next log so.
-    fs::remove_file(bench.path().join("events.jsonl")).unwrap();
+    fs::remove_file(dir.path().join("events.jsonl")).unwrap();
     assert_eq!(stdout(&run()), "a\noutput/data\nlock\n7\n");
 }
 
 #[test]
 fn a_named_log_that_cannot_be_written_is_worth_a_refusal() {
-    let bench = TestDir::new();
-    fs::create_dir(bench.path().join("d")).unwrap();
-    std::os::unix::fs::symlink("/nowhere", bench.path().join("d/output")).unwrap();
-    let output = bench.run(&["--log", "d", "echo", ":::", "a"], b"");
+    let dir = TestDir::new();
+    fs::create_dir(dir.path().join("d")).unwrap();
+    std::os::unix::fs::symlink("/nowhere", dir.path().join("d/output")).unwrap();
+    let output = dir.run(&["--log", "d", "echo", ":::", "a"], b"");
     assert_eq!((output.status.success(), stdout(&output)), (false, String::new()));
 }
 
 #[test]
 fn a_run_that_could_not_start_is_not_the_latest() {
-    let bench = TestDir::new();
-    assert!(bench.run(&["-q", "echo {} >> ran", ":::", "a"], b"").status.success());
-    let failing = bench.map(&["--tty", "true", ":::", "x"]);
+    let dir = TestDir::new();
+    assert!(dir.run(&["-q", "echo {} >> ran", ":::", "a"], b"").status.success());
+    let failing = dir.map(&["--tty", "true", ":::", "x"]);
     // A session of its own has no terminal.
     let mut alone = std::process::Command::new("setsid");
     alone.arg("--wait").arg(failing.get_program()).args(failing.get_args());
-    alone.env("XDG_DATA_HOME", bench.home());
-    assert!(!alone.current_dir(bench.path()).output().unwrap().status.success());
-    let resumed = bench.run(&["--resume", "echo {} >> ran", ":::", "a"], b"");
+    alone.env("XDG_DATA_HOME", dir.home());
+    assert!(!alone.current_dir(dir.path()).output().unwrap().status.success());
+    let resumed = dir.run(&["--resume", "echo {} >> ran", ":::", "a"], b"");
     assert_eq!(resumed.status.code(), Some(0), "{}", stderr(&resumed));
-    assert_eq!(fs::read_to_string(bench.path().join("ran")).unwrap(), "a\n");
+    assert_eq!(fs::read_to_string(dir.path().join("ran")).unwrap(), "a\n");
 }
 
 #[test]
 fn a_log_in_any_place_is_no_argument_of_its_own_run() {
-    let bench = TestDir::new();
-    fs::write(bench.path().join("a"), "").unwrap();
-    let mut command = bench.tripod("map");
-    command.args(["-k", "--logs", "home", "echo"]).env("XDG_STATE_HOME", bench.path().join("s"));
-    let found = format!(
-        "./s/tripod/runs/x/1/events.jsonl\na\n{0}/s/tripod/runs/x\n",
-        bench.path().display()
-    );
+    let dir = TestDir::new();
+    fs::write(dir.path().join("a"), "").unwrap();
+    let mut command = dir.tripod("map");
+    command.args(["-k", "--logs", "home", "echo"]).env("XDG_STATE_HOME", dir.path().join("s"));
+    let found =
+        format!("./s/tripod/runs/x/1/events.jsonl\na\n{0}/s/tripod/runs/x\n", dir.path().display());
     assert_eq!(stdout(&run_on(command, found.as_bytes())), "a\n");
-    let output = bench.run(&["-k", "--log", "log", "echo"], b"log/events.jsonl\nlogs\n");
+    let output = dir.run(&["-k", "--log", "log", "echo"], b"log/events.jsonl\nlogs\n");
     assert_eq!(stdout(&output), "logs\n");
 }
 
 #[test]
 fn logs_can_go_to_the_home_directory_and_are_found_there() {
-    let bench = TestDir::new();
-    let work = bench.path().join("work");
-    let home = bench.path().join("home");
+    let dir = TestDir::new();
+    let work = dir.path().join("work");
+    let home = dir.path().join("home");
     fs::create_dir_all(&work).unwrap();
     fs::create_dir_all(&home).unwrap();
     let tripod = |verb, words: &[&str]| {
-        let mut command = bench.tripod(verb);
+        let mut command = dir.tripod(verb);
         command.args(words).current_dir(&work).env("HOME", &home).env("TRIPOD_LOGS", "home");
         command.env_remove("XDG_STATE_HOME").output().unwrap()
     };
@@ -202,30 +197,30 @@ fn logs_can_go_to_the_home_directory_and_are_found_there() {
 
 #[test]
 fn each_run_has_a_directory_of_its_own_unless_one_is_named_or_none_is_wanted() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for _ in 0..2 {
-        assert!(bench.run(&["true", ":::", "a"], b"").status.success());
+        assert!(dir.run(&["true", ":::", "a"], b"").status.success());
     }
-    let runs = || fs::read_dir(bench.path().join(".tripod/runs")).unwrap().count();
+    let runs = || fs::read_dir(dir.path().join(".tripod/runs")).unwrap().count();
     assert_eq!(runs(), 2);
-    assert!(bench.run(&["--log", "my/log", "true", ":::", "a"], b"").status.success());
-    assert!(bench.path().join("my/log/events.jsonl").exists());
-    assert!(bench.run(&["--no-log", "true", ":::", "a"], b"").status.success());
-    assert!(bench.run(&["--dry-run", "true", ":::", "a"], b"").status.success());
+    assert!(dir.run(&["--log", "my/log", "true", ":::", "a"], b"").status.success());
+    assert!(dir.path().join("my/log/events.jsonl").exists());
+    assert!(dir.run(&["--no-log", "true", ":::", "a"], b"").status.success());
+    assert!(dir.run(&["--dry-run", "true", ":::", "a"], b"").status.success());
     assert_eq!(runs(), 2);
 }
 
 #[test]
 fn only_a_log_that_was_asked_for_is_worth_a_refusal() {
-    let bench = TestDir::new();
-    fs::write(bench.path().join(".tripod"), "in the way").unwrap();
-    let output = bench.run(&["-q", "echo", ":::", "a"], b"");
+    let dir = TestDir::new();
+    fs::write(dir.path().join(".tripod"), "in the way").unwrap();
+    let output = dir.run(&["-q", "echo", ":::", "a"], b"");
     assert_eq!((output.status.code(), stdout(&output)), (Some(0), "a\n".to_owned()));
     let said = stderr(&output);
     assert!(said.contains("cannot write the run log in .tripod/runs"), "{said}");
     assert_eq!(said.lines().count(), 1, "{said}");
     for wish in [&["--log", ".tripod/x"][..], &["--resume"]] {
-        let output = bench.run(&[wish, &["echo", ":::", "a"]].concat(), b"");
+        let output = dir.run(&[wish, &["echo", ":::", "a"]].concat(), b"");
         assert_eq!((output.status.code(), stdout(&output)), (Some(2), String::new()), "{wish:?}");
         assert!(stderr(&output).contains("--no-log"), "{}", stderr(&output));
     }
@@ -233,9 +228,9 @@ fn only_a_log_that_was_asked_for_is_worth_a_refusal() {
 
 #[test]
 fn a_log_that_is_taken_away_does_not_stop_the_run() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let program = "rm -rf .tripod; echo {}";
-    let output = bench.run(&["-kq", program, ":::", "a", "b", "c"], b"");
+    let output = dir.run(&["-kq", program, ":::", "a", "b", "c"], b"");
     assert_eq!((output.status.code(), stdout(&output)), (Some(0), "a\nb\nc\n".to_owned()));
     let said = stderr(&output);
     assert!(said.contains("cannot write the run log: No such file"), "{said}");
@@ -244,17 +239,17 @@ fn a_log_that_is_taken_away_does_not_stop_the_run() {
 
 #[test]
 fn a_log_is_not_overwritten() {
-    let bench = TestDir::new();
-    assert!(bench.run(&["--log", "log", "echo", ":::", "a"], b"").status.success());
-    let output = bench.run(&["--log", "log", "echo", ":::", "b"], b"");
+    let dir = TestDir::new();
+    assert!(dir.run(&["--log", "log", "echo", ":::", "a"], b"").status.success());
+    let output = dir.run(&["--log", "log", "echo", ":::", "b"], b"");
     assert_eq!((output.status.code(), stdout(&output)), (Some(2), String::new()));
     assert!(stderr(&output).contains("log contains the log of another run"), "{}", stderr(&output));
 }
 
 #[test]
 fn of_fifty_one_runs_the_oldest_goes_unless_it_is_alive() {
-    let bench = TestDir::new();
-    let run = |number: u32| bench.path().join(format!(".tripod/runs/{number}"));
+    let dir = TestDir::new();
+    let run = |number: u32| dir.path().join(format!(".tripod/runs/{number}"));
     for number in 1..=52 {
         fs::create_dir_all(run(number)).unwrap();
         File::create(run(number).join("lock")).unwrap();
@@ -263,35 +258,35 @@ fn of_fifty_one_runs_the_oldest_goes_unless_it_is_alive() {
     alive.lock().unwrap();
     // The run lasts until it is done: a run waits for it only briefly.
     let program = "while [ -e .tripod/runs/{} ]; do sleep 0.01; done";
-    assert!(bench.run(&[program, ":::", "2", "3"], b"").status.success());
+    assert!(dir.run(&[program, ":::", "2", "3"], b"").status.success());
     assert!(run(1).exists() && run(4).exists() && run(53).exists());
 }
 
 #[test]
 fn runs_without_commands_remove_old_ones_too() {
-    let bench = TestDir::new();
-    let run = |number: u32| bench.path().join(format!(".tripod/runs/{number}"));
+    let dir = TestDir::new();
+    let run = |number: u32| dir.path().join(format!(".tripod/runs/{number}"));
     for number in 1..=50 {
         fs::create_dir_all(run(number).join("output")).unwrap();
     }
     // Adding these up takes longer than such a run.
     (0..10_000).for_each(|name| drop(File::create(run(50).join(name.to_string())).unwrap()));
     // On a busy machine, one run may not be enough.
-    assert!((0..40).any(|_| bench.run(&["true"], b"").status.success() && !run(1).exists()));
+    assert!((0..40).any(|_| dir.run(&["true"], b"").status.success() && !run(1).exists()));
 }
 
 #[test]
 fn the_log_is_no_argument_of_its_own_run() {
-    let bench = TestDir::new();
-    std::fs::write(bench.path().join("a"), "").unwrap();
-    let first = bench.run(&["echo {}"], b"a\n");
+    let dir = TestDir::new();
+    std::fs::write(dir.path().join("a"), "").unwrap();
+    let first = dir.run(&["echo {}"], b"a\n");
     assert!(first.status.success());
-    let here = bench.path().canonicalize().unwrap();
+    let here = dir.path().canonicalize().unwrap();
     let input =
         format!("./.tripod/runs/1/events.jsonl\na\n{}/.tripod/x\n/x/.tripod\n", here.display());
-    let output = bench.run(&["-k", "echo {}"], input.as_bytes());
+    let output = dir.run(&["-k", "echo {}"], input.as_bytes());
     assert_eq!(stdout(&output), "a\n/x/.tripod\n");
     assert!(stderr(&output).contains("skipping files of run logs"), "{}", stderr(&output));
-    let output = bench.run(&["--no-log", "-k", "echo {}"], input.as_bytes());
+    let output = dir.run(&["--no-log", "-k", "echo {}"], input.as_bytes());
     assert_eq!(stdout(&output).lines().count(), 4);
 }

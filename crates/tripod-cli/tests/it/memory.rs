@@ -97,9 +97,9 @@ fn the_command_of_lower_priority_is_killed_although_it_is_older() {
          [task.urgent]\npriority = 'high'\nmemory = '20M'\nafter = 'gate'\ncommand = '{hog} 120 0.1'\n",
         hog = hog().display()
     );
-    let bench = TestDir::new();
-    std::fs::write(bench.path().join("tasks.toml"), tasks).unwrap();
-    let mut run = bench.tripod("run");
+    let dir = TestDir::new();
+    std::fs::write(dir.path().join("tasks.toml"), tasks).unwrap();
+    let mut run = dir.tripod("run");
     run.args(["--json", "-k", "-j", "2", "--mem", "200M", "tasks.toml"]);
     let output = within_deadline(move || run_on(run, b""));
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
@@ -116,10 +116,10 @@ fn a_child_that_borrows_the_memory_of_its_parent_does_not_count() {
     // The child of `posix_spawn` waits for the pipe before it executes its program.
     let python = "import os; held = b'x' * (100 << 20); open('full', 'w'); \
         os.posix_spawn('/bin/true', ['true'], {}, file_actions=[(os.POSIX_SPAWN_OPEN, 0, 'pipe', os.O_RDONLY, 0)])";
-    let bench = TestDir::new();
-    std::fs::write(bench.path().join("spawn.py"), python).unwrap();
+    let dir = TestDir::new();
+    std::fs::write(dir.path().join("spawn.py"), python).unwrap();
     let program = "mkfifo pipe; python3 {} & until test -e full; do sleep 0.01; done; sleep 0.3; : > pipe; wait";
-    let output = bench.run(&["--json", "--mem", "170M", program, ":::", "spawn.py"], b"");
+    let output = dir.run(&["--json", "--mem", "170M", program, ":::", "spawn.py"], b"");
     let record = &records(&output)[0];
     assert_eq!(
         (&record["outcome"], &record["memory_stops"]),
@@ -162,15 +162,15 @@ fn verb_on_machine(verb: &str, available_kib: u64, arguments: &[&str]) -> Option
     if lacks_linux() || !can_mount("mount --bind /dev/null /proc/meminfo") {
         return None;
     }
-    let bench = TestDir::new();
-    let meminfo = bench.path().join("meminfo");
+    let dir = TestDir::new();
+    let meminfo = dir.path().join("meminfo");
     std::fs::write(&meminfo, format!("MemAvailable: {available_kib} kB\n")).unwrap();
-    let mut map = bench.tripod(verb);
+    let mut map = dir.tripod(verb);
     map.args(arguments);
     let mut command = Command::new("unshare");
     let view = r#"mount --bind meminfo /proc/meminfo && exec "$0" "$@""#;
     command.args(["--map-root-user", "--mount", "sh", "-c", view]);
-    command.arg(map.get_program()).args(map.get_args()).current_dir(bench.path());
+    command.arg(map.get_program()).args(map.get_args()).current_dir(dir.path());
     command.envs(map.get_envs().filter_map(|(name, value)| Some((name, value?))));
     Some(within_deadline(move || run_on(command, b"")))
 }
@@ -269,14 +269,14 @@ fn when_the_machine_runs_out_parallel_repeats_only_a_command_whose_output_it_sti
 
 #[test]
 fn without_the_file_of_peaks_the_estimates_of_earlier_releases_count() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let program = format!("{} {{}} 0.2", hog().display());
     let reserved_bytes = |size| {
-        let output = bench.run(&["--json", "--mem", "1G", &program, ":::", size], b"");
+        let output = dir.run(&["--json", "--mem", "1G", &program, ":::", size], b"");
         records(&output)[0]["memory_reserved_bytes"].as_u64().unwrap()
     };
     reserved_bytes("400");
     let remove = ["-name", "learned-peaks", "-print", "-delete"];
-    assert_ne!(Command::new("find").arg(bench.home()).args(remove).output().unwrap().stdout, b"");
+    assert_ne!(Command::new("find").arg(dir.home()).args(remove).output().unwrap().stdout, b"");
     assert!(reserved_bytes("20") >= 400 * MIB);
 }

@@ -45,17 +45,17 @@ fn files_in(folder: &Path) -> BTreeSet<Vec<u8>> {
 
 /// Runs `program` over every nasty file by `-0` and checks that each run saw its own file alone.
 fn check_reads_each(program: &[&str]) {
-    let bench = TestDir::new();
-    let names = make_files(bench.path());
+    let dir = TestDir::new();
+    let names = make_files(dir.path());
     let arguments = [&["-0", "--no-log", "--progress", "none"], program].concat();
-    let output = bench.run(&arguments, &NASTY.join(&0));
+    let output = dir.run(&arguments, &NASTY.join(&0));
     assert!(output.status.success(), "{program:?}: {}", stderr(&output));
     let read: BTreeSet<Vec<u8>> =
         output.stdout.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect();
     let mut expected = names.clone();
     expected.insert(Vec::new());
     assert_eq!(read, expected, "{program:?}");
-    assert_eq!(files_in(bench.path()), names, "{program:?}: nothing else was made or removed");
+    assert_eq!(files_in(dir.path()), names, "{program:?}: nothing else was made or removed");
 }
 
 #[test]
@@ -75,40 +75,40 @@ fn several_words_take_nasty_names_too() {
 
 #[test]
 fn nasty_names_can_be_removed_and_renamed() {
-    let bench = TestDir::new();
-    make_files(bench.path());
-    let output = bench.run(&["-0", "-q", "--no-log", "mv {} {}.moved"], &NASTY.join(&0));
+    let dir = TestDir::new();
+    make_files(dir.path());
+    let output = dir.run(&["-0", "-q", "--no-log", "mv {} {}.moved"], &NASTY.join(&0));
     assert!(output.status.success(), "{}", stderr(&output));
     let moved: BTreeSet<Vec<u8>> =
         NASTY.iter().map(|name| [name, &b".moved"[..]].concat()).collect();
-    assert_eq!(files_in(bench.path()), moved);
+    assert_eq!(files_in(dir.path()), moved);
     let list = moved.iter().cloned().collect::<Vec<_>>().join(&0);
-    assert!(bench.run(&["-0", "-q", "--no-log", "rm"], &list).status.success());
-    assert_eq!(files_in(bench.path()), BTreeSet::new());
+    assert!(dir.run(&["-0", "-q", "--no-log", "rm"], &list).status.success());
+    assert_eq!(files_in(dir.path()), BTreeSet::new());
 }
 
 #[test]
 fn what_dry_run_prints_does_the_same_when_typed_into_a_shell() {
-    let bench = TestDir::new();
-    let names = make_files(bench.path());
-    let output = bench.run(&["-0", "--dry-run", "cat \"{}\" '{}' | head -c 1000; {#}"], b"");
+    let dir = TestDir::new();
+    let names = make_files(dir.path());
+    let output = dir.run(&["-0", "--dry-run", "cat \"{}\" '{}' | head -c 1000; {#}"], b"");
     assert!(output.status.success() && output.stdout.is_empty());
-    let output = bench.run(&["-0", "--dry-run", "cat \"{}\"; printf '\\0'"], &NASTY.join(&0));
+    let output = dir.run(&["-0", "--dry-run", "cat \"{}\"; printf '\\0'"], &NASTY.join(&0));
     let typed = std::process::Command::new("/bin/sh")
         .arg("-c")
         .arg(OsStr::from_bytes(&output.stdout))
-        .current_dir(bench.path())
+        .current_dir(dir.path())
         .output()
         .unwrap();
     let read: BTreeSet<Vec<u8>> =
         typed.stdout.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect();
     assert!(read.is_superset(&names), "{typed:?}");
-    assert_eq!(files_in(bench.path()), names);
+    assert_eq!(files_in(dir.path()), names);
 }
 
 #[test]
 fn arguments_that_are_no_files_keep_their_dash() {
-    let bench = TestDir::new();
-    let output = bench.run(&["-k", "-q", "printf '%s\\n' {}", ":::", "-5", "--x", "-"], b"");
+    let dir = TestDir::new();
+    let output = dir.run(&["-k", "-q", "printf '%s\\n' {}", ":::", "-5", "--x", "-"], b"");
     assert_eq!(output.stdout, b"-5\n--x\n-\n");
 }

@@ -36,8 +36,8 @@ impl Drop for Nginx {
 impl Nginx {
     /// Starts nginx as a proxy for `server`. If it is not installed, prints a note and returns
     /// `None`.
-    fn start(bench: &TestDir, server: &Server) -> Option<Self> {
-        let socket = bench.path().join("nginx");
+    fn start(dir: &TestDir, server: &Server) -> Option<Self> {
+        let socket = dir.path().join("nginx");
         let listen = format!("listen unix:{};", socket.display());
         let guide = include_str!("../../../../docs/guide/production.md");
         let block = guide.split("```nginx\n").nth(1).unwrap().split("```").next().unwrap();
@@ -45,11 +45,11 @@ impl Nginx {
         let block = block.replace("listen 443 ssl;", &listen);
         let block = block.replace("127.0.0.1:8747", &server.address);
         let block = block.lines().filter(|line| !line.contains("ssl_")).collect::<Vec<_>>();
-        Self::with_server(bench, &block.join("\n"))
+        Self::with_server(dir, &block.join("\n"))
     }
 
     /// The same with any `server` block.
-    pub(crate) fn with_server(bench: &TestDir, block: &str) -> Option<Self> {
+    pub(crate) fn with_server(dir: &TestDir, block: &str) -> Option<Self> {
         let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
             .map(|name| format!("{name}_temp_path {name};\n"))
             .concat();
@@ -57,10 +57,10 @@ impl Nginx {
             "daemon off; master_process off; pid nginx.pid; error_log stderr notice; events {{}}\n\
              http {{ access_log off;\n{temporary}{block}\n}}\n"
         );
-        fs::write(bench.path().join("nginx.conf"), settings).unwrap();
+        fs::write(dir.path().join("nginx.conf"), settings).unwrap();
 
         let mut nginx = Command::new("nginx");
-        nginx.arg("-p").arg(bench.path()).args(["-c", "nginx.conf", "-e", "stderr"]);
+        nginx.arg("-p").arg(dir.path()).args(["-c", "nginx.conf", "-e", "stderr"]);
         let mut child = match nginx.stderr(Stdio::piped()).spawn() {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 skip("nginx (Debian package `nginx-light`)");
@@ -74,7 +74,7 @@ impl Nginx {
         while !text.contains("event method") {
             assert!(log.read_line(&mut text).unwrap() > 0, "nginx has not started: {text}");
         }
-        Some(Self { child, socket: bench.path().join("nginx"), _log: log })
+        Some(Self { child, socket: dir.path().join("nginx"), _log: log })
     }
 
     fn send(&self, method: &str, path: &str, headers: &str, body: &str) -> UnixStream {
@@ -92,11 +92,11 @@ impl Nginx {
 #[test]
 #[ignore = "slow"]
 fn long_waits_and_events_work_behind_nginx() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
-    let Some(nginx) = Nginx::start(&bench, &server) else { return };
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
+    let Some(nginx) = Nginx::start(&dir, &server) else { return };
     assert_eq!(nginx.ask("GET", "/v1/queues", "", "").status, 403, "there is no token yet");
-    let mut add = bench.tripod("token");
+    let mut add = dir.tripod("token");
     add.args(["add", "tasks", "all", "--role", "admin"]);
     let token = format!("Authorization: Bearer {}\r\n", stdout(&run_on(add, b"")).trim());
     wait_until(|| nginx.ask("GET", "/v1/queues", &token, "").status == 200);

@@ -11,26 +11,26 @@ use crate::harness::{PipeReader, TestDir, records, stderr, stdout, wait};
 
 #[test]
 fn keep_order_prints_in_the_order_of_the_arguments() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     // The first ends last: it waits until all others have said that they are done.
-    let fifo = bench.fifo();
+    let fifo = dir.fifo();
     let program = format!(
         "if [ {{}} = 0 ]; then head -n 5 0<>'{0}' > /dev/null; else echo x > '{0}'; fi; echo {{}}; \
          echo e{{}} >&2",
         fifo.display()
     );
     let arguments = ["-kq", "-j", "6", &program, ":::", "0", "1", "2", "3", "4", "5"];
-    let output = bench.run(&arguments, b"");
+    let output = dir.run(&arguments, b"");
     assert_eq!(stdout(&output), "0\n1\n2\n3\n4\n5\n");
     assert_eq!(stderr(&output), "e0\ne1\ne2\ne3\ne4\ne5\n");
 }
 
 #[test]
 fn without_keep_order_a_result_is_printed_as_soon_as_it_is_there() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let program = format!("if [ {{}} = 0 ]; then cat '{}'; fi; echo {{}}", fifo.display());
-    let mut child = bench
+    let mut child = dir
         .map(&["-q", "-j", "2", &program, ":::", "0", "1"])
         .stdout(Stdio::piped())
         .spawn()
@@ -81,9 +81,9 @@ fn a_failure_is_shown_at_once_and_again_in_the_summary() {
 
 #[test]
 fn retries_run_a_failed_command_again_and_say_how_often() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let program = "echo x >> tries-{}; [ $(wc -l < tries-{}) -ge {} ]";
-    let output = bench.run(&["--json", "--retries", "2", program, ":::", "1", "3", "9"], b"");
+    let output = dir.run(&["--json", "--retries", "2", program, ":::", "1", "3", "9"], b"");
     assert_eq!(output.status.code(), Some(1));
     let records = records(&output);
     let attempts = |argument: &str| {
@@ -100,10 +100,10 @@ fn retries_run_a_failed_command_again_and_say_how_often() {
 
 #[test]
 fn the_pause_before_a_retry_doubles() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let options = ["--retries", "2", "--retry-delay", "0.1", "--log", "log", "false", ":::", "a"];
-    assert_eq!(bench.run(&options, b"").status.code(), Some(1));
-    let log = std::fs::read_to_string(bench.path().join("log/events.jsonl")).unwrap();
+    assert_eq!(dir.run(&options, b"").status.code(), Some(1));
+    let log = std::fs::read_to_string(dir.path().join("log/events.jsonl")).unwrap();
     let events = log.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
     let times = |events: &[serde_json::Value], name: &str| -> Vec<u64> {
         let named = events.iter().filter(|event| event["type"] == name);
@@ -118,11 +118,11 @@ fn the_pause_before_a_retry_doubles() {
 
 #[test]
 fn arguments_are_shuffled_and_none_is_lost() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let numbers: Vec<String> = (0..200).map(|number| number.to_string()).collect();
     let words: Vec<&str> = numbers.iter().map(String::as_str).collect();
     let options = ["--shuf", "-j1", "echo", ":::"];
-    let printed = stdout(&bench.run(&[&options[..], &words].concat(), b""));
+    let printed = stdout(&dir.run(&[&options[..], &words].concat(), b""));
     let mut found: Vec<&str> = printed.split_whitespace().collect();
     assert_ne!(found, words);
     found.sort_by_key(|word| word.parse::<u32>().unwrap());
@@ -131,22 +131,21 @@ fn arguments_are_shuffled_and_none_is_lost() {
 
 #[test]
 fn a_command_has_variables_that_shells_would_drop() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for words in [&["printenv"][..], &["printenv", "{}"]] {
-        let mut command = bench.map(&[&["-q"], words, &[":::", "a.b"]].concat());
+        let mut command = dir.map(&[&["-q"], words, &[":::", "a.b"]].concat());
         assert_eq!(stdout(&command.env("a.b", "kept").output().unwrap()), "kept\n", "{words:?}");
     }
 }
 
 #[test]
 fn a_command_that_takes_too_long_is_stopped_with_all_it_started() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let program =
         format!(": {{}}; exec 9>'{}'; echo up >&9; sleep 1000 | sleep 1000", fifo.display());
     let arguments = ["--json", "--timeout", "300ms", &program, ":::", "x"];
-    let child =
-        bench.map(&arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let child = dir.map(&arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let pipe_reader = PipeReader::open(&fifo);
     assert_eq!(pipe_reader.until_all_are_gone(), "up\n");
     let output = wait(child);
@@ -164,32 +163,32 @@ fn a_command_that_ignores_the_polite_signal_is_killed() {
 
 #[test]
 fn what_a_shell_runs_may_clean_up_when_the_time_is_over() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     std::fs::write(
-        bench.path().join("worker"),
+        dir.path().join("worker"),
         "trap 'sleep 0.1; echo bye; exit' TERM; sleep 9 & wait",
     )
     .unwrap();
-    let output = bench.run(&["-q", "--timeout", "300ms", "sh worker {}; true", ":::", "x"], b"");
+    let output = dir.run(&["-q", "--timeout", "300ms", "sh worker {}; true", ":::", "x"], b"");
     assert_eq!((output.status.code(), stdout(&output)), (Some(1), "bye\n".to_owned()));
 }
 
 #[test]
 fn standard_error_that_cannot_be_written_stops_nothing() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for arguments in [&["false", ":::", "a", "b", "c"][..], &["-q", "false", ":::", "a", "b"]] {
         let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-        let child = bench.map(arguments).stdout(Stdio::piped()).stderr(full).spawn().unwrap();
+        let child = dir.map(arguments).stdout(Stdio::piped()).stderr(full).spawn().unwrap();
         assert_eq!(wait(child).status.code(), Some(1), "{arguments:?}");
     }
 }
 
 #[test]
 fn results_that_cannot_be_written_are_a_failure() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for arguments in [&["--json", "true"][..], &["echo", ":::", "a"]] {
         let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-        let child = bench.map(arguments).stdout(full).stderr(Stdio::piped()).spawn().unwrap();
+        let child = dir.map(arguments).stdout(full).stderr(Stdio::piped()).spawn().unwrap();
         let output = wait(child);
         assert_eq!(output.status.code(), Some(1), "{arguments:?}");
         assert!(stderr(&output).contains("cannot write results: No space left"), "{output:?}");
@@ -198,13 +197,13 @@ fn results_that_cannot_be_written_are_a_failure() {
 
 #[test]
 fn a_non_blocking_pipe_receives_all_output() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let lines = |tag| String::from_iter((1..=300_000).map(|number| format!("{tag}{number}\n")));
     for (option, tag) in [("-k", ""), ("-u", ""), ("--tag", "300000\t")] {
         let (mut reader, writer) = std::io::pipe().unwrap();
         tripod_os::files::set_nonblocking(&writer).unwrap();
         let arguments = ["-q", option, "seq", ":::", "300000"];
-        let child = bench.map(&arguments).stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
+        let child = dir.map(&arguments).stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
         // Small reads keep the pipe full.
         let mut printed = String::new();
         let small_reads = BufReader::with_capacity(16, &mut reader);
@@ -216,10 +215,10 @@ fn a_non_blocking_pipe_receives_all_output() {
 
 #[test]
 fn a_run_without_a_folder_for_temporary_files_ends_with_an_error() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     // The first outlasts the second, whose output is more than may wait in memory.
     let program = "if [ {} = 1 ]; then until grep -qs is_fina[l] .tripod/runs/1/events.jsonl; do sleep 0.01; done; else head -c 900000 /dev/zero; fi";
-    let mut command = bench.map(&["-k", "--mem", "12M", "-j", "2", "--task-mem", "3M", program]);
+    let mut command = dir.map(&["-k", "--mem", "12M", "-j", "2", "--task-mem", "3M", program]);
     command.args([":::"]).args((1..=50).map(|number| number.to_string()));
     let child = command
         .env("TMPDIR", "/nonexistent")
@@ -236,14 +235,14 @@ fn a_run_without_a_folder_for_temporary_files_ends_with_an_error() {
 #[test]
 #[ignore = "slow"]
 fn few_file_descriptors_slow_a_run_down_and_fail_nothing() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let tripod = env!("CARGO_BIN_EXE_tripod");
     let script = format!(
         "ulimit -n 48; seq 300 | '{tripod}' map -k -q -j 100 --mem 100M 'sleep 0.05; echo {{}}'"
     );
     let child = std::process::Command::new("/bin/sh")
         .args(["-c", &script])
-        .current_dir(bench.path())
+        .current_dir(dir.path())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -275,10 +274,10 @@ fn all_jobs_are_used_again_after_a_shortage_of_file_descriptors() {
 
 #[test]
 fn fail_fast_starts_nothing_more() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let input: String = (0..1000).map(|i| format!("{i}\n")).collect();
     let arguments = ["--fail-fast", "--json", "-j", "2", "[ {} -lt 10 ]"];
-    let output = bench.run(&arguments, input.as_bytes());
+    let output = dir.run(&arguments, input.as_bytes());
     assert_eq!(output.status.code(), Some(1));
     let records = records(&output);
     let summary = records.last().unwrap();
@@ -290,9 +289,9 @@ fn fail_fast_starts_nothing_more() {
 #[test]
 fn not_one_command_starts_after_the_failure_that_ends_the_run() {
     for option in ["--fail-fast", "--halt=soon,fail=1", "--halt=now,fail=1"] {
-        let bench = TestDir::new();
+        let dir = TestDir::new();
         let arguments = ["-j1", "-k", option, "echo {}; [ {} != b ]", ":::", "a", "b", "c", "d"];
-        let output = bench.run(&arguments, b"");
+        let output = dir.run(&arguments, b"");
         assert_eq!(stdout(&output), "a\nb\n", "{option}");
         assert_eq!(output.status.code(), Some(1));
         assert!(stderr(&output).contains("2 not run"), "{}", stderr(&output));
@@ -301,10 +300,10 @@ fn not_one_command_starts_after_the_failure_that_ends_the_run() {
 
 #[test]
 fn the_first_success_can_end_the_run_and_the_commands_beside_it() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let program = "[ {} = quick ] || exec sleep 1000; echo {}";
     let arguments = ["-j2", "--halt", "now,success=1", program, ":::", "slow", "quick", "never"];
-    let output = bench.run(&arguments, b"");
+    let output = dir.run(&arguments, b"");
     assert_eq!(stdout(&output), "quick\n", "{}", stderr(&output));
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
 }
@@ -320,9 +319,9 @@ fn a_run_that_halts_after_enough_ends_still_reports_its_failures() {
 
 #[test]
 fn each_command_and_the_run_have_a_record() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let program = "printf '%s' {}; printf '\\377' >&2; kill -9 $$";
-    let output = bench.run(&["--json", program, ":::", "a b"], b"");
+    let output = dir.run(&["--json", program, ":::", "a b"], b"");
     let records = records(&output);
     assert_eq!(records.len(), 2);
     let command = &records[0];
@@ -348,13 +347,13 @@ fn the_cpu_time_and_memory_of_a_command_are_measured() {
 
 #[test]
 fn a_background_process_ends_with_its_command() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let program = format!(
         "exec 9>'{}'; echo up >&9; sleep 1000 & setsid sleep 1000 & (setsid sleep 1000 &); echo on",
         fifo.display()
     );
-    let child = bench.map(&["-q", &program, ":::", "x"]).stdout(Stdio::piped()).spawn().unwrap();
+    let child = dir.map(&["-q", &program, ":::", "x"]).stdout(Stdio::piped()).spawn().unwrap();
     assert_eq!(PipeReader::open(&fifo).until_all_are_gone(), "up\n");
     let output = wait(child);
     assert_eq!((output.status.code(), stdout(&output)), (Some(0), "on x\n".to_owned()));
@@ -362,8 +361,8 @@ fn a_background_process_ends_with_its_command() {
 
 #[test]
 fn a_reader_that_has_seen_enough_ends_the_run_quietly() {
-    let bench = TestDir::new();
-    let mut child = bench
+    let dir = TestDir::new();
+    let mut child = dir
         .map(&["yes {} | head -c 200000", ":::", "a", "b", "c"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -377,10 +376,10 @@ fn a_reader_that_has_seen_enough_ends_the_run_quietly() {
 
 #[test]
 fn metrics_are_served_during_the_run() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let program = format!("[ {{}} = 1 ] || cat '{}'", fifo.display());
-    let mut child = bench
+    let mut child = dir
         .map(&["-j1", "--metrics-addr", "127.0.0.1:0", &program, ":::", "1", "2"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -433,8 +432,8 @@ fn check_with_promtool(page: &str) {
 
 #[test]
 fn progress_lines_are_for_files_and_a_bar_for_terminals() {
-    let bench = TestDir::new();
-    let output = bench.run(&["true", ":::", "a"], b"");
+    let dir = TestDir::new();
+    let output = dir.run(&["true", ":::", "a"], b"");
     assert_eq!(stderr(&output).lines().count(), 1, "only the summary of a short run");
     // script(1) gives the command a terminal.
     let tripod = env!("CARGO_BIN_EXE_tripod");
@@ -442,7 +441,7 @@ fn progress_lines_are_for_files_and_a_bar_for_terminals() {
     let in_terminal = |color: &str| {
         let mut script = std::process::Command::new("script");
         script.args(["-qec", &inner, "/dev/null"]).env("TERM", "xterm-256color");
-        script.env_remove("NO_COLOR").current_dir(bench.path());
+        script.env_remove("NO_COLOR").current_dir(dir.path());
         if color == "none" {
             script.env("NO_COLOR", "1");
         }
@@ -462,10 +461,10 @@ fn a_slow_reader_gets_the_last_lines_of_a_command_that_has_ended() {
         $0 map -q --no-log --lb 'head -c {} /dev/zero | tr \\0 \\n; : > ended{}' ::: $n |
             { for _ in $(seq 60); do [ -e ended$n ] || sleep 0.05; done; sleep 1.3; [ $(wc -c) = $n ] || echo $n; } &
     done; wait";
-    let bench = TestDir::new();
-    let tripod = bench.tripod("map");
+    let dir = TestDir::new();
+    let tripod = dir.tripod("map");
     let mut command = std::process::Command::new("sh");
-    command.args(["-c", script]).arg(tripod.get_program()).current_dir(bench.path());
+    command.args(["-c", script]).arg(tripod.get_program()).current_dir(dir.path());
     command.envs(tripod.get_envs().filter_map(|(name, value)| Some((name, value?))));
     assert_eq!(stdout(&command.output().unwrap()), "");
 }
@@ -475,13 +474,13 @@ fn long_live_output_that_no_log_needs_is_not_kept_in_a_file() {
     if crate::harness::lacks_linux() {
         return;
     }
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let folder = tempfile::tempdir().unwrap();
     let program = "head -c {} /dev/zero; ls -l /proc/$PPID/fd | grep -c $TMPDIR >kept; true";
     let kept_files = |options: &[&str]| {
-        let mut command = bench.map(&[options, &["-u", program, ":::", "9000000"]].concat());
+        let mut command = dir.map(&[options, &["-u", program, ":::", "9000000"]].concat());
         assert_eq!(command.env("TMPDIR", folder.path()).output().unwrap().stdout.len(), 9_000_000);
-        std::fs::read_to_string(bench.path().join("kept")).unwrap()
+        std::fs::read_to_string(dir.path().join("kept")).unwrap()
     };
     assert_eq!([kept_files(&[]), kept_files(&["--no-log"])], ["1\n", "0\n"]);
 }

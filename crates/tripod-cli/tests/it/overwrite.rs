@@ -6,19 +6,19 @@ use crate::harness::{TestDir, stderr, stdout};
 use crate::seal::shell;
 
 fn bench_after(script: &str) -> TestDir {
-    let bench = TestDir::new();
-    let output = shell(&bench, &format!("set -e; umask 077; {script}"));
+    let dir = TestDir::new();
+    let output = shell(&dir, &format!("set -e; umask 077; {script}"));
     assert!(output.status.success(), "{}", stderr(&output));
-    bench
+    dir
 }
 
 /// Each of `lines` has a file, and the words after `tripod` that would change it.
-fn assert_refused(bench: &TestDir, lines: &str) {
+fn assert_refused(dir: &TestDir, lines: &str) {
     for line in lines.lines() {
         let (file, words) = line.trim().split_once(": ").unwrap();
-        let read = || fs::read(bench.path().join(file)).unwrap();
+        let read = || fs::read(dir.path().join(file)).unwrap();
         let before = read();
-        let output = shell(bench, &format!("tripod {words}"));
+        let output = shell(dir, &format!("tripod {words}"));
         assert!(stderr(&output).contains("would overwrite"), "{words}: {}", stderr(&output));
         assert!(!output.status.success() && read() == before, "{words}");
     }
@@ -26,12 +26,12 @@ fn assert_refused(bench: &TestDir, lines: &str) {
 
 #[test]
 fn keys_passwords_and_the_input_of_seal_are_kept() {
-    let bench = bench_after(
+    let dir = bench_after(
         "tripod key generate; ln -s $XDG_CONFIG_HOME/tripod/keys keys; cp keys spare; tripod key show > pub
          echo x > data; ln data hard; ln -s data soft; echo y > word; tripod seal data -o sealed",
     );
     assert_refused(
-        &bench,
+        &dir,
         "keys: seal keys -o keys
          keys: seal -r pub data >> keys
          keys: open --keys spare sealed >> keys
@@ -51,12 +51,12 @@ fn keys_passwords_and_the_input_of_seal_are_kept() {
 
 #[test]
 fn the_inputs_of_a_batch_are_kept() {
-    let bench = bench_after(
+    let dir = bench_after(
         r#"echo a > list; echo list > names; echo b > in.csv; echo : > hosts; echo A=1 > env; echo jobs=1 > tripod.toml; echo -k > profile
          printf 'dotenv = "env"\n[task.env]\ncommand = "true"\ninputs = ["list"]' > tasks.toml"#,
     );
     assert_refused(
-        &bench,
+        &dir,
         "list: map --joblog list true < list
          list: map -a list true >> list
          list: map --joblog +list true ::: list
@@ -82,11 +82,11 @@ fn the_inputs_of_a_batch_are_kept() {
 
 #[test]
 fn logs_tokens_and_the_data_of_a_server_are_kept() {
-    let bench = bench_after(
+    let dir = bench_after(
         "tripod map --log run echo ::: 1; tripod token add data ci --role read > token; : > data/log.lock",
     );
     assert_refused(
-        &bench,
+        &dir,
         "run/events.jsonl: report run -o run/events.jsonl
          run/output/1.stdout: report run -o run/output/1.stdout
          run/events.jsonl: why --run run >> run/events.jsonl
@@ -112,15 +112,15 @@ fn a_result_that_two_commands_write_is_named() {
 
 #[test]
 fn a_file_can_still_be_sealed_and_opened_in_place() {
-    let bench = bench_after("tripod key generate; echo x > data; tripod seal data -o data");
-    let output = shell(&bench, "tripod open data -o data && cat data");
+    let dir = bench_after("tripod key generate; echo x > data; tripod seal data -o data");
+    let output = shell(&dir, "tripod open data -o data && cat data");
     assert_eq!(stdout(&output), "x\n");
     assert!(stderr(&output).contains("deprecated"), "{}", stderr(&output));
 }
 
 #[test]
 fn devices_and_earlier_outputs_can_be_written() {
-    let bench = bench_after(
+    let dir = bench_after(
         "tripod map --joblog /dev/null -a /dev/null true > /dev/null
          tripod config > tripod.toml
          for verb in map parallel map; do
@@ -128,7 +128,7 @@ fn devices_and_earlier_outputs_can_be_written() {
              tripod $verb --joblog jobs echo ::: jobs out > out
          done",
     );
-    assert_eq!(stdout(&shell(&bench, "sort result out")), "jobs\nout\nresult\n");
+    assert_eq!(stdout(&shell(&dir, "sort result out")), "jobs\nout\nresult\n");
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn an_empty_pipe_is_sealed_with_a_warning() {
 
 #[test]
 fn an_empty_input_never_destroys_a_backup() {
-    let bench = bench_after("tripod key generate; echo first | tripod seal -o backup; : > nothing");
+    let dir = bench_after("tripod key generate; echo first | tripod seal -o backup; : > nothing");
     let said = "tripod: the input is empty, so backup will hold no data; its earlier data is in";
     for (line, copy) in [
         ("false | tripod seal --sign -o backup", "backup.kept"),
@@ -150,19 +150,19 @@ fn an_empty_input_never_destroys_a_backup() {
             "backup.kept2, backup.kept",
         ),
     ] {
-        let output = shell(&bench, line);
+        let output = shell(&dir, line);
         assert!(output.status.success(), "{line}");
         assert_eq!(stderr(&output), format!("{said} {copy}\n"), "{line}");
     }
-    let opened = shell(&bench, "for file in backup*; do echo $file: $(tripod open $file); done");
+    let opened = shell(&dir, "for file in backup*; do echo $file: $(tripod open $file); done");
     assert_eq!(stdout(&opened), "backup:\nbackup.kept: first\nbackup.kept2: 2\n");
 }
 
 /// Pipes so many zeros into `backup`, one call after the other. Returns the files with the lengths
 /// of their data, and the message of the last call.
-fn after_dumps(bench: &TestDir, lengths: &str) -> (String, String) {
+fn after_dumps(dir: &TestDir, lengths: &str) -> (String, String) {
     let output = shell(
-        bench,
+        dir,
         &format!(
             "set -e; for len in {lengths}; do head -c $len /dev/zero | tripod seal -o backup 2> said; done; cat said >&2
              for file in backup*; do echo $file $(tripod open $file | wc -c); done | xargs"
@@ -174,29 +174,29 @@ fn after_dumps(bench: &TestDir, lengths: &str) -> (String, String) {
 
 #[test]
 fn failed_dumps_leave_the_last_good_backup_and_a_bounded_number_of_copies() {
-    let bench = bench_after("tripod key generate");
-    assert_eq!(after_dumps(&bench, "400 300"), ("backup 300".to_owned(), String::new()));
+    let dir = bench_after("tripod key generate");
+    assert_eq!(after_dumps(&dir, "400 300"), ("backup 300".to_owned(), String::new()));
     let said = "tripod: the input is short, so backup will hold only 20 B; its earlier data is in backup.kept\n";
     for _ in 0..2 {
         let files = "backup 20 backup.kept 300".to_owned();
-        assert_eq!(after_dumps(&bench, "20"), (files, said.to_owned()));
+        assert_eq!(after_dumps(&dir, "20"), (files, said.to_owned()));
     }
-    let (files, said) = after_dumps(&bench, "200 100 50 20 10 20 10 0");
+    let (files, said) = after_dumps(&dir, "200 100 50 20 10 20 10 0");
     assert!(files.starts_with("backup 0 backup.kept 300 backup.kept2 "), "{files}");
     assert_eq!([files.matches(".kept").count(), said.matches(".kept").count()], [4, 4]);
-    assert_eq!(after_dumps(&bench, "300").1, "", "a good dump ends the messages");
+    assert_eq!(after_dumps(&dir, "300").1, "", "a good dump ends the messages");
 }
 
 #[test]
 fn every_kind_of_pipe_keeps_a_copy_and_a_smaller_file_does_not() {
-    let bench = bench_after("tripod key generate; seq 1000 > large; seq 10 > small; mkfifo pipe");
+    let dir = bench_after("tripod key generate; seq 1000 > large; seq 10 > small; mkfifo pipe");
     for (line, files) in [
         ("cat small | tripod seal --sign - -o backup", "backup backup.kept\n"),
         ("cat small > pipe & tripod seal pipe -o backup", "backup backup.kept\n"),
         ("tripod seal small -o backup", "backup\n"),
     ] {
         let script = format!("rm -f backup*; tripod seal large -o backup; {line} && echo backup*");
-        assert_eq!(stdout(&shell(&bench, &script)), files, "{line}");
+        assert_eq!(stdout(&shell(&dir, &script)), files, "{line}");
     }
 }
 
@@ -205,9 +205,9 @@ fn the_form_in_the_help_replaces_a_backup_only_after_a_good_dump() {
     if !["bash", "tar"].into_iter().all(tripod_testing::is_installed) {
         return;
     }
-    let bench = bench_after("tripod key generate; echo old | tripod seal -o photos.sealed");
+    let dir = bench_after("tripod key generate; echo old | tripod seal -o photos.sealed");
     let script = r#"nightly=$(tripod seal --help | tail -n 2)
         bash -c "$nightly" || tripod open photos.sealed
         mkdir photos; bash -c "$nightly" && tripod open photos.sealed | tar t"#;
-    assert_eq!(stdout(&shell(&bench, script)), "old\nphotos/\n");
+    assert_eq!(stdout(&shell(&dir, script)), "old\nphotos/\n");
 }

@@ -82,13 +82,13 @@ const XARGS: [&str; 10] = [
     "seq 3 | X -L 1 -P 3 echo -",
 ];
 
-fn run(bench: &TestDir, line: &str, program: &str) -> Output {
+fn run(dir: &TestDir, line: &str, program: &str) -> Output {
     let script =
         format!("shopt -s expand_aliases\n{SETUP}\nalias P='{program}' X='{program}'\n{line}");
     let mut command = Command::new("bash");
-    command.arg("-c").arg(script).current_dir(bench.path());
-    command.env("HOME", bench.home()).env("XDG_DATA_HOME", bench.home());
-    command.env("XDG_CONFIG_HOME", bench.home()).env("SHELL", "/bin/bash").env("LC_ALL", "C.UTF-8");
+    command.arg("-c").arg(script).current_dir(dir.path());
+    command.env("HOME", dir.home()).env("XDG_DATA_HOME", dir.home());
+    command.env("XDG_CONFIG_HOME", dir.home()).env("SHELL", "/bin/bash").env("LC_ALL", "C.UTF-8");
     heed_signals(&mut command);
     within_deadline(move || run_on(command, b""))
 }
@@ -131,7 +131,7 @@ fn a_line_for_xargs_prints_the_same_in_some_order() {
 
 #[test]
 fn options_of_others_get_the_way_to_do_it_here() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for (arguments, advice) in [
         (&["-S", "host", "echo", ":::", "a"][..], "ssh"),
         (&["--onall", "echo"], "ssh"),
@@ -144,7 +144,7 @@ fn options_of_others_get_the_way_to_do_it_here() {
         (&["--pipe", "cat", ":::", "a"], "leave out `:::`"),
         (&["--mem", "100M", "--pipe", "--block", "80M", "cat"], "lower --block"),
     ] {
-        let output = bench.run(arguments, b"");
+        let output = dir.run(arguments, b"");
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");
         assert!(stderr(&output).contains(advice), "{arguments:?}: {}", stderr(&output));
         assert_eq!(stdout(&output), "");

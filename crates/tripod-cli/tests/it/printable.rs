@@ -33,14 +33,14 @@ fn check_printable(text: &[u8]) {
 
 #[test]
 fn names_of_commands_are_escaped() {
-    let bench = TestDir::new();
-    let failed = bench.run(&["-0", "false"], &name());
+    let dir = TestDir::new();
+    let failed = dir.run(&["-0", "false"], &name());
     check_printable(&failed.stderr);
     assert_eq!(stderr(&failed).matches("\\u{1b}[31m\\u{7}\\u{7f}").count(), 2, "{failed:?}");
     // In the log, bytes that are not UTF-8 are replacement characters.
-    assert_eq!(bench.run(&["-0", "false"], NAME).status.code(), Some(1));
+    assert_eq!(dir.run(&["-0", "false"], NAME).status.code(), Some(1));
     let why = |arguments: &[&str]| {
-        let output = bench.tripod("why").args(arguments).output().unwrap();
+        let output = dir.tripod("why").args(arguments).output().unwrap();
         check_printable(&[&output.stdout[..], &output.stderr].concat());
         stdout(&output)
     };
@@ -53,10 +53,10 @@ fn names_of_commands_are_escaped() {
 
 #[test]
 fn a_joblog_row_has_nine_columns_and_a_valid_command() {
-    let bench = TestDir::new();
-    let output = bench.run(&["-0", "printf '%s\t' {}"], &name());
+    let dir = TestDir::new();
+    let output = dir.run(&["-0", "printf '%s\t' {}"], &name());
     assert_eq!(output.stdout, [&name()[..], b"\t"].concat());
-    let joblog = fs::read(bench.path().join(".tripod/runs/1/joblog.tsv")).unwrap();
+    let joblog = fs::read(dir.path().join(".tripod/runs/1/joblog.tsv")).unwrap();
     let rows: Vec<&[u8]> = joblog.split(|byte| *byte == b'\n').collect();
     let columns: Vec<&[u8]> = rows[1].split(|byte| *byte == b'\t').collect();
     assert_eq!((rows.len(), columns.len()), (3, 9), "{columns:?}");
@@ -70,10 +70,10 @@ fn a_joblog_row_has_nine_columns_and_a_valid_command() {
 
 #[test]
 fn dry_run_escapes_commands_only_on_a_terminal() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let name = name();
     let words = ["--dry-run", "cat {}", ":::"].map(OsStr::new);
-    let mut command = bench.map(&words);
+    let mut command = dir.map(&words);
     command.args([OsStr::from_bytes(&name), OsStr::new("last")]);
     let quoted = name.iter().flat_map(|byte| match byte {
         b'\'' => b"'\\''".to_vec(),
@@ -91,15 +91,15 @@ fn dry_run_escapes_commands_only_on_a_terminal() {
 
 #[test]
 fn names_from_a_server_are_escaped() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let name = std::str::from_utf8(NAME).unwrap();
-    let server = Server::start(&bench, &[]);
+    let server = Server::start(&dir, &[]);
     server.post("/v1/tasks", &json!({}));
     let lease = server.post("/v1/leases", &json!({ "worker": name }));
     assert_eq!(lease.body["leases"][0]["task"], 1, "{lease:?}");
     let address = format!("http://{}", server.address);
     let verb = |verb: &str, arguments: &[&str]| {
-        let output = bench.tripod(verb).args(arguments).output().unwrap();
+        let output = dir.tripod(verb).args(arguments).output().unwrap();
         assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
         check_printable(stdout(&output).replace('\t', "").as_bytes());
         stdout(&output)
@@ -114,13 +114,13 @@ fn names_from_a_server_are_escaped() {
 
 #[test]
 fn names_in_the_log_of_a_server_are_escaped() {
-    let bench = TestDir::new();
-    let directory = bench.path().join(OsStr::from_bytes(NAME));
+    let dir = TestDir::new();
+    let directory = dir.path().join(OsStr::from_bytes(NAME));
     fs::create_dir(&directory).unwrap();
     fs::set_permissions(&directory, Permissions::from_mode(0o755)).unwrap();
-    let mut command = bench.tripod("serve");
+    let mut command = dir.tripod("serve");
     command.arg(directory).args(["--listen", "127.0.0.1:0", "--socket", "socket"]);
-    let (code, log) = Server::of(&mut command, &bench).stop();
+    let (code, log) = Server::of(&mut command, &dir).stop();
     assert_eq!(code, Some(0), "{log}");
     check_printable(log.as_bytes());
     assert!(

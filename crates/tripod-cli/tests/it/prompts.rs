@@ -12,9 +12,9 @@ const ASKS: &str = "printf 'name of {}? ' > /dev/tty; read name < /dev/tty; echo
 
 #[test]
 fn a_command_that_asks_is_ended_and_the_reason_given() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let terminal = Terminal::new();
-    let child = terminal.run(&bench.map(&["--progress", "none", ASKS, ":::", "a", "b"]));
+    let child = terminal.run(&dir.map(&["--progress", "none", ASKS, ":::", "a", "b"]));
     let text = terminal.read_until("0 succeeded");
     assert!(text.contains("it asked for something on the terminal; --tty"), "{text}");
     assert_eq!(wait(child).status.code(), Some(1));
@@ -22,9 +22,9 @@ fn a_command_that_asks_is_ended_and_the_reason_given() {
 
 #[test]
 fn with_the_terminal_commands_ask_one_after_the_other() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let terminal = Terminal::new();
-    let child = terminal.run(&bench.map(&["--tty", "-j", "2", ASKS, ":::", "a", "b"]));
+    let child = terminal.run(&dir.map(&["--tty", "-j", "2", ASKS, ":::", "a", "b"]));
     for name in ["Ann", "Bob"] {
         terminal.read_until("? ");
         terminal.type_in(&format!("{name}\n"));
@@ -37,12 +37,12 @@ fn with_the_terminal_commands_ask_one_after_the_other() {
 #[test]
 fn a_question_on_standard_output_or_error_is_seen_before_the_answer() {
     for (stream, flag) in [("1", "-q"), ("2", "-k")] {
-        let bench = TestDir::new();
+        let dir = TestDir::new();
         let terminal = Terminal::new();
         let asks = format!(
             "printf 'remove {{}}? ' >&{stream}; read reply < /dev/tty; echo \"{{}}: $reply\""
         );
-        let child = terminal.run(&bench.map(&["--tty", flag, &asks, ":::", "a", "b"]));
+        let child = terminal.run(&dir.map(&["--tty", flag, &asks, ":::", "a", "b"]));
         for (question, answered) in [("remove a? ", "a: yes"), ("remove b? ", "b: yes")] {
             terminal.read_until(question);
             terminal.type_in("yes\n");
@@ -54,17 +54,17 @@ fn a_question_on_standard_output_or_error_is_seen_before_the_answer() {
 
 #[test]
 fn an_interrupt_at_a_question_ends_the_run() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let terminal = Terminal::new();
     let asks = format!("stty -echo < /dev/tty; {ASKS}; stty echo < /dev/tty");
-    let child = terminal.run(&bench.map(&["--tty", &asks, ":::", "a", "b"]));
+    let child = terminal.run(&dir.map(&["--tty", &asks, ":::", "a", "b"]));
     terminal.read_until("? ");
     terminal.type_in("\u{3}");
     terminal.read_until("not run");
     assert_eq!(wait(child).status.signal(), Some(libc::SIGINT));
     assert!(terminal.shows_what_is_typed(), "as before the command");
     // It was interrupted, and has not failed.
-    let child = terminal.run(&bench.map(&["--tty", "--resume", &asks, ":::", "a", "b"]));
+    let child = terminal.run(&dir.map(&["--tty", "--resume", &asks, ":::", "a", "b"]));
     for name in ["name of a? ", "name of b? "] {
         terminal.read_until(name);
         terminal.type_in("Ann\n");
@@ -74,9 +74,9 @@ fn an_interrupt_at_a_question_ends_the_run() {
 
 #[test]
 fn ctrl_z_at_a_question_suspends_the_run_and_it_goes_on_there() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let terminal = Terminal::new();
-    let child = terminal.run(&bench.map(&["--tty", ASKS, ":::", "a"]));
+    let child = terminal.run(&dir.map(&["--tty", ASKS, ":::", "a"]));
     terminal.read_until("? ");
     terminal.type_in("\u{1a}");
     let pid = Pid::from_child(&child);
@@ -89,10 +89,10 @@ fn ctrl_z_at_a_question_suspends_the_run_and_it_goes_on_there() {
 
 #[test]
 fn without_a_terminal_there_is_none_to_give() {
-    let bench = TestDir::new();
-    let map = bench.map(&["--tty", "true", ":::", "a"]);
+    let dir = TestDir::new();
+    let map = dir.map(&["--tty", "true", ":::", "a"]);
     let mut without = Command::new("setsid");
-    without.arg("--wait").arg(map.get_program()).args(map.get_args()).current_dir(bench.path());
+    without.arg("--wait").arg(map.get_program()).args(map.get_args()).current_dir(dir.path());
     let output = run_on(without, b"");
     assert_eq!(output.status.code(), Some(1));
     assert!(stderr(&output).contains("--tty needs a terminal"), "{}", stderr(&output));
@@ -100,9 +100,9 @@ fn without_a_terminal_there_is_none_to_give() {
 
 #[test]
 fn what_ctrl_c_shows_is_in_the_last_line_of_the_bar_and_goes_with_it() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let terminal = Terminal::new();
-    let run = terminal.run(&bench.map(&[": {}; exec sleep 1000", ":::", "a"]));
+    let run = terminal.run(&dir.map(&[": {}; exec sleep 1000", ":::", "a"]));
     terminal.read_until("B a");
     terminal.type_in("\u{3}");
     let shown = terminal.read_until("^C");

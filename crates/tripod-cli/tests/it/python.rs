@@ -31,8 +31,8 @@ fn passes(tests: &str) {
     if !["python3", "pkill"].into_iter().all(is_installed) {
         return;
     }
-    let bench = TestDir::new();
-    let mut python = bench.program("python3");
+    let dir = TestDir::new();
+    let mut python = dir.program("python3");
     with_package(&mut python)
         .env("TRIPOD", env!("CARGO_BIN_EXE_tripod"))
         .env_remove("TRIPOD_TOKEN");

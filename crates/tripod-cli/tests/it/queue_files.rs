@@ -10,13 +10,13 @@ use crate::harness::{TestDir, assert_session, run_on, transcript_with};
 use crate::seal::shell;
 
 /// Runs the lines of a session, and hides the sizes, offsets and numbers of files.
-fn terminal(bench: &TestDir) -> impl Fn(&str) -> String {
-    |line| transcript_with(&shell(bench, line), &[(r"\d{2,}", "[N]")])
+fn terminal(dir: &TestDir) -> impl Fn(&str) -> String {
+    |line| transcript_with(&shell(dir, line), &[(r"\d{2,}", "[N]")])
 }
 
 /// Adds a task for each payload, in order.
-fn fill(bench: &TestDir, payloads: &[&str]) {
-    let server = Server::start(bench, &[]);
+fn fill(dir: &TestDir, payloads: &[&str]) {
+    let server = Server::start(dir, &[]);
     for payload in payloads {
         assert_eq!(server.post("/v1/tasks", &json!({ "payload": payload })).status, 201);
     }
@@ -24,8 +24,8 @@ fn fill(bench: &TestDir, payloads: &[&str]) {
 }
 
 /// Changes a byte of `text` in the log.
-fn damage(bench: &TestDir, text: &str) {
-    let files = fs::read_dir(bench.path().join("tasks")).unwrap();
+fn damage(dir: &TestDir, text: &str) {
+    let files = fs::read_dir(dir.path().join("tasks")).unwrap();
     let files = files.map(|file| file.unwrap().path());
     let holds = |path: &PathBuf| {
         let bytes = fs::read(path).unwrap();
@@ -40,9 +40,9 @@ fn damage(bench: &TestDir, text: &str) {
 
 #[test]
 fn a_damaged_log_is_reported_and_repaired() {
-    let bench = TestDir::new();
-    fill(&bench, &["first", "second", "third"]);
-    assert_session!(terminal(&bench), @r"
+    let dir = TestDir::new();
+    fill(&dir, &["first", "second", "third"]);
+    assert_session!(terminal(&dir), @r"
     $ tripod data check tasks
     5 entries from 1 to 5 in 1 files of [N] bytes
     the log is intact
@@ -52,8 +52,8 @@ fn a_damaged_log_is_reported_and_repaired() {
     tripod: directory tsks does not exist
     ");
 
-    damage(&bench, "second");
-    assert_session!(terminal(&bench), @r#"
+    damage(&dir, "second");
+    assert_session!(terminal(&dir), @r#"
     $ tripod data check tasks
     exit code: 1
     3 entries from 1 to 3 in 1 files of [N] bytes
@@ -74,30 +74,30 @@ fn a_damaged_log_is_reported_and_repaired() {
     3 entries from 1 to 3 in 2 files of [N] bytes
     the log is intact
     "#);
-    fill(&bench, &["fourth"]);
+    fill(&dir, &["fourth"]);
 }
 
 #[test]
 fn the_old_name_of_the_verb_works() {
-    let bench = TestDir::new();
-    fill(&bench, &[]);
-    let mut command = bench.tripod("queue");
+    let dir = TestDir::new();
+    fill(&dir, &[]);
+    let mut command = dir.tripod("queue");
     command.args(["check", "tasks"]);
     assert!(run_on(command, b"").status.success());
 }
 
 #[test]
 fn the_log_of_a_running_server_cannot_be_checked() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
-    assert_session!(terminal(&bench), @r"
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
+    assert_session!(terminal(&dir), @r"
     $ tripod data check tasks > /dev/null
     exit code: 2
     --- stderr
     tripod: a server is using the log, so this report may be incomplete; stop the server and check again
     ");
     assert_eq!(server.stop().0, Some(0));
-    assert!(shell(&bench, "tripod data check tasks").status.success());
+    assert!(shell(&dir, "tripod data check tasks").status.success());
 }
 
 #[test]
@@ -110,13 +110,13 @@ fn a_server_waits_for_the_lock_of_a_killed_one() {
     /// The number of times a server without patience would open the lock file.
     const OPENS_WITHOUT_WAITING: usize = 6;
 
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     assert_eq!(server.post("/v1/tasks", &json!({})).status, 201);
     server.kill();
 
     // The files of a killed server stay locked until the system has freed its memory.
-    let path = bench.path().join("tasks/log.lock");
+    let path = dir.path().join("tasks/log.lock");
     let lock = fs::File::open(&path).unwrap();
     lock.try_lock().unwrap();
     let notices = inotify::init(CreateFlags::CLOEXEC).unwrap();
@@ -129,5 +129,5 @@ fn a_server_waits_for_the_lock_of_a_killed_one() {
         }
         drop(lock);
     });
-    assert_eq!(Server::start(&bench, &[]).get("/v1/tasks/1").status, 200);
+    assert_eq!(Server::start(&dir, &[]).get("/v1/tasks/1").status, 200);
 }

@@ -25,11 +25,11 @@ fn data(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(name)
 }
 
-/// Unpacks an archive of the data into the folder of `bench`.
-fn unpack(bench: &TestDir, name: &str) {
+/// Unpacks an archive of the data into the folder of `dir`.
+fn unpack(dir: &TestDir, name: &str) {
     let mut tar = Command::new("tar");
     tar.args(["--extract", "--preserve-permissions", "--no-same-owner", "--file"]).arg(data(name));
-    let unpacked = tar.current_dir(bench.path()).output().unwrap();
+    let unpacked = tar.current_dir(dir.path()).output().unwrap();
     assert!(unpacked.status.success(), "{}", stderr(&unpacked));
 }
 
@@ -52,19 +52,19 @@ fn assert_keeps(found: &Value, was: &Value, place: &str) {
 
 /// Opens the directory of a server that has ended in some way, and goes on with its tasks.
 fn check_served(archive: &str) {
-    let bench = TestDir::new();
-    unpack(&bench, archive);
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    unpack(&dir, archive);
+    let server = Server::start(&dir, &[]);
     for line in fs::read_to_string(data("answers.txt")).unwrap().lines() {
         let (path, was) = line.split_once(' ').unwrap();
         let reply = server.ask_at_socket("GET", path);
         assert_eq!(reply.status, 200, "{path}: {reply:?}");
         assert_keeps(&reply.body, &serde_json::from_str(was).unwrap(), path);
     }
-    let output = shell(&bench, "tripod log 7 --server unix:socket 2> errors; cat errors");
+    let output = shell(&dir, "tripod log 7 --server unix:socket 2> errors; cat errors");
     assert_eq!(stdout(&output), "\u{fc} salve\nbad\n", "{}", stderr(&output));
 
-    let token = fs::read_to_string(bench.path().join("token")).unwrap();
+    let token = fs::read_to_string(dir.path().join("token")).unwrap();
     let header = format!("Authorization: Bearer {}\r\n", token.trim());
     let lease = json!({ "queues": ["mail"] }).to_string();
     let take = |header: &str| server.ask("POST", "/v1/leases", &format!("{JSON}{header}"), &lease);
@@ -90,9 +90,9 @@ fn the_directory_of_a_stopped_server_opens() {
 }
 
 /// Runs `tripod` in a folder of the run logs, and returns what it printed.
-fn in_run(bench: &TestDir, run: &str, words: &[&str], code: i32) -> String {
-    let mut command = bench.tripod(words[0]);
-    command.args(&words[1..]).current_dir(bench.path().join("runs").join(run));
+fn in_run(dir: &TestDir, run: &str, words: &[&str], code: i32) -> String {
+    let mut command = dir.tripod(words[0]);
+    command.args(&words[1..]).current_dir(dir.path().join("runs").join(run));
     let output = run_on(command, b"");
     assert_eq!(output.status.code(), Some(code), "{run}: {words:?}: {}", stderr(&output));
     stdout(&output)
@@ -108,19 +108,19 @@ fn check_runs(run: &str, template: &str, ran: &str) {
 }
 
 fn check_run(archive: &str, run: &str, template: &str, ran: &str) {
-    let bench = TestDir::new();
-    unpack(&bench, archive);
-    let folder = bench.path().join("runs").join(run);
+    let dir = TestDir::new();
+    unpack(&dir, archive);
+    let folder = dir.path().join("runs").join(run);
     for (words, was) in
         [(["report", "1", "--json"], "report.json"), (["why", "2", "--json"], "why.json")]
     {
-        let found = serde_json::from_str(&in_run(&bench, run, &words, 0)).unwrap();
+        let found = serde_json::from_str(&in_run(&dir, run, &words, 0)).unwrap();
         let was = serde_json::from_str(&fs::read_to_string(folder.join(was)).unwrap()).unwrap();
         assert_keeps(&found, &was, run);
     }
     fs::write(folder.join("go"), "").unwrap();
     let words = ["map", "--keep-order", "--jobs", "1", "--resume", template, ":::", "a", "b", "c"];
-    assert_eq!(in_run(&bench, run, &words, 1), "out a\nout b\nout c\n");
+    assert_eq!(in_run(&dir, run, &words, 1), "out a\nout b\nout c\n");
     let found = fs::read_to_string(folder.join("ran")).unwrap();
     assert_eq!(found.split_whitespace().collect::<String>(), ran);
 }
@@ -140,9 +140,9 @@ fn the_log_of_a_run_that_was_killed_is_read_and_goes_on() {
 #[test]
 fn the_log_of_a_run_on_other_machines_is_read() {
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/fleet-1");
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for (words, was) in [(&[][..], "why.json"), (&["2"], "why-2.json")] {
-        let mut why = bench.tripod("why");
+        let mut why = dir.tripod("why");
         why.args(words).arg("--json").arg("--run").arg(stored.join("log"));
         let found = serde_json::from_str(&stdout(&run_on(why, b""))).unwrap();
         let was = serde_json::from_slice(&fs::read(stored.join(was)).unwrap()).unwrap();
@@ -154,17 +154,17 @@ fn the_log_of_a_run_on_other_machines_is_read() {
 #[test]
 fn recorded_tasks_are_skipped_until_something_before_them_changes() {
     for is_skipped_first in [true, false] {
-        let bench = TestDir::new();
-        unpack(&bench, "tasks.tar.gz");
+        let dir = TestDir::new();
+        unpack(&dir, "tasks.tar.gz");
         let run = |options: &[&str]| {
-            let mut command = bench.tripod("run");
+            let mut command = dir.tripod("run");
             command.arg("tasks.toml").args(options).env("TARGET", "arm");
             stdout(&run_on(command, b""))
         };
         if is_skipped_first {
             assert_eq!([run(&["--dry-run"]), run(&["--only", "install"]), run(&[])], [""; 3]);
         }
-        fs::write(bench.path().join("lock"), "two").unwrap();
+        fs::write(dir.path().join("lock"), "two").unwrap();
         assert_eq!(run(&["--only", "install"]), "install\n");
         assert_eq!([run(&[]), run(&[])], ["build\ntest\n", ""]);
     }
@@ -172,12 +172,12 @@ fn recorded_tasks_are_skipped_until_something_before_them_changes() {
 
 #[test]
 fn what_was_learned_still_counts() {
-    let bench = TestDir::new();
-    fs::create_dir(bench.home().join("tripod")).unwrap();
-    fs::copy(data("learned"), bench.home().join("tripod/learned")).unwrap();
-    let output = bench.run(&["--log", "log", "[ {} = last ] || sleep 0.2", ":::", "last"], b"");
+    let dir = TestDir::new();
+    fs::create_dir(dir.home().join("tripod")).unwrap();
+    fs::copy(data("learned"), dir.home().join("tripod/learned")).unwrap();
+    let output = dir.run(&["--log", "log", "[ {} = last ] || sleep 0.2", ":::", "last"], b"");
     assert!(output.status.success(), "{}", stderr(&output));
-    let events = fs::read_to_string(bench.path().join("log/events.jsonl")).unwrap();
+    let events = fs::read_to_string(dir.path().join("log/events.jsonl")).unwrap();
     let mut events = events.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let started = events.find(|event| event["type"] == "started").unwrap();
     let predicted = started["predicted_ms"].as_u64().unwrap();
@@ -186,28 +186,28 @@ fn what_was_learned_still_counts() {
 
 #[test]
 fn what_was_sealed_opens_with_the_keys_of_then() {
-    let bench = TestDir::new();
-    unpack(&bench, "sealed.tar.gz");
-    let plan = fs::read(bench.path().join("plan")).unwrap();
+    let dir = TestDir::new();
+    unpack(&dir, "sealed.tar.gz");
+    let plan = fs::read(dir.path().join("plan")).unwrap();
     let from = ["--from", "public-keys", "sealed"];
-    assert_eq!(done(&bench, &[&["open", "--keys", "keys"], &from[..]].concat(), b""), plan);
+    assert_eq!(done(&dir, &[&["open", "--keys", "keys"], &from[..]].concat(), b""), plan);
     let locked = ["open", "--keys", "locked-keys", "--password-file", "password"];
-    assert_eq!(done(&bench, &[&locked, &from[..]].concat(), b""), plan);
-    let public = done(&bench, &["key", "show", "--keys", "keys"], b"");
-    assert_eq!(public, fs::read(bench.path().join("public-keys")).unwrap());
+    assert_eq!(done(&dir, &[&locked, &from[..]].concat(), b""), plan);
+    let public = done(&dir, &["key", "show", "--keys", "keys"], b"");
+    assert_eq!(public, fs::read(dir.path().join("public-keys")).unwrap());
     let (code, sealed, said) =
-        tripod(&bench, &["seal", "--keys", "keys", "-r", "public-keys"], b"new");
+        tripod(&dir, &["seal", "--keys", "keys", "-r", "public-keys"], b"new");
     assert_eq!(code, Some(0), "{said}");
     assert!(said.starts_with("tripod: --keys has no effect with --recipient"), "{said}");
-    assert_eq!(done(&bench, &["open", "--keys", "keys"], &sealed), b"new");
+    assert_eq!(done(&dir, &["open", "--keys", "keys"], &sealed), b"new");
 }
 
 #[test]
 fn settings_mean_the_same() {
-    let bench = TestDir::new();
-    fs::copy(data("tripod.toml"), bench.path().join("tripod.toml")).unwrap();
+    let dir = TestDir::new();
+    fs::copy(data("tripod.toml"), dir.path().join("tripod.toml")).unwrap();
     let was: Value = serde_json::from_slice(&fs::read(data("settings.json")).unwrap()).unwrap();
-    let found: Value = serde_json::from_slice(&done(&bench, &["config", "--json"], b"")).unwrap();
+    let found: Value = serde_json::from_slice(&done(&dir, &["config", "--json"], b"")).unwrap();
     for (name, was) in was.as_object().unwrap() {
         assert_eq!(&found["settings"][name]["value"], was, "{name}");
     }
@@ -217,10 +217,10 @@ fn settings_mean_the_same() {
 /// of commands.
 #[test]
 fn the_directory_of_a_member_opens() {
-    let bench = TestDir::new();
-    unpack(&bench, "member.tar.xz");
-    let server = Server::start(&bench, &["--cluster-listen", "127.0.0.1:0"]);
-    let token = fs::read_to_string(bench.path().join("token")).unwrap();
+    let dir = TestDir::new();
+    unpack(&dir, "member.tar.xz");
+    let server = Server::start(&dir, &["--cluster-listen", "127.0.0.1:0"]);
+    let token = fs::read_to_string(dir.path().join("token")).unwrap();
     let get = |id| {
         server
             .ask(
@@ -245,8 +245,8 @@ fn a_log_filter_with_the_old_name_of_a_module_selects_its_lines() {
         ("warn,tripod::runner::monitor=debug", true),
         ("tripod=debug,tripod::runner=off", false),
     ] {
-        let bench = TestDir::new();
-        let output = bench.map(&["true", ":::", "1"]).env("TRIPOD_LOG", filter).output().unwrap();
+        let dir = TestDir::new();
+        let output = dir.map(&["true", ":::", "1"]).env("TRIPOD_LOG", filter).output().unwrap();
         let log = stderr(&output);
         assert_eq!(log.contains("watching memory"), has_lines, "{filter}: {log}");
     }

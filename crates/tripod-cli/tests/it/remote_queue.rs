@@ -26,8 +26,8 @@ pub(crate) fn client(urls: &str, token: Option<&str>) -> Client {
     Client::new(Address::parse_list(urls).unwrap(), token, false).unwrap()
 }
 
-pub(crate) fn token(bench: &TestDir, role: &str) -> String {
-    let mut command = bench.tripod("token");
+pub(crate) fn token(dir: &TestDir, role: &str) -> String {
+    let mut command = dir.tripod("token");
     command.args(["add", "tasks", role, "--role", role]);
     stdout(&run_on(command, b"")).trim().to_owned()
 }
@@ -96,8 +96,8 @@ where
 #[tokio::test]
 async fn nothing_happens_twice_if_answers_are_lost() {
     static CHARGES: AtomicU32 = AtomicU32::new(0);
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let seen = Mutex::new(BTreeSet::new());
     let (queue, _) = open(Line(owner(&server), move |path: &str, body: &[u8], _: &[u8]| {
         let is_new = seen.lock().unwrap().insert((path.to_owned(), body.to_vec()));
@@ -125,10 +125,10 @@ async fn nothing_happens_twice_if_answers_are_lost() {
 
 #[tokio::test]
 async fn an_attempt_outlives_its_server_and_reports_to_the_next_address() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let (queue, handler) =
-        open(client(&format!("unix:{0}/socket,unix:{0}/next", bench.path().display()), None));
+        open(client(&format!("unix:{0}/socket,unix:{0}/next", dir.path().display()), None));
     queue.register("default", patient).concurrency(1).await.unwrap();
     let id = queue.enqueue(once("default")).await.unwrap().id;
     soon(handler.wait()).await;
@@ -137,14 +137,14 @@ async fn an_attempt_outlives_its_server_and_reports_to_the_next_address() {
     // The handler finds no server for its step.
     tokio::task::yield_now().await;
     let arguments = ["tasks", "--listen", "127.0.0.1:0", "--socket", "next"];
-    let _next = Server::of(bench.tripod("serve").args(arguments), &bench);
+    let _next = Server::of(dir.tripod("serve").args(arguments), &dir);
     assert_eq!(soon(queue.wait(id)).await.unwrap().result::<u32>().unwrap(), 7);
 }
 
 #[tokio::test]
 async fn a_draining_worker_renews_its_lease_finishes_its_task_and_takes_no_other() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let (renewed, mut renewals) = tokio::sync::mpsc::unbounded_channel();
     let (queue, handler) = open(Line(owner(&server), move |path: &str, _: &[u8], _: &[u8]| {
         _ = path.ends_with("heartbeat").then(|| renewed.send(()));
@@ -169,8 +169,8 @@ async fn a_draining_worker_renews_its_lease_finishes_its_task_and_takes_no_other
 
 #[tokio::test]
 async fn a_shutdown_returns_a_running_task_and_one_that_is_on_its_way() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let line = Arc::new(Barrier::new(2));
     let other_end = Arc::clone(&line);
     let (queue, handler) = open(Line(owner(&server), move |_: &str, _: &[u8], answer: &[u8]| {
@@ -206,8 +206,8 @@ async fn a_shutdown_returns_a_running_task_and_one_that_is_on_its_way() {
 
 #[tokio::test]
 async fn a_family_stays_within_the_budget_and_a_waiting_parent_holds_none_of_it() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let tripod =
         Tripod::builder().memory_budget_bytes(100 << 20).concurrency(NonZeroUsize::new(8).unwrap());
     let tripod = tripod.build().unwrap();
@@ -234,8 +234,8 @@ async fn a_family_stays_within_the_budget_and_a_waiting_parent_holds_none_of_it(
 
 #[tokio::test]
 async fn tasks_that_are_added_together_share_requests_but_not_a_refusal() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let sent = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&sent);
     let (queue, _) = open(Line(owner(&server), move |_: &str, _: &[u8], _: &[u8]| {
@@ -258,9 +258,9 @@ async fn tasks_that_are_added_together_share_requests_but_not_a_refusal() {
 
 #[tokio::test]
 async fn a_refusal_is_not_retried() {
-    let bench = TestDir::new();
-    let token = token(&bench, "work");
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let token = token(&dir, "work");
+    let server = Server::start(&dir, &[]);
     let with = |token| open(client(&format!("http://{}", server.address), token)).0;
     for (token, name, error) in [
         (None, "default", "requires a token"),
@@ -277,8 +277,8 @@ async fn a_refusal_is_not_retried() {
 /// Leases are renewed from a runtime of their own, while handlers may block theirs.
 #[test]
 fn a_request_does_not_depend_on_the_runtime_of_an_earlier_one() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let client = owner(&server);
     let runtime = |()| tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     for runtime in &[(); 2].map(runtime) {
@@ -291,8 +291,8 @@ fn a_request_does_not_depend_on_the_runtime_of_an_earlier_one() {
 async fn sixteen_mebibytes_take_a_million_tasks_from_each_client() {
     const ROUNDS: usize = 1_000;
     const TASKS: usize = 1_000;
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &["--queue-mem", "16M"]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &["--queue-mem", "16M"]);
     let finish_all = || {
         let leases = server.post("/v1/leases", &json!({ "tasks_max": TASKS })).body;
         let claim = |it: &Value| json!({ "task": it["task"], "token": it["token"] });
@@ -311,7 +311,7 @@ async fn sixteen_mebibytes_take_a_million_tasks_from_each_client() {
          task = tripod.App(url='unix:socket').task(lambda number: 0)\n\
          for _ in sys.stdin: print(len(task.add_all(range({TASKS}))), flush=True)"
     );
-    let mut python = bench.program("python3");
+    let mut python = dir.program("python3");
     with_package(&mut python).args(["-c", &code]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut python = python.spawn().unwrap();
     let mut answers = BufReader::new(python.stdout.take().unwrap()).lines();

@@ -8,14 +8,14 @@ use crate::harness::{TestDir, stderr, stdout};
 /// Replays a log in which every seventh task takes `long_s` and the others 7 s. With `kinds`, the
 /// long tasks have their own kind.
 fn replay(long_s: u32, kinds: bool, options: &[&str]) -> Output {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let line = |n: u32| {
         let is_long = n.is_multiple_of(7);
         let ran = if is_long { long_s } else { 7 };
         let kind = u32::from(is_long && kinds);
         format!("{n} {} 0 {ran} 1 -1 -1 1 -1 -1 1 1 1 {kind} -1 -1 -1 -1\n", n / 20 * 2000)
     };
-    let log = bench.path().join("log.swf");
+    let log = dir.path().join("log.swf");
     fs::write(&log, (0..3000).map(line).collect::<String>()).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_tripod"));
     command.arg("replay").arg(log).args(options).output().unwrap()
@@ -45,11 +45,11 @@ fn a_log_without_possible_gain_is_reported() {
 
 #[test]
 fn a_run_of_map_can_be_replayed() {
-    let bench = TestDir::new();
-    let output = bench.run(&["-j", "2", "sleep 0.0{}"], b"5\n1\n1\n1\n");
+    let dir = TestDir::new();
+    let output = dir.run(&["-j", "2", "sleep 0.0{}"], b"5\n1\n1\n1\n");
     assert!(output.status.success(), "{}", stderr(&output));
     let mut command = Command::new(env!("CARGO_BIN_EXE_tripod"));
-    command.args(["replay", "--workers", "1", ".tripod/runs/1"]).current_dir(bench.path());
+    command.args(["replay", "--workers", "1", ".tripod/runs/1"]).current_dir(dir.path());
     let text = stdout(&command.output().unwrap());
     assert!(text.starts_with("4 tasks on 1 workers\n"), "{text}");
 }
@@ -58,10 +58,10 @@ fn a_run_of_map_can_be_replayed() {
 fn an_invalid_log_is_refused_with_the_line() {
     let output = replay(7, true, &["--load", "0"]);
     assert_eq!(output.status.code(), Some(2), "{}", stderr(&output));
-    let bench = TestDir::new();
-    fs::write(bench.path().join("x"), "hello\n").unwrap();
+    let dir = TestDir::new();
+    fs::write(dir.path().join("x"), "hello\n").unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_tripod"));
-    let output = command.args(["replay", "x"]).current_dir(bench.path()).output().unwrap();
+    let output = command.args(["replay", "x"]).current_dir(dir.path()).output().unwrap();
     let said = stderr(&output);
     assert!(said.contains("cannot replay x: field 1 of line 1 is `hello`"), "{said}");
     assert_eq!(output.status.code(), Some(1));

@@ -20,9 +20,9 @@ mod random;
 /// Both outputs of a script for bash, in which `map` is a quiet `tripod map` that runs one command
 /// at a time.
 fn shell(script: &str) -> String {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let prelude = r#"exec 2>&1; tripod() { "$PROGRAM" "$@"; }; map() { tripod map -qkj1 --progress none "$@"; }"#;
-    let mut bash = bench.program("bash");
+    let mut bash = dir.program("bash");
     bash.args(["-c", &format!("{prelude}\n{script}")]).env("PROGRAM", env!("CARGO_BIN_EXE_tripod"));
     stdout(&within_deadline(move || bash.output().unwrap()))
 }
@@ -30,8 +30,8 @@ fn shell(script: &str) -> String {
 /// Each command notes that it runs; `b` fails until there is a file `fixed`.
 const PROGRAM: &str = "echo {} >> ran; echo out {}; [ {} != b ] || [ -e fixed ]";
 
-fn ran(bench: &TestDir) -> String {
-    let ran = fs::read_to_string(bench.path().join("ran")).unwrap_or_default();
+fn ran(dir: &TestDir) -> String {
+    let ran = fs::read_to_string(dir.path().join("ran")).unwrap_or_default();
     ran.split_whitespace().collect()
 }
 
@@ -42,53 +42,53 @@ fn check(output: &Output, code: i32, expected: &str) {
 
 #[test]
 fn what_has_ended_is_shown_and_not_run_again() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let run = |options: &[&str]| {
-        bench.run(&[&["-kj1"], options, &[PROGRAM, ":::", "a", "b", "c"]].concat(), b"")
+        dir.run(&[&["-kj1"], options, &[PROGRAM, ":::", "a", "b", "c"]].concat(), b"")
     };
     let all = "out a\nout b\nout c\n";
     check(&run(&[]), 1, all);
     let resumed = run(&["--resume"]);
     check(&resumed, 1, all);
     assert!(stderr(&resumed).contains("3 commands: 2 succeeded, 1 failed"), "{}", stderr(&resumed));
-    assert_eq!(ran(&bench), "abc");
-    fs::write(bench.path().join("fixed"), "").unwrap();
+    assert_eq!(ran(&dir), "abc");
+    fs::write(dir.path().join("fixed"), "").unwrap();
     check(&run(&["--resume-failed"]), 0, all);
-    assert_eq!(ran(&bench), "abcb");
+    assert_eq!(ran(&dir), "abcb");
     check(&run(&["--resume-failed"]), 0, all);
-    assert_eq!(ran(&bench), "abcb");
+    assert_eq!(ran(&dir), "abcb");
 }
 
 #[test]
 fn new_arguments_and_another_order_do_no_harm() {
-    let bench = TestDir::new();
-    check(&bench.run(&["-kj1", PROGRAM, ":::", "a", "c", "a"], b""), 0, "out a\nout c\nout a\n");
+    let dir = TestDir::new();
+    check(&dir.run(&["-kj1", PROGRAM, ":::", "a", "c", "a"], b""), 0, "out a\nout c\nout a\n");
     let again = ["-kj1", "--resume", PROGRAM, ":::", "new", "a", "a", "a", "c"];
     let all = "out new\nout a\nout a\nout a\nout c\n";
-    check(&bench.run(&again, b""), 0, all);
-    assert_eq!(ran(&bench), "acanewa");
-    check(&bench.run(&again, b""), 0, all);
-    assert_eq!(ran(&bench), "acanewa", "what was new then is known now");
+    check(&dir.run(&again, b""), 0, all);
+    assert_eq!(ran(&dir), "acanewa");
+    check(&dir.run(&again, b""), 0, all);
+    assert_eq!(ran(&dir), "acanewa", "what was new then is known now");
 }
 
 #[test]
 fn a_number_in_the_template_has_to_be_the_same() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let program = "echo {} >> ran; echo {#}{}";
-    check(&bench.run(&["-kj1", program, ":::", "a", "b"], b""), 0, "1a\n2b\n");
-    check(&bench.run(&["-kj1", "--resume", program, ":::", "a", "c", "b"], b""), 0, "1a\n2c\n3b\n");
-    assert_eq!(ran(&bench), "abcb");
+    check(&dir.run(&["-kj1", program, ":::", "a", "b"], b""), 0, "1a\n2b\n");
+    check(&dir.run(&["-kj1", "--resume", program, ":::", "a", "c", "b"], b""), 0, "1a\n2c\n3b\n");
+    assert_eq!(ran(&dir), "abcb");
 }
 
 #[test]
 fn another_command_starts_its_own_run_and_is_refused_in_a_named_log() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for words in ["two {}", "one {}"] {
-        assert!(bench.run(&["echo", words, ":::", "a"], b"").status.success());
+        assert!(dir.run(&["echo", words, ":::", "a"], b"").status.success());
     }
-    check(&bench.run(&["--resume", "echo", "three {}", ":::", "a"], b""), 0, "three a\n");
+    check(&dir.run(&["--resume", "echo", "three {}", ":::", "a"], b""), 0, "three a\n");
     let output =
-        bench.run(&["--resume", "--log", ".tripod/runs/2", "echo", "two {}", ":::", "a"], b"");
+        dir.run(&["--resume", "--log", ".tripod/runs/2", "echo", "two {}", ":::", "a"], b"");
     check(&output, 2, "");
     for part in ["echo 'one {}'", "echo 'two {}'", "leave out --resume", "--log .tripod/runs/1"] {
         assert!(stderr(&output).contains(part), "{}", stderr(&output));
@@ -97,22 +97,22 @@ fn another_command_starts_its_own_run_and_is_refused_in_a_named_log() {
 
 #[test]
 fn a_run_is_found_behind_later_runs_of_other_commands() {
-    let bench = TestDir::new();
-    check(&bench.run(&[PROGRAM, ":::", "a"], b""), 0, "out a\n");
-    check(&bench.run(&["echo", ":::", "other"], b""), 0, "other\n");
-    check(&bench.run(&["-k", "--resume", PROGRAM, ":::", "a", "c"], b""), 0, "out a\nout c\n");
-    assert_eq!(ran(&bench), "ac");
+    let dir = TestDir::new();
+    check(&dir.run(&[PROGRAM, ":::", "a"], b""), 0, "out a\n");
+    check(&dir.run(&["echo", ":::", "other"], b""), 0, "other\n");
+    check(&dir.run(&["-k", "--resume", PROGRAM, ":::", "a", "c"], b""), 0, "out a\nout c\n");
+    assert_eq!(ran(&dir), "ac");
 }
 
 #[test]
 fn a_run_is_resumed_by_its_job_log_as_in_gnu_parallel() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let run = |log: &str, program: &str, code| {
         let words = ["-kj1", "--joblog", log, "--resume", program, ":::", "a", "b"];
-        let output = bench.run(&words, b"");
+        let output = dir.run(&words, b"");
         assert_eq!(output.status.code(), Some(code), "{}", stderr(&output));
-        let table = fs::read_to_string(bench.path().join(log)).unwrap();
-        (ran(&bench), table.lines().count())
+        let table = fs::read_to_string(dir.path().join(log)).unwrap();
+        (ran(&dir), table.lines().count())
     };
     let other = "echo {} >> ran; : other";
     assert_eq!(run("one", PROGRAM, 1), ("ab".into(), 3));
@@ -120,15 +120,15 @@ fn a_run_is_resumed_by_its_job_log_as_in_gnu_parallel() {
     // Each goes on with its own run, in which everything has ended.
     assert_eq!(run("one", PROGRAM, 1), ("abab".into(), 3));
     assert_eq!(run("two", other, 0), ("abab".into(), 3));
-    fs::remove_file(bench.path().join("one")).unwrap();
+    fs::remove_file(dir.path().join("one")).unwrap();
     assert_eq!(run("one", PROGRAM, 1), ("ababab".into(), 3), "without its log it begins anew");
 }
 
 #[test]
 fn where_there_is_no_run_to_resume_a_new_one_begins() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for place in [&["--resume"][..], &["--resume-failed", "--log", "log"]] {
-        let output = bench.run(&[place, &["echo", ":::", "a"]].concat(), b"");
+        let output = dir.run(&[place, &["echo", ":::", "a"]].concat(), b"");
         check(&output, 0, "a\n");
         assert!(stderr(&output).contains("no run to resume"), "{}", stderr(&output));
     }
@@ -136,27 +136,27 @@ fn where_there_is_no_run_to_resume_a_new_one_begins() {
 
 #[test]
 fn after_fail_fast_the_rest_is_run() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let arguments = ["b", "1", "2", "3", "4", "5", "6", "7", "8", "9"];
     let run = |option| {
         let options = ["-kj1", "--fail-fast", option, PROGRAM, ":::"];
-        bench.run(&[&options[..], &arguments].concat(), b"")
+        dir.run(&[&options[..], &arguments].concat(), b"")
     };
     assert_eq!(run("-q").status.code(), Some(1));
-    assert!(ran(&bench).len() < arguments.len(), "{}", ran(&bench));
+    assert!(ran(&dir).len() < arguments.len(), "{}", ran(&dir));
     let all: String = arguments.iter().map(|argument| format!("out {argument}\n")).collect();
     check(&run("--resume"), 1, &all);
-    assert_eq!(ran(&bench), arguments.concat());
+    assert_eq!(ran(&dir), arguments.concat());
 }
 
 #[test]
 #[ignore = "slow"]
 fn records_of_ended_commands_are_those_of_their_run() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     // One output beyond what is held in memory, one that is no text.
     let program = "yes {} | head -c 3000000; [ {} != b ] || { printf '\\377' >&2; kill -9 $$; }";
     let run = |option| {
-        let output = bench.run(&["-k", "--json", option, program, ":::", "a", "b"], b"");
+        let output = dir.run(&["-k", "--json", option, program, ":::", "a", "b"], b"");
         let mut records = records(&output);
         assert_eq!(records.len(), 3);
         records.pop();
@@ -173,17 +173,17 @@ fn records_of_ended_commands_are_those_of_their_run() {
 
 #[test]
 fn a_command_that_was_killed_with_the_run_is_run_again() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let program = "echo {} >> ran; [ -e fixed ] || { echo up > fifo; exec sleep 1000; }; echo {}";
-    let child = bench.map(&["-q", program, ":::", "a"]).spawn().unwrap();
+    let child = dir.map(&["-q", program, ":::", "a"]).spawn().unwrap();
     let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
     send("-TERM", child.id());
     assert_eq!(wait(child).status.code(), Some(143));
     pipe_reader.until_all_are_gone();
-    fs::write(bench.path().join("fixed"), "").unwrap();
-    check(&bench.run(&["--resume", program, ":::", "a"], b""), 0, "a\n");
-    assert_eq!(ran(&bench), "aa");
+    fs::write(dir.path().join("fixed"), "").unwrap();
+    check(&dir.run(&["--resume", program, ":::", "a"], b""), 0, "a\n");
+    assert_eq!(ran(&dir), "aa");
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_command_that_a_signal_to_the_whole_job_reaches_first_is_run_again() {
     for (name, end) in
         [("TERM", "kill $$"), ("HUP", "exit 129"), ("INT", "exit 130"), ("TERM", "exit 1")]
     {
-        let bench = TestDir::new();
+        let dir = TestDir::new();
         // When the first process of `a` is gone, `b` signals both processes of the run. It spins,
         // because the signal must follow at once.
         let script = format!(
@@ -201,42 +201,42 @@ fn a_command_that_a_signal_to_the_whole_job_reaches_first_is_run_again() {
              read pid < fifo; while kill -0 $pid; do :; done
              read _ _ _ supervisor _ < /proc/$PPID/stat; kill -{name} $PPID $supervisor; kill $$"
         );
-        bench.fifo();
-        let run = |option| bench.run(&["-kj2", option, &script, ":::", "a", "b"], b"");
+        dir.fifo();
+        let run = |option| dir.run(&["-kj2", option, &script, ":::", "a", "b"], b"");
         assert!(!run("-q").status.success());
-        fs::write(bench.path().join("fixed"), "").unwrap();
+        fs::write(dir.path().join("fixed"), "").unwrap();
         check(&run("--resume"), 0, "a\nb\n");
     }
 }
 
 #[test]
 fn what_is_left_when_both_processes_are_killed_at_once_is_stopped_first() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let program = "exec 9> fifo; [ -e fixed ] || { echo up >&9; exec sleep 1000; }; echo {}";
-    let child = bench.map(&["-q", program, ":::", "a"]).spawn().unwrap();
+    let child = dir.map(&["-q", program, ":::", "a"]).spawn().unwrap();
     let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
     let both = [runner_of(child.id()).unwrap(), child.id()];
     // One that stands still cannot stop anything when the other is gone.
     both.iter().for_each(|pid| send("-STOP", *pid));
     both.iter().for_each(|pid| send("-KILL", *pid));
     wait(child);
-    fs::write(bench.path().join("fixed"), "").unwrap();
-    check(&bench.run(&["--resume", program, ":::", "a"], b""), 0, "a\n");
+    fs::write(dir.path().join("fixed"), "").unwrap();
+    check(&dir.run(&["--resume", program, ":::", "a"], b""), 0, "a\n");
     assert_eq!(pipe_reader.until_all_are_gone(), "");
 }
 
 #[test]
 fn a_resume_waits_for_the_run_that_has_the_log() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let program = "echo {} >> ran; echo up > fifo; cat fifo > /dev/null; echo out {}";
-    let first = bench.map(&["-q", program, ":::", "a"]).stdout(Stdio::piped()).spawn().unwrap();
+    let first = dir.map(&["-q", program, ":::", "a"]).stdout(Stdio::piped()).spawn().unwrap();
     let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
     drop(pipe_reader);
-    let other = bench.run(&["--resume", "echo other", ":::", "a"], b"");
+    let other = dir.run(&["--resume", "echo other", ":::", "a"], b"");
     assert_eq!(other.status.code(), Some(0), "another command has nothing to wait for");
-    let mut resumed = bench
+    let mut resumed = dir
         .map(&["-q", "--resume", program, ":::", "a"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -255,7 +255,7 @@ fn a_resume_waits_for_the_run_that_has_the_log() {
     check(&wait(resumed), 0, "out a\n");
     let mut rest = String::new();
     errors.read_to_string(&mut rest).unwrap();
-    assert_eq!(ran(&bench), "a");
+    assert_eq!(ran(&dir), "a");
     assert_eq!(rest, "tripod: resuming run 1: 1 done, 0 failed, 0 left\n");
 }
 
@@ -266,9 +266,9 @@ const MIXED: &str = "echo run >> ran.{}; sleep 0.02
     echo err {} >&2; [ {} != 5 ]";
 
 /// How often each command was run.
-fn runs(bench: &TestDir) -> BTreeMap<u64, usize> {
+fn runs(dir: &TestDir) -> BTreeMap<u64, usize> {
     let count = |number| {
-        let ran = fs::read_to_string(bench.path().join(format!("ran.{number}")));
+        let ran = fs::read_to_string(dir.path().join(format!("ran.{number}")));
         (number, ran.unwrap_or_default().lines().count())
     };
     (1..=COMMANDS as u64).map(count).collect()
@@ -285,13 +285,13 @@ fn check_kills(kills: usize, seed: u64) {
     fs::write(undisturbed.path().join("input"), &input).unwrap();
     let expected = undisturbed.run(&options, b"");
 
-    let bench = TestDir::new();
-    fs::write(bench.path().join("input"), &input).unwrap();
+    let dir = TestDir::new();
+    fs::write(dir.path().join("input"), &input).unwrap();
     let mut random = Rng::with_seed(seed);
     let mut ended = BTreeMap::new();
     for _ in 0..kills {
         let null = Stdio::null;
-        let run = bench.map(&options).stdout(null()).stderr(null()).spawn().unwrap();
+        let run = dir.map(&options).stdout(null()).stderr(null()).spawn().unwrap();
         std::thread::sleep(Duration::from_micros(random.u64(..150_000)));
         let supervisor = run.id();
         let runner = runner_of(run.id());
@@ -302,17 +302,17 @@ fn check_kills(kills: usize, seed: u64) {
         };
         victims.into_iter().for_each(kill_if_there);
         wait(run);
-        until_all_are_gone(&bench);
-        let runs = runs(&bench);
-        for number in ended_in_log(&bench) {
+        until_all_are_gone(&dir);
+        let runs = runs(&dir);
+        for number in ended_in_log(&dir) {
             ended.entry(number).or_insert(runs[&number]);
         }
     }
-    let output = bench.run(&options, b"");
+    let output = dir.run(&options, b"");
     assert_eq!(output.status.code(), expected.status.code(), "seed {seed}");
     assert!(output.stdout == expected.stdout, "seed {seed}: the output differs");
     assert!(stderr(&output).contains("40 commands: 39 succeeded, 1 failed"), "{}", stderr(&output));
-    let runs = runs(&bench);
+    let runs = runs(&dir);
     assert!(runs.values().all(|count| (1..=kills + 1).contains(count)), "seed {seed}: {runs:?}");
     for (number, count) in ended {
         assert_eq!(runs[&number], count, "seed {seed}: {number} had ended, and was run again");
@@ -325,15 +325,15 @@ fn kill_if_there(pid: u32) {
 }
 
 /// The half that was not killed ends by itself, and holds the lock until then.
-fn until_all_are_gone(bench: &TestDir) {
-    if let Ok(lock) = File::open(bench.path().join(".tripod/runs/1/lock")) {
+fn until_all_are_gone(dir: &TestDir) {
+    if let Ok(lock) = File::open(dir.path().join(".tripod/runs/1/lock")) {
         within_deadline(move || lock.lock().unwrap());
     }
 }
 
 /// The numbers, and so the arguments, of the commands that the log says have ended for good.
-fn ended_in_log(bench: &TestDir) -> Vec<u64> {
-    let folder = bench.path().join(".tripod/runs/1");
+fn ended_in_log(dir: &TestDir) -> Vec<u64> {
+    let folder = dir.path().join(".tripod/runs/1");
     let Ok(text) = fs::read_to_string(folder.join("events.jsonl")) else { return Vec::new() };
     let events = text.lines().filter_map(|line| serde_json::from_str(line).ok());
     let ended = events.filter(|event: &serde_json::Value| event["is_final"] == true);
@@ -354,9 +354,9 @@ fn killed_fifty_times_a_run_resumes_to_the_same_end() {
 }
 
 /// A library that makes `flock` fail as on Lustre without that option.
-fn without_flock(bench: &TestDir) -> std::path::PathBuf {
-    let source = bench.home().join("flock.c");
-    let library = bench.home().join("flock.so");
+fn without_flock(dir: &TestDir) -> std::path::PathBuf {
+    let source = dir.home().join("flock.c");
+    let library = dir.home().join("flock.so");
     let text = "#include <errno.h>\nint flock(int file, int how) { errno = ENOSYS; return -1; }";
     fs::write(&source, text).unwrap();
     let mut compiler = std::process::Command::new("cc");
@@ -373,11 +373,11 @@ fn without_flock(bench: &TestDir) -> std::path::PathBuf {
 
 #[test]
 fn without_flock_a_run_has_its_log_and_keeps_others_out_of_it() {
-    let bench = TestDir::new();
-    let library = without_flock(&bench);
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let library = without_flock(&dir);
+    let fifo = dir.fifo();
     let run = |verb: &str, words: &[&str]| {
-        let mut command = bench.tripod(verb);
+        let mut command = dir.tripod(verb);
         command
             .args(words)
             .env("LD_PRELOAD", &library)
@@ -394,16 +394,16 @@ fn without_flock_a_run_has_its_log_and_keeps_others_out_of_it() {
     assert!(said.next().unwrap().unwrap().contains("waiting until the run"));
     drop(feeder);
     assert!(wait(first).status.success() && wait(second).status.success());
-    assert_eq!(ran(&bench), "a");
-    assert!(bench.home().join("tripod/learned").exists());
+    assert_eq!(ran(&dir), "a");
+    assert!(dir.home().join("tripod/learned").exists());
 }
 
 #[test]
 fn a_run_on_another_machine_holds_the_log_while_it_touches_the_lock() {
-    let bench = TestDir::new();
-    let run = || bench.run(&["--log", "log", PROGRAM, ":::", "a"], b"");
-    fs::create_dir(bench.path().join("log")).unwrap();
-    let lock = bench.path().join("log/lock");
+    let dir = TestDir::new();
+    let run = || dir.run(&["--log", "log", PROGRAM, ":::", "a"], b"");
+    fs::create_dir(dir.path().join("log")).unwrap();
+    let lock = dir.path().join("log/lock");
     fs::write(&lock, "1\nanother-boot/1\n").unwrap();
     assert!(stderr(&run()).contains("contains the log of another run"));
     let file = File::options().write(true).open(&lock).unwrap();
@@ -442,12 +442,12 @@ fn resuming_and_explaining_take_less_than_100_bytes_for_a_finished_command() {
 _, status, used = os.wait4(os.spawnv(os.P_NOWAIT, sys.argv[1], sys.argv[1:]), 0)
 print(status or used.ru_maxrss)";
     let [few, many] = COUNTS.map(|count| {
-        let bench = TestDir::new();
-        check(&bench.run(&["--log", "log", REPORT, ":::", "1"], b""), 0, "");
-        repeat_first_command(&bench.path().join("log/events.jsonl"), count);
-        let mut why = bench.program("python3");
+        let dir = TestDir::new();
+        check(&dir.run(&["--log", "log", REPORT, ":::", "1"], b""), 0, "");
+        repeat_first_command(&dir.path().join("log/events.jsonl"), count);
+        let mut why = dir.program("python3");
         why.args(["-Sc", PEAK, env!("CARGO_BIN_EXE_tripod"), "why", "--run", "log"]);
-        let resume = bench.map(&["--log", "log", "--resume", REPORT, ":::", "7", "new"]);
+        let resume = dir.map(&["--log", "log", "--resume", REPORT, ":::", "7", "new"]);
         let [why, resume] = [why, resume].map(|mut command| {
             // The peak includes code, of which the kernel maps more at each fault if it is cached.
             let mut program = File::open(env!("CARGO_BIN_EXE_tripod")).unwrap();
@@ -466,8 +466,8 @@ print(status or used.ru_maxrss)";
 
 #[test]
 fn the_limits_are_those_of_the_allocation_of_slurm() {
-    let bench = TestDir::new();
-    let mut command = bench.map(&["--json", "true", ":::", "1"]);
+    let dir = TestDir::new();
+    let mut command = dir.map(&["--json", "true", ":::", "1"]);
     command.env("SLURM_CPUS_ON_NODE", "1").env("SLURM_MEM_PER_CPU", "500");
     let summary = records(&command.output().unwrap()).pop().unwrap();
     assert_eq!(

@@ -22,8 +22,8 @@ mod up_to_date;
 mod variables;
 
 /// Runs `tripod run -` with `options` on the tasks in `text`.
-fn run(bench: &TestDir, text: &str, options: &[&str]) -> Output {
-    let mut command = bench.tripod("run");
+fn run(dir: &TestDir, text: &str, options: &[&str]) -> Output {
+    let mut command = dir.tripod("run");
     command.arg("-").args(options);
     let text = text.to_owned();
     within_deadline(move || run_on(command, text.as_bytes()))
@@ -31,19 +31,19 @@ fn run(bench: &TestDir, text: &str, options: &[&str]) -> Output {
 
 /// The output of a run that succeeds.
 #[track_caller]
-fn printed(bench: &TestDir, text: &str, options: &[&str]) -> String {
-    let output = run(bench, text, options);
+fn printed(dir: &TestDir, text: &str, options: &[&str]) -> String {
+    let output = run(dir, text, options);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     stdout(&output)
 }
 
 /// Starts `tripod run` on a file with the tasks in `text`.
-fn start(bench: &TestDir, text: &str, options: &[&str]) -> Child {
+fn start(dir: &TestDir, text: &str, options: &[&str]) -> Child {
     // A run that has just started may be reading it.
-    if read(bench, "tasks.toml") != text {
-        write(bench, "tasks.toml", text);
+    if read(dir, "tasks.toml") != text {
+        write(dir, "tasks.toml", text);
     }
-    let mut command = bench.tripod("run");
+    let mut command = dir.tripod("run");
     command.arg("tasks.toml").args(options).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.spawn().unwrap()
 }
@@ -69,25 +69,25 @@ fn interrupt(child: &mut Child) {
 }
 
 /// The name of each task in the output of `--json`, with its outcome or why it has none.
-fn fates(output: &Output) -> Vec<String> {
-    let fate = |record: &serde_json::Value| {
+fn task_results(output: &Output) -> Vec<String> {
+    let task_result = |record: &serde_json::Value| {
         let fields = ["argument", "outcome", "cause", "failed_dependency"];
         fields.iter().filter_map(|name| record[name].as_str()).collect::<Vec<_>>().join(" ")
     };
-    records(output).iter().filter(|record| record["type"] != "summary").map(fate).collect()
+    records(output).iter().filter(|record| record["type"] != "summary").map(task_result).collect()
 }
 
 /// What `tripod why` says.
-fn why(bench: &TestDir, arguments: &[&str]) -> String {
-    stdout(&bench.tripod("why").args(arguments).output().unwrap())
+fn why(dir: &TestDir, arguments: &[&str]) -> String {
+    stdout(&dir.tripod("why").args(arguments).output().unwrap())
 }
 
-fn read(bench: &TestDir, path: &str) -> String {
-    fs::read_to_string(bench.path().join(path)).unwrap_or_default()
+fn read(dir: &TestDir, path: &str) -> String {
+    fs::read_to_string(dir.path().join(path)).unwrap_or_default()
 }
 
-fn write(bench: &TestDir, path: &str, contents: impl AsRef<[u8]>) {
-    let path = bench.path().join(path);
+fn write(dir: &TestDir, path: &str, contents: impl AsRef<[u8]>) {
+    let path = dir.path().join(path);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, contents).unwrap();
 }
@@ -113,9 +113,9 @@ command = ["sh", "-c", "echo 'a  b' > top"]
 
 #[test]
 fn a_diamond_runs_from_top_to_bottom() {
-    let bench = TestDir::new();
-    write(&bench, "tasks.toml", DIAMOND);
-    assert_session!(bench.terminal(""), @r#"
+    let dir = TestDir::new();
+    write(&dir, "tasks.toml", DIAMOND);
+    assert_session!(dir.terminal(""), @r#"
     $ tripod run
     join
     left
@@ -143,21 +143,21 @@ fn a_diamond_runs_from_top_to_bottom() {
 
 #[test]
 fn what_needs_a_task_that_failed_is_not_run_and_the_rest_is() {
-    let bench = TestDir::new();
-    fs::write(bench.path().join("broken"), "").unwrap();
+    let dir = TestDir::new();
+    fs::write(dir.path().join("broken"), "").unwrap();
     let tasks = format!("{DIAMOND}\n[task.end]\ncommand = 'echo end'\nafter = 'join'\n");
     // What comes after those that are not run is printed in its turn.
     let tasks = format!("{tasks}\n[task.other]\ncommand = 'echo other'\n");
-    assert_snapshot!(transcript(&run(&bench, &tasks, &["-k", "--progress", "none"])));
+    assert_snapshot!(transcript(&run(&dir, &tasks, &["-k", "--progress", "none"])));
 }
 
 #[test]
 fn a_task_that_succeeds_at_last_lets_the_next_one_run() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let tasks = "
         [task.b]\ncommand = 'echo b'\nafter = 'a'\n
         [task.a]\ncommand = '[ -e again ] || { touch again; exit 1; }'\nretries = 1\n";
-    let output = run(&bench, tasks, &["--json"]);
+    let output = run(&dir, tasks, &["--json"]);
     let records = records(&output);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     assert_eq!((&records[0]["argument"], &records[0]["attempts"]), (&"a".into(), &2.into()));
@@ -166,30 +166,30 @@ fn a_task_that_succeeds_at_last_lets_the_next_one_run() {
 
 #[test]
 fn only_what_is_wanted_and_what_that_needs_is_run() {
-    let bench = TestDir::new();
-    let output = run(&bench, DIAMOND, &["-q", "--only", "left"]);
+    let dir = TestDir::new();
+    let output = run(&dir, DIAMOND, &["-q", "--only", "left"]);
     assert_eq!((output.status.code(), stdout(&output)), (Some(0), "a  b left\n".to_owned()));
-    assert!(!bench.path().join("right").exists());
+    assert!(!dir.path().join("right").exists());
 }
 
 fn check_refused(tasks: &str, options: &[&str], parts: &[&str]) {
-    let bench = TestDir::new();
-    let output = run(&bench, tasks, options);
+    let dir = TestDir::new();
+    let output = run(&dir, tasks, options);
     let said = stderr(&output);
     assert_eq!((output.status.code(), stdout(&output)), (Some(2), String::new()), "{said}");
     for part in parts {
         assert!(said.contains(part), "{part} is not in {said}");
     }
-    assert!(!bench.path().join(".tripod").exists());
+    assert!(!dir.path().join(".tripod").exists());
 }
 
 /// Each of `files` with what `tripod run` says about it.
 fn refusals(files: &[&str]) -> String {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let refusal =
-        |file: &&str| format!("{file}\n--- {}", transcript(&run(&bench, file, &["--mem", "2G"])));
+        |file: &&str| format!("{file}\n--- {}", transcript(&run(&dir, file, &["--mem", "2G"])));
     let all = files.iter().map(refusal).collect::<Vec<_>>().join("\n");
-    assert!(!bench.path().join(".tripod").exists());
+    assert!(!dir.path().join(".tripod").exists());
     all
 }
 
@@ -246,23 +246,23 @@ fn a_task_file_may_be_pasted_from_a_page_or_written_by_another_program() {
 fn lines_of_json_are_tasks_too() {
     let tasks = r#"{"name": "b", "command": "cat a", "after": ["a"]}
         {"name": "a", "command": ["sh", "-c", "echo x > a"], "timeout": 60}"#;
-    let bench = TestDir::new();
-    assert_eq!(stdout(&run(&bench, tasks, &["-q"])), "x\n");
+    let dir = TestDir::new();
+    assert_eq!(stdout(&run(&dir, tasks, &["-q"])), "x\n");
 }
 
 #[test]
 fn after_kill_9_only_the_rest_is_run() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let tasks = "
         [task.first]\ncommand = 'echo first >> ran; echo 1'
         [task.second]
         command = 'echo second >> ran; [ -e fixed ] || { echo up > fifo; exec sleep 1000; }; echo 2'
         after = 'first'
         [task.third]\ncommand = 'echo third >> ran; echo 3'\nafter = 'second'\n";
-    fs::write(bench.path().join("tasks.toml"), tasks).unwrap();
+    fs::write(dir.path().join("tasks.toml"), tasks).unwrap();
     let command = |options: &[&str]| {
-        let mut command = bench.tripod("run");
+        let mut command = dir.tripod("run");
         command.args(["tasks.toml", "-kq"]).args(options).stdout(Stdio::piped());
         command
     };
@@ -271,14 +271,14 @@ fn after_kill_9_only_the_rest_is_run() {
     send("-KILL", killed.id());
     wait(killed);
     pipe_reader.until_all_are_gone();
-    fs::write(bench.path().join("fixed"), "").unwrap();
+    fs::write(dir.path().join("fixed"), "").unwrap();
     let resumed = wait(command(&["--resume"]).spawn().unwrap());
     assert_eq!((resumed.status.code(), stdout(&resumed)), (Some(0), "1\n2\n3\n".to_owned()));
-    let ran = || fs::read_to_string(bench.path().join("ran")).unwrap();
+    let ran = || fs::read_to_string(dir.path().join("ran")).unwrap();
     assert_eq!(ran(), "first\nsecond\nsecond\nthird\n");
 
     // A task that has become another one is run again, and so is what needs it.
-    fs::write(bench.path().join("tasks.toml"), tasks.replace("echo 2", "echo two")).unwrap();
+    fs::write(dir.path().join("tasks.toml"), tasks.replace("echo 2", "echo two")).unwrap();
     let changed = wait(command(&["--resume"]).spawn().unwrap());
     assert_eq!((changed.status.code(), stdout(&changed)), (Some(0), "1\ntwo\n3\n".to_owned()));
     assert_eq!(ran(), "first\nsecond\nsecond\nthird\nsecond\nthird\n");
@@ -293,22 +293,22 @@ env = { TOKEN = "hunter2" }
 
 #[test]
 fn only_the_command_sees_the_values_of_its_variables() {
-    let bench = TestDir::new();
-    fs::write(bench.path().join("secret"), "hunter2").unwrap();
-    let failed = run(&bench, SECRETIVE, &[]);
+    let dir = TestDir::new();
+    fs::write(dir.path().join("secret"), "hunter2").unwrap();
+    let failed = run(&dir, SECRETIVE, &[]);
     let shown = stdout(&failed);
     let said = stderr(&failed);
     assert!(shown.contains(" export TOKEN; ") && shown.contains("known\n"), "{shown}");
     assert!(said.contains("publish failed (exit code 3): export TOKEN; "), "{said}");
     let verb = |name: &str, arguments: &[&str]| {
-        let output = bench.tripod(name).args(arguments).output().unwrap();
+        let output = dir.tripod(name).args(arguments).output().unwrap();
         assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
         output
     };
     let outputs = [
         failed,
-        run(&bench, SECRETIVE, &["--json"]),
-        run(&bench, SECRETIVE, &["--dry-run"]),
+        run(&dir, SECRETIVE, &["--json"]),
+        run(&dir, SECRETIVE, &["--dry-run"]),
         verb("why", &["publish"]),
         verb("why", &["publish", "--json"]),
         verb("report", &["-o", "-"]),
@@ -317,18 +317,18 @@ fn only_the_command_sees_the_values_of_its_variables() {
         assert!(!text.contains("hunter2"), "{text}");
     }
     let mut kept = Command::new("grep");
-    kept.args(["-rl", "hunter2", "."]).arg(bench.home()).current_dir(bench.path());
+    kept.args(["-rl", "hunter2", "."]).arg(dir.home()).current_dir(dir.path());
     assert_eq!(stdout(&kept.output().unwrap()), "./secret\n");
 }
 
 #[test]
 fn a_task_whose_variables_have_changed_is_run_again() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let tasks =
         "[task.a]\ncommand = 'echo $A >> ran; echo $A'\nenv = { A = 'one', B = \"it's\" }\n";
-    let ran = || fs::read_to_string(bench.path().join("ran")).unwrap();
+    let ran = || fs::read_to_string(dir.path().join("ran")).unwrap();
     let check = |tasks: &str, expected: &str, all: &str| {
-        let output = run(&bench, tasks, &["-q", "--resume"]);
+        let output = run(&dir, tasks, &["-q", "--resume"]);
         assert_eq!((stdout(&output).as_str(), ran().as_str()), (expected, all));
     };
     check(tasks, "one\n", "one\n");
@@ -338,7 +338,7 @@ fn a_task_whose_variables_have_changed_is_run_again() {
     check(&changed, "two\n", "one\ntwo\n");
 
     // Version 0.1.0 has logged the values in the command.
-    let events = bench.path().join(".tripod/runs/1/events.jsonl");
+    let events = dir.path().join(".tripod/runs/1/events.jsonl");
     let lines = fs::read_to_string(&events).unwrap();
     let old = lines.lines().map(|line| {
         let mut event: serde_json::Value = serde_json::from_str(line).unwrap();
@@ -359,7 +359,7 @@ fn a_task_whose_variables_have_changed_is_run_again() {
 #[test]
 #[ignore = "slow"]
 fn results_that_wait_for_a_task_do_not_keep_it_from_starting() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     // As many results in files as may wait for an earlier one, before `next` can start.
     let mut tasks = "
         [task.slow]\ncommand = 'until [ -e 127 ]; do sleep 0.01; done; sleep 0.2'
@@ -369,7 +369,7 @@ fn results_that_wait_for_a_task_do_not_keep_it_from_starting() {
         let command = format!("head -c 1100000 /dev/zero; touch {number}");
         tasks += &format!("[task.{number}]\ncommand = '{command}'\n");
     }
-    let output = run(&bench, &tasks, &["-kq", "-j4"]);
+    let output = run(&dir, &tasks, &["-kq", "-j4"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     assert!(output.stdout.starts_with(b"next\n\0"));
     assert_eq!(output.stdout.len(), 5 + 130 * 1_100_000);
@@ -377,7 +377,7 @@ fn results_that_wait_for_a_task_do_not_keep_it_from_starting() {
 
 #[test]
 fn a_file_is_the_same_however_an_editor_has_saved_it() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let toml = "[task.one]\ncommand = \"\"\"\necho a\necho b\"\"\"\n[task.two]\ncommand = 'echo c'\nafter = 'one'\n";
     let marked = format!("\u{feff}{}", toml.replace('\n', "\r\n"));
     let one = r#"{"name": "one", "command": "echo a; echo b", "after": null}"#;
@@ -385,7 +385,7 @@ fn a_file_is_the_same_however_an_editor_has_saved_it() {
     let json =
         [format!("{one}\n{two}"), format!("[{one},\n {two}]"), two.replace(',', ",\n") + one];
     for text in [toml.to_owned(), marked].iter().chain(&json) {
-        let output = run(&bench, text, &["-kq"]);
+        let output = run(&dir, text, &["-kq"]);
         let mut lines: Vec<_> = stdout(&output).lines().map(str::to_owned).collect();
         lines.sort();
         assert_eq!(
@@ -400,9 +400,9 @@ fn a_file_is_the_same_however_an_editor_has_saved_it() {
 #[test]
 #[ignore = "slow"]
 fn a_long_file_with_many_mistakes_is_answered_at_once() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let task = |number| format!("[task.t{number}]\ncommand = 'true'\nafter = 'none{number}'\n");
-    let output = run(&bench, &(0..30_000).map(task).collect::<String>(), &[]);
+    let output = run(&dir, &(0..30_000).map(task).collect::<String>(), &[]);
     assert_eq!(output.status.code(), Some(2));
     let said = stderr(&output);
     assert!(said.contains("and 29950 more"), "{}", &said[said.len().saturating_sub(300)..]);

@@ -94,7 +94,7 @@ impl Scenario {
         id
     }
 
-    async fn check(&self, bench: &TestDir, place: &Place, bell: &UnixDatagram) {
+    async fn check(&self, dir: &TestDir, place: &Place, bell: &UnixDatagram) {
         let name = &self.name;
         let began = Instant::now();
         let id = self.start(place, bell).await;
@@ -114,7 +114,7 @@ impl Scenario {
             assert!(self.error.iter().all(|part| error.contains(&filled(part))), "{name}: {error}");
         }
         if let Some(expected) = &self.notes {
-            let notes = fs::read_to_string(bench.path().join(format!("notes-{id}"))).expect(name);
+            let notes = fs::read_to_string(dir.path().join(format!("notes-{id}"))).expect(name);
             assert_eq!(notes.trim(), expected, "{name}");
         }
         if let Some(expected) = &self.steps {
@@ -123,50 +123,50 @@ impl Scenario {
     }
 }
 
-async fn check_all(bench: &TestDir, place: &Place) {
+async fn check_all(dir: &TestDir, place: &Place) {
     let scenarios: Vec<Scenario> =
         serde_json::from_str(include_str!("scenarios/all.json")).unwrap();
-    let bell = UnixDatagram::bind(bench.path().join("bell")).unwrap();
+    let bell = UnixDatagram::bind(dir.path().join("bell")).unwrap();
     let foreign = place.add(task(&json!(1)).kind("foreign").attempts(1)).await;
     soon(place.wait(place.add(task(&json!(1))).await)).await;
     place.cancel(foreign).await;
     assert_eq!(soon(place.wait(foreign)).await.attempts, 0, "another kind was leased");
     for scenario in scenarios {
         eprintln!("{}", scenario.name);
-        soon(scenario.check(bench, place, &bell)).await;
+        soon(scenario.check(dir, place, &bell)).await;
     }
 }
 
-fn scheduler(bench: &TestDir) -> TaskScheduler {
-    TaskScheduler::builder().state(bench.path().to_owned()).build().unwrap()
+fn scheduler(dir: &TestDir) -> TaskScheduler {
+    TaskScheduler::builder().state(dir.path().to_owned()).build().unwrap()
 }
 
 /// Starts a server. Also returns the URLs for a worker, of which the first is dead, and a token
 /// that can only work.
-fn serve(bench: &TestDir) -> (Place, String, String) {
-    let token = token(bench, "work");
-    let server = Server::start(bench, &["--queue-mem", &format!("{QUEUE_BYTES}B")]);
-    let urls = format!("unix:{}/gone,http://{}", bench.path().display(), server.address);
+fn serve(dir: &TestDir) -> (Place, String, String) {
+    let token = token(dir, "work");
+    let server = Server::start(dir, &["--queue-mem", &format!("{QUEUE_BYTES}B")]);
+    let urls = format!("unix:{}/gone,http://{}", dir.path().display(), server.address);
     let owner = client(&format!("unix:{}", server.socket.display()), None);
-    (Place::Remote(RemoteQueue::new(owner, &scheduler(bench)).unwrap(), server), urls, token)
+    (Place::Remote(RemoteQueue::new(owner, &scheduler(dir)).unwrap(), server), urls, token)
 }
 
 #[tokio::test]
 async fn rust_in_process() {
-    let bench = TestDir::new();
-    let durable = DurableQueue::builder(bench.path().join("tasks")).memory_bytes_max(QUEUE_BYTES);
-    let queue = TaskQueue::new(durable.open().unwrap(), &scheduler(&bench)).unwrap();
+    let dir = TestDir::new();
+    let durable = DurableQueue::builder(dir.path().join("tasks")).memory_bytes_max(QUEUE_BYTES);
+    let queue = TaskQueue::new(durable.open().unwrap(), &scheduler(&dir)).unwrap();
     queue.register("default", interpreter::run).kind("run").concurrency(1).await.unwrap();
-    check_all(&bench, &Place::Local(queue.durable().clone())).await;
+    check_all(&dir, &Place::Local(queue.durable().clone())).await;
 }
 
 #[tokio::test]
 async fn rust_against_a_server() {
-    let bench = TestDir::new();
-    let (place, urls, token) = serve(&bench);
-    let queue = RemoteQueue::new(client(&urls, Some(&token)), &scheduler(&bench)).unwrap();
+    let dir = TestDir::new();
+    let (place, urls, token) = serve(&dir);
+    let queue = RemoteQueue::new(client(&urls, Some(&token)), &scheduler(&dir)).unwrap();
     queue.register("default", interpreter::run).kind("run").concurrency(1).await.unwrap();
-    check_all(&bench, &place).await;
+    check_all(&dir, &place).await;
 }
 
 /// A process that is killed when the test ends.
@@ -179,13 +179,12 @@ impl Drop for Worker {
     }
 }
 
-async fn check_python(bench: &TestDir, python: &mut Command) {
+async fn check_python(dir: &TestDir, python: &mut Command) {
     if !is_installed("python3") {
         return;
     }
-    let (place, urls, token) = serve(bench);
-    fs::write(bench.path().join("interpreter.py"), include_str!("scenarios/interpreter.py"))
-        .unwrap();
+    let (place, urls, token) = serve(dir);
+    fs::write(dir.path().join("interpreter.py"), include_str!("scenarios/interpreter.py")).unwrap();
     with_package(python)
         .args(["-B", "-m", "tripod", "interpreter"])
         .envs([("TRIPOD_URL", urls), ("TRIPOD_TOKEN", token)])
@@ -194,23 +193,23 @@ async fn check_python(bench: &TestDir, python: &mut Command) {
     // So its log is shown only if the test fails.
     let log = BufReader::new(worker.0.stderr.take().unwrap()).lines().map_while(Result::ok);
     std::thread::spawn(|| log.for_each(|line| eprintln!("  {line}")));
-    check_all(bench, &place).await;
+    check_all(dir, &place).await;
 }
 
 #[tokio::test]
 async fn python_sync() {
-    let bench = TestDir::new();
-    check_python(&bench, bench.program("python3").env_remove("ASYNC")).await;
+    let dir = TestDir::new();
+    check_python(&dir, dir.program("python3").env_remove("ASYNC")).await;
 }
 
 #[tokio::test]
 async fn python_async() {
-    let bench = TestDir::new();
-    check_python(&bench, bench.program("python3").env("ASYNC", "1")).await;
+    let dir = TestDir::new();
+    check_python(&dir, dir.program("python3").env("ASYNC", "1")).await;
 }
 
 #[tokio::test]
 async fn python_under_tripod_work() {
-    let bench = TestDir::new();
-    check_python(&bench, bench.tripod("work").args(["--jobs", "1", "--", "python3"])).await;
+    let dir = TestDir::new();
+    check_python(&dir, dir.tripod("work").args(["--jobs", "1", "--", "python3"])).await;
 }

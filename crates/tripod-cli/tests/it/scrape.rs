@@ -26,10 +26,10 @@ struct HeldRun {
 
 impl HeldRun {
     fn start() -> Self {
-        let bench = TestDir::new();
-        let fifo = bench.fifo();
+        let dir = TestDir::new();
+        let fifo = dir.fifo();
         let program = format!("case {{}} in hold) cat '{}';; fail) false;; esac", fifo.display());
-        let mut child = bench
+        let mut child = dir
             .map(&["-j1", "--metrics-addr", "127.0.0.1:0", &program, ":::"])
             .args(["1", "2", "fail", "3", "hold"])
             .stdout(Stdio::null())
@@ -44,7 +44,7 @@ impl HeldRun {
         std::thread::spawn(move || std::io::copy(&mut errors, &mut std::io::sink()));
         // The pipe opens when the last command does, so the others have ended.
         let release = within_deadline(move || File::options().write(true).open(fifo).unwrap());
-        Self { child, release, address, _bench: bench }
+        Self { child, release, address, _bench: dir }
     }
 
     fn end(self) {
@@ -113,10 +113,10 @@ fn pages_of_other_sites_cannot_read_the_metrics() {
 
 #[test]
 fn a_public_address_needs_allow_insecure() {
-    let bench = TestDir::new();
-    std::fs::write(bench.path().join("tasks.toml"), "[task.a]\ncommand = 'true'\n").unwrap();
+    let dir = TestDir::new();
+    std::fs::write(dir.path().join("tasks.toml"), "[task.a]\ncommand = 'true'\n").unwrap();
     let check = |verb: &str, arguments: &[&str], variable: &str, code, said: &str| {
-        let mut command = bench.tripod(verb);
+        let mut command = dir.tripod(verb);
         let output = command.args(arguments).env("TRIPOD_METRICS_ADDR", variable).output().unwrap();
         assert_eq!(output.status.code(), Some(code), "{}", stderr(&output));
         assert!(stderr(&output).contains(said), "{}", stderr(&output));
@@ -313,12 +313,12 @@ fn prometheus_with_native_histograms_scrapes_protobuf() {
 
 #[test]
 fn the_scheduler_counts_a_command_that_times_out() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let tasks = "[task.a]\ncommand = 'sleep 1000'\ntimeout = '10ms'\n\
         [task.b]\ncommand = 'echo up > fifo; exec sleep 1000'\n";
-    std::fs::write(bench.path().join("tasks.toml"), tasks).unwrap();
-    let mut run = bench.tripod("run");
+    std::fs::write(dir.path().join("tasks.toml"), tasks).unwrap();
+    let mut run = dir.tripod("run");
     run.args(["-j1", "--metrics-addr", "127.0.0.1:0", "tasks.toml"]).stderr(Stdio::piped());
     let mut child = run.spawn().unwrap();
     let mut said = BufReader::new(child.stderr.take().unwrap());

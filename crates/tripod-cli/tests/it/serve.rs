@@ -17,8 +17,8 @@ const DEADLINE: Duration = Duration::from_secs(100);
 
 #[test]
 fn a_task_is_added_leased_and_completed() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let id = server
         .add(&json!({ "kind": "resize", "payload": { "image": 7 }, "labels": { "team": "a" } }));
 
@@ -48,8 +48,8 @@ fn a_task_is_added_leased_and_completed() {
 
 #[test]
 fn grafana_finds_the_metrics_of_the_server_without_a_prometheus() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let found = server.get("/api/v1/query?query=up%7Bjob=%22tripod%22%7D").body;
     assert_eq!(found["data"]["result"][0]["value"][1], "1", "{found}");
     let names = server.get("/api/v1/label/__name__/values").body;
@@ -64,8 +64,8 @@ fn grafana_finds_the_metrics_of_the_server_without_a_prometheus() {
 
 #[test]
 fn a_failed_task_is_retried_until_it_is_dead() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let id = server.add(&json!({ "attempts": 2, "backoff": { "initial_ms": 0, "max_ms": 0 } }));
     for expected in ["queued", "dead"] {
         let mut claim = server.lease(&json!({ "wait_ms": 60_000 }));
@@ -91,8 +91,8 @@ fn a_failed_task_is_retried_until_it_is_dead() {
 
 #[test]
 fn every_task_is_on_exactly_one_page() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let tasks: Vec<_> = (0..25).map(|payload| json!({ "payload": payload })).collect();
     assert_eq!(server.post("/v1/tasks", &json!({ "tasks": tasks })).status, 201);
     let mut seen = Vec::new();
@@ -108,8 +108,8 @@ fn every_task_is_on_exactly_one_page() {
 
 #[test]
 fn waiting_requests_end_when_their_event_occurs() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     std::thread::scope(|scope| {
         let worker = scope.spawn(|| server.lease(&json!({ "wait_ms": 60_000 })));
         let id = server.add(&json!({}));
@@ -130,8 +130,8 @@ fn waiting_requests_end_when_their_event_occurs() {
 
 #[test]
 fn the_same_idempotency_key_returns_the_same_task() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let headers = format!("{JSON}Idempotency-Key: order 7\r\n");
     let first = server.ask("POST", "/v1/tasks", &headers, r#"{"payload": 7}"#).body;
     let again = server.ask("POST", "/v1/tasks", &headers, r#"{"payload": 7}"#).body;
@@ -153,8 +153,8 @@ fn events_until(stream: &mut BufReader<TcpStream>, data: &str) -> String {
 
 #[test]
 fn events_report_the_tasks_of_a_queue() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     server.ask("PUT", "/v1/queues/mail", JSON, "{}");
     let mut stream = TcpStream::connect(&server.address).unwrap();
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
@@ -177,13 +177,13 @@ fn events_report_the_tasks_of_a_queue() {
 
 #[test]
 fn acknowledged_tasks_and_leases_survive_a_kill() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let ids: Vec<_> = (0..20).map(|payload| server.add(&json!({ "payload": payload }))).collect();
     let mut claim = server.lease(&json!({ "duration_ms": 600_000 }));
     server.kill();
 
-    let server = Server::start(&bench, &[]);
+    let server = Server::start(&dir, &[]);
     for (payload, id) in ids.iter().enumerate() {
         assert_eq!(server.get(&format!("/v1/tasks/{id}")).body["payload"], payload);
     }
@@ -195,15 +195,15 @@ fn acknowledged_tasks_and_leases_survive_a_kill() {
 
 #[test]
 fn a_second_server_on_a_directory_is_refused() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
-    let mut second = bench.tripod("serve");
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
+    let mut second = dir.tripod("serve");
     second.args(["tasks", "--listen", "127.0.0.1:0"]).stderr(Stdio::piped());
     let refused: Output = wait(second.spawn().unwrap());
     assert_eq!(refused.status.code(), Some(2));
     assert!(stderr(&refused).contains("tasks is in use by"), "{}", stderr(&refused));
 
-    let mut third = bench.tripod("serve");
+    let mut third = dir.tripod("serve");
     third.args(["others", "--listen", "127.0.0.1:0", "--socket"]).arg(&server.socket);
     let refused = wait(third.stderr(Stdio::piped()).spawn().unwrap());
     assert_eq!(refused.status.code(), Some(2));
@@ -213,19 +213,19 @@ fn a_second_server_on_a_directory_is_refused() {
 
 #[test]
 fn a_server_stops_normally_after_its_log_is_closed() {
-    let bench = TestDir::new();
-    assert_eq!(Server::start(&bench, &[]).stop_without_log(), Some(0));
+    let dir = TestDir::new();
+    assert_eq!(Server::start(&dir, &[]).stop_without_log(), Some(0));
 }
 
 #[test]
 fn a_stop_ends_waiting_requests_and_notifies_systemd() {
-    let bench = TestDir::new();
-    let notices = bench.path().join("notify");
+    let dir = TestDir::new();
+    let notices = dir.path().join("notify");
     let systemd = UnixDatagram::bind(&notices).unwrap();
     systemd.set_read_timeout(Some(DEADLINE)).unwrap();
-    let mut command = bench.tripod("serve");
+    let mut command = dir.tripod("serve");
     command.args(["tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]);
-    let server = Server::of(command.env("NOTIFY_SOCKET", &notices), &bench);
+    let server = Server::of(command.env("NOTIFY_SOCKET", &notices), &dir);
     let mut notice = [0; 16];
     let len = uninterrupted(|| systemd.recv(&mut notice)).unwrap();
     assert_eq!(&notice[..len], b"READY=1");
@@ -253,13 +253,13 @@ fn a_stop_ends_waiting_requests_and_notifies_systemd() {
     let reply = within_deadline(move || read(poll));
     // The status depends on whether the request was already waiting when the server began to stop.
     assert!([200, 503].contains(&reply.status), "{reply:?}");
-    assert!(!bench.path().join("socket").exists());
+    assert!(!dir.path().join("socket").exists());
 }
 
 #[test]
 fn a_stop_does_not_wait_long_for_an_incomplete_request() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let mut request = TcpStream::connect(&server.address).unwrap();
     write!(
         request,
@@ -284,8 +284,8 @@ fn a_stop_does_not_wait_long_for_an_incomplete_request() {
 
 #[test]
 fn queues_and_schedules_can_be_configured() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let made = server.ask("PUT", "/v1/queues/mail", JSON, r#"{"concurrency": 2}"#).body;
     assert_eq!((&made["name"], &made["settings"]["concurrency"]), (&json!("mail"), &json!(2)));
     for (order, field, value) in [

@@ -14,7 +14,7 @@ fn say(server: &Server, text: &[u8]) -> String {
     let mut stream = TcpStream::connect(&server.address).unwrap();
     // The server may refuse the request before it has read everything.
     let _ = stream.write_all(text);
-    hear(stream)
+    record_event(stream)
 }
 
 /// Like [`say`], but closes the sending side, which the server treats as the end of the client.
@@ -23,10 +23,10 @@ fn say_and_end(server: &Server, text: &[u8]) -> String {
     if stream.write_all(text).is_ok() {
         let _ = stream.shutdown(Shutdown::Write);
     }
-    hear(stream)
+    record_event(stream)
 }
 
-fn hear(mut stream: TcpStream) -> String {
+fn record_event(mut stream: TcpStream) -> String {
     within_deadline(move || {
         let mut reply = Vec::new();
         match stream.read_to_end(&mut reply) {
@@ -45,8 +45,8 @@ fn check(server: &Server, path: &str, headers: &str, expected: u16) {
 
 #[test]
 fn unusual_paths_and_headers_are_refused() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     for path in ["/v1/tasks/../../tokens.json", "//v1/tasks", "/v1/tasks/", "*"] {
         check(&server, path, HOST, 404);
     }
@@ -61,8 +61,8 @@ fn unusual_paths_and_headers_are_refused() {
 
 #[test]
 fn pipelined_requests_are_answered_in_order() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let add = format!("POST /v1/tasks HTTP/1.1\r\n{HOST}{JSON}Content-Length: 2\r\n\r\n{{}}");
     let look = format!("GET /healthz HTTP/1.1\r\n{HOST}\r\n");
     let last = format!("GET /healthz HTTP/1.1\r\n{HOST}Connection: close\r\n\r\n");
@@ -74,8 +74,8 @@ fn pipelined_requests_are_answered_in_order() {
 
 #[test]
 fn endless_and_incomplete_bodies_are_refused() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let head = format!("POST /v1/tasks HTTP/1.1\r\n{HOST}{JSON}");
     let chunk = format!("{:x}\r\n{}\r\n", 1 << 20, " ".repeat(1 << 20));
     for (body, expected) in [

@@ -23,18 +23,18 @@ mod table;
 /// these tests would last longer.
 const SOON: Duration = Duration::from_secs(10);
 
-fn token(bench: &TestDir, arguments: &[&str]) -> Output {
-    let mut command = bench.tripod("token");
+fn token(dir: &TestDir, arguments: &[&str]) -> Output {
+    let mut command = dir.tripod("token");
     command.args(arguments);
     run_on(command, b"")
 }
 
-fn terminal(bench: &TestDir) -> impl Fn(&str) -> String {
-    |line| transcript(&shell(bench, line))
+fn terminal(dir: &TestDir) -> impl Fn(&str) -> String {
+    |line| transcript(&shell(dir, line))
 }
 
-fn new_token(bench: &TestDir, name: &str, role: &str) -> String {
-    let made = token(bench, &["add", "tasks", name, "--role", role]);
+fn new_token(dir: &TestDir, name: &str, role: &str) -> String {
+    let made = token(dir, &["add", "tasks", name, "--role", role]);
     assert_eq!(made.status.code(), Some(0), "{}", stderr(&made));
     format!("Authorization: Bearer {}\r\n", stdout(&made).trim())
 }
@@ -63,8 +63,8 @@ fn add(server: &Server, task: &Value) -> u64 {
 
 #[test]
 fn pages_of_other_sites_cannot_use_a_server_without_tokens() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     for headers in ["Host: evil.example\r\n", "Host: localhost\r\nOrigin: https://evil.example\r\n"]
     {
         assert_eq!(server.ask("GET", "/v1/queues", headers, "").status, 403, "{headers}");
@@ -77,10 +77,10 @@ fn pages_of_other_sites_cannot_use_a_server_without_tokens() {
 
 #[test]
 fn a_token_grants_its_role_until_it_is_removed() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let [read, submit, work, admin] =
-        ["read", "submit", "work", "admin"].map(|role| new_token(&bench, role, role));
+        ["read", "submit", "work", "admin"].map(|role| new_token(&dir, role, role));
     until_status(&server, "", 401);
     assert_eq!(server.get("/api/v1/query?query=up").status, 401);
     assert_eq!(server.ask_at_socket("GET", "/v1/queues").status, 200);
@@ -98,7 +98,7 @@ fn a_token_grants_its_role_until_it_is_removed() {
             assert_eq!(reply.status != 403, allowed, "{method} {path}: {reply:?}");
         }
     }
-    assert_session!(terminal(&bench), @r#"
+    assert_session!(terminal(&dir), @r#"
     $ tripod token rm tasks read
     $ tripod token ls tasks
     submit	submit	[TIME]
@@ -122,12 +122,12 @@ fn a_token_grants_its_role_until_it_is_removed() {
 
 #[test]
 fn without_its_last_token_a_server_stays_closed_until_token_open() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     assert_eq!(server.get("/v1/queues").status, 200, "there was no token yet");
-    let ci = new_token(&bench, "ci", "read");
+    let ci = new_token(&dir, "ci", "read");
     until_status(&server, &ci, 200);
-    assert_session!(terminal(&bench), @r"
+    assert_session!(terminal(&dir), @r"
     $ tripod token open tasks
     exit code: 1
     --- stderr
@@ -145,35 +145,35 @@ fn without_its_last_token_a_server_stays_closed_until_token_open() {
     assert!(refused.body["detail"].to_string().contains("`tripod token open"), "{refused:?}");
 
     // The format of release 0.1.0.
-    fs::write(bench.path().join("tasks/tokens.json"), r#"{ "tokens": [] }"#).unwrap();
-    let server = Server::start(&bench, &[]);
+    fs::write(dir.path().join("tasks/tokens.json"), r#"{ "tokens": [] }"#).unwrap();
+    let server = Server::start(&dir, &[]);
     assert_eq!(server.get("/v1/queues").status, 401);
-    assert_eq!(token(&bench, &["open", "tasks"]).status.code(), Some(0));
+    assert_eq!(token(&dir, &["open", "tasks"]).status.code(), Some(0));
     until_status(&server, "", 200);
     let (_, log) = server.stop();
     assert!(log.contains("the last token was removed"), "{log}");
-    assert_eq!(Server::start(&bench, &[]).get("/v1/queues").status, 200);
+    assert_eq!(Server::start(&dir, &[]).get("/v1/queues").status, 200);
 }
 
 #[test]
 fn a_public_address_needs_tokens_and_tls_or_allow_insecure() {
-    let bench = TestDir::new();
-    assert_session!(terminal(&bench), @r"
+    let dir = TestDir::new();
+    assert_session!(terminal(&dir), @r"
     $ tripod serve tasks --listen 0.0.0.0:0 --socket socket
     exit code: 2
     --- stderr
     tripod: 0.0.0.0:0 is reachable from other machines: it needs tokens (`tripod token add`) and TLS (--tls-cert, --tls-key), or --allow-insecure behind a proxy
     ");
 
-    let mut open = bench.tripod("serve");
+    let mut open = dir.tripod("serve");
     open.args(["tasks", "--listen", "0.0.0.0:0", "--socket", "socket", "--allow-insecure"]);
-    let server = Server::of(&mut open, &bench);
+    let server = Server::of(&mut open, &dir);
     assert_eq!(server.get("/v1/queues").status, 200);
 }
 
 #[test]
 fn the_server_supports_tls() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let mut openssl = Command::new("openssl");
     openssl.args([
         "req",
@@ -185,7 +185,7 @@ fn the_server_supports_tls() {
         "-nodes",
     ]);
     openssl.args(["-keyout", "key.pem", "-out", "cert.pem", "-subj", "/CN=localhost"]);
-    openssl.args(["-addext", "subjectAltName=DNS:localhost"]).current_dir(bench.path());
+    openssl.args(["-addext", "subjectAltName=DNS:localhost"]).current_dir(dir.path());
     let curl = Command::new("curl").arg("--version").output();
     match (openssl.output(), curl) {
         (Ok(made), Ok(_)) => assert!(made.status.success(), "{}", stderr(&made)),
@@ -194,12 +194,12 @@ fn the_server_supports_tls() {
             return skip("openssl or curl");
         }
     }
-    let token = new_token(&bench, "all", "read");
-    let server = Server::start(&bench, &["--tls-cert", "cert.pem", "--tls-key", "key.pem"]);
+    let token = new_token(&dir, "all", "read");
+    let server = Server::start(&dir, &["--tls-cert", "cert.pem", "--tls-key", "key.pem"]);
     let port = server.address.rsplit(':').next().unwrap();
     let mut curl = Command::new("curl");
     curl.args(["--silent", "--noproxy", "*", "--cacert", "cert.pem", "--header", token.trim()]);
-    curl.arg(format!("https://localhost:{port}/readyz")).current_dir(bench.path());
+    curl.arg(format!("https://localhost:{port}/readyz")).current_dir(dir.path());
     let reply = curl.output().unwrap();
     assert_eq!(stdout(&reply), "ready\n", "{}", stderr(&reply));
 }

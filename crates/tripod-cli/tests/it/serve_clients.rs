@@ -15,18 +15,18 @@ use crate::harness::{TestDir, run_on, stderr, stdout};
 /// Runs `script` in a directory with the document of a new server and the file `life` of
 /// `serve_clients`. `$TOOLS` is a directory that lasts, `$URL` the server, and `$TOKEN` may do all.
 fn live(life: &str, script: &str) {
-    let bench = TestDir::new();
-    let mut add = bench.tripod("token");
+    let dir = TestDir::new();
+    let mut add = dir.tripod("token");
     add.args(["add", "tasks", "client", "--role", "admin"]);
     let token = run_on(add, b"");
-    let server = Server::start(&bench, &[]);
+    let server = Server::start(&dir, &[]);
     let document = server.get("/v1/openapi.json").body;
-    fs::write(bench.path().join("openapi.json"), document.to_string()).unwrap();
+    fs::write(dir.path().join("openapi.json"), document.to_string()).unwrap();
     let lives = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/serve_clients");
-    fs::copy(lives.join(life), bench.path().join(life)).unwrap();
+    fs::copy(lives.join(life), dir.path().join(life)).unwrap();
 
     let mut bash = Command::new("bash");
-    bash.args(["-exc", script]).current_dir(bench.path());
+    bash.args(["-exc", script]).current_dir(dir.path());
     bash.env("TOOLS", PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("generators"));
     bash.env("URL", format!("http://{}", server.address)).env("TOKEN", stdout(&token).trim());
     let lived = run_on(bash, b"");
@@ -72,8 +72,8 @@ fn find_obstacles(value: &Value, place: &str, found: &mut Vec<String>) {
 
 #[test]
 fn the_document_has_no_form_that_a_generator_gets_wrong() {
-    let bench = TestDir::new();
-    let document = Server::start(&bench, &[]).get("/v1/openapi.json").body;
+    let dir = TestDir::new();
+    let document = Server::start(&dir, &[]).get("/v1/openapi.json").body;
     let mut found = Vec::new();
     find_obstacles(&document, "", &mut found);
     assert_eq!(found, [""; 0]);

@@ -28,9 +28,9 @@ fn is_alive(pid: &str) -> bool {
 
 #[test]
 fn a_command_that_is_signalled_before_the_server_runs_again() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
+    let server = Server::start(&dir, &[]);
     add_sleeper(&server);
     let (pipe_reader, pids) = PipeReader::open(&fifo).lines(1);
     // `systemctl stop` signals all processes of a unit.
@@ -38,7 +38,7 @@ fn a_command_that_is_signalled_before_the_server_runs_again() {
     assert_eq!(server.stop().0, Some(0));
     pipe_reader.until_all_are_gone();
 
-    let server = Server::start(&bench, &[]);
+    let server = Server::start(&dir, &[]);
     let (_, again) = PipeReader::open(&fifo).lines(1);
     assert_ne!(again, pids);
     let task = server.get("/v1/tasks/1").body;
@@ -47,9 +47,9 @@ fn a_command_that_is_signalled_before_the_server_runs_again() {
 
 #[test]
 fn leftover_commands_are_stopped_before_they_run_again() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
+    let server = Server::start(&dir, &[]);
     add_sleeper(&server);
     let (_, pids) = PipeReader::open(&fifo).lines(1);
     let runner = runner_of(server.id()).unwrap();
@@ -59,7 +59,7 @@ fn leftover_commands_are_stopped_before_they_run_again() {
     send("-KILL", server.id());
     assert!(is_alive(&pids[0]));
 
-    let next = Server::start(&bench, &[]);
+    let next = Server::start(&dir, &[]);
     assert!(!is_alive(&pids[0]));
     let (_, again) = PipeReader::open(&fifo).lines(1);
     assert_ne!(again, pids);
@@ -68,15 +68,15 @@ fn leftover_commands_are_stopped_before_they_run_again() {
 
 #[test]
 fn a_new_server_waits_for_the_rest_of_a_killed_one() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
+    let server = Server::start(&dir, &[]);
     add_sleeper(&server);
     let (_, pids) = PipeReader::open(&fifo).lines(1);
     // This kills only the supervisor, and the runner process gives the command some seconds.
     drop(server);
 
-    let next = Server::start(&bench, &[]);
+    let next = Server::start(&dir, &[]);
     assert!(!is_alive(&pids[0]));
     let (_, again) = PipeReader::open(&fifo).lines(1);
     assert_ne!(again, pids);
@@ -86,10 +86,10 @@ fn a_new_server_waits_for_the_rest_of_a_killed_one() {
 
 #[test]
 fn pwd_names_the_directory_of_a_command_unless_its_task_sets_it() {
-    let bench = TestDir::new();
-    let project = bench.path().canonicalize().unwrap().join("project");
+    let dir = TestDir::new();
+    let project = dir.path().canonicalize().unwrap().join("project");
     fs::create_dir(&project).unwrap();
-    let server = Server::start(&bench, &[]);
+    let server = Server::start(&dir, &[]);
     let cases = [(1, json!({}), project.to_str().unwrap()), (2, json!({ "PWD": "/set" }), "/set")];
     for (id, environment, expected) in cases {
         let argv = ["awk", r#"BEGIN { printf "%s", ENVIRON["PWD"] > "pwd" }"#];
@@ -103,24 +103,21 @@ fn pwd_names_the_directory_of_a_command_unless_its_task_sets_it() {
 
 #[test]
 fn commands_do_not_inherit_the_variables_of_systemd() {
-    let bench = TestDir::new();
-    let mut serve = bench.tripod("serve");
+    let dir = TestDir::new();
+    let mut serve = dir.tripod("serve");
     serve.args(["tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]);
-    serve
-        .env("NOTIFY_SOCKET", bench.path().join("none"))
-        .env("WATCHDOG_USEC", "1")
-        .env("KEPT", "1");
-    let server = Server::of(&mut serve, &bench);
+    serve.env("NOTIFY_SOCKET", dir.path().join("none")).env("WATCHDOG_USEC", "1").env("KEPT", "1");
+    let server = Server::of(&mut serve, &dir);
     let script = "env | grep -E '^(NOTIFY|WATCHDOG|KEPT)' > names";
     server.post_at_socket("/v1/tasks", &json!({ "command": { "script": script } }));
     assert_eq!(server.ask_at_socket("GET", "/v1/tasks/1/wait").body["state"], "succeeded");
-    assert_eq!(fs::read_to_string(bench.path().join("names")).unwrap(), "KEPT=1\n");
+    assert_eq!(fs::read_to_string(dir.path().join("names")).unwrap(), "KEPT=1\n");
 }
 
 #[test]
 fn a_client_that_sends_its_whole_body_first_gets_the_refusal() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let address = server.address.clone();
     for (kind, status) in [("application/json", "413"), ("text/plain", "415")] {
         let address = address.clone();
@@ -141,10 +138,10 @@ fn a_client_that_sends_its_whole_body_first_gets_the_refusal() {
 
 #[test]
 fn only_an_empty_queue_can_be_removed() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let queues = |arguments: &[&str]| {
-        let mut queues = bench.tripod("queues");
+        let mut queues = dir.tripod("queues");
         queues.arg(format!("--server=unix:{}", server.socket.display())).args(arguments);
         run_on(queues, b"")
     };
@@ -165,8 +162,8 @@ fn only_an_empty_queue_can_be_removed() {
 
 #[test]
 fn the_start_time_of_a_lease_survives_a_restart() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     server.post("/v1/tasks", &json!({}));
     server.post("/v1/leases", &json!({ "duration_ms": 600_000 }));
     let began = |server: &Server| server.get("/v1/tasks/1").body["lease"]["started_at"].clone();
@@ -175,7 +172,7 @@ fn the_start_time_of_a_lease_survives_a_restart() {
     // Longer than the tolerance of the clock.
     let later = std::time::SystemTime::now() + std::time::Duration::from_secs(3);
     wait_until(|| std::time::SystemTime::now() >= later);
-    let server = Server::start(&bench, &[]);
+    let server = Server::start(&dir, &[]);
     server.post("/v1/tasks", &json!({}));
     assert_eq!(began(&server), first);
 }

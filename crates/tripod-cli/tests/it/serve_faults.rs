@@ -43,55 +43,55 @@ const SMALL_DISK: &str =
     "mount -t tmpfs -o size=72m none tasks && head -c 36m /dev/zero > tasks/filler";
 
 /// Preloads the shim in `command`; returns false if there is no C compiler.
-pub(crate) fn add_shim(command: &mut Command, bench: &TestDir) -> bool {
-    let source = bench.path().join("shim.c");
+pub(crate) fn add_shim(command: &mut Command, dir: &TestDir) -> bool {
+    let source = dir.path().join("shim.c");
     fs::write(&source, SHIM).unwrap();
     let mut compile = Command::new("cc");
-    compile.args(["-shared", "-fPIC", "-o", "shim.so", "shim.c"]).current_dir(bench.path());
+    compile.args(["-shared", "-fPIC", "-o", "shim.so", "shim.c"]).current_dir(dir.path());
     let Ok(compiled) = compile.output() else {
         skip("a C compiler");
         return false;
     };
     assert!(compiled.status.success(), "{}", stderr(&compiled));
-    command.env("LD_PRELOAD", bench.path().join("shim.so"));
+    command.env("LD_PRELOAD", dir.path().join("shim.so"));
     true
 }
 
 /// Starts a server with the shim; `None` if there is no C compiler.
-fn start_with_shim(bench: &TestDir) -> Option<Server> {
-    let mut command = bench.tripod("serve");
+fn start_with_shim(dir: &TestDir) -> Option<Server> {
+    let mut command = dir.tripod("serve");
     command.args(["tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]);
-    add_shim(&mut command, bench).then(|| Server::of(&mut command, bench))
+    add_shim(&mut command, dir).then(|| Server::of(&mut command, dir))
 }
 
 /// `tripod serve` in its own mount namespace, after the shell command `mount`. That needs no
 /// privilege. `None` if the system does not permit it.
-fn in_own_mounts(bench: &TestDir, mount: &str) -> Option<Command> {
+fn in_own_mounts(dir: &TestDir, mount: &str) -> Option<Command> {
     if !can_mount("mount -t tmpfs none /tmp") {
         return None;
     }
-    fs::create_dir(bench.path().join("tasks")).unwrap();
+    fs::create_dir(dir.path().join("tasks")).unwrap();
     let mut command = Command::new("unshare");
     let serve = "exec \"$0\" serve tasks --listen 127.0.0.1:0 --socket socket";
     command.args(["-rm", "sh", "-c", &format!("{mount} && {serve}"), env!("CARGO_BIN_EXE_tripod")]);
-    command.current_dir(bench.path()).stdin(Stdio::null());
+    command.current_dir(dir.path()).stdin(Stdio::null());
     Some(command)
 }
 
 /// The file of another program on the disk of a server that runs [in its own
 /// mounts](in_own_mounts).
-fn filler(bench: &TestDir, server: &Server) -> String {
+fn filler(dir: &TestDir, server: &Server) -> String {
     let root = format!("/proc/{}/root", runner_of(server.id()).unwrap());
-    format!("{root}{}", bench.path().join("tasks/filler").display())
+    format!("{root}{}", dir.path().join("tasks/filler").display())
 }
 
-fn remove_filler(bench: &TestDir, server: &Server) {
-    fs::remove_file(filler(bench, server)).unwrap();
+fn remove_filler(dir: &TestDir, server: &Server) {
+    fs::remove_file(filler(dir, server)).unwrap();
 }
 
 /// Lets another program take all free space, until the server has noticed.
-fn fill_disk(bench: &TestDir, server: &Server) {
-    let mut filler = File::options().append(true).open(filler(bench, server)).unwrap();
+fn fill_disk(dir: &TestDir, server: &Server) {
+    let mut filler = File::options().append(true).open(filler(dir, server)).unwrap();
     until(|| {
         io::copy(&mut io::repeat(0), &mut filler).unwrap_err();
         has_full_disk(server).then_some(())
@@ -135,9 +135,9 @@ fn lease(server: &Server, request: &Value) -> Value {
 
 #[test]
 fn a_backlog_that_has_filled_the_disk_can_end_and_frees_it() {
-    let bench = TestDir::new();
-    let Some(mut command) = in_own_mounts(&bench, SMALL_DISK) else { return };
-    let server = Server::of(&mut command, &bench);
+    let dir = TestDir::new();
+    let Some(mut command) = in_own_mounts(&dir, SMALL_DISK) else { return };
+    let server = Server::of(&mut command, &dir);
     // Several times, since what is left of one backlog must not pile up.
     for _ in 0..3 {
         fill_with_tasks(&server);
@@ -149,7 +149,7 @@ fn a_backlog_that_has_filled_the_disk_can_end_and_frees_it() {
         }
         for verb in ["cancel --state queued", "prune --queue default"] {
             let line = format!("TRIPOD_URL=unix:socket tripod {verb} --yes");
-            let output = crate::seal::shell(&bench, &line);
+            let output = crate::seal::shell(&dir, &line);
             assert!(output.status.success(), "{output:?}");
         }
         wait_until(|| !has_full_disk(&server));
@@ -160,11 +160,11 @@ fn a_backlog_that_has_filled_the_disk_can_end_and_frees_it() {
 #[test]
 #[ignore = "slow"]
 fn a_backlog_drains_without_an_operator_although_its_results_are_larger_than_the_disk() {
-    let bench = TestDir::new();
-    let Some(mut command) = in_own_mounts(&bench, "mount -t tmpfs -o size=32m none tasks") else {
+    let dir = TestDir::new();
+    let Some(mut command) = in_own_mounts(&dir, "mount -t tmpfs -o size=32m none tasks") else {
         return;
     };
-    let server = Server::of(&mut command, &bench);
+    let server = Server::of(&mut command, &dir);
     let payload = "x".repeat(100_000);
     let added =
         std::iter::repeat_with(|| add(&server, &payload)).take_while(|it| it.status == 201).count();
@@ -180,11 +180,11 @@ fn a_backlog_drains_without_an_operator_although_its_results_are_larger_than_the
 
 #[test]
 fn the_output_of_a_command_leaves_room_for_tasks() {
-    let bench = TestDir::new();
-    let Some(mut command) = in_own_mounts(&bench, "mount -t tmpfs -o size=32m none tasks") else {
+    let dir = TestDir::new();
+    let Some(mut command) = in_own_mounts(&dir, "mount -t tmpfs -o size=32m none tasks") else {
         return;
     };
-    let server = Server::of(&mut command, &bench);
+    let server = Server::of(&mut command, &dir);
     let command = json!({ "command": { "script": "head -c 40000000 /dev/zero" } });
     assert_eq!(server.post_at_socket("/v1/tasks", &command).status, 201);
     assert_eq!(server.ask_at_socket("GET", "/v1/tasks/1/wait").body["state"], "succeeded");
@@ -193,13 +193,13 @@ fn the_output_of_a_command_leaves_room_for_tasks() {
 
 #[test]
 fn work_ends_on_a_disk_that_another_program_has_filled() {
-    let bench = TestDir::new();
-    let Some(mut command) = in_own_mounts(&bench, SMALL_DISK) else { return };
-    let server = Server::of(&mut command, &bench);
+    let dir = TestDir::new();
+    let Some(mut command) = in_own_mounts(&dir, SMALL_DISK) else { return };
+    let server = Server::of(&mut command, &dir);
     for _ in 0..20 {
         assert_eq!(add(&server, "waits").status, 201);
     }
-    fill_disk(&bench, &server);
+    fill_disk(&dir, &server);
     assert_eq!(add(&server, "refused").status, 507);
     // Large results must leave the last segment to small changes.
     let mut statuses = Vec::new();
@@ -218,9 +218,9 @@ fn work_ends_on_a_disk_that_another_program_has_filled() {
 
 #[test]
 fn a_server_with_a_full_disk_continues_when_there_is_space() {
-    let bench = TestDir::new();
-    let Some(mut command) = in_own_mounts(&bench, SMALL_DISK) else { return };
-    let server = Server::of(&mut command, &bench);
+    let dir = TestDir::new();
+    let Some(mut command) = in_own_mounts(&dir, SMALL_DISK) else { return };
+    let server = Server::of(&mut command, &dir);
     assert_eq!(add(&server, "first").status, 201);
     let claims = lease(&server, &json!({ "duration_ms": 600_000 }));
 
@@ -230,7 +230,7 @@ fn a_server_with_a_full_disk_continues_when_there_is_space() {
     let listed = server.get("/v1/queues/default").body;
     assert_eq!(server.post("/v1/leases/complete", &claims).status, 200);
 
-    remove_filler(&bench, &server);
+    remove_filler(&dir, &server);
     assert!(!has_full_disk(&server));
     assert_eq!(server.get("/readyz").body, "ready\n");
     assert_eq!(server.post("/v1/leases/complete", &claims).status, 200);
@@ -245,35 +245,35 @@ fn a_server_with_a_full_disk_continues_when_there_is_space() {
 #[test]
 fn a_member_records_the_result_of_a_command_when_there_is_space() {
     const TRIES: &str = "a command has ended";
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let tripod = env!("CARGO_BIN_EXE_tripod");
     let mount =
         format!("{SMALL_DISK} && '{tripod}' cluster new tasks --name a --address {address}");
-    let Some(mut command) = in_own_mounts(&bench, &mount) else { return };
-    let server = Server::of(command.env("TRIPOD_LOG", "info,tripod_server::worker=debug"), &bench);
+    let Some(mut command) = in_own_mounts(&dir, &mount) else { return };
+    let server = Server::of(command.env("TRIPOD_LOG", "info,tripod_server::worker=debug"), &dir);
     let command = json!({ "command": { "script": "cat fifo" } });
     assert_eq!(server.post_at_socket("/v1/tasks", &command).status, 201);
     let input = within_deadline(move || File::create(fifo).unwrap());
-    fill_disk(&bench, &server);
+    fill_disk(&dir, &server);
     use_up_the_reserve(&server);
     drop(input);
 
     let (server, _) = server.until_logged(&[TRIES]);
     let (server, next) = server.until_logged(&[TRIES, "cannot record"]);
     assert!(next.contains(TRIES), "{next}");
-    remove_filler(&bench, &server);
+    remove_filler(&dir, &server);
     assert_eq!(server.ask_at_socket("GET", "/v1/tasks/1/wait").body["state"], "succeeded");
 }
 
 #[test]
 fn a_server_started_on_a_full_disk_runs_commands_when_there_is_space() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
-    let mut earlier = bench.tripod("serve");
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
+    let mut earlier = dir.tripod("serve");
     earlier.args(["earlier", "--listen", "127.0.0.1:0", "--socket", "socket"]);
-    let server = Server::of(&mut earlier, &bench);
+    let server = Server::of(&mut earlier, &dir);
     let script = "echo run >> runs; [ $(wc -l < runs) = 2 ] || exec sleep 1000 > fifo";
     let command = json!({ "command": { "script": script } });
     assert_eq!(server.post_at_socket("/v1/tasks", &command).status, 201);
@@ -285,25 +285,25 @@ fn a_server_started_on_a_full_disk_runs_commands_when_there_is_space() {
     let mount = "mount -t tmpfs -o size=72m none tasks && cp -a earlier/. tasks && truncate -s 8k tasks/log-* && \
                  find tasks -name 'spare-*' -delete && \
                  { cat /dev/zero > tasks/filler 2> /dev/null || true; }";
-    let Some(mut command) = in_own_mounts(&bench, mount) else { return };
-    let server = Server::of(&mut command, &bench);
+    let Some(mut command) = in_own_mounts(&dir, mount) else { return };
+    let server = Server::of(&mut command, &dir);
     assert_eq!(server.get("/readyz").status, 503);
-    let mut why = bench.tripod("why");
+    let mut why = dir.tripod("why");
     why.args(["--task", "1", "--server"]).arg(format!("unix:{}", server.socket.display()));
     let why = stdout(&run_on(why, b""));
     assert!(why.contains("waiting until the server can run commands"), "{why}");
     assert!(why.contains("the disk is full"), "{why}");
 
-    remove_filler(&bench, &server);
+    remove_filler(&dir, &server);
     assert_eq!(server.ask_at_socket("GET", "/v1/tasks/1/wait").body["state"], "succeeded");
     assert_eq!(server.get("/readyz").body, "ready\n");
 }
 
 #[test]
 fn a_read_only_directory_is_refused() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let mount = "mount -t tmpfs -o ro none tasks";
-    let Some(mut command) = in_own_mounts(&bench, mount) else { return };
+    let Some(mut command) = in_own_mounts(&dir, mount) else { return };
     let refused = wait(command.stderr(Stdio::piped()).spawn().unwrap());
     assert_eq!(refused.status.code(), Some(2));
     assert!(stderr(&refused).contains("tasks: Read-only file system"), "{}", stderr(&refused));
@@ -311,30 +311,30 @@ fn a_read_only_directory_is_refused() {
 
 #[test]
 fn a_server_ends_after_a_disk_failure() {
-    let bench = TestDir::new();
-    let Some(server) = start_with_shim(&bench) else { return };
+    let dir = TestDir::new();
+    let Some(server) = start_with_shim(&dir) else { return };
     assert_eq!(add(&server, "first").status, 201);
-    fs::write(bench.path().join("broken"), "").unwrap();
+    fs::write(dir.path().join("broken"), "").unwrap();
     let refused = add(&server, "second");
     assert_eq!(refused.status, 503, "{refused:?}");
     assert!(refused.body["detail"].as_str().unwrap().contains("Input/output error"), "{refused:?}");
     // The disk works again, but it is unknown whether the last writes were saved.
-    fs::remove_file(bench.path().join("broken")).unwrap();
+    fs::remove_file(dir.path().join("broken")).unwrap();
     assert_eq!(add(&server, "third").status, 503);
 
     let (code, log) = server.ended();
     assert_eq!(code, Some(1), "{log}");
     assert!(log.contains("restart the server to continue with the data on disk"), "{log}");
-    let server = Server::start(&bench, &[]);
+    let server = Server::start(&dir, &[]);
     assert_eq!(server.get("/v1/tasks/1").body["payload"], "first");
     assert_eq!(add(&server, "fourth").status, 201);
 }
 
 #[test]
 fn leases_and_schedules_survive_changes_of_the_clock() {
-    let bench = TestDir::new();
-    let Some(server) = start_with_shim(&bench) else { return };
-    let clock = |name: &str| bench.path().join(name);
+    let dir = TestDir::new();
+    let Some(server) = start_with_shim(&dir) else { return };
+    let clock = |name: &str| dir.path().join(name);
     assert_eq!(add(&server, "held").status, 201);
     let held = lease(&server, &json!({}));
     let later = json!({ "delay_ms": 1_800_000 });

@@ -206,18 +206,18 @@ fn complete(
 }
 
 /// Sets the clock of the servers randomly: correct, or wrong by an hour.
-fn set_clock(bench: &TestDir, dice: &mut Rng) {
+fn set_clock(dir: &TestDir, dice: &mut Rng) {
     for wrong in ["ahead", "behind"] {
-        let _was_right = fs::remove_file(bench.path().join(wrong));
+        let _was_right = fs::remove_file(dir.path().join(wrong));
     }
     if let Some(wrong) = ["ahead", "behind"].get(dice.usize(..4)) {
-        fs::write(bench.path().join(wrong), "").unwrap();
+        fs::write(dir.path().join(wrong), "").unwrap();
     }
 }
 
 /// Lets clients use a server until there are enough events, then kills or stops it. Changes its
 /// clock in between. Returns the events.
-fn use_up(server: Server, bench: &TestDir, dice: &mut Rng, workers: &mut [Worker]) -> Vec<Event> {
+fn use_up(server: Server, dir: &TestDir, dice: &mut Rng, workers: &mut [Worker]) -> Vec<Event> {
     let (tell, told) = mpsc::channel();
     let left = dice.u64(..1_000) as usize;
     let is_warned = dice.u64(..8) == 0;
@@ -236,7 +236,7 @@ fn use_up(server: Server, bench: &TestDir, dice: &mut Rng, workers: &mut [Worker
         }
         drop(tell);
         let mut events: Vec<_> = told.iter().take(left / 2).collect();
-        set_clock(bench, dice);
+        set_clock(dir, dice);
         events.extend(told.iter().take(left - left / 2));
         match is_warned {
             true => assert_eq!(server.stop().0, Some(0)),
@@ -278,10 +278,10 @@ pub(crate) fn finish(server: &Server, book: &mut Book) -> Result<(), String> {
             let number = |name: &str| lease[name].as_u64().unwrap();
             let task = number("task");
             let token = number("token");
-            book.hear(Event::Leased { task, token })?;
-            book.hear(Event::Completing { task, token })?;
+            book.record_event(Event::Leased { task, token })?;
+            book.record_event(Event::Completing { task, token })?;
             if server.post("/v1/leases/complete", &completion(task, token)).status == 200 {
-                book.hear(Event::Completed { task, token })?;
+                book.record_event(Event::Completed { task, token })?;
             }
         }
     }
@@ -290,30 +290,30 @@ pub(crate) fn finish(server: &Server, book: &mut Book) -> Result<(), String> {
 
 /// Kills servers with a new directory `rounds` times; returns the number of acknowledged tasks.
 fn survive(dice: &mut Rng, rounds: u64) -> Result<usize, String> {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let mut book = Book::default();
     let mut workers: Vec<_> = (0..WORKERS).map(|number| Worker::new(number, dice)).collect();
-    let mut command = bench.tripod("serve");
+    let mut command = dir.tripod("serve");
     command.args(["tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]);
-    add_shim(&mut command, &bench);
+    add_shim(&mut command, &dir);
     for _ in 0..rounds {
-        set_clock(&bench, dice);
-        let server = Server::of(&mut command, &bench);
+        set_clock(&dir, dice);
+        let server = Server::of(&mut command, &dir);
         check(&server, &book)?;
         // Shorter than the changes of the clock, which must not remove ended tasks.
         let kept = r#"{"tasks_max": 4294967295, "age_ms": 1800000}"#;
         let rules = format!(r#"{{"key_concurrency": 2, "history": {kept}, "dead": {kept}}}"#);
         assert_eq!(server.ask("PUT", "/v1/queues/default", JSON, &rules).status, 200);
-        use_up(server, &bench, dice, &mut workers)
+        use_up(server, &dir, dice, &mut workers)
             .into_iter()
-            .try_for_each(|event| book.hear(event))?;
+            .try_for_each(|event| book.record_event(event))?;
         book.turn_page();
     }
-    let server = Server::of(&mut command, &bench);
+    let server = Server::of(&mut command, &dir);
     check(&server, &book)?;
     finish(&server, &mut book)?;
     server.kill();
-    check(&Server::of(&mut command, &bench), &book)?;
+    check(&Server::of(&mut command, &dir), &book)?;
     Ok(book.len())
 }
 
@@ -338,9 +338,9 @@ fn what_a_killed_server_has_answered_holds() {
 /// Kills the runner process while commands and their child processes are running.
 #[test]
 fn commands_end_with_their_server_and_run_again() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
-    let mut server = Server::start(&bench, &["--jobs", "2", "--mem", "1G"]);
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
+    let mut server = Server::start(&dir, &["--jobs", "2", "--mem", "1G"]);
     let script = "exec 3>fifo; echo begun >&3; sleep 1000 & setsid sleep 1000 & wait";
     for _ in 0..2 {
         let task = json!({ "command": { "script": script, "memory_bytes": 1 << 20 } });
@@ -351,7 +351,7 @@ fn commands_end_with_their_server_and_run_again() {
         assert_eq!(lines, ["begun", "begun"]);
         server.kill();
         assert_eq!(pipe_reader.until_all_are_gone(), "");
-        server = Server::start(&bench, &["--jobs", "2", "--mem", "1G"]);
+        server = Server::start(&dir, &["--jobs", "2", "--mem", "1G"]);
     }
     let (pipe_reader, lines) = PipeReader::open(&fifo).lines(2);
     assert_eq!(lines, ["begun", "begun"]);

@@ -38,8 +38,8 @@ fn responses(mut stream: impl Read) -> Vec<String> {
 
 #[test]
 fn a_worker_that_has_left_gets_no_task_whatever_it_has_sent() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let next = post("/v1/leases/next", &json!({ "complete": [], "lease": { "wait_ms": 60_000 } }));
     let connections: [&dyn Fn() -> OwnedFd; 2] =
         [&|| TcpStream::connect(&server.address).unwrap().into(), &|| {
@@ -66,8 +66,8 @@ fn a_worker_that_has_left_gets_no_task_whatever_it_has_sent() {
 
 #[test]
 fn the_requests_behind_a_waiting_lease_are_answered_in_order() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let mut worker = TcpStream::connect(&server.address).unwrap();
     worker.write_all(format!("{}\r\n", lease()).as_bytes()).unwrap();
     until_waiting(&server);
@@ -84,8 +84,8 @@ fn the_requests_behind_a_waiting_lease_are_answered_in_order() {
 
 #[test]
 fn a_client_that_closes_only_its_own_direction_gets_what_is_ready() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let mut client = TcpStream::connect(&server.address).unwrap();
     let add = post("/v1/tasks", &json!({ "payload": "ready" }));
     client.write_all([&lease(), &add, &lease(), LAST].concat().as_bytes()).unwrap();
@@ -99,8 +99,8 @@ fn a_client_that_closes_only_its_own_direction_gets_what_is_ready() {
 
 #[test]
 fn a_task_that_is_ready_is_granted_although_the_wait_ends_at_once() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     for wait_ms in [1, 60_000].repeat(10) {
         server.add(&json!({ "payload": "ready" }));
         let mut client = TcpStream::connect(&server.address).unwrap();

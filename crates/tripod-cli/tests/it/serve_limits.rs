@@ -171,8 +171,8 @@ fn filled(path: &str) -> String {
 #[test]
 #[ignore = "takes long; `cargo xtask verify large-inputs` runs it"]
 fn every_documented_limit_of_a_body_is_enforced() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let document = Document::of(&server);
     let mut count = 0;
     let mut long_fields = BTreeSet::new();
@@ -202,8 +202,8 @@ fn every_documented_limit_of_a_body_is_enforced() {
 
 #[test]
 fn every_documented_limit_of_a_parameter_is_enforced() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let document = Document::of(&server);
     let mut count = 0;
     for (method, path, operation) in document.operations() {
@@ -242,8 +242,8 @@ fn every_documented_limit_of_a_parameter_is_enforced() {
 
 #[test]
 fn a_full_server_refuses_tasks_but_accepts_results() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &["--queue-mem", "8M"]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &["--queue-mem", "8M"]);
     let long = "x".repeat(1 << 19);
     let full = loop {
         let reply = server.post("/v1/tasks", &json!({ "payload": long }));
@@ -280,8 +280,8 @@ fn a_full_server_refuses_tasks_but_accepts_results() {
 
 #[test]
 fn a_worker_gets_as_many_tasks_as_fit_in_a_response() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let payload = "x".repeat((1 << 20) - 2);
     for _ in 0..18 {
         assert_eq!(server.post("/v1/tasks", &json!({ "payload": payload })).status, 201);

@@ -21,8 +21,8 @@ fn check(reply: &Reply, status: u16, kind: &str) -> String {
 
 #[test]
 fn an_invalid_body_is_refused_with_the_position_of_the_error() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     for (body, status, kind, detail) in [
         ("{\n \"payload\": [1,]}", 400, "malformed", "expected value at line 2 column 16"),
         ("", 400, "malformed", "EOF"),
@@ -54,8 +54,8 @@ fn an_invalid_body_is_refused_with_the_position_of_the_error() {
 
 #[test]
 fn unknown_paths_and_names_are_problems() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     check(&server.get("/v2/tasks"), 404, "no-route");
     check(&server.get("/v1/tasks/7"), 404, "unknown-task");
     check(&server.get("/v1/tasks/seven"), 400, "malformed");
@@ -69,8 +69,8 @@ fn unknown_paths_and_names_are_problems() {
 
 #[test]
 fn a_large_body_is_refused_before_it_is_sent() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let mut stream = TcpStream::connect(&server.address).unwrap();
     let headers = format!("{JSON}{CLOSE}Content-Length: 99999999\r\n");
     stream.write_all(head("POST", "/v1/tasks", &headers).as_bytes()).unwrap();
@@ -84,8 +84,8 @@ fn a_large_body_is_refused_before_it_is_sent() {
 
 #[test]
 fn full_and_closed_queues_refuse_tasks() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     server.ask("PUT", "/v1/queues/small", JSON, r#"{"tasks_max": 1}"#);
     let task = json!({ "queue": "small" });
     assert_eq!(server.post("/v1/tasks", &task).status, 201);
@@ -98,8 +98,8 @@ fn full_and_closed_queues_refuse_tasks() {
 
 #[test]
 fn claims_of_a_lost_lease_are_refused() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     server.post("/v1/tasks", &json!({}));
     let leases = server.post("/v1/leases", &json!({})).body;
     let claim = json!({ "task": 1, "token": leases["leases"][0]["token"] });
@@ -113,8 +113,8 @@ fn claims_of_a_lost_lease_are_refused() {
 
 #[test]
 fn an_unknown_lease_is_not_reported_as_ended() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     server.post("/v1/tasks", &json!({}));
     let claims = json!({ "claims": [{ "task": 1, "token": 2 }] });
     let said = check(&server.post("/v1/leases/complete", &claims), 409, "lease-lost");
@@ -130,8 +130,8 @@ fn filled(path: &str) -> String {
 
 #[test]
 fn the_openapi_document_lists_every_status() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let document = server.get("/v1/openapi.json").body;
     let mut count = 0;
     for (path, operations) in document["paths"].as_object().unwrap() {

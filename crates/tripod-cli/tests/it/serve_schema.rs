@@ -48,10 +48,10 @@ fn every_response_matches_the_openapi_document() {
     if !probe.status().is_ok_and(|status| status.success()) {
         return skip("the Python package `schemathesis`");
     }
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
-    fs::write(bench.path().join("schemathesis.toml"), SETTINGS).unwrap();
-    fs::write(bench.path().join("patience.py"), PATIENCE).unwrap();
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
+    fs::write(dir.path().join("schemathesis.toml"), SETTINGS).unwrap();
+    fs::write(dir.path().join("patience.py"), PATIENCE).unwrap();
     let seconds = std::env::var("TRIPOD_SCHEMA_SECONDS").unwrap_or_else(|_| "20".to_owned());
     let seed = Rng::new().u64(..1 << 32).to_string();
     eprintln!("seed {seed}");
@@ -63,7 +63,7 @@ fn every_response_matches_the_openapi_document() {
     judge.args(["--exclude-path", "/v1/events", "--exclude-path", "/metrics/live"]);
     judge.args(["--request-timeout", "20", "--no-color"]);
     judge.args(["--max-examples", "5", "--max-time", &seconds, "--seed", &seed]);
-    judge.current_dir(bench.path()).env("PYTHONPATH", ".").env("no_proxy", "*");
+    judge.current_dir(dir.path()).env("PYTHONPATH", ".").env("no_proxy", "*");
     let judged = run_on(judge, b"");
     let said = stdout(&judged);
     assert_eq!(judged.status.code(), Some(0), "seed {seed}: {said}{}", stderr(&judged));

@@ -78,29 +78,29 @@ fn end_family(server: &Server) {
 #[test]
 fn a_family_goes_on_after_a_kill_and_after_a_stop() {
     for end in [Server::kill, |server: Server| drop(server.stop())] {
-        let bench = TestDir::new();
-        let server = Server::start(&bench, &[]);
+        let dir = TestDir::new();
+        let server = Server::start(&dir, &[]);
         begin_family(&server);
         end(server);
-        end_family(&Server::start(&bench, &[]));
+        end_family(&Server::start(&dir, &[]));
     }
 }
 
 #[test]
 fn a_stored_family_opens_from_its_log_and_from_its_snapshot() {
     for name in ["killed", "stopped"] {
-        let bench = TestDir::new();
+        let dir = TestDir::new();
         let archive = format!("{}/tests/stored/family/{name}.tar.xz", env!("CARGO_MANIFEST_DIR"));
         let mut tar = Command::new("tar");
-        assert!(tar.args(["-xof", &archive]).current_dir(bench.path()).status().unwrap().success());
-        end_family(&Server::start(&bench, &[]));
+        assert!(tar.args(["-xof", &archive]).current_dir(dir.path()).status().unwrap().success());
+        end_family(&Server::start(&dir, &[]));
     }
 }
 
 #[test]
 fn long_outcomes_come_in_pages_and_never_in_part() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     server.add(&json!({}));
     let children = json!({ "children": { "pages": [{}, {}, {}, {}] } });
     report(&server, "release", &lease(&server, "default"), children);
@@ -119,8 +119,8 @@ fn long_outcomes_come_in_pages_and_never_in_part() {
 
 #[test]
 fn a_refused_step_is_named_and_leaves_the_lease_and_other_claims_alone() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &["--queue-mem", "1MiB"]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &["--queue-mem", "1MiB"]);
     let [one, other] = [(); 2].map(|()| {
         server.add(&json!({}));
         lease(&server, "default")
@@ -152,8 +152,8 @@ fn a_refused_step_is_named_and_leaves_the_lease_and_other_claims_alone() {
 
 #[test]
 fn families_end_one_by_one_in_a_full_server() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &["--queue-mem", "1MiB"]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &["--queue-mem", "1MiB"]);
     let long = "x".repeat(50 << 10);
     while server.post("/v1/tasks", &json!({ "payload": long })).status == 201 {}
     let [first, second] = [(); 2].map(|()| lease(&server, "default"));

@@ -14,8 +14,8 @@ fn next(reply: &Value, lease: Value) -> Value {
 
 #[test]
 fn one_request_completes_a_task_and_leases_one_that_waited_for_it() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     for task in [json!({}), json!({ "after": [1] })] {
         assert_eq!(server.post("/v1/tasks", &task).status, 201);
     }
@@ -34,8 +34,8 @@ fn one_request_completes_a_task_and_leases_one_that_waited_for_it() {
 
 #[test]
 fn neither_half_of_that_request_holds_up_the_other() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     server.post("/v1/tasks", &json!({}));
     let lost = json!({ "complete": [{ "task": 1, "token": 999 }] });
     let first = server.post("/v1/leases/next", &lost).body;

@@ -37,24 +37,24 @@ const SETTINGS: &str =
 const HOLD: &str = "echo up; read line; true";
 
 struct Machine {
-    bench: TestDir,
+    dir: TestDir,
 }
 
 impl Machine {
     fn new() -> Self {
-        let machine = Self { bench: TestDir::new() };
+        let machine = Self { dir: TestDir::new() };
         machine.set(SETTINGS.as_bytes());
         machine
     }
 
     fn set(&self, settings: &[u8]) {
-        fs::create_dir_all(self.bench.home().join("tripod")).unwrap();
-        fs::write(self.bench.home().join("tripod/config.toml"), settings).unwrap();
+        fs::create_dir_all(self.dir.home().join("tripod")).unwrap();
+        fs::write(self.dir.home().join("tripod/config.toml"), settings).unwrap();
     }
 
     /// `tripod-share OPTIONS -- sh -c SCRIPT`, in which `$TRIPOD` is the large program.
     fn command(&self, options: &str, script: &str) -> Command {
-        let mut command = self.bench.program(env!("CARGO_BIN_EXE_tripod-share"));
+        let mut command = self.dir.program(env!("CARGO_BIN_EXE_tripod-share"));
         command.args(options.split_whitespace()).args(["--", "sh", "-c", script]);
         command.env("TRIPOD", env!("CARGO_BIN_EXE_tripod"));
         command
@@ -68,7 +68,7 @@ impl Machine {
     /// there.
     #[track_caller]
     fn shell(&self, script: &str) -> String {
-        let mut command = self.bench.program("bash");
+        let mut command = self.dir.program("bash");
         command.args(["-ec", &format!("share() {{ \"$TRIPOD-share\" \"$@\"; }}\n{script}")]);
         command.env("TRIPOD", env!("CARGO_BIN_EXE_tripod")).env("CARGO", env!("CARGO"));
         for name in
@@ -104,7 +104,7 @@ impl Machine {
 
     /// The records of `tripod share ls`: the budget, then the commands.
     fn list(&self) -> Vec<Value> {
-        let output = self.bench.tripod("share").args(["ls", "--json"]).output().unwrap();
+        let output = self.dir.tripod("share").args(["ls", "--json"]).output().unwrap();
         assert!(output.status.success(), "{}", stderr(&output));
         records(&output)
     }
@@ -124,7 +124,7 @@ impl Machine {
 
     #[track_caller]
     fn assert_nothing_is_left(&self) {
-        let left: Vec<_> = fs::read_dir(self.bench.ledger())
+        let left: Vec<_> = fs::read_dir(self.dir.ledger())
             .unwrap()
             .flatten()
             .map(|file| file.file_name())

@@ -32,11 +32,11 @@ fn start() -> Started {
 }
 
 fn start_with(options: &[&str]) -> Started {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let program = format!(": {{}}; exec 9>'{}'; {TREE} & echo up >&9; wait", fifo.display());
     let fixed = ["-j", "2", "--progress", "none", &program, ":::", "1", "2", "3", "4"];
-    let child = bench
+    let child = dir
         .map(&[options, &fixed].concat())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -44,7 +44,7 @@ fn start_with(options: &[&str]) -> Started {
         .unwrap();
     let (pipe_reader, lines) = PipeReader::open(&fifo).lines(2);
     assert_eq!(lines, ["up", "up"]);
-    Started { child, pipe_reader, _bench: bench }
+    Started { child, pipe_reader, _bench: dir }
 }
 
 /// Waits until the run says that it was interrupted, and is waiting for `running` commands.
@@ -75,16 +75,16 @@ fn ctrl_c_twice_kills_everything() {
 
 #[test]
 fn ctrl_c_once_lets_the_running_finish_and_starts_nothing_more() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
-    let release = bench.path().join("release");
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
+    let release = dir.path().join("release");
     assert!(std::process::Command::new("mkfifo").arg(&release).status().unwrap().success());
     let program = format!(
         "exec 9>'{}'; echo up >&9; cat '{}' > /dev/null; echo finished {{}}",
         fifo.display(),
         release.display()
     );
-    let mut child = bench
+    let mut child = dir
         .map(&["-j", "1", "--progress", "none", &program, ":::", "1", "2", "3"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -103,13 +103,13 @@ fn ctrl_c_once_lets_the_running_finish_and_starts_nothing_more() {
 
 #[test]
 fn ctrl_c_ends_a_loop_of_the_calling_shell() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     // The command ends when the test closes its standard input.
-    let map = bench.map(&["-q", "echo up > fifo; cat <&7; : {}", ":::", "a"]);
+    let map = dir.map(&["-q", "echo up > fifo; cat <&7; : {}", ":::", "a"]);
     let mut shell = Command::new("bash");
     shell.args(["-c", "\"$@\" 7<&0; echo went on", "bash"]).arg(map.get_program());
-    shell.args(map.get_args()).current_dir(bench.path()).process_group(0);
+    shell.args(map.get_args()).current_dir(dir.path()).process_group(0);
     shell.envs(map.get_envs().filter_map(|(name, value)| Some((name, value?))));
     heed_signals(&mut shell);
     let shell = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -178,10 +178,10 @@ fn a_process_that_stops_after_the_user_said_to_go_on_goes_on() {
 
 #[test]
 fn ctrl_z_suspends_the_commands_and_fg_lets_them_go_on() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let program = format!(": {{}}; exec 9>'{}'; echo $$ >&9; exec sleep 1000", fifo.display());
-    let child = bench
+    let child = dir
         .map(&["--progress", "none", &program, ":::", "1"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -203,8 +203,8 @@ fn ctrl_z_suspends_the_commands_and_fg_lets_them_go_on() {
 
 #[test]
 fn a_server_can_be_suspended_and_still_stopped() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     send("-TSTP", server.id());
     until_state(server.id(), 'T');
     send("-CONT", server.id());
@@ -213,17 +213,17 @@ fn a_server_can_be_suspended_and_still_stopped() {
 
 #[test]
 fn a_leftover_without_its_environment_ends_when_its_command_has() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let program = format!(
         ": {{}}; exec 9>'{}'; echo up >&9; setsid env -i sleep 1000 > /dev/null 2>&1 & sleep 0.3",
         fifo.display()
     );
     // The second command outlives the leftover of the first.
     let program = format!("if [ {{}} = 2 ]; then cat > /dev/null < keep; else {program}; fi");
-    let keep = bench.path().join("keep");
+    let keep = dir.path().join("keep");
     assert!(std::process::Command::new("mkfifo").arg(&keep).status().unwrap().success());
-    let child = bench
+    let child = dir
         .map(&["-j", "1", "-q", "--progress", "none", &program, ":::", "1", "2"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -252,9 +252,9 @@ fn it_works_where_the_end_of_children_is_ignored() {
 }
 
 /// Runs `script` twice, and returns the exit code and what the run has said.
-fn with_leftovers(bench: &TestDir, options: &[&str], script: &str) -> (Option<i32>, String) {
+fn with_leftovers(dir: &TestDir, options: &[&str], script: &str) -> (Option<i32>, String) {
     let output =
-        bench.run(&[options, &["-q", "--shell", "bash", script, ":::", "a", "b"]].concat(), b"");
+        dir.run(&[options, &["-q", "--shell", "bash", script, ":::", "a", "b"]].concat(), b"");
     (output.status.code(), stderr(&output))
 }
 
@@ -271,10 +271,10 @@ fn a_reader_that_outlives_its_command_finishes_its_work() {
         "mkfifo {}.pipe; late < {}.pipe > {} & echo data > {}.pipe",
         "exec > >(late > {}) 2>&1; echo data",
     ] {
-        let bench = TestDir::new();
-        let ended = with_leftovers(&bench, &[], &format!("{late}; {script}"));
+        let dir = TestDir::new();
+        let ended = with_leftovers(&dir, &[], &format!("{late}; {script}"));
         assert_eq!(ended, (Some(0), String::new()), "{script}");
-        assert_eq!(std::fs::read(bench.path().join("b")).unwrap(), b"data\n", "{script}");
+        assert_eq!(std::fs::read(dir.path().join("b")).unwrap(), b"data\n", "{script}");
     }
 }
 
@@ -300,13 +300,13 @@ fn the_output_of_a_command_comes_before_the_message_about_its_leftovers() {
 #[test]
 fn a_session_and_a_group_that_are_outside_the_namespace_do_no_harm() {
     let inside = "unshare --user --map-root-user --pid --fork --mount-proc";
-    let bench = TestDir::new();
-    if !crate::seal::shell(&bench, &format!("{inside} true")).status.success() {
+    let dir = TestDir::new();
+    if !crate::seal::shell(&dir, &format!("{inside} true")).status.success() {
         return skip("a namespace of processes");
     }
     for line in ["map -q ': {}; sleep 1000 &' ::: a", "share -- sh -c 'kill -USR1 $PPID; :'"] {
         let output = crate::seal::shell(
-            &bench,
+            &dir,
             &format!("{inside} sh -c \"tripod {}; :\"", line.replace('$', "\\$")),
         );
         assert!(!stderr(&output).contains("panicked"), "{line}: {output:?}");
@@ -324,15 +324,15 @@ fn the_wait_for_a_reader_ends_at_the_timeout() {
 #[test]
 fn a_command_that_ends_in_time_succeeds_although_the_runner_is_late() {
     const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(4);
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let script =
         format!("exec 3>{}; echo {{}} >&3; until [ -e go ]; do sleep 0.01; done", fifo.display());
-    let mut command = bench.map(&["-j6", "--task-mem=8M", "--timeout=4s", &script, ":::"]);
+    let mut command = dir.map(&["-j6", "--task-mem=8M", "--timeout=4s", &script, ":::"]);
     let child = command.args(["up"; 6]).process_group(0).stderr(Stdio::piped()).spawn().unwrap();
     let (alive, _) = PipeReader::open(&fifo).lines(6);
     kill_process_group(Pid::from_child(&child), Signal::STOP).unwrap();
-    std::fs::write(bench.path().join("go"), "").unwrap();
+    std::fs::write(dir.path().join("go"), "").unwrap();
     alive.until_all_are_gone();
     // The deadline itself has to pass.
     std::thread::sleep(TIMEOUT);
@@ -346,8 +346,8 @@ fn a_command_that_ends_in_time_succeeds_although_the_runner_is_late() {
 fn ctrl_z_and_fg_leave_no_command_stopped_in_its_start() {
     const PRESSES: usize = 30;
     for verb in ["map", "parallel"] {
-        let bench = TestDir::new();
-        let mut command = bench.tripod(verb);
+        let dir = TestDir::new();
+        let mut command = dir.tripod(verb);
         command.args(["-j8", "echo", ":::"]).args(["a"; 10 * PRESSES]);
         let mut child = command.process_group(0).stdout(Stdio::piped()).spawn().unwrap();
         let pid = Pid::from_child(&child);

@@ -60,8 +60,8 @@ fn masked(text: &str) -> String {
 }
 
 /// Runs the commands in one bash, and checks the output of each.
-fn follow(bench: &TestDir, steps: &[Step]) {
-    let output_path = |index: usize| bench.home().join(format!("step-{index}"));
+fn follow(dir: &TestDir, steps: &[Step]) {
+    let output_path = |index: usize| dir.home().join(format!("step-{index}"));
     let mut script = String::new();
     for (index, step) in steps.iter().enumerate() {
         // With a pipe instead of a file, the test would have to wait for commands in the
@@ -70,10 +70,10 @@ fn follow(bench: &TestDir, steps: &[Step]) {
     }
     let programs = Path::new(env!("CARGO_BIN_EXE_tripod")).parent().unwrap();
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
-    let mut bash = bench.program("bash");
-    bash.args(["-c", &script]).env("PATH", path).env("HOME", bench.home());
+    let mut bash = dir.program("bash");
+    bash.args(["-c", &script]).env("PATH", path).env("HOME", dir.home());
     bash.env("LC_ALL", "C").env("no_proxy", "*").env_remove("CURL_HOME");
-    bash.stdout(File::create(bench.home().join("stdout")).unwrap());
+    bash.stdout(File::create(dir.home().join("stdout")).unwrap());
     within_deadline(move || bash.status().unwrap());
 
     for (index, step) in steps.iter().enumerate() {
@@ -105,12 +105,12 @@ fn the_service_of_the_tutorial_survives_overload() {
     if !is_installed("curl") {
         return;
     }
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let mut steps = steps(LIBRARY);
     let start = steps.remove(0);
     assert!(start.command.ends_with("--example overload"), "{}", start.command);
     let browser = Browser::start();
-    let service = Server::of(bench.program(example.to_str().unwrap()).arg("127.0.0.1:0"), &bench);
+    let service = Server::of(dir.program(example.to_str().unwrap()).arg("127.0.0.1:0"), &dir);
     assert!(SERVICE.contains("listening on http://{} with a budget of 100 MiB"));
     assert_eq!(start.output, "listening on http://127.0.0.1:8080 with a budget of 100 MiB\n");
     for step in &mut steps {
@@ -118,7 +118,7 @@ fn the_service_of_the_tutorial_survives_overload() {
     }
 
     let begin = Instant::now();
-    follow(&bench, &steps);
+    follow(&dir, &steps);
     // One report, twelve reports in four rounds, and five seconds until the refusal. Load can only
     // add to that.
     assert!(begin.elapsed() >= Duration::from_secs(1 + 4 + 5), "{:?}", begin.elapsed());

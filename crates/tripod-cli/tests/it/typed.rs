@@ -7,10 +7,10 @@ use crate::seal::shell;
 /// Each of `lines` has a script, `=>`, and a text that it says once on standard error. Without a
 /// text it says nothing.
 fn assert_said(lines: &str) {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for line in lines.lines() {
         let (script, text) = line.split_once(" =>").unwrap();
-        let said = stderr(&shell(&bench, script));
+        let said = stderr(&shell(&dir, script));
         match text.trim() {
             "" => assert_eq!(said, "", "{script}"),
             text => assert_eq!(said.matches(text).count(), 1, "{script}: {said}"),

@@ -13,8 +13,8 @@ use crate::terminal::Terminal;
 
 #[test]
 fn the_help_lists_verbs_and_options() {
-    let bench = TestDir::new();
-    let run = bench.terminal("");
+    let dir = TestDir::new();
+    let run = dir.terminal("");
     assert_snapshot!("help", run("tripod --help"));
     assert_snapshot!("short_help_of_map", run("tripod map -h"));
     for verb in ["map", "run", "why", "report", "config", "xargs"] {
@@ -24,8 +24,8 @@ fn the_help_lists_verbs_and_options() {
 
 #[test]
 fn a_closed_pipe_ends_a_verb_silently_and_a_full_disk_does_not() {
-    let bench = TestDir::new();
-    assert!(bench.run(&["true", ":::", "a"], b"").status.success());
+    let dir = TestDir::new();
+    assert!(dir.run(&["true", ":::", "a"], b"").status.success());
     for (verb, words) in [
         ("completions", &["bash"][..]),
         ("config", &[]),
@@ -35,7 +35,7 @@ fn a_closed_pipe_ends_a_verb_silently_and_a_full_disk_does_not() {
         ("share", &["ls"]),
         ("why", &[]),
     ] {
-        let run_into = |out: Stdio| bench.tripod(verb).args(words).stdout(out).output().unwrap();
+        let run_into = |out: Stdio| dir.tripod(verb).args(words).stdout(out).output().unwrap();
         // Unlike closing the reader, a shutdown also holds for the copies in children of other
         // tests.
         let (reader, writer) = UnixStream::pair().unwrap();
@@ -50,9 +50,9 @@ fn a_closed_pipe_ends_a_verb_silently_and_a_full_disk_does_not() {
 
 #[test]
 fn a_mistake_is_refused_with_its_remedy() {
-    let bench = TestDir::new();
-    fs::create_dir(bench.path().join("folder")).unwrap();
-    assert_session!(bench.terminal("input\n"), @r#"
+    let dir = TestDir::new();
+    fs::create_dir(dir.path().join("folder")).unwrap();
+    assert_session!(dir.terminal("input\n"), @r#"
     $ tripod map '' ::: a
     exit code: 2
     --- stderr
@@ -165,10 +165,10 @@ fn a_mistake_is_refused_with_its_remedy() {
 
 #[test]
 fn a_run_ends_with_a_summary_its_failures_and_advice() {
-    let bench = TestDir::new();
-    fs::write(bench.path().join("tripod.toml"), "progress = 'none'\njobs = 1").unwrap();
-    fs::write(bench.path().join("a b.txt"), "").unwrap();
-    assert_session!(bench.terminal(""), @r"
+    let dir = TestDir::new();
+    fs::write(dir.path().join("tripod.toml"), "progress = 'none'\njobs = 1").unwrap();
+    fs::write(dir.path().join("a b.txt"), "").unwrap();
+    assert_session!(dir.terminal(""), @r"
     $ tripod map --dry-run 'gzip < {} > {.}.gz' ::: a.txt 'b c.txt'
     gzip < a.txt > a.gz
     gzip < 'b c.txt' > 'b c'.gz
@@ -227,9 +227,9 @@ fn a_missing_command_is_refused_with_an_example() {
 
 #[test]
 fn a_forgotten_separator_is_named() {
-    let bench = TestDir::new();
-    fs::write(bench.path().join("a.log"), "").unwrap();
-    let output = bench.map(&["wc -l {}", "a.log", "a.log"]).output().unwrap();
+    let dir = TestDir::new();
+    fs::write(dir.path().join("a.log"), "").unwrap();
+    let output = dir.map(&["wc -l {}", "a.log", "a.log"]).output().unwrap();
     assert_snapshot!(transcript(&output), @r"
     exit code: 2
     --- stderr
@@ -247,10 +247,10 @@ fn an_address_in_use_is_refused() {
 
 #[test]
 fn an_argument_that_no_program_can_take_fails_alone() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let long = "x".repeat(3 << 20);
     let input = format!("good\nbad\0nul\n{long}\n");
-    let output = bench.run(&["-k", "printf '%.9s\\n' {}"], input.as_bytes());
+    let output = dir.run(&["-k", "printf '%.9s\\n' {}"], input.as_bytes());
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(stdout(&output), "good\n");
     let text = stderr(&output);
@@ -269,10 +269,10 @@ fn a_command_that_does_not_exist_is_a_failure_with_its_code() {
 
 #[test]
 fn arguments_without_a_separator_are_named_before_the_terminal_is_read() {
-    let bench = TestDir::new();
-    fs::write(bench.path().join("a.txt"), "").unwrap();
+    let dir = TestDir::new();
+    fs::write(dir.path().join("a.txt"), "").unwrap();
     let terminal = Terminal::new();
-    let run = terminal.run(&bench.map(&["wc", "-l", "a.txt"]));
+    let run = terminal.run(&dir.map(&["wc", "-l", "a.txt"]));
     terminal.read_until("if a.txt is an argument, write ::: before the first one");
     terminal.type_in("\u{4}");
     assert!(wait(run).status.success());

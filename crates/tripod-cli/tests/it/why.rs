@@ -121,13 +121,13 @@ fn an_unknown_command_is_an_error() {
 
 #[test]
 fn an_active_run_is_explained() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let program = "echo up > fifo; cat fifo > /dev/null; :";
-    let run = bench.map(&["-qj1", program, ":::", "a", "b"]).spawn().unwrap();
+    let run = dir.map(&["-qj1", program, ":::", "a", "b"]).spawn().unwrap();
     let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
     drop(pipe_reader);
-    let state = |command| state(bench.path(), command);
+    let state = |command| state(dir.path(), command);
     // The log is written a few milliseconds later.
     wait_until(|| state("a") == "running");
     assert_eq!(state("b"), "waiting");
@@ -145,10 +145,10 @@ fn state(folder: &Path, command: &str) -> Value {
 
 #[test]
 fn more_jobs_are_not_advised_if_each_command_had_one() {
-    let bench = crate::harness::TestDir::new();
-    let run = bench.tripod("map").args(["-j", "2", "sleep", ":::", "0.3", "0.3"]).output().unwrap();
+    let dir = crate::harness::TestDir::new();
+    let run = dir.tripod("map").args(["-j", "2", "sleep", ":::", "0.3", "0.3"]).output().unwrap();
     assert!(run.status.success());
-    let text = stdout(&bench.tripod("why").output().unwrap());
+    let text = stdout(&dir.tripod("why").output().unwrap());
     assert!(text.starts_with("The run took") && !text.contains("--jobs"), "{text}");
 }
 
@@ -160,15 +160,15 @@ fn the_advice_on_jobs_gives_the_processors_that_were_used() {
 
 #[test]
 fn a_task_that_was_not_run_names_the_failure_at_the_start_of_its_chain() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let tasks = "[task]
         build = { command = 'false' }
         page = { command = 'true', after = 'build' }
         test = { command = 'true', after = 'page' }";
-    fs::write(bench.path().join("tasks.toml"), tasks).unwrap();
-    assert_eq!(bench.tripod("run").arg("test").output().unwrap().status.code(), Some(1));
+    fs::write(dir.path().join("tasks.toml"), tasks).unwrap();
+    assert_eq!(dir.tripod("run").arg("test").output().unwrap().status.code(), Some(1));
     for task in ["page", "test"] {
-        let text = stdout(&bench.tripod("why").arg(task).output().unwrap());
+        let text = stdout(&dir.tripod("why").arg(task).output().unwrap());
         assert!(text.contains("not run, because build failed; `--resume-failed`"), "{text}");
     }
 }

@@ -203,15 +203,15 @@ impl Leaks {
     pub(crate) fn forget_buffer(&self, _buffer: &Buffer) {}
 
     #[inline(always)]
-    pub(crate) fn note_reservation(&self, _bytes: u64, _site: CallSite) -> Note {
-        Note {}
+    pub(crate) fn note_reservation(&self, _bytes: u64, _site: CallSite) -> LeakCheckId {
+        LeakCheckId {}
     }
 
     #[inline(always)]
-    pub(crate) fn update_reservation(&self, _note: &Note, _bytes: u64) {}
+    pub(crate) fn update_reservation(&self, _note: &LeakCheckId, _bytes: u64) {}
 
     #[inline(always)]
-    pub(crate) fn forget_reservation(&self, _note: &Note) {}
+    pub(crate) fn forget_reservation(&self, _note: &LeakCheckId) {}
 
     fn report(&self, engine: &Engine) -> LeakReport {
         let (leaving, leaving_bytes) = engine.housekeeping.leases.leaving();

@@ -89,7 +89,7 @@ pub(crate) fn own(engine: &Engine) -> Option<FallibleArc<Cache>> {
 
 /// Creates a cache for the calling thread of a model, as [`own`] does elsewhere.
 #[cfg(all(test, loom))]
-pub(crate) fn attach(engine: &Engine) -> Shared<Cache> {
+pub(crate) fn attach(engine: &Engine) -> FallibleArc<Cache> {
     known_or_new(engine).expect("the engine is open")
 }
 

@@ -107,7 +107,7 @@ impl Book {
     ///
     /// # Errors
     /// If it contradicts earlier events.
-    pub(crate) fn hear(&mut self, event: Event) -> Result<(), String> {
+    pub(crate) fn record_event(&mut self, event: Event) -> Result<(), String> {
         let (Event::Added { task }
         | Event::Leased { task, .. }
         | Event::Completing { task, .. }
@@ -201,19 +201,19 @@ fn a_contradiction_is_found() {
         move |_| Some(Seen { state: state.to_owned(), attempts, end_token })
     };
     let mut book = Book::default();
-    book.hear(Event::Added { task }).unwrap();
-    assert!(book.hear(Event::Added { task }).is_err());
+    book.record_event(Event::Added { task }).unwrap();
+    assert!(book.record_event(Event::Added { task }).is_err());
     assert!(book.check(|_| None).unwrap_err().contains("lost"));
-    book.hear(leased(3)).unwrap();
+    book.record_event(leased(3)).unwrap();
     assert!(book.check(seen("queued", 0, 0)).unwrap_err().contains("more often"));
     assert!(book.check(seen("succeeded", 1, 3)).unwrap_err().contains("nobody"));
-    book.hear(Event::Completing { task, token: 3 }).unwrap();
+    book.record_event(Event::Completing { task, token: 3 }).unwrap();
     book.check(seen("succeeded", 1, 3)).unwrap();
-    book.hear(Event::Completed { task, token: 3 }).unwrap();
+    book.record_event(Event::Completed { task, token: 3 }).unwrap();
     assert!(book.check(seen("queued", 1, 0)).unwrap_err().contains("not any more"));
-    book.hear(leased(5)).unwrap();
+    book.record_event(leased(5)).unwrap();
     assert!(book.check(seen("succeeded", 2, 3)).unwrap_err().contains("who had lost it"));
     book.turn_page();
-    assert!(book.hear(leased(4)).is_err());
+    assert!(book.record_event(leased(4)).is_err());
     assert_eq!(leased(4).to_string().parse(), Ok(leased(4)));
 }

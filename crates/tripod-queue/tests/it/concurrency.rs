@@ -47,7 +47,7 @@ async fn round(mut dice: Rng) {
     let book = Arc::new(Mutex::new(Book::default()));
     let tell: Tell = Arc::new({
         let book = Arc::clone(&book);
-        move |event: Event| book.lock().unwrap().hear(event).unwrap()
+        move |event: Event| book.lock().unwrap().record_event(event).unwrap()
     });
     let mut fork = || dice.fork();
     let workers: Vec<_> = (0..8)

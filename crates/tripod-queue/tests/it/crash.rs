@@ -93,7 +93,7 @@ fn kill_one(directory: &Path, dice: &mut Rng, book: &mut Book) -> Result<(), Str
     while output.read_line(&mut line).unwrap() > 0 {
         // The last line may be truncated.
         if let Some(event) = line.strip_prefix('@').and_then(|event| event.strip_suffix('\n')) {
-            heard = heard.and_then(|()| book.hear(event.parse()?));
+            heard = heard.and_then(|()| book.record_event(event.parse()?));
             left = left.saturating_sub(1);
         }
         if left == 0 || heard.is_err() {
@@ -144,10 +144,10 @@ async fn finish(queue: &DurableQueue, book: &mut Book) -> Result<(), String> {
         for lease in queue.lease(&request).await.unwrap() {
             let task = lease.claim.task.get();
             let token = lease.claim.token;
-            book.hear(Event::Leased { task, token })?;
-            book.hear(Event::Completing { task, token })?;
+            book.record_event(Event::Leased { task, token })?;
+            book.record_event(Event::Completing { task, token })?;
             queue.complete(lease.claim, "").await.unwrap();
-            book.hear(Event::Completed { task, token })?;
+            book.record_event(Event::Completed { task, token })?;
         }
     }
     Ok(())

@@ -59,9 +59,9 @@ pub(crate) fn shared(drivers: usize, permits: u32) -> Arc<SchedulerCore> {
 }
 
 #[cfg(loom)]
-pub(crate) fn driver(shared: &Arc<Shared>, number: usize) -> crate::engine::driver::Driver {
-    use crate::queue::policy::{Policy, Turns};
-    let turns = Turns::new(Policy::Strict, Default::default());
+pub(crate) fn driver(shared: &Arc<SchedulerCore>, number: usize) -> crate::engine::driver::Driver {
+    use crate::queue::policy::{Policy, PollingTimes};
+    let turns = PollingTimes::new(Policy::Strict, Default::default());
     crate::engine::driver::Driver::new(Arc::clone(shared), number, turns, false)
 }
 

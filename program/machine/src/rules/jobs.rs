@@ -252,7 +252,7 @@ impl JobAccounts {
     /// all, this one can. Among jobs whose claims are guesses, the largest goes first, and a job
     /// beyond its claim stays first.
     fn order_by_lack(&mut self, room: JobRoom) {
-        let guess_bytes = tuning::guessed_job_claim_bytes(room.budget_bytes);
+        let guess_bytes = tuning::raised_job_claim_bytes_max(room.budget_bytes);
         for (number, job) in &self.jobs {
             let account = &mut self.accounts[*number];
             let claim_bytes =
@@ -362,7 +362,7 @@ impl JobAccount {
         let (known, factor) = match self.prior {
             Prior::Repeated(known) => (known, tuning::JOB_GROWTH_FACTOR),
             Prior::Similar(known) => (known, tuning::JOB_SPREAD_FACTOR),
-            other => return other,
+            Prior::Unknown | Prior::Given(_) => return self.prior,
         };
         let expected_bytes = tuning::job_planned_bytes(self.used_bytes, known.expected_bytes);
         if is_waiting {

@@ -63,7 +63,7 @@ fn a_client_tries_the_next_member_and_doubles_no_change() {
 
     let all = "unix:none, unix:a/socket, unix:b/socket";
     let spawn = |verb, argument| {
-        let mut command = lab.bench.tripod(verb);
+        let mut command = lab.dir.tripod(verb);
         command.arg(argument).env("TRIPOD_URL", all).stdout(Stdio::piped()).spawn().unwrap()
     };
     let waiter = spawn("wait", "1");

@@ -64,13 +64,13 @@ impl Load {
 
     /// Waits until the cluster has acknowledged new tasks.
     fn goes_on(&mut self) {
-        self.told.try_iter().for_each(|event| self.book.hear(event).unwrap());
+        self.told.try_iter().for_each(|event| self.book.record_event(event).unwrap());
         let mut added = 0;
         while added < 30 {
             let event =
                 self.told.recv_timeout(Duration::from_secs(60)).expect("the cluster stands still");
             added += usize::from(matches!(event, Event::Added { .. }));
-            self.book.hear(event).unwrap();
+            self.book.record_event(event).unwrap();
         }
     }
 
@@ -86,7 +86,7 @@ impl Load {
         }
         lab.sh("a", line);
         self.clients.into_iter().for_each(|client| client.join().unwrap());
-        self.told.iter().for_each(|event| self.book.hear(event).unwrap());
+        self.told.iter().for_each(|event| self.book.record_event(event).unwrap());
         self.book.turn_page();
         THREE.into_iter().for_each(|name| lab.start(name));
         finish(&lab.servers[lab.leader()], &mut self.book).unwrap();
@@ -144,9 +144,9 @@ fn answers_hold_over_cuts_pauses_wrong_clocks_and_a_rolling_upgrade() {
     let mut load = Load::start(&lab);
     let faults: [fn(&Lab, Name); 5] = [
         Lab::isolate,
-        |lab, leader| fs::write(lab.bench.path().join(leader).join("ahead"), "").unwrap(),
+        |lab, leader| fs::write(lab.dir.path().join(leader).join("ahead"), "").unwrap(),
         |lab, leader| THREE.into_iter().for_each(|other| lab.cut(other, leader)),
-        |lab, leader| fs::write(lab.bench.path().join(leader).join("behind"), "").unwrap(),
+        |lab, leader| fs::write(lab.dir.path().join(leader).join("behind"), "").unwrap(),
         pause,
     ];
     for fault in faults {

@@ -14,7 +14,7 @@ const SECRET: &str = "0123456789abcdef0123456789abcdef";
 /// Starts a server in the directory of a machine. `line` is run by a shell, and gets the program as
 /// `$0`.
 fn spawn(lab: &Lab, name: Name, line: &str) -> Child {
-    let home = lab.bench.path().join(name);
+    let home = lab.dir.path().join(name);
     let mut command = std::process::Command::new("sh");
     command.args(["-c", &format!("exec {line} --socket socket"), env!("CARGO_BIN_EXE_tripod")]);
     command.env("TRIPOD_SHARE_DIR", home.join("ledger")).env("XDG_DATA_HOME", &home);
@@ -23,7 +23,7 @@ fn spawn(lab: &Lab, name: Name, line: &str) -> Child {
 }
 
 fn log(lab: &Lab, name: Name) -> String {
-    fs::read_to_string(lab.bench.path().join(name).join("log")).unwrap()
+    fs::read_to_string(lab.dir.path().join(name).join("log")).unwrap()
 }
 
 #[track_caller]

@@ -29,7 +29,7 @@ const NETWORK: &str = r#"set -e; PATH=$PATH:/usr/sbin:/sbin; mount -t tmpfs tmpf
 
 pub(super) struct Lab {
     pub(super) servers: BTreeMap<Name, Server>,
-    pub(super) bench: TestDir,
+    pub(super) dir: TestDir,
 }
 
 pub(super) fn ip(name: Name) -> String {
@@ -40,9 +40,9 @@ impl Lab {
     /// Runs the calling test again, inside the namespaces. Only there it gets a lab.
     pub(super) fn new() -> Option<Self> {
         if std::env::var_os(INSIDE).is_some() {
-            let lab = Self { servers: BTreeMap::new(), bench: TestDir::new() };
+            let lab = Self { servers: BTreeMap::new(), dir: TestDir::new() };
             lab.sh("a", "mkdir a b c d");
-            add_shim(&mut Command::new("true"), &lab.bench);
+            add_shim(&mut Command::new("true"), &lab.dir);
             return Some(lab);
         }
         let _machine = shared_machine();
@@ -89,7 +89,7 @@ impl Lab {
     /// `TRIPOD_CLUSTER_FROM` names an older program, which each member runs until its first
     /// restart.
     fn serve(&mut self, name: Name, arguments: &[&str]) {
-        let home = self.bench.path().join(name);
+        let home = self.dir.path().join(name);
         let older = std::env::var("TRIPOD_CLUSTER_FROM")
             .ok()
             .filter(|_| !home.join("tasks/output").exists());
@@ -107,10 +107,10 @@ impl Lab {
             &(ip(name) + ":8747"),
         ]);
         command
-            .env("LD_PRELOAD", self.bench.path().join("shim.so"))
+            .env("LD_PRELOAD", self.dir.path().join("shim.so"))
             .env("XDG_DATA_HOME", &home)
             .env("MACHINE", name);
-        let mut server = Server::of(command.args(arguments).current_dir(&home), &self.bench);
+        let mut server = Server::of(command.args(arguments).current_dir(&home), &self.dir);
         server.socket = home.join("socket");
         server.forward_log(name);
         self.servers.insert(name, server);
@@ -125,7 +125,7 @@ impl Lab {
     pub(super) fn try_sh(&self, at: Name, line: &str) -> Output {
         let on = r#"on() { net=/run/netns/$1; shift; nsenter --net=$net "$@"; }"#;
         crate::seal::shell(
-            &self.bench,
+            &self.dir,
             &format!("set -e; {on}; export TRIPOD_URL=unix:{at}/socket; {line}"),
         )
     }

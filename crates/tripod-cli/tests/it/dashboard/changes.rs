@@ -84,9 +84,9 @@ fn a_dialog_keeps_settings_made_elsewhere_and_closes_with_its_page() {
 
 #[test]
 fn a_question_in_a_terminal_says_what_will_be_lost_and_holds_for_the_tasks_that_it_has_counted() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let terminal = Terminal::new();
-    let server = Server::start(&bench, &[]);
+    let server = Server::start(&dir, &[]);
     let history = json!({ "history": { "tasks_max": 4, "age_ms": 3_600_000 } });
     assert_eq!(server.ask("PUT", "/v1/queues/default", JSON, &history.to_string()).status, 200);
     let own = json!({ "kind": "own" });
@@ -94,7 +94,7 @@ fn a_question_in_a_terminal_says_what_will_be_lost_and_holds_for_the_tasks_that_
     assert_eq!(server.post("/v1/tasks", &json!({ "tasks": tasks })).status, 201);
     server.post("/v1/tasks/cancel", &json!({ "tasks": [6] }));
 
-    let mut cancel = bench.tripod("cancel");
+    let mut cancel = dir.tripod("cancel");
     let child = terminal.run(cancel.args([
         "--server",
         "unix:socket",
@@ -124,8 +124,8 @@ fn a_question_in_a_terminal_says_what_will_be_lost_and_holds_for_the_tasks_that_
 
 #[test]
 fn a_command_is_found_as_it_is_shown_also_without_the_right_to_see_its_variables() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let task = json!({ "command": { "argv": ["echo", "-n", "my file"] }, "delay_ms": 3_600_000 });
     assert_eq!(server.post_at_socket("/v1/tasks", &task).status, 201);
     for (text, found) in [("echo+-n+'my+file'", 1), ("-n+my+file", 1), ("echo+my", 0)] {

@@ -20,12 +20,12 @@ fn a_server_that_was_killed_or_stopped_is_live_again_without_a_reload() {
     scene.open("/#/queues");
     scene.browser.until(IS_LIVE);
     scene.browser.until("window.isSame = !!document.querySelector('main button')");
-    let mut again = scene.bench.tripod("serve");
+    let mut again = scene.dir.tripod("serve");
     again.args(["tasks", "--listen", &scene.server.address, "--socket", "socket"]);
     scene.server.kill();
     scene.browser.until_text("The server does not answer");
     scene.browser.until(IS_GREY);
-    scene.server = Server::of(&mut again, &scene.bench);
+    scene.server = Server::of(&mut again, &scene.dir);
     scene.sh("tripod queues --add fresh");
     scene.browser.until(IS_LIVE);
     scene.browser.until_text("fresh");
@@ -56,7 +56,7 @@ fn the_page_works_below_a_path_of_nginx_with_tls_a_password_and_a_token() {
         "server {{ listen {address} ssl; ssl_certificate cert.pem; ssl_certificate_key key.pem;
          auth_basic tasks; auth_basic_user_file passwords;
          location /a/b/ {{ proxy_pass {}/; proxy_http_version 1.1; proxy_set_header Host $host; }} }}", origin(&scene.server));
-    let Some(_nginx) = Nginx::with_server(&scene.bench, &block) else { return };
+    let Some(_nginx) = Nginx::with_server(&scene.dir, &block) else { return };
     scene.browser.send("Security.setIgnoreCertificateErrors", json!({ "ignore": true }));
     scene.browser.open(&format!("https://ann:secret@{address}"), "/a/b/#/tasks/1");
     scene.browser.type_into("input[type=password]", &token);

@@ -20,9 +20,9 @@ fn fail_all(server: &Server, error: &str) {
 #[ignore = "slow"]
 fn failing_attempts_schedules_and_full_memory_need_attention_and_a_pause_does_not() {
     let Some(browser) = Browser::start() else { return };
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &["--queue-mem", "1M"]);
-    let mut scene = Scene { browser, server, bench };
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &["--queue-mem", "1M"]);
+    let mut scene = Scene { browser, server, dir };
     scene.add(&json!({}), 3);
     // The exception is beyond the size limit of an error.
     let frames = "  File \"app.py\", line 3, in work\n    work()\n".repeat(2_000);

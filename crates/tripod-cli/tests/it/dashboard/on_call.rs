@@ -34,8 +34,8 @@ fn run(server: &Server, schedule: &str) {
 
 #[test]
 fn a_large_family_is_counted_whole_and_lists_what_matters() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     server.add(&json!({ "kind": "ingest" }));
     let mut steps = Value::from_iter((10..40).map(|step| (step.to_string(), children("ocr", 12))));
     steps["pages"] = json!([children("ocr", 9_999), children("bad", 1)].concat());
@@ -77,8 +77,8 @@ fn a_large_family_is_counted_whole_and_lists_what_matters() {
 
 #[test]
 fn each_end_of_a_lease_counts_once_for_its_kind_with_its_memory() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let leased = |kind| {
         server.add(&json!({ "kind": kind }));
         lease(&server, kind)
@@ -99,7 +99,7 @@ fn each_end_of_a_lease_counts_once_for_its_kind_with_its_memory() {
     lease(&server, "slow");
     assert_eq!(server.get(&format!("/v1/tasks/{slow}/wait")).body["state"], "dead");
     let dd = "dd if=/dev/zero of=/dev/null bs=128M count=1";
-    let command = bench
+    let command = dir
         .tripod("add")
         .args(["--server", "unix:socket", "--wait", "--kind", "dd", "--", dd])
         .output();
@@ -131,8 +131,8 @@ fn each_end_of_a_lease_counts_once_for_its_kind_with_its_memory() {
 
 #[test]
 fn last_runs_and_busy_workers_outlast_a_restart() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     for name in ["backup", "never", "report"] {
         schedule(&server, name, &json!({ "payload": name }));
     }
@@ -145,7 +145,7 @@ fn last_runs_and_busy_workers_outlast_a_restart() {
     );
     server.stop();
 
-    let server = Server::start(&bench, &[]);
+    let server = Server::start(&dir, &[]);
     let runs = server.get("/v1/last-runs").body["runs"].take();
     let brief = |run: &Value| json!([run["schedule"], run["task"]["id"], run["task"]["state"]]);
     let runs = Value::from_iter(runs.as_array().unwrap().iter().map(brief));

@@ -30,17 +30,10 @@ struct Run {
 }
 
 impl Run {
-    fn start(bench: &TestDir) -> Self {
-        let fifo = bench.fifo();
-        let mut run = bench.map(&[
-            "--metrics-addr",
-            "127.0.0.1:0",
-            "-k",
-            "-j1",
-            "cat {}",
-            ":::",
-            "<b>secret",
-        ]);
+    fn start(dir: &TestDir) -> Self {
+        let fifo = dir.fifo();
+        let mut run =
+            dir.map(&["--metrics-addr", "127.0.0.1:0", "-k", "-j1", "cat {}", ":::", "<b>secret"]);
         let mut child = run.arg(&fifo).arg("/dev/null").stderr(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
         let link = lines
@@ -69,9 +62,9 @@ impl Run {
 
 #[test]
 fn a_run_shows_its_commands_to_its_owner_and_leaves_its_last_state() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let Some(mut browser) = Browser::start() else { return };
-    let run = Run::start(&bench);
+    let run = Run::start(&dir);
     browser.prepare(NOTE_WAITS);
     browser.open(&run.origin, "/#token=guessed");
     for text in [
@@ -107,9 +100,9 @@ fn a_run_shows_its_commands_to_its_owner_and_leaves_its_last_state() {
 
 #[test]
 fn an_answer_that_was_on_its_way_does_not_change_a_paused_page() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let Some(mut browser) = Browser::start() else { return };
-    let run = Run::start(&bench);
+    let run = Run::start(&dir);
     run.open_link(&mut browser);
     browser.evaluate(
         "const direct = fetch;
@@ -135,9 +128,9 @@ fn an_answer_that_was_on_its_way_does_not_change_a_paused_page() {
 #[test]
 #[ignore = "slow"]
 fn the_wait_for_the_end_counts_among_the_streams_of_visible_windows() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let Some(mut browser) = Browser::start() else { return };
-    let run = Run::start(&bench);
+    let run = Run::start(&dir);
     // With a stream for each, the browser would have no connection left for a request.
     let [first, ..] = [(); 5].map(|()| {
         let window = browser.new_window();
@@ -154,9 +147,9 @@ fn the_wait_for_the_end_counts_among_the_streams_of_visible_windows() {
 #[test]
 #[ignore = "slow"]
 fn hidden_tabs_wait_for_the_end_on_one_connection() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let Some(mut browser) = Browser::start() else { return };
-    let run = Run::start(&bench);
+    let run = Run::start(&dir);
     // One more than the browser has connections.
     let tabs = [(); 7].map(|()| {
         let tab = browser.new_tab();
@@ -180,9 +173,9 @@ fn hidden_tabs_wait_for_the_end_on_one_connection() {
 #[test]
 #[ignore = "slow"]
 fn the_wait_for_the_end_outlasts_a_lost_connection_and_a_failing_proxy() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let Some(mut browser) = Browser::start() else { return };
-    let run = Run::start(&bench);
+    let run = Run::start(&dir);
     browser.prepare(NOTE_WAITS);
     browser.prepare(
         "const noting = fetch, faults = [() => Promise.reject(new TypeError()), () => new Response('', { status: 502 })];
@@ -199,8 +192,8 @@ fn the_wait_for_the_end_outlasts_a_lost_connection_and_a_failing_proxy() {
 #[test]
 fn a_client_with_the_token_gets_the_last_state_also_after_a_signal() {
     for (signal, exit_code) in [(None, 1), (Some("-TERM"), 143)] {
-        let bench = TestDir::new();
-        let run = Run::start(&bench);
+        let dir = TestDir::new();
+        let run = Run::start(&dir);
         let [body, _] = [(&*run.token, "200"), ("guessed", "403")].map(|(token, status)| {
             let mut stream =
                 TcpStream::connect(run.origin.strip_prefix("http://").unwrap()).unwrap();

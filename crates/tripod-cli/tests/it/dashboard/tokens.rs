@@ -88,7 +88,7 @@ fn each_path_of_a_proxy_has_its_own_token_and_a_long_one_locks_nobody_out() {
     let block = format!(
         "server {{ listen {address}; location /a/ {{ {pass} }} location /b/ {{ {pass} }} }}"
     );
-    let Some(_nginx) = Nginx::with_server(&scene.bench, &block) else { return };
+    let Some(_nginx) = Nginx::with_server(&scene.dir, &block) else { return };
     let proxy = format!("http://{address}");
     scene.browser.open(&proxy, "/a/");
     remember(&mut scene.browser, &token);

@@ -43,7 +43,7 @@ pub(crate) enum Verdict {
 }
 
 pub(crate) struct Oracle {
-    bench: TestDir,
+    dir: TestDir,
     patience_seconds: u32,
     /// What differs from run to run, and what replaces it.
     chance: Vec<(Regex, &'static str)>,
@@ -52,9 +52,9 @@ pub(crate) struct Oracle {
 impl Oracle {
     /// The real program gets `patience_seconds` for a case.
     pub(crate) fn new(patience_seconds: u32) -> Self {
-        let bench = TestDir::new();
+        let dir = TestDir::new();
         for name in ["parallel", "xargs"] {
-            symlink(env!("CARGO_BIN_EXE_tripod"), bench.path().join(name)).unwrap();
+            symlink(env!("CARGO_BIN_EXE_tripod"), dir.path().join(name)).unwrap();
         }
         let chance = [
             (r#"\d{10}(\.\d+)?([\t,]| *, "JobRuntime": ) *\d+\.\d{3}"#, "TIMES"),
@@ -63,7 +63,7 @@ impl Oracle {
         ];
         let chance =
             chance.map(|(pattern, text)| (Regex::new(&format!("(?-u){pattern}")).unwrap(), text));
-        Self { bench, patience_seconds, chance: chance.to_vec() }
+        Self { dir, patience_seconds, chance: chance.to_vec() }
     }
 
     pub(crate) fn judge(&self, case: &Case) -> Verdict {
@@ -114,7 +114,7 @@ impl Oracle {
             fs::write(folder.path().join(name), text).unwrap();
         }
         let path = std::env::var_os("PATH").unwrap();
-        let links = is_ours.then(|| self.bench.path().to_owned());
+        let links = is_ours.then(|| self.dir.path().to_owned());
         let path =
             std::env::join_paths(links.into_iter().chain(std::env::split_paths(&path))).unwrap();
         let mut command = Command::new("timeout");
@@ -125,7 +125,7 @@ impl Oracle {
             .current_dir(folder.path())
             .env_clear()
             .env("PATH", path);
-        command.env("HOME", self.bench.home()).env("TRIPOD_SHARE_DIR", self.bench.ledger());
+        command.env("HOME", self.dir.home()).env("TRIPOD_SHARE_DIR", self.dir.ledger());
         command
             .env("PARALLEL_SHELL", "/bin/bash")
             .env("LC_ALL", "C.UTF-8")

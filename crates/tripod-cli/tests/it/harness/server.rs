@@ -42,15 +42,15 @@ impl Drop for Running {
 }
 
 impl Server {
-    pub(crate) fn start(bench: &TestDir, arguments: &[&str]) -> Self {
-        let mut command = bench.tripod("serve");
+    pub(crate) fn start(dir: &TestDir, arguments: &[&str]) -> Self {
+        let mut command = dir.tripod("serve");
         command.args(["tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]).args(arguments);
-        Self::of(&mut command, bench)
+        Self::of(&mut command, dir)
     }
 
     /// Starts a server with `command`, which must use the socket `socket` in the directory of
-    /// `bench`.
-    pub(crate) fn of(command: &mut Command, bench: &TestDir) -> Self {
+    /// `dir`.
+    pub(crate) fn of(command: &mut Command, dir: &TestDir) -> Self {
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         let mut log = BufReader::new(child.stderr.take().unwrap());
         let mut line = String::new();
@@ -62,7 +62,7 @@ impl Server {
         let address = line.split("://").nth(1).and_then(|rest| rest.split(' ').next());
         let address = address.expect(&line).to_owned();
         let url = line.split(' ').find(|word| word.contains("://")).unwrap().to_owned();
-        Self { child: Running(Some(child)), log, address, url, socket: bench.path().join("socket") }
+        Self { child: Running(Some(child)), log, address, url, socket: dir.path().join("socket") }
     }
 
     /// Passes the log on to that of the test, so that a long one does not block the server.

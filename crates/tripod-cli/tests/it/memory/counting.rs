@@ -11,10 +11,10 @@ use crate::harness::{TestDir, hog, lacks_linux, records, stderr};
 
 /// Runs a Python program until Tripod has had time to measure it, and returns the command's record.
 fn run(budget: &str, program: &str, argument: &str) -> Value {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let program = format!("import mmap, os, sys, time\n{program}\ntime.sleep(1.5)\n");
-    fs::write(bench.path().join("job.py"), program).unwrap();
-    let output = bench.run(&["--json", "--mem", budget, "python3", "job.py", ":::", argument], b"");
+    fs::write(dir.path().join("job.py"), program).unwrap();
+    let output = dir.run(&["--json", "--mem", budget, "python3", "job.py", ":::", argument], b"");
     records(&output).swap_remove(0)
 }
 
@@ -75,13 +75,13 @@ fn the_kill_of_a_runtime_names_the_setting_for_its_heap() {
     if lacks_linux() {
         return;
     }
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     // A link would show the name of its target, and a copy by this process could be busy when it is
     // executed.
-    let mut copy = bench.program("cp");
+    let mut copy = dir.program("cp");
     assert!(copy.arg(hog()).arg("node").status().unwrap().success());
-    let of_map = bench.run(&["--mem", "60M", "./node 80 {}", ":::", "1000"], b"");
-    let mut share = bench.tripod("share");
+    let of_map = dir.run(&["--mem", "60M", "./node 80 {}", ":::", "1000"], b"");
+    let mut share = dir.tripod("share");
     let of_share = share.args(["--max-mem", "60M", "./node", "80", "1000"]).output().unwrap();
     for output in [of_map, of_share] {
         assert!(stderr(&output).contains("--max-old-space-size"), "{output:?}");

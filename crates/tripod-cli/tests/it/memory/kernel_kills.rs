@@ -12,21 +12,21 @@ fn killed_once(line: &[&str], first: &str) -> Option<Output> {
     {
         return None;
     }
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let job = format!(
         "[ -e killed ] && exec echo done; : > killed; {first}; : > victim-$$; exec sleep 1000"
     );
     for (name, text) in [("job", &*job), ("vmstat", "oom_kill 0\n"), ("list", "job\n")] {
-        std::fs::write(bench.path().join(name), text).unwrap();
+        std::fs::write(dir.path().join(name), text).unwrap();
     }
-    let mut tripod = bench.tripod(line[0]);
+    let mut tripod = dir.tripod(line[0]);
     tripod.args(&line[1..]).arg("sh");
     let view = r#"mount -t tmpfs none /sys/fs/cgroup && mount --bind vmstat /proc/vmstat || exit
         (until victim=$(ls victim-*); do sleep 0.01; done; echo 'oom_kill 1' 1<> vmstat; kill -9 ${victim#*-}) > /dev/null 2>&1 &
         exec "$0" "$@""#;
     let mut command = Command::new("unshare");
     command.args(["--map-root-user", "--mount", "sh", "-c", view]);
-    command.arg(tripod.get_program()).args(tripod.get_args()).current_dir(bench.path());
+    command.arg(tripod.get_program()).args(tripod.get_args()).current_dir(dir.path());
     command.envs(tripod.get_envs().filter_map(|(name, value)| Some((name, value?))));
     Some(within_deadline(move || run_on(command, b"job\n")))
 }

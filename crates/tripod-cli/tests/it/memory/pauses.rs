@@ -26,11 +26,11 @@ def why(*words):
 ";
 
 /// Runs two commands of a Python `program` in 200 MiB.
-fn run_two(bench: &TestDir, size: &str, program: &str) -> Output {
-    std::fs::write(bench.path().join("program.py"), [PRELUDE, program].concat()).unwrap();
+fn run_two(dir: &TestDir, size: &str, program: &str) -> Output {
+    std::fs::write(dir.path().join("program.py"), [PRELUDE, program].concat()).unwrap();
     let command = "python3 program.py {}; exit $?";
     let options = ["--json", "-k", "-j2", "--mem", "200M", "--task-mem", size];
-    let output = bench.run(&[&options[..], &[command, ":::", "1", "2"]].concat(), b"");
+    let output = dir.run(&[&options[..], &[command, ":::", "1", "2"]].concat(), b"");
     assert!(output.status.success(), "{output:?}");
     output
 }
@@ -40,21 +40,21 @@ fn a_pause_is_shown_and_does_not_count_against_the_timeout() {
     if !is_installed("python3") {
         return;
     }
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     // The first task ends when the second has been paused for longer than its timeout.
     let program = "
 until(lambda: any(it.get('paused_ms', 0) > 5000 for it in json.loads(why('--json', 'second') or '{}').get('attempts', [])))
 print(why('second'))
 ";
-    std::fs::write(bench.path().join("program.py"), [PRELUDE, program].concat()).unwrap();
+    std::fs::write(dir.path().join("program.py"), [PRELUDE, program].concat()).unwrap();
     let tasks = format!(
         "[task.first]\ncommand = 'python3 program.py 1 {}'\nmemory = '150M'\n\
          [task.second]\ncommand = '{} 100 0.3'\nmemory = '40M'\ntimeout = '5s'\n",
         env!("CARGO_BIN_EXE_tripod"),
         crate::harness::hog().display()
     );
-    std::fs::write(bench.path().join("tasks.toml"), tasks).unwrap();
-    let ask = |verb, words: &[&str]| bench.tripod(verb).args(words).output().unwrap();
+    std::fs::write(dir.path().join("tasks.toml"), tasks).unwrap();
+    let ask = |verb, words: &[&str]| dir.tripod(verb).args(words).output().unwrap();
     let all = records(&ask(
         "run",
         &["--json", "-k", "-j2", "--mem", "200M", "--timeout", "60s", "tasks.toml"],
@@ -117,10 +117,10 @@ else:
 
 #[test]
 fn the_next_run_expects_of_each_command_its_own_peak() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let hog = crate::harness::hog();
     let run = || {
-        records(&bench.run(
+        records(&dir.run(
             &["--json", "-k", "-j1", hog.to_str().unwrap(), "{}", "0.2", ":::", "60", "120"],
             b"",
         ))
@@ -128,7 +128,7 @@ fn the_next_run_expects_of_each_command_its_own_peak() {
     let first = run();
     run();
     for (number, command) in ["1", "2"].into_iter().zip(first) {
-        let why = records(&bench.tripod("why").args(["--json", number]).output().unwrap());
+        let why = records(&dir.tripod("why").args(["--json", number]).output().unwrap());
         assert_eq!(why[0]["attempts"][0]["memory_asked_bytes"], command["memory_peak_bytes"]);
     }
 }

@@ -60,10 +60,10 @@ const OPTIONS: &str = "
 
 #[test]
 fn each_option_is_known() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for line in OPTIONS.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let mut words = line.split(' ');
-        let mut command = bench.tripod(words.next().unwrap());
+        let mut command = dir.tripod(words.next().unwrap());
         // The last one ends the command, if there was no mistake before it.
         command.args(words).arg("--help");
         let output = run_on(command, b"");
@@ -224,10 +224,10 @@ $ tripod queue repair --truncate tasks
 
 /// Runs each line of a transcript in `sh`, one after the other in the same folder.
 #[track_caller]
-fn check(bench: &TestDir, transcript: &str) {
+fn check(dir: &TestDir, transcript: &str) {
     for exchange in transcript.split("\n$ ").skip(1) {
         let (line, expected) = exchange.split_once('\n').unwrap_or((exchange, ""));
-        let output = shell(bench, &format!("export TRIPOD_URL=unix:socket; {line}"));
+        let output = shell(dir, &format!("export TRIPOD_URL=unix:socket; {line}"));
         let mut found = stdout(&output);
         if let Some(code @ 1..) = output.status.code() {
             found += &format!("[{code}]\n");
@@ -243,10 +243,10 @@ fn commands_run_for_arguments() {
 
 #[test]
 fn tasks_run_in_their_order_and_runs_are_looked_into() {
-    let bench = TestDir::new();
-    fs::write(bench.path().join("tasks.toml"), TASKS).unwrap();
-    fs::create_dir(bench.path().join("d")).unwrap();
-    check(&bench, RUN);
+    let dir = TestDir::new();
+    fs::write(dir.path().join("tasks.toml"), TASKS).unwrap();
+    fs::create_dir(dir.path().join("d")).unwrap();
+    check(&dir, RUN);
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn files_are_sealed_and_opened() {
 
 #[test]
 fn tasks_of_a_server_are_added_and_looked_at() {
-    let bench = TestDir::new();
-    let _server = Server::start(&bench, &[]);
-    check(&bench, SERVER);
+    let dir = TestDir::new();
+    let _server = Server::start(&dir, &[]);
+    check(&dir, SERVER);
 }

@@ -144,8 +144,8 @@ const MISTAKES: &[Exchange] = &[
 /// Sends each request to the same new server.
 #[track_caller]
 fn check(exchanges: &[Exchange]) {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let mut token = String::new();
     for (request, body, status, fields) in exchanges {
         let (method, path) = request.split_once(' ').unwrap();

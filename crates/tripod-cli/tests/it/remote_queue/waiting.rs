@@ -65,17 +65,17 @@ fn task(kind: &str) -> NewTask {
     once("default").kind(kind)
 }
 
-fn serve(bench: &TestDir, settings: &Value) -> Server {
-    let server = Server::start(bench, &[]);
+fn serve(dir: &TestDir, settings: &Value) -> Server {
+    let server = Server::start(dir, &[]);
     assert_eq!(server.send_at_socket("PUT", "/v1/queues/default", settings).status, 200);
     server
 }
 
 #[tokio::test]
 async fn another_worker_gets_the_task_with_its_attempt_and_its_rate() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let hourly = json!({ "tasks": 1, "period_ms": 3_600_000 });
-    let server = serve(&bench, &json!({ "rate": hourly, "key_rate": hourly }));
+    let server = serve(&dir, &json!({ "rate": hourly, "key_rate": hourly }));
     let mut full = Worker::start(&server).await;
     let _crowd = full.crowd();
     let id = full.declines(task("large").key("acme")).await;
@@ -84,8 +84,8 @@ async fn another_worker_gets_the_task_with_its_attempt_and_its_rate() {
 
 #[tokio::test]
 async fn an_urgent_task_goes_before_those_that_wait_and_those_that_fit() {
-    let bench = TestDir::new();
-    let server = serve(&bench, &json!({}));
+    let dir = TestDir::new();
+    let server = serve(&dir, &json!({}));
     let mut worker = Worker::start(&server).await;
     let crowd = worker.crowd();
     let earlier = worker.declines(task("large")).await;
@@ -99,8 +99,8 @@ async fn an_urgent_task_goes_before_those_that_wait_and_those_that_fit() {
 
 #[tokio::test]
 async fn no_room_is_kept_for_a_cancelled_task() {
-    let bench = TestDir::new();
-    let server = serve(&bench, &json!({}));
+    let dir = TestDir::new();
+    let server = serve(&dir, &json!({}));
     let mut worker = Worker::start(&server).await;
     let _crowd = worker.crowd();
     let urgent = worker.declines(task("large").priority(Priority::High)).await;
@@ -111,8 +111,8 @@ async fn no_room_is_kept_for_a_cancelled_task() {
 
 #[tokio::test]
 async fn no_room_is_kept_for_a_paused_queue() {
-    let bench = TestDir::new();
-    let server = serve(&bench, &json!({}));
+    let dir = TestDir::new();
+    let server = serve(&dir, &json!({}));
     let mut worker = Worker::start(&server).await;
     let _crowd = worker.crowd();
     worker.declines(task("large").priority(Priority::High)).await;
@@ -123,8 +123,8 @@ async fn no_room_is_kept_for_a_paused_queue() {
 
 #[tokio::test]
 async fn a_key_keeps_its_order_while_its_first_task_goes_back() {
-    let bench = TestDir::new();
-    let server = serve(&bench, &json!({ "key_concurrency": 1 }));
+    let dir = TestDir::new();
+    let server = serve(&dir, &json!({ "key_concurrency": 1 }));
     let mut worker = Worker::start(&server).await;
     let crowd = worker.crowd();
     let first = worker.declines(task("large").key("acme")).await;
@@ -136,8 +136,8 @@ async fn a_key_keeps_its_order_while_its_first_task_goes_back() {
 
 #[tokio::test]
 async fn urgent_tasks_are_not_leased_one_by_one_while_others_wait_for_a_slot() {
-    let bench = TestDir::new();
-    let server = serve(&bench, &json!({}));
+    let dir = TestDir::new();
+    let server = serve(&dir, &json!({}));
     let mut worker = Worker::start(&server).await;
     let block = |_| worker.tripod.submit(tripod::Task::new(std::future::pending::<()>())).unwrap();
     let _blockers =

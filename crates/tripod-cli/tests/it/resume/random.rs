@@ -44,9 +44,9 @@ impl Call {
         }
     }
 
-    fn run(&self, bench: &TestDir, option: &str, kill: &str) -> Output {
+    fn run(&self, dir: &TestDir, option: &str, kill: &str) -> Output {
         let options = OPTIONS.iter().zip(self.options).map(|(all, chosen)| all[chosen]);
-        let mut command = bench.map(&["-kq", option]);
+        let mut command = dir.map(&["-kq", option]);
         command.args(options.filter(|option| !option.is_empty()));
         command.args([&format!("{PRELUDE}; {}", BODIES[self.body]), ":::"]);
         command.args(self.arguments.iter().map(u8::to_string));
@@ -55,34 +55,30 @@ impl Call {
     }
 
     /// The exit code, the output, and the files of `--results`.
-    fn result(
-        &self,
-        bench: &TestDir,
-        output: &Output,
-    ) -> (Option<i32>, String, Vec<Option<String>>) {
+    fn result(&self, dir: &TestDir, output: &Output) -> (Option<i32>, String, Vec<Option<String>>) {
         // Equal arguments write one file, in any order.
         let is_unique = |it: &&u8| self.arguments.iter().filter(|other| other == it).count() == 1;
         let files = self.arguments.iter().filter(is_unique).map(|argument| {
             let path = format!("out{}/1/{argument}/stdout", self.options[1]);
-            fs::read_to_string(bench.path().join(path)).ok()
+            fs::read_to_string(dir.path().join(path)).ok()
         });
         (output.status.code(), stdout(output), files.collect())
     }
 }
 
 fn project() -> TestDir {
-    let bench = TestDir::new();
-    fs::write(bench.path().join("show.sh"), "echo $V").unwrap();
+    let dir = TestDir::new();
+    fs::write(dir.path().join("show.sh"), "echo $V").unwrap();
     for place in ["1", "2", "3", "4", "5"] {
-        fs::create_dir(bench.path().join(place)).unwrap();
-        fs::write(bench.path().join(place).join("place"), format!("in {place}\n")).unwrap();
+        fs::create_dir(dir.path().join(place)).unwrap();
+        fs::write(dir.path().join(place).join("place"), format!("in {place}\n")).unwrap();
     }
-    bench
+    dir
 }
 
 /// Zeroes or cuts a file of a log, as a power failure does.
-fn damage(bench: &TestDir, random: &mut Rng) {
-    let pattern = |files| format!("{}/**/{files}", bench.path().display());
+fn damage(dir: &TestDir, random: &mut Rng) {
+    let pattern = |files| format!("{}/**/{files}", dir.path().display());
     let found = ["events.jsonl", "output/*"].map(|files| glob::glob(&pattern(files)).unwrap());
     let Some(path) = random.choice(Vec::from_iter(found.into_iter().flatten().flatten())) else {
         return;
@@ -99,22 +95,22 @@ fn damage(bench: &TestDir, random: &mut Rng) {
 /// Returns how many results were reused.
 fn check(seed: u64) -> usize {
     let random = &mut Rng::with_seed(seed);
-    let bench = project();
+    let dir = project();
     let mut call = Call { arguments: vec![1, 2, 3, 4], ..Call::default() };
     let mut reused = 0;
     for step in 0..12 {
         call.change(random);
         if random.bool() {
             let kill = format!("{}:{}", random.u8(1..=5), random.choice(["KILL", "TERM"]).unwrap());
-            call.run(&bench, random.choice(["--resume", "--no-learn"]).unwrap(), &kill);
+            call.run(&dir, random.choice(["--resume", "--no-learn"]).unwrap(), &kill);
             call.change(random);
         }
         if random.u8(..3) == 0 {
-            damage(&bench, random);
+            damage(&dir, random);
         }
-        fs::write(bench.path().join("ran"), "").unwrap();
-        let resumed = call.run(&bench, random.choice(["--resume", "--resume-failed"]).unwrap(), "");
-        let ran = fs::read(bench.path().join("ran")).unwrap().len();
+        fs::write(dir.path().join("ran"), "").unwrap();
+        let resumed = call.run(&dir, random.choice(["--resume", "--resume-failed"]).unwrap(), "");
+        let ran = fs::read(dir.path().join("ran")).unwrap().len();
         let story = format!("seed {seed}, step {step}, {call:?}: {}", stderr(&resumed));
         if resumed.status.code() == Some(2) {
             assert!(ran == 0 && stderr(&resumed).contains(" log"), "a wrong refusal: {story}");
@@ -122,7 +118,7 @@ fn check(seed: u64) -> usize {
         }
         let other = project();
         let fresh = call.result(&other, &call.run(&other, "--no-learn", ""));
-        assert_eq!(call.result(&bench, &resumed), fresh, "other work: {story}");
+        assert_eq!(call.result(&dir, &resumed), fresh, "other work: {story}");
         reused += call.arguments.len() - ran;
     }
     reused

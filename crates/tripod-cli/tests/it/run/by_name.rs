@@ -25,75 +25,73 @@ after = "test"
 
 /// A project with `tasks.toml` and the directory `sub`.
 fn project() -> TestDir {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     [("tasks.toml", TASKS), ("source", "text"), ("sub/file", "")]
         .iter()
-        .for_each(|(path, text)| write(&bench, path, text));
-    bench
+        .for_each(|(path, text)| write(&dir, path, text));
+    dir
 }
 
-fn run_in(bench: &TestDir, directory: &str, words: &[&str]) -> Output {
-    let mut command = bench.tripod("run");
-    command.arg("-k").args(words).current_dir(bench.path().join(directory));
+fn run_in(dir: &TestDir, directory: &str, words: &[&str]) -> Output {
+    let mut command = dir.tripod("run");
+    command.arg("-k").args(words).current_dir(dir.path().join(directory));
     run_on(command, b"")
 }
 
 #[test]
 fn a_task_is_found_upwards_and_runs_in_the_directory_of_its_file() {
-    let bench = project();
-    let output = run_in(&bench, "sub", &["test:2", "--log", "log", "--joblog", "jobs"]);
+    let dir = project();
+    let output = run_in(&dir, "sub", &["test:2", "--log", "log", "--joblog", "jobs"]);
     assert_eq!(stdout(&output), "build\ntest 2\n", "{}", stderr(&output));
-    assert_eq!(read(&bench, "build"), "text");
-    assert!(
-        !read(&bench, "sub/log/events.jsonl").is_empty() && !read(&bench, "sub/jobs").is_empty()
-    );
+    assert_eq!(read(&dir, "build"), "text");
+    assert!(!read(&dir, "sub/log/events.jsonl").is_empty() && !read(&dir, "sub/jobs").is_empty());
     for words in [&["tasks.toml"][..], &["build", "test"], &["tasks.toml", "everything"]] {
-        let output = run_in(&bench, "", words);
+        let output = run_in(&dir, "", words);
         assert_eq!(stdout(&output), "test 1\ntest 2\n", "{words:?}: {}", stderr(&output));
     }
 }
 
 #[test]
 fn a_file_with_tasks_comes_before_a_task_of_its_name() {
-    let bench = project();
-    write(&bench, "sub/build", "[task.own]\ncommand = 'ls'");
-    assert_eq!(stdout(&run_in(&bench, "sub", &["build"])), "build\nfile\n");
-    write(&bench, "sub/build", "");
-    assert_eq!(stdout(&run_in(&bench, "sub", &["build"])), "build\n");
+    let dir = project();
+    write(&dir, "sub/build", "[task.own]\ncommand = 'ls'");
+    assert_eq!(stdout(&run_in(&dir, "sub", &["build"])), "build\nfile\n");
+    write(&dir, "sub/build", "");
+    assert_eq!(stdout(&run_in(&dir, "sub", &["build"])), "build\n");
 }
 
 #[test]
 fn a_word_that_is_neither_file_nor_task_is_refused() {
-    let check = |bench: &TestDir, words: &[&str], part: &str| {
-        let output = run_in(bench, "", words);
+    let check = |dir: &TestDir, words: &[&str], part: &str| {
+        let output = run_in(dir, "", words);
         assert_eq!(output.status.code(), Some(2));
         assert!(stderr(&output).contains(part), "{}", stderr(&output));
     };
-    let bench = project();
-    check(&bench, &["biuld"], "there is no task `biuld`; did you mean `build`?");
+    let dir = project();
+    check(&dir, &["biuld"], "there is no task `biuld`; did you mean `build`?");
     check(
-        &bench,
+        &dir,
         &["build", "os=bsd"],
         "there is no task `os=bsd`; to set a variable, write `--var os=bsd`",
     );
-    check(&bench, &["other.toml"], "cannot read other.toml");
-    check(&bench, &["source"], "source:1: this is not valid TOML");
-    std::fs::remove_file(bench.path().join("tasks.toml")).unwrap();
-    check(&bench, &[], "there is no tasks.toml");
-    check(&bench, &["test"], "cannot read test as a task file, and there is no tasks.toml");
+    check(&dir, &["other.toml"], "cannot read other.toml");
+    check(&dir, &["source"], "source:1: this is not valid TOML");
+    std::fs::remove_file(dir.path().join("tasks.toml")).unwrap();
+    check(&dir, &[], "there is no tasks.toml");
+    check(&dir, &["test"], "cannot read test as a task file, and there is no tasks.toml");
 }
 
 #[test]
 fn without_words_the_tasks_are_listed_and_none_runs() {
-    let bench = project();
-    let output = run_in(&bench, "sub", &[]);
+    let dir = project();
+    let output = run_in(&dir, "sub", &[]);
     assert_eq!(stdout(&output), "test        Run the tests\nbuild\neverything  Costs ${much}\n");
-    assert!(output.status.success() && !bench.path().join(".tripod").exists());
+    assert!(output.status.success() && !dir.path().join(".tripod").exists());
 }
 
 #[test]
 fn a_task_without_a_command_stands_for_its_dependencies() {
-    let bench = project();
+    let dir = project();
     let tasks = "
         [task.build]\ncommand = 'true'\ninputs = 'source'
         [task.db]\ncommand = 'echo $$ > pid; echo up; exec sleep 1000'
@@ -104,8 +102,8 @@ fn a_task_without_a_command_stands_for_its_dependencies() {
         [task.all]\nafter = 'test'
         [task.other]\ncommand = 'echo other'";
     for contents in ["one", "two"] {
-        write(&bench, "source", contents);
-        let all = || printed(&bench, tasks, &["--only", "all"]).replace("up\n", "");
+        write(&dir, "source", contents);
+        let all = || printed(&dir, tasks, &["--only", "all"]).replace("up\n", "");
         assert_eq!([all(), all()], ["test\n", ""]);
     }
     check_refused("[task.a]\ntimeout = '1s'", &[], &["task `a` has no command, but `timeout`"]);

@@ -18,16 +18,16 @@ fn service(name: &str, fields: &str) -> String {
 
 /// A directory with the files `source` and `spec`.
 fn project() -> TestDir {
-    let bench = TestDir::new();
-    write(&bench, "source", "old");
-    write(&bench, "spec", "");
-    bench
+    let dir = TestDir::new();
+    write(&dir, "source", "old");
+    write(&dir, "spec", "");
+    dir
 }
 
 /// Asserts that a run prints `names`, and the next one nothing.
 #[track_caller]
-fn runs_once(bench: &TestDir, tasks: &str, names: &str) {
-    assert_eq!([(); 2].map(|()| printed(bench, tasks, &["-k"])), [names, ""], "{tasks}");
+fn runs_once(dir: &TestDir, tasks: &str, names: &str) {
+    assert_eq!([(); 2].map(|()| printed(dir, tasks, &["-k"])), [names, ""], "{tasks}");
 }
 
 #[test]
@@ -41,33 +41,33 @@ fn a_change_reaches_a_task_through_whatever_stands_between() {
         "[task.between]\ncommand = ': > stamp'\noutputs = 'stamp'\nafter = 'build'\n".to_owned(),
     ] {
         for outputs in ["", "outputs = 'built'"] {
-            let bench = project();
+            let dir = project();
             let build = task("build", "cp source built", &format!("inputs = 'source'\n{outputs}"));
             let tasks = [&*build, &between, &test].concat();
-            runs_once(&bench, &tasks, "build\ntest\n");
-            write(&bench, "source", "new");
-            assert_eq!(printed(&bench, &tasks, &["--only", "build"]), "build\n");
-            assert!(printed(&bench, &tasks, &["--dry-run"]).contains("test: "));
-            assert_eq!(printed(&bench, &tasks, &[]), "test\n", "{tasks}");
-            assert!(why(&bench, &["test"]).contains("  its dependency between"));
+            runs_once(&dir, &tasks, "build\ntest\n");
+            write(&dir, "source", "new");
+            assert_eq!(printed(&dir, &tasks, &["--only", "build"]), "build\n");
+            assert!(printed(&dir, &tasks, &["--dry-run"]).contains("test: "));
+            assert_eq!(printed(&dir, &tasks, &[]), "test\n", "{tasks}");
+            assert!(why(&dir, &["test"]).contains("  its dependency between"));
         }
     }
 }
 
 #[test]
 fn the_inputs_command_and_variables_of_a_service_count_for_its_users() {
-    let bench = project();
+    let dir = project();
     let tasks = service("server", "inputs = 'source'\nenv.MODE = 'a'")
         + &task("test", "", "inputs = 'spec'\nafter = 'server'");
-    runs_once(&bench, &tasks, "test\n");
-    assert_eq!(printed(&bench, &tasks, &["--dry-run"]), "");
-    write(&bench, "source", "new");
-    runs_once(&bench, &tasks, "test\n");
-    runs_once(&bench, &tasks.replace("'a'", "'b'"), "test\n");
-    runs_once(&bench, &tasks.replace("'a'", "'b'").replace("1000", "999"), "test\n");
-    fs::remove_file(bench.path().join("source")).unwrap();
+    runs_once(&dir, &tasks, "test\n");
+    assert_eq!(printed(&dir, &tasks, &["--dry-run"]), "");
+    write(&dir, "source", "new");
+    runs_once(&dir, &tasks, "test\n");
+    runs_once(&dir, &tasks.replace("'a'", "'b'"), "test\n");
+    runs_once(&dir, &tasks.replace("'a'", "'b'").replace("1000", "999"), "test\n");
+    fs::remove_file(dir.path().join("source")).unwrap();
     for _ in 0..2 {
-        let output = run(&bench, &tasks, &[]);
+        let output = run(&dir, &tasks, &[]);
         assert_eq!(stdout(&output), "test\n");
         assert!(stderr(&output).contains("behind server always run: no file matches the input"));
     }
@@ -75,29 +75,29 @@ fn the_inputs_command_and_variables_of_a_service_count_for_its_users() {
 
 #[test]
 fn nothing_is_up_to_date_behind_a_task_that_may_read_anything() {
-    let bench = project();
+    let dir = project();
     let tasks = task("build", "cp source built", "")
         + &task("test", "", "inputs = 'spec'\nafter = 'build'")
         + &task("pack", "", "inputs = 'spec'\nafter = 'test'");
-    printed(&bench, &tasks, &[]);
-    let again = run(&bench, &tasks, &[]);
+    printed(&dir, &tasks, &[]);
+    let again = run(&dir, &tasks, &[]);
     assert_eq!(stdout(&again), "build\ntest\npack\n");
     assert_eq!(stderr(&again).matches("it is unknown what build reads; give that").count(), 1);
-    assert!(why(&bench, &["pack"]).contains("  its dependency test may have changed\n"));
+    assert!(why(&dir, &["pack"]).contains("  its dependency test may have changed\n"));
     // A resumed run does not repeat `build`, so the others need not run either.
-    printed(&bench, &tasks, &["--resume"]);
-    assert_eq!(read(&bench, ".tripod/runs/2/events.jsonl").matches("\"started\"").count(), 3);
+    printed(&dir, &tasks, &["--resume"]);
+    assert_eq!(read(&dir, ".tripod/runs/2/events.jsonl").matches("\"started\"").count(), 3);
 }
 
 #[test]
 fn a_task_runs_again_once_its_dependency_no_longer_fails() {
     for inputs in ["'source'", "[]"] {
-        let bench = project();
+        let dir = project();
         let tasks = task("fetch", "test -e up", &format!("inputs = {inputs}\nmay_fail = true"))
             + &task("test", "", "inputs = 'spec'\nafter = 'fetch'");
-        printed(&bench, &tasks, &[]);
-        write(&bench, "up", "");
-        assert_eq!(printed(&bench, &tasks, &[]), "fetch\ntest\n");
+        printed(&dir, &tasks, &[]);
+        write(&dir, "up", "");
+        assert_eq!(printed(&dir, &tasks, &[]), "fetch\ntest\n");
     }
 }
 
@@ -110,25 +110,25 @@ fn a_task_runs_again_once_its_service_no_longer_fails() {
         "[task.between]\ncommand = 'true'\ninputs = []\nafter = 'db'\n".to_owned(),
         "[task.between]\ncommand = ': > stamp'\noutputs = 'stamp'\nafter = 'db'\n".to_owned(),
     ] {
-        let bench = project();
+        let dir = project();
         let tasks =
             db.to_owned() + &between + &task("test", "", "inputs = 'spec'\nafter = 'between'");
-        let said = stderr(&run(&bench, &tasks, &[]));
+        let said = stderr(&run(&dir, &tasks, &[]));
         assert!(
             said.contains("test will run again next time: the service db has failed"),
             "{said}"
         );
-        write(&bench, "up", "");
-        runs_once(&bench, &tasks, "test\n");
+        write(&dir, "up", "");
+        runs_once(&dir, &tasks, "test\n");
     }
 }
 
 #[test]
 fn the_variables_of_the_environment_that_a_command_names_count() {
-    let bench = project();
+    let dir = project();
     let tasks = task("build", ": $ONE ${TWO:-x} $PWD", "inputs = 'source'");
     let has_run = |variables: &[(&str, &str)]| {
-        let mut command = bench.tripod("run");
+        let mut command = dir.tripod("run");
         command.arg("-").envs(variables.iter().copied());
         !run_on(command, tasks.as_bytes()).stdout.is_empty()
     };
@@ -140,52 +140,52 @@ fn the_variables_of_the_environment_that_a_command_names_count() {
 #[test]
 fn a_new_input_among_the_outputs_counts() {
     for inputs in ["docs/*.md", "**/*.md", "docs", "."] {
-        let bench = TestDir::new();
+        let dir = TestDir::new();
         let script = "for page in docs/*.md; do cp $page ${page%.md}.html; done";
         let tasks = task("pages", script, &format!("inputs = '{inputs}'\noutputs = 'docs'"));
-        write(&bench, "docs/a.md", "a");
-        write(&bench, "docs/a.html", "a");
-        runs_once(&bench, &tasks, "pages\n");
-        write(&bench, "docs/b.md", "b");
-        assert_eq!(printed(&bench, &tasks, &[]), "pages\n", "{inputs}");
-        assert!(why(&bench, &["pages"]).contains("  the input docs/b.md is new\n"));
+        write(&dir, "docs/a.md", "a");
+        write(&dir, "docs/a.html", "a");
+        runs_once(&dir, &tasks, "pages\n");
+        write(&dir, "docs/b.md", "b");
+        assert_eq!(printed(&dir, &tasks, &[]), "pages\n", "{inputs}");
+        assert!(why(&dir, &["pages"]).contains("  the input docs/b.md is new\n"));
     }
 }
 
 #[test]
 fn a_task_that_rewrites_its_inputs_runs_until_it_changes_nothing() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let tasks = task("format", "sed -i s/ugly/neat/ *.c", "inputs = '*.c'\noutputs = '*.c'");
     for file in ["a.c", "b.c", "a.c"] {
-        write(&bench, file, "ugly");
-        assert_eq!(printed(&bench, &tasks, &[]), "format\n");
-        runs_once(&bench, &tasks, "format\n");
+        write(&dir, file, "ugly");
+        assert_eq!(printed(&dir, &tasks, &[]), "format\n");
+        runs_once(&dir, &tasks, "format\n");
     }
 }
 
 #[test]
 fn outputs_that_a_wider_pattern_of_inputs_matches_do_not_count() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let script = "mkdir -p dist; echo >> dist/all.js; ln -f a.js dist";
     let tasks = task("bundle", script, "inputs = '**/*.js'\noutputs = 'dist'");
     for contents in ["old", "new"] {
-        write(&bench, "a.js", contents);
-        runs_once(&bench, &tasks, "bundle\n");
+        write(&dir, "a.js", contents);
+        runs_once(&dir, &tasks, "bundle\n");
     }
 }
 
 #[test]
 fn tasks_that_share_a_directory_of_outputs_come_to_rest() {
-    let bench = project();
+    let dir = project();
     // A plain `cp` empties its target for a moment, which the other copy would rightly take for a
     // change.
     let copy = "cp source new$n; mv new$n out/$n";
     let tasks = task("prepare", "mkdir -p out", "outputs = 'out'")
         + &task("copy", copy, "matrix.n = [1, 2]\noutputs = 'out/${n}'")
         + "after = 'prepare'";
-    printed(&bench, &tasks, &[]);
-    printed(&bench, &tasks, &[]);
-    assert_eq!(printed(&bench, &tasks, &[]), "");
+    printed(&dir, &tasks, &[]);
+    printed(&dir, &tasks, &[]);
+    assert_eq!(printed(&dir, &tasks, &[]), "");
 }
 
 #[test]
@@ -199,36 +199,36 @@ fn a_file_that_changes_while_a_task_runs_counts_even_if_it_changes_back() {
         ("echo new > src/a", "inputs = 'src/*'\noutputs = 'src'"),
         ("echo new > src/a", "inputs = 'spec'\nafter = 'server'"),
     ] {
-        let bench = project();
+        let dir = project();
         let tasks = earlier.clone() + &task("build", edit, fields);
-        write(&bench, "src/a", "old");
-        let first = run(&bench, &tasks, &["--only", "build"]);
+        write(&dir, "src/a", "old");
+        let first = run(&dir, &tasks, &["--only", "build"]);
         assert!(stderr(&first).contains(" changed while it ran"), "{edit}: {}", stderr(&first));
-        write(&bench, "src/a", "old");
-        drop(fs::remove_file(bench.path().join("src/b")));
-        assert_eq!(printed(&bench, &tasks, &["--only", "build"]), "build\n", "{edit}");
+        write(&dir, "src/a", "old");
+        drop(fs::remove_file(dir.path().join("src/b")));
+        assert_eq!(printed(&dir, &tasks, &["--only", "build"]), "build\n", "{edit}");
     }
 }
 
 #[test]
 fn links_permissions_and_empty_directories_count() {
-    let bench = project();
-    let at = |path: &str| bench.path().join(path);
+    let dir = project();
+    let at = |path: &str| dir.path().join(path);
     let link = |target: &str, path: &str| {
         drop(fs::remove_file(at(path)));
         symlink(target, at(path)).unwrap();
     };
     let chmod = |path, mode| fs::set_permissions(at(path), Permissions::from_mode(mode)).unwrap();
     for path in ["src/main", "one/a.c", "two/a.c", "lib/b.c", "deep/c.c"] {
-        write(&bench, path, "same");
+        write(&dir, path, "same");
     }
     let tasks = task("build", ": > out", "inputs = ['src', 'lib/**/*.c']\noutputs = 'out'");
     let changes: [&dyn Fn(); 14] = [
         &|| link("../one", "src/common"),
         &|| link("../two", "src/common"),
-        &|| write(&bench, "two/a.c", "other"),
+        &|| write(&dir, "two/a.c", "other"),
         &|| link("../deep", "lib/deep"),
-        &|| write(&bench, "deep/c.c", "other"),
+        &|| write(&dir, "deep/c.c", "other"),
         &|| link("../one/a.c", "src/file"),
         &|| link("../lib/b.c", "src/file"),
         &|| link("nowhere", "lib/lost.c"),
@@ -241,7 +241,7 @@ fn links_permissions_and_empty_directories_count() {
     ];
     for (step, change) in changes.iter().enumerate() {
         change();
-        assert_eq!([(); 2].map(|()| printed(&bench, &tasks, &[])), ["build\n", ""], "{step}");
+        assert_eq!([(); 2].map(|()| printed(&dir, &tasks, &[])), ["build\n", ""], "{step}");
     }
 }
 
@@ -256,53 +256,53 @@ const SLOW: &str = "
 
 #[test]
 fn a_second_run_waits_for_a_task_of_the_first_and_then_skips_it() {
-    let bench = project();
-    let fifo = bench.fifo();
-    let first = start(&bench, SLOW, &["--only", "slow"]);
+    let dir = project();
+    let fifo = dir.fifo();
+    let first = start(&dir, SLOW, &["--only", "slow"]);
     PipeReader::open(&fifo).until_all_are_gone();
     let [mut second, mut third] = ["slow", "other"].map(|name| {
-        let mut child = start(&bench, SLOW, &["-j1", "--only", "slow", name]);
+        let mut child = start(&dir, SLOW, &["-j1", "--only", "slow", name]);
         await_message(&mut child, "slow waits for another run in this directory");
         child
     });
     third.stdout.as_mut().unwrap().read_exact(&mut [0; 6]).expect("other tasks go on");
     interrupt(&mut third);
     assert_eq!(wait(third).status.code(), Some(130));
-    write(&bench, "go", "");
+    write(&dir, "go", "");
     await_message(&mut second, "slow is up to date");
     assert_eq!([first, second].map(|child| stdout(&wait(child))), ["slow\n", ""]);
 }
 
 #[test]
 fn without_locks_a_task_that_two_runs_have_run_at_once_has_no_record() {
-    let bench = project();
-    let fifo = bench.fifo();
-    fs::create_dir_all(bench.path().join(".tripod/tasks/lock")).unwrap();
+    let dir = project();
+    let fifo = dir.fifo();
+    fs::create_dir_all(dir.path().join(".tripod/tasks/lock")).unwrap();
     let tasks = task("a", "if mkfifo go; then echo up > fifo; cat go; fi", "inputs = 'source'");
-    let first = start(&bench, &tasks, &[]);
+    let first = start(&dir, &tasks, &[]);
     PipeReader::open(&fifo).until_all_are_gone();
-    assert_eq!(stdout(&wait(start(&bench, &tasks, &[]))), "a\n");
-    write(&bench, "go", "");
+    assert_eq!(stdout(&wait(start(&dir, &tasks, &[]))), "a\n");
+    write(&dir, "go", "");
     assert!(stderr(&wait(first)).contains("another run has run it at the same time"));
-    assert_eq!(stdout(&wait(start(&bench, &tasks, &[]))), "a\n");
+    assert_eq!(stdout(&wait(start(&dir, &tasks, &[]))), "a\n");
 }
 
 #[test]
 fn two_runs_can_lock_more_tasks_than_they_have_descriptors() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let numbers = Vec::from_iter((0..100).map(|number| number.to_string()));
     let tasks = format!(
         "[task.a]\ncommand = 'echo $i >>ran; : >o$i'\noutputs = 'o${{i}}'\nmatrix.i = {numbers:?}"
     );
-    std::fs::write(bench.path().join("all.toml"), tasks).unwrap();
+    std::fs::write(dir.path().join("all.toml"), tasks).unwrap();
     let script = r#"ulimit -n 64; "$0" run -j2 all.toml & "$0" run -j2 all.toml && wait $!"#;
     let mut shell = std::process::Command::new("/bin/sh");
-    shell.args(["-c", script, env!("CARGO_BIN_EXE_tripod")]).current_dir(bench.path());
+    shell.args(["-c", script, env!("CARGO_BIN_EXE_tripod")]).current_dir(dir.path());
     shell
-        .env("HOME", bench.home())
-        .env("TRIPOD_SHARE_DIR", bench.ledger())
+        .env("HOME", dir.home())
+        .env("TRIPOD_SHARE_DIR", dir.ledger())
         .stderr(std::process::Stdio::piped());
     let output = crate::harness::wait(shell.spawn().unwrap());
     assert!(output.status.success(), "{output:?}");
-    assert_eq!(std::fs::read_to_string(bench.path().join("ran")).unwrap().lines().count(), 100);
+    assert_eq!(std::fs::read_to_string(dir.path().join("ran")).unwrap().lines().count(), 100);
 }

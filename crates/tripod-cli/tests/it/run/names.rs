@@ -18,18 +18,18 @@ after = 'silent'
 
 #[test]
 fn the_name_stands_above_the_output_on_standard_error() {
-    let bench = TestDir::new();
-    write(&bench, "tasks.toml", TASKS);
+    let dir = TestDir::new();
+    write(&dir, "tasks.toml", TASKS);
     for options in [&[][..], &["--line-buffer"]] {
-        let both = File::create(bench.path().join("both")).unwrap();
-        let mut command = bench.tripod("run");
+        let both = File::create(dir.path().join("both")).unwrap();
+        let mut command = dir.tripod("run");
         command.arg("tasks.toml").args(options).stdout(both.try_clone().unwrap()).stderr(both);
         assert!(command.status().unwrap().success());
-        let both = read(&bench, "both");
+        let both = read(&dir, "both");
         assert!(both.starts_with("==> one <==\na\nb\n==> two <==\nc\n"), "{both}");
     }
-    assert_eq!(printed(&bench, TASKS, &[]), "a\nb");
-    assert_eq!(stderr(&run(&bench, TASKS, &["-q"])), "c\n");
+    assert_eq!(printed(&dir, TASKS, &[]), "a\nb");
+    assert_eq!(stderr(&run(&dir, TASKS, &["-q"])), "c\n");
 }
 
 #[test]

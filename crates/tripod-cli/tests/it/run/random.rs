@@ -55,7 +55,7 @@ struct Sources {
 
 struct Project {
     dice: Rng,
-    bench: TestDir,
+    dir: TestDir,
     tasks: Vec<Task>,
     sources: Vec<Sources>,
     /// What has happened, for the message of a failure.
@@ -115,11 +115,11 @@ impl Sources {
         }
     }
 
-    fn write(self, bench: &TestDir, number: usize) {
-        let at = |name: &str| bench.path().join(format!("t{number}/src/{name}"));
+    fn write(self, dir: &TestDir, number: usize) {
+        let at = |name: &str| dir.path().join(format!("t{number}/src/{name}"));
         let shared = format!("shared/{number}-{}", self.link);
-        write(bench, &format!("{shared}/c.in"), format!("{shared} {}", self.linked_contents));
-        write(bench, &format!("t{number}/src/a.in"), self.contents.to_string());
+        write(dir, &format!("{shared}/c.in"), format!("{shared} {}", self.linked_contents));
+        write(dir, &format!("t{number}/src/a.in"), self.contents.to_string());
         let mode = if self.is_executable { 0o755 } else { 0o644 };
         fs::set_permissions(at("a.in"), Permissions::from_mode(mode)).unwrap();
         ["b.in", "link"].iter().for_each(|name| drop(fs::remove_file(at(name))));
@@ -140,22 +140,22 @@ impl Project {
         }
         let sources = vec![Sources::default(); tasks.len()];
         let project =
-            Self { dice, bench: TestDir::new(), tasks, sources, story: format!("seed {seed}") };
+            Self { dice, dir: TestDir::new(), tasks, sources, story: format!("seed {seed}") };
         project.write_sources();
-        project.bench.fifo();
+        project.dir.fifo();
         project
     }
 
     /// The same tasks and sources in a new directory.
     fn fresh_copy(self) -> Self {
-        drop(self.bench);
-        let copy = Self { bench: TestDir::new(), ..self };
+        drop(self.dir);
+        let copy = Self { dir: TestDir::new(), ..self };
         copy.write_sources();
         copy
     }
 
     fn write_sources(&self) {
-        self.sources.iter().enumerate().for_each(|(task, it)| it.write(&self.bench, task));
+        self.sources.iter().enumerate().for_each(|(task, it)| it.write(&self.dir, task));
     }
 
     fn text(&self) -> String {
@@ -163,7 +163,7 @@ impl Project {
     }
 
     fn run(&self, options: &[&str]) -> Output {
-        let output = wait(start(&self.bench, &self.text(), &[&["--no-learn"], options].concat()));
+        let output = wait(start(&self.dir, &self.text(), &[&["--no-learn"], options].concat()));
         assert_ne!(output.status.code(), Some(2), "{}", stderr(&output));
         output
     }
@@ -183,7 +183,7 @@ impl Project {
             3 => task.word ^= 1,
             4 => task.variable ^= 1,
             5 if matches!(task.kind, Kind::WithOutputs | Kind::BesideSources) => {
-                write(&self.bench, &format!("{name}/result"), "garbled");
+                write(&self.dir, &format!("{name}/result"), "garbled");
             }
             6 if !is_service => drop(self.run(&["--only", &name])),
             7 => self.run_with(number, "exit 1", ""),
@@ -200,23 +200,23 @@ impl Project {
             11 => drop(self.run(&["--resume-failed"])),
             _ => drop(self.run(&[])),
         }
-        drop(fs::remove_dir_all(self.bench.path().join("traps")));
+        drop(fs::remove_dir_all(self.dir.path().join("traps")));
         self.write_sources();
     }
 
     /// Runs all tasks; one of them runs further commands `before` and `after` its work.
     fn run_with(&mut self, number: usize, before: &str, after: &str) {
-        write(&self.bench, &format!("traps/{number}before"), before);
-        write(&self.bench, &format!("traps/{number}after"), after);
+        write(&self.dir, &format!("traps/{number}before"), before);
+        write(&self.dir, &format!("traps/{number}after"), after);
         let is_forced = self.dice.u64(..2) == 0;
         self.run(if is_forced { &["--force"] } else { &[] });
     }
 
     /// Kills a run while a task has written half of its result.
     fn kill_in(&self, number: usize) {
-        write(&self.bench, &format!("traps/{number}before"), "exec sleep 1000 > fifo");
-        let child = start(&self.bench, &self.text(), &["--force", "--no-learn"]);
-        let pipe_reader = PipeReader::open(&self.bench.path().join("fifo"));
+        write(&self.dir, &format!("traps/{number}before"), "exec sleep 1000 > fifo");
+        let child = start(&self.dir, &self.text(), &["--force", "--no-learn"]);
+        let pipe_reader = PipeReader::open(&self.dir.path().join("fifo"));
         send("-KILL", child.id());
         wait(child);
         pipe_reader.until_all_are_gone();
@@ -225,7 +225,7 @@ impl Project {
     /// Those of services are left out: they start only for other tasks.
     fn results(&self) -> BTreeMap<usize, String> {
         let numbers = (0..self.tasks.len()).filter(|it| self.tasks[*it].kind != Kind::Service);
-        numbers.map(|number| (number, read(&self.bench, &format!("t{number}/result")))).collect()
+        numbers.map(|number| (number, read(&self.dir, &format!("t{number}/result")))).collect()
     }
 
     /// The tasks that have run, though they and all before them declare their files.

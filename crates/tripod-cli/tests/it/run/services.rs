@@ -7,7 +7,7 @@ use std::process::Output;
 use rustix::net;
 
 use super::{
-    await_message, check_refused, fates, interrupt, printed, read, run, start, why, write,
+    await_message, check_refused, interrupt, printed, read, run, start, task_results, why, write,
 };
 use crate::harness::{PipeReader, TestDir, hog, records, send, stderr, stdout, wait};
 
@@ -32,15 +32,15 @@ fn reason(output: &Output, name: &str) -> String {
     record.unwrap()["reason"].as_str().unwrap_or_default().to_owned()
 }
 
-fn sorted_fates(output: &Output) -> Vec<String> {
-    let mut fates = fates(output);
-    fates.sort();
-    fates
+fn sorted_task_results(output: &Output) -> Vec<String> {
+    let mut task_results = task_results(output);
+    task_results.sort();
+    task_results
 }
 
 #[test]
 fn services_take_no_job_start_when_needed_and_end_in_reverse() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let tasks = [
         service("db", ""),
         service("cache", "after = 'db'"),
@@ -50,10 +50,10 @@ fn services_take_no_job_start_when_needed_and_end_in_reverse() {
         task("two", "after = ['api', 'one']"),
         task("clean", "always = true"),
     ];
-    assert_eq!(printed(&bench, &tasks.concat(), &["-kj1"]), "build\none\ntwo\nclean\n");
+    assert_eq!(printed(&dir, &tasks.concat(), &["-kj1"]), "build\none\ntwo\nclean\n");
     let events = "build,db up,cache up,api up,one,two,api down,cache down,db down,clean,";
-    assert_eq!(read(&bench, "events").replace('\n', ","), events);
-    assert!(why(&bench, &["one"]).contains(", done at "));
+    assert_eq!(read(&dir, "events").replace('\n', ","), events);
+    assert!(why(&dir, &["one"]).contains(", done at "));
 }
 
 #[test]
@@ -65,18 +65,18 @@ fn the_job_of_a_service_is_not_given_to_other_tasks() {
 
 #[test]
 fn a_service_ends_with_its_last_user_and_not_with_the_run() {
-    let bench = TestDir::new();
-    bench.fifo();
+    let dir = TestDir::new();
+    dir.fifo();
     let tasks = service("db", "").replace(">> events; exit", "> fifo; exit")
         + &task("test", "after = 'db'")
         + "[task.later]\ncommand = 'cat fifo'\nafter = 'test'";
-    assert_eq!(printed(&bench, &tasks, &[]), "test\ndb down\n");
+    assert_eq!(printed(&dir, &tasks, &[]), "test\ndb down\n");
 }
 
 #[test]
 fn a_check_is_repeated_in_the_directory_and_environment_of_its_service() {
-    let bench = TestDir::new();
-    write(&bench, "sub/tries", "");
+    let dir = TestDir::new();
+    write(&dir, "sub/tries", "");
     let tasks = r#"
         [task.db]
         command = "exec sleep 1000"
@@ -87,7 +87,7 @@ fn a_check_is_repeated_in_the_directory_and_environment_of_its_service() {
         [task.test]
         command = "cat sub/tries"
         after = "db""#;
-    assert_eq!(printed(&bench, tasks, &[]), "try\ntry\ntry\n");
+    assert_eq!(printed(&dir, tasks, &[]), "try\ntry\ntry\n");
 }
 
 /// A port on which nothing listens, and which no other test gets while the socket is open.
@@ -100,35 +100,35 @@ fn reserved_port() -> (OwnedFd, u16) {
 
 #[test]
 fn a_port_is_ready_when_it_accepts_a_connection() {
-    let (bench, (socket, port)) = (TestDir::new(), reserved_port());
-    let fifo = bench.fifo();
+    let (dir, (socket, port)) = (TestDir::new(), reserved_port());
+    let fifo = dir.fifo();
     let tasks = service("db", "").replace("output = 'listens'", "port = '${port}'");
     let tasks = format!("vars.port = 0\n{tasks}{}", task("test", "after = 'db'"));
     let tasks = tasks.replace("up >> events", "up > fifo");
-    let child = start(&bench, &tasks, &["--var", &format!("port={port}")]);
+    let child = start(&dir, &tasks, &["--var", &format!("port={port}")]);
     PipeReader::open(&fifo).until_all_are_gone();
-    assert_eq!(read(&bench, "events"), "");
+    assert_eq!(read(&dir, "events"), "");
     net::listen(&socket, 8).unwrap();
     assert_eq!(stdout(&wait(child)), "test\n");
 }
 
 #[test]
 fn a_service_whose_port_already_answers_fails_without_starting() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let tasks = service("db", "").replace("output = 'listens'", &format!("port = {port}"));
-    let output = run(&bench, &(tasks + &task("test", "after = 'db'")), &["--json"]);
-    assert_eq!(sorted_fates(&output), ["db error", "test dependency_failed db"]);
+    let output = run(&dir, &(tasks + &task("test", "after = 'db'")), &["--json"]);
+    assert_eq!(sorted_task_results(&output), ["db error", "test dependency_failed db"]);
     assert!(reason(&output, "db").starts_with(&format!("port {port} answers before the service")));
-    assert_eq!((output.status.code(), read(&bench, "events").as_str()), (Some(1), ""));
+    assert_eq!((output.status.code(), read(&dir, "events").as_str()), (Some(1), ""));
 }
 
 #[test]
 fn a_service_waits_for_the_port_of_one_that_is_being_stopped() {
-    let (bench, (socket, port)) = (TestDir::new(), reserved_port());
-    let [up, down] = ["up", "down"].map(|name| bench.path().join(name));
-    [&up, &down].iter().for_each(|path| std::fs::rename(bench.fifo(), path).unwrap());
+    let (dir, (socket, port)) = (TestDir::new(), reserved_port());
+    let [up, down] = ["up", "down"].map(|name| dir.path().join(name));
+    [&up, &down].iter().for_each(|path| std::fs::rename(dir.fifo(), path).unwrap());
     let ready = format!("service = true\nready.port = {port}\n");
     let tasks = format!(
         "[task.old]\n{ready}command = '''mkfifo go; trap 'echo > down; cat go; exit' TERM
@@ -137,12 +137,12 @@ fn a_service_waits_for_the_port_of_one_that_is_being_stopped() {
         task("one", "after = 'old'"),
         task("two", "after = 'new'"),
     );
-    let child = start(&bench, &tasks, &["--json"]);
+    let child = start(&dir, &tasks, &["--json"]);
     PipeReader::open(&up).until_all_are_gone();
     net::listen(&socket, 8).unwrap();
     PipeReader::open(&down).until_all_are_gone();
     net::shutdown(&socket, net::Shutdown::Both).unwrap();
-    write(&bench, "go", "");
+    write(&dir, "go", "");
     assert_eq!(reason(&wait(child), "new"), "exit code 3", "it was started");
 }
 
@@ -161,7 +161,7 @@ fn a_service_that_never_gets_ready_fails_what_needs_it() {
         assert_eq!(output.status.code(), Some(1));
         assert!(reason(&output, "db").contains(expected), "{}", stdout(&output));
         let others = ["next dependency_failed db", "other succeeded", "test dependency_failed db"];
-        assert_eq!(sorted_fates(&output)[1..], others);
+        assert_eq!(sorted_task_results(&output)[1..], others);
     }
 }
 
@@ -173,40 +173,43 @@ fn a_service_is_retried_until_it_is_ready() {
 
 #[test]
 fn a_service_that_dies_stops_its_users() {
-    let bench = TestDir::new();
-    bench.fifo();
+    let dir = TestDir::new();
+    dir.fifo();
     let tasks = "
         [task.db]\ncommand = 'cat fifo'\nservice = true\nretries = 1
         [task.test]\ncommand = 'echo > fifo; sleep 1000'\nafter = 'db'\nmatrix.n = [1, 2, 3, 4, 5]
         retries = 1";
-    let output = run(&bench, tasks, &["--json", "-j1"]);
+    let output = run(&dir, tasks, &["--json", "-j1"]);
     assert_eq!(output.status.code(), Some(1));
     assert!(reason(&output, "db").contains("it ended while tasks needed it"));
-    let fates = fates(&output);
-    let stopped = fates.iter().find_map(|fate| fate.strip_suffix(" error").filter(|n| *n != "db"));
+    let task_results = task_results(&output);
+    let stopped = task_results
+        .iter()
+        .find_map(|task_result| task_result.strip_suffix(" error").filter(|n| *n != "db"));
     assert_eq!(reason(&output, stopped.unwrap()), "stopped because the service db has failed");
-    let not_run = fates.iter().filter(|fate| fate.ends_with(" dependency_failed db"));
-    assert_eq!(not_run.count(), 4, "{fates:?}");
+    let not_run =
+        task_results.iter().filter(|task_result| task_result.ends_with(" dependency_failed db"));
+    assert_eq!(not_run.count(), 4, "{task_results:?}");
 }
 
 #[test]
 fn a_service_starts_only_for_tasks_that_have_to_run() {
-    let bench = TestDir::new();
-    write(&bench, "cases", "");
+    let dir = TestDir::new();
+    write(&dir, "cases", "");
     let tasks = service("db", "")
         + &task("seed", "after = 'db'\ninputs = 'cases'")
         + "[task.test]\ncommand = 'test -e fixed'\nafter = ['db', 'seed']";
-    assert_eq!(run(&bench, &tasks, &[]).status.code(), Some(1));
-    write(&bench, "fixed", "");
-    printed(&bench, &tasks, &["--resume-failed"]);
+    assert_eq!(run(&dir, &tasks, &[]).status.code(), Some(1));
+    write(&dir, "fixed", "");
+    printed(&dir, &tasks, &["--resume-failed"]);
     let twice = "db up\nseed\ndb down\ndb up\ndb down\n";
-    assert_eq!(read(&bench, "events"), twice);
-    let resumed = run(&bench, &tasks, &["--resume", "--json"]);
-    assert_eq!(fates(&resumed), ["seed succeeded", "test succeeded", "db not_needed"]);
-    assert_eq!(printed(&bench, &tasks, &["--only", "seed"]), "");
-    assert_eq!(printed(&bench, &tasks, &["--only", "seed", "--dry-run"]), "");
-    assert_eq!(printed(&bench, &tasks, &["--dry-run"]).matches("db: ").count(), 1);
-    assert_eq!(read(&bench, "events"), twice);
+    assert_eq!(read(&dir, "events"), twice);
+    let resumed = run(&dir, &tasks, &["--resume", "--json"]);
+    assert_eq!(task_results(&resumed), ["seed succeeded", "test succeeded", "db not_needed"]);
+    assert_eq!(printed(&dir, &tasks, &["--only", "seed"]), "");
+    assert_eq!(printed(&dir, &tasks, &["--only", "seed", "--dry-run"]), "");
+    assert_eq!(printed(&dir, &tasks, &["--dry-run"]).matches("db: ").count(), 1);
+    assert_eq!(read(&dir, "events"), twice);
 }
 
 #[test]
@@ -221,9 +224,9 @@ fn a_task_does_not_wait_for_memory_that_its_service_holds() {
         task("test", "after = ['db', 'large']"),
         task("early", "after = 'db'\nmemory = '1M'"),
     ];
-    let bench = TestDir::new();
-    bench.fifo();
-    let output = printed(&bench, &tasks.concat(), &["--mem", "100M", "-kj2"]);
+    let dir = TestDir::new();
+    dir.fifo();
+    let output = printed(&dir, &tasks.concat(), &["--mem", "100M", "-kj2"]);
     assert_eq!(output, "db up\nlarge\ntest\nearly\n");
 }
 
@@ -240,30 +243,30 @@ fn a_task_that_cannot_fit_beside_its_service_fails() {
 
 #[test]
 fn after_ctrl_c_a_service_stays_for_those_that_still_need_it() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
     let tasks = service("db", "")
         + "[task.test]\ncommand = 'mkfifo go; echo up > fifo; cat go >> events'\nafter = 'db'\n"
         + &task("never", "after = ['db', 'test']")
         + &task("dump", "after = 'db'\nalways = true");
-    let mut child = start(&bench, &tasks, &[]);
+    let mut child = start(&dir, &tasks, &[]);
     PipeReader::open(&fifo).until_all_are_gone();
     interrupt(&mut child);
-    write(&bench, "go", "test\n");
+    write(&dir, "go", "test\n");
     assert_eq!(wait(child).status.code(), Some(130));
-    assert_eq!(read(&bench, "events"), "db up\ntest\ndump\ndb down\n");
+    assert_eq!(read(&dir, "events"), "db up\ntest\ndump\ndb down\n");
 }
 
 #[test]
 fn a_service_that_is_asked_for_by_name_runs_until_ctrl_c() {
-    let bench = TestDir::new();
-    let mut child = start(&bench, &service("db", ""), &["--only", "db"]);
+    let dir = TestDir::new();
+    let mut child = start(&dir, &service("db", ""), &["--only", "db"]);
     await_message(&mut child, "db is ready; Ctrl-C ends it");
-    assert_eq!(read(&bench, "events"), "db up\n");
+    assert_eq!(read(&dir, "events"), "db up\n");
     send("-INT", child.id());
     let output = wait(child);
     assert_eq!(output.status.code(), Some(130));
-    assert_eq!(read(&bench, "events"), "db up\ndb down\n", "{}", stderr(&output));
+    assert_eq!(read(&dir, "events"), "db up\ndb down\n", "{}", stderr(&output));
 }
 
 #[test]
@@ -282,8 +285,8 @@ fn contradictions_are_refused() {
 
 #[test]
 fn a_task_fails_if_its_service_holds_the_resource_that_it_needs() {
-    let bench = TestDir::new();
-    let settings = bench.home().join("tripod");
+    let dir = TestDir::new();
+    let settings = dir.home().join("tripod");
     std::fs::create_dir_all(&settings).unwrap();
     std::fs::write(settings.join("config.toml"), "[share.resources]\ndisk = 1\n").unwrap();
     let tasks = [
@@ -292,7 +295,7 @@ fn a_task_fails_if_its_service_holds_the_resource_that_it_needs() {
         task("modest", "after = 'db'"),
         task("later", "after = 'modest'\nuse = { disk = 1 }"),
     ];
-    let output = run(&bench, &tasks.concat(), &["--json", "-j4"]);
+    let output = run(&dir, &tasks.concat(), &["--json", "-j4"]);
     assert_eq!(output.status.code(), Some(1), "{}", stderr(&output));
     let held = "the services of this run hold too much of the resource disk";
     assert_eq!(reason(&output, "needy"), held);
@@ -303,5 +306,5 @@ fn a_task_fails_if_its_service_holds_the_resource_that_it_needs() {
         service(name, "use = { disk = 1 }")
             + &task(&format!("with-{name}"), &format!("after = '{name}'"))
     };
-    printed(&bench, &["a", "b"].map(pair).concat(), &["-j1"]);
+    printed(&dir, &["a", "b"].map(pair).concat(), &["-j1"]);
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::{check_refused, fates, printed, read, run, why, write};
+use super::{check_refused, printed, read, run, task_results, why, write};
 use crate::harness::{TestDir, records, stderr, stdout};
 
 const BUILD: &str = r#"
@@ -25,30 +25,30 @@ after = "build"
 
 /// A directory in which both tasks have run.
 fn built() -> TestDir {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for (path, contents) in [("src/a.c", "a"), ("src/x/b.h", "b"), ("cases", "")] {
-        write(&bench, path, contents);
+        write(&dir, path, contents);
     }
-    assert_eq!(printed(&bench, BUILD, &[]), "build\ntest\n");
-    bench
+    assert_eq!(printed(&dir, BUILD, &[]), "build\ntest\n");
+    dir
 }
 
 #[test]
 fn a_task_is_skipped_while_the_contents_of_its_files_stay() {
-    let bench = built();
-    assert!(why(&bench, &["build"]).contains("It had to run:\n  it is new"));
-    write(&bench, "src/a.c", "a");
-    write(&bench, "src/notes.txt", "no input");
-    write(&bench, "src/tmp/c.c", "left out");
-    let output = run(&bench, BUILD, &["--var", "unused=2"]);
+    let dir = built();
+    assert!(why(&dir, &["build"]).contains("It had to run:\n  it is new"));
+    write(&dir, "src/a.c", "a");
+    write(&dir, "src/notes.txt", "no input");
+    write(&dir, "src/tmp/c.c", "left out");
+    let output = run(&dir, BUILD, &["--var", "unused=2"]);
     let said = stderr(&output);
     assert_eq!((output.status.code(), stdout(&output).as_str()), (Some(0), ""), "{said}");
     assert!(said.contains("tripod: build is up to date\n") && said.contains("2 skipped"), "{said}");
-    let explained = why(&bench, &["test"]);
+    let explained = why(&dir, &["test"]);
     assert!(explained.starts_with("test was skipped: echo test\nIt is up to date"), "{explained}");
-    let totals = &records(&bench.tripod("report").arg("--json").output().unwrap())[0];
+    let totals = &records(&dir.tripod("report").arg("--json").output().unwrap())[0];
     assert_eq!([&totals["skipped"], &totals["not_run"], &totals["unfinished"]], [2, 0, 0]);
-    let skipped = records(&run(&bench, BUILD, &["--json"]));
+    let skipped = records(&run(&dir, BUILD, &["--json"]));
     let expected = json!({
         "v": 1, "type": "skipped", "number": 1, "argument": "build", "cause": "up_to_date",
         "failed_dependency": null,
@@ -58,70 +58,69 @@ fn a_task_is_skipped_while_the_contents_of_its_files_stay() {
 
 #[test]
 fn each_kind_of_change_runs_it_again_and_why_names_it() {
-    let bench = built();
+    let dir = built();
     let check = |tasks: &str, options: &[&str], ran: &str, change: &str| {
-        assert_eq!(printed(&bench, tasks, options), ran, "{change}");
-        let explained = why(&bench, &["build"]);
+        assert_eq!(printed(&dir, tasks, options), ran, "{change}");
+        let explained = why(&dir, &["build"]);
         assert!(explained.contains(&format!("It had to run:\n  {change}\nIt was")), "{explained}");
     };
-    let source = bench.path().join("src/a.c");
+    let source = dir.path().join("src/a.c");
     let modified = source.metadata().unwrap().modified().unwrap();
-    write(&bench, "src/a.c", "A");
+    write(&dir, "src/a.c", "A");
     File::open(&source).unwrap().set_modified(modified).unwrap();
     check(BUILD, &[], "build\ntest\n", "the input src/a.c has changed");
-    write(&bench, "src/x/y/c.h", "");
+    write(&dir, "src/x/y/c.h", "");
     check(BUILD, &[], "build\ntest\n", "the input src/x/y/c.h is new");
-    fs::remove_file(bench.path().join("src/x/b.h")).unwrap();
+    fs::remove_file(dir.path().join("src/x/b.h")).unwrap();
     check(BUILD, &[], "build\ntest\n", "the input src/x/b.h is gone");
     // `build` makes the same again, so nothing changes for `test`.
-    write(&bench, "out/all", "edited");
+    write(&dir, "out/all", "edited");
     check(BUILD, &[], "build\n", "the output out/all has changed");
-    fs::remove_dir_all(bench.path().join("out")).unwrap();
+    fs::remove_dir_all(dir.path().join("out")).unwrap();
     check(BUILD, &[], "build\n", "the output out/all is missing");
     check(BUILD, &["--force"], "build\ntest\n", "--force was given");
     let other = BUILD.replace("hunter2", "hunter3");
     check(&other, &[], "build\ntest\n", "the variable TOKEN has changed");
     check(&other, &["--var", "flag=-u"], "build\ntest\n", "its command has changed");
-    let explained: Value = serde_json::from_str(&why(&bench, &["build", "--json"])).unwrap();
+    let explained: Value = serde_json::from_str(&why(&dir, &["build", "--json"])).unwrap();
     assert_eq!(explained["changes"], json!([{"kind": "command", "name": null}]));
 }
 
 #[test]
 fn a_task_that_has_failed_is_not_up_to_date() {
-    let bench = built();
-    write(&bench, "broken", "");
-    assert_eq!(run(&bench, BUILD, &["--force"]).status.code(), Some(1));
-    fs::remove_file(bench.path().join("broken")).unwrap();
-    assert_eq!(printed(&bench, BUILD, &[]), "build\n");
+    let dir = built();
+    write(&dir, "broken", "");
+    assert_eq!(run(&dir, BUILD, &["--force"]).status.code(), Some(1));
+    fs::remove_file(dir.path().join("broken")).unwrap();
+    assert_eq!(printed(&dir, BUILD, &[]), "build\n");
 }
 
 #[test]
 fn patterns_are_relative_to_the_directory_of_the_task() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let tasks = "[task.a]\ncommand = 'cat in'\ninputs = 'in'\ndirectory = 'sub'";
     for contents in ["one", "two"] {
-        write(&bench, "sub/in", contents);
-        assert_eq!([(); 2].map(|()| printed(&bench, tasks, &[])), [contents, ""]);
+        write(&dir, "sub/in", contents);
+        assert_eq!([(); 2].map(|()| printed(&dir, tasks, &[])), [contents, ""]);
     }
 }
 
 #[test]
 fn its_own_outputs_and_the_run_log_are_no_inputs() {
-    let bench = TestDir::new();
-    bench.fifo();
+    let dir = TestDir::new();
+    dir.fifo();
     let tasks = "[task.a]\ncommand = 'echo a | tee out'\ninputs = '.'\noutputs = 'out'";
-    assert_eq!([(); 2].map(|()| printed(&bench, tasks, &[])), ["a\n", ""]);
+    assert_eq!([(); 2].map(|()| printed(&dir, tasks, &[])), ["a\n", ""]);
 }
 
 #[test]
 fn a_pattern_that_matches_nothing_is_named_and_hides_no_change() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     for (field, reason) in
         [("inputs", "no file matches the input *.x"), ("outputs", "the output *.x is missing")]
     {
         for _ in 0..2 {
-            let output =
-                run(&bench, &format!("[task.a]\ncommand = 'echo a'\n{field} = '*.x'"), &[]);
+            let output = run(&dir, &format!("[task.a]\ncommand = 'echo a'\n{field} = '*.x'"), &[]);
             assert_eq!((output.status.code(), stdout(&output).as_str()), (Some(0), "a\n"));
             assert!(stderr(&output).contains(&format!("a will run again next time: {reason}")));
         }
@@ -131,9 +130,9 @@ fn a_pattern_that_matches_nothing_is_named_and_hides_no_change() {
 
 #[test]
 fn a_dry_run_lists_what_is_outdated_and_changes_nothing() {
-    let bench = built();
+    let dir = built();
     let names = |options: &[&str]| {
-        let planned = printed(&bench, BUILD, &[&["--dry-run"], options].concat());
+        let planned = printed(&dir, BUILD, &[&["--dry-run"], options].concat());
         planned
             .lines()
             .filter_map(|line| Some(line.split_once(':')?.0))
@@ -141,41 +140,41 @@ fn a_dry_run_lists_what_is_outdated_and_changes_nothing() {
             .join(" ")
     };
     assert_eq!([names(&[]), names(&["--force"])], ["", "build test"]);
-    write(&bench, "cases", "more");
+    write(&dir, "cases", "more");
     assert_eq!(names(&[]), "test");
-    write(&bench, "cases", "");
-    write(&bench, "src/a.c", "other");
+    write(&dir, "cases", "");
+    write(&dir, "src/a.c", "other");
     assert_eq!(names(&[]), "build test");
-    write(&bench, "src/a.c", "a");
-    assert_eq!(printed(&bench, BUILD, &[]), "");
+    write(&dir, "src/a.c", "a");
+    assert_eq!(printed(&dir, BUILD, &[]), "");
 }
 
 #[test]
 fn a_resumed_run_repeats_only_what_has_changed() {
-    let bench = built();
+    let dir = built();
     let tasks = format!("{BUILD}[task.deploy]\ncommand = 'echo x >> deployed'\nafter = 'test'");
-    write(&bench, "cases", "more");
-    assert_eq!(printed(&bench, &tasks, &[]), "test\n");
-    let resumed = run(&bench, &tasks, &["--resume", "--json"]);
-    assert_eq!(fates(&resumed), ["build up_to_date", "test succeeded", "deploy succeeded"]);
-    assert_eq!(read(&bench, "deployed"), "x\n");
-    write(&bench, "cases", "even more");
-    assert_eq!(printed(&bench, &tasks, &["--resume"]), "test\n");
-    assert_eq!(read(&bench, "deployed"), "x\nx\n");
+    write(&dir, "cases", "more");
+    assert_eq!(printed(&dir, &tasks, &[]), "test\n");
+    let resumed = run(&dir, &tasks, &["--resume", "--json"]);
+    assert_eq!(task_results(&resumed), ["build up_to_date", "test succeeded", "deploy succeeded"]);
+    assert_eq!(read(&dir, "deployed"), "x\n");
+    write(&dir, "cases", "even more");
+    assert_eq!(printed(&dir, &tasks, &["--resume"]), "test\n");
+    assert_eq!(read(&dir, "deployed"), "x\nx\n");
 }
 
 #[test]
 fn records_go_where_logs_go_and_have_no_secret() {
-    let bench = TestDir::new();
-    write(&bench, "t.toml", "env.A = 'hunter2'\n[task.a]\ncommand = 'echo a'\ninputs = 't.toml'");
+    let dir = TestDir::new();
+    write(&dir, "t.toml", "env.A = 'hunter2'\n[task.a]\ncommand = 'echo a'\ninputs = 't.toml'");
     let ran = ["t.toml", "./t.toml"].map(|file| {
-        let mut command = bench.tripod("run");
-        command.args([file, "--logs", "home"]).env("XDG_STATE_HOME", bench.home());
+        let mut command = dir.tripod("run");
+        command.args([file, "--logs", "home"]).env("XDG_STATE_HOME", dir.home());
         stdout(&command.output().unwrap())
     });
     assert_eq!(ran, ["a\n", ""]);
-    assert!(!bench.path().join(".tripod").exists());
-    let found = Command::new("grep").args(["-rl", "hunter2"]).arg(bench.home()).output().unwrap();
+    assert!(!dir.path().join(".tripod").exists());
+    let found = Command::new("grep").args(["-rl", "hunter2"]).arg(dir.home()).output().unwrap();
     assert_eq!(stdout(&found), "");
 }
 
@@ -185,21 +184,21 @@ const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/tasks-1/
 
 #[test]
 fn stored_records_and_events_are_read() {
-    let bench = TestDir::new();
-    assert!(Command::new("cp").args(["-r", STORED]).arg(bench.path()).status().unwrap().success());
-    let explained = |name| why(&bench, &[name, "--run", "log"]);
+    let dir = TestDir::new();
+    assert!(Command::new("cp").args(["-r", STORED]).arg(dir.path()).status().unwrap().success());
+    let explained = |name| why(&dir, &[name, "--run", "log"]);
     assert!(explained("build").contains("It is up to date"));
     assert!(explained("db").contains("no task that needs it had to run"));
     assert!(explained("test").contains("  the input cases has changed\n"));
     assert!(explained("test").contains("done at"));
-    fs::create_dir(bench.path().join(".tripod")).unwrap();
-    fs::rename(bench.path().join("records"), bench.path().join(".tripod/tasks")).unwrap();
+    fs::create_dir(dir.path().join(".tripod")).unwrap();
+    fs::rename(dir.path().join("records"), dir.path().join(".tripod/tasks")).unwrap();
     let build = || {
         let options = ["tasks.toml", "--only", "build", "--json"];
-        fates(&bench.tripod("run").args(options).output().unwrap())
+        task_results(&dir.tripod("run").args(options).output().unwrap())
     };
     assert_eq!(build(), ["build up_to_date", "db not_needed"]);
-    for record in fs::read_dir(bench.path().join(".tripod/tasks")).unwrap() {
+    for record in fs::read_dir(dir.path().join(".tripod/tasks")).unwrap() {
         fs::write(record.unwrap().path(), "{\"v\":1,\"ta").unwrap();
     }
     assert_eq!(build(), ["build succeeded", "db succeeded"], "a damaged record is none");
@@ -207,10 +206,10 @@ fn stored_records_and_events_are_read() {
 
 #[test]
 fn a_task_whose_background_work_was_stopped_is_not_up_to_date() {
-    let bench = crate::harness::TestDir::new();
+    let dir = crate::harness::TestDir::new();
     let task = "[task.a]\ncommand = 'echo ran; sleep 600 & touch out'\noutputs = 'out'\n";
-    std::fs::write(bench.path().join("tasks.toml"), task).unwrap();
+    std::fs::write(dir.path().join("tasks.toml"), task).unwrap();
     for _ in 0..2 {
-        assert_eq!(bench.tripod("run").arg("a").output().unwrap().stdout, b"ran\n");
+        assert_eq!(dir.tripod("run").arg("a").output().unwrap().stdout, b"ran\n");
     }
 }

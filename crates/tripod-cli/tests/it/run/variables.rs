@@ -5,16 +5,16 @@ use crate::harness::{TestDir, run_on, stderr, stdout};
 
 #[test]
 fn the_nearest_value_of_an_environment_variable_counts() {
-    let bench = TestDir::new();
-    write(&bench, ".env", "A=first\nB=first\nC=first\nD=first\nE=first\n");
-    write(&bench, ".env.local", "B=local\n");
+    let dir = TestDir::new();
+    write(&dir, ".env", "A=first\nB=first\nC=first\nD=first\nE=first\n");
+    write(&dir, ".env.local", "B=local\n");
     let tasks = r#"
         dotenv = [".env", ".env.missing", ".env.local"]
         env = { D = "file ${A} ${D}", E = "file", F = "${F}:more" }
         [task.a]
         command = 'echo "$A,$B,$C,$D,$E,$F"'
         env = { E = "task" }"#;
-    let mut command = bench.tripod("run");
+    let mut command = dir.tripod("run");
     command.arg("-").envs(["C", "D", "E", "F"].map(|name| (name, "outer")));
     let output = run_on(command, tasks.as_bytes());
     let expected = "first,local,outer,file first outer,task,outer:more\n";
@@ -23,30 +23,30 @@ fn the_nearest_value_of_an_environment_variable_counts() {
 
 #[test]
 fn a_dotenv_file_is_the_same_however_an_editor_has_saved_it() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let tasks = "dotenv = '.env'\n[task.a]\ncommand = 'printf \"%s|\" \"$A\" \"$B\"'";
     let windows = "\u{feff}A=caf\u{e9} \r\n\r\n# note\r\nexport B=\"one\r\ntwo\"\r\n\r\n";
     let wide: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for saved in [windows.as_bytes(), &wide] {
-        write(&bench, ".env", saved);
-        assert_eq!(printed(&bench, tasks, &[]), "caf\u{e9}|one\ntwo|");
+        write(&dir, ".env", saved);
+        assert_eq!(printed(&dir, tasks, &[]), "caf\u{e9}|one\ntwo|");
     }
-    write(&bench, ".env", "A=1\nB: 2\n");
-    let refused = run(&bench, tasks, &[]);
+    write(&dir, ".env", "A=1\nB: 2\n");
+    let refused = run(&dir, tasks, &[]);
     assert_eq!(refused.status.code(), Some(2));
     assert!(stderr(&refused).contains("-:1: dotenv: .env:2: write NAME=value"));
 }
 
 #[test]
 fn a_value_of_a_dotenv_file_is_not_shown_and_its_change_is_noticed() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let tasks = "dotenv = '.env'\n[task.a]\ncommand = 'echo ${#TOKEN}'";
-    write(&bench, ".env", "TOKEN=hunter2");
-    assert_eq!(printed(&bench, tasks, &["--dry-run"]), "a: echo ${#TOKEN}\n");
-    assert_eq!(printed(&bench, tasks, &[]), "7\n");
-    write(&bench, ".env", "TOKEN=hunter22");
-    assert_eq!(printed(&bench, tasks, &["--resume"]), "8\n");
-    let log = read(&bench, ".tripod/runs/1/events.jsonl");
+    write(&dir, ".env", "TOKEN=hunter2");
+    assert_eq!(printed(&dir, tasks, &["--dry-run"]), "a: echo ${#TOKEN}\n");
+    assert_eq!(printed(&dir, tasks, &[]), "7\n");
+    write(&dir, ".env", "TOKEN=hunter22");
+    assert_eq!(printed(&dir, tasks, &["--resume"]), "8\n");
+    let log = read(&dir, ".tripod/runs/1/events.jsonl");
     assert!(log.contains("variables_hash") && !log.contains("hunter2"));
 }
 
@@ -67,10 +67,10 @@ after = "make"
 
 #[test]
 fn variables_reach_all_fields_and_the_command_line_sets_them() {
-    let bench = TestDir::new();
-    assert_eq!(printed(&bench, WITH_VARS, &[]), "debug debug in build/debug\n");
+    let dir = TestDir::new();
+    assert_eq!(printed(&dir, WITH_VARS, &[]), "debug debug in build/debug\n");
     let odd = "a  'b\"; touch ran $(touch ran) ${out} *";
-    let shown = printed(&bench, WITH_VARS, &["--var", &format!("profile={odd}")]);
+    let shown = printed(&dir, WITH_VARS, &["--var", &format!("profile={odd}")]);
     assert_eq!(shown, format!("{odd} {odd} in build/{odd}\n"));
     check_refused(WITH_VARS, &["--var", "profil=x"], &["no `profil`", "did you mean `profile`?"]);
     let circle = WITH_VARS.replace("debug", "${out}");
@@ -78,8 +78,8 @@ fn variables_reach_all_fields_and_the_command_line_sets_them() {
 }
 
 /// The output of `tasks` with `OUTER=outer` in the environment, and a wrong `PWD`.
-fn printed_in_environment(bench: &TestDir, tasks: &str) -> String {
-    let mut command = bench.tripod("run");
+fn printed_in_environment(dir: &TestDir, tasks: &str) -> String {
+    let mut command = dir.tripod("run");
     command.args(["-", "-q"]).envs([("OUTER", "outer"), ("PWD", "/")]);
     let output = run_on(command, tasks.as_bytes());
     stdout(&output) + &stderr(&output)
@@ -87,9 +87,9 @@ fn printed_in_environment(bench: &TestDir, tasks: &str) -> String {
 
 #[test]
 fn the_environment_and_defaults_are_replaced_outside_of_scripts() {
-    let bench = TestDir::new();
-    write(&bench, ".env.dev", "NAME=shop\nURL=db/$NAME\nFOLDER=sub\n");
-    write(&bench, "sub/in", "");
+    let dir = TestDir::new();
+    write(&dir, ".env.dev", "NAME=shop\nURL=db/$NAME\nFOLDER=sub\n");
+    write(&dir, "sub/in", "");
     let tasks = r#"
         dotenv = ".env.${STAGE}"
         env = { STAGE = "${STAGE}", MODE = "${MODE:-${OUTER}}" }
@@ -101,10 +101,10 @@ fn the_environment_and_defaults_are_replaced_outside_of_scripts() {
         directory = "${FOLDER}"
         inputs = "${FILE:-in}"
         retries = "${RETRIES:-1}""#;
-    let here = bench.path().canonicalize().unwrap();
+    let here = dir.path().canonicalize().unwrap();
     let expected =
         format!("{0}/bin db/shop?outer <a:outer:outer> dev! shop a b {0}\n", here.display());
-    assert_eq!(printed_in_environment(&bench, tasks), expected);
+    assert_eq!(printed_in_environment(&dir, tasks), expected);
 }
 
 #[test]
@@ -117,11 +117,11 @@ fn program_text_and_doubled_dollars_are_not_replaced() {
 
 #[test]
 fn a_variable_of_the_environment_in_a_list_is_one_word_and_is_not_logged() {
-    let bench = TestDir::new();
-    write(&bench, ".env", "TOKEN='hunter2  $(false) *'");
+    let dir = TestDir::new();
+    write(&dir, ".env", "TOKEN='hunter2  $(false) *'");
     let tasks = "dotenv = '.env'\n[task.a]\ncommand = ['printf', '%s|', 'a ${TOKEN} b', '']";
-    assert_eq!(printed(&bench, tasks, &[]), "a hunter2  $(false) * b||");
-    assert!(!read(&bench, ".tripod/runs/1/events.jsonl").contains("hunter2"));
+    assert_eq!(printed(&dir, tasks, &[]), "a hunter2  $(false) * b||");
+    assert!(!read(&dir, ".tripod/runs/1/events.jsonl").contains("hunter2"));
 }
 
 #[test]
@@ -142,13 +142,13 @@ fn an_unknown_variable_is_refused_in_every_field() {
 
 #[test]
 fn stop_on_error_includes_pipes_where_the_shell_can() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let tasks = "[task.a]\ncommand = 'false | cat; echo on'";
-    assert_eq!(printed(&bench, tasks, &["--shell", "bash"]), "on\n");
+    assert_eq!(printed(&dir, tasks, &["--shell", "bash"]), "on\n");
     let tasks = format!("stop_on_error = true\n{tasks}");
-    let stopped = run(&bench, &tasks, &["--shell", "bash"]);
+    let stopped = run(&dir, &tasks, &["--shell", "bash"]);
     assert_eq!((stopped.status.code(), stdout(&stopped).as_str()), (Some(1), ""));
-    assert_eq!(printed(&bench, &tasks.replace("false", "true"), &["--shell", "sh"]), "on\n");
+    assert_eq!(printed(&dir, &tasks.replace("false", "true"), &["--shell", "sh"]), "on\n");
 }
 
 #[test]
@@ -174,16 +174,13 @@ after = "test"
 
 #[test]
 fn a_matrix_makes_a_task_of_each_combination() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let builds = "build bsd\nbuild a; echo b\n";
     let tests = "test bsd 3.9\ntest bsd 3.10\ntest a; echo b 4\n";
+    assert_eq!(printed(&dir, MATRIX, &["-k", "--only", "pack"]), format!("{builds}{tests}pack\n"));
+    assert_eq!(printed(&dir, MATRIX, &["-k", "--only", "build"]), builds);
     assert_eq!(
-        printed(&bench, MATRIX, &["-k", "--only", "pack"]),
-        format!("{builds}{tests}pack\n")
-    );
-    assert_eq!(printed(&bench, MATRIX, &["-k", "--only", "build"]), builds);
-    assert_eq!(
-        printed(&bench, MATRIX, &["--dry-run", "--only", "test:bsd:3.10"]),
+        printed(&dir, MATRIX, &["--dry-run", "--only", "test:bsd:3.10"]),
         "build:bsd: export os=bsd; echo \"build $os\"\n\
          test:bsd:3.10: export os=bsd; export python=3.10; echo test bsd 3.10\n"
     );
@@ -206,10 +203,10 @@ fn mistakes_in_a_matrix_and_in_the_keys_of_the_file_are_named() {
 
 #[test]
 fn a_script_goes_on_after_a_failed_line_unless_the_file_says_otherwise() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let tasks = "[task.a]\ncommand = '''\necho one\nfalse\necho two\n'''";
-    assert_eq!(printed(&bench, tasks, &[]), "one\ntwo\n");
-    let stopped = run(&bench, &format!("stop_on_error = true\n{tasks}"), &[]);
+    assert_eq!(printed(&dir, tasks, &[]), "one\ntwo\n");
+    let stopped = run(&dir, &format!("stop_on_error = true\n{tasks}"), &[]);
     assert_eq!((stopped.status.code(), stdout(&stopped).as_str()), (Some(1), "one\n"));
 }
 
@@ -223,7 +220,7 @@ fn in_json_an_object_without_a_name_has_the_keys_of_the_file() {
 
 #[test]
 fn a_value_that_vars_takes_from_the_environment_is_never_shown_or_stored() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let file = r#"
         [vars]
         header = "Bearer ${TOKEN}"
@@ -238,7 +235,7 @@ fn a_value_that_vars_takes_from_the_environment_is_never_shown_or_stored() {
         env = { TOKEN = "other" }
         command = 'echo "$header $TOKEN" > shadowed.out'
     "#;
-    super::write(&bench, "tasks.toml", file);
+    super::write(&dir, "tasks.toml", file);
     let script = r#"
         export TOKEN="it's hush" OWN=hush
         { tripod run tasks.toml -j 1; tripod run tasks.toml --dry-run; tripod report -o page.html; } > said 2>&1
@@ -246,7 +243,7 @@ fn a_value_that_vars_takes_from_the_environment_is_never_shown_or_stored() {
         tripod run --dry-run script | sed 's/^script: //' | sh; cat script.out
         TOKEN=new tripod run tasks.toml -q -j 1 --resume 2> /dev/null; cat list.out shadowed.out"#;
     assert_eq!(
-        crate::harness::stdout(&crate::seal::shell(&bench, script)),
+        crate::harness::stdout(&crate::seal::shell(&dir, script)),
         "Bearer it's hush! own hush\n-HBearer it's hush\nBearer it's hush other\n\
          -HBearer it's hush\nBearer new! own hush\nBearer new other\n"
     );
@@ -254,14 +251,14 @@ fn a_value_that_vars_takes_from_the_environment_is_never_shown_or_stored() {
 
 #[test]
 fn a_renewed_token_in_vars_can_be_ignored_by_resume() {
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     write(
-        &bench,
+        &dir,
         "t.toml",
         "vars.header = 'Bearer ${TOKEN}'\ntask.get.command = 'echo $header >> ran'",
     );
     let script = "TOKEN=a tripod run t.toml; TOKEN=b tripod run t.toml --resume
                   TOKEN=c tripod run t.toml --resume --ignore-env TOKEN";
-    crate::seal::shell(&bench, script);
-    assert_eq!(read(&bench, "ran"), "Bearer a\nBearer b\n");
+    crate::seal::shell(&dir, script);
+    assert_eq!(read(&dir, "ran"), "Bearer a\nBearer b\n");
 }

@@ -11,10 +11,10 @@ const PASSWORD: &str = "hunter2-hunter2";
 
 #[test]
 fn only_admin_and_the_socket_see_values_of_variables() {
-    let bench = TestDir::new();
-    let mut serve = bench.tripod("serve");
+    let dir = TestDir::new();
+    let mut serve = dir.tripod("serve");
     serve.args(["tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]);
-    let server = Server::of(serve.env("TRIPOD_LOG", "debug"), &bench);
+    let server = Server::of(serve.env("TRIPOD_LOG", "debug"), &dir);
     let command = json!({ "argv": ["no-such-program"], "environment": { "PASSWORD": PASSWORD } });
     let id = add(&server, &json!({ "command": command }));
     let shown = format!("/v1/tasks/{id}");
@@ -25,7 +25,7 @@ fn only_admin_and_the_socket_see_values_of_variables() {
     assert_eq!(values(server.get(&shown)), names, "without any token");
 
     for role in ["read", "submit", "work", "admin"] {
-        let token = new_token(&bench, role, role);
+        let token = new_token(&dir, role, role);
         until_status(&server, &token, 200);
         let expected = if role == "admin" { &command["environment"] } else { &names };
         for path in [&shown, &waited] {
@@ -44,9 +44,9 @@ fn state(server: &Server, id: u64) -> Value {
 
 #[test]
 fn a_token_that_cannot_add_commands_cannot_change_them() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
-    let submit = new_token(&bench, "submit", "submit");
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
+    let submit = new_token(&dir, "submit", "submit");
     until_status(&server, &submit, 200);
     let dead = add(&server, &json!({ "command": { "argv": ["false"] } }));
     let planned = json!({ "command": { "argv": ["false"] }, "run_at": "2100-01-01T00:00:00Z" });
@@ -76,8 +76,8 @@ fn a_token_that_cannot_add_commands_cannot_change_them() {
 
 #[test]
 fn without_a_token_commands_and_their_schedules_cannot_be_changed() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let nightly = json!({ "cron": "0 3 * * *", "task": { "command": { "argv": ["true"] } } });
     let made = server.send_at_socket("PUT", "/v1/schedules/nightly", &nightly);
     assert_eq!(made.status, 200, "{made:?}");

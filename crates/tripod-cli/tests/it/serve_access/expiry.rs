@@ -61,11 +61,11 @@ impl Open {
 
 #[test]
 fn open_requests_end_with_their_token() {
-    let bench = TestDir::new();
-    bench.fifo();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    dir.fifo();
+    let server = Server::start(&dir, &[]);
     let command = add(&server, &json!({ "command": { "script": "echo begun; cat fifo" } }));
-    let gone = new_token(&bench, "gone", "submit,work");
+    let gone = new_token(&dir, "gone", "submit,work");
     until_status(&server, &gone, 200);
 
     let begin = |path: &str, sign: &str| Open::begin(&server, &format!("GET {path}"), &gone, sign);
@@ -81,7 +81,7 @@ fn open_requests_end_with_their_token() {
     let mut upload = Open::upload(&server, "/v1/tasks", &gone, 1_000);
     upload.write("{\"payload\": \"");
 
-    assert_eq!(token(&bench, &["rm", "tasks", "gone"]).status.code(), Some(0));
+    assert_eq!(token(&dir, &["rm", "tasks", "gone"]).status.code(), Some(0));
     for (open, name) in [(waiting, "wait"), (lease, "lease"), (upload, "upload")] {
         let answer = open.end();
         assert!(answer.starts_with("HTTP/1.1 401 "), "{name}: {answer}");
@@ -97,10 +97,10 @@ fn open_requests_end_with_their_token() {
 
 #[test]
 fn a_token_that_loses_a_role_keeps_its_other_requests() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let [worker, boss] = [("worker", "work"), ("boss", "admin")];
-    let [worker, boss] = [worker, boss].map(|(name, role)| new_token(&bench, name, role));
+    let [worker, boss] = [worker, boss].map(|(name, role)| new_token(&dir, name, role));
     until_status(&server, &boss, 200);
     let mut events = Open::begin(&server, "GET /v1/events", &worker, "every change from now on");
     let body = json!({ "wait_ms": 60_000 }).to_string();
@@ -111,7 +111,7 @@ fn a_token_that_loses_a_role_keeps_its_other_requests() {
     let closing = format!("{boss}Connection: close\r\n");
     let mut upload = Open::upload(&server, "/v1/tasks", &closing, command.len());
 
-    let path = bench.path().join("tasks/tokens.json");
+    let path = dir.path().join("tasks/tokens.json");
     let tokens = fs::read_to_string(&path).unwrap();
     fs::write(&path, tokens.replace("\"work\"", "\"read\"").replace("\"admin\"", "\"submit\""))
         .unwrap();
@@ -127,9 +127,9 @@ fn a_token_that_loses_a_role_keeps_its_other_requests() {
 
 #[test]
 fn the_first_token_ends_requests_without_one() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let events = Open::begin(&server, "GET /v1/events", "", "every change from now on");
-    new_token(&bench, "ci", "read");
+    new_token(&dir, "ci", "read");
     events.end();
 }

@@ -30,10 +30,10 @@ const VERBS: [&str; 4] = ["heartbeat", "release", "fail", "complete"];
 
 #[test]
 fn only_the_token_that_leased_a_task_can_end_it() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     let [one, other, boss] = [("one", "work"), ("other", "work"), ("boss", "admin")]
-        .map(|(name, role)| new_token(&bench, name, role));
+        .map(|(name, role)| new_token(&dir, name, role));
     until_status(&server, &boss, 200);
     let id = add(&server, &json!({}));
     let claim = lease(&server, &one);
@@ -49,10 +49,10 @@ fn only_the_token_that_leased_a_task_can_end_it() {
     server.kill();
 
     // A token can be replaced by one with the same name while its worker has a task.
-    let server = Server::start(&bench, &[]);
+    let server = Server::start(&dir, &[]);
     check_lost(&answer(&server, &other, "complete", &claim));
-    assert_eq!(token(&bench, &["rm", "tasks", "one"]).status.code(), Some(0));
-    let renewed = new_token(&bench, "one", "work");
+    assert_eq!(token(&dir, &["rm", "tasks", "one"]).status.code(), Some(0));
+    let renewed = new_token(&dir, "one", "work");
     until_status(&server, &renewed, 200);
     until_status(&server, &one, 401);
     let mut done = claim.clone();
@@ -67,21 +67,21 @@ fn only_the_token_that_leased_a_task_can_end_it() {
 
 #[test]
 fn a_task_that_was_leased_without_a_token_can_be_ended_with_one() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
     add(&server, &json!({}));
     let claim = lease(&server, "");
-    let worker = new_token(&bench, "worker", "work");
+    let worker = new_token(&dir, "worker", "work");
     until_status(&server, &worker, 200);
     assert_eq!(answer(&server, &worker, "complete", &claim).status, 200);
 }
 
 #[test]
 fn workers_cannot_end_commands_of_the_server() {
-    let bench = TestDir::new();
-    let fifo = bench.fifo();
-    let server = Server::start(&bench, &[]);
-    let worker = new_token(&bench, "worker", "work");
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
+    let server = Server::start(&dir, &[]);
+    let worker = new_token(&dir, "worker", "work");
     until_status(&server, &worker, 200);
     let id = add(&server, &json!({ "command": { "argv": ["cat", "fifo"] } }));
     // The command is running, because it has opened the pipe.
@@ -101,9 +101,9 @@ fn workers_cannot_end_commands_of_the_server() {
 
 #[test]
 fn a_worker_adds_children_only_to_its_own_task_and_queue() {
-    let bench = TestDir::new();
-    let server = Server::start(&bench, &[]);
-    let [one, other] = ["one", "other"].map(|name| new_token(&bench, name, "work"));
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
+    let [one, other] = ["one", "other"].map(|name| new_token(&dir, name, "work"));
     until_status(&server, &other, 200);
     add(&server, &json!({}));
     let mut claim = lease(&server, &one);

@@ -178,8 +178,8 @@ fn rows() -> Vec<Vec<String>> {
 }
 
 /// Starts a server with an ended command as task 1.
-fn start(bench: &TestDir) -> Server {
-    let server = Server::start(bench, &[]);
+fn start(dir: &TestDir) -> Server {
+    let server = Server::start(dir, &[]);
     let environment = json!({ "PASSWORD": "hunter2" });
     let command = json!({ "argv": ["false"], "environment": environment });
     assert_eq!(add(&server, &json!({ "command": command })), COMMAND);
@@ -190,9 +190,9 @@ fn start(bench: &TestDir) -> Server {
 #[test]
 fn the_table_in_the_guide_is_correct() {
     let open_bench = TestDir::new();
-    let bench = TestDir::new();
+    let dir = TestDir::new();
     let open = start(&open_bench);
-    let server = start(&bench);
+    let server = start(&dir);
     let [holder, read, submit, work, admin] = [
         ("holder", "work"),
         ("read", "read"),
@@ -200,7 +200,7 @@ fn the_table_in_the_guide_is_correct() {
         ("work", "work"),
         ("admin", "admin"),
     ]
-    .map(|(name, role)| new_token(&bench, name, role));
+    .map(|(name, role)| new_token(&dir, name, role));
     until_status(&server, &admin, 200);
     let with = |server, headers: &str| Client::Address(server, headers.to_owned());
     // Without tokens, only leases through the socket have an owner.

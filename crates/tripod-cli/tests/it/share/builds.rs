@@ -14,8 +14,8 @@ use crate::harness::{hog, lacks_linux, send, stderr};
 pub(super) fn project(recipe: &str) -> Machine {
     let machine = Machine::new();
     let makefile = format!("SHELL = bash\nall test: 1.out 2.out 3.out\n%.out:\n\t@{recipe}\n");
-    fs::write(machine.bench.path().join("Makefile"), makefile).unwrap();
-    std::os::unix::fs::symlink(hog(), machine.bench.path().join("hog")).unwrap();
+    fs::write(machine.dir.path().join("Makefile"), makefile).unwrap();
+    std::os::unix::fs::symlink(hog(), machine.dir.path().join("hog")).unwrap();
     machine
 }
 
@@ -26,7 +26,7 @@ pub(super) fn paused_job(machine: &Machine) -> u64 {
 }
 
 pub(super) fn has_target(machine: &Machine) -> bool {
-    machine.bench.path().join("1.out").exists()
+    machine.dir.path().join("1.out").exists()
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn the_recipe_of_a_killed_job_cleans_up_even_after_a_pause() {
         let machine = project(recipe);
         let Some(mut caller) = kill_of_job(&machine, "make 2> /dev/null") else { return };
         assert_eq!(caller.end().signal(), Some(libc::SIGKILL));
-        assert!(!has_target(&machine) && !machine.bench.path().join("lock").exists(), "{recipe}");
+        assert!(!has_target(&machine) && !machine.dir.path().join("lock").exists(), "{recipe}");
     }
 }
 
@@ -245,7 +245,7 @@ fn a_rerun_keeps_to_its_longest_wait_without_a_ledger() {
     machine.until(|list| list[0]["used_bytes"].as_u64() > Some(90 * MIB));
     older.type_in("grow");
     willing.skip_to(r#""event":"rerun""#);
-    let ledger = machine.bench.ledger();
+    let ledger = machine.dir.ledger();
     // The members create the directory again as long as they can.
     wait_until(|| fs::remove_dir_all(&ledger).and_then(|()| fs::write(&ledger, "")).is_ok());
     assert_eq!(willing.end().code(), Some(75));

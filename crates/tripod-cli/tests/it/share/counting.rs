@@ -8,11 +8,11 @@ use crate::harness::{hog, records, send, stderr};
 /// The peaks in MiB that `share` and `map` report for a Python program.
 fn peaks_mib(program: &str) -> [u64; 2] {
     let machine = Machine::new();
-    std::fs::write(machine.bench.path().join("program.py"), program).unwrap();
+    std::fs::write(machine.dir.path().join("program.py"), program).unwrap();
     let shared = machine.run("--json", "exec python3 program.py");
     let ended: serde_json::Value =
         serde_json::from_str(stderr(&shared).lines().last().unwrap()).unwrap();
-    let mapped = machine.bench.run(&["--json", "python3", ":::", "program.py"], b"");
+    let mapped = machine.dir.run(&["--json", "python3", ":::", "program.py"], b"");
     assert!(shared.status.success() && mapped.status.success(), "{shared:?} {mapped:?}");
     [&ended, &records(&mapped)[0]].map(|record| record["memory_peak_bytes"].as_u64().unwrap() / MIB)
 }
@@ -43,14 +43,14 @@ if (daemon := os.fork()) == 0:
     os.setsid(), os.close(1), os.close(2), os.execlp('sleep', 'sleep', '60')
 print(daemon)
 ";
-    std::fs::write(machine.bench.path().join("program.py"), [UNTIL_MEASURED, program].concat())
+    std::fs::write(machine.dir.path().join("program.py"), [UNTIL_MEASURED, program].concat())
         .unwrap();
     let script = "pid=$($TRIPOD $0 python3 program.py); cat /proc/$pid/oom_score_adj; kill $pid";
     for verb in ["share --", "xargs"] {
         let mut command = std::process::Command::new("sh");
         let shared = machine.command("", "");
         command.envs(shared.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        command.args(["-c", script, verb]).current_dir(machine.bench.path());
+        command.args(["-c", script, verb]).current_dir(machine.dir.path());
         let output = command.stdin(std::process::Stdio::null()).output().unwrap();
         assert_eq!(
             output.stdout,
@@ -108,8 +108,7 @@ def work():
 threading.Thread(target=work).start()
 ctypes.CDLL(None).pthread_exit(0)";
     let machine = Machine::new();
-    std::fs::write(machine.bench.path().join("program.py"), ["import os", program].concat())
-        .unwrap();
+    std::fs::write(machine.dir.path().join("program.py"), ["import os", program].concat()).unwrap();
     let mut caller = machine.start("", "exec python3 program.py");
     caller.expect("started");
     machine.until(|list| list[0]["used_bytes"].as_u64().unwrap() > 60 * MIB);

@@ -43,8 +43,8 @@ sys.stdin.read()
 
 fn machine_with_daemon() -> Machine {
     let machine = Machine::new();
-    std::fs::write(machine.bench.path().join("daemon.py"), DAEMON).unwrap();
-    std::fs::write(machine.bench.path().join("client.py"), CLIENT).unwrap();
+    std::fs::write(machine.dir.path().join("daemon.py"), DAEMON).unwrap();
+    std::fs::write(machine.dir.path().join("client.py"), CLIENT).unwrap();
     machine
 }
 

@@ -102,7 +102,7 @@ fn ended_commands_are_listed_with_their_waits() {
     first.end();
     machine.run("--mem 10M", "kill $$");
     let list = |options: &[&str]| {
-        machine.bench.tripod("share").args(["ls", "--ended"]).args(options).output().unwrap()
+        machine.dir.tripod("share").args(["ls", "--ended"]).args(options).output().unwrap()
     };
     let ended = records(&list(&["--json"]));
     let names: Vec<&str> = ended[0].as_object().unwrap().keys().map(String::as_str).collect();

@@ -75,11 +75,11 @@ fn a_stopped_caller_keeps_its_place_and_holds_up_nobody() {
 fn a_ledger_that_is_removed_or_damaged_is_made_anew() {
     let machine = Machine::new();
     let mut first = machine.hold("--mem 300M");
-    fs::rename(machine.bench.ledger(), machine.bench.home().join("old")).unwrap();
-    fs::remove_dir_all(machine.bench.home().join("old")).unwrap();
+    fs::rename(machine.dir.ledger(), machine.dir.home().join("old")).unwrap();
+    fs::remove_dir_all(machine.dir.home().join("old")).unwrap();
     machine.until(|list| list.len() == 2 && list[1]["command"].is_string());
     for damage in [&[][..], &[0xff; 1000]] {
-        fs::write(machine.bench.ledger().join("ledger-1"), damage).unwrap();
+        fs::write(machine.dir.ledger().join("ledger-1"), damage).unwrap();
         machine.until(|list| list.len() == 2);
     }
     let mut second = machine.queue("--mem 300M", "memory");
@@ -90,15 +90,15 @@ fn a_ledger_that_is_removed_or_damaged_is_made_anew() {
 #[test]
 fn without_a_ledger_commands_run_unless_they_need_a_resource() {
     let machine = Machine::new();
-    fs::write(machine.bench.ledger(), "no directory").unwrap();
+    fs::write(machine.dir.ledger(), "no directory").unwrap();
     let output = machine.run("", "echo ran");
     assert!(
         stdout(&output) == "ran\n" && stderr(&output).contains("cannot use the ledger"),
         "{output:?}"
     );
     assert_eq!(machine.run("--use gpu", "true").status.code(), Some(125));
-    assert_eq!(stdout(&finish(machine.bench.map(&["echo", ":::", "ran"]))), "ran\n");
-    let output = finish(machine.bench.map(&["--use", "gpu", "echo", ":::", "ran"]));
+    assert_eq!(stdout(&finish(machine.dir.map(&["echo", ":::", "ran"]))), "ran\n");
+    let output = finish(machine.dir.map(&["--use", "gpu", "echo", ":::", "ran"]));
     assert!(
         stdout(&output).is_empty() && stderr(&output).contains("cannot use the ledger"),
         "{output:?}"

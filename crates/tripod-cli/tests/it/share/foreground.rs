@@ -80,11 +80,11 @@ fn locks_on_inherited_files_last_as_long_as_they_do_alone() {
 fn a_command_that_cannot_start_has_the_exit_code_of_a_shell() {
     let machine = Machine::new();
     for (program, code) in [("no-such-program", 127), ("/", 126)] {
-        let output = machine.bench.tripod("share").arg(program).output().unwrap();
+        let output = machine.dir.tripod("share").arg(program).output().unwrap();
         assert_eq!(output.status.code(), Some(code));
         assert!(stderr(&output).starts_with(&format!("tripod: cannot start {program}: ")));
     }
-    assert_eq!(machine.bench.tripod("share").output().unwrap().status.code(), Some(2));
+    assert_eq!(machine.dir.tripod("share").output().unwrap().status.code(), Some(2));
     machine.assert_nothing_is_left();
 }
 
@@ -158,7 +158,7 @@ fn a_daemon_outlives_the_command_and_is_no_part_of_it_any_more() {
 fn shell(machine: &Machine, terminal: &Terminal) -> std::process::Child {
     let like = machine.command("", "");
     let mut bash = Command::new("bash");
-    bash.args(["--norc", "--noediting", "-i"]).current_dir(machine.bench.path());
+    bash.args(["--norc", "--noediting", "-i"]).current_dir(machine.dir.path());
     bash.envs(like.get_envs().filter_map(|(name, value)| Some((name, value?))))
         .env_remove("TRIPOD_SHARED");
     let child = terminal.run(

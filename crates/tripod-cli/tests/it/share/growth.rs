@@ -81,7 +81,7 @@ fn a_rerun_reads_its_file_again_and_spares_a_command_that_has_read_a_pipe() {
     let start = |input: &str| {
         let script =
             format!("seq 3 > lines; {input} \"$0\" --json --mem 110M --rerun -- sh -c \"$1\"");
-        let mut shell = machine.bench.program("bash");
+        let mut shell = machine.dir.program("bash");
         shell.args(["-c", &script, env!("CARGO_BIN_EXE_tripod-share"), &reader]);
         let mut caller = super::Caller::start(shell);
         assert_eq!(caller.line(), "1");

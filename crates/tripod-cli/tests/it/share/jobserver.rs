@@ -20,7 +20,7 @@ struct Builds {
 impl Builds {
     fn new() -> Self {
         let machine = Machine::new();
-        let folder = machine.bench.path();
+        let folder = machine.dir.path();
         let targets = "a b c d e f g h";
         fs::write(folder.join("Makefile"), format!("all: {targets}\n{targets}:\n\t@{JOB}\n"))
             .unwrap();
@@ -30,7 +30,7 @@ impl Builds {
     }
 
     fn start(&self, line: &str) -> Caller {
-        let mut command = self.machine.bench.tripod("share");
+        let mut command = self.machine.dir.tripod("share");
         command
             .args(["--mem", "10M"])
             .args(line.split(' '))
@@ -42,14 +42,14 @@ impl Builds {
     /// Waits until so many jobs have started, and checks that the ledger allows no more.
     #[track_caller]
     fn assert_jobs(&self, count: u64) {
-        let started = self.machine.bench.path().join("started");
+        let started = self.machine.dir.path().join("started");
         wait_until(|| started.metadata().unwrap().len() >= count);
         self.machine.until(|list| list[0]["jobs"]["taken"] == count);
         assert_eq!(started.metadata().unwrap().len(), count);
     }
 
     fn finish(self, callers: &mut [Caller]) {
-        fs::remove_file(self.machine.bench.path().join("gate")).unwrap();
+        fs::remove_file(self.machine.dir.path().join("gate")).unwrap();
         for caller in callers {
             assert!(caller.end().success());
             assert_eq!(caller.message(), "", "no warning");
@@ -110,7 +110,7 @@ fn make_runs_in_parallel_only_if_somebody_has_asked_for_it() {
     }
     let machine = Machine::new();
     fs::write(
-        machine.bench.path().join("Makefile"),
+        machine.dir.path().join("Makefile"),
         "all: a b c d\na b c d:\n\t@mkdir alone && rmdir alone && echo $(filter -j%,$(MAKEFLAGS))",
     )
     .unwrap();
@@ -152,7 +152,7 @@ fn a_build_gets_the_processors_of_a_killed_one() {
     builds.assert_jobs(4);
     drop(killed);
     builds.machine.until(|list| list.len() == 1);
-    fs::write(builds.machine.bench.path().join("started"), "").unwrap();
+    fs::write(builds.machine.dir.path().join("started"), "").unwrap();
     let mut callers = [builds.start("make -j 8")];
     builds.assert_jobs(4);
     builds.finish(&mut callers);
@@ -178,7 +178,7 @@ fn cargo_compiles_as_many_crates_at_once_as_it_gets_tokens() {
     if crate::harness::is_portable() {
         builds.machine.set(super::SETTINGS.replace("400M", "4G").as_bytes());
     }
-    let folder = builds.machine.bench.path();
+    let folder = builds.machine.dir.path();
     fs::write(
         folder.join("Cargo.toml"),
         "[package]\nname = \"many\"\nedition = \"2024\"\n[workspace]",
@@ -210,7 +210,7 @@ fn the_programs_below_a_command_see_the_flags_that_they_see_alone() {
         return;
     }
     let machine = Machine::new();
-    let write = |name, text| fs::write(machine.bench.path().join(name), text).unwrap();
+    let write = |name, text| fs::write(machine.dir.path().join(name), text).unwrap();
     write(
         "Makefile",
         "all:\n\t@echo '$(MAKEFLAGS)' | sed 's/fifo:[^ ]*/fifo/; s/=[0-9]*,[0-9]*/=pipe/'",
@@ -241,7 +241,7 @@ fn jobs_that_sleep_do_not_keep_others_from_starting() {
         let machine = Machine::new();
         // The first job works, and the second sleeps, until the third has run.
         let rules = "all: a b c\na:\n\t@until test -e done; do :; done\nb:\n\t@cat pipe\nc:\n\t@echo met > pipe; touch done";
-        fs::write(machine.bench.path().join("Makefile"), rules).unwrap();
+        fs::write(machine.dir.path().join("Makefile"), rules).unwrap();
         assert_eq!(machine.shell("mkfifo pipe; TRIPOD_SHARE_JOBS=2 share -- make -j3"), "met\n");
     }
 }
@@ -325,7 +325,7 @@ fn a_build_script_can_hand_the_jobserver_of_cargo_to_make() {
         return;
     }
     let machine = Machine::new();
-    let write = |name, text| fs::write(machine.bench.path().join(name), text).unwrap();
+    let write = |name, text| fs::write(machine.dir.path().join(name), text).unwrap();
     write(
         "Cargo.toml",
         "[package]\nname = \"one\"\nedition = \"2024\"\n[lib]\npath = \"lib.rs\"\n[workspace]",

@@ -91,7 +91,7 @@ fn commands_that_are_known_to_work_for_long_take_turns_on_the_processors() {
     let machine = Machine::new();
     machine.set(b"[share]\nmem = '400M'\njobs = 1\n");
     machine.hold("--mem 1M").end();
-    let folder = std::fs::read_dir(machine.bench.home().join("tripod/learned-share")).unwrap();
+    let folder = std::fs::read_dir(machine.dir.home().join("tripod/learned-share")).unwrap();
     let file = folder
         .flatten()
         .map(|file| file.path())
@@ -128,7 +128,7 @@ fn commands_that_are_known_to_work_for_long_take_turns_on_the_processors() {
 fn a_command_leaves_the_processors_to_the_desktop_unless_its_priority_is_high() {
     let machine = Machine::new();
     let niceness = |command| stdout(&finish(command)).trim().parse::<i32>().unwrap();
-    let alone = niceness(machine.bench.program("nice"));
+    let alone = niceness(machine.dir.program("nice"));
     let shared = ["", "--priority high"].map(|options| niceness(machine.command(options, "nice")));
     assert_eq!(shared, [alone.max(5), alone]);
 }

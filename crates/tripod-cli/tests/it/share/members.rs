@@ -13,7 +13,7 @@ fn map_waits_for_others_whatever_its_own_budget_and_not_on_the_time_of_its_comma
         let mut first = machine.hold("--mem 300M");
         let arguments =
             [own, &["--task-mem", "200M", "--timeout", "3s", "echo", ":::", "1"]].concat();
-        let mut map = Caller::start(machine.bench.map(&arguments));
+        let mut map = Caller::start(machine.dir.map(&arguments));
         let said = map.message();
         assert!(
             said.starts_with("tripod: a command waits for 200 MiB (100 MiB free), behind `sh"),
@@ -28,7 +28,7 @@ fn map_waits_for_others_whatever_its_own_budget_and_not_on_the_time_of_its_comma
         assert_eq!(map.line(), "1");
         assert!(map.end().success());
         if !own.is_empty() {
-            let why = records(&machine.bench.tripod("why").args(["--json", "1"]).output().unwrap());
+            let why = records(&machine.dir.tripod("why").args(["--json", "1"]).output().unwrap());
             assert!(why[0]["waited"]["others_ms"].as_u64().unwrap() >= 3000, "{why:?}");
         }
         machine.assert_nothing_is_left();
@@ -38,9 +38,9 @@ fn map_waits_for_others_whatever_its_own_budget_and_not_on_the_time_of_its_comma
 #[test]
 fn others_wait_for_the_commands_of_map_and_a_waiting_map_can_be_interrupted() {
     let machine = Machine::new();
-    let mut map = Caller::start(machine.bench.map(&["--task-mem", "300M", "sleep", ":::", "1000"]));
+    let mut map = Caller::start(machine.dir.map(&["--task-mem", "300M", "sleep", ":::", "1000"]));
     machine.until(|list| list[0]["reserved_bytes"] == 300 * MIB);
-    let mut other = Caller::start(machine.bench.map(&["--task-mem", "300M", "echo", ":::", "ran"]));
+    let mut other = Caller::start(machine.dir.map(&["--task-mem", "300M", "echo", ":::", "ran"]));
     assert!(other.message().contains("behind `tripod map --task-mem 300M sleep"));
     send("-INT", other.pid());
     assert_eq!((other.end().code(), other.line().as_str()), (Some(130), ""));
@@ -55,7 +55,7 @@ fn a_command_of_map_is_paused_for_an_older_one() {
     let machine = Machine::new();
     let mut older = machine.hold("--mem 250M");
     let command = format!("{} {{}} 1", hog().display());
-    let mut map = Caller::start(machine.bench.map(&["--task-mem", "20M", &command, ":::", "200"]));
+    let mut map = Caller::start(machine.dir.map(&["--task-mem", "20M", &command, ":::", "200"]));
     assert!(map.message().starts_with("tripod: a command is paused at "));
     older.end();
     assert_eq!(map.line(), "200");
@@ -67,7 +67,7 @@ fn a_command_of_map_makes_way_and_runs_again() {
     let mut older = machine.start("--mem 10M", &format!("read line; {}", super::growth::grow(300)));
     older.expect("started");
     let command = format!("test -e again || {{ : > again; {} {{}} 1000; }}", hog().display());
-    let mut map = Caller::start(machine.bench.map(&[
+    let mut map = Caller::start(machine.dir.map(&[
         "--json",
         "-j",
         "1",
@@ -92,19 +92,16 @@ fn commands_of_map_and_run_get_units_that_nobody_else_has() {
     let alone =
         "mkdir $CUDA_VISIBLE_DEVICES && echo $CUDA_VISIBLE_DEVICES && rmdir $CUDA_VISIBLE_DEVICES";
     let output = machine
-        .bench
+        .dir
         .run(&["-j", "4", "--use", "gpu=1", &format!("{alone} && : {{}}")], b"1\n2\n3\n4\n5\n");
     assert_eq!(stdout(&output), "b\n".repeat(5), "{}", stderr(&output));
     let tasks = [
         json!({ "name": "train", "command": alone, "use": { "gpu": 1 } }),
         json!({ "name": "other", "command": "echo $TRIPOD_USING_LICENCE" }),
     ];
-    std::fs::write(
-        machine.bench.path().join("tasks.jsonl"),
-        format!("{}\n{}\n", tasks[0], tasks[1]),
-    )
-    .unwrap();
-    let mut run = machine.bench.tripod("run");
+    std::fs::write(machine.dir.path().join("tasks.jsonl"), format!("{}\n{}\n", tasks[0], tasks[1]))
+        .unwrap();
+    let mut run = machine.dir.tripod("run");
     run.args(["--json", "-k", "--use", "licence=3", "tasks.jsonl"]);
     let output = finish(run);
     let printed: Vec<_> =
@@ -118,8 +115,8 @@ fn a_task_does_not_wait_for_the_memory_of_its_service() {
     let _editor = machine.hold("--mem 10M");
     let tasks = "[task.db]\ncommand = 'exec sleep 1000'\nservice = true\nmemory = '200M'\n\
         [task.test]\ncommand = 'echo tested'\nafter = 'db'\nmemory = '300M'\n";
-    std::fs::write(machine.bench.path().join("tasks.toml"), tasks).unwrap();
-    let mut run = machine.bench.tripod("run");
+    std::fs::write(machine.dir.path().join("tasks.toml"), tasks).unwrap();
+    let mut run = machine.dir.tripod("run");
     run.args(["--mem", "1G", "tasks.toml"]);
     assert_eq!(stdout(&finish(run)), "tested\n");
 }
@@ -128,9 +125,9 @@ fn a_task_does_not_wait_for_the_memory_of_its_service() {
 fn the_commands_of_a_server_wait_for_others() {
     let machine = Machine::new();
     let mut first = machine.hold("--mem 300M");
-    let _server = Server::start(&machine.bench, &[]);
+    let _server = Server::start(&machine.dir, &[]);
     let client = |verb: &str, arguments: &[&str]| {
-        let mut command = machine.bench.tripod(verb);
+        let mut command = machine.dir.tripod(verb);
         command.args(["--server", "unix:socket"]).args(arguments);
         finish(command)
     };

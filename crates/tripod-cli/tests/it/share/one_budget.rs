@@ -12,7 +12,7 @@ fn with_mounts(machine: &Machine, mounts: &str, command: &Command) -> Command {
     let mut unshare = Command::new("unshare");
     let script = format!(r#"exec 7< "$0" && {mounts} && exec /proc/self/fd/7 "$@""#);
     unshare.args(["--map-root-user", "--mount", "sh", "-c", &script]);
-    unshare.arg(command.get_program()).args(command.get_args()).current_dir(machine.bench.path());
+    unshare.arg(command.get_program()).args(command.get_args()).current_dir(machine.dir.path());
     for (name, value) in command.get_envs() {
         match value {
             Some(value) => unshare.env(name, value),
@@ -24,7 +24,7 @@ fn with_mounts(machine: &Machine, mounts: &str, command: &Command) -> Command {
 
 /// A script that shows the caller a control group with this limit, in place of its own.
 fn container(machine: &Machine, name: &str, limit_mib: u64) -> String {
-    let folder = machine.bench.path().join(name);
+    let folder = machine.dir.path().join(name);
     fs::create_dir(&folder).unwrap();
     let limit = (limit_mib * MIB).to_string();
     for (file, text) in [
@@ -67,7 +67,7 @@ fn callers_with_a_private_tmp_meet() {
         return;
     }
     let machine = Machine::new();
-    let shm = machine.bench.path().join("shm");
+    let shm = machine.dir.path().join("shm");
     fs::create_dir(&shm).unwrap();
     let start = || {
         let mut command = machine.command("--json --no-learn --mem 300M", HOLD);

@@ -26,7 +26,7 @@ fn a_command_waits_for_room_and_a_small_one_does_not() {
         rows,
         [json!([first.pid(), "running", null]), waits(urgent.pid()), waits(second.pid())]
     );
-    let table = stdout(&machine.bench.tripod("share").arg("ls").output().unwrap());
+    let table = stdout(&machine.dir.tripod("share").arg("ls").output().unwrap());
     assert_eq!(table.matches("waits for memory").count(), 2, "{table}");
     assert!(
         table.contains("sh -c echo up") && table.contains("300 MiB of 400 MiB reserved"),
@@ -95,10 +95,10 @@ fn memory_and_time_are_learned_by_command_and_directory() {
         assert!(caller.end().success());
         reserved_bytes / MIB
     };
-    assert_eq!(reserved_mib(machine.bench.path()), 0, "it is unknown");
-    let learned_mib = reserved_mib(machine.bench.path());
+    assert_eq!(reserved_mib(machine.dir.path()), 0, "it is unknown");
+    let learned_mib = reserved_mib(machine.dir.path());
     assert!((60..75).contains(&learned_mib), "{learned_mib}");
-    assert_eq!(reserved_mib(machine.bench.home()), 0);
+    assert_eq!(reserved_mib(machine.dir.home()), 0);
 }
 
 #[test]
@@ -106,11 +106,11 @@ fn a_waiting_caller_is_told_how_long_by_what_was_learned() {
     use tripod::scheduler::adaptive::{Learner, TaskProfile};
     let machine = Machine::new();
     // As commit bb1ed0f has stored it, in one of these files.
-    let folder = machine.bench.home().join("tripod/learned-share");
+    let folder = machine.dir.home().join("tripod/learned-share");
     std::fs::create_dir(&folder).unwrap();
     let kind = format!(
         "{}\0sh\0-c\0{}",
-        machine.bench.path().canonicalize().unwrap().display(),
+        machine.dir.path().canonicalize().unwrap().display(),
         super::HOLD
     );
     let learner = Learner::new();
@@ -176,7 +176,7 @@ fn a_command_within_another_does_not_wait_for_it() {
         $TRIPOD map -q --task-mem 300M --use gpu 'echo {} $CUDA_VISIBLE_DEVICES' ::: map";
     let output = machine.run("--mem 300M --use gpu=2", script);
     assert_eq!(stdout(&output), "a,b 0\nmap a\n", "{}", stderr(&output));
-    let mut map = machine.bench.map(&[
+    let mut map = machine.dir.map(&[
         "-q",
         "--task-mem",
         "300M",
@@ -211,7 +211,7 @@ fn settings_are_read_as_editors_save_them_and_mistakes_are_named() {
     {
         machine.set(&bytes);
         assert_eq!(machine.list()[0]["budget_bytes"], 400 * MIB);
-        let output = machine.bench.run(&["echo", ":::", "1"], b"");
+        let output = machine.dir.run(&["echo", ":::", "1"], b"");
         assert_eq!((stdout(&output).as_str(), stderr(&output).as_str()), ("1\n", ""));
     }
     for (text, problem) in [

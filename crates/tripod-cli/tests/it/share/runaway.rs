@@ -11,7 +11,7 @@ use crate::harness::{can_mount, hog, lacks_linux, stderr};
 impl Machine {
     /// Sets what the callers of [`start_with_meminfo`](Self::start_with_meminfo) find available.
     pub(super) fn set_available(&self, mib: u64) {
-        let path = self.bench.path().join("meminfo");
+        let path = self.dir.path().join("meminfo");
         let mut file = File::options().write(true).create(true).truncate(false).open(path).unwrap();
         let text = format!("MemTotal: 9000000 kB\nMemAvailable: {:09} kB\n", mib << 10);
         file.write_all(text.as_bytes()).unwrap();
@@ -23,7 +23,7 @@ impl Machine {
             return None;
         }
         let share = self.command(&format!("--json {options}"), script);
-        let mut command = self.bench.program("unshare");
+        let mut command = self.dir.program("unshare");
         let mount = r#"mount --bind meminfo /proc/meminfo && exec "$0" "$@""#;
         command.args(["--map-root-user", "--mount", "sh", "-c", mount]);
         command

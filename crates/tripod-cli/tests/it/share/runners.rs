@@ -16,7 +16,7 @@ fn with_runner(recipe: &str, name: &str, code: &str) -> Option<Machine> {
     (!lacks_linux() && is_installed("make") && is_installed("python3")).then(|| {
         let machine = project(recipe);
         let script = format!("import os, select, sys\nfrom subprocess import *\n{code}\n");
-        fs::write(machine.bench.path().join(name), script).unwrap();
+        fs::write(machine.dir.path().join(name), script).unwrap();
         machine
     })
 }

@@ -10,9 +10,9 @@ use crate::terminal::Terminal;
 
 /// A line of shell that finds no server but one that its test has started.
 fn line(machine: &Machine, script: &str) -> Command {
-    let mut command = machine.bench.program("sh");
+    let mut command = machine.dir.program("sh");
     command.args(["-c", script]).env("TRIPOD", env!("CARGO_BIN_EXE_tripod"));
-    command.env("XDG_RUNTIME_DIR", machine.bench.path()).env_remove("TRIPOD_URL");
+    command.env("XDG_RUNTIME_DIR", machine.dir.path()).env_remove("TRIPOD_URL");
     command
 }
 

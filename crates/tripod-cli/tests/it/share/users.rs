@@ -14,13 +14,13 @@ fn users_share_the_budget_and_do_not_see_each_others_commands() {
         return;
     }
     let machine = Machine::new();
-    machine.bench.open_to_others();
-    fs::set_permissions(machine.bench.home(), Permissions::from_mode(0o755)).unwrap();
-    fs::create_dir(machine.bench.ledger()).unwrap();
-    fs::set_permissions(machine.bench.ledger(), Permissions::from_mode(0o777)).unwrap();
+    machine.dir.open_to_others();
+    fs::set_permissions(machine.dir.home(), Permissions::from_mode(0o755)).unwrap();
+    fs::create_dir(machine.dir.ledger()).unwrap();
+    fs::set_permissions(machine.dir.ledger(), Permissions::from_mode(0o777)).unwrap();
     // The build directory may be closed to others.
     let program = env!("CARGO_BIN_EXE_tripod");
-    let copy = machine.bench.path().join("tripod");
+    let copy = machine.dir.path().join("tripod");
     if fs::hard_link(program, &copy).is_err() {
         assert!(
             std::process::Command::new("cp").arg(program).arg(&copy).status().unwrap().success()
@@ -31,9 +31,9 @@ fn users_share_the_budget_and_do_not_see_each_others_commands() {
         command
             .env_clear()
             .envs(std::env::vars_os().filter(|(name, _)| name == "TRIPOD_PORTABLE"))
-            .env("TRIPOD_SHARE_DIR", machine.bench.ledger())
+            .env("TRIPOD_SHARE_DIR", machine.dir.ledger())
             .env("TRIPOD_SHARE_MEM", "400M");
-        command.current_dir(machine.bench.path()).arg("share").args(arguments);
+        command.current_dir(machine.dir.path()).arg("share").args(arguments);
         command
     };
     let mut own = machine.start("--mem 300M", "read line # secret");
@@ -47,7 +47,7 @@ fn users_share_the_budget_and_do_not_see_each_others_commands() {
     assert_eq!((&seen[1]["command"], &seen[1]["directory"]), (&Value::Null, &Value::Null));
     assert_eq!((&seen[2]["command"], &seen[2]["user"]), (&"/bin/cat".into(), &OTHER_USER.into()));
     let mut search = as_other_user("grep");
-    search.args(["-rls", "secret"]).arg(machine.bench.ledger());
+    search.args(["-rls", "secret"]).arg(machine.dir.ledger());
     assert_eq!(stdout(&finish(search)), "");
     own.end();
     theirs.type_in("running");

@@ -145,7 +145,7 @@ fn two_reclaimers_and_the_thread_lose_nothing() {
 
 /// A cache with one class, and the slots that are neither in it nor in use.
 struct Shared {
-    cache: crate::sys::heap::Shared<Cache>,
+    cache: crate::sys::heap::FallibleArc<Cache>,
     arena: Mutex<Vec<usize>>,
 }
 
@@ -321,7 +321,7 @@ fn what_was_taken_before_is_forgotten() {
 
 /// A cache with credit, and the free bytes of the ledger.
 struct Account {
-    cache: crate::sys::heap::Shared<Cache>,
+    cache: crate::sys::heap::FallibleArc<Cache>,
     free: Mutex<u64>,
 }
 

@@ -34,7 +34,7 @@ fn damage(store: &Store, place: BlockPosition) {
 #[track_caller]
 fn check(store: &Store, first: &Block) {
     let (stripe, outcome) = store.repair(0);
-    assert_eq!(outcome, Outcome::default(), "somebody left damage");
+    assert_eq!(outcome, RepairOutcome::default(), "somebody left damage");
     assert!(stripe.blocks[0] == *first, "the commit was undone");
     assert!(stripe.blocks[2].iter().zip(first).all(|(sum, byte)| sum == byte), "parity is stale");
 }
@@ -103,7 +103,7 @@ fn two_commits_to_a_stripe_both_count_in_parity() {
         store.commit(&mut slot, &NEW);
         other.join().unwrap();
         let (stripe, outcome) = store.repair(0);
-        assert_eq!(outcome, Outcome::default());
+        assert_eq!(outcome, RepairOutcome::default());
         assert!(stripe.blocks[2].iter().all(|&sum| sum == 1 ^ 2));
     });
 }

@@ -28,8 +28,8 @@ pub(super) fn all_tasks(queue: &DurableQueue) -> Vec<TaskInfo> {
 }
 
 impl Clients {
-    fn hear(&self, event: Event) {
-        self.book.borrow_mut().hear(event).unwrap();
+    fn record_event(&self, event: Event) {
+        self.book.borrow_mut().record_event(event).unwrap();
     }
 
     pub(super) async fn produce(&self, world: &World) {
@@ -40,7 +40,7 @@ impl Clients {
                 NewTask::new("default", "").kind(&*kind).attempts(1_000).backoff(ms(1), ms(50));
             match world.ask(world.any(), async |own| own.queue.enqueue(task).await).await {
                 Ok(added) => {
-                    self.hear(Event::Added { task: added.id.get() });
+                    self.record_event(Event::Added { task: added.id.get() });
                     self.newest.set(self.newest.get().max(Some(added.id)));
                 }
                 Err(QueueError::Unconfirmed | QueueError::Broken(_)) => {}
@@ -75,16 +75,16 @@ impl Clients {
             let asking = world.ask(world.any(), async |own| own.queue.lease(&request).await);
             let Ok(Ok(leases)) = timeout(ms(1_000), asking).await else { continue };
             for Lease { claim, .. } in &leases {
-                self.hear(Event::Leased { task: claim.task.get(), token: claim.token });
+                self.record_event(Event::Leased { task: claim.task.get(), token: claim.token });
             }
             sleep(ms(world.below(if world.below(8) == 0 { 2 * LEASE_MS } else { 500 }))).await;
             for Lease { claim, .. } in leases {
                 let task = claim.task.get();
                 let token = claim.token;
-                self.hear(Event::Completing { task, token });
+                self.record_event(Event::Completing { task, token });
                 match world.ask(world.any(), async |own| own.queue.complete(claim, "").await).await
                 {
-                    Ok(_) => self.hear(Event::Completed { task, token }),
+                    Ok(_) => self.record_event(Event::Completed { task, token }),
                     Err(QueueError::Refused(why)) => {
                         assert!(begin.elapsed() >= ms(LEASE_MS), "a lease has ended early: {why}")
                     }

@@ -10,16 +10,16 @@ use loom::sync::atomic::AtomicBool;
 use super::{PollOutcome, TaskRef, Token, waker};
 use crate::engine::fixture::{shared, start, submit};
 use crate::engine::model::{TestWaker, check, spawn};
-use crate::engine::shared::Shared;
+use crate::engine::shared::SchedulerCore;
 use crate::reports::error::TaskError;
 
 /// Takes the task from the woken tasks, as a driver does.
-fn woken(shared: &Shared, task: &TaskRef) -> Option<Token> {
+fn woken(shared: &SchedulerCore, task: &TaskRef) -> Option<Token> {
     shared.woken.take_task(task.priority().index(), task.ptr())
 }
 
 /// Polls until the task is not woken any more; true once it has ended.
-fn drive(shared: &Shared, task: &TaskRef, first: Option<Token>) -> bool {
+fn drive(shared: &SchedulerCore, task: &TaskRef, first: Option<Token>) -> bool {
     let mut next = first;
     while let Some(token) = next {
         next = match token.run(|_, _| {}) {

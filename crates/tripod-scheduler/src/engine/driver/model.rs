@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::engine::fixture::{driver, shared, start, submit};
 use crate::engine::model::{TestWaker, block_on, check, check_for, result, spawn};
-use crate::engine::shared::Shared;
+use crate::engine::shared::SchedulerCore;
 use crate::queue::drain::Drain;
 use crate::reports::error::TaskError;
 
@@ -107,7 +107,7 @@ fn a_task_that_is_polled_while_another_driver_goes_ends_with_its_own() {
 }
 
 /// Runs `code` while drivers on threads of their own do the work, and then ends the drivers.
-fn with_drivers(drivers: usize, code: impl FnOnce(&Arc<Shared>)) {
+fn with_drivers(drivers: usize, code: impl FnOnce(&Arc<SchedulerCore>)) {
     let shared = shared(drivers, 2);
     let threads: Vec<_> = (0..drivers)
         .map(|number| {

@@ -7,7 +7,7 @@
 //! back. So vain waits cost 8 seconds once, and after that about as much as the successful waits
 //! before them.
 
-use super::exemption::{SETTLE_NS, STALL_NS, START_NS, shortened};
+use super::exemption::{SETTLE_NS, STALL_NS, START_DELAY_NS, shortened};
 use super::{Candidate, Gate, GatedTask, HeapSituation};
 use crate::heap::forecast::with_tolerance;
 
@@ -58,7 +58,7 @@ impl Consumer {
 
     /// Notes that memory was freed after a wait of this length.
     pub(super) fn note_success(&mut self, waited_ns: u64) {
-        self.patience_ns = (self.patience_ns + waited_ns / 8).min(START_NS);
+        self.patience_ns = (self.patience_ns + waited_ns / 8).min(START_DELAY_NS);
         self.pace_ns = self.pace_ns.max(waited_ns);
     }
 

@@ -17,8 +17,8 @@ pub(crate) const STALL_NS: u64 = 5_000_000_000;
 /// The shortest time that counts as a rest.
 pub(crate) const SETTLE_NS: u64 = 1_000_000_000;
 /// A task that has not started holds nothing that others need, so it waits longer than a paused
-/// task.
-pub(super) const START_NS: u64 = 4 * STALL_NS;
+/// task. This is also the longest wait for a [consumer](super::consumer).
+pub(super) const START_DELAY_NS: u64 = 4 * STALL_NS;
 /// Tasks that wait for each other can exceed the budget by its own size in this time. No wait at
 /// the safe limit is longer.
 pub(super) const LONGEST_NS: u64 = 3600 * SETTLE_NS;
@@ -213,7 +213,7 @@ impl<T: GatedTask> Gate<T> {
     /// Each running task that stays beyond the budget makes this wait four times as long.
     fn wait_to_start_ns(&self, at: &HeapSituation<'_>) -> u64 {
         let mut held_bytes = 0;
-        let mut wait_ns = START_NS;
+        let mut wait_ns = START_DELAY_NS;
         for (_, holder) in self.at_work() {
             held_bytes += holder.hold.bytes();
             if held_bytes > at.load.limit_bytes && holder.was_exempt {

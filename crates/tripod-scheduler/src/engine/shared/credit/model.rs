@@ -7,12 +7,15 @@ use std::sync::Arc;
 use crate::engine::cell::{HandleRef, NewTask, Token};
 use crate::engine::fixture::{shared, start, submit};
 use crate::engine::model::{check, result, spawn};
-use crate::engine::shared::Shared;
+use crate::engine::shared::SchedulerCore;
 use crate::queue::CreditPermit;
 use crate::queue::drain::Drain;
 use crate::reports::error::TaskError;
 
-fn start_in_place<F>(shared: &Arc<Shared>, future: F) -> Option<(HandleRef<F::Output>, Token)>
+fn start_in_place<F>(
+    shared: &Arc<SchedulerCore>,
+    future: F,
+) -> Option<(HandleRef<F::Output>, Token)>
 where
     F: Future + Send + 'static,
 {
@@ -22,14 +25,14 @@ where
 }
 
 /// A scheduler of which the one shard has drawn half of the permits.
-fn with_credit(permits: u32) -> Arc<Shared> {
+fn with_credit(permits: u32) -> Arc<SchedulerCore> {
     let shared = shared(1, permits);
     shared.draw(0);
     shared
 }
 
 /// Starts one task as a driver does.
-fn drive(shared: &Shared) -> Option<Token> {
+fn drive(shared: &SchedulerCore) -> Option<Token> {
     let mut starts = Vec::new();
     match shared.start_on_credit(0, 1, &mut starts) {
         true => shared.begin(&starts[0], 0),
