@@ -98,11 +98,13 @@ pub use task_queue::{Attempt, Failure, TaskQueue};
 pub use tripod_scheduler::Priority;
 
 #[doc(inline)]
-pub use topics::*;
+pub use topics::{configuring, error_causes, handlers, manual_leases, querying};
 
 // Every item of a topic can also be imported from the root. A glob keeps the items off the first
 // page.
-#[doc(hidden)]
-pub use topics::state_machine::*;
 #[doc(no_inline)]
 pub use topics::{configuring::*, error_causes::*, handlers::*, manual_leases::*, querying::*};
+
+// Only tools that read or replay a log need these.
+#[doc(hidden)]
+pub use topics::state_machine::{self, Command, Effect, Table};

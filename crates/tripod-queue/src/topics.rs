@@ -111,7 +111,6 @@ pub mod querying {
     pub use crate::time::Timestamp;
 }
 
-#[doc(hidden)]
 pub mod state_machine {
     //! The state machine below a queue, for tools that read or replay its log.
     //!
@@ -126,6 +125,5 @@ pub mod state_machine {
     pub use crate::codec::DecodeError;
     pub use crate::command::Command;
     pub use crate::effect::{Effect, Refusal};
-    #[doc(inline)]
     pub use crate::table::Table;
 }
