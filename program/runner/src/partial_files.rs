@@ -66,12 +66,12 @@ impl WriteEvidence {
         let repeatable = self.repeatable.clone();
         let has_change = move || named.has_change(|path| repeatable.contains(path));
         self.has_written_files
-            || (self.has_sent_elsewhere
-                && (self.early_write_at_bytes.is_some() || on_blocking_thread(has_change).await))
+            || self.shows_writes_before(self.used_bytes)
+            || (self.has_sent_elsewhere && on_blocking_thread(has_change).await)
     }
 
-    /// Whether a rerun shows that the attempt before it had written files when it was killed at
-    /// `killed_at_bytes`.
+    /// Whether this attempt has sent bytes elsewhere, and it or another command of its kind has
+    /// written files before it reached `killed_at_bytes`.
     pub(crate) fn shows_writes_before(&self, killed_at_bytes: u64) -> bool {
         self.has_sent_elsewhere
             && self.early_write_at_bytes.is_some_and(|bytes| bytes <= killed_at_bytes)

@@ -4,7 +4,7 @@
 //! its last change. A command has written a file if both have moved between two
 //! [notes](super::files), and no other command has had that file open.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -12,8 +12,8 @@ use std::time::{Duration, SystemTime};
 
 use tripod_os::process::{open_files, own_id, writes};
 
-/// How many paths below a folder are looked at.
-const PATHS_MAX: usize = 4096;
+/// How many paths are looked at, which takes a tenth of a second.
+const PATHS_MAX: usize = 50_000;
 
 /// The files that one attempt has written below some folders of a tmpfs.
 #[derive(Debug)]
@@ -26,6 +26,8 @@ pub(super) struct TmpfsWrites {
     filled: BTreeSet<PathBuf>,
     of_other_commands: BTreeSet<PathBuf>,
     written: BTreeSet<PathBuf>,
+    /// Whether the command has sent bytes while the folders had too many paths to rule out a write.
+    is_unaccountable: bool,
 }
 
 impl TmpfsWrites {
@@ -39,11 +41,12 @@ impl TmpfsWrites {
             filled: BTreeSet::new(),
             of_other_commands: BTreeSet::new(),
             written: BTreeSet::new(),
+            is_unaccountable: false,
         })
     }
 
     pub(super) fn has_any(&self) -> bool {
-        !self.written.is_empty()
+        self.is_unaccountable || !self.written.is_empty()
     }
 
     /// Blames no later change of these `files` on the watched command.
@@ -66,7 +69,7 @@ impl TmpfsWrites {
         // A file that is gone was temporary, or has a new name now.
         let count = self.written.len();
         self.written.retain(|file| file.exists());
-        if !has_sent && self.written.len() == count {
+        if self.is_unaccountable || (!has_sent && self.written.len() == count) {
             return;
         }
         // This process keeps its logs and its output open.
@@ -76,20 +79,33 @@ impl TmpfsWrites {
             changed_at(path).is_some_and(|at| at >= since || closed.contains(path))
                 && !explained.iter().any(|files| files.contains(path))
         };
-        self.written.extend(self.folders.iter().flat_map(|it| paths_below(it)).filter(is_written));
+        match files_below(&self.folders, PATHS_MAX) {
+            Some(files) => self.written.extend(files.into_iter().filter(is_written)),
+            None => self.is_unaccountable = true,
+        }
     }
 }
 
-/// The first paths below `top`, those of the upper folders first.
-fn paths_below(top: &Path) -> impl Iterator<Item = PathBuf> {
-    let mut paths = VecDeque::from([top.to_owned()]);
-    let breadth_first = std::iter::from_fn(move || {
-        let path = paths.pop_front()?;
-        let entries = fs::read_dir(&path).into_iter().flatten().flatten();
-        paths.extend(entries.take(PATHS_MAX - paths.len()).map(|entry| entry.path()));
-        Some(path)
-    });
-    breadth_first.take(PATHS_MAX)
+/// All files below the `folders`; `None` if there are more than `paths_max` files and folders.
+fn files_below(folders: &[PathBuf], paths_max: usize) -> Option<Vec<PathBuf>> {
+    let mut known = BTreeSet::from_iter(folders.iter().cloned());
+    let (mut unread, mut files) = (folders.to_vec(), Vec::new());
+    while let Some(folder) = unread.pop() {
+        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+            let path = entry.path();
+            // Links to folders are followed, but each folder is read once.
+            if entry.file_type().is_ok_and(|it| it.is_file()) || !path.is_dir() {
+                files.push(path);
+            } else {
+                let folder = path.canonicalize().ok().filter(|it| writes::is_in_tmpfs(it));
+                unread.extend(folder.filter(|it| known.insert(it.clone())));
+            }
+            if known.len() + files.len() > paths_max {
+                return None;
+            }
+        }
+    }
+    Some(files)
 }
 
 /// When a file was last written or renamed; `None` if it is empty, or no file.
@@ -137,6 +153,17 @@ mod tests {
             assert!(!watch.has_any());
             watch.note(later, 2, BTreeSet::new());
             assert_eq!(watch.written, [file("part")].into());
+        });
+    }
+
+    #[test]
+    fn all_files_below_are_found_once_or_none() {
+        with_watch(|watch, file| {
+            fs::create_dir(file("out")).unwrap();
+            fs::write(file("out/rows"), "1").unwrap();
+            std::os::unix::fs::symlink("..", file("out/up")).unwrap();
+            assert_eq!(files_below(&watch.folders, 3), Some(vec![file("out/rows")]));
+            assert_eq!(files_below(&watch.folders, 2), None);
         });
     }
 

@@ -58,6 +58,29 @@ pub(super) struct WriteMeter {
     foreign_bytes: BTreeMap<PathBuf, u64>,
     cancelled_bytes: u64,
     removed_bytes: [u64; 2],
+    records: BTreeMap<i32, FileSystemRecords>,
+}
+
+/// The pages that a process has dirtied between two measurements in which it has sent no byte. They
+/// hold no written data, but records of the file system, such as those of the file that `> out`
+/// creates.
+#[derive(Debug, Default, Clone, Copy)]
+struct FileSystemRecords {
+    last_sent_bytes: u64,
+    last_dirtied_bytes: u64,
+    bytes: u64,
+}
+
+impl FileSystemRecords {
+    fn after(self, counts: WriteCounts) -> Self {
+        let new_bytes = counts.dirtied_bytes.saturating_sub(self.last_dirtied_bytes);
+        let has_sent = counts.sent_bytes != self.last_sent_bytes;
+        Self {
+            last_sent_bytes: counts.sent_bytes,
+            last_dirtied_bytes: counts.dirtied_bytes,
+            bytes: self.bytes + if has_sent { 0 } else { new_bytes },
+        }
+    }
 }
 
 impl Writes {
@@ -117,6 +140,10 @@ impl WriteMeter {
             (file.position > 0).then(|| (file.path.clone(), bytes))
         };
         self.foreign_bytes = open.iter().filter_map(foreign).collect();
+        let records = |&(pid, counts): &(i32, WriteCounts)| {
+            (pid, self.records.get(&pid).copied().unwrap_or_default().after(counts))
+        };
+        self.records = counts.iter().map(records).collect();
         let processes = counts.iter().map(|(pid, counts)| self.beyond_open(*pid, *counts, open));
         let (processes, output) = (processes.collect(), Arc::clone(&self.output));
         let mut writes = Writes { processes, removed_bytes: [0; 2], output };
@@ -149,7 +176,10 @@ impl WriteMeter {
             dirtied_bytes = dirtied_bytes.saturating_sub(writes::in_pages(on_disks_bytes));
         }
         if sent_bytes > 0 && dirtied_bytes > 0 {
-            dirtied_bytes = dirtied_bytes.saturating_sub(writes::mapped_bytes(pid));
+            // The pages of mapped files are dirtied without bytes too, so both figures may include
+            // them.
+            let without_data_bytes = writes::mapped_bytes(pid).max(self.records[&pid].bytes);
+            dirtied_bytes = dirtied_bytes.saturating_sub(without_data_bytes);
         }
         let is_evidence = |bytes: u64| {
             bytes > output_bytes
@@ -179,5 +209,28 @@ impl WriteMeter {
             *of_sent += new_bytes.min(kept_bytes);
         }
         writes.removed_bytes = self.removed_bytes;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_count_only_if_bytes_were_sent_in_the_same_interval() {
+        let has_written = |measurements: &[(u64, u64)]| {
+            let mut meter = WriteMeter::default();
+            let mut measure = |&(sent_bytes, dirtied_bytes): &(u64, u64)| {
+                let counts = WriteCounts { sent_bytes, dirtied_bytes, cancelled_bytes: 0 };
+                // This process has a pipe open, so its bytes alone are no evidence.
+                meter.measure(&[(tripod_os::process::own_id(), counts)], &[]).are_unexplained()
+            };
+            Vec::from_iter(measurements.iter().map(&mut measure)).pop().unwrap()
+        };
+        let _pipe = std::io::pipe().unwrap();
+        let page = 1 << 30;
+        assert!(!has_written(&[(0, 3 * page), (100, 3 * page)]));
+        assert!(has_written(&[(0, 3 * page), (100, 4 * page)]));
+        assert!(has_written(&[(100, page), (100, 2 * page)]));
     }
 }
