@@ -86,8 +86,18 @@ impl NamedFiles {
         let bytes = text.as_bytes();
         let quoted = bytes.split(|byte| b"\"'".contains(byte));
         let names = quoted.chain(bytes.split(|byte| SEPARATORS.contains(byte)));
-        let names = names.map(|name| self.expand(name)).filter(|name| !name.is_empty());
+        // A script names a variable without `$` too, as in `os.environ["OUT"]` or `env.OUT`.
+        let words = bytes.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
+        let values = words.filter_map(|word| self.variable(OsStr::from_bytes(word)));
+        let values = values.filter(|value| Path::new(value).is_absolute());
+        let names = values.chain(names.map(|name| self.expand(name))).filter(|it| !it.is_empty());
         names.map(|name| self.directory.join(name)).collect()
+    }
+
+    /// The value that a variable has in the environment of the command.
+    fn variable(&self, name: &OsStr) -> Option<OsString> {
+        let own = self.variables.iter().find(|(own, _)| own == name);
+        own.map(|(_, value)| value.clone()).or_else(|| std::env::var_os(name))
     }
 
     /// Replaces the variables of the environment in `name`. The name ends before any other
@@ -100,9 +110,7 @@ impl NamedFiles {
             let len =
                 part.iter().take_while(|it| it.is_ascii_alphanumeric() || **it == b'_').count();
             let (variable, rest) = (OsStr::from_bytes(&part[..len]), &part[len..]);
-            let own = self.variables.iter().find(|(name, _)| name == variable);
-            let value = own.map(|(_, value)| value.clone()).or_else(|| std::env::var_os(variable));
-            let Some(value) = value else { break };
+            let Some(value) = self.variable(variable) else { break };
             expanded.extend([&*value, OsStr::from_bytes(rest.strip_prefix(b"}").unwrap_or(rest))]);
         }
         expanded
@@ -142,7 +150,10 @@ mod tests {
             }
         }
         let has_change = |text: &str, explained: &str| {
-            let variables = vec![("NAME".into(), "row".into())];
+            let variables = vec![
+                ("NAME".into(), "row".into()),
+                ("OUT".into(), folder.path().join("rows").into()),
+            ];
             let files = NamedFiles {
                 words: vec![text.into()],
                 directory: folder.path().into(),
@@ -151,9 +162,14 @@ mod tests {
             };
             files.has_change(|path| path.ends_with(explained))
         };
-        for text in
-            ["date>>rows;job", "tee -a 'new rows'", "job --to=${NAME}s", "./job", "new rows"]
-        {
+        for text in [
+            "date>>rows;job",
+            "tee -a 'new rows'",
+            "job --to=${NAME}s",
+            "./job",
+            "new rows",
+            "open(environ['OUT'])",
+        ] {
             assert!(has_change(text, "other"), "{text}");
         }
         for text in
