@@ -208,10 +208,6 @@ pub enum Refusal {
         /// Its parent.
         parent: TaskId,
     },
-    /// The unique key of the task numbers a call, and its client has since said that this call has
-    /// had its answer.
-    #[error("this call is outdated: its client has said that it has had its answer")]
-    OutdatedCall,
     /// A function cannot be declared.
     #[error("cannot declare the function {kind:?}: {reason}")]
     Function {
@@ -220,4 +216,8 @@ pub enum Refusal {
         /// Why, as a phrase.
         reason: Arc<str>,
     },
+    /// The unique key of the task numbers a call, and its client has since said that this call has
+    /// had its answer.
+    #[error("this call is outdated: its client has said that it has had its answer")]
+    OutdatedCall,
 }
