@@ -21,14 +21,17 @@ use table::LeakTable;
 #[cfg(debug_assertions)]
 pub(crate) type CallSite = &'static Location<'static>;
 #[cfg(not(debug_assertions))]
-pub(crate) type CallSite = ();
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CallSite;
 
 /// The location of the caller, through all functions marked `track_caller`.
 #[inline(always)]
 #[cfg_attr(debug_assertions, track_caller)]
 pub(crate) fn site() -> CallSite {
     #[cfg(debug_assertions)]
-    Location::caller()
+    return Location::caller();
+    #[cfg(not(debug_assertions))]
+    CallSite
 }
 
 /// The memory of a manager that is still held.
