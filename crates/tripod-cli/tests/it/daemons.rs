@@ -11,11 +11,13 @@ use crate::harness::lacks_linux;
 const SETUP: &str = r#"
 cat > serve <<'END'
 #!/usr/bin/env python3
-import os, signal, socket, sys, threading
+import os, signal, socket, sys, threading, time
 def note(text):
     with open('log', 'a') as log:
         print(text, file=log)
 def stop(*_):
+    if 'slow' in path:
+        note('stopping'); time.sleep(0.2)
     os.remove(path); note('stopped'); os._exit(0)
 def echo(client):
     while client.recv(1):
@@ -116,6 +118,16 @@ fn commands_without_a_server_do_not_keep_a_port_from_the_next_command() {
             rm -f done; t map -j2 "case {} in 1) sh once 'test -e done';; *) ./serve port $kind; [ {} = 2 ] || : > done; esac" ::: 1 2 3
         done"#;
     check(script, &"0 started stopped started stopped\n".repeat(2));
+}
+
+#[test]
+fn no_running_command_meets_a_daemon_on_a_port_while_that_is_being_ended() {
+    // The second command starts its own daemon as soon as it hears of the first one's end.
+    let script = r#"
+        t map -j2 "case {} in
+            1) ./serve slow-port; sh once 'test -e here';;
+            2) : > here; sh once 'grep -qs stopping log'; test -S slow-port || ./serve socket; esac" ::: 1 2"#;
+    check(script, "0 started stopping stopped started stopped\n");
 }
 
 #[test]

@@ -51,6 +51,8 @@ pub(super) struct MonitoredCommand {
     /// The total of the command's pauses that are over.
     paused: Option<Paused>,
     paused_since: Option<Instant>,
+    /// Since when the command is [paused for a server](Self::pause_for_server).
+    server_pause_since: Option<Instant>,
     /// Since when the command has done its work, and only waits for the end of its background
     /// processes.
     pub(super) done: Option<Instant>,
@@ -101,6 +103,7 @@ impl MonitoredCommand {
             began: started,
             paused: None,
             paused_since: None,
+            server_pause_since: None,
             done: None,
             crowded_out: Duration::ZERO,
         }
@@ -108,6 +111,11 @@ impl MonitoredCommand {
 
     pub(super) fn phase(&self) -> CommandPhase {
         self.phase
+    }
+
+    /// Whether the command's first process runs, or is about to.
+    pub(super) fn has_first_process(&self) -> bool {
+        matches!(self.phase, CommandPhase::Starting | CommandPhase::Running(_))
     }
 
     /// Whether the command is paused, or has stopped growing.
@@ -120,7 +128,7 @@ impl MonitoredCommand {
         if self.phase == CommandPhase::Starting {
             self.began = Instant::now();
         }
-        if matches!(self.phase, CommandPhase::Starting | CommandPhase::Running(_)) {
+        if self.has_first_process() {
             self.phase = CommandPhase::Running(pid);
             self.tree.set_first(pid);
         }
@@ -156,7 +164,7 @@ impl MonitoredCommand {
         if self.phase == CommandPhase::Starting {
             return Duration::ZERO;
         }
-        let now = self.done.unwrap_or(now);
+        let now = self.done.or(self.server_pause_since).unwrap_or(now);
         let paused = self.paused(now).map(|paused| paused.time).unwrap_or_default();
         now.saturating_duration_since(self.began).saturating_sub(paused)
     }
@@ -197,10 +205,25 @@ impl MonitoredCommand {
         self.paused = None;
     }
 
-    /// Leaves the time from `since` to `now`, in which the user had suspended the run, out of the
-    /// command's times.
+    /// Pauses the command whatever its verdict, while a server that it might use is being ended. A
+    /// command that is being terminated goes on.
+    pub(super) fn pause_for_server(&mut self, now: Instant) {
+        if !self.is_being_terminated() {
+            self.server_pause_since.get_or_insert(now);
+            self.tree.pause(now);
+        }
+    }
+
+    /// Lets the next verdict apply again. Returns whether the command was paused for a server.
+    pub(super) fn end_server_pause(&mut self, now: Instant) -> bool {
+        self.server_pause_since.take().map(|since| self.skip_suspension(since, now)).is_some()
+    }
+
+    /// Leaves the time from `since` to `now` out of the command's times, because the user had
+    /// suspended the run, or the command was paused for a server.
     pub(super) fn skip_suspension(&mut self, since: Instant, now: Instant) {
-        for moment in [&mut self.began].into_iter().chain(&mut self.paused_since) {
+        let stops = self.paused_since.iter_mut().chain(&mut self.server_pause_since);
+        for moment in stops.chain([&mut self.began]) {
             *moment += now.saturating_duration_since(since.max(*moment));
         }
     }
@@ -277,7 +300,7 @@ impl MonitoredCommand {
         } else if self.entry.state == EntryState::Paused {
             self.tree.pause(now);
             self.tree.swap_out(now);
-        } else {
+        } else if self.server_pause_since.is_none() {
             self.tree.resume(now);
         }
     }

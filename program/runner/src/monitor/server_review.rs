@@ -32,6 +32,9 @@ impl Commands {
         let visits = sockets.watch_visits(&server.processes.pids);
         let server = self.judge(Server { visits, ..server }, &sockets, now);
         self.add_server(root, server);
+        // A process that has lost its parent as it was paused must be resumed too.
+        self.find_orphans(now);
+        self.update_server_pauses(now);
         true
     }
 
@@ -87,6 +90,7 @@ impl Commands {
                 self.servers.all.push(server);
             }
         }
+        self.update_server_pauses(now);
     }
 
     /// Makes the review of all servers due. Returns whether any is left that will be ended.
@@ -102,12 +106,16 @@ impl Commands {
         let program = table::name(listener)?;
         let kind = self.accounts[command.entry.number].request.features.kind;
         // Scripts rely on what they have started with `&` being gone after the command, and on a
-        // free port or resource.
+        // free resource.
         let is_private = (!groups::has_left_session(listener)
             && supervisor::is_in_background(root) == Some(true))
-            || sockets.has_port(&processes.pids)
             || !command.entry.uses.is_empty();
         let is_private = is_private || self.servers.unshared.contains(&(kind, program.clone()));
+        let usage = match (is_private, sockets.has_port(&processes.pids)) {
+            (true, _) => ServerUsage::Private,
+            (false, true) => ServerUsage::UnknownOnPort,
+            (false, false) => ServerUsage::Unknown,
+        };
         Some(Server {
             marker: format!("{}/{root}", command.marker),
             owner_id: id,
@@ -117,12 +125,13 @@ impl Commands {
             program,
             visits: Visits::default(),
             awaited: None,
-            usage: if is_private { ServerUsage::Private } else { ServerUsage::Unknown },
+            usage,
             taken: now,
             due: now,
             processes,
             dismissal: None,
             was_offered: false,
+            paused_numbers: Vec::new(),
         })
     }
 
@@ -138,11 +147,14 @@ impl Commands {
     /// needless.
     fn judge(&mut self, mut server: Server, sockets: &Sockets, now: Instant) -> Server {
         self.follow_doubt(&mut server, now);
-        if server.dismissal.is_none() && !self.is_needed(&mut server, sockets) {
+        if server.dismissal.is_none()
+            && !self.is_needed(&mut server, sockets)
+            && !self.has_late_client(&mut server, sockets, now)
+        {
             let is_root = |pid: &i32| self.orphans.has(*pid);
             let roots = Vec::from_iter(server.processes.pids.iter().copied().filter(is_root));
             server.dismissal = Some(OrphanTermination::begin(&roots));
-            if matches!(server.usage, ServerUsage::Private | ServerUsage::Unknown) {
+            if server.usage != ServerUsage::Seen {
                 self.servers.stopped_unused = Some(server.program.clone());
             }
         }
@@ -193,6 +205,46 @@ impl Commands {
         is_needed
     }
 
+    /// Pauses the commands that may be about to use a daemon on a port, and reads the connections
+    /// once more: reading the `sockets` has taken milliseconds. Returns whether a command has
+    /// connected meanwhile. Otherwise the commands stay paused until the daemon is gone.
+    fn has_late_client(&mut self, server: &mut Server, sockets: &Sockets, now: Instant) -> bool {
+        if server.usage != ServerUsage::UnknownOnPort {
+            return false;
+        }
+        // The accounts also know the commands that are just being started.
+        let may_connect = |(number, account): &(u64, &Account)| {
+            let mut own = self.all.iter().filter(|command| command.entry.number == *number);
+            *number != server.owner_number
+                && account.stage == AccountStage::Running
+                && account.request.may_pause
+                && account.request.features.kind == server.kind
+                && !own.any(|command| has_twin(&self.processes_of(command), server, sockets))
+        };
+        let numbers = Vec::from_iter(self.accounts.all().filter(may_connect).map(|(it, _)| it));
+        let peers = self.all.iter_mut().filter(|it| numbers.contains(&it.entry.number));
+        peers.filter(|it| it.has_first_process()).for_each(|command| command.pause_for_server(now));
+        let has_client = !numbers.is_empty() && self.is_needed(server, &Sockets::default());
+        if !has_client {
+            server.paused_numbers = numbers;
+        }
+        has_client
+    }
+
+    /// Repeats the pauses that servers still want, and ends the others.
+    fn update_server_pauses(&mut self, now: Instant) {
+        for command in &mut self.all {
+            let number = command.entry.number;
+            if self.servers.all.iter().any(|server| server.paused_numbers.contains(&number))
+                && command.has_first_process()
+            {
+                command.pause_for_server(now);
+            } else if command.end_server_pause(now) && self.suspended.is_none() {
+                command.apply(command.verdict, now);
+            }
+        }
+    }
+
     /// The other commands, of which `twins` have a server like this one.
     fn others_of(&self, server: &Server, twins: usize) -> OtherCommands {
         let has_owner_ended = server.usage != ServerUsage::Seen;
@@ -225,27 +277,32 @@ impl Commands {
                 || sockets.has_waiting_client(pids))
     }
 
-    /// How many other commands run the program of `server` as a server too, at another address.
+    /// How many other commands [have a twin](has_twin) of `server`.
     fn twins(&self, server: &Server, sockets: &Sockets) -> usize {
-        let is_twin = |&pid: &i32| {
-            table::name(pid).as_ref() == Some(&server.program)
-                && sockets.listens(pid)
-                && !sockets.share_address(&[pid], &server.processes.pids)
-        };
         let strays = self.orphans.unattributed().map(|root| family([root]).pids);
         let all = self.processes_of_others(server).into_iter().chain(strays);
-        all.filter(|pids| pids.iter().any(is_twin)).count()
+        all.filter(|pids| has_twin(pids, server, sockets)).count()
     }
 
     /// The present processes of each command but the owner of `server`.
     fn processes_of_others(&self, server: &Server) -> Vec<Vec<i32>> {
-        let of = |command: &MonitoredCommand| {
-            let first =
-                if let CommandPhase::Running(pid) = command.phase() { Some(pid) } else { None };
-            family(first.into_iter().chain(self.orphans.of(&command.marker))).pids
-        };
-        self.all.iter().filter(|command| command.id != server.owner_id).map(of).collect()
+        let others = self.all.iter().filter(|command| command.id != server.owner_id);
+        others.map(|command| self.processes_of(command)).collect()
     }
+
+    fn processes_of(&self, command: &MonitoredCommand) -> Vec<i32> {
+        let first = if let CommandPhase::Running(pid) = command.phase() { Some(pid) } else { None };
+        family(first.into_iter().chain(self.orphans.of(&command.marker))).pids
+    }
+}
+
+/// Whether one of the `pids` runs the program of `server` as a server too, at another address.
+fn has_twin(pids: &[i32], server: &Server, sockets: &Sockets) -> bool {
+    pids.iter().any(|&pid| {
+        table::name(pid).as_ref() == Some(&server.program)
+            && sockets.listens(pid)
+            && !sockets.share_address(&[pid], &server.processes.pids)
+    })
 }
 
 /// The processes below these children of this process. After an error, some are missing until the

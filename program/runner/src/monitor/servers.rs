@@ -50,6 +50,8 @@ pub(super) struct Server {
     pub(super) dismissal: Option<OrphanTermination>,
     /// Whether other commands have had the chance to rely on the server.
     pub(super) was_offered: bool,
+    /// The commands that are paused until the server is gone.
+    pub(super) paused_numbers: Vec<u64>,
 }
 
 impl Servers {

@@ -6,6 +6,10 @@
 //! a server in each running command the second. Until either shows, the server stays for the
 //! running commands of the same kind, and new commands of that kind wait. So a new command never
 //! meets a server that only its owner has used.
+//!
+//! A daemon on a TCP port cannot stay in doubt, because a running command may need that port. It
+//! stays only for a connection. The running commands of the same kind that have no such daemon are
+//! paused while it is ended, so that each finds either a working daemon or a free port.
 
 use std::time::Duration;
 
@@ -18,6 +22,8 @@ pub(crate) const DOUBT_LASTS: Duration = Duration::from_secs(10);
 pub(crate) enum ServerUsage {
     /// The way in which the server was started shows that it is meant for its owner alone.
     Private,
+    /// The server is a daemon on a TCP port, and no connection of another command was seen.
+    UnknownOnPort,
     Unknown,
     /// Another command has connected to the server.
     Seen,
@@ -39,7 +45,7 @@ pub(crate) struct OtherCommands {
 pub(crate) fn is_needed(usage: ServerUsage, others: OtherCommands) -> bool {
     others.is_connected
         || match usage {
-            ServerUsage::Private => false,
+            ServerUsage::Private | ServerUsage::UnknownOnPort => false,
             ServerUsage::Unknown => others.peer_lacks_one,
             ServerUsage::Seen => others.any_works || others.is_next_due,
         }
@@ -52,6 +58,8 @@ mod tests {
     #[test]
     fn the_better_the_evidence_the_longer_a_server_stays() {
         let kept = |others| {
+            let on_port = is_needed(ServerUsage::UnknownOnPort, others);
+            assert_eq!(on_port, others.is_connected);
             [ServerUsage::Private, ServerUsage::Unknown, ServerUsage::Seen]
                 .map(|usage| is_needed(usage, others))
         };
