@@ -111,11 +111,21 @@ impl Control {
     /// If `find` does not occur exactly once in `text`, or is equal to `plant`.
     pub(crate) fn plant_in(&self, text: &str) -> Result<String, String> {
         match text.matches(&self.find).count() {
+            // After a rename of `Phase` to `WorkerPhase`, the bug would not compile.
+            1 if begins_within_a_word(&self.find, text) => {
+                Err("the text to replace begins within a word".to_owned())
+            }
             1 if self.find != self.plant => Ok(text.replacen(&self.find, &self.plant, 1)),
             1 => Err("the bug is what stands there already".to_owned()),
             count => Err(format!("{} has the text to replace {count} times, not once", self.file)),
         }
     }
+}
+
+fn begins_within_a_word(part: &str, text: &str) -> bool {
+    let is_of_word = |letter: char| letter.is_alphanumeric() || letter == '_';
+    part.starts_with(is_of_word)
+        && text.split_once(part).is_some_and(|(before, _)| before.ends_with(is_of_word))
 }
 
 #[cfg(test)]
@@ -164,6 +174,7 @@ pub(super) mod tests {
         let control = &claims_file.claims["sums"].controls[0];
         assert_eq!(control.plant_in("{ a + b }").unwrap(), "{ a - b }");
         assert!(control.plant_in("{ b + a }").unwrap_err().contains("0 times"));
+        assert!(control.plant_in("{ area + b }").unwrap_err().contains("within a word"));
         assert!(control.plant_in("a + b, a + b").unwrap_err().contains("2 times"));
     }
 }
