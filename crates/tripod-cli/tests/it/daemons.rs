@@ -11,13 +11,11 @@ use crate::harness::lacks_linux;
 const SETUP: &str = r#"
 cat > serve <<'END'
 #!/usr/bin/env python3
-import os, signal, socket, sys, threading, time
+import os, signal, socket, sys, threading
 def note(text):
     with open('log', 'a') as log:
         print(text, file=log)
 def stop(*_):
-    if 'slow' in path:
-        note('stopping'); time.sleep(0.2)
     os.remove(path); note('stopped'); os._exit(0)
 def echo(client):
     while client.recv(1):
@@ -25,7 +23,7 @@ def echo(client):
 path = sys.argv[1]
 listener = socket.socket(socket.AF_UNIX); listener.bind(path); listener.listen()
 port = socket.create_server(('127.0.0.1', 0)) if 'port' in path else None
-signal.signal(signal.SIGTERM, stop); note('started')
+signal.signal(signal.SIGTERM, signal.SIG_DFL if 'abrupt' in path else stop); note('started')
 ready, is_ready = os.pipe()
 if os.fork():
     os.read(ready, 1); os._exit(0)
@@ -121,13 +119,17 @@ fn commands_without_a_server_do_not_keep_a_port_from_the_next_command() {
 }
 
 #[test]
-fn no_running_command_meets_a_daemon_on_a_port_while_that_is_being_ended() {
-    // The second command starts its own daemon as soon as it hears of the first one's end.
+fn commands_are_paused_only_for_the_abrupt_end_of_a_daemon_that_they_might_share() {
     let script = r#"
-        t map -j2 "case {} in
-            1) ./serve slow-port; sh once 'test -e here';;
-            2) : > here; sh once 'grep -qs stopping log'; test -S slow-port || ./serve socket; esac" ::: 1 2"#;
-    check(script, "0 started stopping stopped started stopped\n");
+        cat > peer <<'END'
+trap 'was_paused=1' CONT; : > here; sh after-first; [ -z $was_paused ] || echo paused >> log
+END
+        for case in 'abrupt-port :' 'port :' 'abrupt-port ./serve'; do
+            set -- $case; rm -f here *port*; t map -j2 "case {} in
+                1) ./serve $1; sh once 'test -e here';;
+                2) $2 $1-2; sh peer; esac" ::: 1 2
+        done"#;
+    check(script, "0 started paused\n0 started stopped\n0 started started\n");
 }
 
 #[test]

@@ -209,17 +209,23 @@ impl Commands {
     /// once more: reading the `sockets` has taken milliseconds. Returns whether a command has
     /// connected meanwhile. Otherwise the commands stay paused until the daemon is gone.
     fn has_late_client(&mut self, server: &mut Server, sockets: &Sockets, now: Instant) -> bool {
-        if server.usage != ServerUsage::UnknownOnPort {
+        // A daemon that cleans up may take a second, and such pauses would add up.
+        if server.usage != ServerUsage::UnknownOnPort
+            || !server.processes.pids.iter().copied().all(table::dies_of_sigterm)
+        {
+            return false;
+        }
+        // Commands that each start their own daemon need no pause, now or later.
+        if self.twins(server, sockets) > 0 {
+            self.servers.unshared.insert((server.kind, server.program.clone()));
             return false;
         }
         // The accounts also know the commands that are just being started.
         let may_connect = |(number, account): &(u64, &Account)| {
-            let mut own = self.all.iter().filter(|command| command.entry.number == *number);
             *number != server.owner_number
                 && account.stage == AccountStage::Running
                 && account.request.may_pause
                 && account.request.features.kind == server.kind
-                && !own.any(|command| has_twin(&self.processes_of(command), server, sockets))
         };
         let numbers = Vec::from_iter(self.accounts.all().filter(may_connect).map(|(it, _)| it));
         let peers = self.all.iter_mut().filter(|it| numbers.contains(&it.entry.number));
@@ -277,32 +283,27 @@ impl Commands {
                 || sockets.has_waiting_client(pids))
     }
 
-    /// How many other commands [have a twin](has_twin) of `server`.
+    /// How many other commands run the program of `server` as a server too, at another address.
     fn twins(&self, server: &Server, sockets: &Sockets) -> usize {
+        let is_twin = |&pid: &i32| {
+            table::name(pid).as_ref() == Some(&server.program)
+                && sockets.listens(pid)
+                && !sockets.share_address(&[pid], &server.processes.pids)
+        };
         let strays = self.orphans.unattributed().map(|root| family([root]).pids);
         let all = self.processes_of_others(server).into_iter().chain(strays);
-        all.filter(|pids| has_twin(pids, server, sockets)).count()
+        all.filter(|pids| pids.iter().any(is_twin)).count()
     }
 
     /// The present processes of each command but the owner of `server`.
     fn processes_of_others(&self, server: &Server) -> Vec<Vec<i32>> {
-        let others = self.all.iter().filter(|command| command.id != server.owner_id);
-        others.map(|command| self.processes_of(command)).collect()
+        let of = |command: &MonitoredCommand| {
+            let first =
+                if let CommandPhase::Running(pid) = command.phase() { Some(pid) } else { None };
+            family(first.into_iter().chain(self.orphans.of(&command.marker))).pids
+        };
+        self.all.iter().filter(|command| command.id != server.owner_id).map(of).collect()
     }
-
-    fn processes_of(&self, command: &MonitoredCommand) -> Vec<i32> {
-        let first = if let CommandPhase::Running(pid) = command.phase() { Some(pid) } else { None };
-        family(first.into_iter().chain(self.orphans.of(&command.marker))).pids
-    }
-}
-
-/// Whether one of the `pids` runs the program of `server` as a server too, at another address.
-fn has_twin(pids: &[i32], server: &Server, sockets: &Sockets) -> bool {
-    pids.iter().any(|&pid| {
-        table::name(pid).as_ref() == Some(&server.program)
-            && sockets.listens(pid)
-            && !sockets.share_address(&[pid], &server.processes.pids)
-    })
 }
 
 /// The processes below these children of this process. After an error, some are missing until the

@@ -23,7 +23,7 @@ pub(super) struct Servers {
     pub(super) paused_looked: Option<Instant>,
     /// A server that was ended although no other command is known to have used it.
     pub(super) stopped_unused: Option<String>,
-    /// The kinds of commands and the programs for whose servers a wait has run out.
+    /// The kinds of commands and the programs whose servers have turned out not to be shared.
     pub(super) unshared: BTreeSet<(u64, String)>,
 }
 

@@ -8,8 +8,8 @@
 //! meets a server that only its owner has used.
 //!
 //! A daemon on a TCP port cannot stay in doubt, because a running command may need that port. It
-//! stays only for a connection. The running commands of the same kind that have no such daemon are
-//! paused while it is ended, so that each finds either a working daemon or a free port.
+//! stays only for a connection. If SIGTERM ends it at once, the running commands of the same kind
+//! are paused for that moment, so that each finds either a working daemon or a free port.
 
 use std::time::Duration;
 
