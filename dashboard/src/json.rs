@@ -137,7 +137,7 @@ fn visible(text: &str) -> Option<(char, &str)> {
         |from: usize| u16::from_str_radix(text.get(from..from + 5)?.strip_prefix('u')?, 16).ok();
     let letter = char::decode_utf16([unit(0)?, unit(6).unwrap_or_default()]).next()?.ok()?;
     let stays = is_hidden(letter) || letter.is_whitespace() || matches!(letter, '"' | '\\');
-    Some((letter, text.get(6 * letter.len_utf16() - 1..)?)).filter(|_| !stays)
+    (!stays).then_some((letter, text.get(6 * letter.len_utf16() - 1..)?))
 }
 
 fn begin_line(text: &mut String, depth: usize) {

@@ -17,7 +17,7 @@ pub(crate) fn one_counter(bytes: u64) -> Contender {
         move |_| {
             let used = black_box(&*used);
             let grow = |used: u64| used.checked_add(bytes).filter(|used| *used <= LIMIT_BYTES);
-            let granted = used.fetch_update(Ordering::AcqRel, Ordering::Relaxed, grow);
+            let granted = used.try_update(Ordering::AcqRel, Ordering::Relaxed, grow);
             black_box(granted).expect("the limit is far");
             used.fetch_sub(bytes, Ordering::AcqRel);
         }

@@ -37,12 +37,6 @@ macro_rules! delegate {
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // `MiMalloc` always asks for an alignment, which is slow for large blocks.
-        if layout.align() <= align_of::<usize>() && !is_system() {
-            // SAFETY: every block of mimalloc is aligned to a word, and all are freed in the same
-            // way.
-            return unsafe { libmimalloc_sys::mi_malloc(layout.size()).cast() };
-        }
         delegate!(alloc(layout))
     }
 

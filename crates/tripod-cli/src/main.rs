@@ -114,7 +114,7 @@ fn exit_with_usage_error(mut error: clap::Error, words: &[OsString]) -> ! {
     }
     let definition = Cli::definition();
     if let Some(failure) = lacking_verb::failure(&error, &definition) {
-        failure.report();
+        let _ = failure.report();
         std::process::exit(i32::from(EXIT_USAGE));
     }
     unknown_verb::suggest(&mut error, &definition, words);

@@ -2,7 +2,6 @@
 //! reports and errors.
 
 pub(crate) mod acquire_when_free;
-#[cfg(feature = "allocator-api2")]
 pub(crate) mod allocator;
 mod block_on;
 pub(crate) mod budget;

@@ -35,8 +35,8 @@
 //! The [modules](#modules) have the rest, by topic. [`budgets`] explains what is counted.
 //!
 //! # Features
-//! `allocator-api2` (off by default) adds `Budget::allocator`, which places collections in pooled
-//! memory if they accept an allocator of that crate, such as those of `hashbrown`.
+//! `allocator-api2` (off by default) makes [`Budget::allocator`] work with collections that take an
+//! allocator of that crate, such as those of `hashbrown`. `Vec` and `Box` need no feature.
 //!
 //! `sealed` (off by default; builds C code) adds the module `sealed`: buffers that are encrypted
 //! while they are not in use, with keys in memory that is hidden from the rest of the system.

@@ -62,7 +62,7 @@ pub mod buffers {
     //! | wait until the budget has room | [`acquire_when_free`](crate::MemoryManager::acquire_when_free) | [`AcquireWhenFree`] |
     //! | hold a buffer for a limited time, by an ID | [`lease`](crate::MemoryManager::lease) | [`LeaseId`], [`LeaseError`] |
     //! | map a file | [`map_file`](crate::Budget::map_file) | [`Sharing`], [`MapError`] |
-    //! | put a collection in pooled memory | `Budget::allocator`, with the feature `allocator-api2` | `PoolAllocator` |
+    //! | put a collection in pooled memory | [`allocator`](crate::Budget::allocator) | [`PoolAllocator`] |
     //!
     //! # Limits
     //! - A manager has at most 127 size classes, and a buffer has less than 128 GiB.
@@ -72,7 +72,6 @@ pub mod buffers {
 
     pub use crate::accounting::classes::SizeClassError;
     pub use crate::api::acquire_when_free::AcquireWhenFree;
-    #[cfg(feature = "allocator-api2")]
     pub use crate::api::allocator::PoolAllocator;
     pub use crate::api::buffer::ResizeError;
     pub use crate::api::file::{MapError, Sharing};

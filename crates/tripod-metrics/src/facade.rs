@@ -2,7 +2,8 @@
 //!
 //! Crates that use `metrics::counter!` and similar macros need not know this crate. A
 //! [`FacadeRecorder`] stores their metrics in a [`MetricsCollector`], which exports them with all
-//! others.
+//! others. It records what is reported through version 0.25 or 0.24 of the facade, and a name is
+//! the same metric in both.
 //!
 //! Prometheus is stricter than the facade, so names are mapped:
 //!
@@ -53,6 +54,7 @@ mod cache;
 mod handle;
 mod name;
 mod registry;
+mod versions;
 
 use std::error::Error;
 use std::fmt;
@@ -61,10 +63,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use metrics::{Key, KeyName, Metadata, Recorder, SharedString, Unit};
-
 use self::handle::Handle;
 use self::registry::{FacadeRefusal, Registry};
+use self::versions::Key;
 use crate::collector::MetricsCollector;
 use crate::counter::Counter;
 use crate::definition::{Definition, SeriesType, SummaryShape};
@@ -246,7 +247,7 @@ impl FacadeRecorder {
     /// Installs this as the recorder of the process, permanently.
     ///
     /// # Errors
-    /// [`InstallError`] if there is one already.
+    /// [`InstallError`] if there is one already, for either version of the facade.
     ///
     /// # Examples
     /// ```
@@ -258,27 +259,29 @@ impl FacadeRecorder {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn install(self) -> Result<(), InstallError> {
-        metrics::set_global_recorder(self).map_err(|_| InstallError)
+        let recorder = Arc::new(self);
+        metrics_0_24::set_global_recorder(Arc::clone(&recorder)).map_err(|_| InstallError)?;
+        metrics::set_global_recorder(recorder).map_err(|_| InstallError)
     }
 
     /// Finds or creates the handle of a key.
     #[inline]
-    fn handle(&self, kind: Kind, key: &Key) -> Handle {
+    fn handle(&self, kind: Kind, key: &impl Key) -> Handle {
         // Without a timeout, cached handles never expire, so a constant will do.
         let moment = match self.options.idle_timeout {
             Some(_) => self.collector.shared().maintenances.load(Ordering::Relaxed),
             None => 0,
         };
         let asked = cache::LookUp { recorder: self.id, kind, key, moment };
-        cache::find(asked).unwrap_or_else(|| {
+        cache::find(&asked).unwrap_or_else(|| {
             let handle = self.make(kind, key);
-            cache::remember(asked, handle.clone());
+            cache::remember(&asked, handle.clone());
             handle
         })
     }
 
     #[cold]
-    fn make(&self, kind: Kind, key: &Key) -> Handle {
+    fn make(&self, kind: Kind, key: &impl Key) -> Handle {
         let found = lock(&self.registry).find(&self.collector, &self.options, kind, key);
         match found {
             Ok((held, cell)) => Handle::new(held, cell, &self.raising),
@@ -289,7 +292,7 @@ impl FacadeRecorder {
         }
     }
 
-    fn describe(&self, kind: Kind, name: KeyName, unit: Option<Unit>, text: &str) {
+    fn describe(&self, kind: Kind, name: &str, unit: Option<&'static str>, text: &str) {
         let described = lock(&self.registry).describe(kind, name, unit, text);
         described.unwrap_or_else(|refusal| self.count(refusal, 1));
     }
@@ -297,42 +300,6 @@ impl FacadeRecorder {
     fn count(&self, refusal: FacadeRefusal, times: u64) {
         let counted = self.refused.add(&[refusal.as_str()], times);
         debug_assert!(counted.is_ok(), "{counted:?}");
-    }
-}
-
-impl Recorder for FacadeRecorder {
-    fn describe_counter(&self, name: KeyName, unit: Option<Unit>, text: SharedString) {
-        self.describe(Kind::Counter, name, unit, &text);
-    }
-
-    fn describe_gauge(&self, name: KeyName, unit: Option<Unit>, text: SharedString) {
-        self.describe(Kind::Gauge, name, unit, &text);
-    }
-
-    fn describe_histogram(&self, name: KeyName, unit: Option<Unit>, text: SharedString) {
-        self.describe(Kind::Histogram, name, unit, &text);
-    }
-
-    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> metrics::Counter {
-        match self.handle(Kind::Counter, key) {
-            Handle::Counter(counter) => metrics::Counter::from_arc(counter),
-            _ => metrics::Counter::noop(),
-        }
-    }
-
-    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> metrics::Gauge {
-        match self.handle(Kind::Gauge, key) {
-            Handle::Gauge(gauge) => metrics::Gauge::from_arc(gauge),
-            _ => metrics::Gauge::noop(),
-        }
-    }
-
-    fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> metrics::Histogram {
-        match self.handle(Kind::Histogram, key) {
-            Handle::Histogram(histogram) => metrics::Histogram::from_arc(histogram),
-            Handle::Summary(summary) => metrics::Histogram::from_arc(summary),
-            _ => metrics::Histogram::noop(),
-        }
     }
 }
 

@@ -610,7 +610,7 @@ impl DurableQueue {
         duration: Duration,
     ) -> Result<TaskState, QueueError> {
         let progress = self.bounded("progress", progress.as_ref())?;
-        let held = vec![(claim, Some(progress).filter(|_| !self.is_short()))];
+        let held = vec![(claim, (!self.is_short()).then_some(progress))];
         self.one(Action::Heartbeat { held, duration_ms: whole_ms(duration) }).await
     }
 

@@ -52,8 +52,8 @@
 //! # Features
 //! All are off by default. Each enables the feature of the same name in one component, unless said
 //! otherwise:
-//! - `allocator-api2`: adds `Budget::allocator` to [`memory`], for collections in pooled
-//!   memory, such as those of `hashbrown`.
+//! - `allocator-api2`: makes `Budget::allocator` of [`memory`] work with the collections of that
+//!   crate and of `hashbrown`.
 //! - `cluster`: adds `cluster` to [`queue`], for one durable queue on several machines.
 //! - `dashboard`: adds `dashboard`, a page that shows what goes on in this process, live in a
 //!   browser.
@@ -354,24 +354,19 @@ impl Tripod {
     }
 
     /// Returns the memory manager.
-    #[cfg_attr(
-        feature = "allocator-api2",
-        doc = r#"
-# Examples
-With `allocator-api2` a collection lives in pooled memory, under a budget:
-```
-use tripod::MemoryManager;
-use tripod::memory::allocator_api2::vec::Vec;
-
-let memory = MemoryManager::builder().build()?;
-let index = memory.budget("index").limit_bytes(64 << 10).create()?;
-let mut numbers = Vec::new_in(index.allocator());
-numbers.extend(0..1000_u64);
-assert_eq!(index.used_bytes(), 8192);
-# Ok::<(), tripod::Error>(())
-```
-"#
-    )]
+    ///
+    /// # Examples
+    /// A `Vec` lives in pooled memory, under a budget:
+    /// ```
+    /// use tripod::MemoryManager;
+    ///
+    /// let memory = MemoryManager::builder().build()?;
+    /// let index = memory.budget("index").limit_bytes(64 << 10).create()?;
+    /// let mut numbers = Vec::new_in(index.allocator());
+    /// numbers.extend(0..1000_u64);
+    /// assert_eq!(index.used_bytes(), 8192);
+    /// # Ok::<(), tripod::Error>(())
+    /// ```
     #[must_use]
     pub fn memory(&self) -> &MemoryManager {
         &self.memory

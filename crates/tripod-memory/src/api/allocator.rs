@@ -17,13 +17,14 @@
 //! it comes back.
 #![allow(unsafe_code, reason = "an allocator hands out raw memory")]
 
+#[cfg(feature = "allocator-api2")]
+mod api2;
 #[cfg(test)]
 mod tests;
 
-use std::alloc::Layout;
+use std::alloc::{AllocError, Allocator, Layout};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::ptr::NonNull;
-
-use allocator_api2::alloc::{AllocError, Allocator};
 
 use crate::accounting::layout::ClassLayout;
 use crate::api::budget::Budget;
@@ -34,13 +35,14 @@ use crate::sys::{PAGE_BYTES_MIN, page_bytes};
 /// An allocator that places collections in pooled memory under a budget; comes from
 /// [`Budget::allocator`].
 ///
-/// The allocator works with `Vec` and `Box` of [`allocator_api2`], with `hashbrown::HashMap` and
-/// its feature `allocator-api2`, and with other types that take an [`Allocator`] of that crate.
-/// Their memory is counted by size class like buffers, and comes from the same pools.
+/// The allocator works with `Vec` and `Box`, and with other types that take an [`Allocator`]. With
+/// the feature `allocator-api2`, it also works with types that take the allocator of that crate,
+/// such as `hashbrown::HashMap`. Their memory is counted by size class like buffers, and comes from
+/// the same pools.
 ///
 /// # When there is no room
 /// If the budget has no room, an allocation fails with [`AllocError`]. The collection decides what
-/// that means: `try_reserve` and `Box::try_new_in` return an error, but `push` and `insert` end the
+/// that means: `try_reserve` returns an error, but `push` and `Box::new_in` end the
 /// process. To grow, a collection needs the old and the new memory at the same time, unless the
 /// size class is the same. Shrinking never fails: without room to move, a block stays where it is.
 ///
@@ -53,8 +55,6 @@ use crate::sys::{PAGE_BYTES_MIN, page_bytes};
 /// # Examples
 /// ```
 /// # use tripod_memory::MemoryManager;
-/// use tripod_memory::allocator_api2::vec::Vec;
-///
 /// let memory = MemoryManager::builder().budget_bytes(1 << 20).build()?;
 /// let index = memory.budget("index").limit_bytes(64 << 10).create()?;
 ///
@@ -64,11 +64,6 @@ use crate::sys::{PAGE_BYTES_MIN, page_bytes};
 /// assert!(numbers.try_reserve(10_000).is_err());
 /// drop(numbers);
 /// assert_eq!(index.used_bytes(), 0);
-///
-/// let hasher = std::hash::RandomState::new();
-/// let mut ages = hashbrown::HashMap::with_hasher_in(hasher, index.allocator());
-/// ages.insert("Ada", 36);
-/// assert!(index.used_bytes() > 0);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug)]
@@ -79,20 +74,18 @@ pub struct PoolAllocator {
 impl Budget {
     /// Creates an allocator whose memory comes from the pools and is charged to this budget.
     ///
-    /// Requires the feature `allocator-api2`. Cheap to create and to clone; see [`PoolAllocator`].
+    /// Cheap to create and to clone; see [`PoolAllocator`].
     ///
     /// # Examples
     /// ```
     /// # use tripod_memory::MemoryManager;
-    /// use tripod_memory::allocator_api2::boxed::Box;
-    ///
     /// let memory = MemoryManager::builder().build()?;
     /// let tree = memory.budget("tree").limit_bytes(1 << 20).create()?;
     /// let node = Box::new_in([0_u64; 100], tree.allocator());
     /// assert_eq!(tree.used_bytes(), 896);
     /// drop(node);
     /// assert_eq!(tree.used_bytes(), 0);
-    /// # Ok::<(), std::boxed::Box<dyn std::error::Error>>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn allocator(&self) -> PoolAllocator {
         PoolAllocator { budget: self.clone() }
@@ -117,7 +110,8 @@ impl PoolAllocator {
     /// A buffer with room for a block of this layout.
     fn acquire(&self, layout: Layout) -> Result<Buffer, AllocError> {
         let len = self.aligned_len(layout).ok_or(AllocError)?;
-        self.budget.acquire(len).map_err(|_| AllocError)
+        let acquired = catch_unwind(AssertUnwindSafe(|| self.budget.acquire(len).ok()));
+        acquired.ok().flatten().ok_or(AllocError)
     }
 
     /// The length to acquire, so that the buffer is long enough and aligned.
@@ -167,7 +161,8 @@ impl PoolAllocator {
 // SAFETY: a block is the memory of a buffer, which is neither moved nor reused until the block is
 // deallocated. The engine keeps its regions while one of their slots is in use, even after the
 // allocator is dropped. The block is large enough and aligned for the layout, see `aligned_len`.
-// All clones have the same budget; everything else is found by address.
+// All clones have the same budget; everything else is found by address. No method unwinds:
+// acquiring and dropping a buffer run the user's code, such as a waker, so their panics are caught.
 unsafe impl Allocator for PoolAllocator {
     fn allocate(&self, layout: Layout) -> Result<NonNull<[u8]>, AllocError> {
         if layout.size() == 0 {
@@ -195,7 +190,8 @@ unsafe impl Allocator for PoolAllocator {
         mark_initialised(block, mapping::header(block).capacity);
         // SAFETY: the caller returns a block of this allocator, and its bytes have just been
         // initialised.
-        drop(unsafe { Buffer::from_block(block, self.budget.record()) });
+        let buffer = unsafe { Buffer::from_block(block, self.budget.record()) };
+        drop(catch_unwind(AssertUnwindSafe(|| drop(buffer))));
     }
 
     unsafe fn grow(

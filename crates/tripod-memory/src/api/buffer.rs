@@ -11,7 +11,6 @@ use crate::accounting::handle::{self, LEN_MAX, NO_CLASS};
 use crate::accounting::ledger::{NodeId, ROOT};
 use crate::engine::local;
 use crate::engine::mapping;
-#[cfg(feature = "allocator-api2")]
 use crate::engine::record::BudgetRecord;
 
 mod bytes;
@@ -272,7 +271,6 @@ impl Buffer {
     }
 }
 
-#[cfg(feature = "allocator-api2")]
 impl Buffer {
     /// Gives up ownership of the buffer's memory; [`from_block`](Self::from_block) takes it back.
     pub(crate) fn into_block(self) -> NonNull<[u8]> {

@@ -238,7 +238,7 @@ impl PoolRef {
     pub(super) fn bound(&self, [slot, id]: [u64; 2], number: u64, len: usize) -> [u8; 40] {
         let mut bound = [0; 40];
         let parts = [self.id, slot, id, number, len as u64];
-        for (place, part) in bound.chunks_exact_mut(8).zip(parts) {
+        for (place, part) in bound.as_chunks_mut::<8>().0.iter_mut().zip(parts) {
             place.copy_from_slice(&part.to_le_bytes());
         }
         bound

@@ -178,7 +178,7 @@ impl Windows {
     fn make_room(&self, needed: u64) -> Result<Counted, RoomError> {
         let fit = |bytes: u64| bytes.checked_add(needed).filter(|sum| *sum <= self.bytes_max);
         // No other memory depends on the count, so Relaxed.
-        while self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fit).is_err() {
+        while self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, fit).is_err() {
             self.unmap_idle().ok_or_else(|| RoomError::Full {
                 needed_bytes: needed,
                 open_bytes: self.bytes.load(Ordering::Relaxed),

@@ -1,15 +1,14 @@
 //! Collections in pooled memory, and the allocator itself.
 
-use std::alloc::Layout;
-use std::hash::RandomState;
+use std::alloc::{Allocator, Layout};
+use std::pin::pin;
 use std::ptr::NonNull;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Wake, Waker};
 use std::thread;
 
-use hashbrown::HashMap;
 use proptest::prelude::*;
-use tripod_memory::allocator_api2::alloc::Allocator;
-use tripod_memory::allocator_api2::boxed::Box;
-use tripod_memory::allocator_api2::vec::Vec;
 use tripod_memory::{MemoryManager, PoolAllocator};
 
 use crate::manager;
@@ -21,16 +20,11 @@ fn collections_are_charged_by_size_class_and_leave_nothing_behind() {
     let allocator = budget.allocator();
     let boxed = Box::new_in([1_u8; 100], allocator.clone());
     assert_eq!(budget.used_bytes(), 112);
-    let mut numbers = Vec::with_capacity_in(1000, allocator.clone());
+    let mut numbers = Vec::with_capacity_in(1000, allocator);
     numbers.extend(0..1000_u64);
     assert_eq!(budget.used_bytes(), 112 + 8192);
-
-    let mut squares = HashMap::with_hasher_in(RandomState::new(), allocator);
-    squares.extend(numbers.iter().map(|&number| (number, number * number)));
-    assert_eq!(squares[&999], 998_001);
-    assert!(budget.used_bytes() > 112 + 8192 + 16_000);
     assert_eq!(memory.stats().used_bytes, budget.used_bytes());
-    drop((boxed, numbers, squares));
+    drop((boxed, numbers));
     assert_eq!((budget.used_bytes(), memory.stats().used_bytes), (0, 0));
     assert!(memory.trim() > 0);
     assert_eq!(memory.stats().committed_bytes, 0);
@@ -45,14 +39,61 @@ fn without_room_collections_get_an_error_and_keep_their_contents() {
     bytes.extend([7_u8; 4096]);
     // The old and the new memory would be needed at the same time.
     assert!(bytes.try_reserve_exact(4096).is_err());
-    assert!(Box::try_new_in([0_u8; 5000], budget.allocator()).is_err());
-    let mut map: HashMap<u64, u64, _, _> =
-        HashMap::with_hasher_in(RandomState::new(), budget.allocator());
-    assert!(map.try_reserve(1000).is_err());
-    assert!(map.try_reserve(50).is_ok());
     assert_eq!(bytes, [7; 4096]);
-    drop((bytes, map));
+    drop(bytes);
     assert_eq!(budget.used_bytes(), 0);
+}
+
+#[cfg(feature = "allocator-api2")]
+#[test]
+fn the_collections_of_allocator_api2_are_charged_and_refused_too() {
+    use tripod_memory::allocator_api2::boxed::Box;
+    use tripod_memory::allocator_api2::vec::Vec;
+
+    let memory = manager(1 << 20);
+    let budget = memory.budget("index").limit_bytes(16 << 10).create().unwrap();
+    let mut numbers = Vec::new_in(budget.allocator());
+    (0..1000_u64).for_each(|number| numbers.push(number));
+    assert_eq!(budget.used_bytes(), 8192);
+    assert!(Box::try_new_in([0_u8; 9000], budget.allocator()).is_err());
+    numbers.truncate(2);
+    numbers.shrink_to_fit();
+    assert_eq!(numbers, [0, 1]);
+    let numbers_bytes = budget.used_bytes();
+    assert!(numbers_bytes < 100);
+
+    let hasher = std::hash::RandomState::new();
+    let mut squares = hashbrown::HashMap::with_hasher_in(hasher, budget.allocator());
+    assert!(squares.try_reserve(1000).is_err());
+    squares.extend((0..50_u64).map(|number| (number, number * number)));
+    assert_eq!(squares[&49], 2401);
+    assert!(budget.used_bytes() > numbers_bytes + 800);
+    drop((numbers, squares));
+    assert_eq!(budget.used_bytes(), 0);
+}
+
+/// The standard collections are unsound with an allocator that unwinds.
+#[test]
+fn the_panic_of_a_waker_does_not_unwind_into_a_collection() {
+    struct Panics(AtomicBool);
+
+    impl Wake for Panics {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+            panic!("in a waker");
+        }
+    }
+
+    let memory = manager(1 << 20);
+    let budget = memory.budget("index").limit_bytes(4096).create().unwrap();
+    let page = Box::new_in([0_u8; 4096], budget.allocator());
+    let was_woken = Arc::new(Panics(AtomicBool::new(false)));
+    let waker = Waker::from(Arc::clone(&was_woken));
+    let mut waiting = pin!(budget.acquire_when_free(4096));
+    assert!(waiting.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    drop(page);
+    assert!(was_woken.0.load(Ordering::Relaxed));
+    assert!(waiting.poll(&mut Context::from_waker(Waker::noop())).is_ready());
 }
 
 #[test]

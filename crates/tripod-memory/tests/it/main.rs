@@ -9,7 +9,6 @@
 #![cfg(not(loom))]
 
 mod acquire;
-#[cfg(feature = "allocator-api2")]
 mod allocator;
 mod blocking;
 mod budgets;

@@ -63,9 +63,8 @@ const WAYS: &[(&str, Way)] = &[
         memory.leased(lease, |bytes| bytes.fill(SECRET)).unwrap();
         assert_eq!(memory.collect(Instant::now() + 2 * hour, Duration::MAX).leases, 1);
     }),
-    #[cfg(feature = "allocator-api2")]
     ("a collection that moves", |_, budget| {
-        let mut bytes = tripod_memory::allocator_api2::vec::Vec::new_in(budget.allocator());
+        let mut bytes = Vec::new_in(budget.allocator());
         bytes.resize(LEN, SECRET);
         bytes.reserve(4 * LEN);
     }),

@@ -6,10 +6,10 @@
 use std::cell::RefCell;
 
 use hashbrown::HashTable;
-use metrics::Key;
 
 use super::Kind;
 use super::handle::Handle;
+use super::versions::{Key, OwnedKey};
 
 /// The most entries per thread and recorder, at about 200 bytes each. A full cache drops its unused
 /// entries, or all entries if most are in use.
@@ -20,11 +20,11 @@ const ENTRIES_MAX: usize = 16_384;
 const RECORDERS_MAX: usize = 8;
 
 /// The arguments of a look-up in the cache.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct LookUp<'a> {
+#[derive(Debug)]
+pub(super) struct LookUp<'a, K> {
     pub(super) recorder: u64,
     pub(super) kind: Kind,
-    pub(super) key: &'a Key,
+    pub(super) key: &'a K,
     /// The number of times that the collector has looked for idle series. When it changes, the
     /// cache drops unused entries.
     pub(super) moment: u64,
@@ -32,7 +32,8 @@ pub(super) struct LookUp<'a> {
 
 #[derive(Debug)]
 struct CachedHandle {
-    key: Key,
+    key: OwnedKey,
+    hash: u64,
     /// The cache's `round` when this entry was last used.
     used: u64,
     handle: Handle,
@@ -56,7 +57,7 @@ thread_local! {
 
 /// Returns the cached handle of this thread, or `None` if there is none or the thread is ending.
 #[inline]
-pub(super) fn find(asked: LookUp<'_>) -> Option<Handle> {
+pub(super) fn find(asked: &LookUp<'_, impl Key>) -> Option<Handle> {
     // Dropped entries outlive the borrow: they may hold the last reference to a collector, whose
     // drop runs user code.
     let mut forgotten = Vec::new();
@@ -73,8 +74,8 @@ pub(super) fn find(asked: LookUp<'_>) -> Option<Handle> {
 }
 
 /// Caches a handle for the next look-up.
-pub(super) fn remember(asked: LookUp<'_>, handle: Handle) {
-    let LookUp { recorder, key, moment, .. } = asked;
+pub(super) fn remember(asked: &LookUp<'_, impl Key>, handle: Handle) {
+    let LookUp { recorder, key, moment, .. } = *asked;
     let remember = |caches: &RefCell<Vec<Cache>>| {
         let mut caches = caches.try_borrow_mut().ok()?;
         let known = caches.iter().position(|cache| cache.recorder == recorder);
@@ -84,7 +85,7 @@ pub(super) fn remember(asked: LookUp<'_>, handle: Handle) {
             caches.push(Cache { recorder, entries: HashTable::new(), moment, round: 0 });
             caches.len() - 1
         });
-        Some((displaced, caches[place].insert(key.to_retained(), handle)))
+        Some((displaced, caches[place].insert(key, handle)))
     };
     // Removed entries are dropped here, outside of the borrow.
     drop(CACHES.try_with(remember));
@@ -92,15 +93,15 @@ pub(super) fn remember(asked: LookUp<'_>, handle: Handle) {
 
 impl Cache {
     #[inline]
-    fn find(&mut self, kind: Kind, key: &Key) -> Option<Handle> {
-        let is_it = |entry: &CachedHandle| entry.handle.kind() == kind && entry.key == *key;
+    fn find(&mut self, kind: Kind, key: &impl Key) -> Option<Handle> {
+        let is_it = |entry: &CachedHandle| entry.handle.kind() == kind && key.equals(&entry.key);
         let entry = self.entries.find_mut(hash(key), is_it)?;
         entry.used = self.round;
         Some(entry.handle.clone())
     }
 
     /// Inserts an entry, and returns the entries that were removed to make room.
-    fn insert(&mut self, key: Key, handle: Handle) -> Vec<CachedHandle> {
+    fn insert(&mut self, key: &impl Key, handle: Handle) -> Vec<CachedHandle> {
         let mut forgotten = Vec::new();
         if self.entries.len() >= ENTRIES_MAX {
             forgotten = self.sweep();
@@ -110,8 +111,9 @@ impl Cache {
                 forgotten.extend(std::mem::take(&mut self.entries));
             }
         }
-        let entry = CachedHandle { key, used: self.round, handle };
-        self.entries.insert_unique(hash(&entry.key), entry, |entry| hash(&entry.key));
+        let entry =
+            CachedHandle { key: key.to_owned_key(), hash: hash(key), used: self.round, handle };
+        self.entries.insert_unique(entry.hash, entry, |entry| entry.hash);
         forgotten
     }
 
@@ -128,7 +130,7 @@ impl Cache {
 /// mixing is needed because the high bits of the facade's hash are weak, and the table uses some of
 /// them.
 #[inline]
-fn hash(key: &Key) -> u64 {
-    let product = u128::from(key.get_hash()) * 0x9e37_79b9_7f4a_7c15;
+fn hash(key: &impl Key) -> u64 {
+    let product = u128::from(key.hash()) * 0x9e37_79b9_7f4a_7c15;
     product as u64 ^ (product >> 64) as u64
 }

@@ -1,8 +1,6 @@
-//! Implements the handle traits of the facade.
+//! What a handle of the facade points to.
 
 use std::sync::Arc;
-
-use metrics::{CounterFn, GaugeFn, HistogramFn};
 
 use super::Kind;
 use crate::counter::Counter;
@@ -62,47 +60,19 @@ pub(super) struct RaisedCounter {
     raising: Arc<Mutex<()>>,
 }
 
-impl CounterFn for RaisedCounter {
+impl RaisedCounter {
     #[inline]
-    fn increment(&self, value: u64) {
+    pub(super) fn add(&self, value: u64) {
         self.counter.add(value);
     }
 
     /// Raises the counter to `value` by reading it and adding the difference. An increment between
     /// these two steps counts as if it came after both.
-    fn absolute(&self, value: u64) {
+    pub(super) fn raise_to(&self, value: u64) {
         let _raising = lock(&self.raising);
         let missing = value.saturating_sub(self.counter.get());
         if missing > 0 {
             self.counter.add(missing);
         }
-    }
-}
-
-impl GaugeFn for Gauge {
-    fn increment(&self, value: f64) {
-        self.add(value);
-    }
-
-    fn decrement(&self, value: f64) {
-        self.sub(value);
-    }
-
-    fn set(&self, value: f64) {
-        Gauge::set(self, value);
-    }
-}
-
-impl HistogramFn for Histogram {
-    #[inline]
-    fn record(&self, value: f64) {
-        self.observe(value);
-    }
-}
-
-impl HistogramFn for Summary {
-    #[inline]
-    fn record(&self, value: f64) {
-        self.observe(value);
     }
 }

@@ -6,8 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use metrics::{Key, KeyName, Unit};
-
+use super::versions::Key;
 use super::{DEFAULT_HELP, Kind, Options, name};
 use crate::collector::MetricsCollector;
 use crate::counter::Counter;
@@ -57,9 +56,9 @@ impl FacadeRefusal {
 #[derive(Debug, Default)]
 pub(super) struct Registry {
     /// The type, description and family of each facade name.
-    names: HashMap<KeyName, Name>,
+    names: HashMap<String, Name>,
     /// Maps each family name to the facade name that it was converted from.
-    origins: HashMap<String, KeyName>,
+    origins: HashMap<String, String>,
 }
 
 #[derive(Debug)]
@@ -71,7 +70,8 @@ struct Name {
 
 #[derive(Debug, PartialEq)]
 struct Description {
-    unit: Option<Unit>,
+    /// The facade's name of the unit, such as `bytes`.
+    unit: Option<&'static str>,
     text: String,
 }
 
@@ -87,12 +87,12 @@ impl Registry {
     pub(super) fn describe(
         &mut self,
         kind: Kind,
-        name: KeyName,
-        unit: Option<Unit>,
+        name: &str,
+        unit: Option<&'static str>,
         text: &str,
     ) -> Result<(), FacadeRefusal> {
-        let known =
-            self.names.entry(name).or_insert(Name { kind, description: None, family: None });
+        let empty = Name { kind, description: None, family: None };
+        let known = self.names.entry(name.to_owned()).or_insert(empty);
         if known.kind != kind {
             return Err(FacadeRefusal::Kind);
         }
@@ -110,13 +110,13 @@ impl Registry {
         collector: &MetricsCollector,
         options: &Options,
         kind: Kind,
-        key: &Key,
+        key: &impl Key,
     ) -> Result<(SeriesRef, OwnedCell), FacadeRefusal> {
-        let family = self.family(collector, options, kind, key.name_shared().to_retained())?;
+        let family = self.family(collector, options, kind, key.name())?;
         let mut pairs = Vec::new();
-        for label in key.labels() {
-            let name = name::label_name(label.key(), collector.constant_labels());
-            pairs.push((family.own_label(name, label.key())?, label.value()));
+        for (label, value) in key.labels() {
+            let name = name::label_name(label, collector.constant_labels());
+            pairs.push((family.own_label(name, label)?, value));
         }
         // Sorted, so that the order in the macro does not matter.
         pairs.sort_unstable();
@@ -133,22 +133,22 @@ impl Registry {
         collector: &MetricsCollector,
         options: &Options,
         kind: Kind,
-        name: KeyName,
+        name: &str,
     ) -> Result<&mut Family, FacadeRefusal> {
         let empty = Name { kind, description: None, family: None };
-        let known = self.names.entry(name.clone()).or_insert(empty);
+        let known = self.names.entry(name.to_owned()).or_insert(empty);
         if known.kind != kind {
             return Err(FacadeRefusal::Kind);
         }
         if known.family.is_none() {
-            let own = name::family_name(kind, name.as_str());
-            if self.origins.get(&own).is_some_and(|origin| *origin != name) {
+            let own = name::family_name(kind, name);
+            if self.origins.get(&own).is_some_and(|origin| origin != name) {
                 return Err(FacadeRefusal::Name);
             }
             let (help, unit) = help_and_unit(known.description.as_ref(), &own);
-            let shape = options.shape(kind, name.as_str());
+            let shape = options.shape(kind, name);
             let set = register(collector, options, own.clone(), help, unit, shape)?;
-            self.origins.insert(own, name);
+            self.origins.insert(own, name.to_owned());
             known.family = Some(Family { set, labels: HashMap::new() });
         }
         known.family.as_mut().ok_or(FacadeRefusal::Taken)
@@ -177,14 +177,14 @@ fn help_and_unit(description: Option<&Description>, name: &str) -> (String, Opti
     let text = description.map_or("", |description| description.text.trim());
     let mut help = if text.is_empty() { DEFAULT_HELP } else { text }.to_owned();
     let unit = description.and_then(|description| description.unit);
-    let Some(unit) = unit.filter(|unit| *unit != Unit::Count) else {
+    let Some(unit) = unit.filter(|unit| *unit != "count") else {
         return (help, None);
     };
-    let subject = name.strip_suffix("_total").unwrap_or(name).strip_suffix(unit.as_str());
+    let subject = name.strip_suffix("_total").unwrap_or(name).strip_suffix(unit);
     if subject.is_some_and(|subject| subject.len() > 1 && subject.ends_with('_')) {
-        return (help, Some(unit.as_str().to_owned()));
+        return (help, Some(unit.to_owned()));
     }
-    help.push_str(&format!(" (Unit: {}.)", unit.as_str().replace('_', " ")));
+    help.push_str(&format!(" (Unit: {}.)", unit.replace('_', " ")));
     (help, None)
 }
 

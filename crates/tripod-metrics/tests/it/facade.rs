@@ -66,6 +66,28 @@ fn every_macro_lands_in_the_collector() {
     assert!(refused.len() == 5 && refused.iter().all(|line| line.ends_with(" 0")), "{page}");
 }
 
+/// The only test of this program that installs a recorder.
+#[test]
+fn an_installed_recorder_has_both_versions_of_the_facade_in_one_series() {
+    let (collector, recorder) = facade();
+    recorder.install().unwrap();
+    metrics_0_24::describe_histogram!("rpc.seconds", metrics_0_24::Unit::Seconds, "Of a call.");
+    for _ in 0..2 {
+        counter!("jobs", "queue" => "mail").increment(1);
+        metrics_0_24::counter!("jobs", "queue" => "mail").increment(10);
+        gauge!("open").increment(3.0);
+        metrics_0_24::gauge!("open").decrement(1.0);
+        histogram!("rpc.seconds").record(1.0);
+        metrics_0_24::histogram!("rpc.seconds").record(0.5);
+    }
+    let page = collector.encode_text();
+    assert_eq!(lines(&page, "jobs"), ["jobs_total{queue=\"mail\"} 22"]);
+    assert_eq!(lines(&page, "open"), ["open 4"]);
+    assert_eq!(lines(&page, "rpc_seconds_sum"), ["rpc_seconds_sum 3"]);
+    assert_eq!(lines(&page, "# HELP rpc"), ["# HELP rpc_seconds Of a call."]);
+    assert!(facade().1.install().is_err());
+}
+
 #[test]
 fn labels_in_another_order_are_the_same_series_and_other_values_are_not() {
     let (collector, recorder) = facade();

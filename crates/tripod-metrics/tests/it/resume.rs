@@ -172,7 +172,7 @@ fn child_that_counts() {
     std::thread::scope(|scope| {
         for thread in 0..THREADS {
             scope.spawn(move || {
-                for round in 1.. {
+                for round in 1..=u64::MAX {
                     metrics.count(thread, round);
                     if round.is_multiple_of(UNSAID_MAX) {
                         progress.put(thread, round);
@@ -181,12 +181,12 @@ fn child_that_counts() {
             });
         }
         scope.spawn(move || {
-            for thread in 1.. {
+            for thread in 1..=u64::MAX {
                 std::thread::scope(|scope| drop(scope.spawn(|| metrics.short.inc())));
                 progress.put(SHORT, thread);
             }
         });
-        for series in first.. {
+        for series in first..=u64::MAX {
             metrics.churn.add(&[&series.to_string()], churned(series)).unwrap();
             progress.put(CHURN, series + 1);
             if series.is_multiple_of(50) {

@@ -25,9 +25,9 @@ fn child_that_serves() {
     let hits = hits.with(&["/"]).unwrap();
     let listener = TcpListener::bind(address).unwrap();
     std::thread::spawn(move || {
-        for round in 1.. {
+        for round in 1..=u64::MAX {
             hits.inc();
-            if u64::is_multiple_of(round, UNSAID_MAX) {
+            if round.is_multiple_of(UNSAID_MAX) {
                 progress.put(0, round);
                 end_if_orphan();
                 // Yields, to leave CPU time for the other tests.

@@ -145,7 +145,7 @@ impl Drop for StrictParser {
 fn decoded(hex: &str) -> String {
     let digits: Vec<u8> =
         hex.chars().map(|digit| digit.to_digit(16).expect("a hex digit") as u8).collect();
-    let bytes = digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
+    let bytes = digits.as_chunks::<2>().0.iter().map(|pair| pair[0] << 4 | pair[1]).collect();
     String::from_utf8(bytes).expect("it was UTF-8")
 }
 

@@ -164,7 +164,7 @@ pub(super) async fn run(node: Arc<Node>) {
             && !is_under_way(&node, |signs| signs.yielded)
             && node.store.doubt().is_none()
     };
-    for turn in 0_u64.. {
+    for turn in 0..=u64::MAX {
         if !is_due() {
             sleep(HEARTBEAT_MAX / 2).await;
             continue;

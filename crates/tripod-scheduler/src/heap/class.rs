@@ -184,7 +184,7 @@ impl Class {
     #[inline]
     pub(super) fn take_sample(&self, now_ns: u64, interval_ns: u64) -> bool {
         let next = |due_ns| (now_ns >= due_ns).then_some(now_ns + interval_ns);
-        self.published.sample_ns.fetch_update(Relaxed, Relaxed, next).is_ok()
+        self.published.sample_ns.try_update(Relaxed, Relaxed, next).is_ok()
     }
 
     /// Whether recent tasks have handed off work, and the work for an input of `size_bytes` has

@@ -161,7 +161,7 @@ impl StreamedList {
         let csv = if let Some(Columns::Csv(csv)) = columns { Some(*csv) } else { None };
         self.splitter.set_format(SplitFormat::Delimited { delimiter: vec![b'\n'], csv });
         self.splitter.rewind(self.peeked.len());
-        let lines = self.peeked.drain(..).flat_map(|line| line.into_iter().chain([b'\n']));
+        let lines = self.peeked.drain(..).flat_map(|line| line.into_iter().chain(*b"\n"));
         self.text.unread(lines.collect());
         (self.columns, self.skips_blank_rows) = (columns.cloned(), skips_blank_rows);
     }

@@ -211,7 +211,7 @@ impl Slurm {
         GrantedResources {
             place: None,
             processors: self.processors,
-            memory_bytes: Some(shape.memory_bytes).filter(|_| !self.arguments.has_memory()),
+            memory_bytes: (!self.arguments.has_memory()).then_some(shape.memory_bytes),
             lifetime: shape.lifetime,
         }
     }

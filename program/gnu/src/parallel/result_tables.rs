@@ -81,7 +81,7 @@ impl JoblogRow<'_> {
         let mut fields = self.fields();
         fields[3] = format!("{:>10}", fields[3]);
         let command = self.command.iter().map(|byte| if *byte == b'\n' { 0 } else { *byte });
-        (fields.join("\t") + "\t").bytes().chain(command).chain([b'\n']).collect()
+        (fields.join("\t") + "\t").bytes().chain(command).chain(*b"\n").collect()
     }
 }
 
@@ -234,7 +234,7 @@ fn json(entry: &JoblogRow<'_>, values: &[Vec<u8>], [out, err]: &[Vec<u8>; 2]) ->
             ..0x20 => format!("\\u{byte:04x}").into_bytes(),
             _ => vec![*byte],
         });
-        [b'"'].into_iter().chain(escaped).chain([b'"']).collect::<Vec<u8>>()
+        std::iter::once(b'"').chain(escaped).chain(std::iter::once(b'"')).collect::<Vec<u8>>()
     };
     let mut fields = entry.fields().map(Vec::from).to_vec();
     fields[1] = string(&fields[1]);

@@ -208,5 +208,5 @@ fn stop_signals(text: &str) -> Option<Vec<(Signal, Duration)>> {
 fn prelude() -> Vec<u8> {
     let Some(value) = env::var_os("PARALLEL_ENV") else { return Vec::new() };
     let code = std::fs::read(&value).unwrap_or_else(|_| value.as_bytes().to_vec());
-    code.into_iter().map(|byte| if byte == 1 { b'\n' } else { byte }).chain([b'\n']).collect()
+    code.into_iter().map(|byte| if byte == 1 { b'\n' } else { byte }).chain(*b"\n").collect()
 }

@@ -144,7 +144,7 @@ impl LedgerStore {
             for slot in (0..end).filter(|slot| is_empty(slot) && !self.own.contains(slot)) {
                 if self.locks.lock(slot)? {
                     self.own.insert(slot);
-                    return Ok(Some(slot).filter(|_| !self.is_gone()));
+                    return Ok((!self.is_gone()).then_some(slot));
                 }
             }
             if self.is_gone() {

@@ -1,8 +1,5 @@
 //! Tests for Miri, and for properties that are not visible from outside.
 
-use allocator_api2::boxed::Box;
-use allocator_api2::vec::Vec;
-
 use super::*;
 use crate::api::manager::MemoryManager;
 
@@ -36,18 +33,27 @@ fn collections_grow_move_and_go() {
     let budget = memory.budget("collections").create().unwrap();
     let mut numbers = Vec::new_in(budget.allocator());
     numbers.extend((0..40_u32).map(|number| Box::new_in(number, budget.allocator())));
+    numbers.truncate(20);
+    numbers.shrink_to_fit();
+    assert_eq!(**numbers.last().unwrap(), 19);
+    drop(numbers);
+    assert_eq!(budget.used_bytes(), 0);
+}
+
+#[cfg(feature = "allocator-api2")]
+#[test]
+fn a_hash_map_grows_moves_and_goes() {
+    let memory = manager();
+    let budget = memory.budget("collections").create().unwrap();
     let mut names = hashbrown::HashMap::with_hasher_in(
         std::hash::BuildHasherDefault::<std::hash::DefaultHasher>::default(),
         budget.allocator(),
     );
     names.extend((0..50_u32).map(|number| (number, Padded(number as u8, 7))));
-    numbers.truncate(20);
-    numbers.shrink_to_fit();
     names.retain(|number, _| number % 10 == 0);
     names.shrink_to_fit();
-    assert_eq!(**numbers.last().unwrap(), 19);
     assert_eq!(names[&40], Padded(40, 7));
-    drop((numbers, names));
+    drop(names);
     assert_eq!(budget.used_bytes(), 0);
 }
 

@@ -35,7 +35,7 @@ impl Shard {
     pub(super) fn claim() -> Self {
         let with_next = |owned: u64| Some(owned | owned.checked_add(1)?);
         // Pairs with the `Release` of the last owner, whose values this thread goes on with.
-        let Ok(owned) = OWNED.fetch_update(Acquire, Relaxed, with_next) else { return Self::NONE };
+        let Ok(owned) = OWNED.try_update(Acquire, Relaxed, with_next) else { return Self::NONE };
         USED.fetch_or(1 << owned.trailing_ones(), Relaxed);
         Self(owned.trailing_ones() as u8)
     }

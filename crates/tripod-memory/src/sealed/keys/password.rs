@@ -59,7 +59,7 @@ impl Password {
     pub fn read(mut reader: impl Read) -> Result<Self, PasswordError> {
         let mut len = 0;
         let bytes = Secret::new(|bytes: &mut [u8; PASSWORD_BYTES_MAX + 1]| {
-            for next in bytes.chunks_exact_mut(1) {
+            for next in bytes.as_chunks_mut::<1>().0 {
                 if read_byte(&mut reader, next)? == 0 || next == b"\n" {
                     next.fill(0);
                     return if len == 0 { Err(PasswordError::Empty) } else { Ok(()) };

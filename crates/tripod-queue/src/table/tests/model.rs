@@ -30,7 +30,7 @@ pub(super) struct Entry {
 impl Entry {
     fn requeue(&mut self, now: Timestamp) {
         self.info.state = TaskState::Queued;
-        self.requeued_at = Some(now).filter(|_| self.info.run_at.max(self.info.added_at) < now);
+        self.requeued_at = (self.info.run_at.max(self.info.added_at) < now).then_some(now);
     }
 
     /// The tasks that stay for this one.

@@ -11,8 +11,7 @@ use crate::sync::{AtomicUsize, Ordering};
 /// Does the same as a [`Driver`](crate::engine::driver::Driver), with a counter instead of tasks.
 fn take_one(drivers: &DriverPool, number: usize, work: &AtomicUsize, searches: bool) {
     loop {
-        let taken =
-            work.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+        let taken = work.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
         if let Ok(before) = taken {
             // A driver that leaves work wakes the next one.
             if before > 1 {

@@ -69,7 +69,7 @@ impl StandIns {
         if is_any_long {
             return self.arm();
         }
-        let _ = self.armed_ticks.fetch_update(Relaxed, Relaxed, |ticks| ticks.checked_sub(1));
+        let _ = self.armed_ticks.try_update(Relaxed, Relaxed, |ticks| ticks.checked_sub(1));
     }
 
     pub(super) fn note_needless(&self) {

@@ -264,7 +264,7 @@ impl Search {
                 self.follow(path, rest)?;
                 self.open = open;
             }
-            None if entries.is_empty() && path != "" => self.insert(path.to_owned(), true),
+            None if entries.is_empty() && !path.is_empty() => self.insert(path.to_owned(), true),
             None => {}
         }
         self.open.push((directory.dev(), directory.ino()));
