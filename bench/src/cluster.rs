@@ -143,7 +143,7 @@ impl Bench {
             .output();
         let output = output.map_err(BenchError::prepare("run tripod"))?;
         let [text, stderr] =
-            [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
+            [output.stdout, output.stderr].map(|text| String::from_utf8_lossy_owned(text));
         output.status.success().then_some(text).ok_or(BenchError::Failed {
             command: "tripod cluster".to_owned(),
             status: output.status,

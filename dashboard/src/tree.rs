@@ -256,6 +256,8 @@ impl Shown {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -401,7 +403,7 @@ mod tests {
         let mut tree = Tree::default();
         tree.show(rows(&[1, 2, 3, 4]));
         let changes = tree.show(rows(&[1, 3, 4]));
-        assert!(matches!(changes[..], [Change::Remove { .. }]), "{changes:?}");
+        assert_matches!(changes[..], [Change::Remove { .. }], "{changes:?}");
         let changes = tree.show(rows(&[9, 1, 3, 4]));
         let placed =
             changes.iter().filter(|change| matches!(change, Change::Place { parent: ROOT, .. }));

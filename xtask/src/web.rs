@@ -130,7 +130,7 @@ fn ask_compiler(root: &Path, arguments: &[&str]) -> Result<String, TaskError> {
     let command = format!("{program} {}", arguments.join(" "));
     let output = Command::new(program).args(arguments).current_dir(root).output();
     let output = output.map_err(|source| TaskError::Start { command, source })?;
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(output.stdout))
 }
 
 /// Removes indentation and the comments that fill a line. Line numbers stay right. No string may

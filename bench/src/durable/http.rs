@@ -158,7 +158,7 @@ async fn read(connection: &mut Connection) -> std::io::Result<(String, String)> 
     }
     let mut body = vec![0; length];
     connection.read_exact(&mut body).await?;
-    Ok((head, String::from_utf8_lossy(&body).into_owned()))
+    Ok((head, String::from_utf8_lossy_owned(body)))
 }
 
 impl Queue for Callers {

@@ -136,7 +136,7 @@ fn offset(text: &[u8]) -> Option<i64> {
     }
     let sign = if text.first() == Some(&b'-') { -1 } else { 1 };
     let (hours, text) = number(after(text, b"+-")?, 2)?;
-    let (minutes, text) = number(text.strip_prefix(b":").unwrap_or(text), 2)?;
+    let (minutes, text) = number(text.trim_prefix(b":"), 2)?;
     (text.is_empty() && hours < 24 && minutes < 60).then_some(sign * (hours * 60 + minutes))
 }
 

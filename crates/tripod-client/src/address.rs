@@ -27,7 +27,7 @@ pub enum Address {
 fn parse(text: &str) -> Option<Address> {
     if let Some(path) = text.strip_prefix("unix:") {
         // `unix:///run/...` is valid as well.
-        let path = path.strip_prefix("//").unwrap_or(path);
+        let path = path.trim_prefix("//");
         return (!path.is_empty()).then(|| Address::Socket(path.into()));
     }
     let uri: Uri = text.parse().ok()?;

@@ -53,7 +53,7 @@ impl Decoder {
     fn end_line(&mut self, line: &str) -> Option<Event> {
         let line = line.trim_end_matches(['\r', '\n']);
         let (field, value) = line.split_once(':').unwrap_or((line, ""));
-        let value = value.strip_prefix(' ').unwrap_or(value);
+        let value = value.trim_prefix(' ');
         match field {
             "event" => value.clone_into(&mut self.kind),
             "data" => self.data.push_str(value),

@@ -91,7 +91,7 @@ impl Definition {
     /// The family's name in OpenMetrics, without the `_total` of a counter.
     pub(crate) fn family_name(&self) -> &str {
         match self.kind() {
-            Kind::Counter => self.name.strip_suffix("_total").unwrap_or(&self.name),
+            Kind::Counter => self.name.trim_suffix("_total"),
             _ => &self.name,
         }
     }

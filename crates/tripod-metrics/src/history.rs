@@ -318,6 +318,7 @@ fn unix_ms(time: SystemTime) -> i64 {
 #[cfg(test)]
 #[cfg(not(loom))]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
@@ -432,6 +433,6 @@ mod tests {
     fn a_collector_without_a_history_says_so() {
         let metrics = MetricsCollector::new();
         let error = metrics.query("x", &[], UNIX_EPOCH..=SystemTime::now()).unwrap_err();
-        assert!(matches!(error, QueryError::NoHistory), "{error}");
+        assert_matches!(error, QueryError::NoHistory);
     }
 }

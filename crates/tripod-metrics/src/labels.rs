@@ -45,7 +45,7 @@ pub(crate) fn parse_pairs(text: &str) -> Vec<(String, String)> {
     while let Some((name, quoted)) = rest.split_once("=\"") {
         let (value, tail) = unescape(quoted);
         pairs.push((name.to_owned(), value));
-        rest = tail.strip_prefix(',').unwrap_or(tail);
+        rest = tail.trim_prefix(',');
     }
     pairs
 }

@@ -183,7 +183,7 @@ fn split_unquoted(text: &str, separator: u8) -> impl Iterator<Item = &str> {
 
 /// The content of a quoted string. Backslashes are not unescaped, because no known value has any.
 fn unquoted(value: &str) -> &str {
-    let inside = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
+    let inside = value.strip_circumfix('"', '"');
     inside.unwrap_or(value)
 }
 

@@ -299,6 +299,8 @@ impl<R: Read> Blocks<R> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::{DurableQueue, NewTask, TaskState};
 
@@ -336,7 +338,7 @@ mod tests {
         let engine = Arc::new(Engine::new(Table::default(), 0, u64::MAX));
         let backup = Backup::begin(Arc::clone(&engine), b"");
         engine.state().table = Table::default();
-        assert!(matches!(backup.last(), Some(Err(BackupError::Interrupted))));
+        assert_matches!(backup.last(), Some(Err(BackupError::Interrupted)));
     }
 
     #[tokio::test]

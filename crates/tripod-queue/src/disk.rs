@@ -149,7 +149,7 @@ impl Disk for RealDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        if path.as_os_str().is_empty() || path.is_dir() {
+        if path.is_empty() || path.is_dir() {
             return Ok(());
         }
         let parent = path.parent().unwrap_or(path);
@@ -158,7 +158,7 @@ impl Disk for RealDisk {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             other => other?,
         }
-        self.sync_dir(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })
+        self.sync_dir(if parent.is_empty() { Path::new(".") } else { parent })
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {

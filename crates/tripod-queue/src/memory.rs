@@ -182,6 +182,7 @@ impl TableMemory {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::time::Duration;
 
     use super::*;
@@ -201,7 +202,7 @@ mod tests {
                 break error;
             }
         };
-        assert!(matches!(full, QueueError::MemoryFull { .. }), "{full}");
+        assert_matches!(full, QueueError::MemoryFull { .. });
         let request =
             LeaseRequest::new(["default"], "w", Duration::from_secs(600)).tasks_max(1_000);
         queue.lease(&request).await.unwrap().iter().map(|lease| lease.claim).collect()

@@ -410,7 +410,7 @@ pub(crate) fn is_unfinished(name: &str) -> bool {
 /// The snapshots of a directory, newest first.
 pub(crate) fn indices(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<u64>> {
     let names = disk.list(directory)?;
-    let digits = names.iter().filter_map(|n| n.strip_prefix("snapshot-")?.strip_suffix(".tqs"));
+    let digits = names.iter().filter_map(|n| n.strip_circumfix("snapshot-", ".tqs"));
     let digits = digits.filter(|digits| digits.len() == 20);
     let mut indices: Vec<u64> = digits.filter_map(|digits| digits.parse().ok()).collect();
     indices.sort_unstable_by(|one, other| other.cmp(one));

@@ -20,7 +20,7 @@ impl FileStamps {
     pub fn of(paths: impl IntoIterator<Item = PathBuf>) -> Self {
         let stamped = |path: PathBuf| {
             let stamp = stamp(&path)?;
-            Some((path.into_os_string().into_string().ok()?, stamp))
+            Some((path.into_string().ok()?, stamp))
         };
         Self(paths.into_iter().filter_map(stamped).collect())
     }
@@ -73,7 +73,7 @@ pub(crate) fn from_here(path: &Path) -> String {
     let absolute = path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let relative = absolute.strip_prefix(env::current_dir().unwrap_or_default());
     let plain: PathBuf = relative.unwrap_or(&absolute).components().collect();
-    if plain.as_os_str().is_empty() { ".".to_owned() } else { plain.display().to_string() }
+    if plain.is_empty() { ".".to_owned() } else { plain.display().to_string() }
 }
 
 /// The words of a shell `command` as paths, given that the command starts in `directory`. Files

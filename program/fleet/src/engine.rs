@@ -145,7 +145,7 @@ impl std::str::FromStr for Target {
     fn from_str(text: &str) -> Result<Self, PlanError> {
         match text.split_once(':') {
             Some((engine, hosts)) if engine.eq_ignore_ascii_case("ssh") => {
-                Ok(Self::Logins(Login::parse_list(hosts.strip_prefix("//").unwrap_or(hosts))?))
+                Ok(Self::Logins(Login::parse_list(hosts.trim_prefix("//"))?))
             }
             Some(("exec", command)) if !command.trim().is_empty() => {
                 Ok(Self::Exec(command.to_owned()))

@@ -351,9 +351,7 @@ impl Arrival {
             let create = || DirBuilder::new().mode(mode & 0o777 | 0o700).create(folder);
             let created =
                 folder.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| create());
-            created
-                .or_else(|error| folder.is_dir().then_some(()).ok_or(error))
-                .map_err(about(folder))?;
+            created.or_else(|error| folder.is_dir().ok_or(error)).map_err(about(folder))?;
         }
         for folder in self.files.iter().filter_map(|(_, path)| path.parent()) {
             fs::create_dir_all(folder).map_err(about(folder))?;

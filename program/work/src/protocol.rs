@@ -159,6 +159,8 @@ pub(crate) fn line(value: &impl Serialize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -170,11 +172,11 @@ mod tests {
     #[test]
     fn marks_and_blank_lines_are_skipped_and_other_faults_are_named() {
         let read = |text: &str| parse(text.as_bytes()).map_err(|failure| failure.error);
-        assert!(matches!(read(" \r\n"), Ok(None)));
-        assert!(matches!(
+        assert_matches!(read(" \r\n"), Ok(None));
+        assert_matches!(
             read("\u{feff}{\"complete\": {}}\r\n"),
             Ok(Some(ProcessMessage::Complete { result: None }))
-        ));
+        );
         for (text, cause) in [
             ("hello", "it begins with hello"),
             (r#"{"done": {}}"#, "unknown variant `done`"),

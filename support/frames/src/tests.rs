@@ -1,5 +1,7 @@
 //! Tests of encoder and decoder together.
 
+use std::assert_matches;
+
 use proptest::prelude::RngExt as _;
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -347,7 +349,7 @@ fn counts_that_the_frame_cannot_hold_take_no_memory() {
         frame.extend(std::iter::repeat_n(0, fields_before));
         tripod_encoding::varint::put(&mut frame, u64::MAX);
         let refused = Decoder::new().apply(&frame).unwrap_err();
-        assert!(matches!(refused, DecodeError::Malformed { .. }), "{refused}");
+        assert_matches!(refused, DecodeError::Malformed { .. });
     }
     assert_eq!(Decoder::new().apply(b"TS\x02"), Err(DecodeError::Foreign));
     assert_eq!(Decoder::new().apply(b""), Err(DecodeError::Foreign));

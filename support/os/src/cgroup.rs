@@ -77,7 +77,7 @@ impl CgroupPath {
         let mounts = kernel_file::read(root.join("proc/self/mountinfo")).unwrap_or_default();
         let mut paths = Self::find(names, &mounts);
         for path in &mut paths {
-            path.mount = root.join(path.mount.strip_prefix("/").unwrap_or(&path.mount));
+            path.mount = root.join(path.mount.trim_prefix("/"));
         }
         paths
     }
@@ -91,7 +91,7 @@ impl CgroupPath {
         self.below.ancestors().map(move |below| Cgroup {
             version: self.version,
             directory: self.mount.join(below),
-            hides_ancestors: below.as_os_str().is_empty() && !is_of_root(),
+            hides_ancestors: below.is_empty() && !is_of_root(),
         })
     }
 

@@ -72,7 +72,7 @@ pub fn links(path: &Path) -> impl Iterator<Item = PathBuf> {
 
 /// Returns the directory that contains `path`.
 pub fn folder(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent().filter(|folder| !folder.is_empty()).unwrap_or(Path::new("."))
 }
 
 #[cfg(test)]

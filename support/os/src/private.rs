@@ -267,6 +267,7 @@ fn is_link_or_file(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs;
     use std::os::unix::fs::symlink;
 
@@ -293,7 +294,7 @@ mod tests {
         fs::write(&file, "").unwrap();
         for path in [link, file] {
             let refused = PrivateFolder::open(&path).unwrap_err();
-            assert!(matches!(refused, NotPrivate::NoFolder { .. }), "{refused}");
+            assert_matches!(refused, NotPrivate::NoFolder { .. });
         }
     }
 

@@ -103,7 +103,7 @@ pub fn replace_on<W: Written>(
     });
     let file = renamed.inspect_err(|_| _ = files.remove(temporary))?;
     if durability == Durability::Durable {
-        let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let directory = path.parent().filter(|parent| !parent.is_empty());
         files.sync_directory(directory.unwrap_or(Path::new(".")))?;
     }
     Ok(file)

@@ -177,6 +177,8 @@ pub fn trusted_owner() -> io::Result<Option<u32>> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -184,12 +186,12 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("socket");
         fs::write(&path, "notes").unwrap();
-        assert!(matches!(BoundSocket::bind(&path), Err(SocketError::NoSocket { .. })));
+        assert_matches!(BoundSocket::bind(&path), Err(SocketError::NoSocket { .. }));
         assert_eq!(fs::read(&path).unwrap(), b"notes");
         fs::remove_file(&path).unwrap();
 
         let first = BoundSocket::bind(&path).unwrap();
-        assert!(matches!(BoundSocket::bind(&path), Err(SocketError::InUse { .. })));
+        assert_matches!(BoundSocket::bind(&path), Err(SocketError::InUse { .. }));
         let other = BoundSocket::bind(&home.path().join("other")).unwrap();
         fs::rename(&other.name.path, &path).unwrap();
         first.name.remove();

@@ -87,7 +87,7 @@ fn utf16_units(bytes: &[u8]) -> Option<Vec<u16>> {
 
 /// Removes a byte-order mark, and converts line ends to line feeds.
 fn normalize(text: &str) -> String {
-    text.strip_prefix('\u{feff}').unwrap_or(text).replace("\r\n", "\n").replace('\r', "\n")
+    text.trim_prefix('\u{feff}').replace("\r\n", "\n").replace('\r', "\n")
 }
 
 /// A note to append to a syntax error in `line` (counted from 1) if that line has a typographic
@@ -120,6 +120,8 @@ impl Lines {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const TEXT: &str = "name = \"caf\u{e9}\"\nlast\n";
@@ -142,9 +144,9 @@ mod tests {
     fn invalid_files_are_refused_with_a_reason() {
         let latin1 = b"one\ncaf\xe9\n".to_vec();
         assert_eq!(decode_lossy(&latin1), "one\ncaf\u{fffd}\n");
-        assert!(matches!(decode(latin1), Err(TextFileError::NotUtf8 { line: 2 })));
-        assert!(matches!(decode(b"o\0n\0e\0".to_vec()), Err(TextFileError::Binary)));
-        assert!(matches!(read_from(&[b'a'; 11][..], 10), Err(TextFileError::TooLong { .. })));
+        assert_matches!(decode(latin1), Err(TextFileError::NotUtf8 { line: 2 }));
+        assert_matches!(decode(b"o\0n\0e\0".to_vec()), Err(TextFileError::Binary));
+        assert_matches!(read_from(&[b'a'; 11][..], 10), Err(TextFileError::TooLong { .. }));
         assert_eq!(read_from(&[b'a'; 10][..], 10).unwrap().len(), 10);
     }
 

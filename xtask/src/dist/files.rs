@@ -53,7 +53,7 @@ pub(super) fn install_licences(
 pub(super) fn checksums(folder: &Path, files: &[PathBuf]) -> Result<String, TaskError> {
     let names = files.iter().filter_map(|path| path.file_name());
     let lines = output(Command::new("sha256sum").args(names).current_dir(folder))?;
-    Ok(String::from_utf8_lossy(&lines).into_owned())
+    Ok(String::from_utf8_lossy_owned(lines))
 }
 
 /// Makes everything below `folder` readable for all users, regardless of the umask of this process.

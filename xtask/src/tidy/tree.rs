@@ -93,7 +93,7 @@ fn read_text(path: &Path, name: &str) -> Result<Option<String>, TaskError> {
     let bytes =
         fs::read(path).map_err(|source| TaskError::Read { path: path.to_path_buf(), source })?;
     let is_text = ends_as_text || bytes.starts_with(b"#!");
-    Ok(is_text.then(|| String::from_utf8_lossy(&bytes).into_owned()))
+    Ok(is_text.then(|| String::from_utf8_lossy_owned(bytes)))
 }
 
 #[cfg(test)]

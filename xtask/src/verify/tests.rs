@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -79,7 +81,7 @@ fn what_has_held_is_remembered_until_the_tree_or_the_command_changes() {
     assert!(!holds("rm new"), "the tree changed while it ran");
     assert_eq!(perform("true"), Outcome::Holds);
     assert!(holds("true"));
-    assert!(matches!(perform("exit 3"), Outcome::Failed { .. }));
+    assert_matches!(perform("exit 3"), Outcome::Failed { .. });
     assert!(!holds("true"));
 }
 

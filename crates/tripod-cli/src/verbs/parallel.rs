@@ -104,9 +104,7 @@ fn fleet_request(
         (Some(request), Some(b".")) => {
             let here = std::env::current_dir()?;
             let home = std::env::home_dir().unwrap_or_default();
-            request.directory = WorkDirectory::Created(
-                Path::new(".").join(here.strip_prefix(home).unwrap_or(&here)),
-            );
+            request.directory = WorkDirectory::Created(Path::new(".").join(here.trim_prefix(home)));
         }
         (Some(request), directory) => {
             request.common_root = directory.map(|name| OsStr::from_bytes(name).into())

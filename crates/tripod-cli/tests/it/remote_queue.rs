@@ -1,6 +1,7 @@
 //! Tests Rust workers of a server: outages, leases, shutdown and the budget. `scenarios` has their
 //! steps.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::num::NonZeroUsize;
@@ -229,7 +230,7 @@ async fn a_family_stays_within_the_budget_and_a_waiting_parent_holds_none_of_it(
     queue.register("documents", ingest).kind("ingest").memory_bytes(90 << 20).await.unwrap();
     let id = queue.enqueue(once("documents").kind("ingest")).await.unwrap().id;
     let at_once: Vec<u32> = soon(queue.wait(id)).await.unwrap().result().unwrap();
-    assert!(matches!(at_once.iter().max(), Some(1 | 2)), "{at_once:?}");
+    assert_matches!(at_once.iter().max(), Some(1 | 2), "{at_once:?}");
 }
 
 #[tokio::test]
@@ -271,7 +272,7 @@ async fn a_refusal_is_not_retried() {
         assert!(refused.to_string().contains(error), "{refused}");
     }
     let refused = soon(with(Some(&token)).enqueue(once("default"))).await;
-    assert!(matches!(refused, Err(QueueError::Server { status: 403, .. })), "{refused:?}");
+    assert_matches!(refused, Err(QueueError::Server { status: 403, .. }));
 }
 
 /// Leases are renewed from a runtime of their own, while handlers may block theirs.

@@ -1,5 +1,6 @@
 //! Tests the metrics page of a run in each format, and with a real Prometheus.
 
+use std::assert_matches;
 use std::fs::File;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -333,5 +334,5 @@ fn the_scheduler_counts_a_command_that_times_out() {
         line.starts_with("tripod_scheduler_tasks_finished_total") && !line.ends_with(" 0")
     };
     let counted: Vec<_> = page.lines().filter(is_counted).collect();
-    assert!(matches!(counted[..], [line] if line.contains("\"timed_out\"")), "{counted:?}");
+    assert_matches!(counted[..], [line] if line.contains("\"timed_out\""), "{counted:?}");
 }

@@ -31,7 +31,7 @@ fn record_event(mut stream: TcpStream) -> String {
         let mut reply = Vec::new();
         match stream.read_to_end(&mut reply) {
             Err(error) if error.kind() != ErrorKind::ConnectionReset => panic!("{error}"),
-            _ => String::from_utf8_lossy(&reply).into_owned(),
+            _ => String::from_utf8_lossy_owned(reply),
         }
     })
 }

@@ -111,6 +111,8 @@ impl Presence {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -146,6 +148,6 @@ mod tests {
     fn times_that_stand_still_are_refused() {
         let mut bytes = Vec::new();
         put_times(&[5, 5], &mut bytes);
-        assert!(matches!(times(&bytes, 2), Err(CodecError::Malformed(_))));
+        assert_matches!(times(&bytes, 2), Err(CodecError::Malformed(_)));
     }
 }

@@ -165,6 +165,8 @@ impl Scan<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[track_caller]
@@ -203,7 +205,7 @@ mod tests {
     #[test]
     fn size_and_depth_have_limits() {
         let too_complex = |query: String| {
-            assert!(matches!(check(&query), Err(QueryError::TooComplex { .. })), "{query:.40}");
+            assert_matches!(check(&query), Err(QueryError::TooComplex { .. }), "{query:.40}");
         };
         too_complex("(".repeat(BRACKETS_MAX + 1));
         too_complex("-".repeat(OPERATORS_MAX + 1));

@@ -1,5 +1,7 @@
 //! The engine as a whole, with small sources: limits, stopping, errors.
 
+use std::assert_matches;
+
 use super::*;
 use crate::labels::Labels;
 use crate::matcher::Matcher;
@@ -131,7 +133,7 @@ fn the_limit_counts_what_is_held_and_forgets_what_is_gone() {
 fn a_subquery_of_endless_steps_ends_at_the_limit() {
     let query = "max_over_time(vector(1)[100y:1ms])";
     let error = Engine::default().instant(&Ten, query, 0).expect_err("too much");
-    assert!(matches!(error, QueryError::TooManySamples { .. }), "{error}");
+    assert_matches!(error, QueryError::TooManySamples { .. });
 }
 
 #[test]
@@ -197,7 +199,7 @@ fn errors_name_the_series_that_clash() {
         r#"vector cannot contain metrics with the same labelset: x{n="1"} occurs twice"#
     );
     let error = engine.instant(&Ten, "x + on() x", 0).expect_err("many to many");
-    assert!(matches!(error, QueryError::ManyToMany { side: "right", .. }), "{error}");
+    assert_matches!(error, QueryError::ManyToMany { side: "right", .. });
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! many as are possible within seconds. That was enough for all lost wake-ups found so far. A
 //! thread of a model has a cache only after [`attach`](local::attach).
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
@@ -296,7 +297,7 @@ fn waits_for_a_buffer_and_a_reservation_both_end() {
             assert!(flag.is_set(), "no wakeup is lost");
             buffer = request.as_mut().poll(&mut Context::from_waker(&waker));
         }
-        assert!(matches!(buffer, Poll::Ready(Ok(_))));
+        assert_matches!(buffer, Poll::Ready(Ok(_)));
         drop(buffer);
         assert!(next_flag.is_set(), "the next waiter is woken");
         assert_eq!(poll(&mut next, &next_waker), Poll::Ready(1));

@@ -1,5 +1,6 @@
 //! Attacks by writing to the memory of ciphertexts, and values that two sealings must not share.
 
+use std::assert_matches;
 use std::collections::HashSet;
 use std::sync::Mutex;
 use std::thread;
@@ -24,7 +25,7 @@ fn filled(pool: &SealedPool, byte: u8) -> SealedBuffer {
 #[track_caller]
 fn assert_damaged(buffer: &SealedBuffer) {
     let refused = buffer.open().map(|opened| opened.to_vec());
-    assert!(matches!(refused, Err(AccessError::Damaged)), "{refused:?}");
+    assert_matches!(refused, Err(AccessError::Damaged));
 }
 
 #[test]
@@ -83,7 +84,7 @@ fn rekeying_gives_a_buffer_a_new_key_of_its_own() {
 
     // Another share of the same key would not be a new key.
     let refused = sharing.rekey().expect_err("all slots are in use");
-    assert!(matches!(refused, AccessError::Key(_)), "{refused}");
+    assert_matches!(refused, AccessError::Key(_));
     assert_eq!((sharing.open().expect("the old key is kept")[0], sharing.key()), (2, other.key()));
 
     // A buffer with its own slot keeps it, even after a rotation.
@@ -132,7 +133,7 @@ fn buffers_expire_separately_even_with_a_shared_key() {
     let long = filled(&lasting.with_ttl(Duration::from_secs(1000)), 2);
     let endless = filled(&lasting, 3);
     assert_eq!(brief.key(), endless.key());
-    assert!(matches!(brief.open(), Err(AccessError::Expired)));
+    assert_matches!(brief.open(), Err(AccessError::Expired));
     assert_eq!(long.open().expect("it has time")[0], 2);
     assert_eq!(endless.open().expect("it has no end")[0], 3);
 }
@@ -146,7 +147,7 @@ fn new_buffers_do_not_prolong_keys_of_earlier_rotations() {
     vault.rotate();
     let new = filled(&pool, 2);
     assert_eq!(memory.collect(Instant::now() + ttl, Duration::from_secs(1)).objects, 1);
-    assert!(matches!(old.open(), Err(AccessError::Expired)));
+    assert_matches!(old.open(), Err(AccessError::Expired));
     assert_eq!(new.open().expect("it has no end")[0], 2);
 }
 
@@ -159,7 +160,7 @@ fn contents_that_expire_while_open_for_writing_are_lost() {
         let mut by_clock = filled(&pool, 1);
         let mut by_collector = filled(&pool, 2);
         by_clock.open_mut().expect("it has time").force_expiry();
-        assert!(matches!(by_clock.open(), Err(AccessError::Expired)));
+        assert_matches!(by_clock.open(), Err(AccessError::Expired));
 
         let opened = by_collector.open_mut().expect("it has time");
         let wiped = memory.collect(Instant::now() + ttl, Duration::from_secs(1)).objects;
@@ -167,7 +168,7 @@ fn contents_that_expire_while_open_for_writing_are_lost() {
         // The next sealing would use a new key.
         vault.rotate();
         drop(opened);
-        assert!(matches!(by_collector.open(), Err(AccessError::Expired)));
+        assert_matches!(by_collector.open(), Err(AccessError::Expired));
         assert_eq!(vault.stats().rekeys, 0);
     }
 }
@@ -250,7 +251,7 @@ fn a_shared_key_lasts_until_its_last_buffer_and_a_ninth_is_refused() {
         vault.rotate();
     }
     let refused = pool.write(1, |_| ()).expect_err("all shared keys are old and in use");
-    assert!(matches!(refused, SealedPoolError::Key(_)), "{refused}");
+    assert_matches!(refused, SealedPoolError::Key(_));
     for (byte, buffer) in (0..).zip(&generations) {
         assert_eq!(buffer.open().expect("its key is there")[0], byte);
     }

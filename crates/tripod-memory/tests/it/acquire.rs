@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tripod_memory::{AcquireError, MemoryManager};
@@ -46,14 +47,11 @@ fn an_empty_buffer_has_no_memory_and_is_not_counted() {
 fn a_length_no_allocation_can_have_is_an_error_and_charges_nothing() {
     let memory = MemoryManager::builder().build().unwrap();
     let max = isize::MAX as usize;
-    assert!(matches!(
-        memory.acquire(usize::MAX),
-        Err(AcquireError::TooLong { len: usize::MAX, .. })
-    ));
-    assert!(matches!(memory.acquire(max + 1), Err(AcquireError::TooLong { .. })));
+    assert_matches!(memory.acquire(usize::MAX), Err(AcquireError::TooLong { len: usize::MAX, .. }));
+    assert_matches!(memory.acquire(max + 1), Err(AcquireError::TooLong { .. }));
     let idle = memory.acquire(4096).unwrap();
     drop(idle);
-    assert!(matches!(memory.acquire(max), Err(AcquireError::TooLong { .. })));
+    assert_matches!(memory.acquire(max), Err(AcquireError::TooLong { .. }));
     let stats = memory.stats();
     assert_eq!((stats.refused, stats.used_bytes), (3, 0));
 }
@@ -66,15 +64,15 @@ fn a_buffer_larger_than_the_budget_is_unsatisfiable() {
         error.to_string(),
         "the buffer needs 114688 bytes, more than the whole budget `root` of 100000"
     );
-    assert!(matches!(
+    assert_matches!(
         memory.acquire(98_305),
         Err(AcquireError::Unsatisfiable { needed_bytes: 114_688, .. })
-    ));
+    );
     // Memory is committed in whole pages, so a smaller budget serves no buffer at all.
-    assert!(matches!(
+    assert_matches!(
         manager(4095).acquire(1),
         Err(AcquireError::Unsatisfiable { needed_bytes: 4096, budget_bytes: 4095, .. })
-    ));
+    );
 }
 
 #[test]

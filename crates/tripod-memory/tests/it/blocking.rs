@@ -1,5 +1,6 @@
 //! Threads without a runtime wait for reservations.
 
+use std::assert_matches;
 use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
@@ -34,7 +35,7 @@ fn a_wait_that_cannot_end_fails() {
         let builder = MemoryManager::builder().budget_bytes(1000).background_collection(collects);
         let memory = builder.stall_timeout(Duration::from_millis(1)).build().unwrap();
         let _held = memory.reserve_blocking(600).unwrap();
-        assert!(matches!(memory.reserve_blocking(600), Err(ReserveError::Stalled { .. })));
-        assert!(matches!(memory.reserve_blocking(1001), Err(ReserveError::Unsatisfiable { .. })));
+        assert_matches!(memory.reserve_blocking(600), Err(ReserveError::Stalled { .. }));
+        assert_matches!(memory.reserve_blocking(1001), Err(ReserveError::Unsatisfiable { .. }));
     }
 }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use tripod_memory::{
     AcquireError, Budget, BudgetError, BuildError, MemoryManager, ReserveError, Spill,
 };
@@ -32,14 +34,10 @@ fn every_limit_on_the_path_binds() {
     let first = inner.try_reserve(300).unwrap();
     assert_eq!([inner.used_bytes(), outer.used_bytes(), memory.root().used_bytes()], [300; 3]);
     let refused = inner.try_reserve(200).unwrap_err();
-    assert!(
-        matches!(refused, ReserveError::WouldWait { free_bytes: 100, ref budget, .. } if &**budget == "outer/inner")
-    );
+    assert_matches!(refused, ReserveError::WouldWait { free_bytes: 100, ref budget, .. } if &**budget == "outer/inner");
     let second = outer.try_reserve(150).unwrap();
     let refused = inner.try_reserve(60).unwrap_err();
-    assert!(
-        matches!(refused, ReserveError::WouldWait { free_bytes: 50, ref budget, .. } if &**budget == "outer")
-    );
+    assert_matches!(refused, ReserveError::WouldWait { free_bytes: 50, ref budget, .. } if &**budget == "outer");
     assert_eq!(
         refused.to_string(),
         "60 bytes are not free: budget `outer` has 50, and 0 requests wait"
@@ -59,11 +57,11 @@ fn buffers_are_charged_by_capacity_to_the_budget_that_acquired_them() {
     let child = memory.budget("child").limit_bytes(4096).create().unwrap();
     let buffer = child.acquire(4000).unwrap();
     assert_eq!((child.used_bytes(), memory.stats().used_bytes), (4096, 4096));
-    assert!(matches!(child.acquire(1), Err(AcquireError::OverBudget { free_bytes: 0, .. })));
-    assert!(matches!(
+    assert_matches!(child.acquire(1), Err(AcquireError::OverBudget { free_bytes: 0, .. }));
+    assert_matches!(
         child.acquire(5000),
         Err(AcquireError::Unsatisfiable { budget_bytes: 4096, .. })
-    ));
+    );
     assert!(memory.acquire(1).is_ok());
     drop(buffer);
     // Idle memory in the shared pool is charged to no child; the root can use it.
@@ -85,11 +83,11 @@ fn a_request_above_a_childs_limit_is_unsatisfiable_at_once() {
     };
     assert_eq!(error, expected);
     let reservation = child.try_reserve(60).unwrap();
-    assert!(matches!(
+    assert_matches!(
         reservation.try_grow(50),
         Err(ReserveError::Unsatisfiable { needed_bytes: 110, budget_bytes: 100, .. })
-    ));
-    assert!(matches!(reservation.try_grow(u64::MAX), Err(ReserveError::Unsatisfiable { .. })));
+    );
+    assert_matches!(reservation.try_grow(u64::MAX), Err(ReserveError::Unsatisfiable { .. }));
     assert_eq!(reservation.bytes(), 60);
 }
 
@@ -126,17 +124,17 @@ fn budgets_that_could_not_work_are_refused() {
     let memory = manager(1000);
     memory.budget("taken").limit_bytes(10).create().unwrap();
     let refused = |name: &str, bytes| memory.budget(name).limit_bytes(bytes).create().unwrap_err();
-    assert!(matches!(refused("zero", 0), BudgetError::ZeroLimit { .. }));
-    assert!(matches!(refused("large", 1001), BudgetError::AboveParent { parent_bytes: 1000, .. }));
+    assert_matches!(refused("zero", 0), BudgetError::ZeroLimit { .. });
+    assert_matches!(refused("large", 1001), BudgetError::AboveParent { parent_bytes: 1000, .. });
     assert_eq!(
         refused("taken", 11).to_string(),
         "budget `taken` exists with a limit of 10 bytes, not 11"
     );
     for name in ["", "a/b", "root"] {
-        assert!(matches!(refused(name, 1), BudgetError::InvalidName { .. }));
+        assert_matches!(refused(name, 1), BudgetError::InvalidName { .. });
     }
     let unbuilt = MemoryManager::builder().budget_bytes(0).build();
-    assert!(matches!(unbuilt, Err(BuildError::ZeroBudget)));
+    assert_matches!(unbuilt, Err(BuildError::ZeroBudget));
 }
 
 #[test]
@@ -188,7 +186,7 @@ fn a_budget_in_use_is_not_removed() {
     let customer = || memory.budget("customer").create().unwrap();
     fn refused<T>(customer: Budget, user: T) {
         let refused = customer.remove().unwrap_err();
-        assert!(matches!(refused, BudgetError::InUse { .. }), "{refused}");
+        assert_matches!(refused, BudgetError::InUse { .. });
         drop(user);
     }
     refused(customer(), customer());

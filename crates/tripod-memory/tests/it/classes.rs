@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use tripod_memory::{MemoryManager, SizeClassError};
 
 #[test]
@@ -52,5 +54,5 @@ fn custom_classes_are_validated() {
         refused(&[8, 16, 16]),
         SizeClassError::NotAscending { index: 2, size_bytes: 16, previous_bytes: 16 }
     );
-    assert!(matches!(refused(&[8, usize::MAX]), SizeClassError::TooLarge { index: 1, .. }));
+    assert_matches!(refused(&[8, usize::MAX]), SizeClassError::TooLarge { index: 1, .. });
 }

@@ -1,5 +1,6 @@
 //! Collections of everything except idle memory.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -93,11 +94,11 @@ fn resident_bytes_follow_touched_and_returned_pages() {
 #[test]
 fn impossible_times_to_live_are_refused_and_long_ones_accepted() {
     let builder = MemoryManager::builder;
-    assert!(matches!(builder().ttl(Duration::ZERO).build(), Err(BuildError::ZeroTtl)));
+    assert_matches!(builder().ttl(Duration::ZERO).build(), Err(BuildError::ZeroTtl));
     let zero_class = builder().class_ttl(64, Duration::ZERO).build();
-    assert!(matches!(zero_class, Err(BuildError::ZeroTtl)));
+    assert_matches!(zero_class, Err(BuildError::ZeroTtl));
     let too_large = builder().class_ttl(usize::MAX, SECOND).build();
-    assert!(matches!(too_large, Err(BuildError::NoClass { size_bytes: usize::MAX })));
+    assert_matches!(too_large, Err(BuildError::NoClass { size_bytes: usize::MAX }));
 
     let memory = builder().ttl(SECOND).class_ttl(4096, Duration::MAX).background_collection(false);
     let memory = memory.build().unwrap();

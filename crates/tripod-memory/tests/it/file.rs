@@ -3,6 +3,8 @@
 #![expect(unsafe_code, reason = "to map a file is")]
 #![cfg(not(miri))]
 
+use std::assert_matches;
+
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};
 
@@ -137,15 +139,15 @@ fn a_range_beyond_the_file_is_an_error() {
     let file = paged_file(5000);
     for (offset, len) in [(0, 5001), (4096, 905), (8192, 0), (u64::MAX - 4095, 4096)] {
         let error = map(memory.root(), file.as_file(), offset, len, Sharing::Private).unwrap_err();
-        assert!(matches!(error, MapError::BeyondEnd { file_bytes: 5000, .. }), "{error}");
+        assert_matches!(error, MapError::BeyondEnd { file_bytes: 5000, .. });
     }
     let error = map(memory.root(), file.as_file(), 0, 5001, Sharing::Private).unwrap_err();
     assert_eq!(error.to_string(), "cannot map 5001 bytes at offset 0 of a file with 5000 bytes");
     let error = map(memory.root(), file.as_file(), 100, 1, Sharing::Private).unwrap_err();
-    assert!(matches!(error, MapError::Unaligned { offset: 100 }), "{error}");
+    assert_matches!(error, MapError::Unaligned { offset: 100 });
     let zero = if cfg!(unix) { File::open("/dev/zero") } else { tempfile::tempfile() }.unwrap();
     let error = map(memory.root(), &zero, 0, 4096, Sharing::Private).unwrap_err();
-    assert!(matches!(error, MapError::BeyondEnd { file_bytes: 0, .. }), "{error}");
+    assert_matches!(error, MapError::BeyondEnd { file_bytes: 0, .. });
     assert!(map(memory.root(), file.as_file(), 4096, 904, Sharing::Private).is_ok());
     assert!(map(memory.root(), file.as_file(), 4096, 0, Sharing::Private).unwrap().is_empty());
     let stats = memory.stats();
@@ -158,13 +160,13 @@ fn a_budget_without_room_maps_nothing() {
     let budget = memory.budget("files").limit_bytes(8192).create().unwrap();
     let file = paged_file(12_288);
     let error = map(&budget, file.as_file(), 0, 8193, Sharing::Private).unwrap_err();
-    assert!(matches!(error, MapError::Acquire(AcquireError::Unsatisfiable { .. })), "{error}");
+    assert_matches!(error, MapError::Acquire(AcquireError::Unsatisfiable { .. }));
     let held = budget.acquire(4096).unwrap();
     let error = map(&budget, file.as_file(), 0, 4097, Sharing::Private).unwrap_err();
-    assert!(matches!(
+    assert_matches!(
         error,
         MapError::Acquire(AcquireError::OverBudget { needed_bytes: 8192, free_bytes: 4096, .. })
-    ));
+    );
     assert_eq!((budget.used_bytes(), memory.stats().refused), (4096, 2));
     assert_mapped(&file, false);
     drop(held);

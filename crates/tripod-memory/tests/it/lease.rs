@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
@@ -65,14 +66,11 @@ fn nothing_that_cannot_be_leased_is_and_nothing_stays_charged_for_it() {
     assert_eq!(memory.leased(id, |bytes| bytes.len()), Ok(0));
     assert_eq!(memory.renew(id, Duration::ZERO), Err(LeaseError::ZeroTtl));
     let refused = memory.lease(2 << 20, HOUR).unwrap_err();
-    assert!(
-        matches!(refused, LeaseError::Acquire(AcquireError::Unsatisfiable { .. })),
-        "{refused}"
-    );
-    assert!(matches!(
+    assert_matches!(refused, LeaseError::Acquire(AcquireError::Unsatisfiable { .. }));
+    assert_matches!(
         memory.lease(usize::MAX, HOUR),
         Err(LeaseError::Acquire(AcquireError::TooLong { .. }))
-    ));
+    );
     assert_eq!((memory.stats().used_bytes, memory.stats().leases), (0, 1));
 }
 

@@ -2,6 +2,8 @@
 #![allow(unsafe_code, reason = "a limit on address space is set by a system call")]
 #![allow(clippy::print_stdout, reason = "some figures are of interest as they are")]
 
+use std::assert_matches;
+
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
@@ -120,10 +122,7 @@ fn a_system_without_memory_is_an_error_and_later_forgotten() {
         for len in [8192, 64 << 10, 1 << 20, 64 << 20, (64 << 20) + 1, 512 << 20] {
             for budget in [memory.root(), &child] {
                 let refused = budget.acquire(len).unwrap_err();
-                assert!(
-                    matches!(refused, AcquireError::OutOfMemory { needed_bytes } if needed_bytes >= len as u64),
-                    "{refused}"
-                );
+                assert_matches!(refused, AcquireError::OutOfMemory { needed_bytes } if needed_bytes >= len as u64);
                 assert!(budget.try_acquire(len).is_err());
             }
         }
@@ -177,7 +176,7 @@ fn a_thread_whose_heap_is_exhausted_gets_an_error_and_later_a_buffer() {
                 drop(taken);
                 in_vain.unwrap();
                 for outcome in outcomes {
-                    assert!(matches!(outcome, Err(AcquireError::OutOfMemory { .. })));
+                    assert_matches!(outcome, Err(AcquireError::OutOfMemory { .. }));
                 }
                 lens.iter().for_each(|&len| drop(memory.acquire(len).unwrap()));
             });
@@ -207,10 +206,10 @@ fn times_to_live_that_mean_nothing_are_refused() {
         }
     };
     let second = Duration::from_secs(1);
-    assert!(matches!(build(Duration::ZERO, None), Err(BuildError::ZeroTtl)));
-    assert!(matches!(build(second, Some((4096, Duration::ZERO))), Err(BuildError::ZeroTtl)));
+    assert_matches!(build(Duration::ZERO, None), Err(BuildError::ZeroTtl));
+    assert_matches!(build(second, Some((4096, Duration::ZERO))), Err(BuildError::ZeroTtl));
     let no_class = build(second, Some(((64 << 20) + 1, second)));
-    assert!(matches!(no_class, Err(BuildError::NoClass { size_bytes: 67_108_865 })));
+    assert_matches!(no_class, Err(BuildError::NoClass { size_bytes: 67_108_865 }));
     assert!(no_class.unwrap_err().to_string().contains("67108865"));
     for ttl in [Duration::from_nanos(1), Duration::MAX] {
         for class_ttl in [Duration::from_nanos(1), Duration::MAX] {
@@ -251,7 +250,7 @@ fn the_longest_buffer_there_can_be_is_a_buffer() {
     }
     for len in [longest + 1, usize::MAX / 2, usize::MAX - 4095, usize::MAX] {
         let error = memory.acquire(len).unwrap_err();
-        assert!(matches!(error, AcquireError::TooLong { max_bytes, .. } if max_bytes == longest));
+        assert_matches!(error, AcquireError::TooLong { max_bytes, .. } if max_bytes == longest);
     }
     assert_eq!(memory.stats().committed_bytes, 0);
 }
@@ -298,14 +297,14 @@ fn as_many_budgets_as_there_can_be_work_and_one_more_is_refused() {
 #[test]
 fn a_budget_of_one_byte_is_a_budget() {
     let memory = manager(1);
-    assert!(matches!(
+    assert_matches!(
         memory.acquire(1),
         Err(AcquireError::Unsatisfiable { needed_bytes: 4096, budget_bytes: 1, .. })
-    ));
+    );
     assert!(memory.acquire(0).unwrap().is_empty());
     let all = memory.try_reserve(1).unwrap();
-    assert!(matches!(memory.try_reserve(1), Err(ReserveError::WouldWait { free_bytes: 0, .. })));
-    assert!(matches!(memory.try_reserve(2), Err(ReserveError::Unsatisfiable { .. })));
+    assert_matches!(memory.try_reserve(1), Err(ReserveError::WouldWait { free_bytes: 0, .. }));
+    assert_matches!(memory.try_reserve(2), Err(ReserveError::Unsatisfiable { .. }));
     drop(all);
     let child = memory.budget("child").limit_bytes(1).create().unwrap();
     assert!(child.try_reserve(1).is_ok());

@@ -1,6 +1,7 @@
 //! Code that holds memory while it waits for more gets past a request that needs that memory, and
 //! does not starve it.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -131,7 +132,7 @@ async fn a_deadline_ends_a_standstill_and_names_who_holds_what() {
         .unwrap();
     let _held = memory.budget("cache").create().unwrap().try_reserve(600_000).unwrap();
     let error = memory.acquire_when_free(512 << 10).await.unwrap_err();
-    assert!(matches!(error, AcquireError::Stalled { .. }));
+    assert_matches!(error, AcquireError::Stalled { .. });
     let holders = "of the 1048576 bytes of budget `root`, reservations hold 600000 and buffers 0; budget `cache` holds 600000";
     assert_eq!(error.to_string(), format!("the wait for 524288 bytes has stalled: {holders}"));
 }

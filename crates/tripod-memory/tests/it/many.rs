@@ -1,5 +1,7 @@
 //! Several buffers at once, or none.
 
+use std::assert_matches;
+
 use tripod_memory::{AcquireError, Buffer, MemoryManager};
 
 use crate::manager;
@@ -44,10 +46,10 @@ fn too_many_buffers_fail_together_and_release_their_room() {
 fn more_than_the_whole_budget_is_refused_before_anything_is_taken() {
     let memory = manager(1 << 20);
     let error = refused(memory.acquire_many(4096, 257));
-    assert!(matches!(
+    assert_matches!(
         error,
         AcquireError::Unsatisfiable { needed_bytes: 1_052_672, budget_bytes: 1_048_576, .. }
-    ));
+    );
     let stats = memory.stats();
     assert_eq!((stats.committed_bytes, stats.misses, stats.refused), (0, 0, 1));
 }

@@ -1,5 +1,6 @@
 //! Overdrafts, and limits that change.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -127,7 +128,7 @@ fn children_follow_a_limit_as_far_as_their_own_allows() {
     assert_eq!([limits_at(300), limits_at(0), limits_at(5000)], [[300; 2], [0; 2], [400, 5000]]);
     assert!(children[1].try_reserve(5000).is_ok());
     children[0].set_limit_bytes(9000);
-    assert!(matches!(own(), Err(BudgetError::OtherLimit { existing_bytes: 5000, .. })));
+    assert_matches!(own(), Err(BudgetError::OtherLimit { existing_bytes: 5000, .. }));
     assert_eq!((children[0].stats().limit_bytes, memory.stats().budget_bytes), (5000, 5000));
 }
 
@@ -150,14 +151,12 @@ fn a_new_limit_serves_the_waiters_that_fit_and_ends_those_that_never_will() {
     assert_eq!(wakes.count(), 3);
     drop(dropped);
     let refused = buffer.poll(&mut cx);
-    assert!(matches!(refused, Poll::Ready(Err(AcquireError::Unsatisfiable { .. }))));
+    assert_matches!(refused, Poll::Ready(Err(AcquireError::Unsatisfiable { .. })));
     memory.root().set_limit_bytes(2 * MIB);
     assert_eq!(wakes.count(), 4);
-    assert!(matches!(
-        large.poll(&mut cx),
-        Poll::Ready(Err(ReserveError::Unsatisfiable { budget_bytes, .. })) if budget_bytes == MIB / 2
-    ));
-    assert!(matches!(small.poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(_))));
+    assert_matches!(large.poll(&mut cx),
+        Poll::Ready(Err(ReserveError::Unsatisfiable { budget_bytes, .. })) if budget_bytes == MIB / 2);
+    assert_matches!(small.poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(_)));
     assert_eq!(memory.stats().reserved_bytes, MIB);
 }
 
@@ -166,7 +165,7 @@ fn credit_from_a_higher_limit_grants_nothing_above_a_lower_one() {
     let memory = manager(32 * MIB);
     (0..2).for_each(|_| drop(memory.try_reserve(MIB).unwrap()));
     memory.root().set_limit_bytes(MIB - 1);
-    assert!(matches!(memory.try_reserve(MIB), Err(ReserveError::Unsatisfiable { .. })));
+    assert_matches!(memory.try_reserve(MIB), Err(ReserveError::Unsatisfiable { .. }));
     assert_eq!(memory.root().overdraft_bytes(), 0);
 }
 

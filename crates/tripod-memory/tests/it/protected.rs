@@ -5,6 +5,7 @@ mod fault;
 #[cfg(not(miri))]
 mod poison;
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -77,7 +78,7 @@ fn memory_is_charged_until_the_last_handle_is_dropped() {
     let pool = build().unwrap();
     let reserved = memory.stats().reserved_bytes;
     assert!((128 + 16) * 4096 < reserved && reserved < 150 * 4096 + (128 << 8), "{reserved}");
-    assert!(matches!(build(), Err(ProtectedPoolError::Budget(_))));
+    assert_matches!(build(), Err(ProtectedPoolError::Budget(_)));
     let block = pool.acquire().unwrap();
     drop(pool);
     assert_eq!(memory.stats().reserved_bytes, reserved, "the block needs the pool");
@@ -92,10 +93,10 @@ fn unsupported_stripes_are_refused() {
     for (data, parity) in [(1, 1), (33, 2), (16, 0), (16, 3)] {
         let protection = Protection::Parity { data, parity };
         let refused = ProtectedPool::builder("test", memory.root()).protection(protection).build();
-        assert!(matches!(refused, Err(ProtectedPoolError::Protection { .. })), "{protection:?}");
+        assert_matches!(refused, Err(ProtectedPoolError::Protection { .. }), "{protection:?}");
     }
     let refused = ProtectedPool::builder("test", memory.root()).blocks(0).build();
-    assert!(matches!(refused, Err(ProtectedPoolError::Blocks { blocks: 0 })));
+    assert_matches!(refused, Err(ProtectedPoolError::Blocks { blocks: 0 }));
     assert_eq!(memory.stats().reserved_bytes, 0);
 }
 
@@ -183,7 +184,7 @@ fn a_lost_block_is_an_error_that_names_it_until_it_is_replaced() {
     let text =
         "block 4 of stripe 0 in pool `test` is corrupted and cannot be restored from any source";
     assert_eq!(lost.to_string(), text);
-    assert!(matches!(blocks[4].write(), Err(WriteError::Read(_))));
+    assert_matches!(blocks[4].write(), Err(WriteError::Read(_)));
     assert!(holds(&blocks[7], 7), "its neighbours are none the worse");
 
     write(&mut blocks[4], 44);

@@ -5,6 +5,8 @@
 //! which then count as full. How often that happens is measured and printed.
 #![allow(clippy::print_stdout, reason = "some figures are of interest as they are")]
 
+use std::assert_matches;
+
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -48,7 +50,7 @@ impl Tokens {
                 Some(Out { tokens: self, capacity, buffer: Some(buffer) })
             }
             Err(error) => {
-                assert!(matches!(error, AcquireError::OverBudget { .. }), "{error}");
+                assert_matches!(error, AcquireError::OverBudget { .. });
                 self.refused.fetch_add(1, Ordering::Relaxed);
                 self.out.fetch_sub(capacity, Ordering::SeqCst);
                 None
@@ -202,10 +204,7 @@ fn one_small_buffer_in_each_page_keeps_them_all_and_the_error_says_so() {
     let stats = memory.stats();
     assert_eq!((stats.used_bytes, stats.idle_bytes), (64 * 64, 63 * 64 * 64));
     let refused = memory.acquire(4096).unwrap_err();
-    assert!(
-        matches!(refused, AcquireError::OverBudget { needed_bytes: 4096, free_bytes: 0, .. }),
-        "{refused}"
-    );
+    assert_matches!(refused, AcquireError::OverBudget { needed_bytes: 4096, free_bytes: 0, .. });
     // Free slots in these pages are available for buffers of the class.
     let more: Vec<_> = (0..63 * 64).map(|_| memory.acquire(64).unwrap()).collect();
     assert!(memory.acquire(64).is_err());

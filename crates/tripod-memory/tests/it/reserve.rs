@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
@@ -41,7 +42,7 @@ fn small_requests_do_not_overtake_a_large_one_that_waits() {
     let mut large = in_line(memory.reserve(80));
     let mut small = in_line(memory.reserve(10));
     let refused = memory.try_reserve(10).unwrap_err();
-    assert!(matches!(refused, ReserveError::WouldWait { free_bytes: 40, waiting: 2, .. }));
+    assert_matches!(refused, ReserveError::WouldWait { free_bytes: 40, waiting: 2, .. });
     // Small running requests may come and go; the large one is still next.
     held.shrink(30);
     assert!(poll(&mut small).is_pending());
@@ -58,7 +59,7 @@ fn requests_that_do_not_wait_take_free_bytes_while_others_wait() {
     held.try_grow(300).unwrap();
     let buffer = memory.acquire(4096).unwrap();
     assert_eq!(memory.stats().committed_bytes, 4896);
-    assert!(matches!(held.try_grow(105), Err(ReserveError::WouldWait { free_bytes: 104, .. })));
+    assert_matches!(held.try_grow(105), Err(ReserveError::WouldWait { free_bytes: 104, .. }));
     drop((waits, held, buffer));
 }
 

@@ -4,6 +4,8 @@
     reason = "processes are forked, and forbidden things, by the C library alone"
 )]
 
+use std::assert_matches;
+
 use std::io::Write;
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
@@ -115,8 +117,8 @@ fn buffers_expire_with_and_without_a_collection() {
     let opened = sealed.open_mut().unwrap();
     assert_eq!(collect(Instant::now() + ttl), 1);
     drop(opened);
-    assert!(matches!(sealed.open(), Err(AccessError::Expired)));
-    assert!(matches!(sealed.rekey(), Err(AccessError::Expired)));
+    assert_matches!(sealed.open(), Err(AccessError::Expired));
+    assert_matches!(sealed.rekey(), Err(AccessError::Expired));
     assert_eq!((lasting.open().unwrap()[0], vault.stats().expired), (2, 1));
 
     let brief = vault.pool(memory.root()).with_ttl(Duration::from_nanos(1));
@@ -145,7 +147,7 @@ fn a_vault_and_its_opened_contents_are_charged_to_its_budget() {
 
     let large = vault.pool(&data).seal(memory.acquire(2 << 20).unwrap()).unwrap();
     let refused = large.open().unwrap_err();
-    assert!(matches!(refused, AccessError::Room(RoomError::Budget(_))), "{refused}");
+    assert_matches!(refused, AccessError::Room(RoomError::Budget(_)));
     drop((sealed, large, vault));
     assert_eq!((budget.used_bytes(), data.used_bytes()), (0, 0));
 }
@@ -181,9 +183,9 @@ fn a_forked_child_has_no_keys_and_may_build_a_vault_of_its_own() {
         let child = unsafe { libc::fork() };
         if child == 0 {
             let is_apart = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-                assert!(matches!(sealed.open(), Err(AccessError::Forked)));
-                assert!(matches!(sealed.open_mut(), Err(AccessError::Forked)));
-                assert!(matches!(pool.write(1, |_| ()), Err(SealedPoolError::Forked)));
+                assert_matches!(sealed.open(), Err(AccessError::Forked));
+                assert_matches!(sealed.open_mut(), Err(AccessError::Forked));
+                assert_matches!(pool.write(1, |_| ()), Err(SealedPoolError::Forked));
                 let read = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| opened[0]));
                 assert!(read.is_err(), "an open window was read");
                 // The parent would use the same nonces.

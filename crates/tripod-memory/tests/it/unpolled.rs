@@ -1,5 +1,6 @@
 //! A buffer whose future is not polled keeps its place, but keeps nobody from its memory.
 
+use std::assert_matches;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -69,7 +70,7 @@ fn a_woken_buffer_above_a_lowered_limit_fails_and_frees_its_memory() {
         assert!(Client::ask(&child, false, 1).is_served());
         if is_polled {
             let polled = large.as_mut().poll(&mut cx);
-            assert!(matches!(polled, Poll::Ready(Err(AcquireError::Unsatisfiable { .. }))));
+            assert_matches!(polled, Poll::Ready(Err(AcquireError::Unsatisfiable { .. })));
         }
         drop(large);
         memory.trim();

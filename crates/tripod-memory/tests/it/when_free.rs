@@ -1,5 +1,6 @@
 //! Requests for buffers that wait, and buffers that are paid for with reserved bytes.
 
+use std::assert_matches;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -112,7 +113,7 @@ fn a_full_budget_does_not_stop_its_siblings() {
     let mut waits = Waiting::new(small.acquire_when_free(PAGE));
     let mut next = pin!(other.acquire_when_free(PAGE));
     let polled = next.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-    assert!(matches!(polled, Poll::Ready(Ok(_))));
+    assert_matches!(polled, Poll::Ready(Ok(_)));
     drop(held);
     drop(waits.served());
 }
@@ -232,8 +233,8 @@ fn what_can_never_be_free_is_refused_at_once() {
         Poll::Ready(Err(error)) => error,
         other => panic!("{other:?}"),
     };
-    assert!(matches!(refused(2 * PAGE), AcquireError::Unsatisfiable { .. }));
-    assert!(matches!(refused(usize::MAX), AcquireError::TooLong { .. }));
+    assert_matches!(refused(2 * PAGE), AcquireError::Unsatisfiable { .. });
+    assert_matches!(refused(usize::MAX), AcquireError::TooLong { .. });
 }
 
 #[test]
@@ -295,7 +296,7 @@ fn a_reservation_grows_for_a_buffer_if_there_is_room_and_else_stays_as_it_is() {
     assert_eq!(reservation.bytes(), 0);
     let _others = memory.try_reserve(700 << 10).unwrap();
     let refused = reservation.acquire(256 << 10).unwrap_err();
-    assert!(matches!(refused, AcquireError::OverBudget { .. }), "{refused:?}");
+    assert_matches!(refused, AcquireError::OverBudget { .. });
     assert_eq!((reservation.bytes(), memory.stats().reserved_bytes), (0, 700 << 10));
     drop(large);
 }

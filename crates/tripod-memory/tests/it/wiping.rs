@@ -1,5 +1,6 @@
 //! Budgets that wipe: no byte of theirs reaches the next user of the memory.
 
+use std::assert_matches;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -106,7 +107,7 @@ fn a_budget_that_does_not_wipe_is_not_taken_for_one_that_does() {
     let memory = collected_by_hand(1 << 20);
     let create = |name, wipes| memory.budget(name).wipe_on_release(wipes).create();
     assert!(create("plain", false).is_ok() && create("wiping", true).is_ok());
-    assert!(matches!(create("plain", true), Err(BudgetError::NotWiping { .. })));
+    assert_matches!(create("plain", true), Err(BudgetError::NotWiping { .. }));
     drop(with_secret(create("wiping", false).unwrap().acquire(LEN).unwrap()));
     assert!(!has_secret(&memory));
 }

@@ -180,7 +180,7 @@ fn help_and_unit(description: Option<&Description>, name: &str) -> (String, Opti
     let Some(unit) = unit.filter(|unit| *unit != "count") else {
         return (help, None);
     };
-    let subject = name.strip_suffix("_total").unwrap_or(name).strip_suffix(unit);
+    let subject = name.trim_suffix("_total").strip_suffix(unit);
     if subject.is_some_and(|subject| subject.len() > 1 && subject.ends_with('_')) {
         return (help, Some(unit.to_owned()));
     }

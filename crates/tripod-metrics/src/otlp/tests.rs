@@ -1,5 +1,6 @@
 //! The encoded bytes, decoded with the generated OpenTelemetry types.
 
+use std::assert_matches;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
@@ -146,7 +147,7 @@ fn gauges_have_no_start() {
     let rest = number(&[("at", "rest")], 0, Point::AsDouble(-0.5));
     let end = number(&[("at", "end")], 0, Point::AsDouble(f64::INFINITY));
     assert_eq!(gauge.data_points[..2], [rest, end]);
-    assert!(matches!(gauge.data_points[2].value, Some(Point::AsDouble(odd)) if odd.is_nan()));
+    assert_matches!(gauge.data_points[2].value, Some(Point::AsDouble(odd)) if odd.is_nan());
 }
 
 #[test]

@@ -186,6 +186,7 @@ fn trimmed(secret: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::time::Duration;
 
     use super::*;
@@ -241,7 +242,7 @@ mod tests {
         let status =
             |status| PushError::Status { url: "u".to_owned(), status, message: "no".to_owned() };
         assert_eq!(pusher.step(now), Step::Failed { error: error.into() });
-        assert!(matches!(pusher.step(now), Step::Waiting { until } if until > now));
+        assert_matches!(pusher.step(now), Step::Waiting { until } if until > now);
         now += Duration::from_secs(1);
         assert_eq!(pusher.step(now), Step::Failed { error: status(503) });
         now += Duration::from_secs(2);

@@ -1,5 +1,6 @@
 //! The encoded bytes, decoded by prost and received by a real Prometheus.
 
+use std::assert_matches;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use prost::Message;
@@ -230,12 +231,12 @@ fn what_was_sent_while_the_receiver_was_away_arrives_later_and_in_order() {
     times.iter().for_each(|time| writer.push(&fixtures::everything(*time)));
 
     let now = Instant::now();
-    assert!(matches!(writer.step(now), Step::Failed { .. }));
+    assert_matches!(writer.step(now), Step::Failed { .. });
     let Step::Waiting { until } = writer.step(now) else {
         panic!("{:?}", writer.queue());
     };
     assert_eq!(writer.step(until), Step::Delivered);
-    assert!(matches!(writer.step(until), Step::Rejected { .. }));
+    assert_matches!(writer.step(until), Step::Rejected { .. });
     assert_eq!(writer.step(until), Step::Delivered);
     assert_eq!(writer.step(until), Step::Idle);
     let sent = (0..4).map(|_| {

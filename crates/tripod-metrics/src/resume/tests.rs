@@ -1,5 +1,6 @@
 //! What a collector resumes, and what it must not.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -295,11 +296,11 @@ fn a_directory_that_cannot_be_had_is_an_error_that_names_it() {
     let of_linux = ["/proc/self", "/sys/kernel"].into_iter().filter(|_| cfg!(target_os = "linux"));
     for directory in of_linux.map(Into::into).chain([file.join("below")]) {
         let refused = MetricsCollector::builder().build_resumed(&directory).unwrap_err();
-        assert!(matches!(refused, ResumeError::Io { .. }), "{refused}");
+        assert_matches!(refused, ResumeError::Io { .. });
         assert!(refused.to_string().contains(directory.to_str().unwrap()), "{refused}");
     }
     let refused = MetricsCollector::builder().constant_label("le", "1").build_resumed(&file);
-    assert!(matches!(refused, Err(ResumeError::Labels(_))), "{refused:?}");
+    assert_matches!(refused, Err(ResumeError::Labels(_)));
 }
 
 #[test]
@@ -309,7 +310,7 @@ fn a_directory_that_everybody_may_write_to_is_refused() {
     fs::set_permissions(place.path(), std::os::unix::fs::PermissionsExt::from_mode(0o1777))
         .unwrap();
     let refused = MetricsCollector::builder().build_resumed(place.path()).unwrap_err();
-    assert!(matches!(refused, ResumeError::Exposed { .. }), "{refused}");
+    assert_matches!(refused, ResumeError::Exposed { .. });
     assert_eq!(fs::read_dir(place.path()).unwrap().count(), 0, "and nothing is put there");
 }
 
@@ -497,5 +498,5 @@ fn damaged_files_are_put_aside() {
     drop(metrics);
     // Without the cells file, the series file is useless.
     fs::remove_file(place.path().join("tripod-metrics.cells.3")).unwrap();
-    assert!(matches!(open(place.path()).1.start, Start::Damaged { .. }));
+    assert_matches!(open(place.path()).1.start, Start::Damaged { .. });
 }

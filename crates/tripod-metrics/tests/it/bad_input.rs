@@ -2,6 +2,7 @@
 //!
 //! Names, labels, buckets and conflicts are in [`registration`](super::registration).
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tripod_metrics::{BUCKETS_MAX, ConflictKind, ExemplarError, MetricsCollector, RegisterError};
@@ -115,16 +116,13 @@ fn units_are_checked() {
         assert!(is_named, "{name} {unit}: {error}");
     }
     let error = metrics.counter("run_total_seconds", "Run.").unit("seconds").register();
-    assert!(matches!(error.unwrap_err(), RegisterError::CounterName { .. }));
+    assert_matches!(error.unwrap_err(), RegisterError::CounterName { .. });
     metrics.counter("run_seconds_total", "Run.").unit("seconds").register().unwrap();
     metrics.gauge("size_bytes", "Size.").unit("bytes").register().unwrap();
     let conflict = metrics.gauge("size_bytes", "Size.").register().unwrap_err();
-    assert!(
-        matches!(conflict, RegisterError::Conflict { clash: ConflictKind::Unit, .. }),
-        "{conflict}"
-    );
+    assert_matches!(conflict, RegisterError::Conflict { clash: ConflictKind::Unit, .. });
     let error = metrics.timer("step", "Steps.").register().unwrap_err();
-    assert!(matches!(error, RegisterError::UnitName { .. }), "{error}");
+    assert_matches!(error, RegisterError::UnitName { .. });
 }
 
 #[test]
@@ -133,7 +131,7 @@ fn buckets_schemas_quantiles_and_windows_are_checked() {
     let bounds = |count: usize| (0..count).map(|n| n as f64).collect::<Vec<_>>();
     metrics.histogram("most", "Most.").buckets(bounds(BUCKETS_MAX)).register().unwrap();
     let error = metrics.histogram("more", "More.").buckets(bounds(BUCKETS_MAX + 1)).register();
-    assert!(matches!(error.unwrap_err(), RegisterError::InvalidBuckets { .. }));
+    assert_matches!(error.unwrap_err(), RegisterError::InvalidBuckets { .. });
     let error = metrics.histogram("fine", "Fine.").exponential(6).register().unwrap_err();
     assert_eq!(error, RegisterError::InvalidSchema { name: "fine".to_owned(), schema: 6 });
     let second = Duration::from_secs(1);
@@ -150,7 +148,7 @@ fn buckets_schemas_quantiles_and_windows_are_checked() {
     for (quantiles, windows) in refused {
         let builder = metrics.summary("wait", "Wait.").quantiles(quantiles).windows(windows);
         let error = builder.register().unwrap_err();
-        assert!(matches!(error, RegisterError::InvalidSummary { .. }), "{error}");
+        assert_matches!(error, RegisterError::InvalidSummary { .. });
     }
     let builder = metrics.summary("wait", "Wait.").quantiles([]).windows([second, Duration::MAX]);
     let summary = builder.register().unwrap().plain();
@@ -201,16 +199,10 @@ fn names_that_only_openmetrics_would_confuse_conflict_as_well() {
         let metrics = MetricsCollector::new();
         metrics.counter(counter, "Jobs.").register().unwrap();
         let error = metrics.gauge(gauge, "Jobs.").register().unwrap_err();
-        assert!(
-            matches!(error, RegisterError::Conflict { clash: ConflictKind::Lines, .. }),
-            "{error}"
-        );
+        assert_matches!(error, RegisterError::Conflict { clash: ConflictKind::Lines, .. });
         let metrics = MetricsCollector::new();
         metrics.gauge(gauge, "Jobs.").register().unwrap();
         let error = metrics.counter(counter, "Jobs.").register().unwrap_err();
-        assert!(
-            matches!(error, RegisterError::Conflict { clash: ConflictKind::Lines, .. }),
-            "{error}"
-        );
+        assert_matches!(error, RegisterError::Conflict { clash: ConflictKind::Lines, .. });
     }
 }

@@ -116,7 +116,7 @@ proptest! {
                 Err(_) => {}
             }
         }
-        let names = |name: &str| name.strip_suffix("_total").unwrap_or(name).to_owned();
+        let names = |name: &str| name.trim_suffix("_total").to_owned();
         let openmetrics = checker::read_openmetrics(&metrics.encode_openmetrics());
         let stripped: Vec<_> = openmetrics.into_iter().map(|family| family.name).collect();
         prop_assert_eq!(stripped, accepted.keys().map(|name| names(name)).collect::<Vec<_>>());

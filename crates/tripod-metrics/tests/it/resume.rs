@@ -6,6 +6,8 @@
 //! `TRIPOD_SEED` repeats the random choices.
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing there")]
 
+use std::assert_matches;
+
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -163,7 +165,7 @@ pub(crate) fn end_if_orphan() {
 fn child_that_counts() {
     let Some((directory, progress)) = as_child() else { return };
     let (collector, resumed) = MetricsCollector::builder().build_resumed(directory).unwrap();
-    assert!(matches!(resumed.start, Start::Continued | Start::First), "{}", resumed.start);
+    assert_matches!(resumed.start, Start::Continued | Start::First, "{}", resumed.start);
     let metrics = &Metrics::of(&collector);
     let first = resumed.generation * 10_000_000;
     progress.put(BEGUN, first);

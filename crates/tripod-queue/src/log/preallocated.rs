@@ -250,6 +250,6 @@ impl Maker {
 
 /// The number in the name of a preallocated file; `None` for other files.
 fn number_of(name: &str) -> Option<u64> {
-    let digits = name.strip_prefix("spare-")?.strip_suffix(".tql")?;
+    let digits = name.strip_circumfix("spare-", ".tql")?;
     digits.parse().ok().filter(|number: &u64| number.to_string() == digits)
 }

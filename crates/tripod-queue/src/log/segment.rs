@@ -136,7 +136,7 @@ pub(super) fn path(directory: &Path, first: u64) -> PathBuf {
 
 /// The index in the name of a segment; `None` for other files.
 pub(super) fn first_of(name: &str) -> Option<u64> {
-    let digits = name.strip_prefix("log-")?.strip_suffix(".tql")?;
+    let digits = name.strip_circumfix("log-", ".tql")?;
     let is_plain = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
     let first = digits.parse().ok()?;
     (is_plain && (1..=INDEX_MAX).contains(&first)).then_some(first)

@@ -4,6 +4,7 @@ mod clock;
 mod gathering;
 mod power;
 
+use std::assert_matches;
 use std::io;
 use std::pin::pin;
 use std::sync::atomic::Ordering::SeqCst;
@@ -121,7 +122,7 @@ async fn a_full_disk_refuses_a_call_and_stops_nothing() {
         if is_full { Err(LogError::Full(io::ErrorKind::StorageFull.into())) } else { Ok(()) }
     });
     let queue = queue.with(Durability::None);
-    assert!(matches!(queue.enqueue(task()).await, Err(QueueError::DiskFull(_))));
+    assert_matches!(queue.enqueue(task()).await, Err(QueueError::DiskFull(_)));
     assert_eq!(queue.enqueue(task()).await.unwrap().id, TaskId::new(1));
 }
 
@@ -175,7 +176,7 @@ async fn the_time_in_which_the_log_takes_nothing_does_not_count_against_leases()
     is_full.store(true, SeqCst);
     for seconds in [0, 600] {
         passed_s.store(seconds, SeqCst);
-        assert!(matches!(queue.complete(claim, "").await, Err(QueueError::DiskFull(_))));
+        assert_matches!(queue.complete(claim, "").await, Err(QueueError::DiskFull(_)));
     }
     is_full.store(false, SeqCst);
     assert_eq!(queue.complete(claim, "").await.unwrap(), TaskState::Succeeded);
@@ -189,7 +190,7 @@ async fn nobody_waits_for_a_writer_that_has_panicked() {
         Step::Sync => Ok(()),
     });
     for _ in 0..2 {
-        assert!(matches!(queue.enqueue(task()).await, Err(QueueError::Broken(_))));
+        assert_matches!(queue.enqueue(task()).await, Err(QueueError::Broken(_)));
     }
 }
 
@@ -206,8 +207,8 @@ async fn nobody_waits_for_a_queue_whose_disk_has_failed() {
     assert!(!poll(lease.as_mut()) && !poll(end.as_mut()));
 
     disk.set_faults(Faults { sync_fails: true, ..Faults::default() });
-    assert!(matches!(queue.enqueue(task()).await, Err(QueueError::Broken(_))));
-    assert!(matches!(lease.await, Err(QueueError::Broken(_))));
+    assert_matches!(queue.enqueue(task()).await, Err(QueueError::Broken(_)));
+    assert_matches!(lease.await, Err(QueueError::Broken(_)));
     assert_eq!(end.await.unwrap().state, TaskState::Queued);
 }
 
@@ -248,7 +249,7 @@ async fn no_snapshot_is_written_of_what_may_not_be_in_the_log() {
         Step::Append => Ok(()),
         Step::Sync => Err(LogError::Io(io::Error::other("the disk is gone"))),
     });
-    assert!(matches!(queue.enqueue(task()).await, Err(QueueError::Broken(_))));
+    assert_matches!(queue.enqueue(task()).await, Err(QueueError::Broken(_)));
     queue.close().await;
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
 }

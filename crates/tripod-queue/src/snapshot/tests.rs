@@ -1,5 +1,7 @@
 //! Tests of snapshots on a simulated disk with faults.
 
+use std::assert_matches;
+
 use fastrand::Rng;
 
 use super::*;
@@ -52,7 +54,7 @@ fn with_any_byte_changed_the_one_before_is_used_if_the_log_reaches_back_to_it() 
         let changed = disk.copy();
         changed.tamper(&newest, |bytes| bytes[place] ^= 1);
         let error = newest_index(&changed, 7).unwrap_err();
-        assert!(matches!(error, SnapshotError::Damaged { log_first: 7, .. }), "{error}");
+        assert_matches!(error, SnapshotError::Damaged { log_first: 7, .. });
         assert_eq!(newest_index(&changed, 6).unwrap(), Some(5), "changed at {place}");
         assert!(changed.paths().contains(&newest.with_extension("tqs.damaged")));
 
@@ -65,10 +67,10 @@ fn with_any_byte_changed_the_one_before_is_used_if_the_log_reaches_back_to_it() 
 #[test]
 fn a_log_that_begins_behind_all_snapshots_is_refused() {
     let disk = SimulatedDisk::default();
-    assert!(matches!(newest_index(&disk, 2), Err(SnapshotError::Missing { .. })));
+    assert_matches!(newest_index(&disk, 2), Err(SnapshotError::Missing { .. }));
     write(&disk, 5).unwrap();
     assert_eq!(newest_index(&disk, 6).unwrap(), Some(5));
-    assert!(matches!(newest_index(&disk, 7), Err(SnapshotError::Missing { .. })));
+    assert_matches!(newest_index(&disk, 7), Err(SnapshotError::Missing { .. }));
 }
 
 #[test]

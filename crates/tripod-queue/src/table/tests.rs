@@ -12,6 +12,7 @@ mod starts;
 mod troubles;
 mod turns;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::*;
@@ -331,7 +332,7 @@ fn a_unique_task_is_there_once() {
     assert_eq!(again(&mut fixture), [Effect::Existing(id)], "the window is not over");
     fixture.now_ms += 60_000;
     let second = again(&mut fixture);
-    assert!(matches!(second[..], [Effect::Added(new)] if new != id));
+    assert_matches!(second[..], [Effect::Added(new)] if new != id);
 }
 
 #[test]
@@ -421,7 +422,7 @@ fn one_bad_task_keeps_all_out_that_come_with_it() {
     }
     fixture.configure(QueueSettings { tasks_max: 1, ..QueueSettings::default() });
     let effects = fixture.apply(Action::Enqueue { tasks: vec![task(), task()] });
-    assert!(matches!(effects[..], [Effect::Refused(Refusal::QueueFull { .. })]));
+    assert_matches!(effects[..], [Effect::Refused(Refusal::QueueFull { .. })]);
     assert!(fixture.table.is_empty());
 }
 
@@ -459,7 +460,7 @@ fn a_schedule_adds_its_task_once_for_each_time() {
     fixture.apply(Action::Schedule { name: Arc::clone(&name), schedule });
     assert_eq!(fixture.table.fires(Timestamp::from_ms(4_999)), []);
     let fires = fixture.table.fires(next);
-    assert!(matches!(fixture.apply(fires[0].clone())[..], [Effect::Added(_)]));
+    assert_matches!(fixture.apply(fires[0].clone())[..], [Effect::Added(_)]);
     let again = fixture.apply(fires[0].clone());
     assert_eq!(again, [Effect::Refused(Refusal::UnknownSchedule { name })]);
     assert_eq!(fixture.table.next_fire(), Some(Timestamp::from_ms(3_600_000)));

@@ -92,7 +92,7 @@ fn kill_one(directory: &Path, dice: &mut Rng, book: &mut Book) -> Result<(), Str
     let mut heard = Ok(());
     while output.read_line(&mut line).unwrap() > 0 {
         // The last line may be truncated.
-        if let Some(event) = line.strip_prefix('@').and_then(|event| event.strip_suffix('\n')) {
+        if let Some(event) = line.strip_circumfix('@', '\n') {
             heard = heard.and_then(|()| book.record_event(event.parse()?));
             left = left.saturating_sub(1);
         }

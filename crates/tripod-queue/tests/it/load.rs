@@ -1,6 +1,7 @@
 //! Callers that use every operation of a queue concurrently, sometimes give up, and report the
 //! responses they got.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,7 +84,7 @@ pub(crate) async fn produce(queue: DurableQueue, tell: Tell, mut dice: Rng, task
 }
 
 fn assert_over(error: &QueueError) {
-    assert!(matches!(error, QueueError::Closed), "{error}");
+    assert_matches!(error, QueueError::Closed);
 }
 
 /// Works on tasks until the queue is closed. For some it lets the lease expire before completing

@@ -1,5 +1,7 @@
 //! The log on a real disk: entries are read as they were appended.
 
+use std::assert_matches;
+
 use tripod_queue::log::{Batch, Log, LogError, LogOptions, SegmentLog, check};
 
 /// A batch with one entry for each text.
@@ -66,7 +68,7 @@ fn a_second_opener_is_told_who_has_the_log() {
     let directory = tempfile::tempdir().unwrap();
     let log = SegmentLog::open(directory.path(), small()).unwrap();
     let error = SegmentLog::open(directory.path(), small()).unwrap_err();
-    assert!(matches!(error, LogError::InUse { .. }));
+    assert_matches!(error, LogError::InUse { .. });
     assert!(error.to_string().contains(&format!("process {}", std::process::id())), "{error}");
     drop(log);
     SegmentLog::open(directory.path(), small()).unwrap();
@@ -91,5 +93,5 @@ fn truncated_and_released_entries_are_gone_after_reopening() {
     let mut log = SegmentLog::open(directory.path(), small()).unwrap();
     assert_eq!((log.first(), log.next()), (first, next));
     assert!(read(&mut log, first) == entries && entries.last().unwrap() == b"new");
-    assert!(matches!(log.read(1, &mut |_, _| Ok(())), Err(LogError::Released { .. })));
+    assert_matches!(log.read(1, &mut |_, _| Ok(())), Err(LogError::Released { .. }));
 }

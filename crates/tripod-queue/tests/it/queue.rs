@@ -1,5 +1,6 @@
 //! What a queue guarantees to its users, also after it is reopened.
 
+use std::assert_matches;
 use std::path::Path;
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ async fn a_closed_queue_opens_from_its_snapshot() {
     let tasks = (0..5_000).map(|number| task(&number.to_string())).collect();
     let added = queue.enqueue_all(tasks).await.unwrap();
     queue.close().await;
-    assert!(matches!(queue.enqueue(task("late")).await, Err(QueueError::Closed)));
+    assert_matches!(queue.enqueue(task("late")).await, Err(QueueError::Closed));
     drop(queue);
 
     let queue = open(directory.path());
@@ -162,7 +163,7 @@ async fn mistakes_are_named() {
     let directory = tempfile::tempdir().unwrap();
     let queue = open(directory.path());
     let unknown = queue.enqueue(NewTask::new("imges", "")).await.unwrap_err();
-    assert!(matches!(unknown, QueueError::Refused(Refusal::UnknownQueue { .. })), "{unknown}");
+    assert_matches!(unknown, QueueError::Refused(Refusal::UnknownQueue { .. }));
     let large = queue.enqueue(NewTask::new("default", vec![0; (1 << 20) + 1])).await.unwrap_err();
     assert_eq!(large.to_string(), "payload has 1048577 bytes, and the limit is 1048576");
     assert!(queue.lease(&LeaseRequest::new(["imges"], "w", Duration::MAX)).await.is_err());

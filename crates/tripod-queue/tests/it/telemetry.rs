@@ -1,5 +1,6 @@
 //! The metrics of a queue.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tripod_metrics::MetricsCollector;
@@ -93,5 +94,5 @@ fn a_collector_with_other_metrics_of_these_names_is_refused() {
     let metrics = MetricsCollector::new();
     metrics.gauge("tripod_queue_sync_seconds", "Something else.").register().unwrap();
     let refused = DurableQueue::builder(directory.path()).metrics(&metrics).open();
-    assert!(matches!(refused, Err(OpenError::Telemetry(_))));
+    assert_matches!(refused, Err(OpenError::Telemetry(_)));
 }

@@ -1,5 +1,7 @@
 //! Streams of work under `buffer_within`.
 
+use std::assert_matches;
+
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tripod_scheduler::{BatchError, BatchExt, ParallelExt};
 
@@ -73,11 +75,9 @@ async fn an_item_that_is_refused_or_expires_does_not_end_the_batch() {
     let task = |mib| Task::new(sleep(SECOND)).memory_bytes(mib * MIB);
     let tasks = [task(300), task(200), task(200).expires_in(MS), task(1)];
     let ends: Vec<_> = soon(stream::iter(tasks).buffer_within(&scheduler).collect()).await;
-    assert!(
-        matches!(
-            ends[..],
-            [Err(BatchError::Submit(_)), Err(BatchError::Task(TaskError::Expired)), Ok(()), Ok(())]
-        ),
+    assert_matches!(
+        ends[..],
+        [Err(BatchError::Submit(_)), Err(BatchError::Task(TaskError::Expired)), Ok(()), Ok(())],
         "{ends:?}"
     );
 }

@@ -1,5 +1,7 @@
 //! When tasks get memory beyond a budget of 256 MiB, and when they do not.
 
+use std::assert_matches;
+
 use tokio::sync::Barrier;
 use tokio::time::timeout;
 
@@ -108,7 +110,7 @@ async fn a_task_that_the_container_cannot_hold_fails_and_the_others_go_on() {
     let submit =
         |mib| scheduler.submit(Task::new(peak.clone().fetch(mib, MS)).kind("fetch")).unwrap();
     let ends = soon(join_all([1000, 50].map(submit))).await;
-    assert!(matches!(ends[..], [Err(TaskError::Stalled { .. }), Ok(())]), "{ends:?}");
+    assert_matches!(ends[..], [Err(TaskError::Stalled { .. }), Ok(())], "{ends:?}");
     assert!(peak.take() <= 315 && began.elapsed() < 30 * SECOND, "{:?}", began.elapsed());
 }
 
@@ -298,7 +300,7 @@ async fn a_strict_standstill_is_reported_and_a_timeout_ends_it() {
     let _logging = tracing::subscriber::set_default(support::Warnings(warn));
     let task = Task::new(Peak::default().fetch(300, MS)).timeout(60 * SECOND);
     let end = timeout(70 * SECOND, scheduler.submit(task).unwrap()).await;
-    assert!(matches!(end, Ok(Err(TaskError::TimedOut { .. }))), "{end:?}");
+    assert_matches!(end, Ok(Err(TaskError::TimedOut { .. })));
     assert!(warnings.try_iter().any(|it| it.contains("strict mode grants nothing")));
     assert!(meet(&scheduler, 8, 60 * SECOND).await[0].is_err());
 }

@@ -1,6 +1,7 @@
 //! Small tasks and requests that start without asking for memory, and what happens when they or the
 //! memory change.
 
+use std::assert_matches;
 use std::future::pending;
 
 use axum::Router;
@@ -173,7 +174,7 @@ async fn a_closed_budget_holds_back_the_very_next_task() {
     warm_up(async || job(&scheduler, MIB, poll_again()).await.unwrap()).await;
     memory.root().set_limit_bytes(0);
     let next = soon(job(&scheduler, MIB, poll_again())).await;
-    assert!(matches!(next, Err(TaskError::Unsatisfiable { .. })), "{next:?}");
+    assert_matches!(next, Err(TaskError::Unsatisfiable { .. }));
 }
 
 #[tokio::test(start_paused = true)]

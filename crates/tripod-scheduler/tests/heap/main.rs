@@ -27,6 +27,7 @@ mod trials;
 #[cfg(feature = "tower")]
 mod uploads;
 
+use std::assert_matches;
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -374,10 +375,7 @@ async fn a_task_beyond_its_limit_is_cancelled_at_its_next_await() {
     let gate = Gate::new();
     let error =
         scheduler.submit(holding(5, &gate).heap_limit_bytes(MIB)).unwrap().await.unwrap_err();
-    assert!(
-        matches!(error, TaskError::HeapLimit { used_bytes, limit_bytes: MIB } if used_bytes / MIB == 5),
-        "{error}"
-    );
+    assert_matches!(error, TaskError::HeapLimit { used_bytes, limit_bytes: MIB } if used_bytes / MIB == 5);
     assert_eq!(heap_mib(&scheduler), 0);
     let brief = Task::new(async {
         drop(rows(5));
@@ -409,10 +407,10 @@ async fn each_attempt_and_each_local_task_has_its_own_heap() {
         };
         scheduler.submit_local(|task| task.heap_limit_bytes(MIB), future).unwrap().await
     };
-    assert!(matches!(
+    assert_matches!(
         tokio::task::LocalSet::new().run_until(local).await,
         Err(TaskError::HeapLimit { .. })
-    ));
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -720,10 +718,7 @@ async fn a_budget_of_nothing_starts_no_task_that_is_known_to_need_memory() {
     peak.of(&scheduler, [peak.task(8).kind("a")].into_iter()).await;
     memory.root().set_limit_bytes(0);
     let refused = soon(scheduler.submit(peak.task(8).kind("a")).unwrap()).await;
-    assert!(
-        matches!(refused, Err(TaskError::Unsatisfiable { budget_bytes: 0, .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(TaskError::Unsatisfiable { budget_bytes: 0, .. }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -859,7 +854,7 @@ fn blocking_tasks_count_while_they_run_and_are_told_of_their_limit() {
             metrics.encode_text().contains("tripod_scheduler_kind_heap_bytes{kind=\"sort\"} 1048")
         );
         grow.send(()).unwrap();
-        assert!(matches!(blocking.await, Err(TaskError::HeapLimit { .. })));
+        assert_matches!(blocking.await, Err(TaskError::HeapLimit { .. }));
         assert!(!metrics.encode_text().contains(&named));
     });
 }

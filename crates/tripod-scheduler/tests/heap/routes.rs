@@ -1,5 +1,6 @@
 //! A service with a budget of 256 MiB, and the routes that real ones have.
 
+use std::assert_matches;
 use std::convert::Infallible;
 
 use axum::Router;
@@ -212,9 +213,7 @@ async fn stalled_downloads_get_half_of_the_budget() {
             service.send("/download", Body::empty()).await.unwrap().into_body().into_data_stream();
         stalled.push((frames.next().await, frames));
     }
-    assert!(
-        matches!(&stalled[15].0, Some(Ok(text)) if text.ends_with(b"half of the memory budget\n"))
-    );
+    assert_matches!(&stalled[15].0, Some(Ok(text)) if text.ends_with(b"half of the memory budget\n"));
     assert_eq!(heap_mib(&service.scheduler), 140);
     assert!(
         service.answers("/health", Duration::ZERO).await && service.answers("/work", SECOND).await
@@ -343,9 +342,7 @@ async fn with_a_stall_timeout_a_line_for_permits_refuses_but_lets_health_checks_
         assert!(service.answers("/health", Duration::ZERO).await);
     }
     let refused = timeout(MS, second).await.unwrap().unwrap();
-    assert!(
-        matches!(refused.extensions().get(), Some(SubmitError::Overloaded { cause }) if cause.contains("concurrent"))
-    );
+    assert_matches!(refused.extensions().get(), Some(SubmitError::Overloaded { cause }) if cause.contains("concurrent"));
 }
 
 #[tokio::test(start_paused = true)]

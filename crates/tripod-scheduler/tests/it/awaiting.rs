@@ -1,5 +1,6 @@
 //! Tasks that await other tasks: they lend them their permits, and cannot lend their memory.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -92,7 +93,7 @@ async fn a_child_that_fails_at_first_is_tried_again_with_the_same_permit() {
         context.submit(child).unwrap().await
     });
     let outcome = soon(scheduler.submit(parent).unwrap()).await;
-    assert!(matches!(outcome, Ok(Ok(_))), "{outcome:?}");
+    assert_matches!(outcome, Ok(Ok(_)));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Blocking and compute tasks: their order, their limits, and how they are stopped.
 
+use std::assert_matches;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
@@ -90,7 +91,7 @@ async fn code_that_ignores_its_cancel_is_cancelling_until_it_returns_and_keeps_i
     let told = tokio::time::Instant::now().into_std();
     tokio::time::advance(3600 * SECOND).await;
     let status = handle.status();
-    assert!(matches!(status, TaskStatus::Cancelling { since } if since == told), "{status:?}");
+    assert_matches!(status, TaskStatus::Cancelling { since } if since == told);
     assert_eq!(next.status(), TaskStatus::Queued { position: 0 });
     assert_eq!((scheduler.stats().running, scheduler.stats().cancelling), (1, 1));
     go_on.send(()).unwrap();
@@ -107,7 +108,7 @@ async fn a_shutdown_reports_code_that_ignores_it_as_stuck() {
     let queued = scheduler.submit(Task::blocking(|_| ())).unwrap();
     let report = scheduler.shutdown(Drain::Now).within(SECOND).await;
     assert_eq!((report.stuck, report.returned, report.total()), (1, 1, 2));
-    assert!(matches!(handle.status(), TaskStatus::Cancelling { .. }));
+    assert_matches!(handle.status(), TaskStatus::Cancelling { .. });
     go_on.send(()).unwrap();
     assert_eq!(handle.await, Err(TaskError::Cancelled));
     let report = scheduler.shutdown(Drain::Now).await;
@@ -159,7 +160,7 @@ async fn a_panic_costs_no_thread() {
     for _ in 0..20 {
         let panics = Task::blocking(|_| -> () { panic!("on purpose") });
         let result = scheduler.submit(panics).unwrap().await;
-        assert!(matches!(result, Err(TaskError::Panicked { .. })), "{result:?}");
+        assert_matches!(result, Err(TaskError::Panicked { .. }));
     }
     assert_eq!(scheduler.submit(Task::blocking(|_| 7)).unwrap().await, Ok(7));
 }

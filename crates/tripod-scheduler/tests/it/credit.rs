@@ -1,5 +1,6 @@
 //! Tasks and requests that start while permits are plentiful, and the moment at which that ends.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -190,7 +191,7 @@ async fn timeouts_on_credit_pass_on_the_real_clock_even_if_a_longer_one_came_fir
     draw_credit(&scheduler).await;
     let never = |timeout| scheduler.submit(Task::new(pending::<()>()).timeout(timeout)).unwrap();
     let _long = never(Duration::from_secs(3600));
-    assert!(matches!(soon(never(Duration::from_millis(5))).await, Err(TaskError::TimedOut { .. })));
+    assert_matches!(soon(never(Duration::from_millis(5))).await, Err(TaskError::TimedOut { .. }));
     let layer = SchedulerLayer::new(&scheduler).timeout(Duration::from_millis(5)).http();
     let service = Router::new().route("/", any(pending::<()>)).layer(layer);
     assert_eq!(soon(call(&service, "/")).await, 503);

@@ -1,5 +1,6 @@
 //! Events about the changes of tasks.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tripod_scheduler::{
@@ -27,7 +28,7 @@ async fn a_watch_shows_each_status_until_the_last_and_then_nothing() {
     let mut other = handle.watch();
     assert_eq!(soon(watch.next()).await, Some(TaskStatus::Queued { position: 0 }));
     gate.open(1);
-    assert!(matches!(soon(watch.next()).await, Some(TaskStatus::Running { attempt: 1, .. })));
+    assert_matches!(soon(watch.next()).await, Some(TaskStatus::Running { attempt: 1, .. }));
     let waits = tokio::time::timeout(Duration::from_secs(60), watch.next()).await;
     assert!(waits.is_err(), "nothing has changed");
     drop(other.next());
@@ -52,7 +53,7 @@ async fn a_watch_shows_progress() {
     let handle = scheduler.submit(task).unwrap();
     gate.until_arrivals(1).await;
     let mut watch = handle.watch();
-    assert!(matches!(soon(watch.next()).await, Some(TaskStatus::Running { .. })));
+    assert_matches!(soon(watch.next()).await, Some(TaskStatus::Running { .. }));
     gate.open(1);
     let Some(TaskStatus::Running { progress, .. }) = soon(watch.next()).await else {
         panic!("{:?}", handle.status());
@@ -120,10 +121,7 @@ async fn who_is_too_slow_for_the_events_is_told_and_holds_nobody_up() {
         scheduler.submit(Task::new(async {})).unwrap().await.unwrap();
     }
     let missed = soon(events.next()).await.unwrap_err();
-    assert!(
-        matches!(missed, EventsError::Missed { events } if events >= 3 * 3_000 - 4_096),
-        "{missed}"
-    );
+    assert_matches!(missed, EventsError::Missed { events } if events >= 3 * 3_000 - 4_096);
     soon(events.next()).await.unwrap();
 }
 

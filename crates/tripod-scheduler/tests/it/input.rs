@@ -2,6 +2,7 @@
 //!
 //! Zero concurrency is excluded by the type of the argument.
 
+use std::assert_matches;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -44,11 +45,11 @@ async fn a_deadline_in_the_past_means_before_all_others_of_its_priority() {
 #[test]
 fn a_cron_expression_that_never_fires_is_refused() {
     let refused = Recurrence::cron("0 0 31 2 *", "UTC").unwrap_err();
-    assert!(matches!(refused, RecurrenceError::NeverFires { .. }), "{refused}");
+    assert_matches!(refused, RecurrenceError::NeverFires { .. });
     let refused = Recurrence::every(Duration::ZERO).unwrap_err();
     assert_eq!(refused, RecurrenceError::ZeroInterval);
     let refused = Recurrence::cron("@daily", "Mars/Olympus").unwrap_err();
-    assert!(matches!(refused, RecurrenceError::UnknownZone { .. }), "{refused}");
+    assert_matches!(refused, RecurrenceError::UnknownZone { .. });
 }
 
 type Named = fn(Task<()>, String) -> Task<()>;

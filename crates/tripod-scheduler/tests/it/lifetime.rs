@@ -1,5 +1,6 @@
 //! What keeps the scheduler and its tasks alive, and what does not.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::support::{Dropped, Log, occupy, scheduler, settle, soon, tasks};
 
 #[test]
 fn outside_of_a_runtime_one_must_be_given() {
-    assert!(matches!(TaskScheduler::builder().build(), Err(BuildError::NoRuntime)));
+    assert_matches!(TaskScheduler::builder().build(), Err(BuildError::NoRuntime));
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let scheduler = TaskScheduler::builder().runtime(runtime.handle().clone()).build().unwrap();
     let handle = scheduler.submit(Task::new(async { 6 * 7 })).unwrap();
@@ -41,7 +42,7 @@ async fn dropping_the_last_scheduler_cancels_everything() {
     let clone = scheduler.clone();
     drop(scheduler);
     settle().await;
-    assert!(matches!(running[0].status(), TaskStatus::Running { .. }), "a clone is still there");
+    assert_matches!(running[0].status(), TaskStatus::Running { .. }, "a clone is still there");
     drop(clone);
     assert!(dropped.is_dropped());
     assert_eq!(queued.await, Err(TaskError::Cancelled));

@@ -1,5 +1,6 @@
 //! How many tasks run and wait, in all, by kind and by key.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
@@ -63,10 +64,10 @@ async fn a_finished_task_makes_room_for_the_next_one_at_once() {
     let next = Gate::new();
     let handle = scheduler.submit(next.task()).unwrap();
     settle().await;
-    assert!(matches!(handle.status(), TaskStatus::Queued { .. }));
+    assert_matches!(handle.status(), TaskStatus::Queued { .. });
     gate.open(1);
     soon(next.until_arrivals(1)).await;
-    assert!(matches!(handle.status(), TaskStatus::Running { .. }));
+    assert_matches!(handle.status(), TaskStatus::Running { .. });
 }
 
 #[tokio::test(start_paused = true)]
@@ -124,7 +125,7 @@ async fn a_task_that_had_to_wait_for_room_keeps_its_terms() {
     assert!(first.await, "there was room");
     gate.open(2);
     let handle = soon(waiting).await.unwrap();
-    assert!(matches!(handle.status(), TaskStatus::WaitingFor(_)), "{}", handle.status());
+    assert_matches!(handle.status(), TaskStatus::WaitingFor(_), "{}", handle.status());
     assert_eq!(scheduler.tasks(&TaskFilter::new().label("late")).len(), 1);
 }
 

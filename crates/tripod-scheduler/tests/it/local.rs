@@ -1,5 +1,6 @@
 //! Tasks that cannot leave their thread, and requests to a service.
 
+use std::assert_matches;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -72,9 +73,7 @@ async fn local_tasks_are_cancelled_time_out_and_panic_like_others() {
         let handle = scheduler.submit_local(|task| task, panics).unwrap();
         let id = handle.id();
         let result: Result<(), _> = soon(handle).await;
-        assert!(
-            matches!(&result, Err(TaskError::Panicked { message, .. }) if message == "on purpose, 7")
-        );
+        assert_matches!(&result, Err(TaskError::Panicked { message, .. }) if message == "on purpose, 7");
         let failed = TaskStatus::Failed { error: "on purpose, 7".into(), attempt: 1 };
         assert_eq!(scheduler.status(id), Some(failed));
         soon(scheduler.submit(Task::new(async {})).unwrap()).await.unwrap();
@@ -84,6 +83,7 @@ async fn local_tasks_are_cancelled_time_out_and_panic_like_others() {
 
 #[cfg(feature = "tower")]
 mod requests {
+    use std::assert_matches;
     use std::convert::Infallible;
 
     use tower::{Service, ServiceExt, service_fn};
@@ -134,7 +134,7 @@ mod requests {
         let known = scheduler.tasks(&TaskFilter::new().kind("upload").label("700 bytes"));
         assert_eq!(known.iter().map(|task| task.priority).collect::<Vec<_>>(), [Priority::High]);
         let refused = soon(service.oneshot(2000)).await.unwrap_err();
-        assert!(matches!(refused.downcast_ref(), Some(SubmitError::Unsatisfiable { .. })));
+        assert_matches!(refused.downcast_ref(), Some(SubmitError::Unsatisfiable { .. }));
     }
 
     #[tokio::test(start_paused = true)]

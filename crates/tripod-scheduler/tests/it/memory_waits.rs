@@ -1,5 +1,6 @@
 //! Tasks and plain requests for memory wait in one queue, and none waits for itself.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -129,7 +130,7 @@ async fn a_standstill_is_explained_and_ends_at_its_deadline() {
         );
     }
     assert_eq!(soon(unstarted).await, Err(TaskError::Stalled { needed_bytes: 10 * MIB }));
-    assert!(matches!(soon(running).await, Ok(Err(tripod_memory::ReserveError::Stalled { .. }))));
+    assert_matches!(soon(running).await, Ok(Err(tripod_memory::ReserveError::Stalled { .. })));
 }
 
 #[tokio::test(start_paused = true)]

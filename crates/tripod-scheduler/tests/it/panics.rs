@@ -1,5 +1,6 @@
 //! Panics of futures, of destructors and of results.
 
+use std::assert_matches;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -61,11 +62,9 @@ async fn a_hundred_panics_cost_no_permit() {
         .collect();
     for (number, mut handle) in handles.into_iter().enumerate() {
         let message = format!("number {number}");
-        assert!(
-            matches!((&mut handle).await, Err(TaskError::Panicked { message: said, location: Some(place) })
-                if said == message && place.contains("panics.rs:"))
-        );
-        assert!(matches!(handle.status(), TaskStatus::Failed { .. }));
+        assert_matches!((&mut handle).await, Err(TaskError::Panicked { message: said, location: Some(place) })
+                if said == message && place.contains("panics.rs:"));
+        assert_matches!(handle.status(), TaskStatus::Failed { .. });
     }
     assert_eq!(scheduler.stats().failed, 100);
     assert_two_run_together(&scheduler).await;
@@ -147,9 +146,7 @@ async fn a_panic_in_the_grace_is_not_hidden() {
     settle().await;
     assert!(handle.cancel());
     let message = "while cleaning up".to_owned();
-    assert!(
-        matches!(handle.await, Err(TaskError::Panicked { message: said, .. }) if said == message)
-    );
+    assert_matches!(handle.await, Err(TaskError::Panicked { message: said, .. }) if said == message);
 }
 
 #[tokio::test(start_paused = true)]

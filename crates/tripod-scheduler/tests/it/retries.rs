@@ -1,5 +1,6 @@
 //! Tasks that are attempted again.
 
+use std::assert_matches;
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -107,7 +108,7 @@ async fn only_errors_that_are_worth_it_are_retried_and_panics_never() {
         async { panic!("on purpose") }
     });
     let result = soon(scheduler.submit(panics).unwrap()).await;
-    assert!(matches!(result, Err(TaskError::Panicked { .. })), "{result:?}");
+    assert_matches!(result, Err(TaskError::Panicked { .. }));
     assert_eq!(attempts.load(Ordering::SeqCst), 1);
 }
 

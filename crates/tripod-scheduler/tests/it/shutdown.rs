@@ -1,5 +1,6 @@
 //! The three kinds of shutdown, and the counts in their reports.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::sync::{Arc, Barrier};
 use std::task::{Context, Wake, Waker};
@@ -131,7 +132,7 @@ async fn tasks_that_were_given_back_run_elsewhere_and_resolve_their_handles() {
     }
     assert_eq!(count_values(handles).await, 11);
     let result = soon(panics).await;
-    assert!(matches!(result, Err(TaskError::Panicked { .. })), "{result:?}");
+    assert_matches!(result, Err(TaskError::Panicked { .. }));
     assert!(soon(scheduler.shutdown(Drain::Now)).await.unstarted.is_empty(), "given back once");
 }
 
@@ -159,7 +160,7 @@ async fn a_task_that_was_given_back_is_attempted_again_elsewhere() {
     report.unstarted.into_iter().for_each(|task| drop(tokio::spawn(task)));
     let result = soon(handle).await;
     // The retries may end with the scheduler, but the handle must resolve.
-    assert!(matches!(result, Ok(Ok(3) | Err("not yet"))), "{result:?}");
+    assert_matches!(result, Ok(Ok(3) | Err("not yet")));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! Timeouts, cancellations and grace periods in every state, and what is released when the handle
 //! resolves.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -68,7 +69,7 @@ async fn a_task_that_is_always_ready_for_more_is_timed_out_nevertheless() {
     });
     let mut handle = scheduler.submit(busy.timeout(SECOND)).unwrap();
     settle().await;
-    assert!(matches!(handle.status(), TaskStatus::Running { .. }));
+    assert_matches!(handle.status(), TaskStatus::Running { .. });
     tokio::time::advance(2 * SECOND).await;
     assert_eq!((&mut handle).await, Err(TaskError::TimedOut { timeout: Some(SECOND) }));
 }
@@ -104,9 +105,9 @@ async fn cancelling_a_running_task_without_grace_drops_its_future() {
     let dropped = Dropped::default();
     let mut handle = scheduler.submit(Task::new(endless(&dropped)).memory_bytes(100)).unwrap();
     settle().await;
-    assert!(matches!(handle.status(), TaskStatus::Running { .. }));
+    assert_matches!(handle.status(), TaskStatus::Running { .. });
     assert!(handle.cancel());
-    assert!(matches!(handle.status(), TaskStatus::Cancelling { .. }));
+    assert_matches!(handle.status(), TaskStatus::Cancelling { .. });
     assert!(!handle.cancel(), "it was told before");
     assert_eq!((&mut handle).await, Err(TaskError::Cancelled));
     assert_all_back(&scheduler, &memory, &dropped);
@@ -146,7 +147,7 @@ async fn a_cooperative_task_finishes_its_cleanup_within_its_grace() {
     assert!(handle.cancel());
     let told = Instant::now();
     settle().await;
-    assert!(matches!(handle.status(), TaskStatus::Cancelling { .. }));
+    assert_matches!(handle.status(), TaskStatus::Cancelling { .. });
     assert_eq!(memory.root().used_bytes(), 100, "it holds its memory until it has ended");
     assert_eq!((&mut handle).await, Err(TaskError::Cancelled));
     assert_eq!(told.elapsed(), 2 * SECOND, "it does not wait for the end of the grace");
@@ -220,7 +221,7 @@ async fn the_first_reason_to_stop_decides() {
     let task = Task::new(std::future::pending::<()>()).timeout(SECOND).cancel_grace(5 * SECOND);
     let handle = scheduler.submit(task).unwrap();
     tokio::time::sleep(2 * SECOND).await;
-    assert!(matches!(handle.status(), TaskStatus::Cancelling { .. }));
+    assert_matches!(handle.status(), TaskStatus::Cancelling { .. });
     assert!(!handle.cancel());
     assert_eq!(handle.await, Err(TaskError::TimedOut { timeout: Some(SECOND) }));
 }

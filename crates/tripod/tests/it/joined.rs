@@ -1,5 +1,6 @@
 //! Buffers and tasks share a budget and a metrics page.
 
+use std::assert_matches;
 use std::num::NonZeroUsize;
 
 use tripod::{Drain, Error, MetricsCollector, SubmitError, Task, TaskStatus, Tripod, scheduler};
@@ -50,7 +51,7 @@ async fn the_options_reach_the_legs_and_one_page_shows_them() {
 #[test]
 fn without_a_runtime_the_error_says_so() {
     let error = Tripod::builder().build().unwrap_err();
-    assert!(matches!(error, Error::BuildScheduler(scheduler::BuildError::NoRuntime)));
+    assert_matches!(error, Error::BuildScheduler(scheduler::BuildError::NoRuntime));
     assert!(error.to_string().contains("tokio runtime"), "{error}");
 }
 

@@ -303,6 +303,8 @@ fn decode(base64: &str) -> Option<OsString> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn check(event: LogEvent<'_>, expected: serde_json::Value) {
@@ -359,9 +361,9 @@ mod tests {
     #[test]
     fn an_event_of_a_later_version_is_passed_over() {
         let line = r#"{"type":"paused","at_ms":1,"number":3}"#;
-        assert!(matches!(
+        assert_matches!(
             serde_json::from_str::<LogLine<'_>>(line).unwrap().event,
             LogEvent::Unknown
-        ));
+        );
     }
 }

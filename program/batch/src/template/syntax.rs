@@ -254,7 +254,7 @@ fn split_part(inner: &[u8]) -> (&[u8], Part) {
 
 /// Parses a position such as `2` or `-1`. `0` is not a position.
 fn position_of(name: &[u8]) -> Option<i32> {
-    let digits = name.strip_prefix(b"-").unwrap_or(name);
+    let digits = name.trim_prefix(b"-");
     let is_number = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
     let position = std::str::from_utf8(name).ok().filter(|_| is_number)?.parse().ok()?;
     (position != 0).then_some(position)
@@ -262,6 +262,8 @@ fn position_of(name: &[u8]) -> Option<i32> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::super::PLACEHOLDERS;
     use super::*;
 
@@ -316,10 +318,7 @@ mod tests {
     fn what_gnu_parallel_would_replace_is_refused() {
         for text in ["{2}", " {3}", "/{2.}", "{-2}", "{##}", "{+/}", "{+.}", "x{2/}"] {
             let refused = found(&Syntax::default(), text);
-            assert!(
-                matches!(refused, Err(TemplateError::Unsupported { .. })),
-                "{text}: {refused:?}"
-            );
+            assert_matches!(refused, Err(TemplateError::Unsupported { .. }), "{text}: {refused:?}");
         }
         for text in ["{= s/a/b/ =}", "{2=uc=}", "{=$_++=}"] {
             assert_eq!(found(&Syntax::default(), text), Err(TemplateError::PerlExpression));

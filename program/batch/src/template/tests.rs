@@ -1,5 +1,6 @@
 //! Behaviour of templates, checked by running a real shell.
 
+use std::assert_matches;
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Command, Stdio};
 
@@ -178,7 +179,7 @@ fn a_word_that_cannot_be_repeated_is_refused() {
     {
         let parsed =
             Template::parse(&[script.into()], &in_batches(Bundling::Fitting), Shell::default());
-        assert!(matches!(parsed, Err(TemplateError::SeveralArguments { .. })), "{script}");
+        assert_matches!(parsed, Err(TemplateError::SeveralArguments { .. }), "{script}");
     }
 }
 
@@ -203,9 +204,9 @@ fn a_value_that_a_command_lacks_is_no_word() {
 fn words_are_started_without_a_shell_if_there_is_such_a_program() {
     let program =
         |words: &[&str]| parse_words(&owned(words)).unwrap().program(&values(&["a".as_ref()]), 1);
-    assert!(matches!(program(&["printf", "%s"]), Program::Words { .. }));
+    assert_matches!(program(&["printf", "%s"]), Program::Words { .. });
     for words in [&["exit", "3"][..], &["no-such-program", "x"], &["printf", "%s", "{%}"]] {
-        assert!(matches!(program(words), Program::Script { .. }), "{words:?}");
+        assert_matches!(program(words), Program::Script { .. }, "{words:?}");
     }
 }
 
@@ -266,10 +267,10 @@ fn an_argument_in_program_text_is_refused() {
         "true; bash -c \"$(cat x) {}\"",
     ] {
         let error = parse(program).expect_err(program);
-        assert!(matches!(error, TemplateError::InsideProgramText { .. }), "{program}: {error}");
+        assert_matches!(error, TemplateError::InsideProgramText { .. }, "{program}: {error}");
     }
-    assert!(matches!(parse("echo `cat {}`"), Err(TemplateError::InsideBackquotes { .. })));
-    assert!(matches!(parse("echo $(( {} + 1 ))"), Err(TemplateError::InsideArithmetic { .. })));
+    assert_matches!(parse("echo `cat {}`"), Err(TemplateError::InsideBackquotes { .. }));
+    assert_matches!(parse("echo $(( {} + 1 ))"), Err(TemplateError::InsideArithmetic { .. }));
 }
 
 #[test]
@@ -408,7 +409,7 @@ fn redirections_and_line_ends_do_not_hide_program_text() {
         "X=1 sh -c 'echo {}'",
     ] {
         let error = parse(program).expect_err(program);
-        assert!(matches!(error, TemplateError::InsideProgramText { .. }), "{program}: {error}");
+        assert_matches!(error, TemplateError::InsideProgramText { .. }, "{program}: {error}");
     }
 }
 
@@ -495,7 +496,7 @@ fn the_standard_input_of_an_interpreter_is_program_text() {
         "awk -f - file <<EOF\n{ print \"{}\" }\nEOF",
     ] {
         let error = parse(program).expect_err(program);
-        assert!(matches!(error, TemplateError::InsideProgramText { .. }), "{program}: {error}");
+        assert_matches!(error, TemplateError::InsideProgramText { .. }, "{program}: {error}");
     }
     for program in [
         "sh -c 'cat' <<EOF\nx {}\nEOF",

@@ -70,8 +70,7 @@ impl<O: Output> Client<O> {
             .iter()
             .map(|path| files::name_of(path))
             .chain(command.returns.iter().map(Bytes::path));
-        let mut outside =
-            names.filter(|name| !files::is_below(name) || name.as_os_str().is_empty());
+        let mut outside = names.filter(|name| !files::is_below(name) || name.is_empty());
         if let Some(name) = outside.next().filter(|_| self.setup.files.is_private()) {
             let outcome = given(format!(
                 "{:?} is absolute or not below the working directory, so it cannot travel; give a relative path, or for a file to send, mark with /./ where its name begins",

@@ -300,7 +300,7 @@ impl<O: Output> Session<O> {
     async fn read_frames(&self, inbox: &mut Inbox, outbox: &Arc<Outbox>) -> Result<(), NoWorker> {
         while self.client.borrow_mut().on_frames(self.id(), &mut inbox.decoder, outbox)? {
             self.position.set(inbox.decoder.position());
-            inbox.decoder.read(&inbox.pipe).await.then_some(()).ok_or(NoWorker::Closed)?;
+            inbox.decoder.read(&inbox.pipe).await.ok_or(NoWorker::Closed)?;
         }
         Ok(())
     }

@@ -89,7 +89,7 @@ impl Login {
             Some((command, destination)) => (Some(command.to_owned()), destination),
             None => (None, rest.trim()),
         };
-        let destination = destination.strip_prefix("ssh://").unwrap_or(destination);
+        let destination = destination.trim_prefix("ssh://");
         let is_odd = |c: char| c.is_control() || "/'\"`$;&|<>(){}\\".contains(c);
         if destination.is_empty()
             || destination.starts_with(['-', '@'])

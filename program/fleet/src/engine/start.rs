@@ -110,7 +110,7 @@ impl OwnProgram {
         let mut copies = 0;
         while noise_bytes < NOISE_BYTES_MAX {
             let Some(line) = decoder.line() else {
-                decoder.read(input).await.then_some(()).ok_or(NoWorker::Closed)?;
+                decoder.read(input).await.ok_or(NoWorker::Closed)?;
                 continue;
             };
             noise_bytes += line.len() + 1;

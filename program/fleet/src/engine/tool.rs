@@ -58,7 +58,7 @@ impl Streams {
         let [out, err] = self.0.map(|mut file| {
             let mut bytes = Vec::new();
             let _ = file.rewind().and_then(|()| file.read_to_end(&mut bytes));
-            String::from_utf8_lossy(&bytes).into_owned()
+            String::from_utf8_lossy_owned(bytes)
         });
         if has_succeeded { Ok(out) } else { Err(in_one_line(err.lines())) }
     }

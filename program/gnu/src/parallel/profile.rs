@@ -36,7 +36,7 @@ pub(super) fn read(words: Vec<OsString>) -> Result<CommandLine, ParallelError> {
     let profiles = profiles(&typed)?;
     for path in &profiles {
         let text = fs::read(path).map_err(ParallelError::file("read", path))?;
-        let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
+        let text = text.trim_prefix(b"\xef\xbb\xbf");
         for line in text.split(|byte| matches!(byte, b'\n' | b'\r')) {
             of_profiles.extend(split(line.trim_ascii(), path.as_os_str())?);
         }

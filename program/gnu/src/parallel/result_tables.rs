@@ -88,7 +88,7 @@ impl JoblogRow<'_> {
 /// The path of the job log with one more `extension`; `None` if the job log is not a regular file.
 pub(super) fn beside_joblog(given: &GivenOptions, extension: &str) -> Option<std::path::PathBuf> {
     let path = given.value("joblog")?;
-    let path = std::path::Path::new(OsStr::from_bytes(path.strip_prefix(b"+").unwrap_or(path)));
+    let path = std::path::Path::new(OsStr::from_bytes(path.trim_prefix(b"+")));
     let is_plain = fs::symlink_metadata(path).map_or(path != "-", |found| found.is_file());
     is_plain.then(|| path.with_added_extension(extension))
 }
@@ -98,7 +98,7 @@ impl PastJoblog {
         let keeps_failed = !given.has("resume-failed") && !given.has("retry-failed");
         let path = match given.value("joblog") {
             _ if keeps_failed && !given.has("resume") => return Ok(Self::default()),
-            Some(path) => OsStr::from_bytes(path.strip_prefix(b"+").unwrap_or(path)),
+            Some(path) => OsStr::from_bytes(path.trim_prefix(b"+")),
             None if given.has("results") && !given.has("retry-failed") => {
                 return Ok(Self::default());
             }
@@ -125,7 +125,7 @@ impl PastJoblog {
             text.truncate(whole_len);
         }
         let mut past = Self { has_header: !text.is_empty(), torn_at, ..Self::default() };
-        let lines = text.split(|byte| *byte == b'\n').map(|l| l.strip_suffix(b"\r").unwrap_or(l));
+        let lines = text.split(|byte| *byte == b'\n').map(|l| l.trim_suffix(b"\r"));
         // `--joblog +FILE` writes no header.
         for line in lines
             .filter(|line| !line.trim_ascii().is_empty() && !line.ends_with(b"\tSignal\tCommand"))
@@ -158,7 +158,7 @@ impl PastJoblog {
     /// Opens the job log `name` for this run.
     pub(super) fn open_log(&self, name: &[u8]) -> Result<File, ParallelError> {
         let appends = self.has_header || name.starts_with(b"+");
-        let mut file = create(name.strip_prefix(b"+").unwrap_or(name), name == b"-", appends)?;
+        let mut file = create(name.trim_prefix(b"+"), name == b"-", appends)?;
         if let Some(len) = self.torn_at {
             file.set_len(len).map_err(ParallelError::file("write", "the job log"))?;
         }

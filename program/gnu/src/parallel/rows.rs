@@ -93,7 +93,7 @@ fn header(lists: &mut [(ListReader, bool)], given: &GivenOptions) -> Result<Row,
         let separator = regex(separator(given).unwrap_or_default())?;
         for (list, _) in lists {
             let line = list.line()?.unwrap_or_default();
-            let mut own = split_at(&separator, line.strip_suffix(b"\r").unwrap_or(&line));
+            let mut own = split_at(&separator, line.trim_suffix(b"\r"));
             while own.pop_if(|name| name.is_empty()).is_some() {}
             names.extend(own);
         }
@@ -117,7 +117,7 @@ fn split(columns: Option<&Columns>, value: Vec<u8>) -> Row {
             columns
         }
         Some(columns) => {
-            let value = value.strip_suffix(b"\r").unwrap_or(&value).to_vec();
+            let value = value.trim_suffix(b"\r").to_vec();
             let fields = columns.split(&OsStringExt::from_vec(value));
             fields.into_iter().map(OsStringExt::into_vec).collect()
         }

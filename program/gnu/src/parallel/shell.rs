@@ -96,7 +96,7 @@ impl Quoting {
             }
         }
         word.push(b'\'');
-        let word = word.strip_prefix(b"''").unwrap_or(&word);
-        word.strip_suffix(b"''").unwrap_or(word).to_vec()
+        let word = word.trim_prefix(b"''");
+        word.trim_suffix(b"''").to_vec()
     }
 }

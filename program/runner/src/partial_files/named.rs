@@ -106,12 +106,12 @@ impl NamedFiles {
         let mut parts = name.split(|byte| *byte == b'$');
         let mut expanded = OsStr::from_bytes(parts.next().unwrap_or_default()).to_owned();
         for part in parts {
-            let part = part.strip_prefix(b"{").unwrap_or(part);
+            let part = part.trim_prefix(b"{");
             let len =
                 part.iter().take_while(|it| it.is_ascii_alphanumeric() || **it == b'_').count();
             let (variable, rest) = (OsStr::from_bytes(&part[..len]), &part[len..]);
             let Some(value) = self.variable(variable) else { break };
-            expanded.extend([&*value, OsStr::from_bytes(rest.strip_prefix(b"}").unwrap_or(rest))]);
+            expanded.extend([&*value, OsStr::from_bytes(rest.trim_prefix(b"}"))]);
         }
         expanded
     }

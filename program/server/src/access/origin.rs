@@ -20,7 +20,7 @@ pub(crate) fn is_loopback(host: &[u8]) -> bool {
         Some((rest, port)) => (&host[..end + rest.len()], port),
         None => (host, ""),
     };
-    let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
+    let address = name.strip_circumfix('[', ']');
     port.bytes().all(|byte| byte.is_ascii_digit())
         && (name.eq_ignore_ascii_case("localhost")
             || address.unwrap_or(name).parse().is_ok_and(|address: IpAddr| address.is_loopback()))

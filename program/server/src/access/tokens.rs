@@ -225,6 +225,7 @@ fn is_same_hash(one: &str, other: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs;
 
     use tripod_testing::wait_until;
@@ -247,10 +248,10 @@ mod tests {
         assert_eq!(tokens.find(&text).unwrap().roles, [Role::Submit, Role::Work]);
         assert!(tokens.find(&text[1..]).is_none());
         assert!(!fs::read_to_string(path(directory.path())).unwrap().contains(&text[7..]));
-        assert!(matches!(add(directory.path(), "ci", &[]), Err(TokenError::Taken { .. })));
+        assert_matches!(add(directory.path(), "ci", &[]), Err(TokenError::Taken { .. }));
 
         remove(directory.path(), "ci").unwrap();
-        assert!(matches!(remove(directory.path(), "ci"), Err(TokenError::Unknown { .. })));
+        assert_matches!(remove(directory.path(), "ci"), Err(TokenError::Unknown { .. }));
         wait_until(|| tokens.find(&text).is_none());
     }
 

@@ -28,7 +28,7 @@ impl CommandIdentity {
         let directory = std::env::current_dir().unwrap_or_default();
         let found = directory.ancestors().find_map(|root| Some((root, repository_at(root)?)));
         let (root, project) = found.unwrap_or((&directory, directory.clone()));
-        let place = directory.strip_prefix(root).unwrap_or(&directory).to_string_lossy();
+        let place = directory.trim_prefix(root).to_string_lossy();
         let prefix = format!("{}/", root.display());
         let mut words: Vec<String> =
             words.iter().map(|word| word.to_string_lossy().replace(&prefix, "./")).collect();

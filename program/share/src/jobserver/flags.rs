@@ -84,8 +84,7 @@ pub(super) fn take_jobs(words: &mut Vec<OsString>, is_make: bool) -> Option<NonZ
     let mut at = 0;
     while let Some(word) = words.get(at).filter(|word| *word != "--") {
         let word = word.to_string_lossy().into_owned();
-        let long =
-            word.strip_prefix("--jobs").map(|rest| ("", rest.strip_prefix('=').unwrap_or(rest)));
+        let long = word.strip_prefix("--jobs").map(|rest| ("", rest.trim_prefix('=')));
         let are_switches =
             |letters: &str| letters.chars().all(|letter| is_make && MAKE_SWITCHES.contains(letter));
         let short =

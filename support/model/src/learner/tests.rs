@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::fs;
 
 use proptest::prelude::*;
@@ -77,11 +78,11 @@ fn a_damaged_file_is_set_aside_and_an_absent_one_is_new() {
     fs::create_dir_all(&folder).unwrap();
     let path = folder.join("learned");
     let (learner, opened) = Learner::open(&path).unwrap();
-    assert!(matches!(opened, Opened::New));
+    assert_matches!(opened, Opened::New);
     learner.note_duration(&xz(3), Duration::from_secs(4));
     learner.save(&path).unwrap();
     let (again, opened) = Learner::open(&path).unwrap();
-    assert!(matches!(opened, Opened::Read));
+    assert_matches!(opened, Opened::Read);
     assert_eq!(again.forecast(&xz(3)), learner.forecast(&xz(3)));
     let mut bytes = fs::read(&path).unwrap();
     bytes[100] ^= 1;

@@ -155,7 +155,7 @@ pub fn sockets_of(pids: &[i32], first_descriptor: u32) -> BTreeSet<u32> {
             .ok()
             .filter(|number: &u32| *number >= first_descriptor)?;
         let target = fs::read_link(link.path()).ok()?;
-        target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
+        target.to_str()?.strip_circumfix("socket:[", ']')?.parse().ok()
     };
     let folders = pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")));
     folders.flatten().flatten().filter_map(inode).collect()

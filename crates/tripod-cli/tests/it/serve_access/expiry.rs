@@ -54,7 +54,7 @@ impl Open {
             Err(error) if error.kind() != ErrorKind::ConnectionReset => {
                 panic!("still open: {error}, after {:?}", self.seen)
             }
-            _ => String::from_utf8_lossy(&rest).into_owned(),
+            _ => String::from_utf8_lossy_owned(rest),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! What counts as the memory of a command, under `share` and `map` alike, without a control group.
 
+use std::assert_matches;
+
 use tripod_testing::{is_installed, skip};
 
 use super::{MIB, Machine, state_of, until_state};
@@ -128,7 +130,7 @@ fn a_daemon_is_not_paused_with_its_command() {
     until_state(command, |state| state == Some('T'));
     let state = state_of(daemon.into());
     send("-KILL", daemon);
-    assert!(matches!(state, Some('S' | 'R')), "{state:?}");
+    assert_matches!(state, Some('S' | 'R'));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Damaged files.
 
+use std::assert_matches;
+
 use super::*;
 
 /// A disk with a few files, and all points on it by series and time.
@@ -131,6 +133,6 @@ fn a_newer_format_is_refused_by_name() {
     let files = disk.sim().files.clone();
     let error = Store::open_on(disk.clone(), Path::new(DIR), config(), 0).expect_err("newer");
     assert!(error.to_string().contains("version 2"), "{error}");
-    assert!(matches!(error, OpenError::Newer { path: found, version: 2 } if found == path));
+    assert_matches!(error, OpenError::Newer { path: found, version: 2 } if found == path);
     assert_eq!(disk.sim().files, files);
 }

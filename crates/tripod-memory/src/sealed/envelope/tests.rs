@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use fastrand::Rng;
 
 use super::chunks::LENGTH_BYTES;
@@ -184,17 +186,17 @@ fn nothing_can_be_cut_off_or_added() {
             assert!(is_right, "{len} bytes: {complaint:?}");
         }
         let longer = [&case.envelope[..], b"\0"].concat();
-        assert!(matches!(case.open(&longer), Err(OpenError::Trailing)));
+        assert_matches!(case.open(&longer), Err(OpenError::Trailing));
     }
     // At the boundaries of chunks, only the flag of the last chunk detects truncation.
     let case = Case::new(3 * CHUNK, None);
     for chunk in 1..3 {
         let len = case.envelope.len() - chunk * (CHUNK + FRAME_BYTES);
-        assert!(matches!(case.open(&case.envelope[..len]), Err(OpenError::Truncated)));
+        assert_matches!(case.open(&case.envelope[..len]), Err(OpenError::Truncated));
         let mut marked = case.envelope[..len].to_vec();
         let last = len - (CHUNK + FRAME_BYTES);
         marked[last + LENGTH_BYTES - 1] |= 0x80;
-        assert!(matches!(case.open(&marked), Err(OpenError::Damaged { .. })));
+        assert_matches!(case.open(&marked), Err(OpenError::Damaged { .. }));
     }
 }
 
@@ -228,15 +230,15 @@ fn parts_of_two_envelopes_cannot_be_combined() {
     for (header, body) in [(&one, &two), (&two, &one), (&one, &other)] {
         let mixed = [&header[..end], &body[end..]].concat();
         let complaint = opener.import(&mixed, memory.root()).unwrap_err();
-        assert!(matches!(complaint, OpenError::Damaged { chunk: 0 }), "{complaint:?}");
+        assert_matches!(complaint, OpenError::Damaged { chunk: 0 });
     }
     let complaint = opener.import(&other, memory.root()).unwrap_err();
-    assert!(matches!(complaint, OpenError::NoKey { .. }), "{complaint:?}");
+    assert_matches!(complaint, OpenError::NoKey { .. });
     // The envelope of another signer with the public key of the expected one.
     let mut renamed = other.to_vec();
     renamed[48..56].copy_from_slice(&one[48..56]);
     let complaint = opener.import(&renamed, memory.root()).unwrap_err();
-    assert!(matches!(complaint, OpenError::Header), "{complaint:?}");
+    assert_matches!(complaint, OpenError::Header);
 }
 
 #[test]
@@ -247,18 +249,16 @@ fn a_signature_cannot_be_taken_off_or_replaced() {
     let mut replaced = case.envelope.clone();
     let (signed, signature) = replaced.split_at_mut(case.envelope.len() - SIGNATURE_BYTES);
     signature.copy_from_slice(&Transcript::of(signed).sign(&other).unwrap());
-    assert!(matches!(case.open(&replaced), Err(OpenError::Signature)));
+    assert_matches!(case.open(&replaced), Err(OpenError::Signature));
 
     let mut unsigned = case.envelope[..case.envelope.len() - SIGNATURE_BYTES].to_vec();
-    assert!(matches!(case.open(&unsigned), Err(OpenError::Truncated)));
+    assert_matches!(case.open(&unsigned), Err(OpenError::Truncated));
     unsigned[12] = 0;
     assert!(case.open(&unsigned).is_err());
 
     let expecting = case.opener.clone().expecting(other.verifier());
     let complaint = expecting.import(&case.envelope, case.memory.root()).unwrap_err();
-    assert!(
-        matches!(complaint, OpenError::Signer { signer: Some(found) } if found == signer.verifier())
-    );
+    assert_matches!(complaint, OpenError::Signer { signer: Some(found) } if found == signer.verifier());
 }
 
 /// With such a point, the X25519 secret would be predictable.
@@ -267,7 +267,7 @@ fn a_point_of_small_order_is_damage() {
     let mut case = Case::new(1, None);
     let x25519 = 48 + 8 + 1088;
     case.envelope[x25519..x25519 + 32].fill(0);
-    assert!(matches!(case.open(&case.envelope), Err(OpenError::Header)));
+    assert_matches!(case.open(&case.envelope), Err(OpenError::Header));
 }
 
 #[test]

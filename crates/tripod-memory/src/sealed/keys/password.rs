@@ -74,7 +74,7 @@ impl Password {
 
     fn expose(&self) -> &[u8] {
         let all = self.expose_as_read();
-        let line = all.strip_suffix(b"\r").unwrap_or(all);
+        let line = all.trim_suffix(b"\r");
         line.strip_prefix(UTF8_MARK).unwrap_or(line)
     }
 

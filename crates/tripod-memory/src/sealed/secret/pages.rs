@@ -232,6 +232,8 @@ impl SecretPages {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::sys::page_bytes;
 
@@ -268,12 +270,9 @@ mod tests {
         let bytes = 1 << 60;
         let refused =
             SecretPages::map(bytes, PageProtection::Locked).expect_err("nobody has so much");
-        assert!(
-            matches!(refused, SecretError::Exposed { required: PageProtection::Locked, .. }),
-            "{refused}"
-        );
+        assert_matches!(refused, SecretError::Exposed { required: PageProtection::Locked, .. });
         let refused =
             SecretPages::map(bytes, PageProtection::Unlocked).expect_err("nobody has so much");
-        assert!(matches!(refused, SecretError::NoPages { bytes: asked, .. } if asked == bytes));
+        assert_matches!(refused, SecretError::NoPages { bytes: asked, .. } if asked == bytes);
     }
 }

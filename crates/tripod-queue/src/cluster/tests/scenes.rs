@@ -1,5 +1,6 @@
 //! Single faults, after which the cluster must go on without a repair.
 
+use std::assert_matches;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::join_all;
@@ -113,10 +114,10 @@ fn a_lease_outlasts_an_outage_and_a_leader_whose_clock_is_ahead() {
             .iter()
             .for_each(|server| server.hardware.clock_ahead_ms.store(3_600_000, Relaxed));
         sleep(ms(20_000)).await;
-        assert!(matches!(
+        assert_matches!(
             add(world, 1).await,
             Err(QueueError::NoMajority(_) | QueueError::Unconfirmed)
-        ));
+        );
         world.start(2).await;
         queue.complete(lease.claim, "").await.expect("a lease has ended early");
     });
@@ -196,7 +197,7 @@ fn what_was_not_committed_is_not_applied_at_a_start() {
     with_three(async |world| {
         add(world, 0).await.unwrap();
         world.isolate(0);
-        assert!(matches!(add(world, 0).await, Err(QueueError::Unconfirmed)));
+        assert_matches!(add(world, 0).await, Err(QueueError::Unconfirmed));
         world.kill(0);
         world.start(0).await;
         assert!(all_tasks(&world.process(0).queue).len() < 2, "it has a task that no majority has");
@@ -229,7 +230,7 @@ fn a_worker_hears_that_its_queue_does_not_exist() {
     with_three(async |world| {
         let leased =
             world.process(1).queue.lease(&LeaseRequest::new(["none"], "w", ms(1_000))).await;
-        assert!(matches!(leased, Err(QueueError::Refused(_))), "{leased:?}");
+        assert_matches!(leased, Err(QueueError::Refused(_)));
     });
 }
 
@@ -284,7 +285,7 @@ fn new_requests_wait_until_all_members_are_known_to_read_them() {
         member.cluster.node.store.confirmed.change(|promises| promises.level = 2).unwrap();
         let request = request.kinds(["ocr"]);
         let early = member.queue.try_lease(&request).await;
-        assert!(matches!(early, Err(QueueError::NotUpgraded)), "{early:?}");
+        assert_matches!(early, Err(QueueError::NotUpgraded));
         until("it has asked the others", async || member.queue.try_lease(&request).await.is_ok())
             .await;
     });
@@ -299,7 +300,7 @@ fn a_policy_waits_for_all_members_and_its_turns_and_deaths_outlast_the_leader() 
         let policy = Policy::default().fair(true).on_dead(Recipient::new("default"));
         member.cluster.node.store.confirmed.change(|promises| promises.level = 3).unwrap();
         let early = queue.set_policy("default", policy.clone()).await;
-        assert!(matches!(early, Err(QueueError::NotUpgraded)), "{early:?}");
+        assert_matches!(early, Err(QueueError::NotUpgraded));
         until("all know policies", async || {
             queue.set_policy("default", policy.clone()).await.is_ok()
         })

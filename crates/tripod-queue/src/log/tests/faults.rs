@@ -1,5 +1,7 @@
 //! The behaviour of a log when disk operations fail.
 
+use std::assert_matches;
+
 use super::*;
 use crate::disk::Disk;
 use crate::disk::simulated::Faults;
@@ -16,7 +18,7 @@ fn a_full_disk_costs_only_the_batch_that_has_no_room() {
     disk.set_faults(Faults { is_full: true, ..Faults::default() });
 
     let mut large = one(4000);
-    assert!(matches!(log.append(&mut large), Err(LogError::Full(_))));
+    assert_matches!(log.append(&mut large), Err(LogError::Full(_)));
     assert_eq!((log.next(), large.len()), (2, 1));
     log.append(&mut one(100)).unwrap();
     log.sync().unwrap();
@@ -49,14 +51,14 @@ fn a_log_that_could_not_sync_takes_nothing_more_and_forgets_what_is_only_in_memo
     log.sync().unwrap();
     log.append(&mut one(100)).unwrap();
     disk.set_faults(Faults { sync_fails: true, ..Faults::default() });
-    assert!(matches!(log.sync(), Err(LogError::Io(_))));
+    assert_matches!(log.sync(), Err(LogError::Io(_)));
 
     disk.set_faults(Faults::default());
     let syncs = disk.syncs();
-    assert!(matches!(log.sync(), Err(LogError::Broken(_))));
-    assert!(matches!(log.append(&mut one(100)), Err(LogError::Broken(_))));
-    assert!(matches!(log.truncate(1), Err(LogError::Broken(_))));
-    assert!(matches!(log.release(1), Err(LogError::Broken(_))));
+    assert_matches!(log.sync(), Err(LogError::Broken(_)));
+    assert_matches!(log.append(&mut one(100)), Err(LogError::Broken(_)));
+    assert_matches!(log.truncate(1), Err(LogError::Broken(_)));
+    assert_matches!(log.release(1), Err(LogError::Broken(_)));
     assert_eq!(disk.syncs(), syncs);
     drop(log);
     assert_eq!(open(&disk).unwrap().next(), 2);
@@ -68,7 +70,7 @@ fn a_log_that_could_not_write_takes_nothing_more() {
     let mut log = open(&disk).unwrap();
     log.append(&mut one(100)).unwrap();
     disk.set_faults(Faults { write_fails: true, ..Faults::default() });
-    assert!(matches!(log.append(&mut one(100)), Err(LogError::Io(_))));
+    assert_matches!(log.append(&mut one(100)), Err(LogError::Io(_)));
     disk.set_faults(Faults::default());
     let error = log.append(&mut one(100)).unwrap_err();
     assert!(error.to_string().contains("cannot write an entry in /log"), "{error}");

@@ -1,5 +1,7 @@
 //! Data after the end of a log never comes back, and damage before it is detected.
 
+use std::assert_matches;
+
 use fastrand::Rng;
 
 use super::super::repair::{check_on, repair_truncate_on};
@@ -160,7 +162,7 @@ fn a_log_whose_only_header_is_damaged_goes_on_with_the_index_in_its_name() {
     let last = disk.paths()[0].clone();
     let first = check_on(&disk, Path::new(DIRECTORY)).unwrap().first;
     disk.tamper(&last, |bytes| bytes[20] ^= 1);
-    assert!(matches!(open(&disk), Err(LogError::Damaged(_))));
+    assert_matches!(open(&disk), Err(LogError::Damaged(_)));
     repair(&disk);
     assert_eq!(open(&disk).unwrap().next(), first);
 }
@@ -178,6 +180,6 @@ fn a_newer_format_is_refused_by_name() {
     let (disk, _) = closed_log();
     disk.tamper(&first_segment(), |bytes| segment::raise_version(bytes));
     let error = open(&disk).unwrap_err();
-    assert!(matches!(error, LogError::Newer { version: 2, .. }), "{error}");
-    assert!(matches!(check_on(&disk, Path::new(DIRECTORY)), Err(LogError::Newer { .. })));
+    assert_matches!(error, LogError::Newer { version: 2, .. });
+    assert_matches!(check_on(&disk, Path::new(DIRECTORY)), Err(LogError::Newer { .. }));
 }

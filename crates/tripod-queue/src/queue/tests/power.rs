@@ -1,5 +1,6 @@
 //! The power fails repeatedly while a queue is used, and all acknowledged changes survive.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
@@ -67,7 +68,7 @@ async fn cut_power(seed: u64) {
         let caller = |caller| use_until_dark(&queue, caller, &promises);
         let errors: [QueueError; 3] = tokio::join!(caller(1), caller(2), caller(3)).into();
         for error in errors {
-            assert!(matches!(error, QueueError::Broken(_)), "{error}");
+            assert_matches!(error, QueueError::Broken(_));
         }
         queue.close().await;
         disk = disk.after_power_cut(&mut random);

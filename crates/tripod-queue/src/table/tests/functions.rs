@@ -1,5 +1,7 @@
 //! The options and schedules that workers declare.
 
+use std::assert_matches;
+
 use super::*;
 use crate::command::Schedule;
 use crate::function::Function;
@@ -96,10 +98,10 @@ fn a_schedule_goes_with_its_line_of_code_and_never_replaces_that_of_an_operator(
     let own =
         Schedule { cron: "@daily".into(), zone: "UTC".into(), task: task(), next: Timestamp::MAX };
     fixture.apply(Action::Schedule { name: "nightly".into(), schedule: Box::new(own) });
-    assert!(matches!(
+    assert_matches!(
         fixture.declare(nightly(3, 300))[..],
         [Effect::Refused(Refusal::Function { .. })]
-    ));
+    );
     assert_eq!(fixture.crons(), ["@daily".into()]);
 }
 

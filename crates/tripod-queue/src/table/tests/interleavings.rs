@@ -4,6 +4,7 @@
 //! Each state is reached by applying its steps to a new table, and to a [`Book`] that only sees the
 //! table's responses. Then all tasks are finished, to prove that every task can end.
 
+use std::assert_matches;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -148,7 +149,7 @@ impl Book {
         self.fixture.apply(Action::Heartbeat { held, duration_ms: 2 * LEASE_MS });
         self.fixture.now_ms += 1;
         let effects = self.fixture.apply(Action::Tick {});
-        assert!(matches!(effects[..], [Effect::Moved(id, _)] if id == claim.task), "{effects:?}");
+        assert_matches!(effects[..], [Effect::Moved(id, _)] if id == claim.task, "{effects:?}");
         self.life(claim.task).is_over = true;
     }
 

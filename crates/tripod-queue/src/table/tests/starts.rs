@@ -1,6 +1,8 @@
 //! The starts of a task: their history, tentative leases, expiry, and delays under a clock that is
 //! set back.
 
+use std::assert_matches;
+
 use super::*;
 use crate::remark::{Remark, Remarks};
 use crate::step::AfterSave;
@@ -100,7 +102,7 @@ fn a_single_attempt_is_spent_only_once_the_task_has_begun() {
         assert_eq!((fixture.state(id), fixture.starts(id)), (TaskState::Queued, Vec::new()));
 
         let claim = fixture.lease_tentatively();
-        assert!(matches!(fixture.begin(lost)[..], [Effect::Refused(_)]), "it has begun twice");
+        assert_matches!(fixture.begin(lost)[..], [Effect::Refused(_)], "it has begun twice");
         assert_eq!(fixture.begin(claim), [Effect::Done(id, TaskState::Running)]);
         fixture.now_ms += 10_000;
         fixture.apply(loss);

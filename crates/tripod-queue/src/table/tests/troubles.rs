@@ -1,5 +1,7 @@
 //! Which queues and schedules are in trouble, and which only look so.
 
+use std::assert_matches;
+
 use super::*;
 
 impl Fixture {
@@ -163,7 +165,7 @@ fn a_backlog_is_trouble_only_while_it_grows() {
         assert_eq!(fixture.troubles(), [], "it is a burst so far");
         fixture.flow(30, 20, 5);
         let troubles = fixture.troubles();
-        assert!(matches!(troubles[..], [Trouble::Growing { tasks: 750, .. }]), "{troubles:?}");
+        assert_matches!(troubles[..], [Trouble::Growing { tasks: 750, .. }], "{troubles:?}");
         fixture.flow(25, 5, 5);
         fixture.flow(15, 5, 10);
         assert_eq!(fixture.troubles(), [], "it shrinks");
@@ -179,7 +181,7 @@ fn a_backlog_grows_behind_a_limit_but_not_in_a_pause() {
     let mut fixture = healthy();
     fixture.configure(QueueSettings { concurrency: Some(1), ..QueueSettings::default() });
     fixture.flow(60, 3, 3);
-    assert!(matches!(fixture.troubles()[..], [Trouble::Growing { .. }]));
+    assert_matches!(fixture.troubles()[..], [Trouble::Growing { .. }]);
     fixture.apply(Action::Pause { queue: DEFAULT_QUEUE.into(), paused: true });
     assert_eq!(fixture.troubles(), []);
 }

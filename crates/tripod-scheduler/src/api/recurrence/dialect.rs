@@ -119,6 +119,8 @@ impl Field {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[track_caller]
@@ -160,7 +162,7 @@ mod tests {
     fn weekdays_that_quartz_counts_otherwise_are_refused() {
         for expression in ["0 0 12 ? * 2-6", "0 12 * * 6L", "0 12 * * 6#3", "0 12 ? * MON,3"] {
             let refused = translate(expression).unwrap_err();
-            assert!(matches!(refused, RecurrenceError::AmbiguousWeekday { .. }), "{refused}");
+            assert_matches!(refused, RecurrenceError::AmbiguousWeekday { .. });
         }
         check("0 12 ? * FRIL", "0 12 ? * FRIL", false);
         check("0 12 * * FRI#2", "0 12 * * FRI#2", false);

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::future::poll_fn;
 use std::sync::atomic::AtomicUsize;
 
@@ -124,7 +125,7 @@ fn a_cancelled_task_drops_its_future_before_its_handle_resolves() {
         let _counted = counted;
         std::future::pending::<()>().await;
     });
-    assert!(matches!(start(&shared).unwrap().run(|_, _| {}), PollOutcome::Pending));
+    assert_matches!(start(&shared).unwrap().run(|_, _| {}), PollOutcome::Pending);
     assert!(shared.cancel(handle.task().id()));
     let token = shared.woken.take_task(handle.task().priority().index(), handle.task().ptr());
     let ended = end(token.unwrap());

@@ -7,6 +7,7 @@
 //!
 //! `PROPTEST_CASES` sets the number of sequences.
 
+use std::assert_matches;
 use std::collections::VecDeque;
 
 use proptest::prelude::*;
@@ -440,7 +441,7 @@ impl Model {
             Err(SubmitRefusal::Closed) => assert!(self.is_closed),
             Err(SubmitRefusal::Unknown(id)) => {
                 let task = self.tasks.iter().find(|task| task.id == id).unwrap();
-                assert!(matches!(task.life, Life::Ended(_)));
+                assert_matches!(task.life, Life::Ended(_));
             }
         }
     }

@@ -70,7 +70,7 @@ fn is_session_variable(name: &OsStr) -> bool {
 }
 
 fn function_in(variable: &str) -> Option<&str> {
-    variable.strip_prefix("BASH_FUNC_")?.strip_suffix("%%")
+    variable.strip_circumfix("BASH_FUNC_", "%%")
 }
 
 /// The variables of the environment that `command` [uses](first_used), with their values.

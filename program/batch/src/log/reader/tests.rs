@@ -1,5 +1,6 @@
 //! Reading the logs of runs that were killed, resumed or written by another version.
 
+use std::assert_matches;
 use std::fs;
 
 use super::*;
@@ -131,8 +132,8 @@ fn events_and_bytes_that_are_not_known_do_no_harm() {
 
 #[test]
 fn what_is_no_log_is_refused() {
-    assert!(matches!(read(&[""]), Err(LogError::NoLog { .. })));
-    assert!(matches!(read(&[&started(1, 1)]), Err(LogError::NoLog { .. })));
+    assert_matches!(read(&[""]), Err(LogError::NoLog { .. }));
+    assert_matches!(read(&[&started(1, 1)]), Err(LogError::NoLog { .. }));
     let newer = RUN.replace("\"v\":1", "\"v\":3");
-    assert!(matches!(read(&[&newer]), Err(LogError::Version { version: 3, .. })));
+    assert_matches!(read(&[&newer]), Err(LogError::Version { version: 3, .. }));
 }

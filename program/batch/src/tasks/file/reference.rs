@@ -76,7 +76,7 @@ fn reference<'a>(
     text: &'a str,
     find: &mut Find<'_>,
 ) -> Result<Option<(Vec<ExpandedPart<'a>>, &'a str)>, ExpandError> {
-    let (name, rest) = split_name(text.strip_prefix('{').unwrap_or(text));
+    let (name, rest) = split_name(text.trim_prefix('{'));
     let value = |text| vec![ExpandedPart { text, name: Some(name) }];
     if !is_name(name) {
         return Ok(None);

@@ -28,7 +28,7 @@ pub(super) fn texts(value: &Value) -> Result<Vec<String>, FieldError> {
 pub(super) fn number<T: FromStr>(value: &Value) -> Result<T, FieldError> {
     let count = text(value)?;
     // Programs that hold all numbers as floats write `2.0`.
-    count.strip_suffix(".0").unwrap_or(&count).parse().map_err(|_| FieldError::NotNumber(count))
+    count.trim_suffix(".0").parse().map_err(|_| FieldError::NotNumber(count))
 }
 
 pub(super) fn switch(value: &Value) -> Result<bool, FieldError> {

@@ -39,7 +39,7 @@ pub(super) fn inherited(name: &str) -> Option<String> {
     // directory.
     let id = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
     let is_here = |path: &String| id(path.as_ref()) == id(".".as_ref());
-    value.filter(is_here).or_else(|| env::current_dir().ok()?.into_os_string().into_string().ok())
+    value.filter(is_here).or_else(|| env::current_dir().ok()?.into_string().ok())
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

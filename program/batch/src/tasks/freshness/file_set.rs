@@ -146,7 +146,7 @@ impl MatchedPaths {
 
 impl Pattern {
     fn parse(text: String) -> Result<Self, PatternError> {
-        let path = text.strip_prefix('!').unwrap_or(&text);
+        let path = text.trim_prefix('!');
         if path.is_empty() {
             return Err(PatternError::Empty);
         }
@@ -320,7 +320,7 @@ fn if_present<'a, T>(
     path: &'a Path,
     read: impl FnOnce(&'a Path) -> io::Result<T>,
 ) -> Result<Option<T>, Unreadable> {
-    let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+    let path = if path.is_empty() { Path::new(".") } else { path };
     match read(path) {
         Ok(read) => Ok(Some(read)),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {

@@ -73,7 +73,7 @@ pub(super) struct TaskLock(Option<(Arc<ByteLocks>, usize)>);
 impl RecordStore {
     pub fn of(file: &Path, location: LogLocation) -> Self {
         let here = std::env::current_dir().unwrap_or_default();
-        let file = without_dots(file.strip_prefix(here).unwrap_or(file));
+        let file = without_dots(file.trim_prefix(here));
         Self { location, file, locks: OnceLock::new() }
     }
 

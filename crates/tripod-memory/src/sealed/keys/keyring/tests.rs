@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::MemoryManager;
 use crate::sealed::secret::residue::tests::{fresh, has_any_of, left_by};
@@ -29,7 +31,7 @@ fn no_byte_of_a_file_can_be_changed_or_missing() {
         let file = written(&keyring, secret);
         assert_eq!(read(&file, "a").unwrap().newest().created_s, 5);
         for at in 0..file.len() {
-            assert!(matches!(read(&file[..at], "a"), Err(KeyFileError::NoKeys)), "{at} bytes");
+            assert_matches!(read(&file[..at], "a"), Err(KeyFileError::NoKeys), "{at} bytes");
             // This bit does not increase the cost beyond what a test has time for.
             let mut changed = file.clone();
             changed[at] ^= 1;
@@ -43,7 +45,7 @@ fn a_password_is_needed_and_hides_the_seeds() {
     let keyring = Keyring::generate(5).unwrap();
     let plain = written(&keyring, None);
     let hidden = written(&keyring, Some("right"));
-    assert!(matches!(read(&hidden, "wrong"), Err(KeyFileError::Wrong)));
+    assert_matches!(read(&hidden, "wrong"), Err(KeyFileError::Wrong));
     let seed = &keyring.newest().identity.seed.expose()[..];
     let has_seed = |file: &[u8]| file.windows(seed.len()).any(|part| part == seed);
     assert!(has_seed(&plain) && !has_seed(&hidden));
@@ -57,7 +59,7 @@ fn a_file_cannot_require_unlimited_work() {
     file[15] = 0xff;
     let asked = || unreachable!("the file is refused before the password is read");
     let refused = Keyring::read_from(&file[..], asked);
-    assert!(matches!(refused, Err(KeyFileError::Stretching { .. })), "{refused:?}");
+    assert_matches!(refused, Err(KeyFileError::Stretching { .. }));
 }
 
 #[test]
@@ -88,8 +90,8 @@ fn a_full_keyring_refuses_keys() {
     for created_s in 1..Keyring::KEYS_MAX as u64 {
         keyring.rotate(created_s).unwrap();
     }
-    assert!(matches!(keyring.rotate(99), Err(KeyFileError::Full)));
-    assert!(matches!(keyring.merge(&Keyring::generate(0).unwrap()), Err(KeyFileError::Full)));
+    assert_matches!(keyring.rotate(99), Err(KeyFileError::Full));
+    assert_matches!(keyring.merge(&Keyring::generate(0).unwrap()), Err(KeyFileError::Full));
     let back = read(&written(&keyring, Some("a")), "a").unwrap();
     assert_eq!(back.keys().len(), Keyring::KEYS_MAX);
     for (one, other) in back.keys().iter().zip(keyring.keys()) {
