@@ -172,8 +172,12 @@ impl Line {
         if input > self.largest_input * tuning::EXTRAPOLATION_MAX {
             return Prior::Unknown;
         }
-        let expected = self.at_zero + self.slope * input;
-        let claim_bytes = (expected + self.excess).round() as u64;
-        Prior::Similar(Estimate { expected_bytes: expected.round() as u64, claim_bytes })
+        // The line is known only up to the largest input, and through a single peak it is flat. So
+        // beyond that input, the part that seems constant is taken to grow with the input too.
+        let growth = if input > self.largest_input { input / self.largest_input } else { 1.0 };
+        let expected = self.at_zero * growth + self.slope * input;
+        let claim = expected + self.excess;
+        let [expected_bytes, claim_bytes] = [expected, claim].map(|bytes| bytes.round() as u64);
+        Prior::Similar(Estimate { expected_bytes, claim_bytes })
     }
 }

@@ -46,14 +46,23 @@ fn peaks_predict_by_the_same_command_then_by_the_input_and_then_by_their_mean() 
     let mut on_a_line = peaks(&[(10, 200), (20, 300), (30, 400)]);
     assert_eq!(on_a_line.prior(features(1, 10)), Some(Prior::Repeated(mib(200, 210))));
     assert_eq!(
-        on_a_line.prior(features(1, 50)),
-        Some(Prior::Similar(mib(600, 600))),
+        on_a_line.prior(features(1, 25)),
+        Some(Prior::Similar(mib(350, 350))),
         "its file has changed"
     );
     assert_eq!(on_a_line.prior(features(9, 61)), Some(Prior::Unknown));
     assert_eq!(on_a_line.prior(Features::default()), None);
     let mut scattered = peaks(&[(10, 100), (20, 400), (30, 100)]);
     assert_eq!(scattered.prior(features(9, 15)), Some(Prior::Similar(mib(200, 400))));
+}
+
+#[test]
+fn beyond_the_largest_known_input_the_estimate_is_in_proportion_to_the_input() {
+    let prior = |known, input| peaks(known).prior(features(9, input)).and_then(Prior::known);
+    assert_eq!(prior(&[(80, 160)], 100), Some(mib(200, 200)));
+    assert_eq!(prior(&[(80, 160)], 40), Some(mib(160, 160)));
+    assert_eq!(prior(&[(10, 200), (20, 300), (30, 400)], 45), Some(mib(600, 600)));
+    assert_eq!(prior(&[(0, 160)], 0), Some(mib(160, 160)));
 }
 
 #[test]
@@ -134,6 +143,6 @@ fn a_run_that_only_confirms_a_brief_kind_saves_nothing() {
 fn the_description_of_a_kind_is_the_estimate_that_a_new_command_gets() {
     let mut growing = peaks(&[(10 * MIB, 70), (20 * MIB, 96), (30 * MIB, 110)]);
     assert_eq!(growing.describe(1).unwrap(), "52 MiB + 2.0 MiB/MiB, and up to 4 MiB more");
-    assert_eq!(growing.prior(features(9, 40 * MIB)), Some(Prior::Similar(mib(132, 136))));
+    assert_eq!(growing.prior(features(9, 25 * MIB)), Some(Prior::Similar(mib(102, 106))));
     assert_eq!(peaks(&[(0, 30), (0, 50)]).describe(1).unwrap(), "40 MiB, and up to 10 MiB more");
 }

@@ -245,3 +245,23 @@ fn small_and_long_commands_use_all_jobs_within_seconds() {
         assert_eq!(run.peak_mib, 5.0 * jobs as f64, "not all jobs are used in {budget_mib} MiB");
     }
 }
+
+/// The peak of the first command that ends is too low for the commands with larger inputs. If they
+/// claimed no more than that peak, both would become large, and one would be killed.
+#[test]
+fn no_command_is_killed_because_one_with_a_smaller_input_has_ended_first() {
+    let program = |percent: u32, seconds| Program {
+        input_bytes: u64::from(percent) << 10,
+        peak_mib: LARGEST_MIB * f64::from(percent) / 100.0,
+        seconds,
+        shape: Shape::Slowly,
+    };
+    for first_percent in [55, 60, 70, 80] {
+        for budget_mib in [1.4, 1.5, 1.7].map(|factor| factor * LARGEST_MIB) {
+            let programs = [program(100, 30.0), program(90, 30.0), program(first_percent, 1.0)];
+            let mut run = Simulation::new(&programs, 3, budget_mib);
+            while run.step() {}
+            assert_eq!(run.kills, 0, "after {first_percent} %, in {budget_mib} MiB");
+        }
+    }
+}
