@@ -43,7 +43,7 @@ PROJECTS = [
         "cargo-hexyl",
         "crate hexyl 0.14.0",
         "cargo build --frozen -j {slots}",
-        "target/debug/deps/*.rlib target/debug/hexyl",
+        "target/debug/build/*/*/out/*.rlib target/debug/hexyl",
     ),
     Project(
         "pip-contourpy",

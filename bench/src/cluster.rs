@@ -142,8 +142,7 @@ impl Bench {
             .env("TRIPOD_URL", "unix:socket")
             .output();
         let output = output.map_err(BenchError::prepare("run tripod"))?;
-        let [text, stderr] =
-            [output.stdout, output.stderr].map(|text| String::from_utf8_lossy_owned(text));
+        let [text, stderr] = [output.stdout, output.stderr].map(String::from_utf8_lossy_owned);
         output.status.success().then_some(text).ok_or(BenchError::Failed {
             command: "tripod cluster".to_owned(),
             status: output.status,

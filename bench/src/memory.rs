@@ -93,7 +93,7 @@ impl Amounts {
 }
 
 /// The versions in Cargo.lock.
-const VERSIONS: &str = "mimalloc 3 (crate 0.1.52), jemalloc 5 (tikv-jemallocator 0.7.0), opool 0.2, \
+const VERSIONS: &str = "mimalloc 3.7, jemalloc 5 (tikv-jemallocator 0.8), opool 0.2, \
      commonware-runtime 2026.7.0,\n          lockfree-object-pool 0.1, object-pool 0.6, \
      sharded-slab 0.1, crossbeam-queue 0.3, bytes 1.12";
 

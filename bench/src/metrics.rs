@@ -97,8 +97,8 @@ pub(crate) fn run(args: &MetricsArgs, out: &mut impl Write) -> Result<Vec<Target
 }
 
 /// The versions in Cargo.lock.
-const VERSIONS: &str = "prometheus 0.14, prometheus-client 0.26, metrics 0.24 with \
-     metrics-exporter-prometheus 0.18,\n          measured 0.0.25, opentelemetry_sdk 0.33 with \
+const VERSIONS: &str = "prometheus 0.14, prometheus-client 0.26, metrics 0.25 with \
+     metrics-exporter-prometheus 0.19,\n          measured 0.1, opentelemetry_sdk 0.33 with \
      opentelemetry-prometheus 0.33, fast-telemetry 0.10";
 
 fn print(out: &mut impl Write, text: &str) -> Result<(), BenchError> {

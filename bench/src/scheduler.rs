@@ -100,8 +100,8 @@ impl Amounts {
 }
 
 /// The versions in Cargo.lock.
-const VERSIONS: &str = "tokio 1.54, async-executor 1.14, async-runtime 0.3.6, apalis 1.0, rayon 1.12, \
-     mimalloc 3 (crate 0.1.52)";
+const VERSIONS: &str = "tokio 1.55, async-executor 1.14, async-runtime 0.3.6, apalis 1.0, rayon 1.12, \
+     mimalloc 3.7";
 
 /// Runs one measurement; returns a table and the targets.
 type Measure = fn(Amounts) -> Result<(String, Vec<Target>), BenchError>;

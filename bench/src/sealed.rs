@@ -45,7 +45,7 @@ impl SealedArgs {
 }
 
 /// The versions in Cargo.lock.
-const VERSIONS: &str = "aegis 0.9 (libaegis), aws-lc-rs 1.19, crc-fast 1.10";
+const VERSIONS: &str = "aegis 0.9 (libaegis), aws-lc-rs 1.20, crc-fast 1.10";
 
 /// Measures all parts, prints a table for each row and returns the targets.
 ///

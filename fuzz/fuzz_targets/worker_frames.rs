@@ -7,7 +7,7 @@
 use std::io::Read;
 
 use libfuzzer_sys::fuzz_target;
-use tripod_fleet::frame::{Decoder, FromWorker, FrameLimits, encode};
+use tripod_fleet::frame::{Decoder, FrameLimits, FromWorker, encode};
 
 /// The frames up to the first error, written anew, and that error.
 fn decode(mut stream: &[u8], step: u64) -> (Vec<u8>, Option<String>) {

@@ -31,7 +31,7 @@ class Project(NamedTuple):
 
 
 CARGO = "cargo build --offline"
-CRATES = "target/debug/deps/*.rlib target/debug/build/*/out/**/*.a"
+CRATES = "target/debug/build/*/*/out/*.rlib target/debug/build/*/*/out/**/*.a"
 GO_TEST = "go test -vet=off -v ./..."
 PYTEST = "pytest -n 2 -rA"
 STRICT = "-O0 -Werror=float-equal"
@@ -202,7 +202,7 @@ class Site:
 
     def warnings(self, output: str) -> set[str]:
         """From both streams, since tools pass on one as the other, and from what cargo hides of build scripts."""
-        hidden = [file.read_text(errors="replace") for file in self.folder.glob("target/debug/build/*/stderr")]
+        hidden = [file.read_text(errors="replace") for file in self.folder.glob("target/debug/build/*/*/run/stderr")]
         lines = "\n".join([output, *hidden]).splitlines()
         return {re.sub(r"\d+", "N", line) for line in lines if WARNING.search(line)}
 

@@ -2,15 +2,15 @@
 
 use std::hint::black_box;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use ::measured::label::StaticLabelSet;
 use ::measured::metric::MetricFamilyEncoding;
+use ::measured::metric::group::FamilyMeta;
 use ::measured::metric::histogram::Thresholds;
 use ::measured::metric::name::MetricName;
-use ::measured::text::TextEncoder;
 use ::measured::{Counter, CounterVec, FixedCardinalityLabel, Histogram, LabelGroup};
 use lasso::ThreadedRodeo;
+use measured_prometheus_text::TextEncoder;
 
 use crate::contender::{Contender, Side};
 use crate::metrics::page::Page;
@@ -79,8 +79,7 @@ pub(crate) fn counter() -> Contender {
         let counter = Arc::clone(&shared);
         move |_| black_box(&*counter).inc()
     };
-    Contender::new(NAME, Side::Competitor, prepare)
-        .recording(move || counter.get_metric().count.load(Ordering::SeqCst))
+    Contender::new(NAME, Side::Competitor, prepare).recording(move || counter.get_metric().get())
 }
 
 pub(crate) fn typed_labels() -> Contender {
@@ -95,7 +94,7 @@ pub(crate) fn typed_labels() -> Contender {
     Contender::new(NAME, Side::Competitor, prepare).recording(move || {
         let count = |(method, status)| {
             let id = counters.with_labels(Request::of(method, status));
-            counters.get_metric(id).count.load(Ordering::SeqCst)
+            counters.get_metric(id).get()
         };
         label_pairs().map(count).sum()
     })
@@ -118,7 +117,7 @@ pub(crate) fn text_labels() -> Contender {
     Contender::new(NAME, Side::Competitor, prepare).recording(move || {
         let count = |(method, status): (usize, usize)| {
             let labels = TextRequest { method: METHODS[method], status: STATUSES[status] };
-            counters.get_metric(counters.with_labels(labels)).count.load(Ordering::SeqCst)
+            counters.get_metric(counters.with_labels(labels)).get()
         };
         label_pairs().map(count).sum()
     })
@@ -131,10 +130,12 @@ fn new_histogram() -> Arc<Seconds> {
 }
 
 fn observed(histogram: &Seconds) -> u64 {
-    let mut encoder = TextEncoder::new(Vec::new());
+    let mut encoder = TextEncoder::from_writer(Vec::new());
     let name = MetricName::from_str("request_seconds");
-    histogram.collect_family_into(name, &mut encoder).expect("a vector takes all");
-    let page = String::from_utf8(encoder.writer).expect("names and numbers are text");
+    histogram
+        .collect_family_into(name, FamilyMeta::new(), &mut encoder)
+        .expect("a vector takes all");
+    let page = String::from_utf8(encoder.into_inner()).expect("names and numbers are text");
     sum_on_page(&page, "request_seconds_count")
 }
 
@@ -177,9 +178,11 @@ pub(crate) fn page(series: usize, recorded: &[usize]) -> Page {
     let shared = Arc::clone(&counters);
     Page::new(NAME, Side::Competitor)
         .encoded_by(move |page| {
-            let mut encoder = TextEncoder::new(page);
+            let mut encoder = TextEncoder::from_writer(page);
             let name = MetricName::from_str(PAGE_NAME_TOTAL);
-            counters.collect_family_into(name, &mut encoder).expect("a vector takes all");
+            counters
+                .collect_family_into(name, FamilyMeta::new(), &mut encoder)
+                .expect("a vector takes all");
         })
         .recorded_by(ids, move |id| shared.get_metric(*id).inc())
 }
