@@ -2,7 +2,6 @@
 //! tasks and threads of the whole process count there, so a test of batches or requests has a
 //! process of its own.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use tripod_scheduler::{BatchExt, ParallelExt, Task, TaskScheduler};
 use tripod_testing::has_run_alone;
 
 use crate::container::Container;
-use crate::support::{self, soon};
+use crate::support::soon;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -133,6 +132,8 @@ fn threads_run_side_by_side_while_memory_has_room() {
 #[test]
 #[cfg(target_os = "linux")]
 fn items_that_have_waited_together_compute_one_for_each_processor() {
+    use std::sync::Arc;
+
     if has_run_alone() {
         return;
     }
@@ -144,7 +145,7 @@ fn items_that_have_waited_together_compute_one_for_each_processor() {
         running as u64
     }
     let memory = contained(200).1;
-    support::on_threads(2, async move {
+    crate::support::on_threads(2, async move {
         // With idle threads in the blocking pool, no new thread shows a handoff.
         let threads = Arc::new(std::sync::Barrier::new(30));
         let meet = |it: Arc<std::sync::Barrier>| tokio::task::spawn_blocking(move || it.wait());
