@@ -90,9 +90,10 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
 /// Records metrics of the `metrics` facade in a [`MetricsCollector`].
 ///
-/// Install it for the whole process with [`install`](Self::install), or for a piece of code with
-/// `metrics::with_local_recorder`. Several recorders can share a collector. Names that they share
-/// are the same metrics, but each recorder detects only its own name conflicts.
+/// Install it for the whole process with [`install`](Self::install), which covers both versions of
+/// the facade. `metrics::with_local_recorder` sets it for a piece of code, but only for the version
+/// whose function you call. Several recorders can share a collector. Names that they share are the
+/// same metrics, but each recorder detects only its own name conflicts.
 ///
 /// `Counter::absolute` raises the counter to the given value if it is lower. It is the only update
 /// that takes a lock. See the [module](self) for names, help texts and conflicts.
@@ -244,10 +245,13 @@ impl FacadeRecorder {
         FacadeRecorderBuilder { collector: collector.clone(), options }
     }
 
-    /// Installs this as the recorder of the process, permanently.
+    /// Installs this as the recorder of the process, permanently, for versions 0.24 and 0.25 of the
+    /// facade. If the program has installed another recorder for 0.25, that recorder stays, and
+    /// this one gets only the values of 0.24.
     ///
     /// # Errors
-    /// [`InstallError`] if there is one already, for either version of the facade.
+    /// [`InstallError`] if `install` was called before, or version 0.24 has another recorder.
+    /// Nothing is installed then.
     ///
     /// # Examples
     /// ```
@@ -261,7 +265,8 @@ impl FacadeRecorder {
     pub fn install(self) -> Result<(), InstallError> {
         let recorder = Arc::new(self);
         metrics_0_24::set_global_recorder(Arc::clone(&recorder)).map_err(|_| InstallError)?;
-        metrics::set_global_recorder(recorder).map_err(|_| InstallError)
+        drop(metrics::set_global_recorder(recorder));
+        Ok(())
     }
 
     /// Finds or creates the handle of a key.

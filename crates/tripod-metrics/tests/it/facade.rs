@@ -12,6 +12,7 @@ use metrics::{
 use proptest::prelude::*;
 use tripod_metrics::MetricsCollector;
 use tripod_metrics::facade::{DEFAULT_HELP, FacadeRecorder};
+use tripod_testing::has_run_alone;
 
 use crate::checker;
 
@@ -66,9 +67,11 @@ fn every_macro_lands_in_the_collector() {
     assert!(refused.len() == 5 && refused.iter().all(|line| line.ends_with(" 0")), "{page}");
 }
 
-/// The only test of this program that installs a recorder.
 #[test]
 fn an_installed_recorder_has_both_versions_of_the_facade_in_one_series() {
+    if has_run_alone() {
+        return;
+    }
     let (collector, recorder) = facade();
     recorder.install().unwrap();
     metrics_0_24::describe_histogram!("rpc.seconds", metrics_0_24::Unit::Seconds, "Of a call.");
@@ -86,6 +89,21 @@ fn an_installed_recorder_has_both_versions_of_the_facade_in_one_series() {
     assert_eq!(lines(&page, "rpc_seconds_sum"), ["rpc_seconds_sum 3"]);
     assert_eq!(lines(&page, "# HELP rpc"), ["# HELP rpc_seconds Of a call."]);
     assert!(facade().1.install().is_err());
+}
+
+#[test]
+fn a_recorder_that_the_program_has_installed_for_the_current_facade_stays() {
+    if has_run_alone() {
+        return;
+    }
+    let (own_collector, own) = facade();
+    metrics::set_global_recorder(own).unwrap();
+    let (collector, recorder) = facade();
+    recorder.install().unwrap();
+    counter!("jobs").increment(1);
+    metrics_0_24::counter!("jobs").increment(10);
+    assert_eq!(lines(&own_collector.encode_text(), "jobs"), ["jobs_total 1"]);
+    assert_eq!(lines(&collector.encode_text(), "jobs"), ["jobs_total 10"]);
 }
 
 #[test]
