@@ -42,9 +42,13 @@ use crate::sys::{PAGE_BYTES_MIN, page_bytes};
 ///
 /// # When there is no room
 /// If the budget has no room, an allocation fails with [`AllocError`]. The collection decides what
-/// that means: `try_reserve` returns an error, but `push` and `Box::new_in` end the
-/// process. To grow, a collection needs the old and the new memory at the same time, unless the
-/// size class is the same. Shrinking never fails: without room to move, a block stays where it is.
+/// that means: `try_reserve` returns an error, but `push` and `Box::new_in` end the process. To
+/// grow, a collection needs the old and the new memory at the same time, unless the size class is
+/// the same.
+///
+/// Shrinking needs room for the smaller block too. Without that room, a `Vec` keeps its old block,
+/// which stays charged in full. A hash map ends the process, because its `shrink_to_fit` allocates
+/// a new table. So to recover from a full budget, drop a collection.
 ///
 /// # Alignment
 /// Alignments up to 4096 are supported; higher ones fail with [`AllocError`]. With an alignment
