@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use libfuzzer_sys::fuzz_target;
 use tripod_api::{EventFilter, Filter, OutputRange, QueryError, Time};
 
-/// The first byte is a digit that says whose query the others are.
+// The first byte is a digit that says whose query the others are.
 fuzz_target!(|bytes: &[u8]| {
     let Some((which, query)) = bytes.split_first() else { return };
     let Ok(query) = std::str::from_utf8(query) else { return };
