@@ -317,6 +317,8 @@ impl Heap {
         let has_native = attempt.native_forecast_bytes() > 0;
         let is_short = has_native && self.gate().has_waiters();
         let mut state = attempt.state();
+        // Another thread may have changed the attempt's share, and not yet have taken note of it.
+        attempt.measure_native(&mut state, now_ns);
         let status = std::mem::replace(&mut state.status, GateStatus::Ended);
         if status != GateStatus::Unstarted {
             attempt.teach(&state, is_complete.then(HandlerEnding::default));

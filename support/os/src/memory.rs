@@ -75,13 +75,14 @@ pub fn own_touched_bytes(root: &Path) -> Option<u64> {
     Some(faults.saturating_mul(page_bytes() as u64))
 }
 
-/// The most that this process has had resident, and how far it is below that now, from `proc` below
-/// `root`.
-pub fn own_peak_and_fall_bytes(root: &Path) -> Option<(u64, u64)> {
+/// The most that this process has had resident, from `proc` below `root`: in all, and without the
+/// files and shared memory that it has now.
+pub fn own_peak_bytes(root: &Path) -> Option<(u64, u64)> {
     let text = crate::kernel_file::read(root.join("proc/self/status")).ok()?;
     let rows = crate::kernel_file::Rows::of(&text);
     let peak_bytes = rows.kibibytes("VmHWM:")?;
-    Some((peak_bytes, peak_bytes.saturating_sub(rows.kibibytes("VmRSS:")?)))
+    let fall_bytes = peak_bytes.saturating_sub(rows.kibibytes("VmRSS:")?);
+    Some((peak_bytes, rows.kibibytes("RssAnon:")? + fall_bytes))
 }
 
 /// The resident memory of this process without files and shared memory, from the real `/proc`. It

@@ -108,9 +108,9 @@ impl SystemMemory {
         tripod_os::memory::own_touched_bytes(&self.root)
     }
 
-    /// The most that this process has had resident, and how far it is below that now.
-    pub(crate) fn own_peak_and_fall_bytes(&self) -> Option<(u64, u64)> {
-        tripod_os::memory::own_peak_and_fall_bytes(&self.root)
+    /// The most that this process has had resident: in all, and without files and shared memory.
+    pub(crate) fn own_peak_bytes(&self) -> Option<(u64, u64)> {
+        tripod_os::memory::own_peak_bytes(&self.root)
     }
 
     /// The lowest limit among the process's control groups, after subtracting the kernel's own

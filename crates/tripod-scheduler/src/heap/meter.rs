@@ -266,7 +266,9 @@ impl Heap {
         };
         let last = *workers.last.get_or_insert(size);
         // Memory can come and go between two readings. The kernel remembers the highest such peak.
-        let fall_bytes = lock(room).take_fall_bytes().cast_signed();
+        // The peak is read later than the size, so it may also have come since then.
+        let peak_bytes = lock(room).take_peak_bytes().unwrap_or(0).cast_signed();
+        let fall_bytes = (peak_bytes - resident_bytes).max(0);
         let peak = ProcessSize {
             resident_bytes: resident_bytes + fall_bytes,
             uncounted_bytes: size.uncounted_bytes + fall_bytes,

@@ -61,13 +61,18 @@ impl Container {
         let pages = |mib| mib * MIB / tripod_os::memory::page_bytes() as u64;
         let statm = format!("0 {} {} 0 0 0 0\n", pages(resident.mib + 500), pages(500));
         self.write("proc/self/statm", &statm);
-        // A fall from the peak must not show before the smaller size does.
-        let [highest_kib, kib] = [resident.highest_mib, resident.mib].map(|mib| mib << 10);
-        self.write("proc/self/status", &format!("VmHWM:\t{highest_kib} kB\nVmRSS:\t{kib} kB\n"));
         self.write(
             "proc/self/stat",
             &format!("1 (a) R 0 0 0 0 0 0 {} 0\n", pages(resident.touched_mib)),
         );
+        self.write_status(resident.highest_mib, resident.mib);
+    }
+
+    /// Writes the file that has the peak of the process.
+    pub(crate) fn write_status(&self, highest_mib: u64, mib: u64) {
+        let [highest_kib, kib] = [highest_mib, mib].map(|mib| mib << 10);
+        let status = format!("VmHWM:\t{highest_kib} kB\nVmRSS:\t{kib} kB\nRssAnon:\t{kib} kB\n");
+        self.write("proc/self/status", &status);
         // Touching or freeing some MiB takes at least this long, and the scheduler relies on that.
         let began = Instant::now();
         while began.elapsed() < Duration::from_micros(1100) {

@@ -186,3 +186,29 @@ async fn an_input_that_is_larger_than_all_before_is_expected_to_need_more() {
     }
     assert_eq!(container.take_peak_mib(), 160);
 }
+
+/// The size and the peak are in two files, and the process can grow between the two reads.
+#[tokio::test(start_paused = true)]
+async fn a_peak_that_no_reading_of_the_size_has_shown_is_learned() {
+    if has_run_alone() {
+        return;
+    }
+    let (container, memory) = contained(200);
+    let item = |is_unseen: bool| {
+        let container = container.clone();
+        let job = async move {
+            sleep(MS).await;
+            if is_unseen {
+                container.write_status(160, 160);
+            } else {
+                drop((container.malloc(160), sleep(100 * MS).await));
+            }
+        };
+        async move { tokio::spawn(job).await.unwrap() }
+    };
+    let scheduler = with_defaults(&memory);
+    for items in [&[true][..], &[false; 4]] {
+        soon(stream::iter(items).map(|it| item(*it)).buffer_within(&scheduler).count()).await;
+    }
+    assert_eq!(container.take_peak_mib(), 160);
+}

@@ -112,15 +112,11 @@ impl GroupRoom {
         self.system.own_touched_bytes().unwrap_or(0)
     }
 
-    /// If the process has had a new peak since the last call, returns how far it has fallen from
-    /// there, and otherwise 0.
-    pub fn take_fall_bytes(&mut self) -> u64 {
-        let (peak_bytes, fall_bytes) = self.system.own_peak_and_fall_bytes().unwrap_or_default();
-        if std::mem::replace(&mut self.peak_bytes, peak_bytes) < peak_bytes {
-            fall_bytes
-        } else {
-            0
-        }
+    /// The highest [resident size](Self::resident_bytes) so far, if the process has reached it
+    /// since the last call.
+    pub fn take_peak_bytes(&mut self) -> Option<u64> {
+        let (whole_bytes, peak_bytes) = self.system.own_peak_bytes()?;
+        (std::mem::replace(&mut self.peak_bytes, whole_bytes) < whole_bytes).then_some(peak_bytes)
     }
 
     /// The most that the control group and the machine can hold, swap included, while
