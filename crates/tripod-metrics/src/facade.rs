@@ -37,7 +37,7 @@
 //!
 //! let collector = MetricsCollector::new();
 //! let recorder = FacadeRecorder::builder(&collector).build()?;
-//! // In a program: `recorder.install()?`
+//! // In a program: `recorder.install_global()?`
 //! metrics::with_local_recorder(&recorder, || {
 //!     metrics::describe_counter!("http.requests", "Requests answered.");
 //!     metrics::counter!("http.requests", "status" => "200").increment(1);
@@ -90,10 +90,10 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
 /// Records metrics of the `metrics` facade in a [`MetricsCollector`].
 ///
-/// Install it for the whole process with [`install`](Self::install), which covers both versions of
-/// the facade. `metrics::with_local_recorder` sets it for a piece of code, but only for the version
-/// whose function you call. Several recorders can share a collector. Names that they share are the
-/// same metrics, but each recorder detects only its own name conflicts.
+/// Install it for the whole process with [`install_global`](Self::install_global), which covers
+/// both versions of the facade. `metrics::with_local_recorder` sets it for a piece of code, but
+/// only for the version whose function you call. Several recorders can share a collector. Names
+/// that they share are the same metrics, but each recorder detects only its own name conflicts.
 ///
 /// `Counter::absolute` raises the counter to the given value if it is lower. It is the only update
 /// that takes a lock. See the [module](self) for names, help texts and conflicts.
@@ -246,27 +246,38 @@ impl FacadeRecorder {
     }
 
     /// Installs this as the recorder of the process, permanently, for versions 0.24 and 0.25 of the
-    /// facade. If the program has installed another recorder for 0.25, that recorder stays, and
-    /// this one gets only the values of 0.24.
+    /// facade.
+    ///
+    /// For one version alone, pass the recorder to that version's `set_global_recorder`.
     ///
     /// # Errors
-    /// [`InstallError`] if `install` was called before, or version 0.24 has another recorder.
-    /// Nothing is installed then.
+    /// [`InstallError`] if a version has a recorder already. That recorder stays. If the other
+    /// version had none, it gets this one.
     ///
     /// # Examples
     /// ```
     /// # use tripod_metrics::{MetricsCollector, facade::FacadeRecorder};
     /// let collector = MetricsCollector::new();
-    /// FacadeRecorder::builder(&collector).build()?.install()?;
+    /// FacadeRecorder::builder(&collector).build()?.install_global()?;
     /// metrics::counter!("jobs").increment(2);
     /// assert!(collector.encode_text().contains("jobs_total 2\n"));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    pub fn install(self) -> Result<(), InstallError> {
+    pub fn install_global(self) -> Result<(), InstallError> {
         let recorder = Arc::new(self);
-        metrics_0_24::set_global_recorder(Arc::clone(&recorder)).map_err(|_| InstallError)?;
-        drop(metrics::set_global_recorder(recorder));
-        Ok(())
+        let has_previous = metrics_0_24::set_global_recorder(Arc::clone(&recorder)).is_ok();
+        let has_current = metrics::set_global_recorder(recorder).is_ok();
+        if has_previous && has_current { Ok(()) } else { Err(InstallError) }
+    }
+
+    /// Installs this as the recorder of the process, permanently, for version 0.24 of the facade.
+    /// Version 0.25 stays free for another recorder.
+    ///
+    /// # Errors
+    /// [`InstallError`] if version 0.24 has a recorder already.
+    #[deprecated(note = "use `install_global`, which also records version 0.25 of `metrics`")]
+    pub fn install(self) -> Result<(), InstallError> {
+        metrics_0_24::set_global_recorder(self).map_err(|_| InstallError)
     }
 
     /// Finds or creates the handle of a key.

@@ -73,7 +73,7 @@ fn an_installed_recorder_has_both_versions_of_the_facade_in_one_series() {
         return;
     }
     let (collector, recorder) = facade();
-    recorder.install().unwrap();
+    recorder.install_global().unwrap();
     metrics_0_24::describe_histogram!("rpc.seconds", metrics_0_24::Unit::Seconds, "Of a call.");
     for _ in 0..2 {
         counter!("jobs", "queue" => "mail").increment(1);
@@ -88,22 +88,40 @@ fn an_installed_recorder_has_both_versions_of_the_facade_in_one_series() {
     assert_eq!(lines(&page, "open"), ["open 4"]);
     assert_eq!(lines(&page, "rpc_seconds_sum"), ["rpc_seconds_sum 3"]);
     assert_eq!(lines(&page, "# HELP rpc"), ["# HELP rpc_seconds Of a call."]);
-    assert!(facade().1.install().is_err());
+    assert!(facade().1.install_global().is_err());
 }
 
 #[test]
-fn a_recorder_that_the_program_has_installed_for_the_current_facade_stays() {
+fn a_recorder_that_was_installed_before_stays_and_is_reported() {
     if has_run_alone() {
         return;
     }
     let (own_collector, own) = facade();
     metrics::set_global_recorder(own).unwrap();
     let (collector, recorder) = facade();
-    recorder.install().unwrap();
+    assert!(recorder.install_global().is_err());
     counter!("jobs").increment(1);
     metrics_0_24::counter!("jobs").increment(10);
     assert_eq!(lines(&own_collector.encode_text(), "jobs"), ["jobs_total 1"]);
     assert_eq!(lines(&collector.encode_text(), "jobs"), ["jobs_total 10"]);
+}
+
+/// Programs that were written for 0.1.4 may install a recorder of their own for version 0.25.
+#[test]
+#[expect(deprecated, reason = "the released form must keep working")]
+fn the_released_install_leaves_the_current_facade_to_the_program() {
+    if has_run_alone() {
+        return;
+    }
+    let (collector, recorder) = facade();
+    recorder.install().unwrap();
+    let (own_collector, own) = facade();
+    metrics::set_global_recorder(own).unwrap();
+    counter!("jobs").increment(1);
+    metrics_0_24::counter!("jobs").increment(10);
+    assert_eq!(lines(&own_collector.encode_text(), "jobs"), ["jobs_total 1"]);
+    assert_eq!(lines(&collector.encode_text(), "jobs"), ["jobs_total 10"]);
+    assert!(facade().1.install().is_err());
 }
 
 #[test]

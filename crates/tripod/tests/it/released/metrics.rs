@@ -332,6 +332,7 @@ const _: [Duration; 3] = DEFAULT_WINDOWS;
 const _: usize = LABEL_SETS_MAX;
 
 #[cfg(feature = "facade")]
+#[expect(deprecated, reason = "`install` is replaced by `install_global`")]
 mod facade {
     use tripod::metrics::facade::*;
 
