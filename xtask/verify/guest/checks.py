@@ -194,6 +194,17 @@ class Enforcement(unittest.TestCase):
             touch done; wait $!; echo ended with $?""")
         self.assertIn("ended with 0", output)
 
+    def test_swap_counts_at_a_limit_only_if_the_swappiness_lets_the_kernel_use_it(self):
+        root("modprobe zram; echo 512M >/sys/block/zram0/disksize; mkswap -q /dev/zram0; swapon /dev/zram0")
+        self.addCleanup(root, "swapoff /dev/zram0; sysctl vm.swappiness=60")
+        script = """allocate steps 250 0; echo alone: $?
+            tripod doctor | grep 'freeze a command'
+            $map -q -j 3 allocate steps 80 1 ::: a b c; echo map: $?"""
+        for swappiness, alone, pauses in (60, 0, "move its memory to swap"), (0, 137, "free no memory"):
+            root(f"sysctl vm.swappiness={swappiness}")
+            output = terminal(script, "MemoryMax=200M", "OOMPolicy=continue")
+            self.assertRegex(output, f"alone: {alone}\n.*{pauses}.*\n(.|\n)*map: 0")
+
     def test_a_command_that_the_kernel_kills_is_named_and_runs_again_if_it_may(self):
         command = "sh -c '[ -e pid ] || { echo $$ >pid; exec allocate steps 60 600; }'"
         strike = "until_true '[ -s pid ] && (( $(cat $(group $(cat pid))/memory.current) >> 20 >= 60 ))'"
