@@ -24,6 +24,39 @@ fn is_system() -> bool {
         .get_or_init(|| ["share", "map"].into_iter().any(tripod_os::process::first_argument_is))
 }
 
+/// Gives the process its caller's setting for huge pages back.
+///
+/// With the feature `no_thp`, mimalloc asks for no huge pages. But its constructor also turns them
+/// off for the whole process, and every command would inherit that. So one constructor notes the
+/// setting before mimalloc's, which has the priority 101, and another restores it afterwards.
+#[cfg(target_os = "linux")]
+mod huge_pages {
+    use std::sync::atomic::AtomicBool;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    static WERE_ALLOWED: AtomicBool = AtomicBool::new(false);
+
+    // SAFETY: the loader calls this function before `main`. It makes one system call.
+    #[unsafe(link_section = ".init_array.00100")]
+    #[used]
+    static NOTE: extern "C" fn() = note;
+
+    // SAFETY: as for `NOTE`.
+    #[unsafe(link_section = ".init_array.00102")]
+    #[used]
+    static RESTORE: extern "C" fn() = restore;
+
+    extern "C" fn note() {
+        WERE_ALLOWED.store(tripod_os::memory::are_huge_pages_allowed(), Relaxed);
+    }
+
+    extern "C" fn restore() {
+        if WERE_ALLOWED.load(Relaxed) {
+            tripod_os::memory::allow_huge_pages();
+        }
+    }
+}
+
 /// Calls a method of the chosen allocator.
 macro_rules! delegate {
     ($method:ident($($argument:expr),*)) => {

@@ -14,6 +14,8 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+#[cfg(target_os = "linux")]
+pub use allocators::{allow_huge_pages, are_huge_pages_allowed};
 pub use allocators::{
     avoid_huge_pages, discard_block, is_mimalloc_global, share_one_arena, trim_heap,
     trim_own_thread,

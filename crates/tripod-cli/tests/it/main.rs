@@ -17,6 +17,7 @@ mod fleet;
 mod front_ends;
 mod guides;
 mod harness;
+mod inherited;
 mod input;
 mod key;
 mod learning;

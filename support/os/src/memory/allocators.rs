@@ -57,6 +57,20 @@ pub fn avoid_huge_pages() {
     }
 }
 
+/// Whether the process may get transparent huge pages, as far as the machine gives any.
+#[cfg(target_os = "linux")]
+pub fn are_huge_pages_allowed() -> bool {
+    // SAFETY: it takes no pointer.
+    unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, 0_u64, 0_u64, 0_u64, 0_u64) == 0 }
+}
+
+/// Undoes [`avoid_huge_pages`].
+#[cfg(target_os = "linux")]
+pub fn allow_huge_pages() {
+    // SAFETY: it takes no pointer.
+    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 0_u64, 0_u64, 0_u64, 0_u64) };
+}
+
 /// Makes all threads that start from now on share glibc's first arena. Otherwise each thread
 /// reserves 64 MiB of addresses for an arena of its own, which pays off only if several threads
 /// allocate much. It does nothing without glibc.
