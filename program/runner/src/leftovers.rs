@@ -262,6 +262,11 @@ pub(super) async fn finish(
         working =
             all.iter().find(|tree| !tree.is_daemon() && !seen.is_reader(tree)).map(Leftover::name);
         let due = seen.due(&all, endless);
+        // A daemon that reads a named pipe is offered only now. Until then it may have been
+        // finishing the work of its own command.
+        if due.iter().any(|tree| tree.is_daemon()) && monitor.hand_over_used() {
+            continue;
+        }
         seen.dismiss(&due, messages);
         if let Some(tree) = all.first().filter(|_| seen.waited >= WAIT_MAX / 2) {
             match all.iter().find(|tree| seen.is_reader(tree)) {

@@ -514,7 +514,8 @@ impl Runner {
     }
 
     /// Ends the servers that commands have left for each other, with SIGTERM first. Call it when
-    /// all commands have ended. It blocks for about a second at most.
+    /// all commands have ended. It blocks for about a second at most, or for ten more while a
+    /// server has input left in a named pipe.
     pub fn end_servers(&self) {
         self.monitor().end_servers();
     }

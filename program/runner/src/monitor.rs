@@ -294,7 +294,7 @@ impl MemoryMonitor {
     /// Ends the servers that commands have left, and blocks until they are gone. Call it when no
     /// command is left.
     pub(crate) fn end_servers(&self) {
-        let deadline = Instant::now() + tuning::CLEAN_UP_TIME * 2;
+        let deadline = Instant::now() + servers::rule::DRAIN_LASTS + tuning::CLEAN_UP_TIME * 2;
         while Instant::now() < deadline && self.lock().commands.hurry_servers(Instant::now()) {
             self.lock().commands.review_servers(Instant::now());
             std::thread::sleep(commands::SAMPLE_INTERVAL_MIN);

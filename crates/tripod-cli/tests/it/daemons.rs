@@ -81,6 +81,36 @@ END
     check(script, &"0 started stopped\n".repeat(3));
 }
 
+/// `sh logger PIPE NAME` leaves a daemon that slowly copies the lines of `PIPE` to `log`.
+const LOGGER: &str = r#"
+    cat > logger <<'END'
+[ -p $1 ] || mkfifo $1
+setsid sh -c ': > up; while read line; do i=0; while [ $((i += 1)) -lt 20000 ]; do :; done; echo $0$line; done' "$2" <> $1 >> log 2>&- &
+sh once 'test -e up'; rm up
+END
+"#;
+
+#[test]
+fn a_daemon_stays_for_a_command_that_writes_to_its_named_pipe_and_gets_all_lines() {
+    let script = r#"
+        t map -j2 "case {} in
+            1) sh logger pipe; sh once 'test -e here';;
+            2) sh once 'test -p pipe'; { : > here; sh after-first; echo 2; } > pipe;;
+            3) sh after-second; seq 3 9 1<> pipe; esac" ::: 1 2 3
+        grep -c background err; :"#;
+    check(&format!("{LOGGER}{script}"), "0 2 3 4 5 6 7 8 9\n0\n");
+}
+
+#[test]
+fn an_unused_daemon_leaves_its_named_pipe_to_the_daemon_of_a_running_command() {
+    let script = r#"
+        t map -j2 "case {} in
+            1) sh logger pipe first;;
+            2) sh after-first; sh logger pipe second; seq 3 > pipe; sh once 'grep -qs 3 log'; esac" ::: 1 2
+        grep -c 'start it before the run' err"#;
+    check(&format!("{LOGGER}{script}"), "0 second1 second2 second3\n1\n");
+}
+
 #[test]
 fn each_command_can_start_a_server_at_a_fixed_address() {
     let script = r#"

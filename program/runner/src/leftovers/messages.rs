@@ -39,7 +39,9 @@ impl Messages {
     }
 
     pub(crate) fn stopped_daemon(&self, name: &str) {
-        let text = format!("stopped `{name}`, which a command left in the background");
+        let text = format!(
+            "stopped `{name}`, which a command left in the background; if other commands need it, start it before the run"
+        );
         self.add("stopped", |unread| unread.texts.push(text));
     }
 

@@ -61,6 +61,15 @@ impl MonitorHandle {
         is_server
     }
 
+    /// Leaves to the monitor those of the command's servers that other commands are using. Returns
+    /// whether it had any.
+    pub(crate) fn hand_over_used(&self) -> bool {
+        let mut shared = self.monitor.lock();
+        let has_any = shared.commands.take_used_servers(self.id, Instant::now());
+        self.monitor.schedule_review(&mut shared);
+        has_any
+    }
+
     /// Whether a server that the command has left is being ended.
     pub(crate) fn has_leaving_server(&self) -> bool {
         self.monitor.lock().commands.servers.states_of(self.id).0

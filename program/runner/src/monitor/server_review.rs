@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use tripod_machine::estimates::EndOutlook;
 use tripod_machine::rules::accounts::{Account, AccountStage};
-use tripod_os::process::daemons::{Sockets, Visits};
+use tripod_os::process::daemons::{NamedPipes, Sockets, Visits};
 use tripod_os::process::table::{self, Processes};
-use tripod_os::process::{groups, spares_leftovers, supervisor};
+use tripod_os::process::{busy, groups, spares_leftovers, supervisor};
 
 use super::command::{CommandPhase, MonitoredCommand};
 use super::commands::Commands;
@@ -22,11 +22,12 @@ const LOOK_EVERY_MIN: Duration = Duration::from_millis(50);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 impl Commands {
-    /// Takes the orphan `root` away from the command with this ID if it is a server, and decides
-    /// whether it stays. Returns whether it is a server.
+    /// Takes the orphan `root` away from the command with this ID if it listens on a socket, and
+    /// decides whether it stays. Returns whether it listens.
     pub(super) fn take_server(&mut self, id: u64, root: i32, now: Instant) -> bool {
         let sockets = Sockets::default();
-        let Some(server) = self.server_at(id, root, &sockets, now) else {
+        let server = self.server_at(id, root, &sockets, now);
+        let Some(server) = server.filter(|it| it.pipes.is_empty()) else {
             return false;
         };
         let visits = sockets.watch_visits(&server.processes.pids);
@@ -39,7 +40,7 @@ impl Commands {
     }
 
     /// Takes away the servers to which other commands are connected, before the command with this
-    /// ID is paused or ended. Returns whether it had any.
+    /// ID is paused or ended, or its leftovers are. Returns whether it had any.
     pub(super) fn take_used_servers(&mut self, id: u64, now: Instant) -> bool {
         let Some(command) = self.all.iter().find(|command| command.id == id) else { return false };
         // A signal for the command goes to its whole process group.
@@ -102,7 +103,11 @@ impl Commands {
     fn server_at(&self, id: u64, root: i32, sockets: &Sockets, now: Instant) -> Option<Server> {
         let command = self.all.iter().find(|command| command.id == id)?;
         let processes = family([root]);
-        let listener = *processes.pids.iter().find(|pid| sockets.listens(**pid))?;
+        let pids = || processes.pids.iter().copied();
+        let (listener, pipes) = match pids().find(|pid| sockets.listens(*pid)) {
+            Some(listener) => (listener, NamedPipes::default()),
+            None => pids().map(|pid| (pid, NamedPipes::of(pid))).find(|(_, it)| !it.is_empty())?,
+        };
         let program = table::name(listener)?;
         let kind = self.accounts[command.entry.number].request.features.kind;
         // Scripts rely on what they have started with `&` being gone after the command, and on a
@@ -123,6 +128,8 @@ impl Commands {
             owner_number: command.entry.number,
             kind,
             program,
+            pipes,
+            draining: None,
             visits: Visits::default(),
             awaited: None,
             usage,
@@ -147,20 +154,21 @@ impl Commands {
     /// needless.
     fn judge(&mut self, mut server: Server, sockets: &Sockets, now: Instant) -> Server {
         self.follow_doubt(&mut server, now);
-        if server.dismissal.is_none()
+        let is_needless = server.dismissal.is_none()
             && !self.is_needed(&mut server, sockets)
-            && !self.has_late_client(&mut server, sockets, now)
-        {
-            let is_root = |pid: &i32| self.orphans.has(*pid);
-            let roots = Vec::from_iter(server.processes.pids.iter().copied().filter(is_root));
-            server.dismissal = Some(OrphanTermination::begin(&roots));
-            if server.usage != ServerUsage::Seen {
+            && !self.has_late_client(&mut server, sockets, now);
+        let has_input = is_needless && self.has_unfinished_input(&server);
+        server.draining = has_input.then(|| server.draining.unwrap_or(now));
+        if is_needless && server.draining.is_none_or(|since| now >= since + rule::DRAIN_LASTS) {
+            server.dismissal = Some(OrphanTermination::begin(&self.roots_of(&server)));
+            if server.usage != ServerUsage::Seen || has_input {
                 self.servers.stopped_unused = Some(server.program.clone());
             }
         }
         server.due = now
             + match server.dismissal {
                 Some(_) => LEAVING_LOOK_EVERY,
+                None if has_input => LOOK_EVERY_MIN,
                 None if server.usage == ServerUsage::Unknown => {
                     (now.saturating_duration_since(server.taken) / 20)
                         .clamp(LOOK_EVERY_MIN, LOOK_EVERY)
@@ -168,6 +176,18 @@ impl Commands {
                 None => LOOK_EVERY,
             };
         server
+    }
+
+    fn roots_of(&self, server: &Server) -> Vec<i32> {
+        server.processes.pids.iter().copied().filter(|pid| self.orphans.has(*pid)).collect()
+    }
+
+    /// Whether `server` has yet to read or to handle what was written to its named pipes. A writer
+    /// gets no answer, so it may end before that.
+    fn has_unfinished_input(&self, server: &Server) -> bool {
+        let is_busy = |root: i32| !busy::is_tree_asleep(root, &family([root]));
+        !server.pipes.is_empty()
+            && (server.pipes.has_unread() || self.roots_of(server).into_iter().any(is_busy))
     }
 
     /// Ends the doubt about a `server` once somebody has connected to it, or new commands have
@@ -280,7 +300,8 @@ impl Commands {
         self.all.iter().any(|command| command.id != server.owner_id)
             && ((is_unique && sockets.may_be_connected(pids, clients))
                 || sockets.are_connected(pids, clients)
-                || sockets.has_waiting_client(pids))
+                || sockets.has_waiting_client(pids)
+                || server.pipes.has_writer(clients))
     }
 
     /// How many other commands run the program of `server` as a server too, at another address.

@@ -1,5 +1,5 @@
 //! The servers that commands have left behind: processes that listen on a socket, such as the agent
-//! of gpg.
+//! of gpg, and daemons that read a named pipe.
 //!
 //! Other commands may use a server, so it is taken away from its command, and ended when [`rule`]
 //! finds it needless. No command starts while a server that it might use is being ended.
@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use tripod_os::process::daemons::Visits;
+use tripod_os::process::daemons::{NamedPipes, Visits};
 use tripod_os::process::table::Processes;
 
 use super::termination::OrphanTermination;
@@ -39,6 +39,10 @@ pub(super) struct Server {
     pub(super) kind: u64,
     /// The name of the process that listens.
     pub(super) program: String,
+    /// The pipes of a server that listens on no socket.
+    pub(super) pipes: NamedPipes,
+    /// Since when only the unfinished input from those pipes has kept the server.
+    pub(super) draining: Option<Instant>,
     /// Shows whether anyone has connected since the server was taken from its owner.
     pub(super) visits: Visits,
     /// Since when a new command has waited to learn whether the server is shared.

@@ -11,10 +11,12 @@ use super::own_id;
 use super::table::{self, Processes};
 use crate::signal::{self, SIGKILL};
 
+pub use named_pipes::NamedPipes;
 pub use sockets::Sockets;
 pub use visits::Visits;
 
 mod connections;
+mod named_pipes;
 mod sockets;
 mod visits;
 

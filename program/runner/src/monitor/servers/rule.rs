@@ -10,12 +10,18 @@
 //! A daemon on a TCP port cannot stay in doubt, because a running command may need that port. It
 //! stays only for a connection. If SIGTERM ends it at once, the running commands of the same kind
 //! are paused for that moment, so that each finds either a working daemon or a free port.
+//!
+//! A daemon that reads a named pipe cannot stay in doubt either, because it would take the input of
+//! the next daemon at that pipe. It stays only if another command has the pipe open.
 
 use std::time::Duration;
 
 /// How long new commands wait for a sign that a server is shared. After that, the run waits no more
 /// for that program.
 pub(crate) const DOUBT_LASTS: Duration = Duration::from_secs(10);
+
+/// How long a needless server may take to finish the input that waits in its named pipes.
+pub(crate) const DRAIN_LASTS: Duration = Duration::from_secs(10);
 
 /// What is known of the use of a server by other commands than its owner, which has started it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
