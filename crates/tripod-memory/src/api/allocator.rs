@@ -114,8 +114,7 @@ impl PoolAllocator {
     /// A buffer with room for a block of this layout.
     fn acquire(&self, layout: Layout) -> Result<Buffer, AllocError> {
         let len = self.aligned_len(layout).ok_or(AllocError)?;
-        let acquired = catch_unwind(AssertUnwindSafe(|| self.budget.acquire(len).ok()));
-        acquired.ok().flatten().ok_or(AllocError)
+        without_unwinding(|| self.budget.acquire(len).ok()).flatten().ok_or(AllocError)
     }
 
     /// The length to acquire, so that the buffer is long enough and aligned.
@@ -162,6 +161,12 @@ impl PoolAllocator {
     }
 }
 
+/// The result of `work`, or `None` if it panics. The panic's payload is leaked, because dropping it
+/// could panic again.
+fn without_unwinding<T>(work: impl FnOnce() -> T) -> Option<T> {
+    catch_unwind(AssertUnwindSafe(work)).map_err(std::mem::forget).ok()
+}
+
 // SAFETY: a block is the memory of a buffer, which is neither moved nor reused until the block is
 // deallocated. The engine keeps its regions while one of their slots is in use, even after the
 // allocator is dropped. The block is large enough and aligned for the layout, see `aligned_len`.
@@ -195,7 +200,7 @@ unsafe impl Allocator for PoolAllocator {
         // SAFETY: the caller returns a block of this allocator, and its bytes have just been
         // initialised.
         let buffer = unsafe { Buffer::from_block(block, self.budget.record()) };
-        drop(catch_unwind(AssertUnwindSafe(|| drop(buffer))));
+        without_unwinding(|| drop(buffer));
     }
 
     unsafe fn grow(

@@ -1,6 +1,7 @@
 //! Collections in pooled memory, and the allocator itself.
 
 use std::alloc::{Allocator, Layout};
+use std::panic::{AssertUnwindSafe, catch_unwind, panic_any};
 use std::pin::pin;
 use std::ptr::NonNull;
 use std::sync::Arc;
@@ -77,10 +78,19 @@ fn the_collections_of_allocator_api2_are_charged_and_refused_too() {
 fn the_panic_of_a_waker_does_not_unwind_into_a_collection() {
     struct Panics(AtomicBool);
 
+    /// The engine catches a waker's panic, so only a second one reaches the allocator.
+    struct PanicsWhenDropped;
+
+    impl Drop for PanicsWhenDropped {
+        fn drop(&mut self) {
+            panic_any(Self);
+        }
+    }
+
     impl Wake for Panics {
         fn wake(self: Arc<Self>) {
             self.0.store(true, Ordering::Relaxed);
-            panic!("in a waker");
+            panic_any(PanicsWhenDropped);
         }
     }
 
@@ -91,7 +101,8 @@ fn the_panic_of_a_waker_does_not_unwind_into_a_collection() {
     let waker = Waker::from(Arc::clone(&was_woken));
     let mut waiting = pin!(budget.acquire_when_free(4096));
     assert!(waiting.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-    drop(page);
+    let freed = catch_unwind(AssertUnwindSafe(|| drop(page))).map_err(std::mem::forget);
+    assert!(freed.is_ok(), "the allocator has unwound");
     assert!(was_woken.0.load(Ordering::Relaxed));
     assert!(waiting.poll(&mut Context::from_waker(Waker::noop())).is_ready());
 }
