@@ -90,11 +90,14 @@ impl Attempt {
         lasting_bytes: u64,
         touched_bytes: Option<u64>,
     ) {
-        let peak_bytes = state.native_peak_bytes.saturating_sub(lasting_bytes);
         if lasting_bytes > 0 {
+            // The noted peak may date from before the counted heap explained a part of it. That
+            // part is missing from `lasting_bytes`, and would remain as the need of every task.
+            let (_, peak_bytes) = self.native_bytes(state);
             self.change_forecasts(state, |it| it.native = NativeForecast::default());
-            self.update_native_forecast(state, |_| peak_bytes);
+            self.update_native_forecast(state, |_| peak_bytes.saturating_sub(lasting_bytes));
         } else if let Some(touched_bytes) = touched_bytes {
+            let peak_bytes = state.native_peak_bytes;
             let unseen_bytes =
                 state.share.unexplained_bytes(touched_bytes, self.usage().peak_bytes);
             self.update_native_forecast(state, |bytes| {
