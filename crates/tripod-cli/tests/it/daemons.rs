@@ -97,8 +97,8 @@ fn a_daemon_stays_for_a_command_that_writes_to_its_named_pipe_and_gets_all_lines
             1) sh logger pipe; sh once 'test -e here';;
             2) sh once 'test -p pipe'; { : > here; sh after-first; echo 2; } > pipe;;
             3) sh after-second; seq 3 9 1<> pipe; esac" ::: 1 2 3
-        grep -c background err; :"#;
-    check(&format!("{LOGGER}{script}"), "0 2 3 4 5 6 7 8 9\n0\n");
+        grep -c 'start it before the run' err"#;
+    check(&format!("{LOGGER}{script}"), "0 2 3 4 5 6 7 8 9\n1\n");
 }
 
 #[test]

@@ -161,7 +161,8 @@ impl Commands {
         server.draining = has_input.then(|| server.draining.unwrap_or(now));
         if is_needless && server.draining.is_none_or(|since| now >= since + rule::DRAIN_LASTS) {
             server.dismissal = Some(OrphanTermination::begin(&self.roots_of(&server)));
-            if server.usage != ServerUsage::Seen || has_input {
+            // A sleeping reader may still hold a line, and the line's writer would never know.
+            if server.usage != ServerUsage::Seen || !server.pipes.is_empty() {
                 self.servers.stopped_unused = Some(server.program.clone());
             }
         }

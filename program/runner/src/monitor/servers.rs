@@ -21,7 +21,8 @@ pub(super) struct Servers {
     pub(super) all: Vec<Server>,
     /// When the servers of paused commands were last looked at.
     pub(super) paused_looked: Option<Instant>,
-    /// A server that was ended although no other command is known to have used it.
+    /// A server that was ended although no other command is known to have used it, or that may have
+    /// had input left.
     pub(super) stopped_unused: Option<String>,
     /// The kinds of commands and the programs whose servers have turned out not to be shared.
     pub(super) unshared: BTreeSet<(u64, String)>,
