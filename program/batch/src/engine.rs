@@ -119,7 +119,7 @@ pub fn run(
     let status = tokio::task::LocalSet::new().block_on(&runtime, async {
         let mut engine = Engine::start(work, reporting, plan, signals).await?;
         engine.run_jobs().await;
-        engine.executor.finish().await;
+        engine.executor.finish(|it| engine.stderr.line(format!("tripod: {}", it.text))).await;
         let notices = engine.executor.runner.take_notices();
         engine.print_notices(notices);
         engine.on_fleet_events();

@@ -13,7 +13,7 @@ use crate::{CommandNeed, SAMPLE_EVERY};
 
 const SERVER_POLL_EVERY: Duration = Duration::from_millis(5);
 /// The user is told of a wait for a server that lasts this long. Ending a server takes less.
-const SERVER_WAIT_TOLD_AFTER: Duration = Duration::from_secs(2);
+pub(crate) const SERVER_WAIT_TOLD_AFTER: Duration = Duration::from_secs(2);
 
 /// The memory that a command started with, and how long the command waited for it.
 #[derive(Debug, Default, Clone, Copy)]

@@ -9,6 +9,7 @@ use tripod_machine::tuning;
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_text::units::Size;
 
+use crate::attempt::SERVER_WAIT_TOLD_AFTER;
 use crate::command::RunnerContext;
 use crate::{Cap, Runner, SAMPLE_EVERY};
 
@@ -94,7 +95,7 @@ impl Runner {
             leftovers.left_files(left_bytes);
         }
         monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped_stray(name));
-        monitor.take_stopped_server().iter().for_each(|name| leftovers.stopped_daemon(name));
+        monitor.report_stopped_servers(leftovers);
         let beyond = monitor.first_beyond_budget().filter(|_| {
             // Exceeding a budget that the user has not chosen is a normal part of the rule.
             self.limits.cap == Cap::Soft && !std::mem::replace(&mut self.has_told_excess, true)
@@ -109,6 +110,25 @@ impl Runner {
         let texts =
             excess.into_iter().chain(doubts).chain(sharing.take_messages()).chain(leftovers.take());
         texts.map(|text| Notice { text, is_warning: false }).collect()
+    }
+
+    /// Ends the servers that commands have left for each other, with SIGTERM first. Call it when
+    /// all commands have ended. It blocks for about a second at most, or for ten more while a
+    /// server handles the input of a named pipe. Notices go to `tell` as they arise.
+    pub fn end_servers(&self, mut tell: impl FnMut(Notice)) {
+        let RunnerContext { leftovers, monitor, .. } = &*self.environment;
+        let mut tell_new = || {
+            leftovers.take().into_iter().for_each(|text| tell(Notice { text, is_warning: false }));
+        };
+        let began = Instant::now();
+        monitor.end_servers(|name| {
+            if began.elapsed() >= SERVER_WAIT_TOLD_AFTER {
+                leftovers.draining(name);
+                tell_new();
+            }
+        });
+        monitor.report_stopped_servers(leftovers);
+        tell_new();
     }
 
     /// The notice that belongs after the output of a command that has just ended, if there is one.

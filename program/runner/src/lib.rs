@@ -513,13 +513,6 @@ impl Runner {
         tokio::spawn(async move { scheduler.shutdown(drain).await });
     }
 
-    /// Ends the servers that commands have left for each other, with SIGTERM first. Call it when
-    /// all commands have ended. It blocks for about a second at most, or for ten more while a
-    /// server has input left in a named pipe.
-    pub fn end_servers(&self) {
-        self.monitor().end_servers();
-    }
-
     pub fn memory(&self) -> &MemoryManager {
         &self.memory
     }

@@ -26,6 +26,7 @@ use tripod_os::process::{descriptor_table, own_id, spares_leftovers, table, thre
 use tripod_scheduler::{TaskId, TaskScheduler};
 
 use crate::RunnerLimits;
+use crate::leftovers::Messages;
 use command::MonitoredCommand;
 use commands::Commands;
 pub(crate) use handle::MonitorHandle;
@@ -285,18 +286,25 @@ impl MemoryMonitor {
         self.lock().commands.servers.awaited(kind).map(str::to_owned)
     }
 
-    /// Takes the name of a server that was ended since the last call, although no other command is
-    /// known to have used it.
-    pub(crate) fn take_stopped_server(&self) -> Option<String> {
-        self.lock().commands.servers.stopped_unused.take()
+    /// Adds a message about the servers that were ended since the last call, if the user may miss
+    /// them.
+    pub(crate) fn report_stopped_servers(&self, messages: &Messages) {
+        let (unused, unfinished) = {
+            let servers = &mut self.lock().commands.servers;
+            (servers.stopped_unused.take(), servers.stopped_unfinished.take())
+        };
+        unused.iter().for_each(|name| messages.stopped_daemon(name));
+        unfinished.iter().for_each(|name| messages.stopped_unfinished(name));
     }
 
     /// Ends the servers that commands have left, and blocks until they are gone. Call it when no
-    /// command is left.
-    pub(crate) fn end_servers(&self) {
+    /// command is left. While a server finishes its input, `on_wait` gets its name again and again.
+    pub(crate) fn end_servers(&self, mut on_wait: impl FnMut(&str)) {
         let deadline = Instant::now() + servers::rule::DRAIN_LASTS + tuning::CLEAN_UP_TIME * 2;
         while Instant::now() < deadline && self.lock().commands.hurry_servers(Instant::now()) {
             self.lock().commands.review_servers(Instant::now());
+            let draining = self.lock().commands.servers.draining().map(str::to_owned);
+            draining.iter().for_each(|name| on_wait(name));
             std::thread::sleep(commands::SAMPLE_INTERVAL_MIN);
         }
     }

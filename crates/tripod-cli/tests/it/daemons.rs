@@ -101,6 +101,33 @@ fn a_daemon_stays_for_a_command_that_writes_to_its_named_pipe_and_gets_all_lines
     check(&format!("{LOGGER}{script}"), "0 2 3 4 5 6 7 8 9\n1\n");
 }
 
+/// `stay 'HANDLER'` leaves a daemon that runs `HANDLER` for each `$line`, and sends it three lines.
+const SLOW_READER: &str = r#"
+    mkfifo pipe
+    stay() {
+        echo ": > up; while read line; do $1; done" > daemon; rm -f up here
+        t map -j2 "case {} in
+            1) setsid sh daemon <> pipe >> log 2>&- & sh once 'test -e here';;
+            2) sh once 'test -e up'; { : > here; sh after-first; seq 3; } 1<> pipe; esac" ::: 1 2
+    }
+"#;
+
+#[test]
+fn a_daemon_that_sleeps_over_its_last_line_may_finish_that_line() {
+    let script = r#"
+        stay 'sleep 0.3; echo $line'
+        grep -c 'perhaps before' err; :"#;
+    check(&format!("{SLOW_READER}{script}"), "0 1 2 3\n0\n");
+}
+
+#[test]
+fn the_wait_for_a_daemon_that_never_finishes_its_input_has_a_reason_and_an_end() {
+    let script = r#"
+        stay 'echo $line; [ $line != 3 ] || sleep 1000'
+        grep -c 'waiting up to 10 s for `sh`' err; grep -c 'stopped `sh` after 10 s' err"#;
+    check(&format!("{SLOW_READER}{script}"), "0 1 2 3\n1\n1\n");
+}
+
 #[test]
 fn an_unused_daemon_leaves_its_named_pipe_to_the_daemon_of_a_running_command() {
     let script = r#"

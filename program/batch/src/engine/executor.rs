@@ -162,8 +162,8 @@ impl Executor {
     }
 
     /// Ends the workers, and the servers that commands have left.
-    pub(super) async fn finish(&mut self) {
-        self.runner.end_servers();
+    pub(super) async fn finish(&mut self, tell: impl FnMut(Notice)) {
+        self.runner.end_servers(tell);
         if let Some(fleet) = &self.fleet {
             fleet.finish().await;
         }

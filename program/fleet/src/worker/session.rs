@@ -248,7 +248,7 @@ impl Session {
             is_sure
         };
         let is_sure = tokio::time::timeout(KILL_TIMEOUT, killed).await.unwrap_or(false);
-        self.runner.end_servers();
+        self.runner.end_servers(|notice| self.pass_on([notice]));
         if had_commands || !process::spares_leftovers() {
             table::kill_all_descendants();
         }

@@ -45,6 +45,18 @@ impl Messages {
         self.add("stopped", |unread| unread.texts.push(text));
     }
 
+    pub(crate) fn stopped_unfinished(&self, name: &str) {
+        let text = format!(
+            "stopped `{name}` after 10 s, perhaps before it had handled all input of its named pipe; to let it finish, start it before the run"
+        );
+        self.add("unfinished", |unread| unread.texts.push(text));
+    }
+
+    pub(crate) fn draining(&self, name: &str) {
+        let text = format!("waiting up to 10 s for `{name}` to handle the input of its named pipe");
+        self.add("draining", |unread| unread.texts.push(text));
+    }
+
     pub(crate) fn doubted(&self, name: &str) {
         let text = format!(
             "new commands wait up to 10 s to see whether the running ones use the `{name}` that a command has left"

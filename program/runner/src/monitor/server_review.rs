@@ -161,8 +161,10 @@ impl Commands {
         server.draining = has_input.then(|| server.draining.unwrap_or(now));
         if is_needless && server.draining.is_none_or(|since| now >= since + rule::DRAIN_LASTS) {
             server.dismissal = Some(OrphanTermination::begin(&self.roots_of(&server)));
-            // A sleeping reader may still hold a line, and the line's writer would never know.
-            if server.usage != ServerUsage::Seen || !server.pipes.is_empty() {
+            if has_input {
+                self.servers.stopped_unfinished = Some(server.program.clone());
+            } else if server.usage != ServerUsage::Seen || !server.pipes.is_empty() {
+                // A later writer that opens the pipe with `1<>` would not notice the end.
                 self.servers.stopped_unused = Some(server.program.clone());
             }
         }
@@ -183,10 +185,10 @@ impl Commands {
         server.processes.pids.iter().copied().filter(|pid| self.orphans.has(*pid)).collect()
     }
 
-    /// Whether `server` has yet to read or to handle what was written to its named pipes. A writer
-    /// gets no answer, so it may end before that.
+    /// Whether `server` may have yet to read or to handle what was written to its named pipes. A
+    /// writer gets no answer, so it may end before that.
     fn has_unfinished_input(&self, server: &Server) -> bool {
-        let is_busy = |root: i32| !busy::is_tree_asleep(root, &family([root]));
+        let is_busy = |root: i32| !busy::is_tree_out_of_input(root, &family([root]));
         !server.pipes.is_empty()
             && (server.pipes.has_unread() || self.roots_of(server).into_iter().any(is_busy))
     }

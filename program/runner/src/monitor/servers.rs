@@ -21,9 +21,10 @@ pub(super) struct Servers {
     pub(super) all: Vec<Server>,
     /// When the servers of paused commands were last looked at.
     pub(super) paused_looked: Option<Instant>,
-    /// A server that was ended although no other command is known to have used it, or that may have
-    /// had input left.
+    /// A server that was ended although other commands may yet look for it.
     pub(super) stopped_unused: Option<String>,
+    /// A server that was ended before it was known to have finished the input of its named pipes.
+    pub(super) stopped_unfinished: Option<String>,
     /// The kinds of commands and the programs whose servers have turned out not to be shared.
     pub(super) unshared: BTreeSet<(u64, String)>,
 }
@@ -67,6 +68,12 @@ impl Servers {
             None => server.usage == ServerUsage::Unknown && server.kind == kind,
         };
         self.all.iter().find(is_awaited).map(|server| &*server.program)
+    }
+
+    /// The name of a server that is kept only to finish the input of its named pipes.
+    pub(super) fn draining(&self) -> Option<&str> {
+        let is_draining = |it: &&Server| it.draining.is_some() && it.dismissal.is_none();
+        self.all.iter().find(is_draining).map(|server| &*server.program)
     }
 
     /// Whether a server of the command with this ID is being ended, and whether one is kept.

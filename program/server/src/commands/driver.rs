@@ -153,7 +153,7 @@ impl Driver {
                 }
             }
         }
-        self.runner.end_servers();
+        self.runner.end_servers(Notice::log);
         // Kill all remaining descendants, including those that no longer belong to a command's
         // process tree.
         table::kill_all_descendants();

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use super::own_id;
 use super::table::Processes;
+use super::{own_id, timers};
 use crate::kernel_file::{self, Rows};
 
 /// Counts the threads that do not sleep: they run, wait for a processor or a disk, or are stopped.
@@ -66,12 +66,22 @@ pub fn is_at_work(process: &super::table::Process) -> bool {
 /// its parent behind the pass. So a second pass has to find the same processes, and no thread that
 /// has run in between.
 pub fn is_tree_asleep(child: i32, measured: &Processes) -> bool {
-    if measured.has_busy || crate::portable::is_selected() {
-        return !measured.has_busy;
-    }
+    !measured.has_busy && (crate::portable::is_selected() || sleeps_while(child, measured, || true))
+}
+
+/// Whether the `measured` tree below `child` can do nothing until somebody writes to a pipe. A tree
+/// that waits for a timer or an answer is asleep too, but still has work to do.
+pub fn is_tree_out_of_input(child: i32, measured: &Processes) -> bool {
+    let all_wait = || measured.pids.iter().copied().all(timers::waits_only_for_pipes);
+    !measured.has_busy && sleeps_while(child, measured, all_wait)
+}
+
+/// Whether `condition` holds, and no thread of the tree has run while it was checked.
+fn sleeps_while(child: i32, measured: &Processes, condition: impl FnOnce() -> bool) -> bool {
     let Some(before) = switches_of_sleepers(&measured.pids) else { return false };
     let mut again = Processes::default();
-    again.add_child_tree(child).is_ok()
+    condition()
+        && again.add_child_tree(child).is_ok()
         && again.pids == measured.pids
         && switches_of_sleepers(&again.pids) == Some(before)
 }

@@ -59,13 +59,15 @@ pub(crate) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
             // (`sys/pipe.h`).
             let pipe = (0, info.identity.min(info.other_end));
             let is_written = info.identity > info.other_end;
-            return Some(PipeEnd { descriptor, pipe, is_named: false, is_written });
+            let is_read = !is_written;
+            return Some(PipeEnd { descriptor, pipe, is_named: false, is_read, is_written });
         }
         let is_named = [libc::KF_TYPE_FIFO, libc::KF_TYPE_VNODE].contains(&info.kind)
             && info.vnode_kind == libc::KF_VTYPE_VFIFO;
         let pipe = (info.device, info.identity);
+        let is_read = info.flags & libc::KF_FLAG_READ != 0;
         let is_written = info.flags & libc::KF_FLAG_WRITE != 0;
-        is_named.then_some(PipeEnd { descriptor, pipe, is_named, is_written })
+        is_named.then_some(PipeEnd { descriptor, pipe, is_named, is_read, is_written })
     })
 }
 

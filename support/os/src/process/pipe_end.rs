@@ -8,5 +8,7 @@ pub(crate) struct PipeEnd {
     pub(crate) descriptor: i32,
     pub(crate) pipe: Pipe,
     pub(crate) is_named: bool,
+    /// A named pipe can be open for both reading and writing.
+    pub(crate) is_read: bool,
     pub(crate) is_written: bool,
 }

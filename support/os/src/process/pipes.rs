@@ -80,7 +80,7 @@ impl Ends {
     pub fn of(pids: &[i32]) -> Self {
         let mut ends = Self::default();
         for (index, pid) in pids.iter().enumerate() {
-            for PipeEnd { descriptor, pipe, is_named, is_written } in pipe_ends(*pid) {
+            for PipeEnd { descriptor, pipe, is_named, is_written, .. } in pipe_ends(*pid) {
                 if is_written {
                     ends.written.insert(pipe);
                 } else {
@@ -94,6 +94,14 @@ impl Ends {
         }
         ends
     }
+}
+
+/// The named pipes that `pid` has open for reading, even if it also writes to them.
+pub(super) fn named_inputs(pid: i32) -> BTreeMap<Pipe, ReadEnd> {
+    let inputs = pipe_ends(pid).filter(|end| end.is_named && end.is_read);
+    inputs
+        .map(|end| (end.pipe, ReadEnd { pid, descriptor: end.descriptor, is_input: true }))
+        .collect()
 }
 
 impl ReadEnd {

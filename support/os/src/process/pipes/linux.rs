@@ -9,12 +9,14 @@ use crate::fifo::ReadingEnd;
 pub(super) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
     let end = |link: DirEntry| {
         let file = fs::metadata(link.path()).ok().filter(|file| file.file_type().is_fifo())?;
+        // The permissions of the link say how the file was opened (proc_pid_fd(5)).
+        let mode = link.metadata().ok()?.mode();
         Some(PipeEnd {
             descriptor: link.file_name().to_str()?.parse().ok()?,
             pipe: (file.dev(), file.ino()),
             is_named: fs::read_link(link.path()).ok()?.is_absolute(),
-            // The permissions of the link say how the file was opened (proc_pid_fd(5)).
-            is_written: link.metadata().ok()?.mode() & libc::S_IWUSR != 0,
+            is_read: mode & libc::S_IRUSR != 0,
+            is_written: mode & libc::S_IWUSR != 0,
         })
     };
     fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten().filter_map(end)
