@@ -136,7 +136,7 @@ pub(crate) struct WorkerRequest {
     pub(crate) tag: String,
     pub(crate) number: u64,
     /// The size of the worker. It matters only for a pool.
-    pub(crate) shape: WorkerSize,
+    pub(crate) size: WorkerSize,
 }
 
 impl std::str::FromStr for Target {
@@ -265,12 +265,12 @@ impl Engine {
         }
     }
 
-    /// The name of the worker for `order`, or `None` if the worker has to report its own name.
-    pub(crate) fn worker_name(&self, order: &WorkerRequest) -> Option<String> {
+    /// The name of the worker for `request`, or `None` if the worker has to report its own name.
+    pub(crate) fn worker_name(&self, request: &WorkerRequest) -> Option<String> {
         match self {
             Self::Fixed(carrier) => carrier.name.clone(),
             Self::Slurm(_) => None,
-            Self::Kubernetes(_) => Some(kubernetes::job_name(order)),
+            Self::Kubernetes(_) => Some(kubernetes::job_name(request)),
         }
     }
 
@@ -308,10 +308,10 @@ impl Engine {
     pub(crate) async fn request(
         &self,
         reaper: &Reaper,
-        order: &WorkerRequest,
+        request: &WorkerRequest,
     ) -> Result<(), String> {
         if let Self::Kubernetes(kubernetes) = self {
-            kubernetes.create(reaper, order).await
+            kubernetes.create(reaper, request).await
         } else {
             Ok(())
         }
@@ -322,13 +322,13 @@ impl Engine {
     pub(crate) async fn status(
         &self,
         reaper: &Reaper,
-        order: &WorkerRequest,
+        request: &WorkerRequest,
         carrier_words: &str,
     ) -> RequestStatus {
         match self {
-            Self::Fixed(_) => RequestStatus::Running(self.expected_grant(order)),
-            Self::Slurm(slurm) => slurm.status(reaper, order, carrier_words).await,
-            Self::Kubernetes(kubernetes) => kubernetes.status(reaper, order).await,
+            Self::Fixed(_) => RequestStatus::Running(self.expected_grant(request)),
+            Self::Slurm(slurm) => slurm.status(reaper, request, carrier_words).await,
+            Self::Kubernetes(kubernetes) => kubernetes.status(reaper, request).await,
         }
     }
 
@@ -336,13 +336,13 @@ impl Engine {
     /// of Tripod was too large, later requests are smaller.
     pub(crate) fn give_up(
         &self,
-        order: &WorkerRequest,
+        request: &WorkerRequest,
         obstacle: RequestObstacle,
         is_final: bool,
     ) -> NoWorker {
         let reason = tool::in_one_line(obstacle.reason.lines());
         if let Some((pool, excess)) = self.pool_cell().zip(obstacle.excess)
-            && let Some(lower) = pool.get().lowered(order.shape, excess)
+            && let Some(lower) = pool.get().lowered(request.size, excess)
         {
             pool.set(lower);
             return NoWorker::TooLarge(format!(
@@ -365,41 +365,41 @@ impl Engine {
         }
     }
 
-    /// Makes later requests smaller than `order`, which finds no room, if the user and a command of
+    /// Makes later requests smaller than `request`, which finds no room, if the user and a command of
     /// `needed_bytes` allow that. Returns the new amount in words.
     pub(crate) fn shrink(
         &self,
-        order: &WorkerRequest,
+        request: &WorkerRequest,
         scarce: Resource,
         needed_bytes: u64,
     ) -> Option<String> {
         let pool = self.pool_cell()?;
-        pool.set(pool.get().shrunk(order.shape, scarce, needed_bytes)?);
+        pool.set(pool.get().shrunk(request.size, scarce, needed_bytes)?);
         Some(pool.get().usual.amount_of(scarce))
     }
 
-    /// The resources that the worker for `order` gets, unless the engine reports something else.
-    pub(crate) fn expected_grant(&self, order: &WorkerRequest) -> GrantedResources {
+    /// The resources that the worker for `request` gets, unless the engine reports something else.
+    pub(crate) fn expected_grant(&self, request: &WorkerRequest) -> GrantedResources {
         match self {
             Self::Fixed(carrier) => {
                 GrantedResources { processors: carrier.processors, ..GrantedResources::default() }
             }
-            Self::Slurm(slurm) => slurm.expected_grant(order.shape),
+            Self::Slurm(slurm) => slurm.expected_grant(request.size),
             Self::Kubernetes(_) => GrantedResources {
                 place: None,
-                processors: Some(order.shape.processors),
-                memory_bytes: Some(order.shape.memory_bytes),
-                lifetime: order.shape.lifetime,
+                processors: Some(request.size.processors),
+                memory_bytes: Some(request.size.memory_bytes),
+                lifetime: request.size.lifetime,
             },
         }
     }
 
     /// The command of a carrier that runs `sh` on the worker's machine, or in the job or pod of
     /// `grant`.
-    pub(crate) fn carrier(&self, order: &WorkerRequest, grant: &GrantedResources) -> Command {
+    pub(crate) fn carrier(&self, request: &WorkerRequest, grant: &GrantedResources) -> Command {
         let words = match self {
             Self::Fixed(carrier) => carrier.words.clone(),
-            Self::Slurm(slurm) => slurm.words(order),
+            Self::Slurm(slurm) => slurm.words(request),
             Self::Kubernetes(kubernetes) => {
                 kubernetes.exec(grant.place.as_deref().unwrap_or_default())
             }
@@ -417,11 +417,11 @@ impl Engine {
     }
 
     /// The first line for the shell that starts a worker.
-    pub(crate) fn prelude(&self, order: &WorkerRequest) -> String {
+    pub(crate) fn prelude(&self, request: &WorkerRequest) -> String {
         match self {
             Self::Fixed(_) => String::new(),
             Self::Slurm(_) => slurm::PRELUDE.to_owned(),
-            Self::Kubernetes(_) => kubernetes::prelude(order),
+            Self::Kubernetes(_) => kubernetes::prelude(request),
         }
     }
 
@@ -446,12 +446,13 @@ impl Engine {
         }
     }
 
-    pub(crate) async fn release(&self, reaper: &Reaper, order: &WorkerRequest, is_silent: bool) {
+    pub(crate) async fn release(&self, reaper: &Reaper, request: &WorkerRequest, is_silent: bool) {
         match self {
-            Self::Kubernetes(kubernetes) => kubernetes.delete(reaper, order).await,
+            Self::Kubernetes(kubernetes) => kubernetes.delete(reaper, request).await,
             // A suspended job outlives its `srun`, and its paused commands keep their locks.
             Self::Slurm(slurm) if is_silent => {
-                let words = [slurm.cleanup(&order.tag), vec!["--state=SUSPENDED".into()]].concat();
+                let words =
+                    [slurm.cleanup(&request.tag), vec!["--state=SUSPENDED".into()]].concat();
                 let _ = tool::run(reaper, words, &[]).await;
             }
             Self::Slurm(_) | Self::Fixed(_) => {}

@@ -102,7 +102,7 @@ struct Observations {
     /// The roots that have read their input from a pipe. They may close it before their work is
     /// done.
     readers: BTreeSet<i32>,
-    dismissals: Vec<OrphanTermination>,
+    terminations: Vec<OrphanTermination>,
     /// The processes that have not obeyed SIGKILL.
     unstoppable: Vec<OrphanTermination>,
     waited: Duration,
@@ -177,12 +177,12 @@ impl Observations {
         (tree.is_daemon() || !self.is_reader(tree)) && !tree.feeds_one_of(all)
     }
 
-    fn is_dismissed(&self, root: i32) -> bool {
-        self.dismissals.iter().chain(&self.unstoppable).any(|it| it.includes(root))
+    fn is_being_terminated(&self, root: i32) -> bool {
+        self.terminations.iter().chain(&self.unstoppable).any(|it| it.includes(root))
     }
 
     /// Begins to end the `due` leftovers together.
-    fn dismiss(&mut self, due: &[&Leftover], messages: &Messages) {
+    fn terminate(&mut self, due: &[&Leftover], messages: &Messages) {
         for leftover in due {
             let name = leftover.name();
             match (leftover.is_daemon(), self.is_reader(leftover)) {
@@ -195,7 +195,7 @@ impl Observations {
             }
         }
         let roots = Vec::from_iter(due.iter().map(|leftover| leftover.root));
-        self.dismissals.extend((!roots.is_empty()).then(|| OrphanTermination::begin(&roots)));
+        self.terminations.extend((!roots.is_empty()).then(|| OrphanTermination::begin(&roots)));
     }
 
     fn note_cut(&mut self, name: &str, messages: &Messages) {
@@ -203,9 +203,9 @@ impl Observations {
         self.has_cut_work = true;
     }
 
-    fn advance_dismissals(&mut self) {
+    fn advance_terminations(&mut self) {
         let now = Instant::now();
-        self.unstoppable.extend(self.dismissals.extract_if(.., |it| !it.advance(now)));
+        self.unstoppable.extend(self.terminations.extract_if(.., |it| !it.advance(now)));
     }
 
     /// Leaves the servers among `all` to the monitor, and returns the other leftovers.
@@ -242,14 +242,14 @@ pub(super) async fn finish(
     let mut inherited = None;
     let mut working = None;
     while monitor.state() != EntryState::Evicted {
-        seen.advance_dismissals();
-        let is_ending_any = !seen.dismissals.is_empty() || monitor.has_leaving_server();
+        seen.advance_terminations();
+        let is_ending_any = !seen.terminations.is_empty() || monitor.has_leaving_server();
         let mut roots = monitor.leftovers();
         if roots.is_empty() {
             // Scan again: a scan misses the children of a process that ends meanwhile.
             roots = monitor.leftovers();
         }
-        roots.retain(|root| !seen.is_dismissed(*root));
+        roots.retain(|root| !seen.is_being_terminated(*root));
         if roots.is_empty() && !is_ending_any {
             break;
         }
@@ -267,7 +267,7 @@ pub(super) async fn finish(
         if due.iter().any(|tree| tree.is_daemon()) && monitor.hand_over_used() {
             continue;
         }
-        seen.dismiss(&due, messages);
+        seen.terminate(&due, messages);
         if let Some(tree) = all.first().filter(|_| seen.waited >= WAIT_MAX / 2) {
             match all.iter().find(|tree| seen.is_reader(tree)) {
                 Some(reader) => messages.waiting(&reader.name(), "reads from a pipe of"),

@@ -13,6 +13,9 @@
 //! | yes, after the fence | no | the reclaimer, until it restores |
 //! | yes, after the fence | yes | its thread, until it leaves |
 //!
+//! After any revocation, the thread also has to [open](Guard::open) the guard before it enters
+//! again.
+//!
 //! A reclaimer does not wait here. If the thread is busy, the reclaimer leaves the flag [`PENDING`]
 //! set. The thread checks that flag at the end of its operation, and *yields* the revoked memory:
 //! it hands that memory to the engine itself. So everything in a revoked cache is reclaimed, at the
@@ -59,7 +62,8 @@ pub(crate) const CREDITS: u32 = 2;
 pub(crate) const PENDING: u32 = 4;
 /// The kernel lacks `membarrier`, so the thread executes full fences itself. This never changes.
 const SYMMETRIC: u32 = 8;
-/// A reclaimer has revoked the cache since the thread last opened the fast path.
+/// A reclaimer has revoked the cache since the thread last opened the guard. This closes the fast
+/// path, and `enter` fails too.
 const CLOSED: u32 = 16;
 
 /// Decides whether a cache belongs to its thread or to a reclaimer. Each cache has one guard.
@@ -135,8 +139,8 @@ impl Guard {
         revoked & (needed | SYMMETRIC | CLOSED) == 0 || self.is_open_slowly(needed)
     }
 
-    // Repeats the check with a full fence. Like all rare code it is not inlined, because dropping a
-    // buffer is inlined only while it takes a handful of instructions.
+    // Repeats the check with a full fence. It is never inlined, because dropping a buffer is
+    // inlined only while it takes a handful of instructions.
     #[cold]
     #[inline(never)]
     fn is_open_slowly(&self, needed: u32) -> bool {
@@ -160,9 +164,9 @@ impl Guard {
     /// caller executes after revoking all caches that it needs.
     pub(crate) fn revoke(&self, flags: u32) {
         let before = self.revoked.load(Ordering::Relaxed);
-        // The store is `Release`, as in `settle`. A thread that needs a part which is not revoked
-        // enters by reading this word. It has to see all changes that were made before that part
-        // was restored.
+        // `Release`, like every store to this word, pairs with the `Acquire` loads of the cache's
+        // thread. So whichever value that thread reads, it sees all changes before the last
+        // `restore`.
         self.revoked.store(before | flags | PENDING | CLOSED, Ordering::Release);
     }
 
@@ -189,7 +193,7 @@ impl Guard {
     }
 
     /// Gives all parts back to the thread except the parts in `flags`, which must already be
-    /// revoked.
+    /// revoked, unless the cache is new and still empty.
     pub(crate) fn restore(&self, flags: u32) {
         let kept = self.revoked.load(Ordering::Relaxed) & (PENDING | SYMMETRIC | CLOSED);
         self.revoked.store(flags | kept, Ordering::Release);

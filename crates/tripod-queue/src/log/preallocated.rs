@@ -35,7 +35,8 @@ pub(super) struct PreallocatedFiles {
     /// Whether the last attempt to prepare a file failed although the disk seemed to have room, as
     /// happens with a quota.
     has_failed: bool,
-    /// Whether a background thread may be used.
+    /// Whether files are prepared ahead, on a background thread. If not, as in the simulation, a
+    /// file is created when it is needed.
     in_background: bool,
 }
 

@@ -14,7 +14,7 @@ use super::Table;
 use super::queue::Queue;
 use super::summary::{ErrorCount, Summarizer};
 use super::watch::{NAMED_MAX, NOTICE_LABEL};
-use super::why::{AHEAD_MAX, Count, Seconds};
+use super::why::{COUNTED_MAX, Count, Seconds};
 use crate::command::Action;
 use crate::effect::Effect;
 use crate::policy::Topic;
@@ -99,7 +99,11 @@ impl Table {
                     line.iter().take_while(|(at, _)| at.plus_ms(queue.policy.late_after_ms) <= now);
                 let tasks = late.clone().take(NAMED_MAX).map(|(_, id)| *id).collect();
                 let longest = Seconds(whole_ms(now.since(line.first()?.0)));
-                (late.take(AHEAD_MAX).count() as u64, tasks, format!("waited for up to {longest}"))
+                (
+                    late.take(COUNTED_MAX).count() as u64,
+                    tasks,
+                    format!("waited for up to {longest}"),
+                )
             }
         };
         let errors = self.errors_of(&tasks);

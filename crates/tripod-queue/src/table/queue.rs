@@ -19,7 +19,7 @@ use super::record::Task;
 use super::retention_list::RetentionList;
 use super::turns::{Turns, heads};
 use super::watch::NoticeState;
-use super::why::{AHEAD_MAX, Reason};
+use super::why::{COUNTED_MAX, Reason};
 use crate::command::{QueueSettings, Rate};
 use crate::policy::Policy;
 use crate::task::{TaskId, TaskState};
@@ -313,7 +313,7 @@ impl Queue {
     /// Explains what is ahead of a task that is due and that no limit holds back.
     pub(super) fn why_in_line(&self, now: Timestamp, id: TaskId, task: &Task) -> Reason {
         let Some(turns) = &self.turns else {
-            let ahead = self.ready.count_ahead(now, task.priority, (task.due, id), AHEAD_MAX);
+            let ahead = self.ready.count_ahead(now, task.priority, (task.due, id), COUNTED_MAX);
             return Reason::InLine { ahead };
         };
         let key = task.key().and_then(|name| self.keys.get(name));

@@ -13,7 +13,7 @@ use tripod_scheduler::Priority;
 use super::ready_queue::{ReadyKey, ReadyQueue, change_line};
 use super::record::Task;
 use super::usage::{FairKey, KeyUsage, Rank};
-use super::why::{AHEAD_MAX, Reason};
+use super::why::{COUNTED_MAX, Reason};
 use crate::task::TaskId;
 use crate::time::Timestamp;
 
@@ -135,7 +135,7 @@ impl Turns {
     ) -> Reason {
         let key = task.key().cloned();
         let own = own.unwrap_or(&self.keyless);
-        let ahead = own.count_ahead(now, task.priority, (task.due, id), AHEAD_MAX);
+        let ahead = own.count_ahead(now, task.priority, (task.due, id), COUNTED_MAX);
         let rank = self.usage.rank(&key);
         let turn = (Reverse(task.priority), rank, own.first_of(task.priority));
         let goes_first = |queued_key: &QueuedKey| {
@@ -148,7 +148,7 @@ impl Turns {
         let mut keys_ahead = 0;
         let mut lead_ms = 0;
         let others =
-            self.queued_keys.iter().filter(|(fair_key, _)| **fair_key != key).take(AHEAD_MAX);
+            self.queued_keys.iter().filter(|(fair_key, _)| **fair_key != key).take(COUNTED_MAX);
         for (fair_key, _) in others.filter(|(_, queued_key)| goes_first(queued_key)) {
             keys_ahead += 1;
             lead_ms = lead_ms.max(used_ms.saturating_sub(self.usage.used_ms(now, fair_key)));

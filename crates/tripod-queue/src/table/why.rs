@@ -8,9 +8,9 @@ use super::record::Task;
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
-/// Counting stops at this number: for the tasks and keys ahead of a waiting task, and for the late
-/// tasks in a notice.
-pub(super) const AHEAD_MAX: usize = 100_000;
+/// Counting stops at this number: for the tasks and keys ahead of a waiting task, for the late
+/// tasks in a notice, and for the tasks that [`Table::awaited`] visits.
+pub(super) const COUNTED_MAX: usize = 100_000;
 
 /// A reason why a task does not run.
 ///
@@ -190,7 +190,7 @@ impl fmt::Display for Count {
     }
 }
 
-/// A duration, displayed to a tenth of a second.
+/// A duration in milliseconds, displayed in seconds to a tenth.
 pub(super) struct Seconds(pub(super) u64);
 
 impl fmt::Display for Seconds {
@@ -221,13 +221,13 @@ impl Table {
 
     /// Returns the tasks that a task waits for, directly or through others, and that wait for no
     /// task themselves: the first `tasks_max` of them. A task that is not blocked gives only
-    /// itself.
+    /// itself. The search ends after 100,000 tasks.
     #[must_use]
     pub fn awaited(&self, id: TaskId, tasks_max: usize) -> Vec<TaskId> {
         let (mut open, mut seen, mut found) =
             (vec![id], std::collections::BTreeSet::new(), Vec::new());
         while let Some(id) =
-            open.pop().filter(|_| found.len() < tasks_max && seen.len() < AHEAD_MAX)
+            open.pop().filter(|_| found.len() < tasks_max && seen.len() < COUNTED_MAX)
         {
             match self.tasks.get(id).filter(|_| seen.insert(id)) {
                 Some(task) if task.state == TaskState::Blocked => {
@@ -241,8 +241,8 @@ impl Table {
         found
     }
 
-    /// Returns all reasons why a task does not run at `now`; empty if it runs or has ended, and
-    /// `None` if it does not exist.
+    /// Returns all reasons why a task does not run at `now`; empty if it has ended, or runs and has
+    /// not timed out. Returns `None` if the task does not exist.
     #[must_use]
     pub fn why(&self, id: TaskId, now: Timestamp) -> Option<Vec<Reason>> {
         let task = self.tasks.get(id)?;

@@ -24,8 +24,8 @@ pub(crate) struct HeapNeed {
     pub(crate) own_bytes: u64,
     /// The usual peak of the task's own heap, which ignores outliers.
     pub(crate) usual_bytes: u64,
-    /// The heap that outliers have after the poll in which they pass the usual peak. The highest
-    /// outlier is ignored.
+    /// The heap that an outlier reaches in the one poll that takes it past the usual peak. Of all
+    /// such *leaps*, this is the second highest.
     pub(crate) leap_bytes: u64,
     /// The heap of the work that the task passes to other threads or tokio tasks, and awaits.
     pub(crate) outside_bytes: u64,
@@ -62,8 +62,8 @@ pub(crate) struct HandlerEnding {
     pub(crate) is_instant: bool,
 }
 
-/// How far a task has come. Similar tasks differ in their number of polls, but rarely in their
-/// number of handoffs.
+/// How far a task has come: its *step*. Similar tasks differ in their number of polls, but rarely
+/// in their number of [handoffs](super::handoff), which are waits for work on other threads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TaskProgress {
     handoffs: u64,
@@ -92,8 +92,9 @@ pub(crate) struct Forecast(BTreeMap<Option<u32>, MagnitudeForecast>);
 /// tasks have no input size.
 #[derive(Debug, Default)]
 struct MagnitudeForecast {
-    peak: f64,
-    outside_peak: f64,
+    own_peak: f64,
+    /// The peak of the handed-off work that surely belongs to its task.
+    sure_outside_peak: f64,
     /// The two highest leaps, with the highest first.
     leaps: [f64; 2],
     own: Recent,
@@ -104,9 +105,10 @@ struct MagnitudeForecast {
     takes_time: Recent,
     /// Whether a task is awaiting something, and no task that awaited something has ended yet.
     is_in_doubt: bool,
-    /// While the need is unknown: the first step that no task has completed, and the most that
-    /// completed handoffs have taken.
+    /// While the need is unknown: the first step that no task has completed. Nobody knows how much
+    /// a poll from there on allocates.
     tried: TaskProgress,
+    /// While the need is unknown: the most heap that handed-off work has taken.
     tried_outside: f64,
 }
 
@@ -147,8 +149,9 @@ impl NativeForecast {
 pub(super) struct RunTime {
     /// The longest recent run.
     longest_ns: Option<f64>,
-    /// The shortest run of a task for which others have waited in vain. Such a task may itself have
-    /// waited for their exemption, so its run counts only while no other is known.
+    /// The shortest run of a task for which others have waited in vain. That task may itself have
+    /// been blocked until one of the others was allowed to exceed the budget, so its run counts
+    /// only while no other run is known.
     doubtful_ns: Option<u64>,
 }
 
@@ -205,17 +208,17 @@ impl Forecast {
     pub(crate) fn need(&self, size_bytes: u64) -> HeapNeed {
         let scaled = |factor: f64| (factor * size_bytes.max(1) as f64) as u64;
         let exact = self.0.get(&size_bytes.checked_ilog2());
-        let bound_bytes = exact.map_or(0, |entry| scaled(entry.peak));
+        let lower_bound_bytes = exact.map_or(0, |entry| scaled(entry.own_peak));
         let Some(similar) = self.similar(size_bytes.checked_ilog2()) else {
             let outside_bytes = exact.map_or(0, |entry| scaled(entry.tried_outside));
-            return HeapNeed { own_bytes: bound_bytes, outside_bytes, ..HeapNeed::default() };
+            return HeapNeed { own_bytes: lower_bound_bytes, outside_bytes, ..HeapNeed::default() };
         };
         HeapNeed {
-            own_bytes: scaled(similar.peak).max(bound_bytes),
+            own_bytes: scaled(similar.own_peak).max(lower_bound_bytes),
             usual_bytes: scaled(similar.own.usual),
             leap_bytes: scaled(similar.leaps[1].max(exact.map_or(0.0, |entry| entry.leaps[1]))),
-            outside_bytes: scaled(similar.outside.usual.max(similar.outside_peak)),
-            rare_outside_bytes: scaled(similar.outside_peak)
+            outside_bytes: scaled(similar.outside.usual.max(similar.sure_outside_peak)),
+            rare_outside_bytes: scaled(similar.sure_outside_peak)
                 .saturating_sub(scaled(similar.outside.usual)),
             native_bytes: 0,
             spawns: similar.spawns.usual > 0.0,
@@ -235,7 +238,7 @@ impl Forecast {
     /// Learns from a task that still runs or was stopped, which can only raise the forecast.
     pub(crate) fn raise(&mut self, size_bytes: u64, own_bytes: u64) {
         let entry = self.0.entry(size_bytes.checked_ilog2()).or_default();
-        entry.peak = entry.peak.max(own_bytes as f64 / size_bytes.max(1) as f64);
+        entry.own_peak = entry.own_peak.max(own_bytes as f64 / size_bytes.max(1) as f64);
     }
 
     /// Like [`raise`](Self::raise), for the work that a task of an unknown class has handed off.
@@ -259,7 +262,8 @@ impl Forecast {
     }
 
     /// Notes that a task was polled at the step `at`. A handoff is complete only when its task is
-    /// woken, and other tasks may reach that handoff in any of their polls.
+    /// woken, and other tasks may reach that handoff in any of their polls. So a handoff sets
+    /// `tried` back to the first poll after the previous handoff.
     pub(super) fn note_tried(&mut self, size_bytes: u64, at: TaskProgress, is_handoff: bool) {
         let tried = &mut self.0.entry(size_bytes.checked_ilog2()).or_default().tried;
         if !is_handoff {
@@ -276,7 +280,8 @@ impl Forecast {
         *leaps = [leaps[0].max(leap), leaps[0].min(leap).max(leaps[1])];
     }
 
-    /// Assumes until the next task has ended that `bytes` of the usual peak were needed only once.
+    /// Assumes until the next task has ended that `bytes` of the usual peak were needed only once,
+    /// as for a model that the first task has loaded for all.
     pub(crate) fn discount(&mut self, size_bytes: u64, bytes: u64) {
         if let Some(entry) = self.0.get_mut(&size_bytes.checked_ilog2()) {
             entry.own.usual = (entry.own.usual - bytes as f64 / size_bytes.max(1) as f64).max(0.0);
@@ -297,12 +302,13 @@ impl Forecast {
         let entry = self.0.entry(size_bytes.checked_ilog2()).or_default();
         let per_byte = |bytes: u64| bytes as f64 / size_bytes.max(1) as f64;
         let own = per_byte(sample.own_bytes);
-        entry.peak = faded(entry.peak, own);
+        entry.own_peak = faded(entry.own_peak, own);
         entry.leaps = entry.leaps.map(|leap| faded(leap, own.min(leap)));
         entry.own.add(own);
         if let Some(bytes) = sample.outside_bytes {
             entry.outside.add(per_byte(bytes));
-            entry.outside_peak = faded(entry.outside_peak, per_byte(sample.sure_outside_bytes));
+            entry.sure_outside_peak =
+                faded(entry.sure_outside_peak, per_byte(sample.sure_outside_bytes));
             entry.is_in_doubt = false;
         }
         entry.takes_time.add(f64::from(!sample.ending.is_instant));

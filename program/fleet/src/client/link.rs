@@ -113,17 +113,17 @@ impl Link {
     pub(super) fn new(
         source: usize,
         engine: &Engine,
-        order: &WorkerRequest,
+        request: &WorkerRequest,
         ordered: Duration,
         hangup: Rc<Notify>,
     ) -> Self {
-        let name = engine.worker_name(order);
+        let name = engine.worker_name(request);
         Self {
             source,
             lacks_name: name.is_none(),
             name: printable::label(name.unwrap_or_else(|| engine.name()), NAME_WIDTH_MAX).into(),
-            memory_bytes: engine.pool().map(|_| order.shape.memory_bytes),
-            grant: engine.expected_grant(order),
+            memory_bytes: engine.pool().map(|_| request.size.memory_bytes),
+            grant: engine.expected_grant(request),
             wanted_bytes: 0,
             ordered,
             progress: None,

@@ -47,7 +47,7 @@ const ATTACH_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 struct Session<O> {
     client: Rc<RefCell<Client<O>>>,
     engine: Rc<Engine>,
-    order: WorkerRequest,
+    request: WorkerRequest,
     reaper: Reaper,
     silence: Duration,
     /// The carriers (processes such as `ssh`) that have reached the worker, with the current
@@ -81,7 +81,7 @@ struct Attachment {
 pub(super) async fn attend<O: Output>(
     client: Rc<RefCell<Client<O>>>,
     engine: Rc<Engine>,
-    order: WorkerRequest,
+    request: WorkerRequest,
     hangup: Rc<Notify>,
 ) {
     let reaper = client.borrow().surroundings.reaper.clone();
@@ -89,7 +89,7 @@ pub(super) async fn attend<O: Output>(
     let session = Session {
         client,
         engine,
-        order,
+        request,
         reaper,
         silence,
         carriers: RefCell::default(),
@@ -97,7 +97,7 @@ pub(super) async fn attend<O: Output>(
         is_detached: Cell::new(false),
         detached: Notify::new(),
     };
-    let result = match session.engine.request(&session.reaper, &session.order).await {
+    let result = match session.engine.request(&session.reaper, &session.request).await {
         Err(reason) => Some(Err(NoWorker::Failed(reason))),
         Ok(()) => tokio::select! {
             biased;
@@ -125,7 +125,7 @@ impl Drop for Writer {
 
 impl<O: Output> Session<O> {
     fn id(&self) -> u64 {
-        self.order.number
+        self.request.number
     }
 
     async fn run(&self) -> Result<(), NoWorker> {
@@ -153,8 +153,8 @@ impl<O: Output> Session<O> {
     /// Ends the carriers, reports why the worker has ended, and releases its job or pod. `result`
     /// is `None` if the client has hung up.
     async fn finish(self, result: Option<Result<(), NoWorker>>) {
-        let Self { client, engine, order, reaper, carriers, .. } = self;
-        let id = order.number;
+        let Self { client, engine, request, reaper, carriers, .. } = self;
+        let id = request.number;
         client.borrow_mut().on_closed(id);
         let mut status = None;
         for (age, carrier) in carriers.into_inner().into_iter().rev().enumerate() {
@@ -169,7 +169,7 @@ impl<O: Output> Session<O> {
         client.borrow_mut().on_carrier_ended(id, result.and_then(Result::err), status);
         if !client.borrow().is_closed {
             let is_silent = client.borrow().links[&id].is_silent;
-            engine.release(&reaper, &order, is_silent).await;
+            engine.release(&reaper, &request, is_silent).await;
         }
         client.borrow_mut().on_released(id);
     }
@@ -212,7 +212,7 @@ impl<O: Output> Session<O> {
             }
         };
         let program = Rc::clone(&self.client.borrow().program);
-        let prelude = self.engine.prelude(&self.order);
+        let prelude = self.engine.prelude(&self.request);
         tokio::select! {
             biased;
             started = program.start(&prelude, (&inbox.pipe, &mut inbox.decoder, &writer.0), on_sign) => started?,
@@ -224,7 +224,7 @@ impl<O: Output> Session<O> {
     async fn start_carrier(&self) -> Result<(Carrier, Inbox, pipe::Sender), NoWorker> {
         let id = self.id();
         let client = Rc::clone(&self.client);
-        let command = self.engine.carrier(&self.order, &client.borrow().links[&id].grant);
+        let command = self.engine.carrier(&self.request, &client.borrow().links[&id].grant);
         let on_line = move |line: &str| client.borrow_mut().on_carrier_line(id, line);
         let started =
             Carrier::start(&self.reaper, command, self.engine.can_attach_again(), on_line).await;
@@ -240,7 +240,7 @@ impl<O: Output> Session<O> {
         loop {
             sleep((begun.elapsed() / 4).clamp(POLL_EVERY[0], POLL_EVERY[1])).await;
             let carrier_words = self.client.borrow().links[&self.id()].last_words();
-            let status = self.engine.status(&self.reaper, &self.order, &carrier_words).await;
+            let status = self.engine.status(&self.reaper, &self.request, &carrier_words).await;
             let is_doubtful =
                 matches!(status, RequestStatus::Doubtful(_) | RequestStatus::Crowded(..));
             doubtful_since = is_doubtful.then(|| doubtful_since.unwrap_or_else(Instant::now));
@@ -251,13 +251,13 @@ impl<O: Output> Session<O> {
                     return Err(NoWorker::Failed(in_one_line(reason.lines())));
                 }
                 RequestStatus::Refused(obstacle) => {
-                    return Err(self.engine.give_up(&self.order, obstacle, true));
+                    return Err(self.engine.give_up(&self.request, obstacle, true));
                 }
                 RequestStatus::Crowded(reason, scarce) => {
                     self.explain_or_shrink(&reason, scarce, is_overdue)?
                 }
                 RequestStatus::Doubtful(obstacle) if is_overdue => {
-                    return Err(self.engine.give_up(&self.order, obstacle, false));
+                    return Err(self.engine.give_up(&self.request, obstacle, false));
                 }
                 RequestStatus::Doubtful(obstacle) => obstacle.reason,
                 RequestStatus::Waiting(reason) => reason,
@@ -284,7 +284,7 @@ impl<O: Output> Session<O> {
         let reason = in_one_line(reason.lines());
         if is_overdue
             && !has_worker
-            && let Some(amount) = self.engine.shrink(&self.order, scarce, link.wanted_bytes)
+            && let Some(amount) = self.engine.shrink(&self.request, scarce, link.wanted_bytes)
         {
             return Err(NoWorker::TooLarge(format!(
                 "there is no room ({reason}), so workers get {amount}"
@@ -292,7 +292,7 @@ impl<O: Output> Session<O> {
         }
         Ok(format!(
             "{reason}; a worker asks for {}, which {} changes",
-            self.order.shape.amount_of(scarce),
+            self.request.size.amount_of(scarce),
             scarce.option()
         ))
     }

@@ -131,7 +131,7 @@ impl<O: Output> Client<O> {
         self.release_removed();
         for index in 0..self.sources.len() {
             while self.wants_worker(now, index) {
-                self.order(now, index);
+                self.request_worker(now, index);
             }
         }
         self.update_coming_workers(now);
@@ -228,7 +228,7 @@ impl<O: Output> Client<O> {
         if pool.is_memory_given { pool.usual.memory_bytes } else { bytes }
     }
 
-    fn order(&mut self, now: Duration, index: usize) {
+    fn request_worker(&mut self, now: Duration, index: usize) {
         let Some(client) = self.this.upgrade() else { return };
         self.orders += 1;
         self.sources[index].attended += 1;
@@ -237,20 +237,20 @@ impl<O: Output> Client<O> {
         let wanted_bytes =
             self.rules.waiting().filter_map(|expected_use| expected_use.bytes).max().unwrap_or(0);
         let wanted_bytes = wanted_bytes.min(self.budget_bytes_of(&self.sources[index]));
-        let shape = engine.pool().map(|pool| WorkerSize {
+        let size = engine.pool().map(|pool| WorkerSize {
             memory_bytes: self.memory_bytes(pool, wanted_bytes),
             ..pool.usual
         });
-        let order = WorkerRequest {
+        let request = WorkerRequest {
             tag: self.tag.clone(),
             number: self.orders,
-            shape: shape.unwrap_or_default(),
+            size: size.unwrap_or_default(),
         };
-        let mut link = Link::new(index, &engine, &order, now, Rc::clone(&hangup));
+        let mut link = Link::new(index, &engine, &request, now, Rc::clone(&hangup));
         link.wanted_bytes = wanted_bytes;
-        self.links.insert(order.number, link);
-        self.record(order.number, WorkerState::Requested, None);
-        tokio::task::spawn_local(session::attend(client, engine, order, hangup));
+        self.links.insert(request.number, link);
+        self.record(request.number, WorkerState::Requested, None);
+        tokio::task::spawn_local(session::attend(client, engine, request, hangup));
     }
 
     /// The largest budget that a worker of `source` may have.

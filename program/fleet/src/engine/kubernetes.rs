@@ -18,17 +18,20 @@ use super::{EngineOptions, PlanError, WorkerRequest};
 
 mod status;
 
-/// The default size of a worker. It is small, because small pods find room in most clusters.
+/// The default size of a worker, with the memory for each processor. It is small, because small
+/// pods find room in most clusters.
 const DEFAULT: WorkerSize =
     WorkerSize { processors: 2, memory_bytes: PROCESSOR_BYTES, lifetime: None };
-const LABEL: &str = "tripod-run";
+/// The label by which all Jobs of a run are found. Its value is the run's tag.
+const RUN_LABEL: &str = "tripod-run";
 /// The label by which a Job and its pod are found together.
 const JOB_LABEL: &str = "tripod-job";
 /// The user and group `nobody`.
 const NOBODY: u32 = 65_534;
 
 /// The script that is the main process of a pod. It waits up to five minutes for a worker to start,
-/// and then for the worker to end. It passes SIGTERM on to the worker.
+/// and then for the worker to end. It passes SIGTERM on to the worker. Its `$0` is the Job's name,
+/// and names the file to which [`prelude`] writes the worker's process ID.
 const KEEPER: &str = r#"file=/dev/shm/$0; left=300
 is_alive() { read -r pid <"$file" && kill -0 "$pid"; } 2>/dev/null
 trap 'left=0; is_alive && kill "$pid"' TERM
@@ -45,14 +48,14 @@ pub(crate) struct Kubernetes {
     template: Value,
 }
 
-pub(super) fn job_name(order: &WorkerRequest) -> String {
-    format!("tripod-{}-{}", order.tag, order.number)
+pub(super) fn job_name(request: &WorkerRequest) -> String {
+    format!("tripod-{}-{}", request.tag, request.number)
 }
 
 /// The line of shell that writes the worker's process ID to a file, where the pod's main process
 /// ([`KEEPER`]) reads it.
-pub(super) fn prelude(order: &WorkerRequest) -> String {
-    format!("echo $$ >/dev/shm/{}", job_name(order))
+pub(super) fn prelude(request: &WorkerRequest) -> String {
+    format!("echo $$ >/dev/shm/{}", job_name(request))
 }
 
 impl Kubernetes {
@@ -78,18 +81,18 @@ impl Kubernetes {
         }
         let image = &mut kubernetes.template["spec"]["containers"][0]["image"];
         *image = options.image.as_deref().or(image.as_str()).ok_or(PlanError::NoImage)?.into();
-        let order = WorkerRequest { tag: tag.to_owned(), number: 0, shape: pool.usual };
-        kubernetes.try_out(&kubernetes.job(&order))?;
-        kubernetes.fit_namespace(order)?;
+        let request = WorkerRequest { tag: tag.to_owned(), number: 0, size: pool.usual };
+        kubernetes.try_out(&kubernetes.job(&request))?;
+        kubernetes.fit_namespace(request)?;
         Ok(kubernetes)
     }
 
     /// Changes Tripod's defaults until the server would accept the pod. The pod needs its own
     /// check, because the server accepts a Job even if it will refuse the Job's pod.
-    fn fit_namespace(&mut self, mut order: WorkerRequest) -> Result<(), PlanError> {
+    fn fit_namespace(&mut self, mut request: WorkerRequest) -> Result<(), PlanError> {
         let mut is_restricted = false;
         // The server names only the first rule that a pod breaks.
-        while let Err(error) = self.try_out(&self.pod(&order)) {
+        while let Err(error) = self.try_out(&self.pod(&request)) {
             let reason = error.to_string();
             if reason.contains("violates PodSecurity") {
                 if std::mem::replace(&mut is_restricted, true) {
@@ -98,10 +101,10 @@ impl Kubernetes {
                 self.restrict();
             } else if let RequestStatus::Refused(RequestObstacle { excess: Some(excess), .. }) =
                 status::of_refused_pod(reason)
-                && let Some(lower) = self.pool.get().lowered(order.shape, excess)
+                && let Some(lower) = self.pool.get().lowered(request.size, excess)
             {
                 self.pool.set(lower);
-                order.shape = lower.usual;
+                request.size = lower.usual;
             } else {
                 // Other errors are not final: the quota may have room later, and a role may allow
                 // Jobs but no pods. The Job's events will show any real problem.
@@ -117,11 +120,11 @@ impl Kubernetes {
         ask("kubectl", words, object.to_string().as_bytes()).map(drop)
     }
 
-    fn pod(&self, order: &WorkerRequest) -> Value {
-        let mut pod = self.job(order)["spec"]["template"].take();
+    fn pod(&self, request: &WorkerRequest) -> Value {
+        let mut pod = self.job(request)["spec"]["template"].take();
         pod["apiVersion"] = "v1".into();
         pod["kind"] = "Pod".into();
-        pod["metadata"]["name"] = job_name(order).into();
+        pod["metadata"]["name"] = job_name(request).into();
         pod
     }
 
@@ -177,24 +180,24 @@ impl Kubernetes {
             .collect()
     }
 
-    fn job(&self, order: &WorkerRequest) -> Value {
-        let name = job_name(order);
+    fn job(&self, request: &WorkerRequest) -> Value {
+        let name = job_name(request);
         let mut spec = self.template["spec"].clone();
         let container = &mut spec["containers"][0];
         container["command"] = json!(["sh", "-c", KEEPER, name]);
         container["args"] = Value::Null;
-        let mebibytes = order.shape.memory_bytes.div_ceil(1 << 20);
+        let mebibytes = request.size.memory_bytes.div_ceil(1 << 20);
         for kind in ["requests", "limits"] {
-            container["resources"][kind]["cpu"] = order.shape.processors.to_string().into();
+            container["resources"][kind]["cpu"] = request.size.processors.to_string().into();
             container["resources"][kind]["memory"] = format!("{mebibytes}Mi").into();
         }
         spec["restartPolicy"] = "Never".into();
-        if let Some(lifetime) = order.shape.lifetime {
+        if let Some(lifetime) = request.size.lifetime {
             spec["activeDeadlineSeconds"] = lifetime.as_secs().max(1).into();
         }
         let own = &self.template["metadata"];
         let mut metadata = json!({ "labels": own["labels"], "annotations": own["annotations"] });
-        metadata["labels"][LABEL] = order.tag.as_str().into();
+        metadata["labels"][RUN_LABEL] = request.tag.as_str().into();
         metadata["labels"][JOB_LABEL] = name.as_str().into();
         json!({
             "apiVersion": "batch/v1",
@@ -207,15 +210,15 @@ impl Kubernetes {
     pub(super) async fn create(
         &self,
         reaper: &Reaper,
-        order: &WorkerRequest,
+        request: &WorkerRequest,
     ) -> Result<(), String> {
         let words = self.kubectl(["create", "--validate=false", "--filename=-"]);
-        tool::run(reaper, words, self.job(order).to_string().as_bytes()).await.map(drop)
+        tool::run(reaper, words, self.job(request).to_string().as_bytes()).await.map(drop)
     }
 
-    pub(super) async fn status(&self, reaper: &Reaper, order: &WorkerRequest) -> RequestStatus {
+    pub(super) async fn status(&self, reaper: &Reaper, request: &WorkerRequest) -> RequestStatus {
         // An error is not final, since the API server may be back in a moment.
-        self.read_status(reaper, order)
+        self.read_status(reaper, request)
             .await
             .unwrap_or_else(|error| RequestStatus::Doubtful(RequestObstacle::new(error)))
     }
@@ -223,9 +226,9 @@ impl Kubernetes {
     async fn read_status(
         &self,
         reaper: &Reaper,
-        order: &WorkerRequest,
+        request: &WorkerRequest,
     ) -> Result<RequestStatus, String> {
-        let name = job_name(order);
+        let name = job_name(request);
         let objects =
             self.get(reaper, "jobs,pods", &format!("--selector={JOB_LABEL}={name}")).await?;
         let [job, pod] =
@@ -268,11 +271,11 @@ impl Kubernetes {
         self.kubectl(["exec", "--stdin", pod, &format!("--container={container}"), "--"])
     }
 
-    pub(super) async fn delete(&self, reaper: &Reaper, order: &WorkerRequest) {
+    pub(super) async fn delete(&self, reaper: &Reaper, request: &WorkerRequest) {
         // Ignore errors: the cleanup at the end of the run tries again.
         let _ = tool::run(
             reaper,
-            self.kubectl(["delete", "job", &job_name(order), "--wait=false"]),
+            self.kubectl(["delete", "job", &job_name(request), "--wait=false"]),
             &[],
         )
         .await;
@@ -282,7 +285,7 @@ impl Kubernetes {
         self.kubectl([
             "delete",
             "jobs",
-            &format!("--selector={LABEL}={tag}"),
+            &format!("--selector={RUN_LABEL}={tag}"),
             "--wait=false",
             "--ignore-not-found",
         ])

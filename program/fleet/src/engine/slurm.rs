@@ -167,8 +167,9 @@ impl Slurm {
     fn lower_until_accepted(&self, tag: &str) -> Result<(), PlanError> {
         loop {
             let pool = self.pool.get();
-            let order = WorkerRequest { tag: tag.to_owned(), number: 0, shape: pool.usual };
-            let trial = self.words(&order).into_iter().chain(["--test-only".into(), "true".into()]);
+            let request = WorkerRequest { tag: tag.to_owned(), number: 0, size: pool.usual };
+            let trial =
+                self.words(&request).into_iter().chain(["--test-only".into(), "true".into()]);
             let Err(error) = ask("srun", trial, &[]) else { return Ok(()) };
             // A warning before the error may name another resource.
             let message = error.to_string();
@@ -180,7 +181,7 @@ impl Slurm {
         }
     }
 
-    pub(super) fn words(&self, order: &WorkerRequest) -> Vec<OsString> {
+    pub(super) fn words(&self, request: &WorkerRequest) -> Vec<OsString> {
         // With the variables of a job around this process, `srun` would start a step of that job.
         let is_of_job = |name: &str| {
             (name.starts_with("SLURM") || name.starts_with("SRUN_"))
@@ -190,8 +191,8 @@ impl Slurm {
             STEP_VARIABLES.contains(&name) || (is_inside_job() && is_of_job(name))
         });
         words.extend(srun(&self.arguments));
-        words.push(format!("--job-name=tripod-{}", order.tag).into());
-        let WorkerSize { processors, memory_bytes, lifetime } = order.shape;
+        words.push(format!("--job-name=tripod-{}", request.tag).into());
+        let WorkerSize { processors, memory_bytes, lifetime } = request.size;
         if !self.arguments.has_processors() {
             words.push(format!("--cpus-per-task={processors}").into());
         }
@@ -207,27 +208,27 @@ impl Slurm {
 
     /// The grant for a worker of this `shape`. Values stay `None` where the worker should read them
     /// from its job: the processors by default, and memory that the user's own arguments ask for.
-    pub(super) fn expected_grant(&self, shape: WorkerSize) -> GrantedResources {
+    pub(super) fn expected_grant(&self, size: WorkerSize) -> GrantedResources {
         GrantedResources {
             place: None,
             processors: self.processors,
-            memory_bytes: (!self.arguments.has_memory()).then_some(shape.memory_bytes),
-            lifetime: shape.lifetime,
+            memory_bytes: (!self.arguments.has_memory()).then_some(size.memory_bytes),
+            lifetime: size.lifetime,
         }
     }
 
-    /// The state of the job for `order`. `srun_words` are the messages of its `srun`.
+    /// The state of the job for `request`. `srun_words` are the messages of its `srun`.
     pub(super) async fn status(
         &self,
         reaper: &Reaper,
-        order: &WorkerRequest,
+        request: &WorkerRequest,
         srun_words: &str,
     ) -> RequestStatus {
         // `srun --quiet` does not print its job ID. Then look at all pending jobs of this run,
         // which wait for the same reasons.
         let selection = match queued_job(srun_words) {
             Some(id) => [format!("--jobs={id}"), "--states=all".to_owned()],
-            None => [format!("--name=tripod-{}", order.tag), "--states=PENDING".to_owned()],
+            None => [format!("--name=tripod-{}", request.tag), "--states=PENDING".to_owned()],
         };
         let jobs = match self.squeue(reaper, &selection, "%i|%T|%a|%q|%r").await {
             Ok(jobs) => jobs,
@@ -245,7 +246,8 @@ impl Slurm {
         }
         // For a job of `srun`, Slurm gives only its general reason, whichever limit of the
         // partition is in the way.
-        let is_too_long = self.lifetime_max.is_some_and(|limit| order.shape.lifetime > Some(limit));
+        let is_too_long =
+            self.lifetime_max.is_some_and(|limit| request.size.lifetime > Some(limit));
         let reason =
             if is_too_long && reason == "PartitionConfig" { "PartitionTimeLimit" } else { reason };
         reasons::status_of(id, state, reason, is_alone)
@@ -341,12 +343,12 @@ fn largest_node(arguments: &Arguments) -> Option<(String, WorkerSize)> {
         let [partition, processors, mebibytes, time] = fields(line)?;
         // Where memory is not configured, a node has 1 MiB.
         let mebibytes = Some(mebibytes.parse::<u64>().ok()?).filter(|mebibytes| *mebibytes > 1);
-        let shape = WorkerSize {
+        let size = WorkerSize {
             processors: processors.parse().ok()?,
             memory_bytes: mebibytes.map_or(u64::MAX, |mebibytes| mebibytes.saturating_mul(1 << 20)),
             lifetime: parse_time(time).flatten(),
         };
-        Some((partition.trim_end_matches('*').to_owned(), shape))
+        Some((partition.trim_end_matches('*').to_owned(), size))
     };
     nodes(arguments, "%c|%m|%l")
         .iter()

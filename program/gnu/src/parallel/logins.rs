@@ -47,7 +47,7 @@ pub fn variables(given: &GivenOptions) -> Result<Vec<OsString>, Failure> {
     Ok(names)
 }
 
-fn own_file(name: &OsStr) -> PathBuf {
+fn in_parallel_home(name: &OsStr) -> PathBuf {
     let home = std::env::var_os("PARALLEL_HOME").map(PathBuf::from);
     home.unwrap_or_else(|| std::env::home_dir().unwrap_or_default().join(".parallel")).join(name)
 }
@@ -64,27 +64,31 @@ fn read(path: &Path) -> Result<String, Failure> {
     text.map_err(|error| Failure::usage(io::Error::other(unreadable(error))))
 }
 
-/// `--env _`: the variables that `parallel --record-env` has not seen.
+/// `--env _`: the variables that are not listed in the file `ignored_vars`, which GNU parallel's
+/// `--record-env` writes.
 fn unrecorded_variables() -> Result<Vec<OsString>, Failure> {
-    let ignored = read(&own_file("ignored_vars".as_ref()))?;
+    let ignored = read(&in_parallel_home("ignored_vars".as_ref()))?;
     Ok(std::env::vars_os()
         .map(|(name, _)| name)
         .filter(|name| ignored.lines().all(|line| name != line))
         .collect())
 }
 
-/// Whether a value of `--sshlogin` stands for a file.
-fn is_file(login: &[u8]) -> bool {
+/// Whether a value of `--sshlogin` stands for a file with hosts.
+fn stands_for_host_file(login: &[u8]) -> bool {
     matches!(login, b".." | b"-")
 }
 
 /// The files with hosts; `-` is standard input.
 pub(super) fn files(given: &GivenOptions) -> impl Iterator<Item = PathBuf> {
-    let names = given.all("sshloginfile").chain(given.all("sshlogin").filter(|it| is_file(it)));
+    let names = given
+        .all("sshloginfile")
+        .chain(given.all("sshlogin").filter(|it| stands_for_host_file(it)));
     names.map(OsStr::from_bytes).map(|name| match name.as_bytes() {
-        b".." => own_file("sshloginfile".as_ref()),
+        b".." => in_parallel_home("sshloginfile".as_ref()),
         b"." => "/etc/parallel/sshloginfile".into(),
-        _ => Some(own_file(name))
+        // A name that does not exist here is looked up in ~/.parallel.
+        _ => Some(in_parallel_home(name))
             .filter(|own| name != "-" && !Path::new(name).exists() && own.exists())
             .unwrap_or(name.into()),
     })
@@ -94,7 +98,7 @@ pub(super) fn files(given: &GivenOptions) -> impl Iterator<Item = PathBuf> {
 /// since they can be read only once.
 pub fn host_list(given: &GivenOptions, ssh: Option<String>) -> Result<HostList, Failure> {
     let mut list = HostList { ssh, ..HostList::default() };
-    for logins in given.all("sshlogin").filter(|it| !is_file(it)) {
+    for logins in given.all("sshlogin").filter(|it| !stands_for_host_file(it)) {
         list.fixed
             .extend(Login::parse_list(&String::from_utf8_lossy(logins)).map_err(Failure::usage)?);
     }

@@ -55,7 +55,8 @@ impl CallerShell {
     }
 }
 
-/// The path of the shell that the process `pid` runs; `None` if the process is not a shell.
+/// The shell on `PATH` with the name of the process `pid`, or else that process's executable;
+/// `None` if the process is not a shell.
 fn shell_of(pid: i32) -> Option<OsString> {
     let first = PathBuf::from(exec::first_argument(pid)?);
     // The name of a login shell begins with a dash.
@@ -96,6 +97,7 @@ impl Quoting {
             }
         }
         word.push(b'\'');
+        // A quote at either end of the text leaves an empty '' there, which GNU parallel drops.
         let word = word.trim_prefix(b"''");
         word.trim_suffix(b"''").to_vec()
     }

@@ -79,8 +79,8 @@ impl Commands {
         let sockets = Sockets::default();
         while let Some(index) = self.servers.all.iter().position(|server| now >= server.due) {
             let mut server = self.servers.all.swap_remove(index);
-            let is_left = match &mut server.dismissal {
-                Some(dismissal) => dismissal.advance(now),
+            let is_left = match &mut server.termination {
+                Some(termination) => termination.advance(now),
                 None => {
                     server.processes = family(self.orphans.of(&server.marker));
                     self.orphans.of(&server.marker).next().is_some()
@@ -136,7 +136,7 @@ impl Commands {
             taken: now,
             due: now,
             processes,
-            dismissal: None,
+            termination: None,
             was_offered: false,
             paused_numbers: Vec::new(),
         })
@@ -154,13 +154,13 @@ impl Commands {
     /// needless.
     fn judge(&mut self, mut server: Server, sockets: &Sockets, now: Instant) -> Server {
         self.follow_doubt(&mut server, now);
-        let is_needless = server.dismissal.is_none()
+        let is_needless = server.termination.is_none()
             && !self.is_needed(&mut server, sockets)
             && !self.has_late_client(&mut server, sockets, now);
         let has_input = is_needless && self.has_unfinished_input(&server);
         server.draining = has_input.then(|| server.draining.unwrap_or(now));
         if is_needless && server.draining.is_none_or(|since| now >= since + rule::DRAIN_LASTS) {
-            server.dismissal = Some(OrphanTermination::begin(&self.roots_of(&server)));
+            server.termination = Some(OrphanTermination::begin(&self.roots_of(&server)));
             if has_input {
                 self.servers.stopped_unfinished = Some(server.program.clone());
             } else if server.usage != ServerUsage::Seen || !server.pipes.is_empty() {
@@ -169,7 +169,7 @@ impl Commands {
             }
         }
         server.due = now
-            + match server.dismissal {
+            + match server.termination {
                 Some(_) => LEAVING_LOOK_EVERY,
                 None if has_input => LOOK_EVERY_MIN,
                 None if server.usage == ServerUsage::Unknown => {
@@ -196,7 +196,7 @@ impl Commands {
     /// Ends the doubt about a `server` once somebody has connected to it, or new commands have
     /// waited long enough.
     fn follow_doubt(&mut self, server: &mut Server, now: Instant) {
-        if server.usage != ServerUsage::Unknown || server.dismissal.is_some() {
+        if server.usage != ServerUsage::Unknown || server.termination.is_some() {
             return;
         }
         let is_held = |(_, it): (u64, &Account)| {

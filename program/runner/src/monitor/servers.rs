@@ -53,7 +53,7 @@ pub(super) struct Server {
     pub(super) taken: Instant,
     pub(super) due: Instant,
     pub(super) processes: Processes,
-    pub(super) dismissal: Option<OrphanTermination>,
+    pub(super) termination: Option<OrphanTermination>,
     /// Whether other commands have had the chance to rely on the server.
     pub(super) was_offered: bool,
     /// The commands that are paused until the server is gone.
@@ -63,7 +63,7 @@ pub(super) struct Server {
 impl Servers {
     /// The name of a server for which a new command of this `kind` has to wait.
     pub(super) fn awaited(&self, kind: u64) -> Option<&str> {
-        let is_awaited = |server: &&Server| match server.dismissal {
+        let is_awaited = |server: &&Server| match server.termination {
             Some(_) => server.was_offered,
             None => server.usage == ServerUsage::Unknown && server.kind == kind,
         };
@@ -72,14 +72,14 @@ impl Servers {
 
     /// The name of a server that is kept only to finish the input of its named pipes.
     pub(super) fn draining(&self) -> Option<&str> {
-        let is_draining = |it: &&Server| it.draining.is_some() && it.dismissal.is_none();
+        let is_draining = |it: &&Server| it.draining.is_some() && it.termination.is_none();
         self.all.iter().find(is_draining).map(|server| &*server.program)
     }
 
     /// Whether a server of the command with this ID is being ended, and whether one is kept.
     pub(super) fn states_of(&self, owner_id: u64) -> (bool, bool) {
         let own = || self.all.iter().filter(|server| server.owner_id == owner_id);
-        (own().any(|it| it.dismissal.is_some()), own().any(|it| it.dismissal.is_none()))
+        (own().any(|it| it.termination.is_some()), own().any(|it| it.termination.is_none()))
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
@@ -94,7 +94,7 @@ impl Servers {
     /// Makes the review of the servers due whose use is unknown, because a command has ended.
     pub(super) fn hurry_doubtful(&mut self, now: Instant) {
         let doubtful =
-            |it: &&mut Server| it.usage == ServerUsage::Unknown && it.dismissal.is_none();
+            |it: &&mut Server| it.usage == ServerUsage::Unknown && it.termination.is_none();
         self.all.iter_mut().filter(doubtful).for_each(|server| server.due = now);
     }
 }

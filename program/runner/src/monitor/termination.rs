@@ -26,18 +26,18 @@ pub(super) struct Termination {
     due: Instant,
     /// If memory is short, SIGKILL comes at this time at the latest, or when the command grows
     /// beyond this size.
-    limits: Option<(Instant, u64)>,
+    clean_up_limits: Option<(Instant, u64)>,
 }
 
 impl Termination {
     pub(super) fn new(signals: &[(Signal, Duration)], now: Instant) -> Self {
-        Self { signals: signals.iter().copied().collect(), due: now, limits: None }
+        Self { signals: signals.iter().copied().collect(), due: now, clean_up_limits: None }
     }
 
     /// Limits the time and the memory for cleaning up, because others need the `used_bytes` of the
     /// command.
     pub(super) fn hurry(&mut self, used_bytes: u64, now: Instant) {
-        self.limits = Some((now + CLEAN_UP_TIME, used_bytes + CLEAN_UP_BYTES));
+        self.clean_up_limits = Some((now + CLEAN_UP_TIME, used_bytes + CLEAN_UP_BYTES));
     }
 
     /// Makes SIGKILL due.
@@ -49,7 +49,8 @@ impl Termination {
     /// Sends the signal that is due. SIGKILL is repeated, for processes that were being forked.
     /// Returns for how long SIGKILL has been due.
     pub(super) fn advance(&mut self, tree: &mut Tree, now: Instant) -> Duration {
-        if self.limits.is_some_and(|(end, bytes)| now >= end || tree.used_bytes() > bytes) {
+        if self.clean_up_limits.is_some_and(|(end, bytes)| now >= end || tree.used_bytes() > bytes)
+        {
             self.cut_short(now);
         }
         if now >= self.due {
@@ -57,6 +58,7 @@ impl Termination {
                 tree.kill();
                 return now - self.due;
             };
+            // The last measurement may be old, so a new one has to confirm it.
             let is_lone =
                 tree.pids().len() <= 1 && tree.measure(now).is_ok() && tree.pids().len() <= 1;
             if !is_lone {
@@ -72,6 +74,7 @@ impl Termination {
             tree.pids().iter().for_each(|pid| signal::send(*pid, SIGCONT));
             self.due = now + time;
         }
+        // On every call: SIGCONT can miss a process, and the tree may have been paused since.
         tree.resume(now);
         Duration::ZERO
     }
@@ -90,13 +93,13 @@ impl OrphanTermination {
     /// Sends SIGTERM to the trees below `roots`.
     pub(crate) fn begin(roots: &[i32]) -> Self {
         let now = Instant::now();
-        let mut dismissal = Self {
+        let mut orphans = Self {
             tree: Tree::new(None, now),
             termination: Termination::new(&[(Signal::TERM, CLEAN_UP_TIME)], now),
             pids: roots.iter().copied().collect(),
         };
-        dismissal.advance(now);
-        dismissal
+        orphans.advance(now);
+        orphans
     }
 
     pub(crate) fn includes(&self, pid: i32) -> bool {

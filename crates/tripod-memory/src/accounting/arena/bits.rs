@@ -1,7 +1,7 @@
 //! A set of small numbers as bits, with a summary bit per word.
 //!
-//! Insertion and removal touch two words. Finding the next member skips 4096 numbers per empty
-//! summary word.
+//! Insertion and removal touch at most two words. Finding the next member skips 4096 numbers per
+//! empty summary word.
 
 mod words;
 
@@ -99,7 +99,7 @@ impl Bits {
 }
 
 /// Calls `each` with every word that overlaps `range`, and a mask of exactly the bits in the range
-/// (proof `mask_covers_its_range`).
+/// (proof `mask_covers_its_range` in `xtask/verify/proofs`).
 fn for_words(range: Range<u32>, mut each: impl FnMut(usize, u64)) {
     let mut start = range.start;
     while start < range.end {
