@@ -482,7 +482,7 @@ fn why_a_task_does_not_run_is_said() {
     let same_key = fixture.add(task().key("a"));
     assert_eq!(
         why(&fixture, same_key),
-        [r#"queue "default" with the key "a" is at its limit of 1 running tasks"#]
+        [r#"queue "default" with the key "a" is at its limit of 1 running task"#]
     );
     let later = fixture.add(task().delay(Duration::from_millis(1_500)));
     assert_eq!(why(&fixture, later), ["starts in 1.5 s"]);
@@ -491,7 +491,7 @@ fn why_a_task_does_not_run_is_said() {
     let next = fixture.add(task());
     let last = fixture.add(task().priority(Priority::Low));
     assert_eq!(why(&fixture, next), ["is next and waits for a worker"]);
-    assert_eq!(why(&fixture, last), ["waits for a worker, with 1 tasks ahead of it"]);
+    assert_eq!(why(&fixture, last), ["waits for a worker, with 1 task ahead of it"]);
 }
 
 #[test]

@@ -139,23 +139,18 @@ impl fmt::Display for Reason {
             Self::After { task, state } => write!(f, "depends on task {task}, which is {state}"),
             Self::NotDue { in_ms, failures: 0, .. } => write!(f, "starts in {}", Seconds(*in_ms)),
             Self::NotDue { in_ms, failures, .. } => {
-                write!(
-                    f,
-                    "has failed {failures} times; the next attempt starts in {}",
-                    Seconds(*in_ms)
-                )
+                let times = Count((*failures).into(), "time");
+                write!(f, "has failed {times}; the next attempt starts in {}", Seconds(*in_ms))
             }
+            Self::Children { all: 1, .. } => f.write_str("waits for its child"),
             Self::Children { unfinished, all } => {
                 write!(f, "waits for {unfinished} of its {all} children")
             }
             Self::TimedOut => f.write_str("has timed out, and its worker is stopping it"),
             Self::Paused { queue } => write!(f, "queue {queue:?} is paused"),
             Self::Full { queue, key, running_max } => {
-                write!(
-                    f,
-                    "queue {queue:?}{} is at its limit of {running_max} running tasks",
-                    of(key)
-                )
+                let limit = Count((*running_max).into(), "running task");
+                write!(f, "queue {queue:?}{} is at its limit of {limit}", of(key))
             }
             Self::Rate { queue, key, in_ms, .. } => write!(
                 f,
@@ -175,7 +170,7 @@ impl fmt::Display for Reason {
             }
             Self::InLine { ahead: 0 } => write!(f, "is next and waits for a worker"),
             Self::InLine { ahead } => {
-                write!(f, "waits for a worker, with {ahead} tasks ahead of it")
+                write!(f, "waits for a worker, with {} ahead of it", Count(*ahead as u64, "task"))
             }
         }
     }
