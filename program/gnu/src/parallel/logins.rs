@@ -52,14 +52,15 @@ fn in_parallel_home(name: &OsStr) -> PathBuf {
     home.unwrap_or_else(|| std::env::home_dir().unwrap_or_default().join(".parallel")).join(name)
 }
 
-fn read(path: &Path) -> Result<String, Failure> {
+/// If the file cannot be read, the error gives `remedy`.
+fn read(path: &Path, remedy: &str) -> Result<String, Failure> {
     let text = if path == "-" {
         text_file::read_from(io::stdin(), HostList::FILE_BYTES_MAX)
     } else {
         text_file::read(path, HostList::FILE_BYTES_MAX)
     };
     let unreadable = |error: text_file::TextFileError| {
-        format!("cannot read {}: {}", one_line(path), error.with_remedy("name a readable file"))
+        format!("cannot read {}: {}", one_line(path), error.with_remedy(remedy))
     };
     text.map_err(|error| Failure::usage(io::Error::other(unreadable(error))))
 }
@@ -67,7 +68,8 @@ fn read(path: &Path) -> Result<String, Failure> {
 /// `--env _`: the variables that are not listed in the file `ignored_vars`, which GNU parallel's
 /// `--record-env` writes.
 fn unrecorded_variables() -> Result<Vec<OsString>, Failure> {
-    let ignored = read(&in_parallel_home("ignored_vars".as_ref()))?;
+    let remedy = "list the variables to leave out in that file, or name the wanted ones with --env";
+    let ignored = read(&in_parallel_home("ignored_vars".as_ref()), remedy)?;
     Ok(std::env::vars_os()
         .map(|(name, _)| name)
         .filter(|name| ignored.lines().all(|line| name != line))
@@ -106,7 +108,8 @@ pub fn host_list(given: &GivenOptions, ssh: Option<String>) -> Result<HostList, 
         if path != Path::new("-") && path.is_file() && Descriptor::at(&path).is_none() {
             list.files.push(path);
         } else {
-            list.fixed.extend(Login::parse_file(&read(&path)?).map_err(Failure::usage)?);
+            let text = read(&path, "name a readable file")?;
+            list.fixed.extend(Login::parse_file(&text).map_err(Failure::usage)?);
         }
     }
     Ok(list)

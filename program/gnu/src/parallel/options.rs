@@ -164,7 +164,7 @@ pub(super) static TABLE: OptionTable = OptionTable {
         ),
         Unsupported(
             "record-env session _parset",
-            "commands get all exported variables and functions; read results with `mapfile`",
+            "local commands get all exported variables and functions; with -S, name variables with --env; read results with `mapfile`",
         ),
         Unsupported("show-limits", "--max-line-length-allowed prints the limit"),
         Unsupported("embed", "copy the program `tripod` beside the script"),

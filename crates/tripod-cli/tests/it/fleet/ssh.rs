@@ -88,6 +88,16 @@ fn parallel_does_on_hosts_what_gnu_parallel_does() {
 }
 
 #[test]
+fn passing_all_variables_without_a_list_of_exceptions_is_refused_with_a_remedy() {
+    let script = r#"
+        export PARALLEL_HOME=$PWD NAME=value
+        tripod parallel -S a --env _ echo ::: 1 2>&1 | grep -c 'name the wanted ones with --env'
+        env | cut -d = -f 1 | grep -vx NAME > ignored_vars
+        tripod parallel -S a --env _ 'echo $NAME' ::: 1"#;
+    check(script, "1\nvalue 1\n");
+}
+
+#[test]
 fn a_returned_directory_loses_no_file_to_the_cleanup_or_to_a_broken_link() {
     let script = r#"
         wait="until [ -s out/2 ] && { [ {} = 1 ] || grep -qs ^1 $PWD/log; }; do sleep 0.05; done"
