@@ -355,8 +355,8 @@ impl<T: GatedTask> Gate<T> {
         self.holders.get(&key).is_some_and(|it| it.hold.trial.is_some())
     }
 
-    /// Whether the candidate fits into the budget without delaying the most senior waiter, the
-    /// first of `heads`. That waiter must still fit once the tasks senior to it have ended.
+    /// Whether the candidate fits into the budget without delaying the most senior of `heads` that
+    /// could run alone. That waiter must still fit once the tasks senior to it have ended.
     fn has_turn(&self, it: &Candidate, heads: &[Candidate], at: &HeapSituation<'_>) -> bool {
         let mut earlier = heads.iter().take_while(|head| head.key < it.key);
         let kept_bytes = earlier.find(|first| self.could_run_alone(first, at)).map_or(0, |first| {

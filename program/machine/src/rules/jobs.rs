@@ -248,9 +248,10 @@ impl JobAccounts {
         }
     }
 
-    /// Lets the jobs end in the order of what they lack of their claims. If any order can end them
-    /// all, this one can. Among jobs whose claims are guesses, the largest goes first, and a job
-    /// beyond its claim stays first.
+    /// Lets the jobs end in the order of what they lack of their claims, so the job that lacks most
+    /// is paused first. If any order can end them all, this one can. Among jobs whose claims are
+    /// guesses, the largest ends first, and a job beyond its claim stays first.
+    /// `bankers_algorithm/order.rs` may still move another job to the front.
     fn order_by_lack(&mut self, room: JobRoom) {
         let guess_bytes = tuning::raised_job_claim_bytes_max(room.budget_bytes);
         for (number, job) in &self.jobs {

@@ -226,6 +226,15 @@ fn true_forecasts_keep_the_budget_without_a_refusal() {
 }
 
 #[test]
+fn a_task_overtakes_the_oldest_waiter_if_room_remains_for_that_waiter() {
+    let mut world = World::default();
+    for bytes in [50, 40, 10] {
+        world.submit(plain(bytes, false));
+    }
+    assert_eq!([0, 1, 2].map(|index| world.tasks[index].is_waiting), [false, true, false]);
+}
+
+#[test]
 fn a_stream_of_smaller_requests_does_not_starve_a_large_one() {
     for (small, large) in
         [5, 10, 20].into_iter().flat_map(|small| [50, 70, 80].map(|large| (small, large)))
