@@ -95,7 +95,7 @@ impl Runner {
             leftovers.left_files(left_bytes);
         }
         monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped_stray(name));
-        monitor.report_stopped_servers(leftovers);
+        leftovers.stopped_servers(monitor.take_stopped_servers());
         let beyond = monitor.first_beyond_budget().filter(|_| {
             // Exceeding a budget that the user has not chosen is a normal part of the rule.
             self.limits.cap == Cap::Soft && !std::mem::replace(&mut self.has_told_excess, true)
@@ -127,7 +127,7 @@ impl Runner {
                 tell_new();
             }
         });
-        monitor.report_stopped_servers(leftovers);
+        leftovers.stopped_servers(monitor.take_stopped_servers());
         tell_new();
     }
 

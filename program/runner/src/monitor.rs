@@ -26,11 +26,11 @@ use tripod_os::process::{descriptor_table, own_id, spares_leftovers, table, thre
 use tripod_scheduler::{TaskId, TaskScheduler};
 
 use crate::RunnerLimits;
-use crate::leftovers::Messages;
 use command::MonitoredCommand;
 use commands::Commands;
 pub(crate) use handle::MonitorHandle;
 pub use load::ProcessorUse;
+pub(crate) use servers::StoppedServers;
 pub(crate) use surroundings::OtherCallers;
 pub(crate) use termination::OrphanTermination;
 pub(crate) use ticket::{AdmissionFacts, Ticket};
@@ -286,15 +286,9 @@ impl MemoryMonitor {
         self.lock().commands.servers.awaited(kind).map(str::to_owned)
     }
 
-    /// Adds a message about the servers that were ended since the last call, if the user may miss
-    /// them.
-    pub(crate) fn report_stopped_servers(&self, messages: &Messages) {
-        let (unused, unfinished) = {
-            let servers = &mut self.lock().commands.servers;
-            (servers.stopped_unused.take(), servers.stopped_unfinished.take())
-        };
-        unused.iter().for_each(|name| messages.stopped_daemon(name));
-        unfinished.iter().for_each(|name| messages.stopped_unfinished(name));
+    /// Takes the names of the servers that were ended since the last call.
+    pub(crate) fn take_stopped_servers(&self) -> StoppedServers {
+        std::mem::take(&mut self.lock().commands.servers.stopped)
     }
 
     /// Ends the servers that commands have left, and blocks until they are gone. Call it when no

@@ -5,6 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tripod_text::units::Size;
 
+use crate::monitor::StoppedServers;
+
 /// The messages for the user about leftover processes. Only the first message of each kind is kept.
 #[derive(Debug, Default)]
 pub struct Messages(Mutex<Unread>);
@@ -38,14 +40,19 @@ impl Messages {
         self.add("stopped", |unread| unread.after_output = Some(stopped_text(name)));
     }
 
-    pub(crate) fn stopped_daemon(&self, name: &str) {
+    pub(crate) fn stopped_servers(&self, servers: StoppedServers) {
+        servers.unused.iter().for_each(|name| self.stopped_daemon(name));
+        servers.unfinished.iter().for_each(|name| self.stopped_unfinished(name));
+    }
+
+    pub(super) fn stopped_daemon(&self, name: &str) {
         let text = format!(
             "stopped `{name}`, which a command left in the background; if other commands need it, start it before the run"
         );
         self.add("stopped", |unread| unread.texts.push(text));
     }
 
-    pub(crate) fn stopped_unfinished(&self, name: &str) {
+    fn stopped_unfinished(&self, name: &str) {
         let text = format!(
             "stopped `{name}` after 10 s, perhaps before it had handled all input of its named pipe; to let it finish, start it before the run"
         );

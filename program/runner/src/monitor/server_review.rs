@@ -162,10 +162,10 @@ impl Commands {
         if is_needless && server.draining.is_none_or(|since| now >= since + rule::DRAIN_LASTS) {
             server.termination = Some(OrphanTermination::begin(&self.roots_of(&server)));
             if has_input {
-                self.servers.stopped_unfinished = Some(server.program.clone());
+                self.servers.stopped.unfinished = Some(server.program.clone());
             } else if server.usage != ServerUsage::Seen || !server.pipes.is_empty() {
                 // A later writer that opens the pipe with `1<>` would not notice the end.
-                self.servers.stopped_unused = Some(server.program.clone());
+                self.servers.stopped.unused = Some(server.program.clone());
             }
         }
         server.due = now

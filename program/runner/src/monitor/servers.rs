@@ -21,12 +21,18 @@ pub(super) struct Servers {
     pub(super) all: Vec<Server>,
     /// When the servers of paused commands were last looked at.
     pub(super) paused_looked: Option<Instant>,
-    /// A server that was ended although other commands may yet look for it.
-    pub(super) stopped_unused: Option<String>,
-    /// A server that was ended before it was known to have finished the input of its named pipes.
-    pub(super) stopped_unfinished: Option<String>,
+    pub(super) stopped: StoppedServers,
     /// The kinds of commands and the programs whose servers have turned out not to be shared.
     pub(super) unshared: BTreeSet<(u64, String)>,
+}
+
+/// The names of the ended servers that the user has to hear of.
+#[derive(Debug, Default)]
+pub(crate) struct StoppedServers {
+    /// Other commands may yet look for this server.
+    pub(crate) unused: Option<String>,
+    /// This server was not known to have finished the input of its named pipes.
+    pub(crate) unfinished: Option<String>,
 }
 
 #[derive(Debug)]
