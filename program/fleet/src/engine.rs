@@ -365,8 +365,8 @@ impl Engine {
         }
     }
 
-    /// Makes later requests smaller than `request`, which finds no room, if the user and a command of
-    /// `needed_bytes` allow that. Returns the new amount in words.
+    /// Makes later requests smaller than `request`, which finds no room, if the user and a command
+    /// of `needed_bytes` allow that. Returns the new amount in words.
     pub(crate) fn shrink(
         &self,
         request: &WorkerRequest,
