@@ -2,7 +2,8 @@
 //!
 //! `cargo xtask verify real-programs` has real ones, such as those of gpg, git and ssh.
 
-use tripod_testing::is_installed;
+use tripod_os::process::kill_at_exit;
+use tripod_testing::{is_installed, skip};
 
 use crate::harness::lacks_linux;
 
@@ -114,6 +115,9 @@ const SLOW_READER: &str = r#"
 
 #[test]
 fn a_daemon_that_sleeps_over_its_last_line_may_finish_that_line() {
+    if !kill_at_exit::is_possible() {
+        return skip("kernel support for /proc/PID/syscall");
+    }
     let script = r#"
         stay 'sleep 0.3; echo $line'
         grep -c 'perhaps before' err; :"#;
