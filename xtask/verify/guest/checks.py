@@ -7,6 +7,7 @@ import subprocess
 import unittest
 
 MIB = 1 << 20
+SCRIPT_SECONDS_MAX = 600
 WAYS = ["steps", "call", "shared", "tmpfs", "children"]
 # Before each script. `until_true` waits for a condition, and `group` prints the control group of a process.
 PRELUDE = r"""
@@ -17,13 +18,13 @@ cd "$(mktemp -d)"
 """
 
 
-def run(*words, script):
+def run(*words, script, seconds_max=SCRIPT_SECONDS_MAX):
     """The output of `script`, with its errors, when `words` start its shell."""
     with open("/run/script", "w") as file:
         file.write(PRELUDE + script)
     with open("/run/output", "w+") as output:
         # A file, because a daemon would keep a pipe open.
-        subprocess.run(words, stdout=output, stderr=output, timeout=600, check=False)
+        subprocess.run(words, stdout=output, stderr=output, timeout=seconds_max, check=False)
         output.seek(0)
         return output.read()
 
@@ -36,9 +37,10 @@ def login(script, user="ann"):
     return run("runuser", "-l", user, "-c", "exec bash /run/script", script=script)
 
 
-def terminal(script, *properties):
+def terminal(script, *properties, seconds_max=SCRIPT_SECONDS_MAX):
     options = " ".join(f"-p {it}" for it in properties)
-    return run("runuser", "-l", "ann", "-c", f"exec systemd-run -q --user --scope {options} bash /run/script", script=script)
+    shell = f"exec systemd-run -q --user --scope {options} bash /run/script"
+    return run("runuser", "-l", "ann", "-c", shell, script=script, seconds_max=seconds_max)
 
 
 def service(script, *properties):
@@ -286,7 +288,9 @@ class Speed(unittest.TestCase):
         # The times beside xargs are only printed.
         for program in "sort", "json":
             options = f"--only {program} --count 12 --rounds 5"
-            output = terminal(f"python3 /usr/local/bin/mixed/compare.py /usr/local/bin/tripod {options} && echo held")
+            script = f"python3 /usr/local/bin/mixed/compare.py /usr/local/bin/tripod {options} && echo held"
+            # This script makes over twenty runs, so it has only the deadline that guest.sh sets for the machine.
+            output = terminal(script, seconds_max=None)
             print("\n" + output.removesuffix("held\n"))
             self.assertRegex(output, "held\n$")
 
