@@ -18,9 +18,6 @@ const ADDRESS_SANITIZER_FOLDER: &str = "--target-dir=target/asan";
 /// Runs the tests that are too slow for CI.
 const SLOW_TESTS: &str = "xtask/verify/slow-tests.sh";
 
-/// The commits of the releases.
-const RELEASES: [&str; 5] = ["2755bf6", "bb1ed0f", "a7b6829", "3a0fb1b", "5e2751a"];
-
 /// Tests that Miri gets through in minutes: by package, how it is built and which tests are run.
 const MIRI_TESTS: [(&str, &[&str], &[&str]); 4] = [
     ("tripod-os", &["--features=memory"], &["memory::"]),
@@ -132,7 +129,6 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         THREAD_SANITIZER_TESTS
             .map(|(package, targets, tests)| thread_sanitizer(package, targets, tests)),
     );
-    checks.extend(RELEASES.map(released_library));
     checks.extend([
         thread_sanitizer_of_light_tasks(),
         address_sanitizer("tripod-memory"),
@@ -511,21 +507,6 @@ fn workflows() -> Check {
 /// What `cargo install --git` makes of the last commit.
 fn install() -> Check {
     of_dist("install")
-}
-
-/// Whether programs that were written for a release still compile, as far as signatures tell.
-fn released_library(release: &str) -> Check {
-    Check {
-        tool: Some(Tool {
-            probe: cargo(&["semver-checks", "--version"]),
-            remedy: "cargo install cargo-semver-checks --locked",
-        }),
-        ..Check::new(
-            &format!("released-library-{release}"),
-            Load::Machine,
-            words(&format!("xtask/verify/released-library.sh {release}")),
-        )
-    }
 }
 
 /// Cargo builds the examples that these tests run only if it is given neither a target nor a name.

@@ -6,5 +6,3 @@ mod directory;
 mod http;
 #[cfg(feature = "promql")]
 mod promql;
-#[allow(deprecated, clippy::type_complexity, reason = "a signature of the release stands as it is")]
-mod released;

@@ -5,6 +5,4 @@ mod collectors;
 mod debugging;
 mod durable;
 mod joined;
-#[allow(deprecated, clippy::type_complexity, reason = "a signature of the release stands as it is")]
-mod released;
 mod shutdown;

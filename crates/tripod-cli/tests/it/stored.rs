@@ -1,11 +1,7 @@
-//! What was stored with release 0.1.0 opens, and what was written for it works: scripts and
-//! programs.
+//! What users have stored with earlier releases opens whole.
 //!
-//! The data are in `tests/released`, made by the binary of the release with the script `make`
-//! there. A new release adds its own.
-
-mod lines;
-mod requests;
+//! The data are in `tests/stored`. The binary of a release has made them, with the scripts `make*`
+//! there. A release that changes a format adds its own.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,7 +18,7 @@ use crate::seal::{done, shell, tripod};
 const CHANGES: [&str; 4] = ["why", "until", "started_at", "next"];
 
 fn data(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name)
 }
 
 /// Unpacks an archive of the data into the folder of `dir`.
@@ -139,7 +135,7 @@ fn the_log_of_a_run_that_was_killed_is_read_and_goes_on() {
 /// Of `tripod map -k --on ssh://: --on exec:false 'echo {}; [ {} != b ]' ::: a b`.
 #[test]
 fn the_log_of_a_run_on_other_machines_is_read() {
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/fleet-1");
+    let stored = data("fleet-1");
     let dir = TestDir::new();
     for (words, was) in [(&[][..], "why.json"), (&["2"], "why-2.json")] {
         let mut why = dir.tripod("why");
@@ -236,18 +232,4 @@ fn the_directory_of_a_member_opens() {
         ["succeeded", "dead", "cancelled", "queued"]
     );
     assert_eq!(server.post_at_socket("/v1/tasks", &json!({})).body["tasks"][0]["id"], 5);
-}
-
-#[test]
-fn a_log_filter_with_the_old_name_of_a_module_selects_its_lines() {
-    for (filter, has_lines) in [
-        ("tripod::runner=debug", true),
-        ("warn,tripod::runner::monitor=debug", true),
-        ("tripod=debug,tripod::runner=off", false),
-    ] {
-        let dir = TestDir::new();
-        let output = dir.map(&["true", ":::", "1"]).env("TRIPOD_LOG", filter).output().unwrap();
-        let log = stderr(&output);
-        assert_eq!(log.contains("watching memory"), has_lines, "{filter}: {log}");
-    }
 }
