@@ -34,7 +34,7 @@ pub enum LogFormat {
 pub fn start_log(format: LogFormat, level: LevelFilter) {
     let filter = EnvFilter::builder().with_default_directive(level.into());
     let directives = std::env::var("TRIPOD_LOG").unwrap_or_default();
-    let mut filter = filter.parse_lossy(with_current_targets(&directives));
+    let mut filter = filter.parse_lossy(directives);
     // openraft logs each lost message as an error, so silence it by default.
     if !filter.to_string().contains("openraft") {
         filter = filter.add_directive("openraft=off".parse().expect("it is a directive"));
@@ -85,22 +85,6 @@ pub fn detach() {
 pub fn flush() {
     repeats::log_last_sums();
     outbox::flush();
-}
-
-/// The deprecated names of modules in the log, and their current ones.
-const MOVED_TARGETS: [(&str, &str); 7] = [
-    ("tripod::cluster", "tripod_server::members"),
-    ("tripod::map", "tripod::batch"),
-    ("tripod::process", "tripod_os::process"),
-    ("tripod::runner", "tripod_runner"),
-    ("tripod::serve", "tripod_server"),
-    ("tripod::share", "tripod_share"),
-    ("tripod::why", "tripod::verbs::why"),
-];
-
-fn with_current_targets(directives: &str) -> String {
-    let rename = |directives: String, (old, new): &(&str, &str)| directives.replace(old, new);
-    MOVED_TARGETS.iter().fold(directives.to_owned(), rename)
 }
 
 /// Writes `name=value`, or the message alone.

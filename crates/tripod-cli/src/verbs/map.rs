@@ -41,7 +41,7 @@ enum MapError {
 }
 
 pub(super) fn run(args: MapArgs) -> VerbResult {
-    let MapArgs { words: mut command, lists, pipe, ignored: _, wd, batch, fleet } = args;
+    let MapArgs { words: mut command, lists, pipe, wd, batch, fleet } = args;
     let files = if fleet.has_files() {
         FilePlace::Private
     } else {

@@ -24,8 +24,6 @@ const OF_MAP: &[Rule] = &[
     (&["block", "recstart", "recend"], Without(PIPES)),
     (&["null", "delimiter", "words", "no-run-if-empty", "colsep", "csv"], With(PIPES)),
     (&["link", "shuf", "xargs", "I"], With(PIPES)),
-    (&["group"], With(&["ungroup", "line-buffer"])),
-    (&["compress"], Always("here: output is not compressed")),
     // These two rules do not apply to `run`: tasks can have retries of their own, and `--logs` also
     // chooses the place of the records that show whether tasks are up to date.
     (&["retry-delay"], Without(&["retries"])),

@@ -53,7 +53,6 @@ pub(crate) struct BatchArgs {
         short = 'j',
         short_alias = 'P',
         long,
-        alias = "max-procs",
         value_name = "N",
         value_parser = PerMachine::jobs,
         allow_negative_numbers = true,
@@ -107,7 +106,7 @@ pub(crate) struct BatchArgs {
     pub(crate) tty: bool,
 
     /// Print the commands instead of running them
-    #[arg(long, alias = "dryrun")]
+    #[arg(long)]
     pub(crate) dry_run: bool,
 
     /// Start no new commands after the first failure
@@ -120,7 +119,6 @@ pub(crate) struct BatchArgs {
     /// commands are killed [default: never]
     #[arg(
         long,
-        alias = "halt-on-error",
         value_name = "WHEN",
         allow_negative_numbers = true,
         help_heading = HEADING,

@@ -40,11 +40,23 @@ pub(crate) struct FleetArgs {
     pub(crate) on: Vec<Target>,
 
     /// Send FILE, such as {}, and run the command in an empty directory; can be repeated
-    #[arg(long, value_name = "FILE", aliases = ["transferfile", "tf"], requires = "on", conflicts_with = "wd", hide_short_help = true)]
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "on",
+        conflicts_with = "wd",
+        hide_short_help = true
+    )]
     pub(crate) send: Vec<OsString>,
 
     /// Send FILE to each worker once, for all commands; can be repeated
-    #[arg(long, value_name = "FILE", aliases = ["basefile", "bf"], requires = "on", conflicts_with = "wd", hide_short_help = true)]
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "on",
+        conflicts_with = "wd",
+        hide_short_help = true
+    )]
     pub(crate) send_all: Vec<PathBuf>,
 
     /// Fetch FILE, such as {.}.out or '{.}-*.png'; can be repeated

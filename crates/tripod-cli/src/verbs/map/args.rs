@@ -6,7 +6,6 @@ use clap::Args;
 
 use crate::verbs::launch::fleet::FleetArgs;
 use crate::verbs::launch::{BatchArgs, RUN_HEADING};
-use foreign::IgnoredArgs;
 pub(crate) use lists::{ListArgs, split_lists};
 pub(crate) use pipe::PipeArgs;
 use tripod_batch::template::PLACEHOLDERS;
@@ -61,11 +60,8 @@ pub(crate) struct MapArgs {
     #[command(flatten)]
     pub(super) pipe: PipeArgs,
 
-    #[command(flatten)]
-    pub(super) ignored: IgnoredArgs,
-
     /// Run the commands in DIR, in which placeholders are replaced
-    #[arg(long, value_name = "DIR", alias = "workdir", help_heading = RUN_HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "DIR", help_heading = RUN_HEADING, hide_short_help = true)]
     pub(super) wd: Option<String>,
 
     #[command(flatten)]

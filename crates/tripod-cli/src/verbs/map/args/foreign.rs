@@ -1,33 +1,17 @@
-//! Options of GNU parallel and xargs that `tripod map` lacks. Some are ignored; the others are
-//! refused with advice.
+//! Advice for options of GNU parallel and xargs that `tripod map` lacks.
 
-use clap::Args;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-/// Options that change nothing, because they ask for the default behaviour.
-#[derive(Debug, Args)]
-pub(crate) struct IgnoredArgs {
-    #[arg(long, aliases = ["bibtex", "no-notice", "gnu", "plain", "quote"], hide = true)]
-    will_cite: bool,
-    #[arg(long, hide = true)]
-    compress: bool,
-    /// Progress is shown on every terminal.
-    #[arg(long, hide = true)]
-    bar: bool,
-    #[arg(long, hide = true)]
-    eta: bool,
-    /// Output is grouped by command unless another option says otherwise.
-    #[arg(long, hide = true)]
-    group: bool,
-}
-
 /// Unsupported options, and what to use instead.
-const ADVICE: [(&[&str], &str); 21] = [
+const ADVICE: [(&[&str], &str); 24] = [
     (&["-S", "--sshlogin", "--sshloginfile", "--slf"], "write --on ssh://HOST,HOST"),
     (
-        &["--transfer", "--cleanup", "--trc"],
+        &["--transfer", "--transferfile", "--tf", "--cleanup", "--trc"],
         "with --on, write --send {} and --return FILE; nothing is left there",
     ),
+    (&["--basefile", "--bf"], "with --on, write --send-all FILE"),
+    (&["--workdir"], "write --wd DIR"),
+    (&["--bar", "--eta"], "a terminal shows the progress anyway"),
     (&["--onall", "--nonall"], "write ssh into COMMAND: tripod map 'ssh {} uptime' ::: HOST HOST"),
     (
         &["--semaphore", "--sem", "--id", "--semaphorename", "--fg", "--wait", "--st"],

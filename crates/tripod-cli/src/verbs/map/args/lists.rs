@@ -63,7 +63,7 @@ pub(crate) struct ListArgs {
     header: Option<String>,
 
     /// Go through several lists together, instead of combining each argument with each
-    #[arg(long, alias = "xapply", hide_short_help = true)]
+    #[arg(long, hide_short_help = true)]
     link: bool,
 
     /// Run the commands in random order
@@ -74,7 +74,7 @@ pub(crate) struct ListArgs {
     ///
     /// They are {1} to {N}, or all of them {}. With 0, a command runs for each argument and gets
     /// none.
-    #[arg(short = 'n', short_alias = 'N', long, alias = "max-replace-args", value_name = "N")]
+    #[arg(short = 'n', short_alias = 'N', long, value_name = "N")]
     max_args: Option<usize>,
 
     /// The same, for lines; with --words, all words of N lines

@@ -137,7 +137,7 @@ mod tests {
         };
         assert_eq!(named(&["xz {}", "--jobs", "4"]).as_deref(), Some("--jobs"));
         assert_eq!(named(&["xz", "{}", "--mem=2G"]).as_deref(), Some("--mem=2G"));
-        assert_eq!(named(&["xz", "--max-procs", "2"]).as_deref(), Some("--max-procs"));
+        assert_eq!(named(&["xz", "--lb"]).as_deref(), Some("--lb"));
         assert_eq!(named(&["xz", "--jobs", "4", "{}"]), None);
         assert_eq!(named(&["xz", "{}", "--threads=4", "-k"]), None);
         assert_eq!(named(&["wc -l {}", "-k"]).as_deref(), Some("-k"));

@@ -15,11 +15,11 @@ pub(crate) struct PipeArgs {
     /// Give each command a part of standard input as its own
     ///
     /// A part is a block of whole lines, or with -n N so many lines.
-    #[arg(long, alias = "spreadstdin")]
+    #[arg(long)]
     pub(crate) pipe: bool,
 
     /// The same with the file that -a names
-    #[arg(long, alias = "pipepart", requires = "arg_file", hide_short_help = true)]
+    #[arg(long, requires = "arg_file", hide_short_help = true)]
     pipe_part: bool,
 
     /// The length of a block
