@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tripod_os::exec::argument_bytes_max;
 
 use crate::output::ComposedCommand;
-use crate::template::Values;
+use crate::template::{UsedValues, Values};
 use blocks::BlockReader;
 pub use blocks::{Block, RecordFormat};
 pub use columns::Columns;
@@ -19,9 +19,11 @@ pub use combine::{ArgumentList, Combinations};
 pub use csv::Csv;
 pub use group::Grouping;
 use group::Groups;
-use list::List;
+use linked::Linked;
+use list::{Entry, List};
 pub use list::{InputError, Items, ListOrigin};
 pub use remarks::warn_of_quotes;
+use shape::Shape;
 pub(crate) use sheet::Sheet;
 pub use table::{Header, Lack};
 
@@ -31,8 +33,10 @@ mod combine;
 mod csv;
 mod group;
 mod lines;
+mod linked;
 mod list;
 mod remarks;
+mod shape;
 mod sheet;
 pub mod splitter;
 mod table;
@@ -56,7 +60,7 @@ fn batch_bytes_max() -> usize {
 }
 
 /// Where the arguments come from, and how they are divided among the commands.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Input {
     pub lists: Vec<ListSpec>,
     pub items: Items,
@@ -67,7 +71,12 @@ pub struct Input {
     pub has_header: bool,
     /// Whether all lists advance together, instead of giving all combinations.
     pub links_all: bool,
+    /// Whether blank lines are arguments.
+    pub keeps_blank: bool,
+    /// Whether even the empty arguments of the command line are skipped.
     pub skips_empty: bool,
+    /// Whether to say nothing of how a table is read.
+    pub is_quiet: bool,
     /// Whether the reader removes the blanks around values, so that they need no warning.
     pub trims_cells: bool,
     /// Whether the user may expect that blanks divide lines, as they do for xargs.
@@ -79,7 +88,7 @@ pub struct Input {
 }
 
 /// Data for the standard input of commands.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct BlockInput {
     pub records: RecordFormat,
     /// The maximum number of blocks in memory. At this limit, reading waits until a command has
@@ -93,22 +102,15 @@ impl Input {
         self.lists.iter().all(|list| list.origin == ListOrigin::Stdin)
     }
 
-    /// Whether the lines of the lists are rows, of which the blank ones run no command.
+    /// Whether the lines of the lists are the rows of a table.
     fn is_table(&self) -> bool {
         let has_columns = matches!(self.columns, Some(Columns::At(_) | Columns::Csv(_)));
         (has_columns || self.has_header) && self.items == Items::Lines
     }
-
-    fn split_columns(&self, row: Vec<OsString>) -> Vec<OsString> {
-        match &self.columns {
-            Some(columns) => row.iter().flat_map(|value| columns.split(value)).collect(),
-            None => row,
-        }
-    }
 }
 
 /// One list on the command line.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListSpec {
     pub origin: ListOrigin,
     /// Whether this list advances together with the one before it.
@@ -124,8 +126,8 @@ pub enum ArgumentSource {
     Stream(Box<dyn Iterator<Item = io::Result<Argument>> + Send>),
 }
 
-/// Checks a batch of arguments before any of them runs. An error ends the input.
-pub type BatchCheck = Box<dyn FnMut(&[Argument]) -> io::Result<()> + Send>;
+/// Checks the values of a batch of commands before any of them runs. An error ends the input.
+pub type BatchCheck = Box<dyn FnMut(&[&Values]) -> io::Result<()> + Send>;
 
 /// The channel for batches of arguments. A batch may be empty.
 pub type ArgumentChannel = mpsc::Receiver<io::Result<Vec<Argument>>>;
@@ -135,8 +137,6 @@ pub type ArgumentChannel = mpsc::Receiver<io::Result<Vec<Argument>>>;
 pub struct Argument {
     pub values: Values,
     pub size_bytes: Option<u64>,
-    /// Whether the argument comes from a blank line.
-    pub is_blank_line: bool,
     /// Whether the argument is a line that was probably meant as several words.
     pub has_words: bool,
     /// The standard input of the command, if it has one.
@@ -160,8 +160,8 @@ impl From<Values> for Argument {
 impl ArgumentSource {
     /// A source that gives each of `arguments` to one command.
     pub fn given(arguments: Vec<OsString>) -> Self {
-        let list = List::Given(arguments.into_iter());
-        Self::Lists(Box::new(ArgumentReader::new(vec![(list, false)], Input::default())))
+        let lists = vec![(List::Given(arguments.into_iter(), 0), false)];
+        Self::Lists(Box::new(ArgumentReader::new(lists, Input::default(), Vec::new())))
     }
 
     /// Opens all lists, and reads the names of the columns if there is a header.
@@ -178,21 +178,44 @@ impl ArgumentSource {
             let blocks = iter::from_fn(move || blocks.next().transpose());
             return Ok((Self::Stream(Box::new(blocks)), Header::default()));
         }
-        let mut lists = Vec::new();
-        for ListSpec { origin, is_linked } in std::mem::take(&mut input.lists) {
-            lists.push((List::open(origin, &input)?, is_linked));
-        }
-        let header =
-            table::read_header(&mut lists, &mut input, need).map_err(InputError::Header)?;
-        Ok((Self::Lists(Box::new(ArgumentReader::new(lists, input))), header))
+        let specs = std::mem::take(&mut input.lists);
+        let copy = |it: &ListSpec| Some((List::open_copy(&it.origin, &input)?, it.is_linked));
+        let rehearsal = specs.iter().map(copy).collect::<Option<_>>().map(|lists| {
+            let input = Input { is_quiet: true, shuffles: false, ..input.clone() };
+            ArgumentReader::below_header(lists, input, &need).map(|(reader, _)| Box::new(reader))
+        });
+        let rehearsal = rehearsal.transpose()?;
+        let open = |it: ListSpec| Ok((List::open(it.origin, &input)?, it.is_linked));
+        let lists = specs.into_iter().map(open).collect::<Result<_, _>>()?;
+        let (reader, header) = ArgumentReader::below_header(lists, input, need)?;
+        Ok((Self::Lists(Box::new(ArgumentReader { rehearsal, ..reader })), header))
     }
 
-    pub fn with_check(self, mut check: BatchCheck) -> Self {
-        match self {
-            Self::Lists(reader) => Self::Lists(Box::new(ArgumentReader { check, ..*reader })),
-            Self::Stream(arguments) => Self::Stream(Box::new(arguments.map(move |argument| {
-                argument.and_then(|one| check(std::slice::from_ref(&one)).map(|()| one))
-            }))),
+    /// Makes the input end with an error at the first command that lacks one of the `used` values,
+    /// or that a check of `make_check` refuses.
+    ///
+    /// # Errors
+    /// If the whole input is known already, and has such an error or any other.
+    pub fn checked(
+        self,
+        used: UsedValues,
+        make_check: impl Fn() -> Option<BatchCheck>,
+    ) -> io::Result<Self> {
+        match (self, make_check()) {
+            (Self::Lists(mut reader), check) => {
+                (reader.shape.used, reader.check) = (used, check);
+                if let Some(mut rehearsal) = reader.rehearsal.take().filter(|_| reader.may_refuse())
+                {
+                    (rehearsal.shape.used, rehearsal.check) = (used, make_check());
+                    rehearsal.rehearse()?;
+                }
+                Ok(Self::Lists(reader))
+            }
+            (Self::Stream(arguments), Some(mut check)) => {
+                let mut checked = move |one: Argument| check(&[&one.values]).map(|()| one);
+                Ok(Self::Stream(Box::new(arguments.map(move |one| one.and_then(&mut checked)))))
+            }
+            (stream, None) => Ok(stream),
         }
     }
 
@@ -249,13 +272,15 @@ impl ArgumentSource {
 
 /// Turns lists into batches of arguments.
 pub struct ArgumentReader {
-    rows: Combinations<List>,
+    rows: Combinations<Linked, Vec<Entry>>,
+    shape: Shape,
     groups: Groups,
-    check: BatchCheck,
+    check: Option<BatchCheck>,
+    /// A second reader of the same lists, if none of them is a stream.
+    rehearsal: Option<Box<Self>>,
     input: Input,
     is_terminal: bool,
-    /// Whether any list comes from a file or a pipe, where an empty argument may be a mistake.
-    is_streamed: bool,
+    has_links: bool,
     /// How the input has ended. An error waits here until the arguments before it are sent.
     end: Option<io::Result<()>>,
     /// Batches that were read before the run has started.
@@ -264,20 +289,58 @@ pub struct ArgumentReader {
 
 impl ArgumentReader {
     /// Creates a reader of `lists`. The flag beside each list says whether it is linked to the
-    /// previous list.
-    fn new(lists: Vec<(List, bool)>, input: Input) -> Self {
+    /// previous list. `widths` are the numbers of columns in their headers.
+    fn new(lists: Vec<(List, bool)>, input: Input, widths: Vec<usize>) -> Self {
+        let is_terminal = lists.iter().any(|(list, _)| list.is_terminal());
+        let names = Vec::from_iter(lists.iter().map(|(list, _)| list.name().to_owned()));
+        let linked = Linked::groups(lists, input.links_all);
         Self {
-            is_terminal: lists.iter().any(|(list, _)| list.is_terminal()),
-            is_streamed: lists.iter().any(|(list, _)| matches!(list, List::Streamed(_))),
-            rows: Combinations::new(lists, input.links_all),
+            is_terminal,
+            has_links: linked.len() < names.len(),
+            rows: Combinations::new(linked.into_iter().map(|it| (it, false)).collect(), false),
+            shape: Shape::new(names, widths),
             // A group may be as long as a single argument, which is far below the limit for all
             // arguments.
             groups: Groups::new(input.grouping, argument_bytes_max()),
-            check: Box::new(|_| Ok(())),
+            check: None,
+            rehearsal: None,
             input,
             end: None,
             ahead: VecDeque::new(),
         }
+    }
+
+    /// Reads the header of `lists`, and creates a reader of the rest.
+    fn below_header(
+        mut lists: Vec<(List, bool)>,
+        mut input: Input,
+        need: impl Fn(&Header, usize) -> Option<Lack>,
+    ) -> Result<(Self, Header), InputError> {
+        let header =
+            table::read_header(&mut lists, &mut input, need).map_err(InputError::Header)?;
+        Ok((Self::new(lists, input, header.widths.clone()), header))
+    }
+
+    /// Whether a row can be doubtful. Plain lines cannot, so a long list of them is read only once.
+    fn may_refuse(&self) -> bool {
+        self.has_links
+            || self.check.is_some()
+            || self.input.columns.is_some()
+            || self.input.items == Items::Words
+            || (self.shape.used.count_min > 1 && self.input.grouping.count() != Some(1))
+    }
+
+    /// Reads and checks all arguments, and keeps none.
+    fn rehearse(mut self) -> io::Result<()> {
+        while self.end.is_none() {
+            let batch = self.next_batch();
+            self.check(batch.iter())?;
+        }
+        self.end.unwrap_or(Ok(()))
+    }
+
+    fn check<'a>(&mut self, batch: impl Iterator<Item = &'a Values>) -> io::Result<()> {
+        self.check.as_mut().map_or(Ok(()), |check| check(&Vec::from_iter(batch)))
     }
 
     /// Reads until it has `wanted` arguments, and continues for as long as reading does not block.
@@ -286,7 +349,7 @@ impl ArgumentReader {
             let arguments = || reader.ahead.iter().flatten();
             let bytes: usize = arguments().map(|it| it.values.bytes() + size_of_val(it)).sum();
             bytes >= batch_bytes_max() * BATCHES_COMPARED_MAX
-                || arguments().count() >= wanted && reader.rows.may_wait(List::may_wait)
+                || arguments().count() >= wanted && reader.rows.may_wait(Linked::may_wait)
         };
         while self.end.is_none() && !has_enough(self) {
             let batch = self.next_arguments();
@@ -299,7 +362,6 @@ impl ArgumentReader {
     fn next_arguments(&mut self) -> Option<Vec<Argument>> {
         let batch = self.next_batch();
         let argument = |values: Values| Argument {
-            is_blank_line: self.is_streamed && values.is_empty_text(),
             has_words: self.input.suggests_words && values.iter().any(words::has_several),
             ..Argument::from(values)
         };
@@ -310,15 +372,17 @@ impl ArgumentReader {
     /// false at the end.
     fn read_row(&mut self, batch: &mut Vec<Values>) -> io::Result<bool> {
         self.rows.read_inner_lists()?;
+        let mut add = |shape: &Shape, values: Values| {
+            shape.check_command(&values).map(|()| batch.push(values))
+        };
         let Some(row) = self.rows.next_row()? else {
-            batch.extend(self.groups.finish());
+            self.groups.finish().try_for_each(|values| add(&self.shape, values))?;
             return Ok(false);
         };
-        let row = self.input.split_columns(row);
-        let is_skipped = self.input.skips_empty && row.iter().all(|value| value.is_empty())
-            || self.is_streamed && self.input.is_table() && table::is_blank_row(&row);
-        if !is_skipped {
-            batch.extend(Values::new(row).and_then(|row| self.groups.push(row)));
+        let row = self.shape.values(row.into_iter().flatten(), &self.input)?;
+        let is_skipped = self.input.skips_empty && row.iter().all(|value| value.is_empty());
+        if !is_skipped && let Some(values) = Values::new(row).and_then(|it| self.groups.push(it)) {
+            add(&self.shape, values)?;
         }
         Ok(true)
     }
@@ -342,7 +406,7 @@ impl ArgumentReader {
             let is_full = batch.len() == BATCH_LEN_MAX || batch_bytes >= batch_bytes_enough;
             // The buffer may end within a row, and reading that would wait; send the complete
             // groups first.
-            let may_wait = !batch.is_empty() && self.rows.may_wait(List::may_wait);
+            let may_wait = !batch.is_empty() && self.rows.may_wait(Linked::may_wait);
             if (is_full || may_wait) && !self.input.shuffles {
                 break;
             }
@@ -359,7 +423,7 @@ impl Iterator for ArgumentReader {
 
     fn next(&mut self) -> Option<Self::Item> {
         match self.ahead.pop_front().or_else(|| self.next_arguments()) {
-            Some(batch) => Some((self.check)(&batch).map(|()| batch)),
+            Some(batch) => Some(self.check(batch.iter().map(|it| &it.values)).map(|()| batch)),
             None => self.end.replace(Ok(()))?.err().map(Err),
         }
     }
@@ -373,7 +437,7 @@ mod tests {
         let list =
             list::StreamedList::new(io::BufReader::with_capacity(4 << 20, from), &Input::default());
         let list = List::Streamed(Box::new(list));
-        ArgumentReader::new(vec![(list, false)], Input::default())
+        ArgumentReader::new(vec![(list, false)], Input::default(), Vec::new())
     }
 
     #[test]
@@ -407,7 +471,7 @@ mod tests {
         assert!(reader.end.is_none());
         io::Write::write_all(&mut writer, b"ee\n\n").unwrap();
         drop(writer);
-        assert_eq!(text(reader.next_batch()), ["", "", "three"]);
+        assert_eq!(text(reader.next_batch()), ["three"]);
     }
 
     #[test]
@@ -417,13 +481,6 @@ mod tests {
         let mut reader = reader(pipe);
         reader.groups = Groups::new(Grouping { count_max: NonZeroUsize::new(2), fits: None }, 0);
         assert_eq!(reader.next_batch(), [Values::new(["a".into(), "b".into()]).unwrap()]);
-    }
-
-    #[test]
-    fn empty_rows_are_left_out_if_asked() {
-        let mut reader = reader(&b"a\n\nb\n"[..]);
-        reader.input.skips_empty = true;
-        assert_eq!(reader.next_batch().len(), 2);
     }
 
     #[test]

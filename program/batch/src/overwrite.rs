@@ -17,7 +17,7 @@ use tripod_text::failure::Failure;
 use tripod_text::printable::one_line;
 
 use crate::log::location;
-pub use batch::BatchFiles;
+pub use batch::{BatchFiles, WrittenFiles};
 
 mod batch;
 
@@ -26,7 +26,7 @@ const KEYS_MAGIC: [u8; 8] = *b"TRPDKEYS";
 const SEALED_MAGIC: [u8; 8] = *b"TRPDSEAL";
 
 /// The files that a verb must not write, each with its description for a message.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct ProtectedFiles(HashMap<FileId, String>);
 
 /// An output that was refused.
@@ -38,6 +38,10 @@ pub enum OverwriteError {
         "standard output is {0}, which is empty: `>` empties a file before tripod starts; write to another file"
     )]
     Emptied(String),
+    #[error(
+        "two commands would write {path} for {option}, the second for \"{argument}\"; give each a name of its own, as with {{#}}"
+    )]
+    Twice { option: &'static str, path: String, argument: String },
 }
 
 /// The identity of a regular file.

@@ -22,7 +22,7 @@ use tripod_text::console::say;
 
 pub use batch::Bundling;
 use guard::Guard;
-pub use placeholder::{PLACEHOLDERS, Placeholder, dirname};
+pub use placeholder::{PLACEHOLDERS, Placeholder, UsedValues, dirname};
 pub(crate) use program_text::interpreter_of;
 pub use segment::quote;
 use segment::{QuoteContext, Segment};
@@ -217,6 +217,10 @@ impl NameTemplate {
         self.0.iter().any(|segment| segment.is(Placeholder::JobSlot))
     }
 
+    pub fn used_values(&self) -> UsedValues {
+        UsedValues::of(self.0.iter().flat_map(Segment::placeholders))
+    }
+
     pub fn has_placeholder(&self) -> bool {
         self.0.iter().any(Segment::is_slot)
     }
@@ -271,6 +275,16 @@ impl Template {
                 remedy(interpreter, placeholder)
             ))
         })
+    }
+
+    pub fn used_values(&self) -> UsedValues {
+        match &self.body {
+            Body::Script(script) => UsedValues::of(script.parameters.iter().copied()),
+            Body::Words { words, .. } => {
+                UsedValues::of(words.iter().flatten().flat_map(Segment::placeholders))
+            }
+            Body::Lines => UsedValues { count_min: 0, has_all: true },
+        }
     }
 
     /// The template of a run whose arguments are programs for the shell.

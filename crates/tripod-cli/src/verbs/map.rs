@@ -21,7 +21,7 @@ use args::{MapArgs, split_lists};
 use tripod_batch::input::{ArgumentSource, BlockInput, Input, Lack, ListOrigin};
 use tripod_batch::overwrite::BatchFiles;
 use tripod_batch::tasks::BatchWork;
-use tripod_batch::template::{NameTemplate, Shell, Syntax, Template, TemplateError};
+use tripod_batch::template::{NameTemplate, Shell, Syntax, Template, TemplateError, UsedValues};
 
 pub(crate) mod args;
 
@@ -114,7 +114,9 @@ pub(super) fn run(args: MapArgs) -> VerbResult {
         ),
     };
     protected.check_first_arguments(launch.args.output.joblog.as_ref(), &mut source)?;
-    let source = protected.guard(source, template.clone(), &launch.templates);
+    let guard = || protected.clone().guard(template.clone(), &launch.templates);
+    let used = used_values(&template, &texts, &of_names);
+    let source = source.checked(used, guard).map_err(Failure::usage)?;
     let work = BatchWork::Map { template, kind, options: Box::new(launch.command_options()?) };
     launch.warning = misplaced::operator_as_word(&command).or_else(|| {
         let others = plural(Allocation::own().other_nodes as usize, "other node");
@@ -133,6 +135,14 @@ fn option_texts(launch: &Launch, directory: Option<&str>, fleet: &FleetArgs) -> 
     let texts = directory.into_iter().chain(output.tagstring.as_deref()).map(OsString::from);
     let files = fleet.send.iter().chain(&fleet.returns).cloned();
     texts.chain(output.results.iter().map(OsString::from)).chain(files).collect()
+}
+
+/// The values that the command and the `texts` of options need.
+fn used_values(template: &Template, texts: &[OsString], syntax: &Syntax) -> UsedValues {
+    let used = template.used_values();
+    let names = texts.iter().flat_map(|text| NameTemplate::parse(text, syntax));
+    let count_min = names.map(|name| name.used_values().count_min).fold(used.count_min, usize::max);
+    UsedValues { count_min, ..used }
 }
 
 /// Which kind of column the `command` or the `texts` of options use in vain, with the columns of

@@ -23,7 +23,7 @@ const OF_MAP_AND_RUN: &[Rule] = &[
 const OF_MAP: &[Rule] = &[
     (&["block", "recstart", "recend"], Without(PIPES)),
     (&["null", "delimiter", "words", "no-run-if-empty", "colsep", "csv"], With(PIPES)),
-    (&["link", "shuf", "xargs", "I"], With(PIPES)),
+    (&["keep-blank", "link", "shuf", "xargs", "I"], With(PIPES)),
     // These two rules do not apply to `run`: tasks can have retries of their own, and `--logs` also
     // chooses the place of the records that show whether tasks are up to date.
     (&["retry-delay"], Without(&["retries"])),

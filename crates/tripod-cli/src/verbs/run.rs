@@ -17,7 +17,7 @@ use super::launch::{BatchArgs, Launch};
 use super::output::print_or;
 use super::unread_input::{UnreadInput, is_stdin};
 use tripod_batch::input::ArgumentSource;
-use tripod_batch::overwrite::BatchFiles;
+use tripod_batch::overwrite::{BatchFiles, WrittenFiles};
 use tripod_batch::tasks::file::{TaskFile, TaskList};
 use tripod_batch::tasks::{BatchWork, RecordStore};
 use tripod_batch::template::Syntax;
@@ -99,8 +99,11 @@ pub(super) fn run(args: RunArgs) -> VerbResult {
     let tasks = tasks.select(&names).map_err(Failure::usage)?.into_tasks(&shell, records, force);
     launch.parse_templates(None, &Syntax::default())?;
     if let Some(results) = &launch.templates.results {
+        let mut written = WrittenFiles::default();
         for (number, task) in (1..).zip(&tasks) {
-            let files = results.files(&OsString::from(&task.name).into(), number, None);
+            let name = OsString::from(&task.name).into();
+            let files = results.files(&name, number, None);
+            written.add("--results", &files, &name).map_err(Failure::usage)?;
             protected.check_results(&files).map_err(Failure::usage)?;
         }
     }

@@ -4,6 +4,8 @@ use std::fs;
 
 use crate::harness::{TestDir, run_on, stderr, stdout};
 
+mod doubtful;
+
 #[test]
 fn arguments_come_from_standard_input_a_file_or_the_command_line() {
     let dir = TestDir::new();
@@ -208,11 +210,10 @@ fn a_table_is_read_in_another_way_only_if_the_command_needs_that() {
     for (options, table, expected) in [
         (&["--csv", "echo {1}"][..], "a;b\n", "a;b\n"),
         (&["--csv", "echo {2}"], "a;b\n", "b\n"),
-        (&["--csv", "--header", ":", "echo {3}"], "x,y\na,b,c\n", "c\n"),
         (&["--csv", "--header", ":", "echo {x}={2}"], "x, y\na, b\n", "a= b\n"),
         (&["--csv", "--header", ":", "echo {x}"], "X,x\na,b\nx,x\n", "b\nx\n"),
         (
-            &["--colsep", ",", "echo {1}={2}={3}", "::::", "-", ":::+", "1", "2"],
+            &["--keep-blank", "--colsep", ",", "echo {1}={2}={3}", "::::", "-", ":::+", "1", "2"],
             ",\na,b\n",
             "==1\na=b=2\n",
         ),
@@ -303,9 +304,9 @@ fn input_that_cannot_be_split_is_refused_with_its_place() {
         ("map -a /dev/zero echo", "", "/dev/zero: line 1 is longer than 16 MiB"),
         ("parallel -a /dev/zero echo", "", "/dev/zero: line 1 is longer than 16 MiB"),
         ("xargs -a /dev/zero echo", "", "line 1 is too long for a command line"),
-        ("map --csv -a stray echo", "a\n", "stray: a quoted field in line 2 does not end"),
+        ("map --csv -a stray echo", "", "stray: a quoted field in line 2 does not end"),
         ("parallel --csv -a stray echo", "a\n", "stray: a quoted field in line 2 does not end"),
-        ("map --words -a stray echo", "a\n", "stray: \" is not closed in line 2"),
+        ("map --words -a stray echo", "", "stray: \" is not closed in line 2"),
         ("xargs -a stray echo", "a\n", "unmatched \" in line 2"),
     ] {
         let (verb, words) = line.split_once(' ').unwrap();

@@ -102,15 +102,6 @@ fn logs_tokens_and_the_data_of_a_server_are_kept() {
 }
 
 #[test]
-fn a_result_that_two_commands_write_is_named() {
-    let output = shell(&TestDir::new(), "tripod map -q --results out/{/} echo ::: a x/a y/a");
-    assert_eq!(
-        stderr(&output),
-        "tripod: several commands write out/a, and only the last result stays\n"
-    );
-}
-
-#[test]
 fn a_file_can_still_be_sealed_and_opened_in_place() {
     let dir = bench_after("tripod key generate; echo x > data; tripod seal data -o data");
     let output = shell(&dir, "tripod open data -o data && cat data");

@@ -91,7 +91,7 @@ fn map(dir: &TestDir, options: &str, bytes: &[u8]) -> Output {
 fn lists_of_arguments() {
     let dir = TestDir::new();
     for list in saved_elsewhere("a\nb c\n\nd\n") {
-        assert_eq!(stdout(&map(&dir, "-j1", &list)), "<a><b c><><d>");
+        assert_eq!(stdout(&map(&dir, "-j1", &list)), "<a><b c><d>");
     }
     assert_eq!(stdout(&map(&dir, "-j1", b"list \na \r\n  \n")), "<list><a >");
     // File names can end with a carriage return, and with -0 every byte belongs to an argument.

@@ -68,7 +68,7 @@ fn a_list_that_is_probably_misread_is_named() {
     assert_said(
         r"printf 'a;1\nb;2' | tripod map --csv true => add --colsep ';'
           printf 'a;1,5\nb;2' | tripod map -q --csv true => add --colsep ';'
-          printf 'a;b,1,2\nb;' | tripod map -q --csv true =>
+          printf 'a;b,1,2\nb;,3,4' | tripod map -q --csv true =>
           printf 'a \n  \n' | tripod map true => ends in a blank
           : > 'a '; echo 'a ' | tripod map -q true =>
           printf -- '-k\r-j 1\r' > profile; tripod parallel -J ./profile true ::: 1 =>",
@@ -109,7 +109,7 @@ fn the_last_line_end_is_no_part_of_a_delimited_argument() {
     for (list, expected) in [
         (r"a b\n", "[a][b]"),
         (r"\357\273\277a b\r\n\r\n", "[a][b]"),
-        (r"a  b \n", "[a][][b]"),
+        (r"a  b \n", "[a][b]"),
         (r"a\n b\n ", "[a\n][b\n]"),
     ] {
         let script = format!("printf '{list}' | tripod map -k -d ' ' printf '[%s]'");

@@ -28,7 +28,6 @@ pub(super) struct Intake<'a> {
     /// Whether the remark about skipped log files was printed. Each remark about the input is
     /// printed only once.
     has_noted_log_file: bool,
-    has_noted_blank_line: bool,
     has_noted_words: bool,
 }
 
@@ -51,7 +50,6 @@ impl<'a> Intake<'a> {
             journal,
             stderr: stderr.clone(),
             has_noted_log_file: false,
-            has_noted_blank_line: false,
             has_noted_words: is_quiet,
         }
     }
@@ -156,11 +154,6 @@ impl<'a> Intake<'a> {
     /// Warns if a line is probably not passed as the user meant it.
     fn remark_on(&mut self, argument: &Argument) {
         let number = self.count;
-        if argument.is_blank_line && !replace(&mut self.has_noted_blank_line, true) {
-            self.stderr.line(format!(
-                "tripod: argument {number} is a blank line, and is passed as an empty one; -r skips those"
-            ));
-        }
         let is_resume = |word: &&OsStr| *word == "--resume" || *word == "--resume-failed";
         if let Some(option) = argument.values.iter().find(is_resume) {
             self.stderr.line(format!(

@@ -4,40 +4,37 @@ use std::ffi::OsString;
 use std::io;
 
 /// A list whose arguments are read one at a time.
-pub trait ArgumentList {
+pub trait ArgumentList<T = OsString> {
     /// `None` at the end of the list.
-    fn next(&mut self) -> io::Result<Option<OsString>>;
+    fn next(&mut self) -> io::Result<Option<T>>;
 }
-
-/// An argument of each of several lists.
-type Row = Vec<OsString>;
 
 /// The Cartesian product of groups of linked lists. The last group changes fastest, and each is
 /// read only as far as the next row needs it.
-pub struct Combinations<L> {
-    groups: Vec<LinkedLists<L>>,
+pub struct Combinations<L, T = OsString> {
+    groups: Vec<LinkedLists<L, T>>,
     has_begun: bool,
 }
 
 /// Lists that advance together.
-struct LinkedLists<L> {
+struct LinkedLists<L, T> {
     lists: Vec<L>,
     /// If set, short lists start over until the longest list has ended, and this field holds the
     /// arguments that each list has given so far. If `None`, the group ends with its shortest list.
-    seen: Option<Vec<Vec<OsString>>>,
+    seen: Option<Vec<Vec<T>>>,
     /// The rows so far. The first group of a product never needs a row again, and so keeps only the
     /// current one.
-    rows: Vec<Row>,
+    rows: Vec<Vec<T>>,
     /// The index of the current row.
     position: usize,
 }
 
-impl<L: ArgumentList> Combinations<L> {
+impl<L: ArgumentList<T>, T: Clone + Default> Combinations<L, T> {
     /// Combines `lists`. The flag beside each list says whether it is linked to the previous list.
     /// With `links_all`, all lists are linked, and short lists start over.
     pub fn new(lists: Vec<(L, bool)>, links_all: bool) -> Self {
         let mut seen = (links_all && lists.len() > 1).then(|| vec![Vec::new(); lists.len()]);
-        let mut groups: Vec<LinkedLists<L>> = Vec::new();
+        let mut groups: Vec<LinkedLists<L, T>> = Vec::new();
         for (list, is_linked) in lists {
             match groups.last_mut().filter(|_| is_linked || links_all) {
                 Some(group) => group.lists.push(list),
@@ -56,7 +53,7 @@ impl<L: ArgumentList> Combinations<L> {
         self.groups.iter_mut().skip(1).try_for_each(|group| group.has_row(usize::MAX).map(drop))
     }
 
-    pub fn next_row(&mut self) -> io::Result<Option<Row>> {
+    pub fn next_row(&mut self) -> io::Result<Option<Vec<T>>> {
         if let [only] = &mut self.groups[..] {
             return only.read_row();
         }
@@ -95,7 +92,7 @@ impl<L: ArgumentList> Combinations<L> {
     }
 }
 
-impl<L: ArgumentList> LinkedLists<L> {
+impl<L: ArgumentList<T>, T: Clone + Default> LinkedLists<L, T> {
     /// Reads up to the row at `index`, and returns whether it exists.
     fn has_row(&mut self, index: usize) -> io::Result<bool> {
         while self.rows.len() <= index && !self.lists.is_empty() {
@@ -107,7 +104,7 @@ impl<L: ArgumentList> LinkedLists<L> {
         Ok(index < self.rows.len())
     }
 
-    fn read_row(&mut self) -> io::Result<Option<Row>> {
+    fn read_row(&mut self) -> io::Result<Option<Vec<T>>> {
         let Some(seen) = &mut self.seen else {
             return self.lists.iter_mut().map(L::next).collect();
         };
@@ -118,21 +115,27 @@ impl<L: ArgumentList> LinkedLists<L> {
                 seen.extend(list.next()?);
             }
         }
-        let value = |seen: &Row| seen.get(index % seen.len().max(1)).cloned().unwrap_or_default();
+        let value =
+            |seen: &Vec<T>| seen.get(index % seen.len().max(1)).cloned().unwrap_or_default();
         Ok(seen.iter().any(|seen| seen.len() > index).then(|| seen.iter().map(value).collect()))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::list::List;
     use super::*;
+
+    impl ArgumentList for std::vec::IntoIter<OsString> {
+        fn next(&mut self) -> io::Result<Option<OsString>> {
+            Ok(Iterator::next(self))
+        }
+    }
 
     /// A list that begins with `+` is linked to the one before it.
     fn rows(lists: &[&str], links_all: bool) -> String {
         let list = |text: &&str| {
             let words = text.trim_start_matches('+').split_whitespace().map(OsString::from);
-            (List::Given(words.collect::<Vec<_>>().into_iter()), text.starts_with('+'))
+            (words.collect::<Vec<_>>().into_iter(), text.starts_with('+'))
         };
         let mut combinations = Combinations::new(lists.iter().map(list).collect(), links_all);
         let rows = std::iter::from_fn(|| combinations.next_row().unwrap());

@@ -2,21 +2,24 @@
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, ErrorKind, IsTerminal, Read};
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, ErrorKind, IsTerminal, Read, Seek};
 use std::mem;
+use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use tripod_text::printable::one_line;
+use tripod_text::printable::{label, one_line};
 
 use super::columns::Columns;
 use super::lines::{self, LineCleaner};
 use super::splitter::{
-    RECORD_BYTES_MAX, ReadError, Record, RecordEnd, SplitError, SplitFormat, Splitter,
+    InputPosition, RECORD_BYTES_MAX, ReadError, Record, RecordEnd, SplitError, SplitFormat,
+    Splitter,
 };
 use super::text::{InputText, LineEnd};
-use super::{ArgumentList, Input, remarks, table, words};
+use super::{Input, remarks, table, words};
 
 /// Where a list of arguments comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,8 +55,18 @@ pub enum Items {
     LinesOfWords,
 }
 
+/// An argument of a list, or a row of a table.
+#[derive(Debug, Clone)]
+pub(super) struct Entry {
+    pub(super) text: OsString,
+    /// Whether the entry is a blank line, and the user has not asked for those.
+    pub(super) is_blank: bool,
+    position: InputPosition,
+}
+
 pub(super) enum List {
-    Given(std::vec::IntoIter<OsString>),
+    /// The remaining arguments, and how many were taken.
+    Given(std::vec::IntoIter<OsString>, u64),
     Streamed(Box<StreamedList>),
 }
 
@@ -63,6 +76,7 @@ pub(super) struct StreamedList {
     splitter: Splitter,
     /// The file, for error messages.
     path: Option<PathBuf>,
+    name: String,
     is_terminal: bool,
     items: Items,
     cleaner: LineCleaner,
@@ -70,36 +84,91 @@ pub(super) struct StreamedList {
     peeked: VecDeque<Vec<u8>>,
     /// Whether the list began with a Markdown fence whose end is still to come.
     is_fenced: bool,
-    /// Whether the list is a table whose rows are skipped if all their `columns` are blank.
-    skips_blank_rows: bool,
+    keeps_blank: bool,
     is_trimmed: bool,
     columns: Option<Columns>,
     /// The words of an unfinished line, quoted for [`Columns::Words`].
     words: Vec<u8>,
-    /// The blank lines that were read and not yet returned, each with how often it is repeated.
-    /// Blank lines at the end of the list are not arguments.
-    blank: VecDeque<(OsString, usize)>,
-    /// The memory that `blank` has taken since it was last empty.
-    blank_bytes: usize,
-    /// The argument, or the error, that follows the pending blank lines.
-    next: Option<Result<OsString, SplitError>>,
+    /// The next entry or error, if it has arrived.
+    next: Option<Result<Entry, SplitError>>,
+}
+
+impl Entry {
+    /// Names the entry in a message, given the name of its `list`.
+    pub(super) fn describe(&self, list: &str) -> String {
+        format!("{} of {list} (\"{}\")", self.position, label(&self.text, 60))
+    }
 }
 
 impl List {
     pub(super) fn open(origin: ListOrigin, input: &Input) -> Result<Self, InputError> {
-        let (path, is_terminal) = match origin {
-            ListOrigin::Given(arguments) => return Ok(Self::Given(arguments.into_iter())),
-            ListOrigin::Stdin => (None, io::stdin().is_terminal()),
-            ListOrigin::File(ref path) => (Some(path.clone()), false),
+        if let ListOrigin::Given(arguments) = origin {
+            return Ok(Self::Given(arguments.into_iter(), 0));
+        }
+        Ok(Self::streamed(origin.clone().open()?, origin, input))
+    }
+
+    /// Opens the list for a reader that takes nothing away from other readers. Returns `None` for a
+    /// list that can be read only once, such as a pipe.
+    pub(super) fn open_copy(origin: &ListOrigin, input: &Input) -> Option<Self> {
+        let mut file = match origin {
+            ListOrigin::Given(_) => return Self::open(origin.clone(), input).ok(),
+            ListOrigin::Stdin => File::from(io::stdin().as_fd().try_clone_to_owned().ok()?),
+            // Merely to open a named pipe would disturb its writer.
+            ListOrigin::File(path) if !fs::metadata(path).ok()?.is_file() => return None,
+            ListOrigin::File(path) => File::open(path).ok()?,
         };
-        let list = StreamedList::new(BufReader::with_capacity(64 << 10, origin.open()?), input);
-        Ok(Self::Streamed(Box::new(StreamedList { path, is_terminal, ..list })))
+        file.metadata().ok().filter(fs::Metadata::is_file)?;
+        let offset = file.stream_position().ok()?;
+        Some(Self::streamed(Box::new(FileFrom { file, offset }), origin.clone(), input))
+    }
+
+    fn streamed(reader: Box<dyn Read + Send>, origin: ListOrigin, input: &Input) -> Self {
+        let mut list = StreamedList::new(BufReader::with_capacity(64 << 10, reader), input);
+        match origin {
+            ListOrigin::File(path) => {
+                list.name = one_line(&path);
+                list.path = Some(path);
+            }
+            _ => list.is_terminal = io::stdin().is_terminal(),
+        }
+        Self::Streamed(Box::new(list))
+    }
+
+    /// The name of the list in messages.
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Self::Given(..) => "a list after :::",
+            Self::Streamed(list) => &list.name,
+        }
+    }
+
+    /// The next entry; `None` at the end of the list.
+    pub(super) fn next(&mut self) -> io::Result<Option<Entry>> {
+        match self {
+            Self::Given(arguments, count) => {
+                *count += 1;
+                let position = InputPosition::Item(*count);
+                Ok(Iterator::next(arguments).map(|text| Entry { text, is_blank: false, position }))
+            }
+            Self::Streamed(list) => list.next(),
+        }
+    }
+
+    /// The text of the next entry that is not blank.
+    pub(super) fn next_text(&mut self) -> io::Result<Option<OsString>> {
+        loop {
+            match self.next()? {
+                Some(entry) if entry.is_blank => {}
+                entry => return Ok(entry.map(|entry| entry.text)),
+            }
+        }
     }
 
     /// The next argument or line, without taking it.
     pub(super) fn peek(&mut self) -> io::Result<Option<OsString>> {
         match self {
-            Self::Given(arguments) => Ok(arguments.as_slice().first().cloned()),
+            Self::Given(arguments, _) => Ok(arguments.as_slice().first().cloned()),
             Self::Streamed(list) => list.peek_line(0),
         }
     }
@@ -115,16 +184,8 @@ impl List {
 
     /// Whether reading the next argument may block.
     pub(super) fn may_wait(&self) -> bool {
-        matches!(self, Self::Streamed(list) if list.next.is_none() && !list.text.is_over())
-    }
-}
-
-impl ArgumentList for List {
-    fn next(&mut self) -> io::Result<Option<OsString>> {
-        match self {
-            Self::Given(arguments) => Ok(arguments.next()),
-            Self::Streamed(list) => list.next(),
-        }
+        let Self::Streamed(list) = self else { return false };
+        matches!(list.next, None | Some(Ok(Entry { is_blank: true, .. }))) && !list.text.is_over()
     }
 }
 
@@ -141,29 +202,28 @@ impl StreamedList {
             text: InputText::new(Box::new(reader), input.items != Items::EndingIn(0), line_end),
             splitter: Splitter::new(format, RECORD_BYTES_MAX),
             path: None,
+            name: "standard input".to_owned(),
             is_terminal: false,
             items: input.items,
             cleaner: LineCleaner::default(),
             peeked: VecDeque::new(),
             is_fenced: false,
-            skips_blank_rows: false,
+            keeps_blank: input.keeps_blank,
             is_trimmed: input.trims_cells,
             columns: None,
             words: Vec::new(),
-            blank: VecDeque::new(),
-            blank_bytes: 0,
             next: None,
         }
     }
 
     /// Reads the further lines, including the peeked ones, as rows with these `columns`.
-    pub(super) fn set_table(&mut self, columns: Option<&Columns>, skips_blank_rows: bool) {
+    pub(super) fn set_table(&mut self, columns: Option<&Columns>) {
         let csv = if let Some(Columns::Csv(csv)) = columns { Some(*csv) } else { None };
         self.splitter.set_format(SplitFormat::Delimited { delimiter: vec![b'\n'], csv });
         self.splitter.rewind(self.peeked.len());
         let lines = self.peeked.drain(..).flat_map(|line| line.into_iter().chain(*b"\n"));
         self.text.unread(lines.collect());
-        (self.columns, self.skips_blank_rows) = (columns.cloned(), skips_blank_rows);
+        self.columns = columns.cloned();
     }
 
     /// The line that comes after `index` further lines, without taking any of them. Only for use
@@ -186,13 +246,12 @@ impl StreamedList {
         self.is_fenced = true;
     }
 
-    fn next(&mut self) -> io::Result<Option<OsString>> {
+    fn next(&mut self) -> io::Result<Option<Entry>> {
         while self.next.is_none() {
-            let Some(record) = self.read_record()? else { return Ok(self.take_words()) };
-            self.next = self.argument_of(record).transpose();
-        }
-        if let Some(line) = self.take_blank_line() {
-            return Ok(Some(line));
+            let Some(record) = self.read_record()? else {
+                return Ok(self.take_words().map(|words| self.entry(words)));
+            };
+            self.next = self.entry_of(record).transpose();
         }
         let next = self.next.take().transpose().map_err(|error| self.describe(error.into()))?;
         self.next = self.next_in_buffer().transpose();
@@ -203,26 +262,23 @@ impl StreamedList {
         self.splitter.read(&mut self.text).map_err(|error| self.describe(error))
     }
 
-    /// The next argument, if it has arrived whole.
-    fn next_in_buffer(&mut self) -> Result<Option<OsString>, SplitError> {
+    /// The next entry, if it has arrived whole.
+    fn next_in_buffer(&mut self) -> Result<Option<Entry>, SplitError> {
         loop {
             let (len, record) = self.splitter.push(self.text.buffered())?;
             self.text.consume(len);
             let Some(record) = record else { return Ok(None) };
-            if let Some(argument) = self.argument_of(record)? {
-                return Ok(Some(argument));
+            if let Some(entry) = self.entry_of(record)? {
+                return Ok(Some(entry));
             }
         }
     }
 
-    /// The argument that `record` completes, if any.
-    fn argument_of(
-        &mut self,
-        Record { text, end }: Record,
-    ) -> Result<Option<OsString>, SplitError> {
+    /// The entry that `record` completes, if any.
+    fn entry_of(&mut self, Record { text, end }: Record) -> Result<Option<Entry>, SplitError> {
         let is_verbatim = self.items == Items::EndingIn(0) || end == RecordEnd::Blank;
         let item = if is_verbatim { OsString::from_vec(text) } else { self.cleaner.clean(text) };
-        Ok(match self.items {
+        let text = match self.items {
             Items::Lines => self.argument_of_line(item),
             Items::EndingIn(0 | b'\n') | Items::Words => Some(item),
             Items::EndingIn(_) if end == RecordEnd::Input => lines::without_line_ends(item),
@@ -231,54 +287,40 @@ impl StreamedList {
                 self.splitter.join(&mut self.words, &words::quoted(&item))?;
                 if end == RecordEnd::Delimiter { self.take_words() } else { None }
             }
-        })
+        };
+        Ok(text.map(|text| self.entry(text)))
+    }
+
+    fn entry(&self, text: OsString) -> Entry {
+        let is_blank = !self.keeps_blank && self.is_blank(&text);
+        Entry { text, is_blank, position: self.splitter.position() }
+    }
+
+    fn is_blank(&self, text: &OsString) -> bool {
+        match self.items {
+            // An empty word was written as a pair of quotes.
+            Items::Words | Items::LinesOfWords => false,
+            Items::EndingIn(0) => text.is_empty(),
+            _ if self.columns.is_none() => lines::is_blank(text),
+            _ => {
+                !text.as_encoded_bytes().iter().any(u8::is_ascii_alphanumeric)
+                    && table::is_blank_row(&table::fields(self.columns.as_ref(), text))
+            }
+        }
     }
 
     fn argument_of_line(&mut self, line: OsString) -> Option<OsString> {
-        let is_blank_row = |list: &Self| {
-            !line.as_encoded_bytes().iter().any(u8::is_ascii_alphanumeric)
-                && table::is_blank_row(&table::fields(list.columns.as_ref(), &line))
-        };
         if self.is_fenced && line.as_encoded_bytes().trim_ascii() == b"```" {
             self.is_fenced = false;
             return None;
-        }
-        if self.skips_blank_rows && is_blank_row(self) {
-            return None;
-        }
-        if lines::is_blank(&line) {
-            return self.hold_blank_line(line);
         }
         let line = match self.columns {
             None => lines::without_stray_blanks(line),
             Some(Columns::Csv(_)) => lines::with_plain_line_ends(line),
             Some(_) => line,
         };
-        if !self.is_trimmed {
+        if !self.is_trimmed && !self.is_blank(&line) {
             remarks::warn_of_last_blank(&line);
-        }
-        Some(line)
-    }
-
-    /// Holds `line` back until a line with text follows. If the blank lines take too much memory,
-    /// returns it instead.
-    fn hold_blank_line(&mut self, line: OsString) -> Option<OsString> {
-        match self.blank.back_mut() {
-            Some((last, count)) if *last == line => *count += 1,
-            _ if self.blank_bytes > RECORD_BYTES_MAX => return Some(line),
-            _ => {
-                self.blank_bytes += line.len() + size_of::<(OsString, usize)>();
-                self.blank.push_back((line, 1));
-            }
-        }
-        None
-    }
-
-    fn take_blank_line(&mut self) -> Option<OsString> {
-        self.blank_bytes = 0;
-        let (line, count) = self.blank.pop_front()?;
-        if count > 1 {
-            self.blank.push_front((line.clone(), count - 1));
         }
         Some(line)
     }
@@ -308,6 +350,20 @@ impl ListOrigin {
     }
 }
 
+/// Reads a file from an offset of its own, so that the position of the open file stays.
+struct FileFrom {
+    file: File,
+    offset: u64,
+}
+
+impl Read for FileFrom {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let len = self.file.read_at(buffer, self.offset)?;
+        self.offset += len as u64;
+        Ok(len)
+    }
+}
+
 /// A file whose read errors include its path.
 struct NamedFile(File, PathBuf);
 
@@ -331,7 +387,7 @@ mod tests {
         let mut list = StreamedList::new(BufReader::new(from), &input);
         if input.is_table() {
             list.peek_line(1).unwrap();
-            list.set_table(input.columns.as_ref(), true);
+            list.set_table(input.columns.as_ref());
         }
         List::Streamed(Box::new(list))
     }
@@ -341,7 +397,7 @@ mod tests {
     fn read_with(text: &[u8], items: Items, columns: Option<Columns>) -> Vec<OsString> {
         let [whole, in_pieces @ ..] = [usize::MAX, 1, 2, 5].map(|len| {
             let mut list = list(Pieces::new(text, len), items, columns.clone());
-            Vec::from_iter(std::iter::from_fn(|| list.next().unwrap()))
+            Vec::from_iter(std::iter::from_fn(|| list.next_text().unwrap()))
         });
         assert!(in_pieces.iter().all(|read| *read == whole), "{whole:?}, but {in_pieces:?}");
         whole
@@ -353,12 +409,12 @@ mod tests {
     }
 
     #[test]
-    fn each_line_is_an_argument_but_blank_ones_at_the_end() {
+    fn each_line_with_text_is_an_argument() {
         for (text, expected) in [
-            ("a\n\n b c \n\n\nlast", &["a", "", " b c ", "", "", "last"][..]),
+            ("a\n\n b c \n\n\nlast", &["a", " b c ", "last"][..]),
             ("a\n", &["a"]),
-            ("\na\nb\r\n \n \nc\n\r\n  \n", &["", "a", "b", " ", " ", "c"]),
-            ("a\r\n\r\nb\r\n\r\n", &["a", "", "b"]),
+            ("\na\nb\r\n \n \nc\n\r\n  \n", &["a", "b", "c"]),
+            ("a\r\n\r\nb\r\n\r\n", &["a", "b"]),
             ("\n\n", &[]),
             ("", &[]),
         ] {
@@ -368,8 +424,8 @@ mod tests {
 
     #[test]
     fn with_nul_a_newline_is_part_of_the_argument() {
-        let read = read_all(b"a\nb\0\xff\0\0", Items::EndingIn(0));
-        assert_eq!(read, ["a\nb".into(), OsString::from_vec(vec![255]), "".into()]);
+        let read = read_all(b"a\nb\0\xff\0\0 \0", Items::EndingIn(0));
+        assert_eq!(read, ["a\nb".into(), OsString::from_vec(vec![255]), " ".into()]);
     }
 
     #[test]
@@ -381,7 +437,7 @@ mod tests {
     #[test]
     fn a_list_may_be_saved_in_any_usual_way() {
         for (text, items, columns, expected) in [
-            ("a b\n\n\u{e9}\n", Items::Lines, None, &["a b", "", "\u{e9}"][..]),
+            ("a b\n\n\u{e9}\n", Items::Lines, None, &["a b", "\u{e9}"][..]),
             ("a 'b c' \n\n\u{e9}\n", Items::Words, None, &["a", "b c", "\u{e9}"]),
             ("a \nb\nc\n", Items::LinesOfWords, None, &["a b ", "c "]),
             ("\"a\nb\",c\n,\nd,\"e\"\n", Items::Lines, CSV, &["\"a\nb\",c", "d,\"e\""]),
@@ -402,22 +458,16 @@ mod tests {
     #[test]
     fn an_error_counts_the_peeked_lines_once_and_follows_the_arguments_before_it() {
         let mut list = list(&b"a\nb\n\"c\nd\n"[..], Items::Lines, CSV);
-        assert_eq!([(); 2].map(|()| list.next().unwrap().unwrap()), ["a", "b"]);
+        assert_eq!([(); 2].map(|()| list.next_text().unwrap().unwrap()), ["a", "b"]);
         let error = list.next().unwrap_err().to_string();
         assert!(error.starts_with("a quoted field in line 3 does not end"), "{error}");
     }
 
     #[test]
-    fn blank_lines_are_not_held_back_without_limit() {
-        let [spaces, tabs] = [" ", "\t"].map(|blank| blank.repeat(RECORD_BYTES_MAX / 16));
-        let text = io::Cursor::new(format!("{spaces}\n{tabs}\n").repeat(9));
-        assert_eq!(list(text, Items::Lines, None).next().unwrap(), Some(spaces.into()));
-    }
-
-    #[test]
     fn only_a_whole_argument_is_available_without_waiting() {
         for (text, items, columns, may_wait) in [
-            ("a\n\n\nb\n", Items::Lines, None, false),
+            ("a\nb\n", Items::Lines, None, false),
+            ("a\nb", Items::Lines, None, true),
             ("a\n\n\nb", Items::Lines, None, true),
             ("a\n,\n\"b\nc", Items::Lines, CSV, true),
             ("a b ", Items::Words, None, false),

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use super::list::List;
-use super::{ArgumentList, Columns, Csv, Header, Input, InputError, Lack, ListOrigin, table};
+use super::{Columns, Csv, Header, Input, InputError, Lack, ListOrigin, table};
 
 /// A table with names for its columns.
 #[derive(Debug)]
@@ -37,16 +37,15 @@ impl Sheet {
         let names = names_of(&table::read_header(&mut lists, &mut input, lack)?);
         let mut rows = Vec::new();
         while rows.len() <= rows_max
-            && let Some(line) = lists[0].0.next()?
+            && let Some(line) = lists[0].0.next_text()?
         {
-            let row = input.split_columns(vec![line]);
+            let row = table::fields(input.columns.as_ref(), &line);
             if is_title(&row) {
                 break;
-            } else if !table::is_blank_row(&row) {
-                let texts = row.iter().map(|value| Some(value.to_str()?.trim().to_owned()));
-                let error = || io::Error::other("it is not UTF-8; save it as CSV UTF-8");
-                rows.push(texts.collect::<Option<_>>().ok_or_else(error)?);
             }
+            let texts = row.iter().map(|value| Some(value.to_str()?.trim().to_owned()));
+            let error = || io::Error::other("it is not UTF-8; save it as CSV UTF-8");
+            rows.push(texts.collect::<Option<_>>().ok_or_else(error)?);
         }
         Ok(Self { names, rows })
     }

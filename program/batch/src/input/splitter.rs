@@ -150,6 +150,11 @@ impl Splitter {
         Self { format, bytes_max, line: 1, first_line: 1, text: Vec::new(), state: State::Start }
     }
 
+    /// Where the latest record began.
+    pub(super) fn position(&self) -> InputPosition {
+        self.format.place(self.first_line)
+    }
+
     /// Continues with another format. Only for use between records.
     pub fn set_format(&mut self, format: SplitFormat) {
         self.format = format;

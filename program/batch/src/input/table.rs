@@ -15,7 +15,7 @@ use tripod_text::units::plural;
 use super::columns::Columns;
 use super::csv::Csv;
 use super::list::{List, StreamedList};
-use super::{ArgumentList, Input, remarks};
+use super::{Input, remarks};
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The header must be among the first lines of a table.
@@ -28,6 +28,8 @@ pub struct Header {
     /// Whether a placeholder may differ from its column's name in letter case, blanks and
     /// punctuation.
     pub is_loose: bool,
+    /// How many of the names each list has.
+    pub(super) widths: Vec<usize>,
 }
 
 /// What the command lacks if a table has certain columns.
@@ -65,24 +67,25 @@ pub(super) fn read_header(
             let row =
                 [first_rows[..index].concat(), fields, first_rows[index + 1..].concat()].concat();
             let count = row.len();
-            need(
-                &Header { names: if has_header { as_names(row) } else { Vec::new() }, is_loose },
-                count,
-            )
+            let names = if has_header { as_names(row) } else { Vec::new() };
+            need(&Header { names, is_loose, ..Header::default() }, count)
         };
         if let Some(list) = lists[index].0.as_streamed() {
             is_loose = find(list, input, &need_of_table)?;
         }
-        // A skipped row would shift a list against the lists that are linked to it.
-        let has_links = lists.len() > 1 && (input.links_all || lists.iter().any(|list| list.1));
         let tables = lists.iter_mut().filter_map(|(list, _)| list.as_streamed());
-        tables.for_each(|list| list.set_table(input.columns.as_ref(), !has_links));
+        tables.for_each(|list| list.set_table(input.columns.as_ref()));
     }
-    let mut names = Vec::new();
+    let mut header = Header { is_loose, ..Header::default() };
     for (list, _) in lists.iter_mut().filter(|_| input.has_header) {
-        names.extend(list.next()?);
+        let split = |line: OsString| {
+            input.columns.as_ref().map_or(vec![line.clone()], |it| it.split(&line))
+        };
+        let names = list.next_text()?.map(split).unwrap_or_default();
+        header.widths.push(names.len());
+        header.names.extend(as_names(names));
     }
-    Ok(Header { names: as_names(input.split_columns(names)), is_loose })
+    Ok(header)
 }
 
 /// Sets the columns of `input`, and skips the lines of `list` above the table. Returns whether
@@ -124,6 +127,7 @@ fn find(list: &mut StreamedList, input: &mut Input, need: Need<'_>) -> io::Resul
         _ => {}
     }
     if let Some(Columns::Csv(csv)) = input.columns
+        && !input.is_quiet
         && (fields(input.columns.as_ref(), &first).len() == 1 || !is_separator_known)
     {
         remarks::warn_of_separator(&first, csv);
@@ -160,7 +164,7 @@ fn find_header(
         return Ok(true);
     }
     let [(index, columns)] = &headers[..] else { return Ok(false) };
-    if *index > 0 {
+    if *index > 0 && !input.is_quiet {
         say(format_args!("skipping {} above the names of the columns", plural(*index, "line")));
     }
     list.skip_lines(*index);

@@ -11,24 +11,24 @@ use std::hash::BuildHasher;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tripod_text::console::say;
 use tripod_text::failure::Failure;
+use tripod_text::printable::{label, one_line};
 
 use super::{FileId, OverwriteError, ProtectedFiles, start_of};
-use crate::input::{Argument, ArgumentSource, ListOrigin, ListSpec};
+use crate::input::{ArgumentSource, BatchCheck, ListOrigin, ListSpec};
 use crate::log::location;
 use crate::named_files::paths_in;
 use crate::output::OptionTemplates;
 use crate::output::joblog::Joblog;
 use crate::output::results_dir::ResultFiles;
-use crate::template::Template;
+use crate::template::{Template, Values};
 
 /// How many bytes of a table are read to recognise it. This is enough for the first row, up to the
 /// command.
 const ROW_BYTES: usize = 512;
 
 /// The files that the outputs of a batch must not replace.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct BatchFiles {
     /// The files that Tripod itself reads.
     pub read: ProtectedFiles,
@@ -103,24 +103,19 @@ impl BatchFiles {
         files.iter().try_for_each(|path| self.check("--results", path, is_earlier_result))
     }
 
-    /// Makes `source` end with an error before a command whose `--results` or `--return` is
-    /// refused.
-    pub fn guard(
-        mut self,
-        source: ArgumentSource,
-        template: Template,
-        templates: &OptionTemplates,
-    ) -> ArgumentSource {
+    /// A check that refuses the `--results` or `--return` of a command; `None` without these
+    /// options.
+    pub fn guard(mut self, template: Template, templates: &OptionTemplates) -> Option<BatchCheck> {
         let results = templates.results.clone();
         let returned = templates.returned.clone();
         if results.is_none() && returned.is_empty() {
-            return source;
+            return None;
         }
         let mut numbers = 1..;
         let mut written = WrittenFiles::default();
-        let mut check = move |batch: &[Argument]| -> Result<(), OverwriteError> {
-            self.add_arguments(batch.iter().flat_map(|argument| argument.values.iter()));
-            for (Argument { values, .. }, number) in batch.iter().zip(&mut numbers) {
+        let mut check = move |batch: &[&Values]| -> Result<(), OverwriteError> {
+            self.add_arguments(batch.iter().flat_map(|values| values.iter()));
+            for (values, number) in batch.iter().zip(&mut numbers) {
                 if let Some(results) = &results {
                     let files = results.files(values, number, None);
                     if files[0].metadata().is_ok_and(|file| file.len() > 0) {
@@ -130,7 +125,7 @@ impl BatchFiles {
                         ));
                     }
                     self.check_results(&files)?;
-                    written.add(&files[0]);
+                    written.add("--results", &files, values)?;
                 }
                 // Do not check returned files against the arguments: `--send {} --return {}` is how
                 // a command changes its file on another machine.
@@ -140,7 +135,7 @@ impl BatchFiles {
             }
             Ok(())
         };
-        source.with_check(Box::new(move |batch| check(batch).map_err(io::Error::other)))
+        Some(Box::new(move |batch| check(batch).map_err(io::Error::other)))
     }
 
     fn check(
@@ -157,22 +152,28 @@ impl BatchFiles {
     }
 }
 
-/// Warns about the first file of `--results` that two commands write.
+/// The files that the commands so far write. Only hashes of their paths are kept.
 #[derive(Debug, Default)]
-struct WrittenFiles {
-    hashes: HashSet<u64>,
-    has_warned: bool,
-}
+pub struct WrittenFiles(HashSet<u64>);
 
 impl WrittenFiles {
-    fn add(&mut self, path: &Path) {
-        if !self.has_warned && !self.hashes.insert(self.hashes.hasher().hash_one(path)) {
-            self.has_warned = true;
-            say(format_args!(
-                "several commands write {}, and only the last result stays",
-                path.display()
-            ));
+    /// Adds the `paths` that `option` names for the command with these `values`.
+    ///
+    /// # Errors
+    /// If an earlier command writes one of them.
+    pub fn add(
+        &mut self,
+        option: &'static str,
+        paths: &[PathBuf],
+        values: &Values,
+    ) -> Result<(), OverwriteError> {
+        for path in paths {
+            if !self.0.insert(self.0.hasher().hash_one(path.trim_prefix("."))) {
+                let (path, argument) = (one_line(path), label(values.text(), 60));
+                return Err(OverwriteError::Twice { option, path, argument });
+            }
         }
+        Ok(())
     }
 }
 

@@ -58,6 +58,29 @@ pub enum Part {
     Directory,
 }
 
+/// The values that the placeholders of a command refer to.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct UsedValues {
+    /// How many values a command needs, so that each placeholder has one.
+    pub count_min: usize,
+    /// Whether every value matters: a placeholder stands for all, or counts from the end.
+    pub has_all: bool,
+}
+
+impl UsedValues {
+    pub(super) fn of(placeholders: impl Iterator<Item = Placeholder>) -> Self {
+        let mut used = Self::default();
+        for placeholder in placeholders {
+            used.has_all |= placeholder.stands_for_all_values();
+            if let Placeholder::Value { which: ValueSelector::At(at), .. } = placeholder {
+                used.count_min = used.count_min.max(at.unsigned_abs() as usize);
+                used.has_all |= at < 0;
+            }
+        }
+        used
+    }
+}
+
 impl Placeholder {
     /// `{}`.
     pub const ALL: Self = Self::Value { which: ValueSelector::All, part: Part::Path(0) };

@@ -28,10 +28,6 @@ impl Values {
         std::iter::once(&self.first).chain(&self.others).map(OsString::as_os_str)
     }
 
-    pub(crate) fn is_empty_text(&self) -> bool {
-        self.iter().all(OsStr::is_empty)
-    }
-
     /// All values, separated by blanks.
     pub fn text(&self) -> Cow<'_, OsStr> {
         match self.others[..] {

@@ -46,7 +46,11 @@ pub(crate) struct ListArgs {
     )]
     words: bool,
 
-    /// Skip empty arguments, such as blank lines
+    /// Pass blank lines as arguments, instead of skipping them
+    #[arg(long, conflicts_with = "no_run_if_empty", hide_short_help = true)]
+    keep_blank: bool,
+
+    /// Also skip empty arguments that are written out, as in ::: a '' b
     #[arg(short = 'r', long, hide_short_help = true)]
     no_run_if_empty: bool,
 
@@ -62,7 +66,7 @@ pub(crate) struct ListArgs {
     #[arg(long, value_name = ":", value_parser = [":"], hide_short_help = true)]
     header: Option<String>,
 
-    /// Go through several lists together, instead of combining each argument with each
+    /// Go through lists of equal length together, instead of combining each argument with each
     #[arg(long, hide_short_help = true)]
     link: bool,
 
@@ -137,6 +141,7 @@ impl ListArgs {
             null: _,
             delimiter: _,
             words: _,
+            keep_blank: _,
             no_run_if_empty: _,
             colsep: _,
             csv: _,
@@ -184,7 +189,9 @@ impl ListArgs {
             has_own_separator: self.colsep.is_some(),
             has_header: self.has_header(),
             links_all: self.link,
+            keeps_blank: self.keep_blank,
             skips_empty: self.no_run_if_empty,
+            is_quiet: false,
             trims_cells: false,
             suggests_words: suggests_words && self.mark.is_none(),
             shuffles: self.shuf,
