@@ -219,19 +219,32 @@ fn a_cancelled_command_can_clean_up_and_leaves_no_process() {
 }
 
 #[test]
-fn a_stop_waits_for_commands_until_its_deadline() {
+fn a_stop_waits_for_running_commands_and_starts_no_others() {
+    let mut server = Server::start(100, 1);
+    let fifo = server.dir.fifo();
+    let script = "echo up > fifo; until [ -e go ]; do sleep 0.01; done";
+    server.order(&json!({"run": 1, "script": script}));
+    PipeReader::open(&fifo).lines(1);
+    server.order(&json!({"run": 2, "script": "echo never"}));
+    assert_eq!(server.ask(&json!({"stop_ms": 600_000}))["ending"], "not_started");
+    std::fs::write(server.dir.path().join("go"), "").unwrap();
+    let mut answers = server.answers(2);
+    assert_eq!(answers.pop().unwrap(), json!({"stopped": []}));
+    assert_eq!(endings(answers), ["succeeded"]);
+    assert!(server.child.wait().unwrap().success());
+}
+
+#[test]
+fn a_stop_ends_commands_at_its_deadline() {
     let mut server = Server::start(100, 2);
     let fifo = server.dir.fifo();
     // This command ignores SIGTERM.
     server.order(&json!({"run": 1, "script": format!("trap '' TERM; {TREE} sleep 1000")}));
     let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
-    server.order(&json!({"run": 2, "script": "echo up > fifo; sleep 0.2"}));
-    let (pipe_reader, _) = pipe_reader.lines(1);
-    server.order(&json!({"run": 3, "script": "echo never"}));
-    server.order(&json!({"stop_ms": 600}));
-    let mut answers = server.answers(4);
+    server.order(&json!({"stop_ms": 50}));
+    let mut answers = server.answers(2);
     assert_eq!(answers.pop().unwrap(), json!({"stopped": [1]}));
-    assert_eq!(endings(answers), ["interrupted", "succeeded", "not_started"]);
+    assert_eq!(endings(answers), ["interrupted"]);
     assert_eq!(pipe_reader.until_all_are_gone(), "");
     assert!(server.child.wait().unwrap().success());
 }

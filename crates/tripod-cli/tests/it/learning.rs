@@ -19,7 +19,8 @@ fn the_next_run_knows_what_commands_take_and_starts_the_longest_first() {
     for (name, kib) in [("a", 1), ("b", 900), ("c", 4)] {
         fs::write(dir.path().join(name), vec![b'x'; kib << 10]).unwrap();
     }
-    let command = "test {} != b || sleep 0.5";
+    // `b` outlasts the others, however long they take.
+    let command = "touch {}.done; test {} != b || { until test -e a.done -a -e c.done; do sleep 0.01; done; sleep 0.5; }";
     let run = |options: &[&str]| {
         let words = [&["-j", "2"], options, &[command, ":::", "a", "b", "c"]].concat();
         let output = dir.map(&words).output().unwrap();

@@ -2,12 +2,12 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 
-use tripod_testing::skip;
+use tripod_testing::{skip, until, wait_until};
 
 use crate::harness::http::ask;
-use crate::harness::{PipeReader, TestDir, records, stderr, stdout, wait};
+use crate::harness::{PipeReader, TestDir, records, state_of, stderr, stdout, wait};
 
 #[test]
 fn keep_order_prints_in_the_order_of_the_arguments() {
@@ -138,39 +138,42 @@ fn a_command_has_variables_that_shells_would_drop() {
     }
 }
 
+/// Lets `program` run out of time after it has written a line to the file `ready`. A time limit
+/// begins before the program does, so an attempt that has not got that far is repeated with more.
+fn time_out_when_ready(dir: &TestDir, program: &str) -> (Output, String) {
+    let mut limit_ms = 200;
+    until(|| {
+        let limit = format!("{limit_ms}ms");
+        let output = dir.run(&["--json", "--timeout", &limit, program, ":::", "x"], b"");
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert_eq!(records(&output)[0]["outcome"], "timed_out");
+        limit_ms *= 2;
+        let ready = std::fs::read_to_string(dir.path().join("ready")).unwrap_or_default();
+        Some((output, ready.strip_suffix('\n')?.to_owned()))
+    })
+}
+
 #[test]
 fn a_command_that_takes_too_long_is_stopped_with_all_it_started() {
-    let dir = TestDir::new();
-    let fifo = dir.fifo();
-    let program =
-        format!(": {{}}; exec 9>'{}'; echo up >&9; sleep 1000 | sleep 1000", fifo.display());
-    let arguments = ["--json", "--timeout", "300ms", &program, ":::", "x"];
-    let child = dir.map(&arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let pipe_reader = PipeReader::open(&fifo);
-    assert_eq!(pipe_reader.until_all_are_gone(), "up\n");
-    let output = wait(child);
-    assert_eq!(output.status.code(), Some(1));
-    assert_eq!(records(&output)[0]["outcome"], "timed_out");
+    let program = ": {}; sleep 1000 | sh -c 'echo $$ > ready; exec sleep 1000'";
+    let (_, pid) = time_out_when_ready(&TestDir::new(), program);
+    wait_until(|| state_of(&pid).is_none());
 }
 
 #[test]
 fn a_command_that_ignores_the_polite_signal_is_killed() {
-    let program = "trap '' TERM; : {}; while :; do sleep 1; done";
-    let output = TestDir::new().run(&["--timeout", "100ms", program, ":::", "x"], b"");
-    assert_eq!(output.status.code(), Some(1));
-    assert!(stderr(&output).contains("timed out after"), "{}", stderr(&output));
+    let program = "trap '' TERM; : {}; echo $$ > ready; sleep 1000";
+    let (_, pid) = time_out_when_ready(&TestDir::new(), program);
+    wait_until(|| state_of(&pid).is_none());
 }
 
 #[test]
 fn what_a_shell_runs_may_clean_up_when_the_time_is_over() {
     let dir = TestDir::new();
-    std::fs::write(
-        dir.path().join("worker"),
-        "trap 'sleep 0.1; echo bye; exit' TERM; sleep 9 & wait",
-    )
-    .unwrap();
-    let output = dir.run(&["-q", "--timeout", "300ms", "sh worker {}; true", ":::", "x"], b"");
-    assert_eq!((output.status.code(), stdout(&output)), (Some(1), "bye\n".to_owned()));
+    let worker = "trap 'sleep 0.1; echo bye; exit' TERM; sleep 1000 & echo > ready; wait";
+    std::fs::write(dir.path().join("worker"), worker).unwrap();
+    let (output, _) = time_out_when_ready(&dir, "sh worker {}; true");
+    assert_eq!(records(&output)[0]["stdout"], "bye\n");
 }
 
 #[test]
@@ -240,9 +243,9 @@ fn few_file_descriptors_slow_a_run_down_and_fail_nothing() {
     let script = format!(
         "ulimit -n 48; seq 300 | '{tripod}' map -k -q -j 100 --mem 100M 'sleep 0.05; echo {{}}'"
     );
-    let child = std::process::Command::new("/bin/sh")
+    let child = dir
+        .program("/bin/sh")
         .args(["-c", &script])
-        .current_dir(dir.path())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -435,17 +438,18 @@ fn progress_lines_are_for_files_and_a_bar_for_terminals() {
     let dir = TestDir::new();
     let output = dir.run(&["true", ":::", "a"], b"");
     assert_eq!(stderr(&output).lines().count(), 1, "only the summary of a short run");
-    // script(1) gives the command a terminal.
+    // script(1) gives the run a terminal. The commands last until the bar is in its record.
     let tripod = env!("CARGO_BIN_EXE_tripod");
-    let inner = format!("'{tripod}' map 'sleep 0.3; echo out' ::: a b");
+    let program = r#"until grep -q " running[,] " shown; do sleep 0.01; done; echo out"#;
+    let inner = format!("'{tripod}' map --timeout 60s '{program}' ::: a b");
     let in_terminal = |color: &str| {
-        let mut script = std::process::Command::new("script");
-        script.args(["-qec", &inner, "/dev/null"]).env("TERM", "xterm-256color");
-        script.env_remove("NO_COLOR").current_dir(dir.path());
+        let mut script = dir.program("script");
+        script.args(["-qefc", &inner, "shown"]).env("TERM", "xterm-256color");
+        script.env_remove("NO_COLOR");
         if color == "none" {
             script.env("NO_COLOR", "1");
         }
-        stdout(&script.stdin(Stdio::null()).output().unwrap())
+        stdout(&script.output().unwrap())
     };
     let shown = in_terminal("auto");
     assert!(shown.contains(" running, "), "{shown:?}");

@@ -38,11 +38,12 @@ fn a_pause_ends_when_max_wait_is_used_up() {
     let _older = machine.hold("--mem 380M");
     let mut younger =
         machine.start("--mem 10M --max-wait 200ms", &format!("exec {} 60 1000", hog().display()));
-    let pid = younger.expect("started")["pid"].as_u64().unwrap();
+    let started = younger.expect("started");
+    let [pid, waited_ms] = ["pid", "waited_ms"].map(|name| started[name].as_u64().unwrap());
     younger.expect("paused");
     // Without the option, it would go on after 30 s, when the older one counts as idle.
     let paused_ms = younger.expect("resumed")["paused_ms"].as_u64().unwrap();
-    assert!((150..20_000).contains(&paused_ms), "{paused_ms} ms");
+    assert!((150..20_000).contains(&(waited_ms + paused_ms)), "{waited_ms} and {paused_ms} ms");
     until_state(pid, |state| state.is_some_and(|state| state != 'T'));
 }
 
