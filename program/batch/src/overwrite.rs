@@ -23,7 +23,6 @@ mod batch;
 
 /// The first bytes of a file with secret keys; see `docs/formats/sealed.md`.
 const KEYS_MAGIC: [u8; 8] = *b"TRPDKEYS";
-const SEALED_MAGIC: [u8; 8] = *b"TRPDSEAL";
 
 /// The files that a verb must not write, each with its description for a message.
 #[derive(Debug, Clone, Default)]
@@ -153,11 +152,6 @@ pub fn has_other_than_html(path: &Path) -> bool {
 
 fn has_keys(path: &Path) -> bool {
     start_of(path, KEYS_MAGIC.len()) == KEYS_MAGIC
-}
-
-/// Whether `path` is a file with contents that are not sealed.
-pub fn has_plain_data(path: &Path) -> bool {
-    path.is_file() && !SEALED_MAGIC.starts_with(&start_of(path, SEALED_MAGIC.len()))
 }
 
 /// The first `len` bytes of a regular file, as far as they can be read.

@@ -115,6 +115,11 @@ impl Output {
         Ok(Self { path, file, replaces })
     }
 
+    /// Whether others can read the data before [`keep`](Self::keep), as with a pipe.
+    pub fn is_direct(&self) -> bool {
+        matches!(self.file, Destination::Direct(_))
+    }
+
     /// Syncs the file to the disk, then gives it its name.
     pub fn keep(self) -> io::Result<()> {
         let Self { path, file, replaces } = self;

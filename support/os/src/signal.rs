@@ -41,6 +41,12 @@ pub fn send(target: i32, signal: i32) {
     unsafe { libc::kill(target, signal) };
 }
 
+/// Lets this process learn how its children have ended. If its caller has ignored SIGCHLD, the
+/// kernel would discard that.
+pub fn keep_exit_statuses() {
+    reset(SIGCHLD);
+}
+
 /// All signals of this system.
 pub(crate) fn numbers() -> std::ops::RangeInclusive<i32> {
     cfg_select! {

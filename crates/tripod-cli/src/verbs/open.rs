@@ -1,6 +1,6 @@
 //! `tripod open`: decrypts files of `tripod seal`.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -9,14 +9,16 @@ use tripod::memory::sealed::{OpenError, Opener};
 use tripod_os::output_file::Output;
 use tripod_text::failure::{Failure, VerbResult};
 
+use self::decryption::Decryption;
 use crate::verbs::key::KeyFileArgs;
-use crate::verbs::seal::{
-    FileError, NamedInput, check_output, fail, memory, open_output, public_keys,
-};
+use crate::verbs::seal::input::Source;
+use crate::verbs::seal::{FileError, check_output, fail, memory, open_output, public_keys};
+
+mod decryption;
 
 const AFTER_HELP: &str = "\
-With -o, OUT is created only after all data is verified, and only you can read a new file. Without -o, data is \
-verified and written to standard output in 64 KiB chunks; only exit code 0 confirms that it is complete and the \
+Nothing is written before all data is verified, and only you can read a new OUT. The exception is a pipe as input \
+with a pipe or standard output as output: then only exit code 0 confirms that the data is complete and the \
 signature valid.
 
 Exit codes: 0 done, 1 the file is damaged, incomplete, or lacks a signature of SIGNER, 2 any other error, such as \
@@ -44,22 +46,27 @@ pub(crate) struct OpenArgs {
 }
 
 pub(super) fn run(args: &OpenArgs) -> VerbResult {
-    check_output(&args.own, &args.from, args.file.as_deref(), args.output.as_deref())?;
+    let input = args.file.as_deref().unwrap_or("-".as_ref());
+    check_output(&args.own, &args.from, Some(input), args.output.as_deref())?;
     let Err(error) = open(args) else { return Ok(ExitCode::SUCCESS) };
-    let FileError::Open { error: cause, .. } = &error else { return fail(error) };
-    Err(match cause {
+    match &error {
         // The file is damaged, or lacks the required signature.
-        OpenError::Signer { .. }
-        | OpenError::Header
-        | OpenError::Damaged { .. }
-        | OpenError::Truncated
-        | OpenError::Trailing
-        | OpenError::Signature => Failure::new(error),
-        OpenError::NoKey { .. } => {
-            Failure::usage(error).hint("`tripod key show --json` prints the IDs of yours")
+        FileError::Changed { .. }
+        | FileError::Open {
+            error:
+                OpenError::Signer { .. }
+                | OpenError::Header
+                | OpenError::Damaged { .. }
+                | OpenError::Truncated
+                | OpenError::Trailing
+                | OpenError::Signature,
+            ..
+        } => Err(Failure::new(error)),
+        FileError::Open { error: OpenError::NoKey { .. }, .. } => {
+            Err(Failure::usage(error).hint("`tripod key show --json` prints the IDs of yours"))
         }
-        _ => Failure::usage(error),
-    })
+        _ => fail(error),
+    }
 }
 
 fn open(args: &OpenArgs) -> Result<(), FileError> {
@@ -69,20 +76,18 @@ fn open(args: &OpenArgs) -> Result<(), FileError> {
             opener = opener.expecting(verifier);
         }
     }
-    let memory = memory()?;
-    let (input, mut progress) = NamedInput::open(args.file.as_deref())?;
-    let name = input.name.clone();
-    let refused = |error| FileError::Open { name: name.clone(), error };
-    let mut reader = opener.reader(input.reader, memory.root()).map_err(refused)?;
-    let (output_name, mut output) = open_output(args.output.as_deref(), Output::create_private)?;
-    let cannot_write = |error| FileError::Write { name: output_name.clone(), error };
-    while let Some(bytes) = reader.next_chunk().map_err(refused)? {
-        output.write_all(bytes).map_err(cannot_write)?;
-        progress.add(bytes.len());
-    }
-    let mut more = [0];
-    if reader.into_inner().read(&mut more).map_err(|error| refused(error.into()))? > 0 {
-        return Err(refused(OpenError::Trailing));
+    let source = Source::at(args.file.as_deref())?;
+    let input = source.open()?;
+    let (name, mut output) = open_output(args.output.as_deref(), Output::create_private)?;
+    let decryption = Decryption { opener, memory: memory()?, name: &input.name };
+    let cannot_write = |error| FileError::Write { name: name.clone(), error };
+    // Any other output appears only at the end, so one pass is enough.
+    let verifies_first = output.is_direct() && !source.is_stream();
+    let write = |chunk: &[u8]| output.write_all(chunk).map_err(cannot_write);
+    if verifies_first {
+        decryption.after_verifying(&input.file, || input.progress(), write)?;
+    } else {
+        decryption.in_one_pass(&input.file, input.progress(), write)?;
     }
     output.keep().map_err(cannot_write)
 }

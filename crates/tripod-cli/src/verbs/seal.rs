@@ -1,28 +1,27 @@
-//! `tripod seal`: encrypts a file for its recipients. [`tripod open`](super::open) uses the same
-//! input and output.
+//! `tripod seal`: encrypts a file, or the output of a command, for its recipients.
+//! [`tripod open`](super::open) uses the same input and output.
 //!
 //! Files are processed in chunks of 64 KiB, within a memory budget of 1 MiB, so they can have any
 //! length.
 
-use std::fs::File;
-use std::io::{self, IsTerminal, Read, Write};
+use std::ffi::OsString;
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{ExitCode, ExitStatus};
 
 use clap::Args;
-use tripod::memory::sealed::{OpenError, SealError, Sealer};
+use tripod::memory::sealed::{EnvelopeWriter, OpenError, SealError, Sealer};
 use tripod::memory::{AcquireError, BuildError, MemoryManager};
-use tripod_os::output_file::Output;
+use tripod_os::output_file::{Output, names_a_file};
 use tripod_text::console::{EXIT_USAGE, say};
 use tripod_text::failure::{Failure, VerbResult};
-use tripod_text::units::Size;
 
-use self::progress::ByteProgress;
+use self::input::{Input, Source};
 use self::public_keys::PublicKeyError;
 use crate::verbs::key::{KeyError, KeyFileArgs};
-use tripod_batch::overwrite::has_plain_data;
 
-mod kept;
+mod command;
+pub(super) mod input;
 pub(super) mod progress;
 pub(super) mod public_keys;
 
@@ -31,15 +30,14 @@ const CHUNK_BYTES: usize = 64 << 10;
 const MEMORY_BYTES: u64 = 1 << 20;
 
 const AFTER_HELP: &str = "\
-A pipe does not tell whether the program before it has failed. If piped input makes OUT much smaller, the old file \
-is kept as OUT.kept. The last two lines below, for bash, replace a backup only after its dump has succeeded.
+OUT appears only when it is complete, and with COMMAND only if that has succeeded. A pipe does not tell whether \
+its data is complete, so it replaces no file without --force. Nor does an empty input.
 
-Exit codes: 0 done, 2 failed, and OUT was not written.
+Exit codes: 0 done, 1 COMMAND has failed, 2 any other error.
 
 Examples:
   tripod seal -r colleague.pub --sign report.pdf -o report.sealed
-  set -o pipefail
-  tar c photos | tripod seal -o photos.new && mv photos.new photos.sealed";
+  tripod seal -o photos.sealed -- tar c photos";
 
 /// Encrypt a file for its recipients, with post-quantum cryptography.
 #[derive(Debug, Args)]
@@ -57,21 +55,33 @@ pub(crate) struct SealArgs {
     /// File to write [default: standard output]
     #[arg(short, long, value_name = "OUT")]
     output: Option<PathBuf>,
+    /// Replace OUT also if the input is a pipe, or is empty
+    #[arg(long, requires = "output")]
+    force: bool,
     #[command(flatten)]
     own: KeyFileArgs,
+    /// Program and arguments to run, without a shell; its output is encrypted instead of FILE
+    #[arg(last = true, conflicts_with = "file")]
+    command: Vec<OsString>,
 }
 
 /// Why a file was not encrypted or decrypted.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FileError {
     #[error(
-        "the input is empty, and would overwrite {name}; to seal that file, write `tripod seal {name} -o OTHER`"
+        "{name} exists, and a pipe does not tell whether its data is complete; write `tripod seal -o {name} -- COMMAND`, or add --force"
     )]
-    ForgottenInput { name: String },
+    StreamOverFile { name: String },
     #[error(
-        "the input is much smaller than {name}, and no copy of that file can be kept, so it stays as it is: {error}"
+        "the input is empty, so {name} stays as it is; to replace it all the same, add --force"
     )]
-    Keep { name: String, error: io::Error },
+    EmptyInput { name: String },
+    #[error("cannot run {name}: {error}")]
+    Run { name: String, error: io::Error },
+    #[error("{name} has failed ({status}), so its output is not sealed")]
+    CommandFailed { name: String, status: ExitStatus },
+    #[error("{name} has changed while it was read")]
+    Changed { name: String },
     #[error(transparent)]
     Key(#[from] KeyError),
     #[error(transparent)]
@@ -86,7 +96,7 @@ pub(super) enum FileError {
     Open { name: String, error: OpenError },
     #[error("cannot read {name}: {error}")]
     Read { name: String, error: io::Error },
-    #[error("{name} is a directory; encrypt it with `tar c {name} | tripod seal`")]
+    #[error("{name} is a directory; encrypt it with `tripod seal -o OUT -- tar c {name}`")]
     Directory { name: String },
     #[error("cannot write {name}: {error}")]
     Write { name: String, error: io::Error },
@@ -106,46 +116,34 @@ fn in_terms_of_files(error: &OpenError) -> String {
 }
 
 pub(super) fn run(args: &SealArgs) -> VerbResult {
-    check_output(&args.own, &args.recipients, args.file.as_deref(), args.output.as_deref())?;
+    let input = args.command.is_empty().then(|| args.file.as_deref().unwrap_or("-".as_ref()));
+    check_output(&args.own, &args.recipients, input, args.output.as_deref())?;
     seal(args).map_or_else(fail, |()| Ok(ExitCode::SUCCESS))
 }
 
 /// Refuses an `output` of `seal` or `open` that is the `input`, or has keys or a password.
-///
-/// `FILE -o FILE` is still allowed, because scripts rely on it. It loses nothing: the file is
-/// replaced only by a complete result.
 pub(super) fn check_output(
     own: &KeyFileArgs,
     public_keys: &[String],
     input: Option<&Path>,
     output: Option<&Path>,
 ) -> Result<(), Failure> {
-    let is_plain = |path: &Path| {
-        path.symlink_metadata().is_ok_and(|file| file.is_file()) && !path.starts_with("/dev/fd")
-    };
-    let in_place = input.filter(|path| Some(*path) == output && is_plain(path));
     let mut files = own.files();
     files.add_all("the public keys in", public_keys);
-    if in_place.is_none() {
-        files.add_input("the input", input.unwrap_or("-".as_ref()));
+    if let Some(input) = input {
+        files.add_input("the input", input);
     }
-    files.check_output("--output", output)?;
-    if let Some(path) = in_place {
-        say(format_args!(
-            "replacing the input {} is deprecated; write to another file",
-            path.display()
-        ));
-    }
-    Ok(())
+    files.check_output("--output", output)
 }
 
-/// Ends `seal` or `open` with exit code 2. A closed pipe needs no message, but still counts as a
-/// failure, because the data is incomplete.
+/// Ends `seal` or `open`, with exit code 1 if the command has failed, and otherwise 2. A closed
+/// pipe needs no message, but still counts as a failure, because the data is incomplete.
 pub(super) fn fail(error: FileError) -> VerbResult {
     match error {
         FileError::Write { error, .. } if error.kind() == io::ErrorKind::BrokenPipe => {
             Ok(ExitCode::from(EXIT_USAGE))
         }
+        FileError::CommandFailed { .. } => Err(Failure::new(error)),
         error => Err(Failure::usage(error)),
     }
 }
@@ -156,57 +154,86 @@ fn seal(args: &SealArgs) -> Result<(), FileError> {
     }
     let sealer = sealer(args)?;
     let memory = memory()?;
-    let (mut input, mut progress) = NamedInput::open(args.file.as_deref())?;
-    let mut chunk = memory.acquire(CHUNK_BYTES)?;
-    if args.file.is_none() && io::stdin().is_terminal() {
+    let unfinished = match &args.command[..] {
+        [] => seal_file(args, &sealer, &memory)?,
+        [program, arguments @ ..] => {
+            let output = open_output(args.output.as_deref(), replace)?;
+            command::read_output(program, arguments, |input| {
+                encrypt(input, output, &sealer, &memory)
+            })?
+        }
+    };
+    let Unfinished { name, writer, is_empty } = unfinished;
+    // A command can succeed and write its data elsewhere, as `tar cf FILE` does.
+    if is_empty && !args.force && args.output.as_deref().is_some_and(names_a_file) {
+        return Err(FileError::EmptyInput { name });
+    }
+    let cannot_write = |error| FileError::Write { name: name.clone(), error };
+    writer.finish().and_then(Output::keep).map_err(cannot_write)?;
+    if is_empty && args.output.is_some() {
+        say(format_args!("the input is empty, so {name} holds no data"));
+    }
+    Ok(())
+}
+
+/// Encrypts the file of `args`, or standard input.
+fn seal_file(
+    args: &SealArgs,
+    sealer: &Sealer,
+    memory: &MemoryManager,
+) -> Result<Unfinished, FileError> {
+    let source = Source::at(args.file.as_deref())?;
+    let create = if source.is_stream() && !args.force { create_new } else { replace };
+    // The output comes first, so that a refusal leaves a stream unread.
+    let output = open_output(args.output.as_deref(), create).map_err(|error| match error {
+        FileError::Write { name, error } if error.kind() == io::ErrorKind::AlreadyExists => {
+            FileError::StreamOverFile { name }
+        }
+        error => error,
+    })?;
+    let input = source.open()?;
+    if input.file.is_terminal() {
         say("reading from the terminal; end with Ctrl-D");
     }
-    let mut len = input.read(&mut chunk)?;
-    if let Some(path) = &args.output
-        && len == 0
-        && args.file.is_none()
-        && has_plain_data(path)
-    {
-        return Err(FileError::ForgottenInput { name: path.display().to_string() });
-    }
-    let (name, output) = open_output(args.output.as_deref(), |path| Output::create(path, 0o666))?;
+    encrypt(input, output, sealer, memory)
+}
+
+fn replace(path: &Path) -> io::Result<Output> {
+    Output::create(path, 0o666)
+}
+
+fn create_new(path: &Path) -> io::Result<Output> {
+    Output::create_new(path, 0o666)
+}
+
+/// A sealed file without its end. If it is dropped, no file appears, and `tripod open` refuses what
+/// a pipe has received.
+struct Unfinished {
+    name: String,
+    writer: EnvelopeWriter<Output>,
+    is_empty: bool,
+}
+
+fn encrypt(
+    mut input: Input,
+    (name, output): (String, Output),
+    sealer: &Sealer,
+    memory: &MemoryManager,
+) -> Result<Unfinished, FileError> {
     let cannot_write = |error| FileError::Write { name: name.clone(), error };
     let mut writer = match sealer.writer(output, memory.root()) {
         Err(SealError::Io(error)) => return Err(cannot_write(error)),
         writer => writer?,
     };
-    let mut input_bytes = 0;
-    while len > 0 {
+    let mut chunk = memory.acquire(CHUNK_BYTES)?;
+    let mut progress = input.progress();
+    let mut is_empty = true;
+    while let len @ 1.. = input.read(&mut chunk)? {
         writer.write_all(&chunk[..len]).map_err(cannot_write)?;
         progress.add(len);
-        input_bytes += len as u64;
-        len = input.read(&mut chunk)?;
+        is_empty = false;
     }
-    drop(progress);
-    let output = writer.finish().map_err(cannot_write)?;
-    if let Some(path) = args.output.as_ref().filter(|_| input.is_stream || input_bytes == 0) {
-        spare_old_data(path, input_bytes, args.file.is_none())?;
-    }
-    output.keep().map_err(cannot_write)
-}
-
-/// Makes sure that a short input, as from a program that has failed, destroys no data in the output
-/// file at `path`.
-fn spare_old_data(path: &Path, input_bytes: u64, is_piped: bool) -> Result<(), FileError> {
-    let name = path.display().to_string();
-    // A short input can be right, as after `grep`, so this is no error.
-    let remark = match input_bytes {
-        0 => format!("the input is empty, so {name} will hold no data"),
-        _ => format!("the input is short, so {name} will hold only {}", Size(input_bytes)),
-    };
-    let copies = kept::keep(path, input_bytes).map_err(|error| FileError::Keep { name, error })?;
-    let copies = Vec::from_iter(copies.iter().map(|copy| copy.display().to_string()));
-    if !copies.is_empty() {
-        say(format_args!("{remark}; its earlier data is in {}", copies.join(", ")));
-    } else if input_bytes == 0 && is_piped {
-        say(remark);
-    }
-    Ok(())
+    Ok(Unfinished { name, writer, is_empty })
 }
 
 fn sealer(args: &SealArgs) -> Result<Sealer, FileError> {
@@ -233,44 +260,6 @@ fn sealer(args: &SealArgs) -> Result<Sealer, FileError> {
 pub(super) fn memory() -> Result<MemoryManager, FileError> {
     let builder = MemoryManager::builder().budget_bytes(MEMORY_BYTES).background_collection(false);
     Ok(builder.build()?)
-}
-
-/// A file or standard input, with its name for messages.
-pub(super) struct NamedInput {
-    pub(super) name: String,
-    pub(super) reader: Box<dyn Read>,
-    /// Whether this is standard input, a named pipe or the like, which ends early if its writer
-    /// fails.
-    is_stream: bool,
-}
-
-impl NamedInput {
-    pub(super) fn open(path: Option<&Path>) -> Result<(Self, ByteProgress), FileError> {
-        let Some(path) = path.filter(|path| *path != Path::new("-")) else {
-            let reader = Box::new(io::stdin().lock());
-            let input = Self { name: "standard input".to_owned(), reader, is_stream: true };
-            return Ok((input, ByteProgress::new(None)));
-        };
-        let name = path.display().to_string();
-        let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
-        let (metadata, file) =
-            opened.map_err(|error| FileError::Read { name: name.clone(), error })?;
-        if metadata.is_dir() {
-            return Err(FileError::Directory { name });
-        }
-        let progress = ByteProgress::new(metadata.is_file().then_some(metadata.len()));
-        Ok((Self { name, reader: Box::new(file), is_stream: !metadata.is_file() }, progress))
-    }
-
-    fn read(&mut self, chunk: &mut [u8]) -> Result<usize, FileError> {
-        loop {
-            match self.reader.read(chunk) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(FileError::Read { name: self.name.clone(), error }),
-                Ok(len) => return Ok(len),
-            }
-        }
-    }
 }
 
 /// Opens standard output if there is no path or it is `-`; otherwise calls `create` with the path.

@@ -9,6 +9,8 @@ use std::process::{Command, Output, Stdio};
 use crate::harness::{TestDir, as_other_user, can_be_another_user, run_on, stderr, stdout};
 use crate::key::key_count;
 
+mod backups;
+
 /// Runs `tripod` with `input`; returns the exit code, standard output and standard error.
 pub(crate) fn tripod(
     dir: &TestDir,

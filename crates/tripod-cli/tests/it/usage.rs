@@ -17,7 +17,7 @@ fn the_help_lists_verbs_and_options() {
     let run = dir.terminal("");
     assert_snapshot!("help", run("tripod --help"));
     assert_snapshot!("short_help_of_map", run("tripod map -h"));
-    for verb in ["map", "run", "why", "report", "config", "xargs"] {
+    for verb in ["map", "run", "why", "report", "config", "xargs", "seal", "open"] {
         assert_snapshot!(format!("help_of_{verb}"), run(&format!("tripod {verb} --help")));
     }
 }

@@ -1,0 +1,31 @@
+//! Runs the command of `tripod seal -- COMMAND`.
+//!
+//! The command runs as it would before a `|`: in the same process group, so that it can use the
+//! terminal and gets Ctrl-C, and with the same standard input and standard error.
+
+use std::ffi::{OsStr, OsString};
+use std::process::{Command, Stdio};
+
+use super::FileError;
+use super::input::Input;
+
+/// Passes the command's standard output to `read`, and returns its result if the command succeeds.
+///
+/// If `read` fails, the command finds its pipe closed, and is still waited for.
+pub(super) fn read_output<T>(
+    program: &OsStr,
+    arguments: &[OsString],
+    read: impl FnOnce(Input) -> Result<T, FileError>,
+) -> Result<T, FileError> {
+    let name = program.display().to_string();
+    let cannot_run = |error| FileError::Run { name: name.clone(), error };
+    tripod_os::signal::keep_exit_statuses();
+    let mut command = Command::new(program);
+    let mut child = command.args(arguments).stdout(Stdio::piped()).spawn().map_err(cannot_run)?;
+    let read = read(Input::of_command(&name, child.stdout.take().expect("it is piped")));
+    let status = child.wait().map_err(cannot_run);
+    match (read?, status?) {
+        (read, status) if status.success() => Ok(read),
+        (_, status) => Err(FileError::CommandFailed { name, status }),
+    }
+}
