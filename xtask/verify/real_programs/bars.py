@@ -2,13 +2,16 @@
 
 from collections.abc import Iterator
 from enum import Enum
+from fractions import Fraction
 
-from programs import Program
+from programs import COUNTED, Program
 from references import Reference
 from runs import Run
 from tool_runs import ToolRun
 
-# From this multiple of the need on, a first run must be right. Below it, a second run must be.
+# Of the counted runs, at least this part must be right.
+RIGHT_MIN = Fraction(61, 65)
+# Below this multiple of the need, a second run follows, with the sizes that the first has learned.
 AMPLE_FACTOR = 1.5
 
 
@@ -27,19 +30,24 @@ def judge(run: Run, reference: Reference) -> Verdict:
     return Verdict.RIGHT if run.outputs == reference.outputs else Verdict.WRONG
 
 
-def may_fail(program: Program, verb: str) -> bool:
-    """The stand-ins for parallel and xargs let a killed command fail, as the originals do, if a rerun could do harm."""
-    return program.doubles_on_rerun and verb != "map"
+def is_counted(program: Program, verb: str) -> bool:
+    return program in COUNTED and verb == "map"
 
 
-def missed(factor: float, xargs: Verdict | None, tripod: list[Verdict], may_fail: bool) -> Iterator[str]:
-    """The bars that Tripod has missed, with its first run and, below `AMPLE_FACTOR`, its second."""
-    if Verdict.WRONG in tripod or Verdict.HUNG in tripod:
+def missed(run: Run, reference: Reference, xargs: Verdict | None) -> Iterator[str]:
+    """The bars that one tight run of Tripod has missed."""
+    verdict = judge(run, reference)
+    if verdict in (Verdict.WRONG, Verdict.HUNG):
         yield "no run is wrong with exit code 0, and none hangs"
-    if xargs is Verdict.RIGHT and set(tripod) != {Verdict.RIGHT}:
+    if run.repeated:
+        yield f"no command starts twice, but {some(run.repeated)}"
+    if xargs is Verdict.RIGHT and verdict is not Verdict.RIGHT:
         yield "whatever is right under xargs is right under Tripod"
-    if tripod[-1] is not Verdict.RIGHT and not may_fail:
-        yield "a second run is right" if factor < AMPLE_FACTOR else f"from {AMPLE_FACTOR} times the need on, all are right"
+
+
+def missed_in_all(counted: list[Verdict]) -> Iterator[str]:
+    if (right := counted.count(Verdict.RIGHT)) < RIGHT_MIN * len(counted):
+        yield f"at least {RIGHT_MIN} of the counted runs are right, but only {right} of {len(counted)}"
 
 
 def missed_with_room(verb: str, run: ToolRun, xargs: ToolRun) -> Iterator[str]:

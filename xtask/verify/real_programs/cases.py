@@ -12,7 +12,9 @@ from programs import PROGRAMS, Program
 from references import SIZES_PERCENT
 from tools import TOOLS, Tool
 
-FACTORS = [1.2, 1.5, 2.5, 8]
+FACTORS = [1.2, 1.5, 2, 2.5, 8]
+# Above each of these factors, a program gets the next order and user. The recorded runs depend on that.
+TURN_FACTORS = [1.2, 1.5, 2.5, 8]
 ORDERS = ["falling", "shuffled", "rising"]
 # Falling sizes are the hardest, because the largest jobs start while nothing is known.
 QUICK = {
@@ -74,15 +76,15 @@ def chosen(options: argparse.Namespace) -> tuple[list[Program], list[Tool]]:
 def verbs_of(program: Program | Tool, options: argparse.Namespace) -> list[str]:
     if options.verb:
         return [options.verb]
-    return ["map", "parallel"] if isinstance(program, Tool) or program.doubles_on_rerun else ["map"]
+    return ["map", "parallel"] if isinstance(program, Tool) or program.rests else ["map"]
 
 
 def cases_of(program: Program, options: argparse.Namespace) -> Iterator[Case]:
     for factor in options.factors:
         # A case has the same order and user whichever other cases are chosen.
-        turn = PROGRAMS.index(program) + sum(it < factor for it in FACTORS)
-        user = options.user or ("nobody" if os.geteuid() == 0 and turn % len(FACTORS) == 1 else None)
-        # In another order, Tripod learns from the small jobs, and kills no job that has written.
-        orders = options.orders or ["falling" if program.doubles_on_rerun else ORDERS[turn % len(ORDERS)]]
+        turn = PROGRAMS.index(program) + sum(it < factor for it in TURN_FACTORS)
+        user = options.user or ("nobody" if os.geteuid() == 0 and turn % len(TURN_FACTORS) == 1 else None)
+        # In another order, Tripod learns from the small jobs that a job grows after its rest.
+        orders = options.orders or ["falling" if program.rests else ORDERS[turn % len(ORDERS)]]
         for order in ORDERS if "all" in orders else orders:
             yield Case(program, factor, order, user)

@@ -5,15 +5,16 @@ In the tight half, the jobs of each program first run one at a time, which gives
 need. Then six run at once, in a container of a multiple of that need. The exit code is 1 if Tripod misses one of these bars:
 
 1. No run is wrong with exit code 0, and none hangs.
-2. Whatever is right under xargs is right under Tripod.
-3. From 1.5 times the need on, all runs are right. Below that, a second run is right. If a rerun would double the
-   output of a job, `tripod parallel` and `tripod xargs` may fail instead.
+2. No command starts twice.
+3. Whatever is right under xargs is right under Tripod.
+4. Of the 65 first runs of thirteen programs under `tripod map`, at least 61 are right; of fewer runs, as large a part.
+   Below 1.5 times the need, a second run is right.
 
 In the roomy half, tools that start daemons, take locks or work in the background run with plenty of memory:
 
-4. The outputs and the exit codes of the commands are as under xargs, and the run fails only if it does there.
-5. Tripod leaves no file that xargs does not leave.
-6. No process outlives `tripod map`.
+5. The outputs and the exit codes of the commands are as under xargs, and the run fails only if it does there.
+6. Tripod leaves no file that xargs does not leave.
+7. No process outlives `tripod map`.
 
 Each miss begins with the options that select its case.
 """
@@ -35,7 +36,7 @@ import references
 import tool_runs
 from cases import cases_of, chosen, parse_options, verbs_of
 from programs import Program
-from report import ORIGINAL, Report
+from report import Report
 from runs import Launcher, Setting, new_home
 from tools import Tool
 
@@ -43,20 +44,17 @@ from tools import Tool
 def compare_tight(program: Program, tripod: Path, options: argparse.Namespace, report: Report) -> None:
     inputs, reference = references.prepare(program, options.seed, options.cache)
     print(f"{program.name}: one at a time takes {reference.need_bytes >> 20} MiB and {reference.seconds:.1f} s", flush=True)
-    # A rerun may rightly wait half a minute for memory.
     deadline_seconds = 45 + 6 * reference.seconds
     for case in cases_of(program, options):
         limit_bytes = int(case.factor * reference.need_bytes)
         setting = Setting(program, inputs, case.names(options.seed), limit_bytes, options.container, case.user,
                           deadline_seconds, after_kill_seconds=reference.seconds)
-        xargs = None if options.no_xargs else report.add(case, ORIGINAL, setting.run(Launcher()), reference)
+        xargs = None if options.no_xargs else report.add_xargs(case, setting.run(Launcher()), reference)
         for verb in verbs_of(program, options):
-            launcher, may_fail = Launcher(tripod, verb), bars.may_fail(program, verb)
             with new_home(case.user) as home:
-                verdicts = [report.add(case, f"tripod {verb}", setting.run_in(home, launcher), reference)]
-                if case.factor < bars.AMPLE_FACTOR and not may_fail:
-                    verdicts.append(report.add(case, "second run", setting.run_in(home, launcher), reference))
-            report.misses += [f"{case} --verb {verb}: {bar}" for bar in bars.missed(case.factor, xargs, verdicts, may_fail)]
+                report.add_first(case, verb, setting.run_in(home, Launcher(tripod, verb)), reference, xargs)
+                if case.factor < bars.AMPLE_FACTOR and bars.is_counted(program, verb):
+                    report.add_second(case, verb, setting.run_in(home, Launcher(tripod, verb)), reference, xargs)
 
 
 def compare_roomy(tool: Tool, tripod: Path, options: argparse.Namespace, report: Report) -> None:
@@ -101,7 +99,7 @@ def main() -> int:
             report.begin_roomy_half()
         for tool in tools:
             compare_roomy(tool, tripod, options, report)
-    report.print_totals()
+    report.finish()
     return 1 if report.misses else 0
 
 

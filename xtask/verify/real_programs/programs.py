@@ -23,11 +23,12 @@ class Program:
     collect: str = ":"
     # Packages of PyPI, which go into the folder `wheels` among the inputs.
     wheels: tuple[str, ...] = ()
-    # A rerun would add to what the killed attempt has written and closed.
-    doubles_on_rerun: bool = False
+    # The job seems small for a while, and only then grows.
+    rests: bool = False
 
 
-PROGRAMS = [
+# The runs of these thirteen are counted.
+COUNTED = [
     # In a pipeline, only the last program decides the exit code.
     Program("sort", "coreutils", "sort --version", inputs.lines, 360_000,
             "sort -S 1G --parallel=1 {} | uniq -c > {}.out"),
@@ -61,5 +62,16 @@ PROGRAMS = [
     # The job writes and closes its files, rests, and only then grows.
     Program("pandas", "python3-pip", "python3 -m pip --version", inputs.repeated_bytes, 60_000,
             "python3 partitions.py {}", collect="python3 partitions.py > all.out",
-            wheels=("numpy==2.4.6", "pandas==2.3.3", "pyarrow==21.0.0"), doubles_on_rerun=True),
+            wheels=("numpy==2.4.6", "pandas==2.3.3", "pyarrow==21.0.0"), rests=True),
 ]
+
+# A stop signal ends a large read or write early, and these exit with 0 without doing the rest.
+LARGE_CALLS = [
+    Program("unbuffered", "python3", "python3 --version", inputs.lines, 150_000,
+            "PYTHONUNBUFFERED=1 python3 rows.py {} | sort -S 1G --parallel=1 | uniq -c > {}.out"),
+    # It grows inside a single read, so it may be killed.
+    Program("dd", "coreutils", "dd --version", inputs.repeated_bytes, 200_000,
+            "dd if=/dev/zero bs=$(wc -c < {})K count=1 status=none | cksum > {}.out"),
+]
+
+PROGRAMS = [*COUNTED, *LARGE_CALLS]

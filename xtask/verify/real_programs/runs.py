@@ -6,6 +6,7 @@ import shlex
 import shutil
 import subprocess
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -16,6 +17,9 @@ from containers import CONTAINERS
 from control_groups import Container
 from packages import ENVIRONMENT
 from programs import Program
+
+# Each job first adds its name to this file, so that no message of Tripod has to be trusted.
+STARTS = "starts"
 
 
 @dataclass(frozen=True)
@@ -40,6 +44,8 @@ class Run:
     exit_code: int | None
     # The checksum of each output, by name.
     outputs: dict[str, str]
+    # The jobs that have started more than once.
+    repeated: list[str]
     seconds: float
     peak_bytes: int
     kernel_kills: int
@@ -70,7 +76,7 @@ class Setting:
         folder, script, log = home / "files", home / "start", home / "messages"
         shutil.copytree(self.inputs, folder, copy_function=link_or_copy)
         shutil.chown(folder, self.user or os.geteuid())
-        script.write_text(launcher.line(self.program.command, self.names))
+        script.write_text(launcher.line(f"echo {{}} >> {STARTS}; {self.program.command}", self.names))
         command = [*with_environment(home), "sh", str(script)]
         with CONTAINERS[self.container](self.limit_bytes, self.user) as container, log.open("w") as output:
             start = time.monotonic()
@@ -80,9 +86,9 @@ class Setting:
             exit_code, seconds, kills = process.poll(), time.monotonic() - start, container.kernel_kills()
         process.wait()
         subprocess.run(self.program.collect, shell=True, cwd=folder, env=ENVIRONMENT, check=False)
-        outputs = checksums(folder)
+        outputs, repeated = checksums(folder), repeated_jobs(folder)
         shutil.rmtree(folder)
-        return Run(exit_code, outputs, seconds, peak_bytes, kills, log.read_text(errors="replace"))
+        return Run(exit_code, outputs, repeated, seconds, peak_bytes, kills, log.read_text(errors="replace"))
 
     def _watch(self, process: subprocess.Popen[bytes], container: Container, can_recover: bool) -> int:
         """Waits until the run ends or hangs, and returns its peak in bytes."""
@@ -111,6 +117,11 @@ def with_environment(home: Path) -> list[str]:
 
 def checksums(folder: Path) -> dict[str, str]:
     return {it.name: hashlib.sha256(it.read_bytes()).hexdigest() for it in folder.glob("*.out")}
+
+
+def repeated_jobs(folder: Path) -> list[str]:
+    starts = Counter((folder / STARTS).read_text().split() if (folder / STARTS).exists() else [])
+    return sorted(name for name, count in starts.items() if count > 1)
 
 
 def link_or_copy(source: str, destination: str) -> None:

@@ -14,7 +14,7 @@ def add(name: str) -> None:
     table = pandas.DataFrame({"file": name, "number": numbers})
     table["shard"] = table["number"] % 4
     samples = pandas.Series(table["number"].to_numpy().repeat(180))
-    # Each call makes files with new names, so a second call doubles the rows.
+    # Each call makes files with new names, so a second start would double the rows.
     table.to_parquet("dataset", partition_cols=["shard"], use_threads=False)
     # The largest jobs rest for five seconds, which is long enough for the next to start and write.
     time.sleep(len(numbers) / 12_000)
