@@ -96,6 +96,8 @@ impl TestDir {
         let mut command = Command::new(path);
         command.current_dir(self.path());
         command.env_remove("TRIPOD_LOG").stdin(Stdio::null());
+        // Lines of progress come by the clock, so a busy machine would add them to any output.
+        command.env("TRIPOD_PROGRESS", "none");
         command.env("XDG_CONFIG_HOME", self.home()).env("XDG_DATA_HOME", self.home());
         // Each test has a machine of its own, even if the tests run under `tripod share`.
         command

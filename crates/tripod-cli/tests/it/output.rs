@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Output, Stdio};
+use std::time::{Duration, Instant};
 
 use tripod_testing::{skip, until, wait_until};
 
@@ -436,8 +437,10 @@ fn check_with_promtool(page: &str) {
 #[test]
 fn progress_lines_are_for_files_and_a_bar_for_terminals() {
     let dir = TestDir::new();
-    let output = dir.run(&["true", ":::", "a"], b"");
-    assert_eq!(stderr(&output).lines().count(), 1, "only the summary of a short run");
+    let began = Instant::now();
+    let output = dir.run(&["--progress", "auto", "true", ":::", "a"], b"");
+    let is_short = began.elapsed() < Duration::from_secs(10);
+    assert!(stderr(&output).lines().count() == 1 || !is_short, "only the summary: {output:?}");
     // script(1) gives the run a terminal. The commands last until the bar is in its record.
     let tripod = env!("CARGO_BIN_EXE_tripod");
     let program = r#"until grep -q " running[,] " shown; do sleep 0.01; done; echo out"#;
@@ -445,7 +448,7 @@ fn progress_lines_are_for_files_and_a_bar_for_terminals() {
     let in_terminal = |color: &str| {
         let mut script = dir.program("script");
         script.args(["-qefc", &inner, "shown"]).env("TERM", "xterm-256color");
-        script.env_remove("NO_COLOR");
+        script.env_remove("NO_COLOR").env_remove("TRIPOD_PROGRESS");
         if color == "none" {
             script.env("NO_COLOR", "1");
         }

@@ -203,7 +203,8 @@ fn settings_mean_the_same() {
     let dir = TestDir::new();
     fs::copy(data("tripod.toml"), dir.path().join("tripod.toml")).unwrap();
     let was: Value = serde_json::from_slice(&fs::read(data("settings.json")).unwrap()).unwrap();
-    let found: Value = serde_json::from_slice(&done(&dir, &["config", "--json"], b"")).unwrap();
+    let config = dir.tripod("config").arg("--json").env_remove("TRIPOD_PROGRESS").output().unwrap();
+    let found: Value = serde_json::from_slice(&config.stdout).unwrap();
     for (name, was) in was.as_object().unwrap() {
         assert_eq!(&found["settings"][name]["value"], was, "{name}");
     }

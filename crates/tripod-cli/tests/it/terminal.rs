@@ -45,6 +45,7 @@ impl Terminal {
                 None => within.env_remove(name),
             };
         }
+        within.env_remove("TRIPOD_PROGRESS");
         heed_signals(&mut within);
         let inside = || Stdio::from(self.inside.try_clone().unwrap());
         within.stdin(inside()).stdout(inside()).stderr(inside()).spawn().unwrap()

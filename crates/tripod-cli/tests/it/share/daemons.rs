@@ -103,6 +103,7 @@ fn a_daemon_that_takes_the_machine_is_killed_with_its_client() {
     // The outer command only gives both one namespace.
     let script = r#"unset TRIPOD_SHARED; export TRIPOD_SHARE_DIR=$PWD/inner
         "$TRIPOD" share --mem 100M -- python3 daemon.py AF_UNIX
+        until [ -s daemon.pid ]; do sleep 0.01; done
         "$TRIPOD" share -- python3 client.py AF_UNIX "'socket'" !
         read line"#;
     let Some(mut both) = machine.start_with_meminfo("--mem 300M", script) else { return };
