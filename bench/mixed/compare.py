@@ -32,7 +32,7 @@ def run(words: list[str], inputs: list[Path]) -> tuple[float | None, str]:
     """Runs a tool on copies of the inputs. Returns its seconds, or None if it has failed, and its last line."""
     with tempfile.TemporaryDirectory() as folder:
         names = [shutil.copy(path, folder) for path in inputs]
-        environment = os.environ | {"XDG_DATA_HOME": folder, "TRIPOD_SHARE_DIR": f"{folder}/ledger", "LC_ALL": "C"}
+        environment = os.environ | {"XDG_DATA_HOME": folder, "XDG_STATE_HOME": folder, "TRIPOD_SHARE_DIR": f"{folder}/ledger", "LC_ALL": "C"}
         began = time.monotonic()
         done = subprocess.run(words, input="\n".join(names), cwd=folder, env=environment, text=True, capture_output=True, check=False)
         seconds = time.monotonic() - began

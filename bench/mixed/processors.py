@@ -94,7 +94,7 @@ def prepare(folder: Path) -> dict[str, Row]:
 def run(tripod: Path, setting: Setting, commands: list[str], folder: Path) -> float:
     """The seconds of a run that has learned nothing."""
     with tempfile.TemporaryDirectory() as data:
-        environment = os.environ | {"XDG_DATA_HOME": data, "TRIPOD_SHARE_DIR": f"{data}/ledger"}
+        environment = os.environ | {"XDG_DATA_HOME": data, "XDG_STATE_HOME": data, "TRIPOD_SHARE_DIR": f"{data}/ledger"}
         environment |= ONE_THREAD if setting.has_one_thread else {}
         words = [str(tripod), "map", "--json", "--no-log", "-j", setting.jobs]
         began = time.monotonic()

@@ -34,7 +34,7 @@ def milliseconds_by_thread(supervisor: int) -> Counter[str]:
 def percentages(tripod: Path) -> tuple[float, float]:
     """The share of one processor that the thread `watch` takes from the start of a run, and that of all threads."""
     with tempfile.TemporaryDirectory() as folder:
-        environment = os.environ | {"XDG_DATA_HOME": folder, "TRIPOD_SHARE_DIR": f"{folder}/ledger"}
+        environment = os.environ | {"XDG_DATA_HOME": folder, "XDG_STATE_HOME": folder, "TRIPOD_SHARE_DIR": f"{folder}/ledger"}
         words = [str(tripod.resolve()), "map", "-q", "-j", str(PIPELINES), COMMAND, ":::", *map(str, range(PIPELINES))]
         with subprocess.Popen(words, cwd=folder, env=environment, stdout=subprocess.DEVNULL) as run:
             time.sleep(SECONDS)

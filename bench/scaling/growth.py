@@ -50,7 +50,7 @@ SECONDS_MIN = 1.0
 def run(script: str, count: int) -> list[float]:
     """Processor time and elapsed time in µs, and bytes."""
     with tempfile.TemporaryDirectory() as directory:
-        variables = {"N": str(count), "XDG_DATA_HOME": directory, "TRIPOD_SHARE_DIR": f"{directory}/share"}
+        variables = {"N": str(count), "XDG_DATA_HOME": directory, "XDG_STATE_HOME": directory, "TRIPOD_SHARE_DIR": f"{directory}/share"}
         # A child of Python would inherit its peak.
         command = ["time", "--format=%M", "--output=peak", "sh", "-ec", script]
         before, begin = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]), time.monotonic()

@@ -108,7 +108,8 @@ fn measure(case: Case, rounds: u32) -> Result<Vec<f64>, BenchError> {
     let run = |name: &str, script: &str| {
         let mut bash = Command::new("bash");
         bash.args(["-eo", "pipefail", "-c", script]).current_dir(&directory);
-        succeed(name, bash.env("XDG_DATA_HOME", directory.path()).env("PARALLEL_SHELL", "/bin/sh"))
+        bash.env("XDG_DATA_HOME", directory.path()).env("XDG_STATE_HOME", directory.path());
+        succeed(name, bash.env("PARALLEL_SHELL", "/bin/sh"))
     };
     run(plan.title, plan.setup)?;
     let measure = |index: usize| {

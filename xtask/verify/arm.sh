@@ -23,7 +23,7 @@ DEADLINE_SECONDS="${DEADLINE_SECONDS:-1800}"
 . xtask/verify/machine.sh
 
 # What `tripod map` learns is nobody's.
-export XDG_DATA_HOME="$folder"
+export XDG_DATA_HOME="$folder" XDG_STATE_HOME="$folder"
 target=aarch64-unknown-linux-gnu
 libraries=/usr/aarch64-linux-gnu
 export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc

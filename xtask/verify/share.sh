@@ -14,7 +14,7 @@ group="$("$control_groups" create)"
 folder="$(mktemp -d)"
 trap '"$control_groups" remove "$group"; rm -rf "$folder"' EXIT
 "$control_groups" limit "$group" $((2 << 30))
-export TRIPOD_SHARE_DIR="$folder/ledger" XDG_DATA_HOME="$folder/data" XDG_CONFIG_HOME="$folder/config"
+export TRIPOD_SHARE_DIR="$folder/ledger" XDG_DATA_HOME="$folder/data" XDG_STATE_HOME="$folder/state" XDG_CONFIG_HOME="$folder/config"
 cd "$folder"
 
 # Each project is a directory with a file `command`.

@@ -231,13 +231,13 @@ const THOUSAND: Plan = Plan {
             "commands per second",
             Figure::Printed,
             r#"mapfile -t on < workers; command time -o took -f '%e %M' $TRIPOD map -q "${on[@]}" true :::: list
-            rm -r .tripod; awk '{ print 200000 / $1 }' took"#,
+            awk '{ print 200000 / $1 }' took"#,
         ),
         line(
             "MiB of the client",
             Figure::Printed,
             r#"mapfile -t on < workers; command time -o took -f '%e %M' $TRIPOD map -q "${on[@]}" true :::: list
-            rm -r .tripod; awk '{ print $2 / 1024 }' took"#,
+            awk '{ print $2 / 1024 }' took"#,
         ),
     ],
     targets: |it| {

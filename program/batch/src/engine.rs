@@ -216,15 +216,8 @@ impl<'a> Engine<'a> {
             stderr.line(format!("tripod: commands of the earlier run may still run on other machines; waiting {} for their end", Elapsed(wait)));
             backlog_due = Some(Instant::now() + wait);
         }
-        let intake = Intake::new(
-            work,
-            templates,
-            source.start()?,
-            journal.clone(),
-            resumed,
-            &stderr,
-            is_quiet,
-        );
+        let intake =
+            Intake::new(work, reporting, source.start()?, journal.clone(), resumed, &stderr);
         let keeps_order = timing == OutputTiming::InOrder;
         Ok(Self {
             work,
@@ -462,6 +455,9 @@ impl Engine<'_> {
             let mut job = Job::new(self.intake.count, argument, history, self.work);
             self.executor.runner.update_forecast(&mut job.need);
             self.graph.add(job);
+        }
+        if let Some(refusal) = self.intake.resumption.refusal.clone() {
+            self.abort(io::Error::other(refusal), Stop::Starts);
         }
     }
 
@@ -741,9 +737,8 @@ impl Engine<'_> {
     }
 
     /// Shows the result that the earlier run has saved for `job`, instead of running the job again.
-    fn show_saved(&mut self, mut job: Job, finished: FinishedJob) {
-        let report = self.reporter.saved_report(&mut job, finished);
-        self.intake.resumption.check_files(&job.files);
+    fn show_saved(&mut self, job: Job, finished: FinishedJob) {
+        let report = self.reporter.saved_report(&job, finished);
         self.add_rows(job.entry, &report);
         self.show(report);
     }
@@ -875,6 +870,10 @@ impl Engine<'_> {
     /// printing has failed, this exit code may be worse than the one in the summary.
     fn print_summary(&self) -> (Summary, u8) {
         let mut exit_code = self.stopping.exit_code(&self.statistics.counts);
+        if let Some(lack) = self.intake.resumption.lack() {
+            self.stderr.line(lack);
+            exit_code = exit_code.max(EXIT_FAILED);
+        }
         let summary =
             self.statistics.summary(&self.executor, self.stopping.is_interrupted, exit_code);
         if let Err(error) = ignore_broken_pipe(self.reporter.printer.finish(&summary)) {

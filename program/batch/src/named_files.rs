@@ -1,71 +1,16 @@
-//! The files that a command names, and whether they have changed since it ended.
+//! The files that a command names.
 
-use std::collections::BTreeMap;
 use std::env;
 use std::ffi::OsStr;
 use std::mem::take;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{self, Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
-use serde::{Deserialize, Serialize};
+pub use stamps::FileStamps;
+pub(crate) use stamps::{Sharing, TreeScanner};
 
-/// For each file its size, and the seconds and nanoseconds of its last modification.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct FileStamps(BTreeMap<String, (u64, i64, i64)>);
-
-impl FileStamps {
-    /// The present state of each of `paths` that is an ordinary file.
-    pub fn of(paths: impl IntoIterator<Item = PathBuf>) -> Self {
-        let stamped = |path: PathBuf| {
-            let stamp = stamp(&path)?;
-            Some((path.into_string().ok()?, stamp))
-        };
-        Self(paths.into_iter().filter_map(stamped).collect())
-    }
-
-    /// Makes a file count as changed if it was modified after the command's `start`, although the
-    /// command `only_reads` it. The stamp of such a file is set back to `start`.
-    pub(crate) fn mark_changed_inputs(
-        &mut self,
-        start: SystemTime,
-        only_reads: impl Fn(&Path) -> bool,
-    ) {
-        let start = start.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let start = (start.as_secs().cast_signed(), i64::from(start.subsec_nanos()));
-        for (path, (_, seconds, nanoseconds)) in &mut self.0 {
-            if (*seconds, *nanoseconds) > start && only_reads(path.as_ref()) {
-                (*seconds, *nanoseconds) = start;
-            }
-        }
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Splits off the stamp of the file at `path`.
-    pub fn take(&mut self, path: &Path) -> Self {
-        let name = from_here(path);
-        Self(self.0.extract_if(.., |known, _| from_here(known.as_ref()) == name).collect())
-    }
-
-    /// A phrase such as "a.txt has changed" for each file that is no longer as it was.
-    pub fn changes(&self) -> impl Iterator<Item = String> {
-        self.0.iter().filter_map(|(path, then)| match stamp(Path::new(path)) {
-            None => Some(format!("{path} has been removed")),
-            Some(now) => (now != *then).then(|| format!("{path} has changed")),
-        })
-    }
-}
-
-fn stamp(path: &Path) -> Option<(u64, i64, i64)> {
-    // A name such as `/dev/stdout` means another file in each process.
-    let is_device = path.starts_with("/dev") && !path.starts_with("/dev/shm");
-    let file = path.metadata().ok().filter(|file| file.is_file() && !is_device)?;
-    Some((file.len(), file.mtime(), file.mtime_nsec()))
-}
+mod stamps;
 
 /// Gives each path a single spelling: relative to the working directory if the path is below it,
 /// and otherwise absolute.

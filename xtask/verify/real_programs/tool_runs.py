@@ -17,7 +17,7 @@ from tools import COUNT, Tool
 
 LIMIT_BYTES = 8 << 30
 DEADLINE_SECONDS = 180
-TRIPODS_OWN = re.compile(r"\.local(/share)?|(share|\.local/share/tripod|files/\.tripod)(/.*)?")
+TRIPODS_OWN = re.compile(r"\.local(/share|/state)?|(share|\.local/(share|state)/tripod|files/\.tripod)(/.*)?")
 # Process IDs, times, checksums and the names of Python's temporary files differ from run to run.
 VARYING = re.compile(r"\b[0-9a-f]+\b|[0-9a-z]{16,}|\btmp\w{8}\b|\d+", re.IGNORECASE)
 

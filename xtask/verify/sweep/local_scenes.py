@@ -36,7 +36,7 @@ def map_arguments(trial: Trial) -> None:
     words = ["-k", "-j2", "--joblog=jobs", COUNTED, ":::", "x", "y"]
     if check_batch(trial, ["map", *words], (1, 2)):
         expect((trial.read("jobs") or "").count("\n") == 3, "success without a whole job log")
-    expect(trial.run("map", "--resume-failed", *words) == PRINTED, "the resumed run has other output")
+    expect(trial.run("map", "--resume-failed", "--rerun", *words) == PRINTED, "the resumed run has other output")
 
 
 def map_results(trial: Trial) -> None:
@@ -45,7 +45,7 @@ def map_results(trial: Trial) -> None:
 
     words = ["--results=results", "echo got {}", ":::", "x", "y"]
     expect(trial.run_faulty("map", *words).has_failed or saved() == PRINTED, "success without the results")
-    trial.run("map", "--resume-failed", *words)
+    trial.run("map", "--resume-failed", "--rerun", *words)
     expect(saved() == PRINTED, "the resumed run lacks results")
 
 
@@ -55,7 +55,7 @@ def map_resume(trial: Trial) -> None:
     trial.start("map", *words).finish([1])
     trial.write("y", "")
     check_batch(trial, ["map", "--resume-failed", *words], (1, 2))
-    expect(trial.run("map", "--resume-failed", *words) == PRINTED, "the resumed run has other output")
+    expect(trial.run("map", "--resume-failed", "--rerun", *words) == PRINTED, "the resumed run has other output")
 
 
 def map_on(trial: Trial) -> None:

@@ -26,6 +26,7 @@ use tripod_batch::engine::{self, Advice, BatchPlan, FrontEnd, Reporting, StartEr
 use tripod_batch::input::ArgumentSource;
 use tripod_batch::log::identity::Identity;
 use tripod_batch::log::journal::{LogDirChoice, Resume, RunLogDir, RunLogDirError};
+use tripod_batch::log::location::LogLocation;
 use tripod_batch::output::joblog::Joblog;
 use tripod_batch::output::{Hosts, OptionTemplates, ProgressMode, TagOption};
 use tripod_batch::tasks::{BatchWork, CommandOptions};
@@ -119,6 +120,7 @@ impl Launch {
             timeout,
             retries,
             runs_once: no_rerun,
+            reruns: self.args.rerun,
             memory_bytes: task_mem,
             threads,
             uses,
@@ -325,13 +327,15 @@ fn open_run_log(
 ) -> Result<Option<RunLogDir>, Failure> {
     let choice = LogDirChoice {
         named: args.log.as_deref(),
-        location: args.logs,
+        location: args.logs.unwrap_or(LogLocation::Home),
         old_bytes_max: args.logs_max,
         joblog: args.output.joblog.as_ref().and_then(Joblog::path),
     };
     match RunLogDir::open(choice, args.resume(), identity, source).map_err(log_failure) {
         Err(failure) if args.log.is_none() && args.resume() == Resume::No => {
-            say(failure);
+            if !args.quiet {
+                say(failure);
+            }
             Ok(None)
         }
         opened => opened.map(Some),
@@ -343,7 +347,7 @@ fn log_failure(error: RunLogDirError) -> Failure {
         RunLogDirError::Unusable { .. } => {
             "choose another directory with --log, or none with --no-log"
         }
-        RunLogDirError::NoHome => "use --logs here, or --no-log",
+        RunLogDirError::NoHome => "use --log DIR, --logs here or --no-log",
         RunLogDirError::Taken { .. } => "resume it with --resume, or choose a new --log directory",
         RunLogDirError::OtherFile { .. } | RunLogDirError::Enclosing { .. } => {
             "choose another directory with --log"

@@ -13,7 +13,7 @@ const OF_MAP_AND_RUN: &[Rule] = &[
     (&["ungroup"], With(&["keep-order", "json", "results"])),
     (&["tag"], With(&["tagstring", "json", "results"])),
     (&["tagstring"], With(&["results"])),
-    (&["ignore-env"], Without(&["resume", "resume-failed"])),
+    (&["ignore-env", "ignore-file"], Without(&["resume", "resume-failed"])),
     (&["jobs"], With(&["tty"])),
     (&["fail-fast"], With(&["halt"])),
     (&["logs-max"], With(&["no-log", "log"])),

@@ -22,13 +22,13 @@ use tripod_text::text_file;
 use tripod_text::units::Elapsed;
 
 use super::output::{RECORD_VERSION, print_or, write_json};
-use tripod_batch::log::{Details, RunLog};
+use tripod_batch::log::{Details, RunLog, location};
 use tripod_batch::overwrite::ProtectedFiles;
 use tripod_text::no_effect;
 
 const AFTER_HELP: &str = "\
 LOG is a file in the Standard Workload Format, plain or compressed with gzip, such as those of the \
-Parallel Workloads Archive. It can also be the directory of a run log, such as .tripod/runs/1; all \
+Parallel Workloads Archive. It can also be the number of a run, or the directory of its log; all \
 commands of a run arrive at once.
 
 The policy `arrival` is first come, first served. `adaptive` is `Discipline::Adaptive` of the library. \
@@ -40,7 +40,7 @@ columns but the last cover the second half of the log.";
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct ReplayArgs {
-    /// Workload log, or the directory of a run log
+    /// Workload log, or the number or log directory of a run
     #[arg(value_name = "LOG")]
     log: PathBuf,
 
@@ -97,12 +97,13 @@ const STRESS_POLICIES: [(&str, Discipline, Forecasts); 3] = [
 ];
 
 pub(super) fn run(args: &ReplayArgs) -> VerbResult {
-    ProtectedFiles::default().add("the log", &args.log).add_run_log(&args.log).check_stdout()?;
-    let is_run = args.log.is_dir();
+    let path = if args.log.exists() { args.log.clone() } else { location::find(Some(&args.log))? };
+    ProtectedFiles::default().add("the log", &path).add_run_log(&path).check_stdout()?;
+    let is_run = path.is_dir();
     if is_run && !args.load.is_empty() {
         no_effect::warn("--load", "for a run log, whose commands arrive at once");
     }
-    let log = if is_run { read_run(&args.log)? } else { read_workload(&args.log)? };
+    let log = if is_run { read_run(&path)? } else { read_workload(&path)? };
     let policies = POLICIES.iter().chain(STRESS_POLICIES.iter().filter(|_| args.stress));
     let (names, orders): (Vec<_>, Vec<_>) =
         policies.map(|&(name, discipline, forecasts)| (name, (discipline, forecasts))).unzip();

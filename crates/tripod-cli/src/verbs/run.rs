@@ -17,6 +17,7 @@ use super::launch::{BatchArgs, Launch};
 use super::output::print_or;
 use super::unread_input::{UnreadInput, is_stdin};
 use tripod_batch::input::ArgumentSource;
+use tripod_batch::log::location::LogLocation;
 use tripod_batch::overwrite::{BatchFiles, WrittenFiles};
 use tripod_batch::tasks::file::{TaskFile, TaskList};
 use tripod_batch::tasks::{BatchWork, RecordStore};
@@ -95,7 +96,7 @@ pub(super) fn run(args: RunArgs) -> VerbResult {
     }
     let shell = launch.args.shell.clone().unwrap_or_default();
     launch.advice.matrix_sources = tasks.sources().clone();
-    let records = RecordStore::of(&file.path, launch.args.logs);
+    let records = RecordStore::of(&file.path, launch.args.logs.unwrap_or(LogLocation::Here));
     let tasks = tasks.select(&names).map_err(Failure::usage)?.into_tasks(&shell, records, force);
     launch.parse_templates(None, &Syntax::default())?;
     if let Some(results) = &launch.templates.results {

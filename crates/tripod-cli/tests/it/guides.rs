@@ -162,7 +162,7 @@ impl Reader {
         bash.env("TRIPOD_SHARE_DIR", self.dir.ledger())
             .env_remove("TRIPOD_SHARED")
             .env_remove("CUDA_VISIBLE_DEVICES");
-        for name in ["XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_RUNTIME_DIR"] {
+        for name in ["XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_RUNTIME_DIR", "XDG_STATE_HOME"] {
             bash.env(name, home);
         }
         for name in ["CURL_HOME", "TRIPOD_KEYS", "TRIPOD_LOG", "TRIPOD_TOKEN", "TRIPOD_URL"] {

@@ -99,6 +99,8 @@ impl TestDir {
         // Lines of progress come by the clock, so a busy machine would add them to any output.
         command.env("TRIPOD_PROGRESS", "none");
         command.env("XDG_CONFIG_HOME", self.home()).env("XDG_DATA_HOME", self.home());
+        // Many tests read a log while its run is active, and need to know where it is.
+        command.env("XDG_STATE_HOME", self.home()).env("TRIPOD_LOGS", "here");
         // Each test has a machine of its own, even if the tests run under `tripod share`.
         command
             .env("TRIPOD_SHARE_DIR", self.ledger())

@@ -5,6 +5,8 @@ use std::path::Path;
 
 use crate::harness::{TestDir, run_on, stderr, stdout};
 
+mod home;
+
 /// The events of the log in `folder`.
 fn events(folder: &Path) -> Vec<serde_json::Value> {
     let text = fs::read_to_string(folder.join("events.jsonl")).unwrap();
@@ -63,7 +65,7 @@ fn only_long_outputs_have_files_of_their_own() {
     let program = "printf '%*s\\n' {} x; echo {} >&2";
     let sizes = ["10", "70000", "60000", "3000000"];
     let run = |more: &[&str]| dir.run(&[more, &["-kq", program, ":::"], &sizes].concat(), b"");
-    let first = run(&[]);
+    let first = run(&["--resume"]);
     assert_eq!(first.stdout.len(), 3_130_014);
     let mut files: Vec<_> = fs::read_dir(dir.path().join(".tripod/runs/1/output"))
         .unwrap()
@@ -75,20 +77,8 @@ fn only_long_outputs_have_files_of_their_own() {
     assert!(again.stdout == first.stdout);
     assert_eq!(
         stderr(&again),
-        format!("tripod: resuming run 1: 4 done, 0 failed, 0 left\n{}", stderr(&first))
+        format!("tripod: resuming run 1: 4 done, 0 failed, 0 left\n{}\n", sizes.join("\n"))
     );
-}
-
-#[test]
-fn commands_whose_output_was_lost_run_again() {
-    let dir = TestDir::new();
-    let program = "echo {} >> ran; echo out {}";
-    let run = |more: &[&str]| dir.run(&[more, &["-kqj1", program, ":::", "a", "b"]].concat(), b"");
-    assert_eq!(stdout(&run(&[])), "out a\nout b\n");
-    let output = File::options().write(true).open(dir.path().join(".tripod/runs/1/output/stdout"));
-    output.unwrap().set_len(8).unwrap();
-    assert_eq!(stdout(&run(&["--resume"])), "out a\nout b\n");
-    assert_eq!(fs::read_to_string(dir.path().join("ran")).unwrap(), "a\nb\nb\n");
 }
 
 #[test]
@@ -98,11 +88,14 @@ fn lost_output_stays_lost_when_more_is_added() {
         let words = [more, &["-kqj1", "echo out {}", ":::"], arguments].concat();
         stdout(&dir.run(&words, b""))
     };
-    assert_eq!(run(&[], &["a", "b", "c"]), "out a\nout b\nout c\n");
+    assert_eq!(run(&["--resume"], &["a", "b", "c"]), "out a\nout b\nout c\n");
+    // An old log has no checksums, which would reveal that other output has taken the place.
+    let events = dir.path().join(".tripod/runs/1/events.jsonl");
+    fs::write(&events, fs::read_to_string(&events).unwrap().replace("checksum", "other")).unwrap();
     let output = File::options().write(true).open(dir.path().join(".tripod/runs/1/output/stdout"));
     output.unwrap().set_len(8).unwrap();
-    assert_eq!(run(&["--resume"], &["a", "c"]), "out a\nout c\n");
-    assert_eq!(run(&["--resume"], &["a", "b", "c"]), "out a\nout b\nout c\n");
+    assert_eq!(run(&["--resume", "--rerun"], &["a", "c"]), "out a\nout c\n");
+    assert_eq!(run(&["--resume"], &["a", "b", "c"]), "out a\nout c\n");
 }
 
 #[test]
@@ -148,7 +141,7 @@ fn a_run_that_could_not_start_is_not_the_latest() {
     // A session of its own has no terminal.
     let mut alone = std::process::Command::new("setsid");
     alone.arg("--wait").arg(failing.get_program()).args(failing.get_args());
-    alone.env("XDG_DATA_HOME", dir.home());
+    alone.env("XDG_DATA_HOME", dir.home()).env("XDG_STATE_HOME", dir.home());
     assert!(!alone.current_dir(dir.path()).output().unwrap().status.success());
     let resumed = dir.run(&["--resume", "echo {} >> ran", ":::", "a"], b"");
     assert_eq!(resumed.status.code(), Some(0), "{}", stderr(&resumed));
@@ -181,7 +174,10 @@ fn logs_can_go_to_the_home_directory_and_are_found_there() {
         command.env_remove("XDG_STATE_HOME").output().unwrap()
     };
     let run = |more: &[&str]| tripod("map", &[more, &["echo", ":::", "a"]].concat());
-    assert_eq!((stdout(&run(&[])), work.join(".tripod").exists()), ("a\n".to_owned(), false));
+    assert_eq!(
+        (stdout(&run(&["--resume"])), work.join(".tripod").exists()),
+        ("a\n".to_owned(), false)
+    );
     let logs = home.join(".local/state/tripod/runs");
     let name = fs::read_dir(&logs).unwrap().next().unwrap().unwrap().file_name();
     assert!(name.to_str().unwrap().starts_with("work-"), "{name:?}");
@@ -214,11 +210,10 @@ fn each_run_has_a_directory_of_its_own_unless_one_is_named_or_none_is_wanted() {
 fn only_a_log_that_was_asked_for_is_worth_a_refusal() {
     let dir = TestDir::new();
     fs::write(dir.path().join(".tripod"), "in the way").unwrap();
-    let output = dir.run(&["-q", "echo", ":::", "a"], b"");
+    let output = dir.run(&["echo", ":::", "a"], b"");
     assert_eq!((output.status.code(), stdout(&output)), (Some(0), "a\n".to_owned()));
     let said = stderr(&output);
     assert!(said.contains("cannot write the run log in .tripod/runs"), "{said}");
-    assert_eq!(said.lines().count(), 1, "{said}");
     for wish in [&["--log", ".tripod/x"][..], &["--resume"]] {
         let output = dir.run(&[wish, &["echo", ":::", "a"]].concat(), b"");
         assert_eq!((output.status.code(), stdout(&output)), (Some(2), String::new()), "{wish:?}");

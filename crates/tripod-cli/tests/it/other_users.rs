@@ -92,7 +92,7 @@ fn run_logs_and_estimates_are_private() {
     let learned = dir.home().join("tripod");
     fs::create_dir(&learned).unwrap();
     set_mode(&learned, 0o755);
-    let ran = dir.run(&["echo {}", ":::", "a"], b"");
+    let ran = dir.run(&["--resume", "echo {}", ":::", "a"], b"");
     assert!(stderr(&ran).contains("other users had access to the run logs"), "{}", stderr(&ran));
     let run = home.join("runs/1");
     for folder in [&home, &run, &run.join("output"), &learned] {

@@ -90,7 +90,7 @@ fn ctrl_z_at_a_question_suspends_the_run_and_it_goes_on_there() {
 #[test]
 fn without_a_terminal_there_is_none_to_give() {
     let dir = TestDir::new();
-    let map = dir.map(&["--tty", "true", ":::", "a"]);
+    let map = dir.map(&["--tty", "--no-log", "true", ":::", "a"]);
     let mut without = Command::new("setsid");
     without.arg("--wait").arg(map.get_program()).args(map.get_args()).current_dir(dir.path());
     let output = run_on(without, b"");

@@ -16,6 +16,7 @@ mod damage;
 mod identity;
 mod long_output;
 mod random;
+mod saved;
 
 /// Both outputs of a script for bash, in which `map` is a quiet `tripod map` that runs one command
 /// at a time.
@@ -62,7 +63,11 @@ fn what_has_ended_is_shown_and_not_run_again() {
 #[test]
 fn new_arguments_and_another_order_do_no_harm() {
     let dir = TestDir::new();
-    check(&dir.run(&["-kj1", PROGRAM, ":::", "a", "c", "a"], b""), 0, "out a\nout c\nout a\n");
+    check(
+        &dir.run(&["-kj1", "--resume", PROGRAM, ":::", "a", "c", "a"], b""),
+        0,
+        "out a\nout c\nout a\n",
+    );
     let again = ["-kj1", "--resume", PROGRAM, ":::", "new", "a", "a", "a", "c"];
     let all = "out new\nout a\nout a\nout a\nout c\n";
     check(&dir.run(&again, b""), 0, all);
@@ -75,7 +80,7 @@ fn new_arguments_and_another_order_do_no_harm() {
 fn a_number_in_the_template_has_to_be_the_same() {
     let dir = TestDir::new();
     let program = "echo {} >> ran; echo {#}{}";
-    check(&dir.run(&["-kj1", program, ":::", "a", "b"], b""), 0, "1a\n2b\n");
+    check(&dir.run(&["-kj1", "--resume", program, ":::", "a", "b"], b""), 0, "1a\n2b\n");
     check(&dir.run(&["-kj1", "--resume", program, ":::", "a", "c", "b"], b""), 0, "1a\n2c\n3b\n");
     assert_eq!(ran(&dir), "abcb");
 }
@@ -98,7 +103,7 @@ fn another_command_starts_its_own_run_and_is_refused_in_a_named_log() {
 #[test]
 fn a_run_is_found_behind_later_runs_of_other_commands() {
     let dir = TestDir::new();
-    check(&dir.run(&[PROGRAM, ":::", "a"], b""), 0, "out a\n");
+    check(&dir.run(&["--resume", PROGRAM, ":::", "a"], b""), 0, "out a\n");
     check(&dir.run(&["echo", ":::", "other"], b""), 0, "other\n");
     check(&dir.run(&["-k", "--resume", PROGRAM, ":::", "a", "c"], b""), 0, "out a\nout c\n");
     assert_eq!(ran(&dir), "ac");
@@ -231,7 +236,7 @@ fn a_resume_waits_for_the_run_that_has_the_log() {
     let dir = TestDir::new();
     let fifo = dir.fifo();
     let program = "echo {} >> ran; echo up > fifo; cat fifo > /dev/null; echo out {}";
-    let first = dir.map(&["-q", program, ":::", "a"]).stdout(Stdio::piped()).spawn().unwrap();
+    let first = dir.map(&["--resume", program, ":::", "a"]).stdout(Stdio::piped()).spawn().unwrap();
     let (pipe_reader, _) = PipeReader::open(&fifo).lines(1);
     drop(pipe_reader);
     let other = dir.run(&["--resume", "echo other", ":::", "a"], b"");

@@ -29,6 +29,7 @@ impl Project {
     fn run(&self, arguments: &[&str], (variable, value): (&str, &str)) -> Output {
         let mut command = Command::new(env!("CARGO_BIN_EXE_tripod"));
         command.args(arguments).env("XDG_CONFIG_HOME", self.path().join("home"));
+        command.env("XDG_DATA_HOME", self.path()).env("XDG_STATE_HOME", self.path());
         command.env(variable, value).current_dir(self.path().join("project/folder"));
         command.output().unwrap()
     }

@@ -241,7 +241,8 @@ fn it_works_where_the_end_of_children_is_ignored() {
     let script = "import os, signal, sys; signal.signal(signal.SIGCHLD, signal.SIG_IGN); \
                   os.execv(sys.argv[1], sys.argv[1:])";
     let Ok(python) = std::process::Command::new("python3")
-        .args(["-c", script, env!("CARGO_BIN_EXE_tripod"), "map", "-kq", "echo", ":::", "a", "b"])
+        .args(["-c", script, env!("CARGO_BIN_EXE_tripod"), "map", "-kq", "--no-log"])
+        .args(["echo", ":::", "a", "b"])
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()

@@ -16,6 +16,7 @@ fn why(folder: &Path, arguments: &[&str]) -> Output {
         .args(arguments)
         .current_dir(folder)
         .env("XDG_DATA_HOME", folder)
+        .env("XDG_STATE_HOME", folder)
         .output()
         .unwrap()
 }

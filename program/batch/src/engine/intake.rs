@@ -3,10 +3,11 @@
 use std::ffi::OsStr;
 use std::io;
 use std::mem::replace;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use tripod_fleet::client::SharedDirectory;
 
+use super::plan::Reporting;
 use super::resumption::Resumption;
 use crate::input::{Argument, ArgumentChannel};
 use crate::log::event::Queued;
@@ -34,23 +35,28 @@ pub(super) struct Intake<'a> {
 impl<'a> Intake<'a> {
     pub(super) fn new(
         work: &'a BatchWork,
-        templates: &'a OptionTemplates,
+        options: &'a Reporting,
         batches: ArgumentChannel,
         journal: Journal,
         previous_run: PreviousRun,
         stderr: &ConsoleWriter,
-        is_quiet: bool,
     ) -> Self {
         Self {
             work,
             batches: Some(batches),
             count: 0,
-            templates,
-            resumption: Resumption::new(work, previous_run, journal.clone(), stderr.clone()),
+            templates: &options.templates,
+            resumption: Resumption::new(
+                work,
+                options,
+                previous_run,
+                journal.clone(),
+                stderr.clone(),
+            ),
             journal,
             stderr: stderr.clone(),
             has_noted_log_file: false,
-            has_noted_words: is_quiet,
+            has_noted_words: options.is_quiet,
         }
     }
 
@@ -118,8 +124,7 @@ impl<'a> Intake<'a> {
             }
         }
         let mut history = known.unwrap_or_else(|| self.journal.queue(describe));
-        let directory = self.templates.directory(&argument.values, number).unwrap_or_default();
-        self.resumption.review(number, text, &command, &directory, &mut history);
+        self.resumption.review(number, &argument.values, &command, &mut history);
         Ok(history)
     }
 
@@ -133,7 +138,7 @@ impl<'a> Intake<'a> {
         details
     }
 
-    /// The paths that this command depends on. A resumed run warns if one of them has changed.
+    /// The paths that this command depends on. A resumed run checks whether they have changed.
     pub(super) fn paths_of(&self, report: &CommandReport) -> Vec<PathBuf> {
         // Two kinds of command have no such paths. `tripod parallel` and `xargs` do not resume from
         // the run log, and a task with an up-to-date check has declared its files.
@@ -143,7 +148,13 @@ impl<'a> Intake<'a> {
         }
         let directory = self.templates.directory(&report.values, report.number).unwrap_or_default();
         let mut paths = paths_in(&report.command, &directory);
-        paths.extend(report.values.iter().map(|value| directory.join(value)));
+        // Words such as `.` and `/` are mostly no input: think of `jq .` or `cp {} .`.
+        paths.retain(|path| {
+            *path != directory && path.components().any(|it| matches!(it, Component::Normal(_)))
+        });
+        for value in report.values.iter().filter(|_| !report.is_named) {
+            paths.push(if directory == value { value.into() } else { directory.join(value) });
+        }
         paths.extend(self.templates.files(&report.values, report.number));
         paths.extend(self.templates.common.iter().cloned());
         paths.sort_unstable();

@@ -117,12 +117,14 @@ impl<'a> Reporter<'a> {
 
     /// Makes the report for a result that was saved in the log. Its files of `--results` are
     /// written again if they are gone or were replaced.
-    pub(super) fn saved_report(&self, job: &mut Job, mut finished: FinishedJob) -> CommandReport {
+    pub(super) fn saved_report(&self, job: &Job, mut finished: FinishedJob) -> CommandReport {
         if let Some(results) =
             self.options.templates.results.as_ref().filter(|it| !it.has_job_slot())
         {
             let files = results.files(&job.values, job.number, None);
-            finished = results_dir::restore(&files, job.number, finished, &mut job.files);
+            if !finished.output.is_lost() && !results_dir::are_intact(&files, &job.files) {
+                finished = results_dir::write(&files, job.number, finished);
+            }
         }
         CommandReport { is_saved: true, ..self.report(job, finished) }
     }

@@ -1,23 +1,36 @@
 //! Decides which saved results a resumed run uses, and tells the user.
+//!
+//! A command that has ended runs again only if its work is different, or if the user has said that
+//! it is safe to repeat. Otherwise a changed file stops the run, and lost output makes it fail.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::path::Path;
+use std::mem::replace;
+use std::path::{self, Path, PathBuf};
 use std::time::SystemTime;
 
+use tripod_runner::CommandError;
+use tripod_runner::command::CommandOutcome;
+use tripod_text::printable::{label, one_line};
+use tripod_text::units::plural;
+
+use super::plan::Reporting;
 use crate::log::identity::Difference;
 use crate::log::journal::{JobHistory, Journal, PreviousRun, RunProgress};
-use crate::named_files::FileStamps;
-use crate::output::ConsoleWriter;
+use crate::log::location::only_logs;
+use crate::named_files::TreeScanner;
+use crate::output::{ConsoleWriter, results_dir};
 use crate::tasks::{BatchWork, NamedTask, TaskRole};
+use crate::template::Values;
 
-/// How many changed files or variables a warning lists by name.
+/// How many changed variables a warning lists by name.
 const NAMED_MAX: usize = 5;
 /// A position in the log that is later than all others. It stands for a result that is yet to come.
 const NOT_YET_ENDED: u64 = u64::MAX;
 
 pub(super) struct Resumption<'a> {
     work: &'a BatchWork,
+    options: &'a Reporting,
     pub(super) previous_run: PreviousRun,
     journal: Journal,
     stderr: ConsoleWriter,
@@ -35,18 +48,40 @@ pub(super) struct Resumption<'a> {
     differences: BTreeSet<Difference>,
     /// The variables that have changed since the commands ran whose saved results are used.
     changed_variables: BTreeSet<String>,
-    changed_files: BTreeSet<String>,
+    scanner: TreeScanner,
+    /// The absolute paths below which changes do not count.
+    ignored: Vec<PathBuf>,
+    /// The number of saved results whose output is gone.
+    lacking_count: usize,
+    has_noted_file: bool,
+    has_noted_output: bool,
+    /// Why the run must stop.
+    pub(super) refusal: Option<ChangedFile>,
+}
+
+#[derive(Debug, Clone, thiserror::Error)]
+#[error(
+    "{path} has changed or is gone since this command ran: {command}; --rerun repeats such commands, and --ignore-file {path} keeps their results"
+)]
+pub(super) struct ChangedFile {
+    path: String,
+    command: String,
 }
 
 impl<'a> Resumption<'a> {
     pub(super) fn new(
         work: &'a BatchWork,
+        options: &'a Reporting,
         previous_run: PreviousRun,
         journal: Journal,
         stderr: ConsoleWriter,
     ) -> Self {
+        let ignored = previous_run.ignored_files.iter().flat_map(path::absolute);
         Self {
             work,
+            options,
+            scanner: TreeScanner::new(previous_run.periods()),
+            ignored: ignored.chain(only_logs()).collect(),
             previous_run,
             journal,
             stderr,
@@ -57,7 +92,10 @@ impl<'a> Resumption<'a> {
             has_unchecked: false,
             differences: BTreeSet::new(),
             changed_variables: BTreeSet::new(),
-            changed_files: BTreeSet::new(),
+            lacking_count: 0,
+            has_noted_file: false,
+            has_noted_output: false,
+            refusal: None,
         }
     }
 
@@ -67,11 +105,12 @@ impl<'a> Resumption<'a> {
     pub(super) fn review(
         &mut self,
         number: u64,
-        argument: &OsStr,
+        values: &Values,
         command: &OsStr,
-        directory: &Path,
         history: &mut JobHistory,
     ) {
+        let argument = &*values.text();
+        let directory = &self.options.templates.directory(values, number).unwrap_or_default();
         let task = self.work.task(number);
         let dependencies = task.into_iter().flat_map(|task| task.after.iter());
         let ready_at = dependencies.map(|index| self.task_ends[index]).max().unwrap_or(0);
@@ -85,10 +124,16 @@ impl<'a> Resumption<'a> {
         if history.finished.is_some()
             && (self.is_other_work(number, command, directory, history.ended_at)
                 || history.ended_at < ready_at
-                || self.is_superseded(other_start, history))
+                || self.is_superseded(other_start, history)
+                || (!runs_each_time && self.repeats(number, values, command, history)))
         {
             self.journal.retract(history.entry);
             *history = JobHistory { entry: history.entry, ..JobHistory::default() };
+        }
+        let options = self.work.options(number);
+        if history.killed.is_some() && !options.reruns && options.retries == 0 {
+            history.finished = history.killed.take();
+            history.memory_stops -= 1;
         }
         let saved = history.finished.as_ref().filter(|_| !runs_each_time);
         self.counts.add(saved.map(|finished| finished.outcome.is_success()));
@@ -101,6 +146,69 @@ impl<'a> Resumption<'a> {
             None if is_tracked => 0,
             None => NOT_YET_ENDED,
         }));
+    }
+
+    /// Whether a command runs again because it was killed, its files have changed, or its output is
+    /// gone. If it must not run twice, notes why the run cannot succeed.
+    fn repeats(
+        &mut self,
+        number: u64,
+        values: &Values,
+        command: &OsStr,
+        history: &JobHistory,
+    ) -> bool {
+        let Some(finished) = history.finished.as_ref().filter(|_| self.refusal.is_none()) else {
+            return false;
+        };
+        let may_rerun = self.work.options(number).reruns;
+        let has_succeeded = finished.outcome.is_success();
+        if may_rerun && is_kill(&finished.outcome) {
+            return true;
+        }
+        let results = self.options.templates.results.as_ref();
+        let results = results.map(|results| results.files(values, number, None));
+        // The files of `--results` are written again from the log.
+        let counts = |path: &Path| {
+            let is_ignored = |path: PathBuf| self.ignored.iter().any(|it| path.starts_with(it));
+            !results.iter().flatten().any(|result| result == path)
+                && !path::absolute(path).is_ok_and(is_ignored)
+        };
+        if has_succeeded && let Some(path) = history.files.first_change(counts, &mut self.scanner) {
+            let path = one_line(path);
+            if !may_rerun {
+                self.refusal = Some(ChangedFile { path, command: label(command, 200) });
+            } else if !replace(&mut self.has_noted_file, true) {
+                self.stderr.line(format!(
+                    "tripod: commands run again whose files have changed, such as {path}"
+                ));
+            }
+            return may_rerun;
+        }
+        let is_in_results = !self.options.is_json
+            && results.is_some_and(|files| results_dir::are_intact(&files, &history.files));
+        if !finished.output.is_lost() || is_in_results {
+            return false;
+        }
+        // Without its saved result, a task with a record is skipped if it is up to date.
+        if has_succeeded && self.work.task(number).is_some_and(|task| task.tracked.is_some()) {
+            return true;
+        }
+        if !may_rerun {
+            self.lacking_count += 1;
+        } else if !replace(&mut self.has_noted_output, true) {
+            self.stderr.line("tripod: commands run again whose output is not in the log");
+        }
+        may_rerun
+    }
+
+    /// A message about the saved output that the run could not print, if there is any.
+    pub(super) fn lack(&self) -> Option<String> {
+        (self.lacking_count > 0).then(|| {
+            format!(
+                "tripod: the output of {} is missing: the log is damaged, or the run had succeeded without --resume or --log; --rerun repeats such commands",
+                plural(self.lacking_count, "finished command")
+            )
+        })
     }
 
     fn note_other_start(&mut self, task: &NamedTask) -> Option<(SystemTime, u64)> {
@@ -177,23 +285,13 @@ impl<'a> Resumption<'a> {
             ));
         }
     }
+}
 
-    /// Warns about the `files` of a saved result that have changed. The command is not run again
-    /// because of them, since a later step of the user's script may have changed them on purpose.
-    pub(super) fn check_files(&mut self, files: &FileStamps) {
-        let mut changes = files.changes();
-        while self.changed_files.len() <= NAMED_MAX
-            && let Some(change) = changes.next()
-        {
-            if !self.changed_files.insert(change.clone()) {
-                continue;
-            }
-            self.stderr.line(if self.changed_files.len() > NAMED_MAX {
-                "tripod: more files have changed; to run all commands again, leave out --resume"
-                    .into()
-            } else {
-                format!("tripod: {change} since its command ran; the saved result is used, unless you leave out --resume")
-            });
-        }
+/// Whether a saved failure is a kill for memory or the loss of a worker. The log has only a text
+/// for the latter.
+fn is_kill(outcome: &CommandOutcome) -> bool {
+    match outcome {
+        CommandOutcome::Error(CommandError::Given(reason)) => reason.contains("worker went away"),
+        outcome => *outcome == CommandOutcome::OutOfMemory,
     }
 }

@@ -52,9 +52,14 @@ pub enum LogEvent<'a> {
     Summary(Summary),
     Worker(WorkerRecord),
     /// The result of an ended command does not count, and a resumed run repeats the command. For
-    /// example, its output is gone, its work has changed, another run has started it since, or it
+    /// example, its work has changed, another run has started it since, or it
     /// failed when all processes of the run received a signal.
     Lost {
+        number: u64,
+    },
+    /// The saved output of a command is damaged or gone, and has no checksum that would show this
+    /// once other output has taken its place.
+    OutputLost {
         number: u64,
     },
     Outdated(Outdated),
@@ -213,8 +218,8 @@ pub struct EndedEvent<'a> {
     pub stdout: Option<KeptOutput>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stderr: Option<KeptOutput>,
-    /// The size and modification time of the files that the command names, as of its end.
-    #[serde(default, skip_serializing_if = "FileStamps::is_empty")]
+    /// The state of the files that the command names, as of its end.
+    #[serde(flatten)]
     pub files: FileStamps,
     /// In a resumed run, the `at_ms` of the `run` event that this result belongs to. If the line of
     /// that event is damaged, the context of this result is unknown.

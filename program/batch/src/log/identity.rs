@@ -4,7 +4,7 @@
 //! command uses. Each struct of options has a method `identify` that names all its fields. A new
 //! option therefore does not compile until its author has decided whether it changes the result.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::fmt;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::named_files::{from_here, paths_in, substitution_in};
 use environment::HashedEnvironment;
-pub(crate) use environment::{can_be_used, texts_of, used_variables};
+pub(crate) use environment::{can_be_used, read_script, texts_of, used_variables};
 
 mod environment;
 
@@ -27,6 +27,8 @@ pub struct Identity {
     pub passed_variables: Vec<OsString>,
     /// The variables whose change the user has declared as harmless.
     pub ignored_variables: Vec<String>,
+    /// The files and directories whose changes the user has declared as harmless.
+    pub ignored_files: Vec<PathBuf>,
     /// The directory that the paths in the template are relative to.
     pub directory: PathBuf,
     /// The directory of `--log`.
@@ -84,11 +86,10 @@ impl Identity {
         self.add(option, paths.into_iter().map(|path| from_here(path.as_ref())));
     }
 
-    /// Whether `path` is a script that all commands name, as `run.py` in `python3 run.py {}`.
-    pub(crate) fn names_script(&self, path: &Path) -> bool {
-        let template = self.command.join(OsStr::new(" "));
-        paths_in(&template, &self.directory).iter().any(|named| named == path)
-            && environment::read_script(path).is_some()
+    /// The words of the template, as paths.
+    pub(crate) fn paths(&self) -> HashSet<PathBuf> {
+        let words = self.command.iter().map(|word| self.directory.join(word));
+        words.chain(paths_in(&self.command.join(OsStr::new(" ")), &self.directory)).collect()
     }
 
     pub fn context(&self) -> Context {

@@ -5,11 +5,14 @@
 //! its files before the event for its end is written. Commands whose end was not yet written run
 //! again. Nothing is synced: after a power failure the last seconds may be missing, which checksums
 //! reveal.
+//!
+//! Output may be secret, so a run that has succeeded removes its copy, unless the user wants it.
 
-use std::fs::File;
+use std::collections::HashSet;
+use std::fs::{self, File, Metadata};
 use std::io;
 use std::path::{self, Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -25,10 +28,11 @@ use tripod_text::units::{Elapsed, plural, unix_ms, whole_ms};
 
 use super::change::Change;
 use super::event::{EndedEvent, LogEvent, Outdated, Queued, RunBegan, Started};
-use super::location::{self, JOBLOG, OUTPUT};
+use super::identity::read_script;
+use super::location::{self, EVENTS, JOBLOG, OUTPUT};
 use super::lock::TOUCH_EVERY;
 use super::output::KeptOutput;
-use crate::named_files::FileStamps;
+use crate::named_files::{FileStamps, Sharing};
 use crate::output::joblog::KnownRows;
 use crate::output::report::reason_with_hint;
 use crate::output::{CommandReport, ConsoleWriter, FinishedJob, Skip, Summary, joblog};
@@ -54,6 +58,10 @@ mod writer;
 /// How long the end of a run waits for the removal of old run logs. Without this wait, the logs of
 /// short runs would pile up. After this time, the run ends even if the removal is incomplete.
 const REMOVAL_GRACE: Duration = Duration::from_millis(200);
+
+/// The clock of files lags behind the real one by up to 10 ms. A run that has named directories
+/// waits this long at its end, so that no later change seems to be its own.
+const FILE_CLOCK_LAG: Duration = Duration::from_millis(15);
 
 /// A run that has lasted this long measures all old logs at its end, in case it has skipped that at
 /// its start.
@@ -81,6 +89,12 @@ struct OpenLog {
     own: PathBuf,
     /// The directories that contain nothing but run logs and other files of Tripod.
     only_logs: Vec<PathBuf>,
+    /// When this process began to write the log, by the clock of files.
+    began: SystemTime,
+    /// The words of the template as paths; `None` if each command has a script of its own.
+    template_paths: Option<HashSet<PathBuf>>,
+    /// Whether the log may have stamps of directories.
+    has_directories: AtomicBool,
     /// The time of this run's `run` event, if this run resumes an earlier one.
     resumed_ms: Option<u64>,
     known_rows: Mutex<KnownRows>,
@@ -151,6 +165,7 @@ impl Journal {
         let other_starts =
             past.run.as_ref().map(|run| choice::other_starts(&log_dir.identity, run));
         let name = is_resumed.then(|| log_dir.name());
+        let ignored_files = log_dir.identity.ignored_files.clone();
         let has_names = naming == Naming::Task;
         let begun =
             held.and_then(|()| OpenLog::begin(log_dir, &past, has_names, limits, sampler, stderr));
@@ -166,6 +181,7 @@ impl Journal {
         };
         let mut previous_run = past.into_previous_run(&folder, memory);
         previous_run.name = name;
+        previous_run.ignored_files = ignored_files;
         previous_run.other_starts = other_starts.unwrap_or_default();
         Ok((journal, previous_run))
     }
@@ -331,11 +347,11 @@ impl Journal {
     ) {
         let Some(log) = &self.log else { return };
         let mut ended = log.ended(attempt, &report.finished, true);
-        ended.files = FileStamps::of(files());
-        let identity = &log.log_dir.identity;
-        ended
-            .files
-            .mark_changed_inputs(report.finished.started, |path| identity.names_script(path));
+        for path in files() {
+            let sharing = |file: &Metadata| log.sharing(&path, file, &report.values);
+            ended.files.add(&path, sharing, (log.began, report.finished.started));
+        }
+        log.has_directories.fetch_or(ended.files.has_directories(), Ordering::Relaxed);
         log.writer.add_with(|lines| {
             lines.unfinished = lines.unfinished.saturating_sub(1);
             let output = &report.finished.output;
@@ -345,8 +361,7 @@ impl Journal {
                     |checksum| KeptOutput { bytes, at: None, checksum: Some(checksum) };
                 (bytes > 0).then(|| match output.logged_checksums {
                     Some(checksums) => in_own_file(checksums[stream as usize]),
-                    // The output was not kept. The event points to a file that does not exist, so a
-                    // resumed run repeats the command.
+                    // The output was not kept. The event points to a file that does not exist.
                     None if output.discarded_bytes.is_some() => in_own_file(0),
                     None => copies.add(output.stream(stream)),
                 })
@@ -367,6 +382,12 @@ impl Journal {
     pub async fn finish(&self, summary: &Summary) {
         let Some(log) = &self.log else { return };
         log.writer.close(LogEvent::Summary(summary.clone())).await;
+        if summary.exit_code == 0 && !log.log_dir.keeps_output() {
+            log.remove_output();
+        }
+        if log.has_directories.load(Ordering::Relaxed) {
+            tokio::time::sleep(FILE_CLOCK_LAG).await;
+        }
         let remove = async {
             let Some(removed) = &log.removed else { return };
             removed.notified().await;
@@ -412,12 +433,6 @@ fn lacks_space(error: &io::Error) -> bool {
 fn remark_on(past: &PastEvents, log_dir: &RunLogDir, stderr: &ConsoleWriter) {
     if let Some(damage) = &past.damage {
         stderr.line(format!("tripod: {damage}; commands without an intact record run again"));
-    }
-    if !past.lost.is_empty() {
-        let commands = plural(past.lost.len(), "command");
-        stderr.line(format!(
-            "tripod: running {commands} again, whose saved output is damaged or gone"
-        ));
     }
     if past.run.is_some()
         && let Some(number) = choice::later_variant(&log_dir.identity, &log_dir.files())
@@ -466,13 +481,18 @@ impl OpenLog {
         let at_ms = if is_resumed { at_ms.max(earlier.at_ms + 1) } else { 0 };
         files.append(LogEvent::Run(run), at_ms)?;
         log_dir.announce();
+        let began = folder.join(EVENTS).metadata()?.modified()?;
+        let has_template = !has_names && !log_dir.identity.command.is_empty();
         for number in &earlier.lost {
-            files.append(LogEvent::Lost { number: *number }, at_ms)?;
+            files.append(LogEvent::OutputLost { number: *number }, at_ms)?;
         }
         let writer =
             LogWriter::start(files, log_dir.room()?, at_ms, earlier.unfinished(), sampler, stderr)?;
         Ok(Self {
             removed,
+            began,
+            template_paths: has_template.then(|| log_dir.identity.paths()),
+            has_directories: AtomicBool::new(is_resumed),
             own: path::absolute(&log_dir.path).unwrap_or_default(),
             log_dir,
             writer,
@@ -483,6 +503,27 @@ impl OpenLog {
             known_rows: Mutex::new(known_rows),
             last_number: AtomicU64::new(earlier.last_number),
         })
+    }
+
+    /// Who else may write the `file` at `path`, which the command with these `values` names.
+    fn sharing(&self, path: &Path, file: &Metadata, values: &Values) -> Sharing {
+        match &self.template_paths {
+            None => Sharing::Shared,
+            Some(paths) if paths.contains(path) => {
+                read_script(path).map_or(Sharing::Shared, |_| Sharing::Script)
+            }
+            // A directory such as `{//}` belongs to several arguments.
+            _ if file.is_dir() && !values.iter().any(|it| path.ends_with(it)) => Sharing::Shared,
+            _ => Sharing::Own,
+        }
+    }
+
+    fn remove_output(&self) {
+        if let Err(error) = fs::remove_dir_all(self.log_dir.files().join(OUTPUT))
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(%error, "cannot remove the copy of the output in {}", self.own.display());
+        }
     }
 
     fn ended(

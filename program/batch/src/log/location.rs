@@ -2,15 +2,15 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{self, Path, PathBuf};
 
-use sha2::{Digest, Sha256};
 use tripod_os::user_dirs;
+
+mod home;
 
 /// Tripod's directory below the working directory.
 pub const PROJECT_DIR: &str = ".tripod";
-/// The default directory for run logs, below the working directory.
+/// The directory for run logs below the working directory.
 pub(crate) const RUNS: &str = ".tripod/runs";
 
 /// Where new run logs go.
@@ -23,29 +23,21 @@ pub enum LogLocation {
 }
 
 impl LogLocation {
-    /// The directory for the `runs` or the `tasks` of the working directory; `None` if the user has
-    /// no home.
-    pub fn directory(self, name: &str) -> Option<PathBuf> {
+    /// The directory for the runs of the working directory; `None` if the user has no home.
+    pub fn runs(self) -> Option<PathBuf> {
         match self {
-            Self::Here => Some(Path::new(PROJECT_DIR).join(name)),
-            Self::Home => {
-                let here = std::env::current_dir().ok()?;
-                Some(user_dirs::state()?.join(name).join(name_of(&here)))
-            }
+            Self::Here => Some(RUNS.into()),
+            Self::Home => home::runs(),
         }
     }
-}
 
-/// A name that distinguishes `directory` from other directories: its last component, and a hash of
-/// its whole path.
-fn name_of(directory: &Path) -> String {
-    const HASH_BYTES: usize = 8;
-    const NAME_CHARS: usize = 40;
-    let name = directory.file_name().unwrap_or_default().to_string_lossy();
-    let name = name.chars().take(NAME_CHARS).collect::<String>();
-    let hash = Sha256::digest(directory.as_os_str().as_bytes());
-    let hash = hash.iter().take(HASH_BYTES).map(|byte| format!("{byte:02x}"));
-    format!("{name}-{}", hash.collect::<String>())
+    /// The directory for the records of tasks; `None` if the user has no home.
+    pub fn tasks(self) -> Option<PathBuf> {
+        match self {
+            Self::Here => Some(Path::new(PROJECT_DIR).join("tasks")),
+            Self::Home => home::by_path("tasks"),
+        }
+    }
 }
 
 pub const EVENTS: &str = "events.jsonl";
@@ -81,12 +73,14 @@ pub fn find(asked: Option<&Path>) -> Result<PathBuf, FindRunError> {
     if found.is_dir() { Ok(found) } else { Err(FindRunError::NoSuchNumber { number, latest }) }
 }
 
-/// The two directories that may have runs of the working directory.
+/// The directories that may have runs of the working directory.
 fn all_runs() -> impl Iterator<Item = PathBuf> {
-    [LogLocation::Here, LogLocation::Home].into_iter().filter_map(|it| it.directory("runs"))
+    let own = home::runs();
+    let by_path = home::by_path("runs").filter(|path| Some(path) != own.as_ref());
+    [Some(RUNS.into()), own, by_path].into_iter().flatten()
 }
 
-/// The numbers of the runs of the working directory, in ascending order. Both locations share one
+/// The numbers of the runs of the working directory, in ascending order. All locations share one
 /// sequence.
 pub fn numbers() -> Vec<u64> {
     let mut numbers: Vec<u64> = all_runs().flat_map(|runs| numbers_in(&runs)).collect();

@@ -365,7 +365,10 @@ impl EventReader {
                 let Some(command) = self.command(number) else { return };
                 command.serving_ms = Some(now_ms);
             }
-            LogEvent::InputEnded | LogEvent::Lost { .. } | LogEvent::Unknown => {}
+            LogEvent::InputEnded
+            | LogEvent::Lost { .. }
+            | LogEvent::OutputLost { .. }
+            | LogEvent::Unknown => {}
         }
     }
 

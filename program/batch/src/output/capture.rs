@@ -83,6 +83,16 @@ impl Capture {
         Self { streams, ..Self::new(memory) }
     }
 
+    /// The place of an output that the log of an earlier run no longer has.
+    pub(crate) fn lost(memory: MemoryManager, sections: [Option<Section>; 2]) -> Self {
+        let bytes = sections.map(|section| section.map_or(0, |it| it.bytes));
+        Self { discarded_bytes: Some(bytes), ..Self::new(memory) }
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        self.discarded_bytes.is_some()
+    }
+
     pub fn clear(&mut self) {
         self.streams = Default::default();
     }

@@ -80,22 +80,10 @@ pub fn write(files: &ResultFiles, number: u64, mut finished: FinishedJob) -> Fin
     finished
 }
 
-/// Writes the files of a saved result again, like [`write()`], if they are gone or another run has
-/// replaced them. A replacement is recognised by the `seq` file, which a user who edits the output
-/// leaves alone.
-pub fn restore(
-    files: &ResultFiles,
-    number: u64,
-    finished: FinishedJob,
-    stamps: &mut FileStamps,
-) -> FinishedJob {
-    let [out, _, seq] = files;
-    let is_replaced = stamps.take(seq).changes().next().is_some() && seq.exists();
-    if out.exists() && !is_replaced {
-        return finished;
-    }
-    stamps.take(out);
-    write(files, number, finished)
+/// Whether the `files` of a saved result are still there. Files of another run are recognised by
+/// the `seq` file, which a user who edits the output leaves alone.
+pub fn are_intact([out, _, seq]: &ResultFiles, stamps: &FileStamps) -> bool {
+    out.exists() && !stamps.is_replaced(seq)
 }
 
 /// Escapes a value so that it can be the name of a directory.

@@ -29,6 +29,8 @@ pub struct CommandOptions {
     pub retries: u32,
     /// Whether the command must never run a second time, neither after a kill nor as a retry.
     pub runs_once: bool,
+    /// Whether the user has said that the command is safe to repeat.
+    pub reruns: bool,
     /// The initial reservation, if the user has specified it.
     pub memory_bytes: Option<u64>,
     /// The number of threads, if the user has stated it.

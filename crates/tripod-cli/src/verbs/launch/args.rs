@@ -85,6 +85,11 @@ pub(crate) struct BatchArgs {
     #[arg(long, value_name = "N", default_value_t = 0, help_heading = HEADING)]
     pub(crate) retries: u32,
 
+    /// Commands are safe to repeat: --resume runs those again that were killed, whose files have
+    /// changed, or whose output is missing
+    #[arg(long, overrides_with = "no_rerun", hide_short_help = true)]
+    pub(crate) rerun: bool,
+
     /// Never start a command twice: it fails if it is killed for memory, and is not retried
     #[arg(long, hide_short_help = true)]
     pub(crate) no_rerun: bool,
@@ -140,7 +145,8 @@ pub(crate) struct BatchArgs {
 
     /// Resume an earlier run of this command in this directory
     ///
-    /// Finished commands are skipped, and their saved output is printed.
+    /// Finished commands are skipped, and their saved output is printed. A run that succeeds
+    /// saves its output only with this option or --log.
     #[arg(long, conflicts_with = "dry_run")]
     resume: bool,
 
@@ -152,13 +158,17 @@ pub(crate) struct BatchArgs {
     #[arg(long, value_name = "NAME", hide_short_help = true)]
     ignore_env: Vec<String>,
 
-    /// Write the run log to DIR [default: a new directory in .tripod/runs]
+    /// Resume even if PATH, or anything below it, has changed; can be repeated
+    #[arg(long, value_name = "PATH", hide_short_help = true)]
+    ignore_file: Vec<PathBuf>,
+
+    /// Write the run log to DIR, and keep the output there [default: a new directory, see --logs]
     #[arg(long, value_name = "DIR", hide_short_help = true)]
     pub(crate) log: Option<PathBuf>,
 
-    /// Where new run logs go
-    #[arg(long, value_name = "WHERE", default_value = "here", help_heading = HEADING, hide_short_help = true)]
-    pub(crate) logs: LogLocation,
+    /// Where new run logs and the records of tasks go [default: home, but here for records]
+    #[arg(long, value_name = "WHERE", help_heading = HEADING, hide_short_help = true)]
+    pub(crate) logs: Option<LogLocation>,
 
     /// Remove the oldest run logs of this directory beyond SIZE; the latest two always stay
     #[arg(long, value_name = "SIZE", default_value = "1G", value_parser = parse_size, help_heading = HEADING, hide_short_help = true)]
@@ -227,6 +237,7 @@ impl BatchArgs {
             shell,
             log,
             ignore_env,
+            ignore_file,
             output,
             // These options only decide when and whether a command runs. If a command has failed at
             // a limit, `--resume-failed` repeats it.
@@ -237,6 +248,7 @@ impl BatchArgs {
             uses: _,
             timeout: _,
             retries: _,
+            rerun: _,
             no_rerun: _,
             priority: _,
             dry_run: _,
@@ -261,6 +273,7 @@ impl BatchArgs {
         identity.add("--shell", shell.as_ref().map(Shell::name));
         identity.named_log.clone_from(log);
         identity.ignored_variables.clone_from(ignore_env);
+        identity.ignored_files.clone_from(ignore_file);
         output.identify(identity);
     }
 

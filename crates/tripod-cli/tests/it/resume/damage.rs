@@ -7,25 +7,24 @@ use crate::harness::can_mount;
 
 const RUN: &str = r#"run() { : >ran; map --joblog jobs "$@" 'echo {} >>ran; echo out{}' ::: 1 2 3 | xargs; echo ran $(cat ran); }
     zero() { dd if=/dev/zero of=$1 bs=1 seek=$2 count=2 conv=notrunc 2>/dev/null; }
-    log=.tripod/runs/1; events=$log/events.jsonl; run >/dev/null
+    log=.tripod/runs/1; events=$log/events.jsonl; run --resume >/dev/null 2>&1
 "#;
 
 #[test]
-fn a_command_whose_saved_output_is_damaged_runs_again() {
-    let script = "zero $log/output/stdout 6; run --resume; run --resume
-        run --log named >/dev/null; zero named/output/3.stdout 1; run --log named --resume";
+fn a_command_whose_saved_output_is_damaged_is_missed_or_runs_again() {
+    let script = "zero $log/output/stdout 6; run --resume; run --resume --rerun
+        run --log named >/dev/null; zero named/output/3.stdout 1; run --log named --resume 2>/dev/null";
     insta::assert_snapshot!(shell(&format!("{RUN}{script}")), @r"
-    tripod: running 1 command again, whose saved output is damaged or gone
+    tripod: resuming run 1: 3 done, 0 failed, 0 left
+    tripod: the output of 1 finished command is missing: the log is damaged, or the run had succeeded without --resume or --log; --rerun repeats such commands
+    out1 out3
+    ran
+    tripod: commands run again whose output is not in the log
     tripod: resuming run 1: 2 done, 0 failed, 1 left
     out1 out2 out3
     ran 2
-    tripod: resuming run 1: 3 done, 0 failed, 0 left
-    out1 out2 out3
+    out1 out2
     ran
-    tripod: running 1 command again, whose saved output is damaged or gone
-    tripod: resuming the run in named: 2 done, 0 failed, 1 left
-    out1 out2 out3
-    ran 3
     ");
 }
 
@@ -112,7 +111,7 @@ fn a_limit_on_the_size_of_files_ends_the_log_but_still_holds_for_commands() {
 }
 
 #[test]
-fn this_log_and_older_ones_leave_the_disk_to_the_output() {
+fn this_log_leaves_the_disk_to_the_output() {
     if !can_mount("mount -t tmpfs none /tmp") {
         return;
     }
@@ -120,9 +119,9 @@ fn this_log_and_older_ones_leave_the_disk_to_the_output() {
         mount -t tmpfs -o size=20M none disk; cd disk; run() { map -n0 "$@"; }
         run head -c 3000000 /dev/zero ::: 1 >/dev/null
         run head -c 3000000 /dev/zero ::: {1..6} >out; wc -c <out
-        run --resume head -c 3000000 /dev/zero ::: {1..6} >out 2>/dev/null; wc -c <out'"#;
+        run --resume --rerun head -c 3000000 /dev/zero ::: {1..6} >out 2>/dev/null; wc -c <out'"#;
     insta::assert_snapshot!(shell(script), @r"
-    tripod: cannot write the run log: its disk is nearly full; the run continues, but --resume will rerun the commands that end from now on, and those that had output
+    tripod: cannot write the run log: its disk is nearly full; the run continues, but --resume will rerun the commands that end from now on, and lack the output of earlier ones
     18000000
     18000000
     ");

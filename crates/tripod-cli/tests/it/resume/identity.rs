@@ -9,7 +9,7 @@ fn an_option_that_changes_the_result_starts_another_run() {
     $ mkdir x y
     $ echo x >x/f
     $ echo y >y/f
-    $ map --wd x cat ::: f
+    $ map --resume --wd x cat ::: f 2>/dev/null
     x
     $ map --resume --wd y cat ::: f
     tripod: there is no run to resume: run 1 had --wd x instead of --wd y; starting a new one
@@ -162,24 +162,12 @@ fn a_block_has_to_have_the_same_header() {
 }
 
 #[test]
-fn changed_files_are_named_unless_the_command_has_changed_them_itself() {
-    let script =
-        "echo 1 | tee a b c >/dev/null; line='sed -i.old s/1/one/ {}; echo {} >>ran; cp {} {}.out'
-        map \"$line\" ::: a b c; echo longer >b; rm c.out; map --resume \"$line\" ::: a b c";
-    insta::assert_snapshot!(shell(script), @r"
-    tripod: resuming run 1: 3 done, 0 failed, 0 left
-    tripod: b has changed since its command ran; the saved result is used, unless you leave out --resume
-    tripod: c.out has been removed since its command ran; the saved result is used, unless you leave out --resume
-    ");
-}
-
-#[test]
 fn a_script_that_was_edited_while_its_command_ran_is_named() {
     let script = r"printf 'mkfifo begun; echo $1; cat begun' >s.sh
         map sh s.sh ::: a & until [ -p begun ]; do sleep 0.01; done
         echo 'echo new' >new; touch -d '+1 second' new; mv new s.sh; : >begun; wait
         map --resume sh s.sh ::: a | cat";
-    assert!(shell(script).contains("tripod: s.sh has changed since its command ran"));
+    assert!(shell(script).contains("s.sh has changed or is gone"));
 }
 
 #[test]
@@ -201,7 +189,7 @@ fn a_result_does_not_count_if_a_later_run_has_left_it_half_done() {
     $ rm stop ran
 
     # Only a runs again, and its file is whole.
-    $ map --resume "$line" ::: a b c 2>&1 | grep -v 'has changed'
+    $ map --resume --ignore-file b.out "$line" ::: a b c
     tripod: run 3 has since started some commands again without success, so their saved results do not count
     tripod: resuming run 1: 2 done, 0 failed, 1 left
     $ cat ran
@@ -214,7 +202,8 @@ fn a_result_does_not_count_if_a_later_run_has_left_it_half_done() {
 
 #[test]
 fn a_run_that_cannot_write_its_log_still_uses_the_saved_results() {
-    let script = "map echo ::: a >/dev/null; (ulimit -f 0; map --resume echo ::: a b; echo $?)";
+    let script =
+        "map --resume echo ::: a >/dev/null; (ulimit -f 0; map --resume echo ::: a b; echo $?)";
     let said = shell(script);
     assert!(said.contains("1 done, 0 failed, 1 left") && said.ends_with("a\nb\n0\n"), "{said}");
 }

@@ -16,8 +16,8 @@ fn the_log_takes_over_the_temporary_file() {
     }
     // The command ends after its output has gone to a file, because a pipe holds less than half of
     // that output.
-    let script = r#"map 'cat {} {}; for file in /proc/$PPID/fd/*; do
-            case $(readlink $file) in $TMPDIR/*) stat -Lc %i $file >inode; esac; done' ::: long >/dev/null
+    let script = r#"map --resume 'cat {} {}; for file in /proc/$PPID/fd/*; do
+            case $(readlink $file) in $TMPDIR/*) stat -Lc %i $file >inode; esac; done' ::: long >/dev/null 2>&1
         saved=.tripod/runs/1/output/1.stdout; cat long long | cmp - $saved
         [ $(stat -c %i $saved) = "$(cat inode)" ] && stat -c '%a %h' $saved; ls -A tmp"#;
     assert_eq!(shell(&format!("{SETUP}{script}")), "600 1\n");
@@ -27,7 +27,7 @@ fn the_log_takes_over_the_temporary_file() {
 fn it_reaches_pipes_and_files_in_order() {
     let script = r#"twice() { echo before; map "$@" cat ::: long long; echo after; }
         { echo before; cat long long; echo after; } >expected
-        twice | cmp - expected; twice --resume 2>/dev/null | cmp - expected; twice --no-log | cmp - expected
+        twice | cmp - expected; twice --log log >/dev/null; twice --log log --resume 2>/dev/null | cmp - expected; twice --no-log | cmp - expected
         twice >out; cmp out expected; twice >>out; cat expected expected | cmp - out
         map --tag cat ::: long | cut -f2 | cmp - long
         map cat ::: long long | head -n 1; echo ${PIPESTATUS[0]}"#;
@@ -36,7 +36,7 @@ fn it_reaches_pipes_and_files_in_order() {
 
 #[test]
 fn a_resumed_run_prints_it_without_running_the_command() {
-    let script = "check; check --resume; cat ran";
+    let script = "check --resume; check --resume; cat ran";
     assert_eq!(shell(&format!("{SETUP}{script}")), "ran\n");
 }
 
@@ -46,7 +46,7 @@ fn a_log_on_another_file_system_gets_a_copy() {
         return;
     }
     let script = "export -f map tripod run check
-        unshare -rm bash -c 'mount -t tmpfs none tmp; check; check --resume'; cat ran";
+        unshare -rm bash -c 'mount -t tmpfs none tmp; check --resume; check --resume'; cat ran";
     assert_eq!(shell(&format!("{SETUP}{script}")), "ran\n");
 }
 

@@ -56,9 +56,7 @@ impl Call {
 
     /// The exit code, the output, and the files of `--results`.
     fn result(&self, dir: &TestDir, output: &Output) -> (Option<i32>, String, Vec<Option<String>>) {
-        // Equal arguments write one file, in any order.
-        let is_unique = |it: &&u8| self.arguments.iter().filter(|other| other == it).count() == 1;
-        let files = self.arguments.iter().filter(is_unique).map(|argument| {
+        let files = self.arguments.iter().map(|argument| {
             let path = format!("out{}/1/{argument}/stdout", self.options[1]);
             fs::read_to_string(dir.path().join(path)).ok()
         });
@@ -113,7 +111,12 @@ fn check(seed: u64) -> usize {
         let ran = fs::read(dir.path().join("ran")).unwrap().len();
         let story = format!("seed {seed}, step {step}, {call:?}: {}", stderr(&resumed));
         if resumed.status.code() == Some(2) {
-            assert!(ran == 0 && stderr(&resumed).contains(" log"), "a wrong refusal: {story}");
+            let is_due = [" log", "two commands"].iter().any(|it| stderr(&resumed).contains(it));
+            assert!(ran == 0 && is_due, "a wrong refusal: {story}");
+            continue;
+        }
+        if stderr(&resumed).contains(" is missing: ") {
+            assert!(!resumed.status.success(), "a success without output: {story}");
             continue;
         }
         let other = project();

@@ -11,7 +11,7 @@ fn a_failure_that_is_allowed_stops_nothing() {
     let tasks = "
         [task.lint]\ncommand = 'exit 3'\nmay_fail = true
         [task.next]\ncommand = 'echo next'\nafter = 'lint'";
-    let output = run(&dir, tasks, &["--fail-fast"]);
+    let output = run(&dir, tasks, &["--fail-fast", "--resume"]);
     let said = stderr(&output);
     assert_eq!((output.status.code(), stdout(&output).as_str()), (Some(0), "next\n"), "{said}");
     assert!(said.contains("lint failed (exit code 3, allowed): exit 3"), "{said}");

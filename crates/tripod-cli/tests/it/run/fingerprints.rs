@@ -80,13 +80,15 @@ fn nothing_is_up_to_date_behind_a_task_that_may_read_anything() {
         + &task("test", "", "inputs = 'spec'\nafter = 'build'")
         + &task("pack", "", "inputs = 'spec'\nafter = 'test'");
     printed(&dir, &tasks, &[]);
-    let again = run(&dir, &tasks, &[]);
+    let again = run(&dir, &tasks, &["--log", "log"]);
     assert_eq!(stdout(&again), "build\ntest\npack\n");
     assert_eq!(stderr(&again).matches("it is unknown what build reads; give that").count(), 1);
-    assert!(why(&dir, &["pack"]).contains("  its dependency test may have changed\n"));
+    assert!(
+        why(&dir, &["--run", "log", "pack"]).contains("  its dependency test may have changed\n")
+    );
     // A resumed run does not repeat `build`, so the others need not run either.
-    printed(&dir, &tasks, &["--resume"]);
-    assert_eq!(read(&dir, ".tripod/runs/2/events.jsonl").matches("\"started\"").count(), 3);
+    printed(&dir, &tasks, &["--log", "log", "--resume"]);
+    assert_eq!(read(&dir, "log/events.jsonl").matches("\"started\"").count(), 3);
 }
 
 #[test]

@@ -156,7 +156,7 @@ fn a_resumed_run_repeats_only_what_has_changed() {
     write(&dir, "cases", "more");
     assert_eq!(printed(&dir, &tasks, &[]), "test\n");
     let resumed = run(&dir, &tasks, &["--resume", "--json"]);
-    assert_eq!(task_results(&resumed), ["build up_to_date", "test succeeded", "deploy succeeded"]);
+    assert_eq!(task_results(&resumed), ["build up_to_date", "test up_to_date", "deploy succeeded"]);
     assert_eq!(read(&dir, "deployed"), "x\n");
     write(&dir, "cases", "even more");
     assert_eq!(printed(&dir, &tasks, &["--resume"]), "test\n");
@@ -164,7 +164,7 @@ fn a_resumed_run_repeats_only_what_has_changed() {
 }
 
 #[test]
-fn records_go_where_logs_go_and_have_no_secret() {
+fn records_have_no_secret_and_go_home_if_asked() {
     let dir = TestDir::new();
     write(&dir, "t.toml", "env.A = 'hunter2'\n[task.a]\ncommand = 'echo a'\ninputs = 't.toml'");
     let ran = ["t.toml", "./t.toml"].map(|file| {
@@ -174,8 +174,11 @@ fn records_go_where_logs_go_and_have_no_secret() {
     });
     assert_eq!(ran, ["a\n", ""]);
     assert!(!dir.path().join(".tripod").exists());
-    let found = Command::new("grep").args(["-rl", "hunter2"]).arg(dir.home()).output().unwrap();
-    assert_eq!(stdout(&found), "");
+    dir.tripod("run").arg("t.toml").env_remove("TRIPOD_LOGS").output().unwrap();
+    let here = dir.path().join(".tripod");
+    assert!(here.join("tasks").exists() && !here.join("runs").exists());
+    let found = Command::new("grep").args(["-rl", "hunter2"]).args([dir.home(), &here]).output();
+    assert_eq!(stdout(&found.unwrap()), "");
 }
 
 /// The files of a run of `tasks.toml` in which `build` was up to date, `db` was not needed, and

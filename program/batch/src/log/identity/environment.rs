@@ -124,7 +124,7 @@ fn words_in(texts: &[Vec<u8>]) -> BTreeSet<&[u8]> {
     texts.iter().flat_map(|text| text.split(is_between_words)).collect()
 }
 
-pub(super) fn read_script(path: &Path) -> Option<Vec<u8>> {
+pub(crate) fn read_script(path: &Path) -> Option<Vec<u8>> {
     path.metadata().ok().filter(|file| file.is_file() && file.len() <= SCRIPT_BYTES_MAX)?;
     let mut file = File::open(path).ok()?;
     let mut text = vec![0; 2];

@@ -12,7 +12,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::sync::Notify;
 use tripod_machine::allocation::{ARRAY_TASK, array_task};
@@ -187,6 +187,11 @@ impl RunLogDir {
         self.runs.is_none()
     }
 
+    /// Whether the user has asked that the output of commands stays even after a success.
+    pub(super) fn keeps_output(&self) -> bool {
+        self.is_named() || self.resume != Resume::No
+    }
+
     /// The name of the run in messages, such as "run 7".
     pub(super) fn name(&self) -> String {
         match self.path.file_name().filter(|_| !self.is_named()) {
@@ -196,8 +201,7 @@ impl RunLogDir {
     }
 
     pub(super) fn room(&self) -> io::Result<DiskSpace> {
-        let runs = self.runs.as_ref().map(File::try_clone).transpose()?;
-        Ok(DiskSpace::new(self.handle.try_clone()?, runs))
+        Ok(DiskSpace::new(self.handle.try_clone()?, self.is_named()))
     }
 
     /// Begins to remove the oldest runs beside this one, which may take long. The result is
@@ -205,10 +209,14 @@ impl RunLogDir {
     pub(super) fn remove_old_runs(&self, measured: old_runs::Sizes) -> Option<Arc<Notify>> {
         let runs = self.runs.as_ref()?.try_clone().ok()?;
         let bytes_max = self.old_bytes_max;
+        // The first run of a working directory makes room among the logs of other directories.
+        let is_first = self.path.ends_with("1") && !self.path.starts_with(RUNS);
+        let all = self.path.ancestors().nth(2).filter(|_| is_first).map(Path::to_owned);
         let removed = Arc::new(Notify::new());
         let done = Arc::clone(&removed);
         tokio::task::spawn_blocking(move || {
             old_runs::remove(&runs, bytes_max, measured);
+            all.inspect(|all| old_runs::remove_of_other_directories(all, SystemTime::now()));
             done.notify_one();
         });
         Some(removed)
@@ -330,7 +338,7 @@ fn choose_run(
     {
         return find_run(number);
     }
-    let path = location.directory("runs").ok_or(RunLogDirError::NoHome)?;
+    let path = location.runs().ok_or(RunLogDirError::NoHome)?;
     let unusable = |error| RunLogDirError::Unusable { path: path.clone(), error };
     match location {
         LogLocation::Here => open_project_dir()?,

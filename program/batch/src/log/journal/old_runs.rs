@@ -6,7 +6,8 @@
 use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use tripod_os::private;
 
@@ -18,6 +19,10 @@ use crate::log::lock::RunLock;
 
 /// The maximum number of runs to keep for a directory.
 const RUNS_MAX: usize = 50;
+/// How many working directories keep all their logs, however old those are.
+const DIRECTORIES_MAX: usize = 100;
+/// How long a run of any other directory can still be resumed.
+const RESUMABLE_FOR: Duration = Duration::from_hours(30 * 24);
 /// How many of the latest runs stay whatever their size, because the user may be about to ask about
 /// the previous run.
 const LATEST: usize = 2;
@@ -62,7 +67,7 @@ pub(super) fn remove(runs: &File, bytes_max: u64, measured: Sizes) {
         let counted_bytes = if is_resumable { resumable_bytes } else { total_bytes };
         if age >= RUNS_MAX || (age >= LATEST && counted_bytes > bytes_max) {
             // A failure does no harm; the next run tries again.
-            let _ = remove_run(&path, Part::All);
+            let _ = remove_run(&path);
         }
         if is_resumable {
             resumable_bytes += bytes;
@@ -70,28 +75,23 @@ pub(super) fn remove(runs: &File, bytes_max: u64, measured: Sizes) {
     }
 }
 
-/// Roughly the disk space that [`remove_spare_output`] would free.
-pub(super) fn spare_bytes(runs: &File) -> u64 {
-    large_succeeded_runs(runs).map(|(_, bytes)| bytes).sum()
-}
-
-/// Frees disk space by removing the saved output of large runs that have succeeded.
-pub(super) fn remove_spare_output(runs: &File) {
-    for (path, _) in large_succeeded_runs(runs) {
-        // A failure only means that less space is freed.
-        let _ = remove_run(&path, Part::Output);
+/// Removes the logs of the working directories in `all` that are not among the [`DIRECTORIES_MAX`]
+/// with the latest runs. A log with saved output is kept for [`RESUMABLE_FOR`].
+pub(super) fn remove_of_other_directories(all: &Path, now: SystemTime) {
+    let modified = |path: &Path| path.symlink_metadata().and_then(|it| it.modified()).ok();
+    let paths = fs::read_dir(all).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut directories = Vec::from_iter(paths.map(|path| (modified(&path), path)));
+    directories.sort_unstable_by(|one, other| other.cmp(one));
+    for (_, runs) in directories.iter().skip(DIRECTORIES_MAX) {
+        for path in numbers_in(runs).map(|number| runs.join(number.to_string())) {
+            let age = modified(&path.join(EVENTS)).and_then(|time| now.duration_since(time).ok());
+            if !path.join(OUTPUT).exists() || age > Some(RESUMABLE_FOR) {
+                let _ = remove_run(&path);
+            }
+        }
+        // This fails if a log has stayed.
+        let _ = fs::remove_dir(runs);
     }
-}
-
-/// The directories and sizes of the large runs that have succeeded, and so need not be resumed.
-fn large_succeeded_runs(runs: &File) -> impl Iterator<Item = (PathBuf, u64)> {
-    const LARGE_BYTES: u64 = 1 << 20;
-    let runs = private::path_of(runs);
-    numbers_in(&runs).filter_map(move |number| {
-        let path = runs.join(number.to_string());
-        let bytes = bytes_of(&path).ok().filter(|bytes| *bytes >= LARGE_BYTES)?;
-        has_succeeded(&path).ok()?.then_some((path, bytes))
-    })
 }
 
 fn has_succeeded(path: &Path) -> io::Result<bool> {
@@ -110,21 +110,13 @@ fn has_succeeded(path: &Path) -> io::Result<bool> {
 fn bytes_of(path: &Path) -> io::Result<u64> {
     const BLOCK_BYTES: u64 = 512;
     let mut bytes = 0;
-    for folder in [path.to_owned(), path.join(OUTPUT)] {
-        for entry in fs::read_dir(folder)? {
-            bytes += entry?.metadata()?.blocks() * BLOCK_BYTES;
-        }
+    for entry in fs::read_dir(path)?.chain(fs::read_dir(path.join(OUTPUT)).into_iter().flatten()) {
+        bytes += entry?.metadata()?.blocks() * BLOCK_BYTES;
     }
     Ok(bytes)
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
-    Output,
-    All,
-}
-
-fn remove_run(path: &Path, part: Part) -> io::Result<()> {
+fn remove_run(path: &Path) -> io::Result<()> {
     let folder = private::open_folder(path)?;
     let files = private::path_of(&folder);
     if !private::is_own(&folder.metadata()?) || !is_run_log(&files)? {
@@ -139,9 +131,6 @@ fn remove_run(path: &Path, part: Part) -> io::Result<()> {
     let is_there = |name: &&str| files.join(name).exists();
     if is_there(&OUTPUT) {
         fs::remove_dir_all(files.join(OUTPUT))?;
-    }
-    if part == Part::Output {
-        return Ok(());
     }
     // Remove the events last, because they identify the directory as a log.
     for name in [JOBLOG, REPORT, LOCK, EVENTS].iter().filter(|name| is_there(name)) {
@@ -267,6 +256,25 @@ mod tests {
         assert!(!is_left(3, Sizes::UnlessLatestAreSmall), "it is no longer among the latest");
         assert!(is_left(1, Sizes::UnlessLatestAreSmall));
         assert!(!is_left(1, Sizes::All));
+    }
+
+    #[test]
+    fn directories_that_were_used_long_ago_keep_only_recent_runs_with_output() {
+        let all = tempfile::tempdir().unwrap();
+        let run = |directory: usize| all.path().join(format!("{directory}/1"));
+        for directory in 0..DIRECTORIES_MAX + 2 {
+            fs::create_dir_all(run(directory)).unwrap();
+            fs::write(run(directory).join(EVENTS), format!("{BEGAN}\n")).unwrap();
+            let used = SystemTime::UNIX_EPOCH + Duration::from_secs(directory as u64);
+            File::open(run(directory).join("..")).unwrap().set_modified(used).unwrap();
+        }
+        fs::create_dir(run(1).join(OUTPUT)).unwrap();
+        let left = |now| {
+            remove_of_other_directories(all.path(), now);
+            [0, 1, 2].map(|directory| all.path().join(directory.to_string()).exists())
+        };
+        assert_eq!(left(SystemTime::now()), [false, true, true]);
+        assert_eq!(left(SystemTime::now() + 2 * RESUMABLE_FOR), [false, false, true]);
     }
 
     #[test]

@@ -7,14 +7,15 @@
 //! A log can have millions of commands, so only a hash and the position of the last event are kept
 //! for each.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
 use std::num::NonZeroU64;
+use std::ops::RangeInclusive;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use sha2::{Digest, Sha256};
 use tripod_fleet::client::EarlierWorkers;
@@ -44,6 +45,8 @@ pub struct PreviousRun {
     /// The name of the earlier run, such as "run 7"; `None` if nothing is resumed.
     pub name: Option<String>,
     pub(crate) other_starts: OtherStarts,
+    /// The files and directories whose changes do not count.
+    pub(crate) ignored_files: Vec<PathBuf>,
     memory: MemoryManager,
     path: PathBuf,
     /// The earlier run, with its commands sorted by key. Among commands with equal keys, the taken
@@ -68,6 +71,8 @@ pub struct JobHistory {
     pub(crate) repeats_writes: bool,
     /// The final result with its output, if there is one.
     pub finished: Option<FinishedJob>,
+    /// The last attempt, if it was killed for memory, and the run ended before the rerun began.
+    pub(crate) killed: Option<FinishedJob>,
     /// The position of the final result in the log.
     pub(crate) ended_at: u64,
     pub files: FileStamps,
@@ -98,6 +103,8 @@ impl RunProgress {
 struct Period {
     offset: u64,
     at_ms: u64,
+    /// The time of the last event.
+    end_ms: u64,
     version: u32,
     changes: Changes,
 }
@@ -160,8 +167,10 @@ pub(super) struct PastEvents {
     /// The files that killed attempts have left. They are remembered even if a command's result is
     /// forgotten.
     partial_files: HashMap<u64, PartialFiles>,
-    /// The ended commands whose output is gone.
-    pub(super) lost: Vec<u64>,
+    /// The commands that need an [`OutputLost`](LogEvent::OutputLost) event.
+    pub(super) lost: HashSet<u64>,
+    /// The offsets of the events for attempts that were killed for memory, and not yet repeated.
+    kills: HashMap<u64, u64>,
     pub(super) workers: EarlierWorkers,
     has_numbers: bool,
     /// The highest number of a command, even of one whose `queued` event is damaged.
@@ -205,22 +214,12 @@ impl PastEvents {
             file.set_len(lines.whole_bytes).map_err(in_file(EVENTS))?;
         }
         past.damage = lines.damage(&shown.join(EVENTS));
-        past.forget_lost();
         Ok(past)
-    }
-
-    /// Marks commands as not done if their output is missing, as after a power failure. The log
-    /// must record the loss before it gets more output, because new output would take the positions
-    /// of the lost output in the shared files.
-    fn forget_lost(&mut self) {
-        for record in self.commands.iter_mut().filter(|record| record.is_output_lost) {
-            self.lost.extend(record.ended_at.map(|_| record.number));
-            record.forget_result();
-        }
     }
 
     /// Marks all failed commands as not done.
     pub(super) fn forget_failures(&mut self) {
+        self.kills.clear();
         for record in &mut self.commands {
             if record.state != PastState::Succeeded {
                 record.forget_result();
@@ -238,6 +237,7 @@ impl PastEvents {
         PreviousRun {
             name: None,
             other_starts: OtherStarts::new(),
+            ignored_files: Vec::new(),
             memory,
             path: folder.to_owned(),
             past: self,
@@ -266,6 +266,8 @@ impl PastEvents {
 
     fn forget_result(&mut self, number: u64) {
         self.last_number = self.last_number.max(number);
+        self.kills.remove(&number);
+        self.lost.remove(&number);
         if let Ok(index) = self.find(number) {
             self.commands[index].forget_result();
         }
@@ -289,7 +291,8 @@ impl PastEvents {
                     self.forget_failures();
                 }
                 let changes = run.changes_to(identity);
-                self.periods.push(Period { offset, at_ms: line.at_ms, version: run.v, changes });
+                let (at_ms, version) = (line.at_ms, run.v);
+                self.periods.push(Period { offset, at_ms, end_ms: at_ms, version, changes });
                 self.run.get_or_insert(run);
             }
             LogEvent::Queued(queued) => self.add_queued(queued),
@@ -298,7 +301,14 @@ impl PastEvents {
             LogEvent::Worker(record) => self.workers.add(record),
             LogEvent::Summary(_) => self.workers.forget_jobs(),
             LogEvent::Lost { number } => self.forget_result(number),
+            LogEvent::OutputLost { number } if let Ok(index) = self.find(number) => {
+                self.commands[index].is_output_lost = true;
+                self.lost.remove(&number);
+            }
             _ => {}
+        }
+        if let Some(period) = self.periods.last_mut() {
+            period.end_ms = line.at_ms;
         }
         Ok(())
     }
@@ -344,6 +354,7 @@ impl PastEvents {
         record.attempts = ended.attempt.saturating_sub(u32::from(was_cut_short));
         let was_stopped = ended.outcome == "out_of_memory" && !ended.is_final;
         record.memory_stops = record.memory_stops.saturating_add(was_stopped.into());
+        self.kills.extend(was_stopped.then_some((ended.number, offset)));
         let has_succeeded = ended.outcome == "succeeded";
         record.repeats_writes |= (was_stopped || has_succeeded) && ended.has_written_files;
         record.ended_at = NonZeroU64::new(offset).filter(|_| ended.is_final);
@@ -352,7 +363,10 @@ impl PastEvents {
             record.forget_result();
         } else if ended.is_final && outputs != Outputs::Known([None, None]) {
             for section in outputs.sections(folder, ended.number).iter().flatten() {
-                record.is_output_lost |= !section.is_whole().map_err(in_file("output"))?;
+                if !section.is_whole().map_err(in_file("output"))? {
+                    record.is_output_lost = true;
+                    self.lost.extend(section.checksum.is_none().then_some(ended.number));
+                }
             }
         }
         Ok(())
@@ -373,6 +387,15 @@ impl PreviousRun {
     /// `ended_at`.
     pub(crate) fn changes_since(&self, ended_at: u64) -> &Changes {
         &self.past.period_at(ended_at).changes
+    }
+
+    /// The times at which the run was active, and the time from now on.
+    pub(crate) fn periods(&self) -> Vec<RangeInclusive<SystemTime>> {
+        let began_ms = self.past.run.as_ref().map_or(0, |run| run.started_unix_ms);
+        let time = |ms: u64| UNIX_EPOCH + Duration::from_millis(began_ms.saturating_add(ms));
+        // Both times in the sum were rounded down.
+        let earlier = self.past.periods.iter().map(|it| time(it.at_ms)..=time(it.end_ms + 2));
+        earlier.chain([SystemTime::now()..=time(u64::MAX)]).collect()
     }
 
     /// Adds the commands that have not been [taken](Self::take) to `counts`.
@@ -410,7 +433,10 @@ impl PreviousRun {
         commands[first].state = PastState::Taken;
         let PastCommand { number, attempts, memory_stops, repeats_writes, ended_at, .. } =
             commands[first];
-        let (finished, files) = ended_at.map(|at| self.finished(at.get())).transpose()?.unzip();
+        let is_lost = commands[first].is_output_lost;
+        let finished = ended_at.map(|at| self.finished(at.get(), is_lost));
+        let (finished, files) = finished.transpose()?.unzip();
+        let killed = self.past.kills.remove(&number).map(|at| self.finished(at, false));
         Ok(Some(JobHistory {
             entry: number,
             is_resumed: true,
@@ -418,14 +444,15 @@ impl PreviousRun {
             memory_stops: memory_stops.into(),
             repeats_writes,
             finished,
+            killed: killed.transpose()?.map(|(killed, _)| killed),
             ended_at: ended_at.map_or(0, NonZeroU64::get),
             files: files.unwrap_or_default(),
             partial_files: self.past.partial_files.remove(&number).unwrap_or_default(),
         }))
     }
 
-    /// The result in the event at `offset`.
-    fn finished(&mut self, offset: u64) -> io::Result<(FinishedJob, FileStamps)> {
+    /// The result in the event at `offset`, whose output `is_lost` or not.
+    fn finished(&mut self, offset: u64, is_lost: bool) -> io::Result<(FinishedJob, FileStamps)> {
         let events = match &mut self.events {
             Some(events) => events,
             none => {
@@ -440,8 +467,8 @@ impl PreviousRun {
             return Err(io::Error::other("the run log has changed"));
         };
         let outputs = Outputs::of(&ended, self.past.period_at(offset).version);
-        let output =
-            Capture::of_log(self.memory.clone(), outputs.sections(&self.path, ended.number));
+        let capture = if is_lost { Capture::lost } else { Capture::of_log };
+        let output = capture(self.memory.clone(), outputs.sections(&self.path, ended.number));
         let ended_unix_ms = self.past.run.as_ref().map_or(0, |run| run.started_unix_ms) + at_ms;
         let finished = FinishedJob {
             started: UNIX_EPOCH

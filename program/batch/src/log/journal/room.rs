@@ -1,8 +1,8 @@
 //! Limits the disk space of a log, so that the log does not fill a disk that the commands need.
 //!
 //! Each byte in the log may also be printed to the same disk, so the log leaves twice its own size
-//! free. If it cannot, it removes its copies of output, and the affected commands run again after a
-//! `--resume`. That price is too high for a small log, which therefore always stays.
+//! free. If it cannot, it removes its copies of output, which a resumed run then lacks. That
+//! price is too high for a small log, which therefore always stays.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,7 +11,6 @@ use std::os::unix::fs::MetadataExt;
 
 use tripod_os::{files, private};
 
-use super::old_runs;
 use crate::log::location;
 
 /// A log counts as small while it takes at most the free space at its start divided by this number.
@@ -24,13 +23,10 @@ const RESERVE_BYTES_MAX: u64 = 4 << 30;
 #[derive(Debug)]
 pub(super) struct DiskSpace {
     folder: File,
-    /// The directory of all runs; `None` if the user has named the log, and may count on its files.
-    runs: Option<File>,
+    /// Whether the user has named the log, and may count on its files.
+    is_named: bool,
     small_bytes: u64,
     taken_bytes: u64,
-    /// The disk space that removing the output of older runs would free. It is counted when the
-    /// disk first gets tight.
-    old_bytes: Option<u64>,
     /// The commands of this run whose output has files of its own.
     own_outputs: Vec<u64>,
     /// The lengths of the shared files at the start. A resumed run has yet to print the output in
@@ -40,16 +36,15 @@ pub(super) struct DiskSpace {
 }
 
 impl DiskSpace {
-    pub(super) fn new(folder: File, runs: Option<File>) -> Self {
+    pub(super) fn new(folder: File, is_named: bool) -> Self {
         let shared = location::shared_outputs(&private::path_of(&folder));
-        let may_give_way = runs.is_some() || shares_disk_with_stdout(&folder).unwrap_or(false);
+        let may_give_way = !is_named || shares_disk_with_stdout(&folder).unwrap_or(false);
         let free_bytes = files::free_bytes(&folder).filter(|_| may_give_way);
         Self {
             folder,
-            runs,
+            is_named,
             small_bytes: free_bytes.map_or(u64::MAX, |bytes| bytes / SMALL_PARTS),
             taken_bytes: 0,
-            old_bytes: None,
             own_outputs: Vec::new(),
             initial_bytes: shared.map(|path| path.metadata().map_or(0, |file| file.len())),
             has_given_way: false,
@@ -64,18 +59,9 @@ impl DiskSpace {
     pub(super) fn take(&mut self, bytes: u64) -> io::Result<()> {
         self.taken_bytes += bytes;
         let free_bytes = files::free_bytes(&self.folder).unwrap_or(u64::MAX);
-        let mut left_bytes = free_bytes.saturating_sub(2 * bytes);
-        if left_bytes >= RESERVE_BYTES_MAX {
-            return Ok(());
-        }
-        if let Some(runs) = &self.runs {
-            let old_bytes = self.old_bytes.get_or_insert_with(|| old_runs::spare_bytes(runs));
-            if *old_bytes > 0 && left_bytes < 2 * (*old_bytes + self.taken_bytes) {
-                old_runs::remove_spare_output(runs);
-                left_bytes += std::mem::take(old_bytes);
-            }
-        }
-        if self.taken_bytes <= self.small_bytes || left_bytes >= 2 * self.taken_bytes {
+        let left_bytes = free_bytes.saturating_sub(2 * bytes);
+        let reserve_bytes = RESERVE_BYTES_MAX.min(2 * self.taken_bytes);
+        if self.taken_bytes <= self.small_bytes || left_bytes >= reserve_bytes {
             return Ok(());
         }
         self.has_given_way = true;
@@ -92,13 +78,13 @@ impl DiskSpace {
     }
 
     pub(super) fn has_removed_copies(&self) -> bool {
-        self.has_given_way && self.runs.is_some()
+        self.has_given_way && !self.is_named
     }
 
     /// Removes this run's copies of output, unless the user has named the log. Errors are ignored:
     /// a file that cannot be removed only keeps its space.
     fn remove_copies(&mut self) {
-        if self.runs.is_none() {
+        if self.is_named {
             return;
         }
         let folder = private::path_of(&self.folder);

@@ -170,8 +170,11 @@ impl LogWriter {
 
     /// Stops writing. The log stays consistent, and the run continues without it.
     pub(super) fn close_after_error(&self, error: &io::Error) {
-        let others =
-            if self.room().has_removed_copies() { ", and those that had output" } else { "" };
+        let others = if self.room().has_removed_copies() {
+            ", and lack the output of earlier ones"
+        } else {
+            ""
+        };
         let mut lines = self.lock();
         lines.is_closed = true;
         if !std::mem::replace(&mut lines.has_failed, true) {
@@ -260,7 +263,7 @@ mod tests {
         let mut files = LogFiles::open(folder.path()).unwrap();
         let writer = LogWriter {
             lines: Mutex::default(),
-            room: Mutex::new(DiskSpace::new(File::open(folder.path()).unwrap(), None)),
+            room: Mutex::new(DiskSpace::new(File::open(folder.path()).unwrap(), true)),
             woken: Condvar::new(),
             clock: Instant::now().checked_sub(SAMPLE_EVERY).unwrap(),
             began_ms: 0,

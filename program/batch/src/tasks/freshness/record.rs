@@ -130,7 +130,7 @@ impl RecordStore {
     }
 
     fn folder(&self) -> io::Result<PathBuf> {
-        let folder = self.location.directory("tasks");
+        let folder = self.location.tasks();
         folder.ok_or_else(|| io::Error::other("there is no home; use --logs here"))
     }
 
