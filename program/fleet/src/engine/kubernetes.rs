@@ -4,6 +4,9 @@
 //! The worker starts by `kubectl exec`, because `attach` would put all output into the logs of the
 //! cluster. The pod's own process only waits for the worker, so an abandoned Job ends and then
 //! removes itself.
+//!
+//! `kubectl` runs without the user's `kuberc`, whose defaults can change any call: `delete` may ask
+//! for a confirmation or spare the pods, `create` may be a dry run, and `exec` may want a terminal.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -46,6 +49,8 @@ pub(crate) struct Kubernetes {
     arguments: Vec<OsString>,
     /// A Pod, whose first container has an image.
     template: Value,
+    /// Whether the template is the user's, and so may have misspelt fields.
+    is_template_given: bool,
 }
 
 pub(super) fn job_name(request: &WorkerRequest) -> String {
@@ -68,8 +73,10 @@ impl Kubernetes {
             advice: None,
             arguments: options.arguments_for(ArgumentEngine::Kubernetes),
             template,
+            is_template_given: options.pod_template.is_some(),
         };
         kubernetes.pin_context();
+        kubernetes.log_in()?;
         if let Some(path) = &options.pod_template {
             let words =
                 kubernetes.kubectl(["create", "--dry-run=client", "--output=json", "--filename"]);
@@ -116,7 +123,8 @@ impl Kubernetes {
 
     /// Lets the server check an `object` without creating it.
     fn try_out(&self, object: &Value) -> Result<(), PlanError> {
-        let words = self.kubectl(["create", "--dry-run=server", "--filename=-"]);
+        let validate = format!("--validate={}", self.is_template_given);
+        let words = self.kubectl(["create", "--dry-run=server", &validate, "--filename=-"]);
         ask("kubectl", words, object.to_string().as_bytes()).map(drop)
     }
 
@@ -172,7 +180,18 @@ impl Kubernetes {
         self.arguments.splice(..0, pinned.map(OsString::from));
     }
 
+    /// Makes the one call that follows the user's `kuberc`, so that the run ends here if that file
+    /// forbids the credential plugin of the context. `api-versions` has no option of its own.
+    fn log_in(&self) -> Result<(), PlanError> {
+        ask("kubectl", self.kubectl_with_kuberc(["api-versions"]), &[]).map(drop)
+    }
+
     fn kubectl<const N: usize>(&self, words: [&str; N]) -> Vec<OsString> {
+        let without_kuberc = ["env", "KUBERC=off"].map(OsString::from);
+        without_kuberc.into_iter().chain(self.kubectl_with_kuberc(words)).collect()
+    }
+
+    fn kubectl_with_kuberc<const N: usize>(&self, words: [&str; N]) -> Vec<OsString> {
         ["kubectl".into()]
             .into_iter()
             .chain(self.arguments.clone())

@@ -88,3 +88,19 @@ fn the_default_pod_shrinks_until_a_node_has_room() {
         "ran\na worker asks for 4 GiB, which --worker-mem changes\nworkers get 2 GiB\nworkers get 1 GiB\n",
     );
 }
+
+#[test]
+#[ignore = "needs Kubernetes"]
+fn a_kuberc_can_refuse_the_login_and_changes_no_other_call() {
+    let script = r#"
+        export HOME=$PWD; mkdir .kube
+        kuberc() { echo '{"apiVersion":"kubectl.config.k8s.io/v1beta1","kind":"Preference",'"$1}" > .kube/kuberc; }
+        default() { printf '{"command":"%s","options":[{"name":"%s","default":"%s"}]}' "$@"; }
+        kuberc '"defaults":['"$(default delete interactive true),$(default create dry-run server),$(default exec container other)]"
+        timeout 100 tripod map -q $ON echo ::: ran
+        start tripod map -q --on k8s --image tools --worker-mem 900G true ::: 1; await '[ "$(jobs_left)" ]'
+        kill $client; wait $client; kubectl get jobs -o name | wc -l
+
+        kuberc '"defaults":['"$(default api-versions user unknown)]"; tripod map -q $ON true ::: 1; echo $?"#;
+    check(script, "ran\n0\n2\n");
+}
