@@ -31,7 +31,8 @@ const DEFAULT: WorkerSize = WorkerSize {
 const SRUN: [&str; 6] =
     ["srun", "--nodes=1", "--ntasks=1", "--cpu-bind=none", "--mpi=none", "--export=ALL"];
 /// `srun` would follow these variables, but they are meant for the user's own steps.
-const STEP_VARIABLES: [&str; 7] = [
+const STEP_VARIABLES: [&str; 12] = [
+    "SLURM_EXACT",
     "SLURM_LABELIO",
     "SLURM_UNBUFFEREDIO",
     "SRUN_CPUS_PER_TASK",
@@ -39,6 +40,10 @@ const STEP_VARIABLES: [&str; 7] = [
     "SLURM_NTASKS_PER_NODE",
     "SLURM_STDOUTMODE",
     "SLURM_STDINMODE",
+    "SLURM_STDERRMODE",
+    "SRUN_OUTPUT",
+    "SRUN_INPUT",
+    "SRUN_ERROR",
 ];
 /// A line of shell that makes a new job print its ID, and the time that Slurm has really given to
 /// it.
@@ -69,11 +74,19 @@ fn is_inside_job() -> bool {
     env::var_os("SLURM_JOB_ID").is_some()
 }
 
-/// The words that run a program without the variables that are `unwanted`.
+/// The words that run a program of Slurm without the variables that are `unwanted`.
+///
+/// `srun` refuses to run with a token in `SLURM_JWT`. The other programs log in as `srun` does, so
+/// that an expired token cannot keep them from removing its jobs.
 fn without_variables(unwanted: impl Fn(&str) -> bool) -> Vec<OsString> {
     let names = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    let options = names.filter(|name| unwanted(name)).map(|name| format!("-u{name}").into());
-    ["env".into()].into_iter().chain(options).collect()
+    let removed = names.filter(|name| name == "SLURM_JWT" || unwanted(name));
+    ["env".into()].into_iter().chain(removed.map(|name| format!("-u{name}").into())).collect()
+}
+
+fn scontrol(arguments: impl IntoIterator<Item: Into<OsString>>) -> Result<String, PlanError> {
+    let words = without_variables(|_| false).into_iter().chain(["scontrol".into()]);
+    ask("scontrol", words.chain(arguments.into_iter().map(Into::into)), &[])
 }
 
 /// A carrier for each node of the Slurm job in which this process runs; `None` outside of a job.
@@ -119,7 +132,7 @@ pub(super) fn nodes_of_allocation(
 
 /// The names in a `list` of nodes such as `n[1-3]`, one on each line.
 fn host_names(list: &OsStr) -> Result<String, PlanError> {
-    ask("scontrol", ["scontrol".into(), "show".into(), "hostnames".into(), list.into()], &[])
+    scontrol(["show".as_ref(), "hostnames".as_ref(), list])
 }
 
 impl Slurm {
@@ -185,7 +198,7 @@ impl Slurm {
         // With the variables of a job around this process, `srun` would start a step of that job.
         let is_of_job = |name: &str| {
             (name.starts_with("SLURM") || name.starts_with("SRUN_"))
-                && !["SLURM_CONF", "SLURM_CONF_SERVER", "SLURM_JWT"].contains(&name)
+                && !["SLURM_CONF", "SLURM_CONF_SERVER"].contains(&name)
         };
         let mut words = without_variables(|name| {
             STEP_VARIABLES.contains(&name) || (is_inside_job() && is_of_job(name))
@@ -280,7 +293,9 @@ impl Slurm {
 
     pub(super) fn cleanup(&self, tag: &str) -> Vec<OsString> {
         let own = ["scancel".to_owned(), format!("--name=tripod-{tag}"), user_option()];
-        own.into_iter().chain(self.arguments.clusters()).map(OsString::from).collect()
+        let mut words = without_variables(|_| false);
+        words.extend(own.into_iter().chain(self.arguments.clusters()).map(OsString::from));
+        words
     }
 }
 
@@ -359,11 +374,8 @@ fn largest_node(arguments: &Arguments) -> Option<(String, WorkerSize)> {
 /// The setting `MaxMemPerCPU` of the `partition`, or else of the cluster.
 fn memory_for_each_processor_max(arguments: &Arguments, partition: &str) -> Option<u64> {
     let setting_of = |subject: &[&str]| {
-        let words =
-            ["scontrol".to_owned()].into_iter().chain(arguments.clusters()).map(OsString::from);
-        let settings =
-            ask("scontrol", words.chain(["show"].iter().chain(subject).map(OsString::from)), &[])
-                .ok()?;
+        let show = ["show"].iter().chain(subject).map(ToString::to_string);
+        let settings = scontrol(arguments.clusters().into_iter().chain(show)).ok()?;
         let value = settings
             .split_once("MaxMemPerCPU")?
             .1

@@ -200,3 +200,15 @@ END
         jq -s '[.[] | select(.state == "arrived").memory_budget_bytes / 1048576] | sort' -c .tripod/runs/7/events.jsonl"#;
     super::check(Some("with-slurm-and-gpus"), script, "4\n4\n4\n2\n2\n3\n3\n[400,800]\n");
 }
+
+#[test]
+#[ignore = "needs Slurm"]
+fn variables_for_the_users_own_steps_do_not_reach_the_srun_of_a_worker() {
+    let script = r#"
+        for variable in SRUN_INPUT=none SRUN_OUTPUT=log SLURM_EXACT=1; do
+            line="env $variable timeout 60 tripod map -q $ON echo ::: ran"
+            $line; sbatch -Q -W -o out --wrap "$line"; cat out
+        done
+        sbatch -Q -W -o out --wrap "SLURM_JWT=token timeout 60 tripod map -q $ON echo ::: ran"; cat out"#;
+    check(script, &"ran\n".repeat(7));
+}

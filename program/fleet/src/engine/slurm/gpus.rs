@@ -7,9 +7,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsStr;
 
-use super::host_names;
+use super::{host_names, scontrol};
 use crate::engine::PlanError;
-use crate::engine::tool::ask;
 
 /// The beginnings of the variables by which `srun` would repeat the job's request, or bind a task
 /// to some of the GPUs.
@@ -30,7 +29,7 @@ pub(super) fn is_variable(name: &str) -> bool {
 
 /// The options of `srun` for each node on which the job with this `id` has GPUs.
 pub(super) fn options_by_node(id: &str) -> Result<HashMap<String, Vec<String>>, PlanError> {
-    let jobs = ask("scontrol", ["scontrol", "--details", "show", "job", id].map(Into::into), &[])?;
+    let jobs = scontrol(["--details", "show", "job", id])?;
     let job = details_of(id, &jobs);
     let mut by_node = HashMap::new();
     for (count, lists) in nodes_by_count(job) {

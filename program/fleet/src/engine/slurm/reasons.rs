@@ -10,7 +10,7 @@ use crate::engine::pool::{GrantedResources, RequestObstacle, RequestStatus, Reso
 
 /// The reasons that mean that the request can never be granted. Slurm prints some of these reasons
 /// as sentences.
-const FINAL: [&str; 15] = [
+const FINAL: [&str; 16] = [
     "AccountNotAllowed",
     "BadConstraints",
     "DeadLine",
@@ -21,6 +21,7 @@ const FINAL: [&str; 15] = [
     "Job's account not",
     "MaxMemPerLimit",
     "PartitionConfig",
+    "PartitionCpuLimit",
     "PartitionNodeLimit",
     "PartitionTimeLimit",
     "QOSMin",
@@ -136,7 +137,7 @@ mod tests {
             "refused Some(Time)",
         );
         check(
-            "QOSMaxCpuPerJobLimit; AssocMaxCpuPerNode; QOSMaxBillingPerJob; PartitionConfig",
+            "QOSMaxCpuPerJobLimit; AssocMaxCpuPerNode; QOSMaxBillingPerJob; PartitionConfig; PartitionCpuLimit",
             false,
             "refused Some(Processors)",
         );
