@@ -51,11 +51,11 @@ pub(super) fn pretend() -> io::Result<()> {
     writeln!(output, "@tripod worker")?;
     writeln!(
         output,
-        "0 {{\"hello\":{{\"protocol\":1,\"name\":\"w{id}\",\"identity\":{{\"space\":\"{id}\",\"pids\":[1,1]}}}}}}\n"
+        "0 {{\"hello\":{{\"protocol\":2,\"name\":\"w{id}\",\"identity\":{{\"space\":\"{id}\",\"pids\":[1,1]}}}}}}\n"
     )?;
     writeln!(
         output,
-        "0 {{\"ready\":{{\"jobs\":{JOBS},\"budget_bytes\":{},\"round_trip\":{zero}}}}}\n",
+        "0 {{\"ready\":{{\"jobs\":{JOBS},\"jobs_max\":{JOBS},\"is_attachable\":false,\"budget_bytes\":{},\"round_trip\":{zero}}}}}\n",
         256_u64 << 30
     )?;
     let mut line = String::new();

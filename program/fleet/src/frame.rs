@@ -27,9 +27,8 @@ mod backlog;
 mod decoder;
 mod outbox;
 
-/// The version of the protocol. It rises when one side could no longer work with an older other
-/// side. A new kind of frame is sent only to a side that has announced support for it.
-pub const PROTOCOL: u32 = 1;
+/// The version of the protocol. It rises whenever a frame changes.
+pub const PROTOCOL: u32 = 2;
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 /// A side confirms the frames that it has read with each ping, and whenever the unconfirmed frames
 /// exceed this size.
@@ -69,15 +68,9 @@ pub enum FromWorker {
         round_trip: Duration,
         /// Whether the worker outlives its connection, and accepts a new one through
         /// [`Attach`](FromClient::Attach).
-        #[serde(default)]
         is_attachable: bool,
-        /// Whether the worker knows wildcards, `--worker-tmp` and the files of failed commands.
-        #[serde(default)]
-        knows_file_options: bool,
-        /// The most that [`Jobs`](Self::Jobs) can say. A worker of an earlier release knows neither
-        /// `-j auto` nor `--threads`, and lacks this field.
-        #[serde(default)]
-        jobs_max: Option<usize>,
+        /// The most that [`Jobs`](Self::Jobs) can say.
+        jobs_max: usize,
     },
     /// Under `-j auto`: this many commands now keep the worker's processors busy.
     Jobs(usize),
@@ -239,9 +232,6 @@ pub struct Setup {
     /// Whether the client tries to attach again when the connection is lost.
     #[serde(default)]
     pub attaches_again: bool,
-    /// Whether the client takes the files that a failed command has left in its private directory.
-    #[serde(default)]
-    pub takes_left_over_files: bool,
     /// Whether the client needs the frame [`Slot`](FromWorker::Slot).
     #[serde(default)]
     pub wants_slots: bool,

@@ -131,7 +131,6 @@ impl<O: Output> Client<O> {
         reservation_bytes: u64,
     ) {
         self.warn_of_short_lifetime(worker, number);
-        self.warn_of_earlier_release(worker, number);
         let now = self.now();
         let link = &self.links[&worker];
         let (Some(attempt), Some(outbox)) = (self.attempts.get_mut(&number), link.outbox()) else {
@@ -490,27 +489,6 @@ impl<O: Output> Client<O> {
             "several commands return {}, and only the last copy is kept; give each command a file of its own",
             one_line(&paths[at])
         ));
-    }
-
-    /// Warns, once for each worker, if its release is too old for `--worker-tmp` or wildcards in
-    /// `--return`, and the command needs one of them.
-    fn warn_of_earlier_release(&mut self, worker: WorkerId, number: u64) {
-        let Some(link) = self.links.get_mut(&worker).filter(|link| link.needs_release_warning)
-        else {
-            return;
-        };
-        let mut returns =
-            self.attempts.get(&number).into_iter().flat_map(|attempt| &attempt.command.returns);
-        if self.setup.temporary_directory.is_some()
-            || returns.any(|name| wildcards::has_wildcard(&name.0))
-        {
-            link.needs_release_warning = false;
-            let message = format!(
-                "the tripod on {} is of an earlier release, which knows neither wildcards in --return nor --worker-tmp; install this one there",
-                link.name
-            );
-            self.say(message);
-        }
     }
 }
 

@@ -13,7 +13,7 @@ use tripod_os::process::reaper::ExitStatus;
 use tripod_runner::RESERVATION_BYTES_MIN;
 use tripod_runner::command::Output;
 use tripod_text::printable;
-use tripod_text::units::{Elapsed, Size, is_auto_jobs, plural, whole_ms};
+use tripod_text::units::{Elapsed, Size, plural, whole_ms};
 
 use super::attempts::{FIGURE_MAX, send_files};
 use super::{Client, FleetEvent, WorkerRecord, WorkerState};
@@ -83,8 +83,6 @@ pub(super) struct Link {
     /// Whether the client has given up on the worker because it did not answer.
     pub(super) is_silent: bool,
     is_loss_told: bool,
-    /// Whether the worker is of an earlier release, and the user has not been warned of that.
-    pub(super) needs_release_warning: bool,
     /// Whether the worker's host was taken off the list, so that the worker ends after its
     /// commands.
     pub(super) is_leaving: bool,
@@ -142,7 +140,6 @@ impl Link {
             has_worked: false,
             is_silent: false,
             is_loss_told: false,
-            needs_release_warning: false,
             is_leaving: false,
             problem: String::new(),
             notes: 0,
@@ -356,10 +353,8 @@ impl<O: Output> Client<O> {
                 budget_bytes,
                 round_trip,
                 is_attachable,
-                knows_file_options,
                 jobs_max,
             } if link.identity.is_some() => {
-                link.needs_release_warning = !knows_file_options;
                 link.is_attachable = is_attachable && engine.can_attach_again();
                 if link.is_attachable {
                     outbox.keep_until_confirmed();
@@ -374,10 +369,7 @@ impl<O: Output> Client<O> {
                     (LinkStage::Working, Some(Arc::clone(outbox)), offer.budget_bytes);
                 link.words.clear();
                 outbox.send(&FromClient::Credit { bytes: self.window_bytes });
-                if jobs_max.is_none() {
-                    self.warn_of_ignored_threads(id);
-                }
-                let jobs_max = jobs_max.unwrap_or(0).clamp(offer.jobs, JOBS_MAX);
+                let jobs_max = jobs_max.clamp(offer.jobs, JOBS_MAX);
                 let after = self.free_slots(jobs_max);
                 (self.link(id).slots_after, self.link(id).jobs_max) = (after, jobs_max);
                 outbox.send(&FromClient::Slots { after });
@@ -389,15 +381,6 @@ impl<O: Output> Client<O> {
             _ => return Err(unfit("its program speaks another protocol")),
         }
         Ok(())
-    }
-
-    fn warn_of_ignored_threads(&mut self, id: WorkerId) {
-        if self.setup.threads.is_some() || self.setup.jobs.as_deref().is_some_and(is_auto_jobs) {
-            let name = &self.links[&id].name;
-            self.say(format!(
-                "the tripod on {name} is of an earlier release, which knows neither -j auto nor --threads; install this one there"
-            ));
-        }
     }
 
     /// The lowest number after which `count` job slots belong to no worker, not even to a lost one.

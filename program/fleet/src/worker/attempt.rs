@@ -172,15 +172,13 @@ impl Workspace {
         &mut self,
         end: ExitFrame,
         place: FilePlace,
-        sends_left_over_files: bool,
         to: &mut Forwarder,
     ) -> ExitFrame {
         let is_strict = place == FilePlace::Private;
         let has_results = matches!(end, ExitFrame::Code(code) if code == 0 || !is_strict);
         let has_failed =
             matches!(end, ExitFrame::Code(1..) | ExitFrame::Signal(_) | ExitFrame::TimedOut);
-        let may_leave_files = is_strict && sends_left_over_files;
-        if self.returns.is_empty() || !(has_results || (has_failed && may_leave_files)) {
+        if self.returns.is_empty() || !(has_results || (has_failed && is_strict)) {
             return end;
         }
         let (mut entries, errors) = self.list_returns(place);
@@ -195,7 +193,7 @@ impl Workspace {
         }
         let is_left_over = is_strict && end != ExitFrame::Code(0);
         if is_left_over {
-            entries.retain(|entry| may_leave_files && !entry.is_unchanged && !entry.is_directory);
+            entries.retain(|entry| !entry.is_unchanged && !entry.is_directory);
         }
         let ticket = to.ticket;
         let sent = files::send(&to.outbox, &entries, |piece| FromWorker::File {

@@ -58,8 +58,6 @@ pub(super) struct Session {
     uses: Uses,
     place: FilePlace,
     scratch: Scratch,
-    /// Whether the client takes the files that a failed command has left.
-    sends_left_over_files: bool,
     /// Whether the client has sent a command. Until then, the worker does not wait for a lost
     /// client.
     has_worked: bool,
@@ -136,8 +134,7 @@ impl Session {
             budget_bytes,
             round_trip,
             is_attachable,
-            knows_file_options: true,
-            jobs_max: Some(limits.jobs.get()),
+            jobs_max: limits.jobs.get(),
         });
         Ok(Self {
             runner,
@@ -152,7 +149,6 @@ impl Session {
             uses,
             place: setup.files,
             scratch,
-            sends_left_over_files: setup.takes_left_over_files,
             has_worked: false,
             has_moved: std::env::current_dir().ok() != first_directory,
             inputs: HashMap::new(),
@@ -282,7 +278,7 @@ impl Session {
         });
     }
 
-    /// The number of jobs changes only under `-j auto`, so the client knows the frame.
+    /// Tells the client if the number of jobs has changed.
     fn renew_offer(&mut self) {
         let jobs = self.runner.monitor().jobs();
         if std::mem::replace(&mut self.jobs, jobs) != jobs {
@@ -501,7 +497,6 @@ impl Session {
             self.outbox.send(&FromWorker::Note(note.to_owned()));
         }
         let place = self.place;
-        let sends_left_over_files = self.sends_left_over_files;
         if patience.is_zero() && !workspace.has_returns() {
             drop(workspace);
             return self.outbox.send(&FromWorker::Ended(ended));
@@ -516,7 +511,7 @@ impl Session {
             }
             ended.end = tokio::select! {
                 biased;
-                end = workspace.send_back(ended.end, place, sends_left_over_files, &mut finished.output) => end,
+                end = workspace.send_back(ended.end, place, &mut finished.output) => end,
                 _ = cancelled => ExitFrame::Killed,
             };
             // On a shared file system, the cleanup must come before the client moves its copies

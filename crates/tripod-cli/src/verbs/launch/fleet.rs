@@ -1,7 +1,7 @@
 //! The options for other machines, and their checks.
 
 use std::ffi::{OsStr, OsString};
-use std::num::{NonZeroU32, NonZeroUsize};
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, io};
@@ -12,7 +12,6 @@ use tripod_fleet::engine::{EngineOptions, EnginePlan, PlanError, Target};
 use tripod_fleet::frame::{Bytes, Directory, FilePlace, LOCALE, Setup};
 use tripod_machine::allocation;
 use tripod_machine::resources::ResourceRequest;
-use tripod_runner::threads::THREADS;
 use tripod_text::console::say;
 use tripod_text::failure::Failure;
 use tripod_text::units::{jobs_for_processors, parse_duration, parse_size};
@@ -303,7 +302,7 @@ impl FleetRequest {
             plan,
             silence,
             temporary_directory,
-            mut variables,
+            variables,
             common_files,
             common_root,
             directory,
@@ -319,10 +318,6 @@ impl FleetRequest {
                     .unzip()
             }
         };
-        // A worker replaces this value, unless it is of an earlier release.
-        let threads = args.threads.map_or(1, NonZeroU32::get).to_string();
-        let tells_threads = args.threads.is_some() || args.has_auto_jobs();
-        variables.extend(tells_threads.then(|| (THREADS.into(), threads.as_str().into())));
         let setup = Setup {
             silence,
             jobs: args.jobs.as_ref().map(|jobs| jobs.text.clone()),
@@ -336,7 +331,6 @@ impl FleetRequest {
             starts_in_order: args.output_timing().is_live(),
             umask: marked.as_ref().map(|_| tripod_os::files::umask()),
             attaches_again: false,
-            takes_left_over_files: true,
             wants_slots,
             temporary_directory,
             threads: args.threads,

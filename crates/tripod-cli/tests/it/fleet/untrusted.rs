@@ -11,8 +11,8 @@ zero='{{"secs":0,"nanos":0}}'
 file() {{ frame '{{"file":{{"ticket":1,"piece":{{"begin":{{"name":"'$1'","bytes":0,"mode":420,"modified":'$zero'}}}}}}}}'; }}
 ended() {{ frame '{{"ended":{{"ticket":'$1',"end":'$2',"reserved_bytes":18446744073709551615,"times_us":[18446744073709551615,0,0]}}}}'; }}
 echo @tripod worker
-frame '{{"hello":{{"protocol":1,"name":"a\u001b[2J","identity":{{"space":"x","pids":[1,1]}}}}}}'
-frame '{{"ready":{{"jobs":18446744073709551615,"budget_bytes":0,"round_trip":{{"secs":18446744073709551615,"nanos":0}}}}}}'
+frame '{{"hello":{{"protocol":2,"name":"a\u001b[2J","identity":{{"space":"x","pids":[1,1]}}}}}}'
+frame '{{"ready":{{"is_attachable":false,"jobs_max":1,"jobs":18446744073709551615,"budget_bytes":0,"round_trip":{{"secs":18446744073709551615,"nanos":0}}}}}}'
 grep -q '{{"run":'; frame '{{"started":{{"ticket":1,"reserved_bytes":0,"waited":'$zero'}}}}'
 {frames}
 grep -q '"stop"'; frame '{{"bye":{{"reason":""}}}}'
