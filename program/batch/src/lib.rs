@@ -27,6 +27,7 @@ pub mod log;
 pub mod named_files;
 pub mod output;
 pub mod overwrite;
+pub mod read_variables;
 pub mod tasks;
 pub mod template;
 

@@ -340,6 +340,14 @@ impl Template {
         }
     }
 
+    /// The text of `program`, if the arguments are the commands.
+    pub(crate) fn line_of<'a>(&self, program: &'a Program) -> Option<&'a OsStr> {
+        match (&self.body, program) {
+            (Body::Lines, Program::Script { text, .. }) => Some(text),
+            _ => None,
+        }
+    }
+
     /// Whether a run that resumes an old log without a `context` must compare the text of a
     /// command, and not only its arguments. It must if the text contains the number of the command,
     /// or if several arguments can be divided in several ways. A command with a repeated word is an

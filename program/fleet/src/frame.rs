@@ -224,6 +224,8 @@ pub struct Setup {
     /// Environment variables for all commands. They include the client's locale, which replaces the
     /// worker's.
     pub variables: Vec<(Bytes, Bytes)>,
+    /// The client's variables that all commands read. A worker that lacks one is unfit.
+    pub read_variables: Vec<String>,
     pub directory: Option<Directory>,
     pub files: FilePlace,
     pub starts_in_order: bool,
@@ -301,6 +303,9 @@ pub struct CommandFrame {
     pub creates_directory: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub variables: Vec<(Bytes, Bytes)>,
+    /// The client's variables that this command reads, beyond those of the [`Setup`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub read_variables: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<Duration>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

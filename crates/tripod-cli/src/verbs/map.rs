@@ -21,6 +21,8 @@ use args::{MapArgs, split_lists};
 use tripod_batch::input::{ArgumentSource, BlockInput, Input, Lack, ListOrigin};
 use tripod_batch::overwrite::BatchFiles;
 use tripod_batch::tasks::BatchWork;
+use tripod_batch::read_variables::read_variables;
+use tripod_batch::tasks::BatchWork;
 use tripod_batch::template::{NameTemplate, Shell, Syntax, Template, TemplateError, UsedValues};
 
 pub(crate) mod args;
@@ -99,6 +101,7 @@ pub(super) fn run(args: MapArgs) -> VerbResult {
     launch.parse_templates(wd.as_deref(), &of_names)?;
     if let Some(request) = &mut launch.fleet {
         request.wants_slots = launch.templates.shows_job_slot();
+        request.read_variables = read_variables(&command.join(" ".as_ref()));
     }
     let parse = |names: &[OsString]| {
         names.iter().map(|name| NameTemplate::parse_name(name, &of_names)).collect::<Result<_, _>>()

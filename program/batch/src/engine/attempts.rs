@@ -19,6 +19,7 @@ use tripod_text::printable::argument_label;
 use super::executor::Executor;
 use crate::log::journal::Journal;
 use crate::output::{Capture, FinishedJob, OptionTemplates, RemoteSetup, results_dir};
+use crate::read_variables::read_variables;
 use crate::tasks::{BatchWork, Job, TaskGraph};
 use crate::template::NameTemplate;
 
@@ -191,11 +192,13 @@ impl<'a> Attempts<'a> {
                 input: job.stdin.clone().map(|block| Arc::new(move || block.reader()) as _),
             },
         };
-        let for_sh = if let BatchWork::Map { template, .. } = self.work {
-            template.start_for_sh(&spec.program)
+        let (for_sh, line) = if let BatchWork::Map { template, .. } = self.work {
+            (template.start_for_sh(&spec.program), template.line_of(&spec.program))
         } else {
-            None
+            (None, None)
         };
+        // The variables of a COMMAND are checked once, when a worker starts.
+        let read_variables = line.map(read_variables).unwrap_or_default();
         let command = CommandFrame {
             number: spec.number,
             attempt: spec.attempt,
@@ -208,6 +211,7 @@ impl<'a> Attempts<'a> {
                 .into_iter()
                 .map(|(name, value)| (Bytes(name), Bytes(value)))
                 .collect(),
+            read_variables,
             timeout: spec.timeout,
             cancel_grace: spec.cancel_grace,
             priority: spec.priority as usize,

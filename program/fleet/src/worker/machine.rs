@@ -142,6 +142,26 @@ pub(super) fn variables(variables: Vec<(Bytes, Bytes)>) -> Vec<(OsString, OsStri
         .collect()
 }
 
+/// Fails if commands would lack one of the `names`: the client has not `passed` it, and this
+/// machine has no value of its own.
+pub(super) fn check_variables(
+    names: &[String],
+    passed: &[(OsString, OsString)],
+) -> Result<(), String> {
+    let is_passed = |name: &str| passed.iter().any(|(passed, _)| passed == name);
+    let missing = names.iter().filter(|name| !is_passed(name) && env::var_os(name).is_none());
+    let (names, options): (Vec<_>, Vec<_>) =
+        missing.map(|name| (format!("${name}"), format!("--env {name}"))).unzip();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "the command uses {}, which the worker lacks; pass {}",
+        names.join(" and "),
+        options.join(" ")
+    ))
+}
+
 fn find_in_path(name: &OsStr) -> Option<PathBuf> {
     let folders = env::var_os("PATH").unwrap_or_default();
     env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| path.is_file())

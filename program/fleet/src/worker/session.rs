@@ -92,12 +92,14 @@ impl Session {
     /// Applies the setup. `greeted` is when the worker sent its greeting; the setup is the answer,
     /// so this gives the round trip.
     pub(super) async fn start(
-        setup: Setup,
+        mut setup: Setup,
         greeted: Duration,
         is_attachable: bool,
         outbox: Arc<Outbox>,
     ) -> Result<Self, UnfitMachine> {
         let round_trip = clock::with_sleep().saturating_sub(greeted);
+        let variables = machine::variables(std::mem::take(&mut setup.variables));
+        machine::check_variables(&setup.read_variables, &variables)?;
         let first_directory = std::env::current_dir().ok();
         let mut scratch = Scratch::new(setup.temporary_directory.as_ref().map(Bytes::path));
         scratch.remove_abandoned();
@@ -145,7 +147,7 @@ impl Session {
             ended: 0,
             silence: setup.silence,
             sends_slots: setup.wants_slots,
-            variables: machine::variables(setup.variables),
+            variables,
             uses,
             place: setup.files,
             scratch,
@@ -319,11 +321,14 @@ impl Session {
             }
             FromClient::Input { ticket } => self.inputs_of(Some(ticket), 0).add_input(payload),
             FromClient::Run { ticket, reservation_bytes, command } => {
-                if let Err(error) =
+                let checked = machine::check_variables(&command.read_variables, &self.variables);
+                let submitted = checked.and_then(|()| {
                     self.submit(ticket, reservation_bytes, Arc::unwrap_or_clone(command))
-                {
-                    let end =
-                        ExitFrame::Refused(brief(&format!("cannot store its files: {error}")));
+                        .map_err(|error| format!("cannot store its files: {error}"))
+                });
+                if let Err(reason) = submitted {
+                    self.inputs.remove(&Some(ticket));
+                    let end = ExitFrame::Refused(brief(&reason));
                     let ended = EndedFrame {
                         ticket,
                         end,

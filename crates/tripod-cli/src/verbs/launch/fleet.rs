@@ -162,6 +162,8 @@ pub(crate) struct FleetRequest {
     silence: Duration,
     temporary_directory: Option<Bytes>,
     variables: Vec<(Bytes, Bytes)>,
+    /// The variables of this process that the command reads.
+    pub(crate) read_variables: Vec<String>,
     common_files: Vec<PathBuf>,
     pub(crate) common_root: Option<Bytes>,
     pub(crate) directory: WorkDirectory,
@@ -257,6 +259,7 @@ impl FleetArgs {
                 .filter(|(name, _)| is_passed(name))
                 .map(|(name, value)| (Bytes(name), Bytes(value)))
                 .collect(),
+            read_variables: Vec::new(),
             common_files: self.send_all.clone(),
             common_root: None,
             directory: WorkDirectory::Own,
@@ -303,6 +306,7 @@ impl FleetRequest {
             silence,
             temporary_directory,
             variables,
+            read_variables,
             common_files,
             common_root,
             directory,
@@ -326,6 +330,7 @@ impl FleetRequest {
             processors: None,
             memory_bytes: None,
             variables,
+            read_variables,
             directory,
             files,
             starts_in_order: args.output_timing().is_live(),

@@ -382,3 +382,14 @@ fn no_command_goes_beyond_the_budget_of_an_allocation() {
         for on in '' '--on exec:env'; do tripod map -q $on $HOG {} 1 ::: 200 2>&1 | grep -c 'more than the whole budget of 100 MiB'; done"#;
     check(script, "1\n1\n");
 }
+
+#[test]
+fn a_variable_that_a_worker_would_lack_runs_nothing() {
+    let script = r#"
+        export SUB=here OWN=here; machine far 'unset SUB; OWN=there'; printf '#!/bin/sh\necho data/$SUB' > job; chmod +x job
+        try() { tripod map -q --on exec:./far "$@" 2> said; echo $? $(grep -om 1 'uses $SUB.*pass --env SUB' said); }
+        try 'echo data/$SUB/{}' ::: 1; try ./job ::: 1; try ::: 'echo data/$SUB'
+        try --env SUB ./job ::: 1; try 'SUB={}; echo $SUB $OWN' ::: set"#;
+    let refused = "1 uses $SUB, which the worker lacks; pass --env SUB\n".repeat(3);
+    check(script, &format!("{refused}data/here\n0\nset there\n0\n"));
+}
