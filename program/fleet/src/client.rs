@@ -6,7 +6,7 @@
 //! The tasks share a [`Client`], which has the [`attempts`] and the [`sources`] of workers.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -186,9 +186,8 @@ struct Client<O> {
     changed: Rc<Notify>,
     /// The highest value that each total has had so far.
     peak: FleetTotals,
-    /// The hashes of the names of returned files, to detect a name that is returned twice. `None`
-    /// after the user was warned of one.
-    returned: Option<HashSet<u64>>,
+    /// The command that has returned each file, by the hash of the file's name.
+    returned: HashMap<u64, u64>,
 }
 
 macro_rules! opaque_debug {
@@ -251,7 +250,7 @@ impl<O: Output> Fleet<O> {
                 events: Vec::new(),
                 changed: Rc::clone(&changed),
                 peak: FleetTotals::default(),
-                returned: Some(HashSet::new()),
+                returned: HashMap::new(),
             })
         });
         client.borrow_mut().review();

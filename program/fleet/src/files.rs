@@ -336,6 +336,11 @@ impl Arrival {
         Ok(Some(file))
     }
 
+    /// The paths that [`commit`](Self::commit) would write.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.files.iter().map(|(_, path)| path.as_path())
+    }
+
     pub(crate) fn directories(&self) -> HashSet<PathBuf> {
         self.directories.iter().map(|(path, _)| path.clone()).collect()
     }

@@ -406,11 +406,8 @@ impl<O: Output> Client<O> {
                         self.keep_left_over_files(command.number, returned, &directory);
                         finished.outcome
                     }
-                    None if has_files => match returned.commit() {
-                        Ok(paths) => {
-                            self.note_returned(&paths);
-                            finished.outcome
-                        }
+                    None if has_files => match self.store_returned(command.number, returned) {
+                        Ok(()) => finished.outcome,
                         Err(error) => given(format!("cannot store {error}")),
                     },
                     None => finished.outcome,
@@ -474,21 +471,23 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// Warns once if several commands return the same file. Each command had a copy of its own, so
-    /// only the changes of the last command are kept.
-    fn note_returned(&mut self, paths: &[PathBuf]) {
-        let Some(known) = self.returned.as_mut().filter(|_| self.setup.files.is_private()) else {
-            return;
-        };
-        let hashes = Vec::from_iter(paths.iter().map(|path| known.hasher().hash_one(path)));
-        let Some(at) = hashes.iter().position(|hash| known.contains(hash)) else {
-            return known.extend(hashes);
-        };
-        self.returned = None;
-        self.say(format!(
-            "several commands return {}, and only the last copy is kept; give each command a file of its own",
-            one_line(&paths[at])
-        ));
+    /// Gives the files of command `number` their names, unless another command has returned a file
+    /// with one of them. `tripod parallel` replaces such a file, as the original does.
+    fn store_returned(&mut self, number: u64, files: Arrival) -> io::Result<()> {
+        if self.setup.files != FilePlace::Private {
+            return files.commit().map(drop);
+        }
+        let hasher = self.returned.hasher().clone();
+        for path in files.paths() {
+            if let Some(other) = self.returned.get(&hasher.hash_one(path)) {
+                return Err(io::Error::other(format!(
+                    "{}: #{other} has returned a file with that name; give each command its own, as with {{#}}",
+                    one_line(path)
+                )));
+            }
+        }
+        self.returned.extend(files.commit()?.iter().map(|path| (hasher.hash_one(path), number)));
+        Ok(())
     }
 }
 

@@ -221,8 +221,9 @@ impl Workspace {
         let root = self.directory.clone().unwrap_or_default();
         let names = self.names_to_return(&root);
         let mut entries = Vec::new();
-        let errors =
+        let mut errors: Vec<_> =
             names.iter().filter_map(|name| files::list(&root, name, &mut entries).err()).collect();
+        errors.extend(files::check_names(&entries).err());
         // Files within a directory do not count as new, since other commands may write them.
         let paths = names.iter().map(|name| root.join(name));
         let new = HashSet::<_>::from_iter(paths.filter(|path| !self.found.contains(path)));

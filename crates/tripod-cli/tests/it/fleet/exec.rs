@@ -302,10 +302,13 @@ fn no_setting_sends_work_elsewhere() {
 }
 
 #[test]
-fn a_file_that_several_commands_return_is_named_once() {
-    let script = r#"for name in 'own{}' all; do
-        tripod map -q --on exec:env --return $name --return ./$name "echo {} >> $name" ::: 1 2 3 2>&1 | cut -d , -f 1; done"#;
-    check(script, "tripod: several commands return ./all\n");
+fn two_returned_files_with_one_name_are_an_error() {
+    let script = r#"
+        try() { tripod map -q --on exec:env -j 1 "$@" 2> said; echo $? $(grep -oE '#1 has returned|same name' said); }
+        try --return own{} --return ./own{} 'echo {} > own{}' ::: 1 2
+        try --return all 'echo {} > all' ::: 1 2; try --return '{}/./f' 'echo {} > {}/f' ::: a b; cat all f
+        try --return a/./g --return b/./g 'echo {} | tee a/g > b/g' ::: 1; count g"#;
+    check(script, "0\n1 #1 has returned\n1 #1 has returned\n1\na\n1 same name\n0\n");
 }
 
 #[test]
@@ -337,13 +340,13 @@ fn no_file_is_replaced_if_a_directory_is_in_the_way_of_another() {
 fn wildcards_return_what_they_match_and_a_failed_command_leaves_its_files_apart() {
     let script = r#"
         echo sent > p-0.png; echo good > b.log
-        tripod map -q --on exec:env --send p-0.png --return '{}-*.png' --return 'd*/?' 'mkdir d1; touch {}-1.png {}-2.png d1/x d1/xy' ::: p 'q[1]' 2> /dev/null
+        tripod map -q --on exec:env --send p-0.png --return '{}-*.png' --return 'd*/?' 'mkdir d{#}; touch {}-1.png {}-2.png d{#}/x d{#}/xy' ::: p 'q[1]' 2> /dev/null
         LC_ALL=C ls -d *.png d*/* | xargs
         tripod map -q --on exec:env --return '*.none' true ::: 1 2>&1 | grep -o 'cannot return \*.none'
         tripod map -qk --on exec:env --timeout 2s --return {}.log --return {}.out 'echo part > {}.log; case {} in b) exit 3;; c) sleep 1000;; esac' ::: a b c 2> said
         tripod map -q --on exec:env --retries 1 --return {}.log 'echo other > {}.log; [ ${TRIPOD_TASK##*-} = 2 ]' ::: z 2> /dev/null
         { grep -o '#2 has left.*' said; grep -r '' .tripod/failed *.log; } | sed -E 's|failed/[0-9a-f]{10}|failed|' | sort"#;
-    let expected = "d1/x p-0.png p-1.png p-2.png q[1]-1.png q[1]-2.png\ncannot return *.none\n#2 has left 1 file, now in .tripod/failed/2\n\
+    let expected = "d1/x d2/x p-0.png p-1.png p-2.png q[1]-1.png q[1]-2.png\ncannot return *.none\n#2 has left 1 file, now in .tripod/failed/2\n\
         .tripod/failed/1/a.log:part\n.tripod/failed/2/b.log:part\n.tripod/failed/3/c.log:part\nb.log:good\nz.log:other\n";
     check(&format!("export LC_ALL=C{script}"), expected);
 }
