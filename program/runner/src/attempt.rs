@@ -45,7 +45,7 @@ impl Attempt {
     /// the task is cancelled first.
     pub(crate) async fn run<O: Output>(
         self,
-        output: O,
+        mut output: O,
         on_start: impl FnOnce(StartFacts),
         context: &TaskContext,
     ) -> Option<FinishedCommand<O>> {
@@ -67,6 +67,12 @@ impl Attempt {
             () = context.cancelled() => return None,
         };
         let mut waited_for_others = asked.elapsed();
+        tokio::select! {
+            biased;
+            may_start = output.may_start() => may_start.then_some(())?,
+            () = environment.gate.until_closed() => return None,
+            () = context.cancelled() => return None,
+        }
         loop {
             if !environment.gate.enter().await || context.is_cancelled() {
                 return None;

@@ -26,6 +26,13 @@ pub enum Stream {
 
 /// Stores the output of a command.
 pub trait Output: Send + 'static {
+    /// Is awaited when the command has its job slot and its memory. A caller that must know
+    /// whether the command has begun, even after a crash, records that here. With `false`, the
+    /// command does not start.
+    fn may_start(&mut self) -> impl Future<Output = bool> + Send {
+        std::future::ready(true)
+    }
+
     /// Is called with the number of the command's job slot, before any output.
     fn started(&mut self, _slot: u32) {}
 
