@@ -71,6 +71,11 @@ pub(super) fn pretend() -> io::Result<()> {
         if let Some((ticket, _)) =
             line.strip_prefix(r#"0 {"run":{"ticket":"#).and_then(|rest| rest.split_once(','))
         {
+            writeln!(output, "0 {{\"may_start\":{{\"ticket\":{ticket}}}}}\n")?;
+        }
+        if let Some((ticket, _)) =
+            line.strip_prefix(r#"0 {"permit":{"ticket":"#).and_then(|rest| rest.split_once('}'))
+        {
             writeln!(
                 output,
                 "0 {{\"started\":{{\"ticket\":{ticket},\"reserved_bytes\":0,\"waited\":{zero}}}}}\n"

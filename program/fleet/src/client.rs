@@ -276,7 +276,7 @@ impl<O: Output> Fleet<O> {
             && client.attempts.len() < client.peak.jobs.saturating_add(BEYOND_JOBS_MAX)
     }
 
-    /// Submits a command. If its worker goes away, its outcome is a
+    /// Submits a command. If it is to be submitted again, its outcome is a
     /// [shortage](tripod_runner::command::CommandOutcome::is_shortage).
     pub fn submit(
         &self,
@@ -417,6 +417,9 @@ impl<O: Output> Client<O> {
             match action {
                 FleetAction::Run { worker, ticket, number, reservation_bytes } => {
                     self.deliver(worker, ticket, number, reservation_bytes);
+                }
+                FleetAction::Permit { worker, ticket } => {
+                    self.send(worker, &FromClient::Permit { ticket });
                 }
                 FleetAction::Withdraw { worker, ticket } => self.withdraw(worker, ticket),
                 FleetAction::Disconnect(worker) => self.disconnect(worker),

@@ -99,6 +99,11 @@ pub enum FromWorker {
         paused: Vec<(DeliveryId, Bound)>,
         used_bytes: u64,
     },
+    /// A command that must not start twice has its job slot and its memory, and waits for
+    /// [`Permit`](FromClient::Permit).
+    MayStart {
+        ticket: DeliveryId,
+    },
     Started {
         ticket: DeliveryId,
         reserved_bytes: u64,
@@ -181,6 +186,10 @@ pub enum FromClient {
         ticket: DeliveryId,
         reservation_bytes: u64,
         command: Arc<CommandFrame>,
+    },
+    /// Answers [`MayStart`](FromWorker::MayStart).
+    Permit {
+        ticket: DeliveryId,
     },
     /// Asks the worker to give back a command that has not started.
     Withdraw {

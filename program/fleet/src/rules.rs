@@ -5,6 +5,9 @@
 //! that may be the fault of its machine. It leaves a worker only when the worker reports it, is
 //! known to be gone, or has outlived its [lease]. [`placement`] chooses workers, and [`health`]
 //! finds the workers on which every command fails.
+//!
+//! A command that must not start twice starts only with a *permit*, which its worker asks for when
+//! the command has its job slot and its memory. So without a permit it has surely not begun.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -38,8 +41,8 @@ pub(crate) struct ExpectedUse {
     pub(crate) bytes: Option<u64>,
     /// Whether the user has set `bytes`, so that a smaller reservation is not acceptable.
     pub(crate) is_given: bool,
-    /// Whether the command must not be sent again once it may have started.
-    pub(crate) runs_once: bool,
+    /// Whether the command may start again after it has begun.
+    pub(crate) may_rerun: bool,
     pub(crate) duration: Option<Duration>,
 }
 
@@ -70,6 +73,10 @@ pub(crate) enum FleetAction {
         number: u64,
         reservation_bytes: u64,
     },
+    Permit {
+        worker: WorkerId,
+        ticket: DeliveryId,
+    },
     Withdraw {
         worker: WorkerId,
         ticket: DeliveryId,
@@ -94,7 +101,7 @@ pub(crate) enum ResultVerdict {
     Displaced,
     NotRun,
     LostWorkers(u8),
-    /// The worker of a command that must not run twice is gone.
+    /// The worker is gone after the command, which must not start twice, had its permit.
     MayHaveRun,
     /// The command was cut off after running for most of the lifetime of a worker.
     TooLong,
@@ -110,6 +117,8 @@ pub(crate) enum HealthFinding {
     Suspected,
     /// A command that has failed on the worker has succeeded elsewhere.
     Faulty,
+    /// The worker is set aside, and the commands that have failed on it must not start again.
+    Avoided,
     /// A command that has failed on the worker has failed elsewhere too, so the worker is not at
     /// fault.
     Cleared,
@@ -195,7 +204,17 @@ enum Progress {
     Travelling,
     Delivered(Duration),
     Withdrawn,
+    /// The command has its permit. The news of its start may be lost with the worker.
+    Permitted,
     Started(Duration),
+}
+
+impl Placed {
+    /// Whether the command must not be placed again, because it may have begun.
+    fn is_spent(&self) -> bool {
+        !self.command.expected_use.may_rerun
+            && matches!(self.progress, Progress::Permitted | Progress::Started(_))
+    }
 }
 
 #[derive(Debug, Default, Clone, PartialEq, Eq, Hash)]
@@ -221,6 +240,11 @@ struct History {
 impl Worker {
     pub(crate) fn commands(&self) -> usize {
         self.commands.len()
+    }
+
+    /// Whether the loss of the worker would fail a command that must not start twice.
+    pub(crate) fn would_fail_commands(&self) -> bool {
+        self.commands.values().any(Placed::is_spent)
     }
 
     fn load(&self) -> usize {
@@ -341,42 +365,50 @@ impl Rules {
         worker.answered.saturating_add(lease::longest_wait(self.silence))
     }
 
-    /// Removes a worker that has ended together with its commands. Commands that had not started go
-    /// back to the queue. Started commands are to be submitted again, or fail if they have lost too
-    /// many workers or are too long for a worker's lifetime. `is_orderly` is false if the worker
-    /// was lost.
+    /// Removes a worker that has ended together with its commands. Commands that have not begun go
+    /// back to the queue. `is_orderly` is false if the worker was lost, and true if it has reported
+    /// every start.
     pub(crate) fn remove_worker(&mut self, now: Duration, id: WorkerId, is_orderly: bool) {
         self.lose(id);
         let commands = self.take_commands(id);
         let Some(worker) = self.workers.remove(&id) else { return };
-        for placed in commands.into_values().rev() {
-            let may_have_run = match placed.progress {
-                Progress::Started(_) => true,
-                // The news of its start may have been lost with the worker.
-                Progress::Travelling | Progress::Delivered(_) | Progress::Withdrawn => !is_orderly,
-            };
-            if may_have_run && placed.command.expected_use.runs_once {
-                self.conclude(placed.command.number, ResultVerdict::MayHaveRun);
-                continue;
+        for Placed { command, progress, .. } in commands.into_values().rev() {
+            match progress {
+                Progress::Started(started) => {
+                    let ran = worker.heard.min(now).saturating_sub(started);
+                    let verdict = self.cut_off(command, ran, worker.offer, is_orderly);
+                    self.conclude(command.number, verdict);
+                }
+                Progress::Permitted if !is_orderly => {
+                    self.conclude(command.number, ResultVerdict::MayHaveRun);
+                }
+                _ => self.queue.push_front(command),
             }
-            let (Progress::Started(started), number) = (placed.progress, placed.command.number)
-            else {
-                self.queue.push_front(placed.command);
-                continue;
-            };
-            let history = self.histories.entry(number).or_default();
-            history.ran = history.ran.max(worker.heard.min(now).saturating_sub(started));
-            *if is_orderly { &mut history.departures } else { &mut history.losses } += 1;
-            let verdict = if worker.offer.lifetime.is_some_and(|time| history.ran > time / 5 * 4) {
-                ResultVerdict::TooLong
-            } else if history.losses >= LOSSES_MAX || history.departures >= DEPARTURES_MAX {
-                ResultVerdict::LostWorkers(history.losses + history.departures)
-            } else {
-                ResultVerdict::Displaced
-            };
-            self.conclude(number, verdict);
         }
         self.actions.push_back(FleetAction::Forget(id));
+    }
+
+    /// Notes that a command `ran` for this long until its worker ended, and decides whether it is
+    /// to be submitted again.
+    fn cut_off(
+        &mut self,
+        command: WaitingCommand,
+        ran: Duration,
+        offer: Offer,
+        is_orderly: bool,
+    ) -> ResultVerdict {
+        let history = self.histories.entry(command.number).or_default();
+        history.ran = history.ran.max(ran);
+        *if is_orderly { &mut history.departures } else { &mut history.losses } += 1;
+        if offer.lifetime.is_some_and(|time| history.ran > time / 5 * 4) {
+            ResultVerdict::TooLong
+        } else if !command.expected_use.may_rerun {
+            ResultVerdict::MayHaveRun
+        } else if history.losses >= LOSSES_MAX || history.departures >= DEPARTURES_MAX {
+            ResultVerdict::LostWorkers(history.losses + history.departures)
+        } else {
+            ResultVerdict::Displaced
+        }
     }
 
     fn take_commands(&mut self, id: WorkerId) -> BTreeMap<DeliveryId, Placed> {
@@ -388,11 +420,12 @@ impl Rules {
     }
 
     fn abandon(&mut self, placed: Placed) {
-        let has_started = matches!(placed.progress, Progress::Started(_));
-        self.conclude(
-            placed.command.number,
-            if has_started { ResultVerdict::Displaced } else { ResultVerdict::NotRun },
-        );
+        let verdict = match placed.progress {
+            _ if placed.is_spent() => ResultVerdict::MayHaveRun,
+            Progress::Started(_) => ResultVerdict::Displaced,
+            _ => ResultVerdict::NotRun,
+        };
+        self.conclude(placed.command.number, verdict);
     }
 
     /// Applies the time limits: loses silent workers, removes workers whose lease has ended, judges
@@ -442,6 +475,20 @@ impl Rules {
         }
     }
 
+    /// Answers a worker's request for a permit. A worker on which commands keep failing has to give
+    /// the command back instead, and a withdrawn command needs no further answer.
+    pub(crate) fn asks_to_start(&mut self, id: WorkerId, ticket: DeliveryId) {
+        if !self.is_connected(id) {
+            return;
+        }
+        if self.workers[&id].health.awaits_verdict() {
+            self.withdraw(id, |it| it == ticket);
+        } else if let Some(progress @ Progress::Delivered(_)) = self.progress(id, ticket) {
+            *progress = Progress::Permitted;
+            self.actions.push_back(FleetAction::Permit { worker: id, ticket });
+        }
+    }
+
     pub(crate) fn started(&mut self, now: Duration, id: WorkerId, ticket: DeliveryId) {
         self.progress(id, ticket).into_iter().for_each(|it| *it = Progress::Started(now));
     }
@@ -450,8 +497,11 @@ impl Rules {
     /// unless the run starts no more commands.
     pub(crate) fn returned(&mut self, now: Duration, id: WorkerId, ticket: DeliveryId) {
         let Some(placed) = self.take(now, id, ticket) else { return };
-        if self.is_closed || matches!(placed.progress, Progress::Started(_)) {
+        if matches!(placed.progress, Progress::Started(_)) {
             return self.abandon(placed);
+        }
+        if self.is_closed {
+            return self.conclude(placed.command.number, ResultVerdict::NotRun);
         }
         if placed.progress == Progress::Withdrawn {
             let history = self.histories.entry(placed.command.number).or_default();

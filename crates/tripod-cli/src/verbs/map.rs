@@ -20,7 +20,6 @@ use args::misplaced::{self, quoted};
 use args::{MapArgs, split_lists};
 use tripod_batch::input::{ArgumentSource, BlockInput, Input, Lack, ListOrigin};
 use tripod_batch::overwrite::BatchFiles;
-use tripod_batch::tasks::BatchWork;
 use tripod_batch::read_variables::read_variables;
 use tripod_batch::tasks::BatchWork;
 use tripod_batch::template::{NameTemplate, Shell, Syntax, Template, TemplateError, UsedValues};

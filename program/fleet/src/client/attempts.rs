@@ -117,7 +117,7 @@ impl<O: Output> Client<O> {
                 bytes,
                 is_given,
                 duration: need.expected.map(|it| it.duration),
-                runs_once: need.runs_once,
+                may_rerun: !need.runs_once,
             },
         );
     }
@@ -416,16 +416,19 @@ impl<O: Output> Client<O> {
             ResultVerdict::Doubted => {
                 displaced(format!("{}, which may be the fault of the machine", finished.reason(0)))
             }
-            ResultVerdict::Displaced if finished.outcome == CommandOutcome::OutOfMemory => {
+            ResultVerdict::Displaced | ResultVerdict::MayHaveRun
+                if finished.outcome == CommandOutcome::OutOfMemory =>
+            {
                 CommandOutcome::OutOfMemory
             }
             ResultVerdict::Displaced => displaced("its worker went away".to_owned()),
             ResultVerdict::LostWorkers(count) => {
                 given(format!("{count} workers went away while it ran"))
             }
-            ResultVerdict::MayHaveRun => {
-                given("its worker went away, and it must not run twice".to_owned())
-            }
+            ResultVerdict::MayHaveRun => given(format!(
+                "its worker went away {}; run it again with --resume-failed, or pass --rerun if it is safe to repeat",
+                if started.is_some() { "while it ran" } else { "as it started" }
+            )),
             ResultVerdict::TooLong => {
                 given("it takes longer than a worker lasts; raise --worker-time".to_owned())
             }

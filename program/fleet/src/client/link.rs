@@ -348,13 +348,9 @@ impl<O: Output> Client<O> {
                 });
             }
             FromWorker::Note(text) => self.on_note(id, &text),
-            FromWorker::Ready {
-                jobs,
-                budget_bytes,
-                round_trip,
-                is_attachable,
-                jobs_max,
-            } if link.identity.is_some() => {
+            FromWorker::Ready { jobs, budget_bytes, round_trip, is_attachable, jobs_max }
+                if link.identity.is_some() =>
+            {
                 link.is_attachable = is_attachable && engine.can_attach_again();
                 if link.is_attachable {
                     outbox.keep_until_confirmed();
@@ -456,6 +452,7 @@ impl<O: Output> Client<O> {
                     self.set_paused(id, ticket, paused_for);
                 }
             }
+            FromWorker::MayStart { ticket } => self.rules.asks_to_start(id, ticket),
             FromWorker::Started { ticket, reserved_bytes, waited } => {
                 let link = self.link(id);
                 if !std::mem::replace(&mut link.has_worked, true) {
@@ -655,10 +652,9 @@ impl<O: Output> Client<O> {
                 let worker = self.rules.worker(id).filter(|worker| worker.commands() > 0);
                 let wait = worker.map(|worker| {
                     let left = Elapsed(self.rules.lease_end(worker).saturating_sub(now));
-                    format!(
-                        "; {} will run again within {left}",
-                        plural(worker.commands(), "command")
-                    )
+                    let fate =
+                        if worker.would_fail_commands() { "fail or move" } else { "run again" };
+                    format!("; {} will {fate} within {left}", plural(worker.commands(), "command"))
                 });
                 self.tell_loss(id, format!("({reason}){}", wait.unwrap_or_default()));
             }
@@ -711,6 +707,9 @@ impl<O: Output> Client<O> {
             ),
             HealthFinding::Faulty => format!(
                 "commands fail on {name} ({problem}) and succeed elsewhere, so it is avoided, and its latest failed commands run again"
+            ),
+            HealthFinding::Avoided => format!(
+                "commands fail on {name} ({problem}) while others succeed elsewhere, so it is avoided; run the failed ones again with --resume-failed, or pass --rerun if they are safe to repeat"
             ),
             HealthFinding::Cleared => format!(
                 "commands kept failing on {name} ({problem}), so the latest of them run a second time elsewhere, where they fail too"

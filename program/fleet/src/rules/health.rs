@@ -3,11 +3,14 @@
 //! A faulty machine finishes commands fast, so it would get most of them. Therefore a failure is
 //! *held* for a moment. After five in a row, the worker gets no more commands until there is a
 //! *witness*: another worker that succeeds and seldom fails. Then the worker is *set aside*, and
-//! the held commands get one more attempt. If there can be no witness, the failures count.
+//! the held commands get one more attempt if they may start again. If there can be no witness, the
+//! failures count.
 
 use std::time::Duration;
 
-use super::{FleetAction, HealthFinding, Progress, ResultVerdict, Rules, Worker, WorkerId};
+use super::{
+    FleetAction, HealthFinding, Progress, ResultVerdict, Rules, WaitingCommand, Worker, WorkerId,
+};
 use crate::frame::DeliveryId;
 
 const STRIKES_MAX: u32 = 5;
@@ -55,8 +58,8 @@ pub(super) struct Health {
     refusals: u32,
     /// When the first and the last of the `strikes` happened.
     struck: (Duration, Duration),
-    /// The numbers of the failed commands whose results do not count yet.
-    held: Vec<u64>,
+    /// The failed commands whose results do not count yet.
+    held: Vec<WaitingCommand>,
     /// When the worker gets its next try, if it is set aside.
     next_try: Option<Duration>,
     told: Option<HealthFinding>,
@@ -139,11 +142,6 @@ impl Rules {
             _ if self.is_closed || ending == HealthEvidence::Neutral => {
                 self.conclude(number, ResultVerdict::Counts)
             }
-            HealthEvidence::Failure | HealthEvidence::NotFound
-                if placed.command.expected_use.runs_once =>
-            {
-                self.conclude(number, ResultVerdict::Counts);
-            }
             HealthEvidence::Shortage if running() > 0 => {
                 let jobs = running();
                 self.change(id, |worker| worker.limit_jobs(worker.offer.jobs.min(jobs)));
@@ -182,7 +180,7 @@ impl Rules {
                 health.strikes =
                     health.strikes.saturating_add(if is_telling { STRIKES_MAX } else { 1 });
                 health.failures += 1;
-                health.held.push(number);
+                health.held.push(placed.command);
                 self.holding.insert(id);
             }
         }
@@ -196,7 +194,7 @@ impl Rules {
     }
 
     /// Decides on the failures of a worker that were held back. Either they count, or the worker is
-    /// set aside as faulty and its commands get another attempt, or the decision is left for later.
+    /// set aside as faulty, or the decision is left for later.
     fn judge(&mut self, now: Duration, id: WorkerId) {
         let worker = &self.workers[&id];
         let health = &worker.health;
@@ -238,7 +236,12 @@ impl Rules {
 
     fn set_aside(&mut self, now: Duration, id: WorkerId) {
         self.change(id, |worker| worker.health.next_try = Some(now + TRY_EVERY));
-        for number in self.take_held(id) {
+        for WaitingCommand { number, expected_use } in self.take_held(id) {
+            if !expected_use.may_rerun {
+                self.tell(id, HealthFinding::Avoided);
+                self.conclude(number, ResultVerdict::Counts);
+                continue;
+            }
             let history = self.histories.entry(number).or_default();
             (history.blamed, history.has_failed) = (Some(id), true);
             history.avoided.push(id);
@@ -250,10 +253,10 @@ impl Rules {
     pub(super) fn accept_held(&mut self, id: WorkerId) {
         self.take_held(id)
             .into_iter()
-            .for_each(|number| self.conclude(number, ResultVerdict::Counts));
+            .for_each(|held| self.conclude(held.number, ResultVerdict::Counts));
     }
 
-    fn take_held(&mut self, id: WorkerId) -> Vec<u64> {
+    fn take_held(&mut self, id: WorkerId) -> Vec<WaitingCommand> {
         let worker = self.holding.remove(&id).then(|| self.workers.get_mut(&id)).flatten();
         worker.map(|worker| std::mem::take(&mut worker.health.held)).unwrap_or_default()
     }

@@ -2,7 +2,7 @@
 //! and a good one.
 //!
 //! The connection to the far worker can break with frames under way, and can then be replaced or
-//! stay broken.
+//! stay broken. The command is either safe to repeat, or needs a permit to start.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
@@ -21,9 +21,12 @@ const NEAR: WorkerId = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Frame {
     Run(DeliveryId),
+    Permit(DeliveryId),
     Withdraw(DeliveryId),
     Pong(Duration),
     Ping(Duration),
+    MayStart(DeliveryId),
+    Returned(DeliveryId),
     Started(DeliveryId),
     Ended(DeliveryId),
     Bye,
@@ -92,11 +95,18 @@ struct World {
     up: Stream,
     /// The ticket that runs on the far worker, and the ticket that runs on the near worker.
     running: [Option<DeliveryId>; 2],
+    /// The ticket that waits for its permit on the far worker.
+    asking: Option<DeliveryId>,
+    command: ExpectedUse,
+    has_permit: bool,
+    /// Whether the command has started on the far worker, and on the near worker.
+    has_started: [bool; 2],
     results: u8,
 }
 
 impl World {
-    fn new() -> Self {
+    fn new(may_rerun: bool) -> Self {
+        let command = ExpectedUse { may_rerun, ..ExpectedUse::default() };
         let mut rules = Rules::new(SILENCE, false);
         for id in [FAR, NEAR] {
             rules.add_worker(
@@ -106,7 +116,7 @@ impl World {
             );
             rules.set_open(id, true);
         }
-        rules.submit(1, ExpectedUse::default());
+        rules.submit(1, command);
         let now = Duration::ZERO;
         let lease = Lease::new(SILENCE, now);
         Self {
@@ -118,6 +128,10 @@ impl World {
             down: Stream::new(),
             up: Stream::new(),
             running: [None; 2],
+            asking: None,
+            command,
+            has_permit: false,
+            has_started: [false; 2],
             results: 0,
         }
         .settled()
@@ -134,13 +148,21 @@ impl World {
                 }
                 FleetAction::Run { ticket, .. } => {
                     self.rules.started(self.now, NEAR, ticket);
-                    self.running[1] = Some(ticket);
+                    (self.running[1], self.has_started[1]) = (Some(ticket), true);
+                }
+                FleetAction::Permit { ticket, .. } => {
+                    self.has_permit = true;
+                    self.down.send(Frame::Permit(ticket));
                 }
                 FleetAction::Withdraw { ticket, .. } => self.down.send(Frame::Withdraw(ticket)),
                 FleetAction::Conclude(_, ResultVerdict::Counts) => self.results += 1,
+                FleetAction::Conclude(_, ResultVerdict::MayHaveRun) => {
+                    assert!(self.has_permit, "it fails although it cannot have begun: {self:?}");
+                    self.results += 1;
+                }
                 FleetAction::Conclude(number, verdict) => {
                     assert_eq!(verdict, ResultVerdict::Displaced, "a lost machine is no failure");
-                    self.rules.submit(number, ExpectedUse::default());
+                    self.rules.submit(number, self.command);
                 }
                 FleetAction::Disconnect(_) | FleetAction::Forget(_) | FleetAction::Tell(..) => {}
             }
@@ -149,6 +171,10 @@ impl World {
         assert!(
             self.results + u8::from(self.running[1].is_some()) <= 1,
             "a late result counts: {self:?}"
+        );
+        assert!(
+            self.command.may_rerun || self.has_started != [true; 2],
+            "it starts twice: {self:?}"
         );
         self
     }
@@ -177,9 +203,17 @@ impl World {
 
     fn read_on_worker(&mut self) -> Option<()> {
         match (!self.has_ended).then(|| self.down.read())?? {
-            Frame::Run(ticket) => {
-                self.running[0] = Some(ticket);
+            Frame::Run(ticket) if !self.command.may_rerun => {
+                self.asking = Some(ticket);
+                self.up.send(Frame::MayStart(ticket));
+            }
+            Frame::Run(ticket) | Frame::Permit(ticket) => {
+                (self.running[0], self.has_started[0], self.asking) = (Some(ticket), true, None);
                 self.up.send(Frame::Started(ticket));
+            }
+            Frame::Withdraw(ticket) if self.asking == Some(ticket) => {
+                self.asking = None;
+                self.up.send(Frame::Returned(ticket));
             }
             Frame::Pong(sent) => _ = self.lease.renew(self.now, sent),
             _ => {}
@@ -197,6 +231,8 @@ impl World {
                     self.down.send(Frame::Pong(sent));
                 }
             }
+            Frame::MayStart(ticket) => self.rules.asks_to_start(FAR, ticket),
+            Frame::Returned(ticket) => self.rules.returned(now, FAR, ticket),
             Frame::Started(ticket) => self.rules.started(now, FAR, ticket),
             Frame::Ended(ticket) => self.rules.ended(now, FAR, ticket, HealthEvidence::Success),
             _ => self.rules.remove_worker(now, FAR, true),
@@ -248,7 +284,7 @@ impl World {
 type Step = fn(&mut World) -> Option<()>;
 
 /// Visits every state that the usual steps and `more` can reach within the `horizon`.
-fn explore(horizon: Duration, more: &[Step]) {
+fn explore(may_rerun: bool, horizon: Duration, more: &[Step]) {
     let usual: [Step; 6] = [
         World::tick,
         World::ping,
@@ -258,7 +294,7 @@ fn explore(horizon: Duration, more: &[Step]) {
         World::end_near_command,
     ];
     let mut seen = HashSet::new();
-    let mut unvisited = vec![World::new()];
+    let mut unvisited = vec![World::new(may_rerun)];
     while let Some(world) = unvisited.pop() {
         assert!(world.clone().comes_to_an_end(), "it waits for ever: {world:?}");
         for step in usual.iter().chain(more) {
@@ -273,19 +309,28 @@ fn explore(horizon: Duration, more: &[Step]) {
 #[test]
 #[ignore = "slow"]
 fn a_command_never_runs_twice_at_once_counts_once_and_ends() {
-    explore(HORIZON, &[World::lose_carrier, World::end_worker]);
+    explore(true, HORIZON, &[World::lose_carrier, World::end_worker]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_command_never_starts_twice_unasked_and_fails_only_after_its_permit() {
+    explore(false, lease::longest_wait(SILENCE), &[World::lose_carrier, World::end_worker]);
 }
 
 /// The horizon lets the worker's lease end, and the client give the command to the other worker.
 #[test]
 #[ignore = "slow"]
 fn replaced_connections_lose_no_frame_and_run_no_command_twice() {
-    explore(lease::longest_wait(SILENCE), &[World::break_connection, World::attach_again]);
+    explore(true, lease::longest_wait(SILENCE), &[World::break_connection, World::attach_again]);
 }
 
 #[test]
 fn a_command_outlasts_any_number_of_short_losses_of_its_connection() {
-    let mut world = World::new();
+    let mut world = World::new(false);
+    world.read_on_worker();
+    world.read_on_client();
+    world = world.settled();
     world.read_on_worker();
     for _ in 0..10 {
         world.break_connection();

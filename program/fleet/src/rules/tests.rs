@@ -21,6 +21,10 @@ fn of_gib(gib: u64) -> ExpectedUse {
     ExpectedUse { bytes: Some(gib * GIB), ..ExpectedUse::default() }
 }
 
+fn repeatable() -> ExpectedUse {
+    ExpectedUse { may_rerun: true, ..ExpectedUse::default() }
+}
+
 impl Run {
     /// Workers from 0 on, with their jobs and GiB.
     fn new(workers: &[(usize, u64)]) -> Self {
@@ -79,7 +83,9 @@ impl Run {
                     assert_eq!(self.verdicts.insert(number, verdict), None)
                 }
                 FleetAction::Tell(worker, finding) => self.findings.push((worker, finding)),
-                FleetAction::Disconnect(_) | FleetAction::Forget(_) => {}
+                FleetAction::Permit { .. }
+                | FleetAction::Disconnect(_)
+                | FleetAction::Forget(_) => {}
             }
             self.rules.place(self.now, usize::MAX);
         }
@@ -215,7 +221,7 @@ fn a_command_avoids_a_worker_near_its_end_and_fails_if_it_outlasts_a_new_one() {
 #[test]
 fn a_command_that_has_lost_three_workers_fails() {
     let mut run = Run::new(&[(1, 1); 5]);
-    run.submit([ExpectedUse::default()]);
+    run.submit([repeatable()]);
     for (id, is_orderly) in [(0, false), (1, true), (2, false), (3, false)] {
         assert!(run.verdicts.is_empty());
         run.start_all();
@@ -228,7 +234,7 @@ fn a_command_that_has_lost_three_workers_fails() {
 fn machines_that_fail_everything_fail_no_command_and_are_named() {
     for fault in [HealthEvidence::Failure, HealthEvidence::NotFound, HealthEvidence::Refusal] {
         let mut run = Run::new(&[(2, 1); 3]);
-        run.submit([ExpectedUse::default(); 50]);
+        run.submit([repeatable(); 50]);
         let endings = run.finish(|id, _| if id == 2 { HealthEvidence::Success } else { fault });
         assert!(
             endings.values().all(|endings| endings.last() == Some(&HealthEvidence::Success)),
@@ -241,10 +247,49 @@ fn machines_that_fail_everything_fail_no_command_and_are_named() {
 }
 
 #[test]
+fn a_machine_that_fails_everything_is_avoided_although_no_command_starts_again() {
+    let mut run = Run::new(&[(1, 1); 2]);
+    run.submit([ExpectedUse::default(); 30]);
+    let endings =
+        run.finish(|id, _| if id == 0 { HealthEvidence::Failure } else { HealthEvidence::Success });
+    assert!(endings.values().all(|endings| endings.len() == 1));
+    assert_eq!(endings.values().filter(|it| it[0] == HealthEvidence::Failure).count(), 5);
+    assert_eq!(run.findings, [(0, HealthFinding::Avoided)]);
+}
+
+#[test]
+fn a_suspect_worker_gets_no_permit_for_the_commands_that_were_sent_ahead() {
+    let mut run = Run::new(&[(1, 1); 2]);
+    run.submit([ExpectedUse { duration: Some(SECOND / 1000), ..ExpectedUse::default() }; 40]);
+    for _ in 0..5 {
+        run.end(run.on(0)[0], HealthEvidence::Failure);
+    }
+    let (&ticket, _) = run.sent.iter().find(|(_, sent)| sent.0 == 0).unwrap();
+    run.rules.asks_to_start(0, ticket);
+    assert_eq!(run.rules.next_action(), Some(FleetAction::Withdraw { worker: 0, ticket }));
+}
+
+#[test]
+fn only_the_commands_with_a_permit_fail_with_their_worker() {
+    for (is_orderly, failed) in [(false, &[1, 2][..]), (true, &[1])] {
+        let mut run = Run::new(&[(2, 1)]);
+        run.submit([ExpectedUse { duration: Some(SECOND / 1000), ..ExpectedUse::default() }; 9]);
+        assert_eq!(run.on(0).len(), 9);
+        run.rules.asks_to_start(0, 1);
+        run.rules.started(run.now, 0, 1);
+        run.rules.asks_to_start(0, 2);
+        run.remove(0, is_orderly);
+        let expected = failed.iter().map(|number| (*number, ResultVerdict::MayHaveRun));
+        assert_eq!(run.verdicts, expected.collect());
+        assert_eq!(run.rules.waiting().len(), 9 - failed.len());
+    }
+}
+
+#[test]
 fn commands_that_fail_everywhere_run_once_and_name_no_machine() {
     for fault in [HealthEvidence::Failure, HealthEvidence::NotFound] {
         let mut run = Run::new(&[(2, 1); 3]);
-        run.submit([ExpectedUse::default(); 50]);
+        run.submit([repeatable(); 50]);
         assert!(run.finish(|_, _| fault).values().all(|endings| endings.len() == 1));
         assert_eq!(run.findings, []);
     }
@@ -268,17 +313,18 @@ fn a_worker_gets_its_jobs_back_after_a_shortage() {
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
     #[test]
-    fn every_command_gets_one_result_and_runs_at_most_twice(
+    fn every_command_gets_one_result_and_runs_once_or_if_it_may_twice(
+        may_rerun in any::<bool>(),
         workers in proptest::collection::vec((1..4_usize, 1..5_u64), 1..5),
         expected_uses in proptest::collection::vec(proptest::option::of(1..6_u64), 1..30),
         faults in any::<[[u8; 4]; 4]>(),
     ) {
         let mut run = Run::new(&workers);
-        run.submit(expected_uses.into_iter().map(|gib| gib.map_or_else(ExpectedUse::default, of_gib)));
+        run.submit(expected_uses.into_iter().map(|gib| ExpectedUse { may_rerun, ..gib.map_or_else(ExpectedUse::default, of_gib) }));
         let all = [HealthEvidence::Success, HealthEvidence::Failure, HealthEvidence::NotFound, HealthEvidence::Refusal, HealthEvidence::Shortage];
         let endings = run.finish(|id, number| all[usize::from(faults[id as usize][number as usize % 4]) % all.len()]);
         let has_run = |ending: &&HealthEvidence| !matches!(ending, HealthEvidence::Refusal | HealthEvidence::Shortage);
-        prop_assert!(endings.values().all(|endings| endings.iter().filter(has_run).count() <= 2));
+        prop_assert!(endings.values().all(|endings| endings.iter().filter(has_run).count() <= 1 + usize::from(may_rerun)));
         prop_assert!(run.rules.histories.is_empty());
     }
 }

@@ -6,6 +6,7 @@ use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tokio::sync::oneshot;
 use tripod_os::private;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_runner::CommandError;
@@ -24,9 +25,17 @@ pub(super) struct Forwarder {
     pub(super) ticket: DeliveryId,
     pub(super) outbox: Arc<Outbox>,
     pub(super) sends_slot: bool,
+    /// Receives the client's permit, if the command needs one to start.
+    pub(super) permit: Option<oneshot::Receiver<()>>,
 }
 
 impl Output for Forwarder {
+    async fn may_start(&mut self) -> bool {
+        let Some(permit) = self.permit.take() else { return true };
+        self.outbox.send(&FromWorker::MayStart { ticket: self.ticket });
+        permit.await.is_ok()
+    }
+
     fn started(&mut self, number: u32) {
         if self.sends_slot {
             self.outbox.send(&FromWorker::Slot { ticket: self.ticket, number });

@@ -83,6 +83,8 @@ pub(super) struct Session {
 
 struct Submitted {
     has_started: Arc<AtomicBool>,
+    may_rerun: bool,
+    permit: Option<oneshot::Sender<()>>,
     workspace: Workspace,
 }
 
@@ -214,8 +216,8 @@ impl Session {
         self.end(reason).await;
     }
 
-    /// Kills all commands, and sends `Bye` once they have surely ended. The client runs the
-    /// commands without a result elsewhere.
+    /// Kills all commands, and sends `Bye` once they have surely ended. The client decides
+    /// on the commands without a result.
     async fn end(mut self, reason: String) {
         self.reports.shutdown().await;
         self.runner.stop(Drain::Now);
@@ -345,6 +347,10 @@ impl Session {
                     self.outbox.send(&FromWorker::Ended(ended));
                 }
             }
+            FromClient::Permit { ticket } => {
+                let permit = self.submitted.get_mut(&ticket).and_then(|it| it.permit.take());
+                permit.map(|permit| permit.send(()));
+            }
             FromClient::Withdraw { ticket } => self.withdraw(ticket),
             FromClient::Cancel { ticket } => {
                 self.runner.cancel(ticket);
@@ -445,16 +451,22 @@ impl Session {
         let has_started = Arc::new(AtomicBool::new(false));
         let outbox = Arc::clone(&self.outbox);
         let started = Arc::clone(&has_started);
-        let output =
-            Forwarder { ticket, outbox: Arc::clone(&outbox), sends_slot: self.sends_slots };
+        let mut need = CommandNeed::of_demand(command.demand, reservation_bytes);
+        need.threads = self.threads;
+        let may_rerun = !need.runs_once;
+        let (permit, awaited) = (!may_rerun).then(oneshot::channel).unzip();
+        let output = Forwarder {
+            ticket,
+            outbox: Arc::clone(&outbox),
+            sends_slot: self.sends_slots,
+            permit: awaited,
+        };
         let on_start = move |StartFacts { reserved_bytes, waited_for_others: waited, .. }| {
             started.store(true, Ordering::Relaxed);
             outbox.send(&FromWorker::Started { ticket, reserved_bytes, waited });
         };
-        let mut need = CommandNeed::of_demand(command.demand, reservation_bytes);
-        need.threads = self.threads;
         let end = self.runner.submit(spec, &need, output, on_start).map_err(io::Error::other)?;
-        self.submitted.insert(ticket, Submitted { has_started, workspace });
+        self.submitted.insert(ticket, Submitted { has_started, may_rerun, permit, workspace });
         let ends = self.ends.0.clone();
         tokio::task::spawn_local(async move { ends.send((ticket, end.await)).is_ok() });
         Ok(())
@@ -462,10 +474,12 @@ impl Session {
 
     fn on_end(&mut self, ticket: DeliveryId, result: Result<FinishedCommand<Forwarder>, NoResult>) {
         self.runner.release(ticket);
-        let Submitted { mut workspace, .. } =
+        let Submitted { mut workspace, may_rerun, .. } =
             self.submitted.remove(&ticket).expect("each command ends once");
         self.ended += 1;
-        self.outbox.gather(self.ended > PROMPT_COMMANDS && self.submitted.len() > 2 * self.jobs);
+        // A request for a permit must not wait, since a job slot is idle until the answer.
+        let has_work = may_rerun && self.submitted.len() > 2 * self.jobs;
+        self.outbox.gather(self.ended > PROMPT_COMMANDS && has_work);
         let mut finished = match result {
             // The lease has expired and the watchdog has killed the command, so there is no result
             // to report.
@@ -473,8 +487,12 @@ impl Session {
             Ok(finished) => finished,
             Err(NoResult::NotRun) => return self.outbox.send(&FromWorker::Returned { ticket }),
             Err(NoResult::Lost(reason)) => {
-                let output =
-                    Forwarder { ticket, outbox: Arc::clone(&self.outbox), sends_slot: false };
+                let output = Forwarder {
+                    ticket,
+                    outbox: Arc::clone(&self.outbox),
+                    sends_slot: false,
+                    permit: None,
+                };
                 FinishedCommand::without_a_run(
                     output,
                     CommandOutcome::Error(tripod_runner::CommandError::Given(reason)),

@@ -121,8 +121,8 @@ pub(crate) struct FleetArgs {
     #[arg(long, value_name = "COMMAND", requires = "on", hide_short_help = true)]
     pub(crate) ssh: Option<String>,
 
-    /// How long a worker may be cut off before it kills its commands, and they run elsewhere
-    /// [default: 2m]
+    /// How long a worker may be cut off before it kills its commands, and counts as lost [default:
+    /// 2m]
     #[arg(long, value_name = "TIME", value_parser = parse_silence, requires = "on", hide_short_help = true)]
     silence: Option<Duration>,
 }

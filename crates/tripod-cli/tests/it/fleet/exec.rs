@@ -396,3 +396,25 @@ fn a_variable_that_a_worker_would_lack_runs_nothing() {
     let refused = "1 uses $SUB, which the worker lacks; pass --env SUB\n".repeat(3);
     check(script, &format!("{refused}data/here\n0\nset there\n0\n"));
 }
+
+#[test]
+fn a_lost_worker_fails_the_command_that_runs_and_none_that_was_sent_ahead() {
+    let script = r#"
+        for victim in '-KILL $PPID' '-TERM $(ps -o ppid= -p $PPID)'; do cd $(mktemp -dp .)
+            command="echo {} >> starts; [ {} != 40 ] || [ -e killed ] || { : > killed; kill $victim; sleep 1000; }"
+            run() { seq 60 | tripod map -q --no-rerun -j 1 --on exec:env "$@" "$command" 2> said; }
+            run --resume; echo $? $(grep -c 'went away.*--resume-failed.*--rerun' said) $(sort -u starts | wc -l) $(wc -l < starts)
+            run --resume-failed; echo $? $(sort starts | uniq -d)
+        done"#;
+    check(script, &"1 1 60 60\n0 40\n".repeat(2));
+}
+
+#[test]
+fn a_machine_that_fails_everything_is_avoided_and_no_command_starts_twice() {
+    let script = r#"
+        machine good; machine bad
+        command='echo {} >> starts; [ $WHERE = good ] || { : > failed{}; exit 1; }; until [ $(ls | grep -c ^failed) -ge 5 ]; do sleep 0.05; done'
+        seq 30 | tripod map --no-rerun -j 1 --on exec:./good --on exec:./bad "$command" 2> said
+        echo $? $(wc -l < starts) $(($(count 'failed*') < 10)) $(grep -c 'so it is avoided; .*--resume-failed' said)"#;
+    check(script, "1 30 1 1\n");
+}
