@@ -14,10 +14,6 @@ pub const COMMAND_QUEUE: &str = "commands";
 /// for the command.
 pub const ANY_MEMBER: &str = "any";
 
-/// The server never starts a command a second time by itself if its task has this label, with the
-/// value `true`.
-pub const NO_RERUN_LABEL: &str = "tripod.no_rerun";
-
 /// Returns the name of the queue for commands that must run on one member of a cluster. On that
 /// member, [`COMMAND_QUEUE`] is an alias for this queue.
 #[must_use]
@@ -73,6 +69,10 @@ pub struct Command {
     /// the order in which they were written.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub splits_output: bool,
+    /// Whether the command is safe to repeat, so that the server starts it again after a kill for
+    /// memory or a stop; default: it fails then, unless its task has several attempts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rerun: bool,
 }
 
 impl Command {

@@ -77,8 +77,8 @@ pub mod running_commands {
     //! `tripod run`.
 
     pub use crate::command::{
-        ANY_MEMBER, COMMAND_QUEUE, NO_RERUN_LABEL, OutputRange, Stream, WAITS_IN_LINE, Word,
-        command_queue_of, is_command_queue,
+        ANY_MEMBER, COMMAND_QUEUE, OutputRange, Stream, WAITS_IN_LINE, Word, command_queue_of,
+        is_command_queue,
     };
     pub use crate::workload::{Estimate, FailedCommand, Machine, Run, RunningCommand, Workload};
 }

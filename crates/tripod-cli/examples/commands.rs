@@ -130,6 +130,7 @@ fn task(id: u64, request: &Value) -> CommandTask {
         environment: variables.map(|(name, value)| (name.clone(), word(value))).collect(),
         memory_bytes: request["memory_mib"].as_u64().map(|mebibytes| mebibytes << 20),
         splits_output: request["joined"] != true,
+        rerun: true,
     };
     let kind = request["kind"].as_str().unwrap_or("any").into();
     let priority = request["priority"].as_str().unwrap_or("normal").parse();

@@ -1,9 +1,9 @@
 //! Runs the command tasks of a server, with the memory control of `tripod map`.
 //!
 //! [`CommandThread`] lives as long as the server and accepts commands at any time. A command starts
-//! when the budget and the system have room for it. If it exceeds its memory, it is killed and
-//! rerun with more, without using up an attempt. Its output goes to files that can be read while it
-//! runs ([`output_log`]).
+//! when the budget and the system have room for it. If it is killed for memory and is safe to
+//! repeat, it is rerun with more, without using up an attempt. Its output goes to files that can be
+//! read while it runs ([`output_log`]).
 //!
 //! The work is done by a separate thread ([`driver`]), so neither requests nor a slow disk delay
 //! memory monitoring. That thread owns all child processes: it must be in the runner process of
@@ -46,6 +46,10 @@ const SYSTEMD_VARIABLES: [&str; 6] = [
     "LISTEN_FDNAMES",
 ];
 
+/// What the user can do about a command that has failed because it must not start twice.
+pub(crate) const RERUN_HINT: &str =
+    "run it again with `tripod retry`, or add it with --rerun if it is safe to repeat";
+
 /// The configuration of [`CommandThread`].
 #[derive(Debug)]
 pub struct CommandSettings {
@@ -76,6 +80,9 @@ impl TaskAttempt {
     }
 }
 
+/// Carries the question whether a command may start, as the channel for the answer.
+type StartRequest = oneshot::Sender<oneshot::Sender<()>>;
+
 /// A command to run.
 #[derive(Debug)]
 pub struct CommandTask {
@@ -88,7 +95,9 @@ pub struct CommandTask {
     /// Whether the command handles a notice, a task that a queue adds to report dead or late tasks.
     /// Such a command does not wait for a job slot.
     is_notice: bool,
-    runs_once: bool,
+    may_rerun: bool,
+    /// Taken by the command's first run.
+    start_request: Option<StartRequest>,
 }
 
 impl CommandTask {
@@ -103,7 +112,15 @@ impl CommandTask {
         let attempt = TaskAttempt::latest(task);
         let timeout = timeout_ms.map(Duration::from_millis);
         let command = Self::new(attempt, command, Arc::clone(&task.kind), task.priority, timeout)?;
-        Some(Self { is_notice, runs_once: command_queue::runs_once(task), ..command })
+        Some(Self { is_notice, may_rerun: command_queue::may_rerun(task), ..command })
+    }
+
+    /// Makes the command ask before it starts. The receiver gets a permit when the command has its
+    /// job slot and its memory. Sending on the permit starts the command, and dropping it does not.
+    pub(crate) fn ask_before_start(&mut self) -> oneshot::Receiver<oneshot::Sender<()>> {
+        let (request, asked) = oneshot::channel();
+        self.start_request = Some(request);
+        asked
     }
 
     /// Creates a command to run; `None` if the command is empty or has invalid base64. Time in
@@ -115,7 +132,8 @@ impl CommandTask {
         priority: Priority,
         timeout: Option<Duration>,
     ) -> Option<Self> {
-        let Command { argv, script, directory, environment, memory_bytes, splits_output } = command;
+        let Command { argv, script, directory, environment, memory_bytes, splits_output, rerun } =
+            command;
         let mut words = argv.iter().map(decode).collect::<Option<Vec<_>>>()?.into_iter();
         let program = match &script {
             Some(script) => Program::Script {
@@ -145,7 +163,15 @@ impl CommandTask {
             timeout,
             starter: None,
         };
-        Some(Self { attempt, spec, memory_bytes, kind, is_notice: false, runs_once: false })
+        Some(Self {
+            attempt,
+            spec,
+            memory_bytes,
+            kind,
+            is_notice: false,
+            may_rerun: rerun,
+            start_request: None,
+        })
     }
 }
 
@@ -173,10 +199,9 @@ pub enum CommandEnding {
     OutOfMemory,
     /// The command was terminated, or kept from starting, by [`CommandThread::cancel`].
     Cancelled,
-    /// The command was terminated because the server stopped or could not renew its lease, and must
-    /// run again.
+    /// The command was terminated because the server stopped or could not renew its lease.
     Interrupted,
-    /// The command had not started when the server stopped.
+    /// The command had not started when the server stopped or lost its lease.
     NotStarted,
     /// The command could not be started, or its result is unknown.
     Error,

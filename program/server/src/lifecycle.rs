@@ -51,13 +51,10 @@ mod signals;
 /// The time between two attempts to get the lock of a killed server.
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long a stopping server waits for open requests to be answered, and for the results of its
-/// commands to be recorded. Then it logs a warning, and closes the queue anyway.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long a stopping server lets running commands continue. Then it terminates them, and they run
-/// again after the next start.
-const COMMAND_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long after `--stop-timeout` a stopping server still waits for open requests to be answered,
+/// and for the results of its commands to be recorded. Then it logs a warning, and closes the queue
+/// anyway.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The time between SIGTERM and SIGKILL.
 const COMMAND_GRACE: Duration = Duration::from_secs(5);
@@ -217,7 +214,7 @@ async fn serve(
     systemd::notify("STOPPING=1");
     tracing::info!("stopping after the open requests are answered");
     tokio::select! {
-        () = stop(&server, all_closed) => {}
+        () = stop(&server, options.stop_timeout, all_closed) => {}
         // Acknowledged changes are already on disk, and the supervisor kills the running commands,
         // so only the next start takes longer. If the supervisor is dead, nothing else ends this
         // process.
@@ -342,10 +339,10 @@ async fn follow_certificate(server: Arc<Server>) {
 }
 
 /// Finishes the open requests, stops the commands and closes the queue.
-async fn stop(server: &Server, mut all_closed: mpsc::Receiver<Infallible>) {
+async fn stop(server: &Server, timeout: Duration, mut all_closed: mpsc::Receiver<Infallible>) {
     server.shutdown.cancel();
-    let closed = tokio::time::timeout(DRAIN_TIMEOUT, all_closed.recv());
-    if tokio::join!(closed, server.commands.stop(COMMAND_DRAIN_TIMEOUT)).0.is_err() {
+    let closed = tokio::time::timeout(timeout + DRAIN_TIMEOUT, all_closed.recv());
+    if tokio::join!(closed, server.commands.stop(timeout)).0.is_err() {
         tracing::warn!("some requests were not answered in time");
     }
     server.queue.close().await;

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::members::MemberOptions;
 
@@ -19,6 +20,8 @@ pub struct ServerOptions {
     pub allow_insecure: bool,
     pub command_memory_bytes: Option<u64>,
     pub jobs: Option<NonZeroUsize>,
+    /// How long a stopping server lets running commands continue. Then it terminates them.
+    pub stop_timeout: Duration,
     pub queue_memory_bytes: Option<u64>,
     pub require: Option<Requirement>,
     pub member: MemberOptions,

@@ -1,8 +1,9 @@
 //! The server as the worker of its own commands: leases the tasks of the queue `commands`, runs
 //! them with [`CommandThread`](crate::commands::CommandThread), and records their results.
 //!
-//! A command that is running when the server ends, even by a crash, runs again after the next start
-//! and loses no attempt. If it must not run twice, it fails instead.
+//! The start of a command is on disk before the command begins: its lease is *tentative* until
+//! then. So after a stop or a crash, a command that had not begun returns to its queue. One that
+//! had begun fails, or returns without losing an attempt if it is safe to repeat.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -11,20 +12,20 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tripod::queue::{
     AfterFailure, Claim, DurableQueue, Filter, Lease, LeaseInfo, LeaseRequest, QueueError,
-    QueueSettings, Remark, TaskId, TaskState,
+    QueueSettings, Remark, TaskId, TaskInfo, TaskState,
 };
 use tripod_api::{ANY_MEMBER, Task, WAITS_IN_LINE, command_queue_of, is_command_queue};
 use tripod_os::process::{SIGNAL_PATIENCE, is_stop_request};
 use tripod_text::units::whole_ms;
 
 use crate::access::lease_owner;
-use crate::commands::command_queue::runs_once;
-use crate::commands::{CommandEnd, CommandEnding, CommandTask, TaskAttempt};
+use crate::commands::command_queue::may_rerun;
+use crate::commands::{CommandEnd, CommandEnding, CommandTask, RERUN_HINT, TaskAttempt};
 use crate::server::Server;
 use orphans::{RENEW_EVERY, STOP_AFTER};
 
@@ -145,16 +146,30 @@ async fn reclaim_queues(server: &Server) -> Result<(), QueueError> {
     Ok(())
 }
 
-/// Returns commands that may have started to their queue. Those that must not run twice fail
-/// instead.
+/// Ends the leases of commands that no server runs any more. Commands that have not begun, or are
+/// safe to repeat, return to their queue. The others fail.
 async fn release_interrupted(queue: &DurableQueue, claims: Vec<Claim>) -> Result<(), QueueError> {
-    let is_final = |claim: &Claim| queue.task(claim.task).is_some_and(|task| runs_once(&task));
-    let (failed, released): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_final);
+    let (unbegun, begun): (Vec<_>, Vec<_>) =
+        claims.into_iter().partition(|claim| is_unbegun(queue, claim));
+    let (repeatable, failed): (Vec<_>, Vec<_>) = begun
+        .into_iter()
+        .partition(|claim| queue.task(claim.task).is_some_and(|task| may_rerun(&task)));
     for claim in failed {
-        let error = "its server stopped after it had taken the command, which must not run twice";
-        queue.fail(claim, error, AfterFailure::Never).await?;
+        queue.fail(claim, &interrupted(), AfterFailure::Never).await?;
     }
-    queue.release(&released).await.map(drop)
+    if !unbegun.is_empty() {
+        queue.decline(&unbegun).await?;
+    }
+    queue.release(&repeatable).await.map(drop)
+}
+
+/// The error of a command that has lost its server, and must not start twice.
+fn interrupted() -> String {
+    format!("its server stopped or was lost while it ran; {RERUN_HINT}")
+}
+
+fn is_unbegun(queue: &DurableQueue, claim: &Claim) -> bool {
+    queue.look(|table| table.is_tentative(claim.task))
 }
 
 async fn create_queues(server: &Server) -> Result<(), QueueError> {
@@ -177,7 +192,7 @@ async fn release_unknown(
     let mut claims = leases_in(&server.queue, &server.command_queue(), |_| true)?;
     claims.retain(|claim| running.get(&claim.task).is_none_or(JoinHandle::is_finished));
     if !claims.is_empty() {
-        server.queue.decline(&claims).await?;
+        release_interrupted(&server.queue, claims).await?;
     }
     Ok(())
 }
@@ -201,8 +216,9 @@ pub(crate) fn leases_in(
 /// Leases as many commands as there is room for. Commands that report dead or late tasks are leased
 /// even without room.
 async fn lease(server: &Server) -> Result<Vec<Lease>, QueueError> {
-    let request =
-        LeaseRequest::new(queues(server), name(server), LEASE).owner(lease_owner("server"));
+    let request = LeaseRequest::new(queues(server), name(server), LEASE)
+        .owner(lease_owner("server"))
+        .tentative();
     let notices = request.clone().kinds(NOTICE_KINDS);
     let room = tokio::select! {
         biased;
@@ -221,22 +237,50 @@ fn start(
     lease: Lease,
     shutdown_guard: mpsc::Sender<Infallible>,
 ) -> JoinHandle<()> {
-    let ended = CommandTask::of(&lease.task).map(|command| server.commands.run(command));
+    let submitted = command_of(&lease.task).map(|mut command| {
+        // Only the lease of a task with one attempt is tentative.
+        if lease.task.attempts_max == 1 {
+            tokio::spawn(permit_start(Arc::clone(server), lease.claim, command.ask_before_start()));
+        }
+        server.commands.run(command)
+    });
     let server = Arc::clone(server);
     let claim = lease.claim;
     tokio::spawn(async move {
-        let recorded = match ended {
-            Some(ended) => finish(&server, &lease, ended).await,
-            None => {
-                let error = "the server cannot run this command";
-                server.queue.fail(claim, error, AfterFailure::Never).await.map(drop)
-            }
+        let recorded = match submitted {
+            Ok(ended) => finish(&server, &lease, ended).await,
+            Err(error) => server.queue.fail(claim, &error, AfterFailure::Never).await.map(drop),
         };
         if let Err(error) = recorded {
             tracing::warn!(task = %claim.task, %error, "cannot record the end of a command");
         }
         drop(shutdown_guard);
     })
+}
+
+/// The command of a leased task, or the error with which the task fails.
+fn command_of(task: &TaskInfo) -> Result<CommandTask, String> {
+    let command = CommandTask::of(task).ok_or("the server cannot run this command")?;
+    // A notice has several attempts, so the queue hands it out again after its lease has expired.
+    if task.attempts > 1 && !may_rerun(task) { Err(interrupted()) } else { Ok(command) }
+}
+
+/// Records that a command begins once it has `asked`, and then lets it start. The command does not
+/// start if its task was cancelled or its lease is lost.
+async fn permit_start(
+    server: Arc<Server>,
+    claim: Claim,
+    asked: oneshot::Receiver<oneshot::Sender<()>>,
+) {
+    let Ok(permit) = asked.await else { return };
+    while !permit.is_closed() && !server.is_stopping() {
+        match server.queue.begin(&[claim], LEASE).await.as_deref() {
+            Ok([Ok(TaskState::Running)]) => return permit.send(()).unwrap_or_default(),
+            Ok(_) => return,
+            Err(error) => warn(error),
+        }
+        server.sleep(PAUSE).await;
+    }
 }
 
 /// Renews the lease of a command until the command ends, and then reports the result to the queue.
@@ -261,7 +305,7 @@ async fn finish(
         }
     }
     loop {
-        match record_end(server, lease.claim, &end).await {
+        match record_end(server, lease, &end).await {
             Err(QueueError::NoMajority(_) | QueueError::Unconfirmed | QueueError::DiskFull(_))
                 if !server.is_stopping() => {}
             recorded => return recorded,
@@ -309,7 +353,11 @@ async fn renew_until_end(
     tracing::warn!(task = %lease.claim.task, "stopping a command, since another member may take it over");
     let mut end = ended.await;
     if end.ending == CommandEnding::Cancelled {
-        end.ending = CommandEnding::Interrupted;
+        end.ending = if end.last_run.is_some() {
+            CommandEnding::Interrupted
+        } else {
+            CommandEnding::NotStarted
+        };
     }
     end
 }
@@ -329,7 +377,8 @@ async fn renew(server: &Server, lease: &Lease) {
     }
 }
 
-async fn record_end(server: &Server, claim: Claim, end: &CommandEnd) -> Result<(), QueueError> {
+async fn record_end(server: &Server, lease: &Lease, end: &CommandEnd) -> Result<(), QueueError> {
+    let claim = lease.claim;
     let reason = end.reason.as_str();
     let peak_bytes = end.last_run.as_ref().and_then(|run| run.memory_peak_bytes);
     let remark = Remark::default().memory_peak_bytes(peak_bytes).unstarted(end.last_run.is_none());
@@ -355,7 +404,10 @@ async fn record_end(server: &Server, claim: Claim, end: &CommandEnd) -> Result<(
         (CommandEnding::Interrupted, _) => release_interrupted(queue, vec![claim]).await,
         (CommandEnding::NotStarted, _) => queue.release(&[claim]).await.map(drop),
         (CommandEnding::Cancelled, _) => queue.fail(claim, "", AfterFailure::Never).await.map(drop),
-        _ => queue.fail(claim, reason, AfterFailure::Backoff).await.map(drop),
+        _ if may_rerun(&lease.task) => {
+            queue.fail(claim, reason, AfterFailure::Backoff).await.map(drop)
+        }
+        _ => queue.fail(claim, reason, AfterFailure::Never).await.map(drop),
     }
 }
 

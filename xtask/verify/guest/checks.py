@@ -226,7 +226,7 @@ class Enforcement(unittest.TestCase):
             "run": """for n in $six; do printf '[task.t%s]\\ncommand = "sh job"\\n' $n; done >tasks.toml
                 tripod run -q --no-log --no-learn --mem 60M -j 6 tasks.toml""",
             "serve": """export TRIPOD_URL=unix:$PWD/socket; tripod serve tasks --mem 60M -j 6 --listen 127.0.0.1:0 --socket socket 2>log &
-                until_true 'tripod ls >/dev/null 2>&1'; tripod wait $(for n in $six; do tripod add -- sh job; done)
+                until_true 'tripod ls >/dev/null 2>&1'; tripod wait $(for n in $six; do tripod add --rerun -- sh job; done)
                 code=$?; kill $!; wait; (exit $code)""",
             "share": "for n in $six; do TRIPOD_SHARE_MEM=60M tripod share -q --mem 34M -- sh job || touch failed & done; wait; [ ! -e failed ]",
         }
@@ -403,7 +403,7 @@ class Server(unittest.TestCase):
             export TRIPOD_URL=unix:/run/tripod/tripod.sock
             cd /root; tripod add --wait -- true
             cd /; tripod add --wait -- cat /proc/self/cgroup; tripod log 2
-            tripod add -- allocate steps 60 600
+            tripod add --rerun -- allocate steps 60 600
             until_true 'first=$(pgrep -x allocate) && (( $(ps -o rss= $first) >> 10 >= 60 ))'; echo f >/proc/sysrq-trigger
             until_true '[ "$(pgrep -x allocate | grep -vx $first)" ]'; systemctl show -p NRestarts tripod""")
         self.assertRegex(output, r"cannot start in /root(.|\n)*/tripod.service/tripod-run-\d+/1(.|\n)*NRestarts=0")

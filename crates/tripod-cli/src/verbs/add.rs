@@ -30,6 +30,7 @@ use super::remote::time::{parse_start, warn_if_long_past};
 use super::remote::{ServerArgs, print_as};
 use super::unread_input::UnreadInput;
 use super::wait;
+use crate::settings::{self, SettingsError};
 use tripod_batch::overwrite::ProtectedFiles;
 
 const AFTER_HELP: &str = "\
@@ -78,9 +79,13 @@ pub(crate) struct AddArgs {
     #[arg(long = "mem", visible_alias = "memory", value_name = "SIZE", value_parser = parse_size, help_heading = COMMANDS)]
     memory: Option<u64>,
 
-    /// Never start the command twice: it fails if it is killed for memory, or if the server stops
-    /// while it runs
-    #[arg(long, conflicts_with_all = ["attempts", "json_payload"], help_heading = COMMANDS)]
+    /// The command is safe to repeat: start it again if it is killed for memory, or if the server
+    /// stops while it runs [default: the setting `rerun`]
+    #[arg(long, conflicts_with = "json_payload", help_heading = COMMANDS)]
+    rerun: bool,
+
+    /// Let the command fail in these cases, whatever the setting says
+    #[arg(long, overrides_with = "rerun", conflicts_with_all = ["attempts", "json_payload"], help_heading = COMMANDS)]
     no_rerun: bool,
 
     /// Store standard error separately from standard output
@@ -117,8 +122,8 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_start)]
     at: Option<Time>,
 
-    /// Maximum number of attempts [default: 1 for a command; for a worker's task that of its
-    /// function, or 10]
+    /// Maximum number of attempts; more than one implies --rerun [default: 1 for a command; for a
+    /// worker's task that of its function, or 10]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     attempts: Option<u32>,
 
@@ -222,6 +227,9 @@ pub(super) async fn run(args: &AddArgs) -> VerbResult {
         client.get::<Queues>("/v1/queues").await?;
     }
     let mut task = GivenTask::from(new_task(args, client.address()).map_err(Failure::usage)?);
+    if let Some(command) = task.task.command.as_mut().filter(|_| !args.rerun && !args.no_rerun) {
+        command.rerun = rerun_setting().map_err(Failure::usage)?;
+    }
     (task.has_priority, task.has_delay) = (args.priority.is_some(), args.delay.is_some());
     if let Some(name) = &args.on {
         let Cluster { members, .. } = client.get("/v1/cluster").await?;
@@ -245,6 +253,14 @@ pub(super) async fn run(args: &AddArgs) -> VerbResult {
     }
     let ids: Vec<_> = tasks.iter().map(|Added { id, .. }| *id).collect();
     if args.wait { wait::wait(&client, &ids, args.json).await } else { Ok(ExitCode::SUCCESS) }
+}
+
+/// Whether the setting `rerun`, which `add` shares with `map`, is on.
+fn rerun_setting() -> Result<bool, SettingsError> {
+    let options = super::settable_options();
+    let mut loaded = settings::load(&options)?;
+    loaded.retain(|setting| setting.name == "rerun");
+    Ok(settings::flags(&options, &loaded)?.last().is_some_and(|flag| flag == "--rerun"))
 }
 
 /// Adds a task. A cluster may fail to confirm a change that it has made. In a cluster the task
@@ -280,8 +296,6 @@ async fn submit(client: &Client, mut given: GivenTask) -> Result<AddedTasks, Cli
 fn new_task(args: &AddArgs, address: &Address) -> Result<NewTask, AddError> {
     let payload = args.json_payload.as_deref().map(payload).transpose()?;
     let command = if payload.is_none() { Some(command(args, address)?) } else { None };
-    let no_rerun =
-        args.no_rerun.then(|| (tripod_api::NO_RERUN_LABEL.to_owned(), "true".to_owned()));
     Ok(NewTask {
         queue: if command.is_some() {
             args.on.as_deref().map_or_else(|| COMMAND_QUEUE.to_owned(), command_queue_of)
@@ -299,7 +313,7 @@ fn new_task(args: &AddArgs, address: &Address) -> Result<NewTask, AddError> {
         key: args.key.clone(),
         unique: args.unique.clone().map(|key| Unique { key, window_ms: 0 }),
         after: args.after.clone(),
-        labels: args.labels.iter().cloned().chain(no_rerun).collect(),
+        labels: args.labels.iter().cloned().collect(),
         ..NewTask::default()
     })
 }
@@ -322,6 +336,7 @@ fn command(args: &AddArgs, address: &Address) -> Result<Command, AddError> {
         environment: environment(&args.environment)?,
         memory_bytes: args.memory,
         splits_output: args.split_output,
+        rerun: args.rerun,
     })
 }
 

@@ -57,6 +57,7 @@ type OptionalLimit<T> = Option<T>;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Rules for --add and --set")]
 #[group(requires = "named")]
+#[command(group = clap::ArgGroup::new("notice_commands").multiple(true))]
 struct RuleArgs {
     /// Maximum number of running tasks, or `none`
     #[arg(long, value_name = "N", value_parser = parse_count)]
@@ -99,7 +100,7 @@ struct RuleArgs {
     on_dead: Option<String>,
 
     /// Shell command that the server runs instead, with JSON in $TRIPOD_NOTICE
-    #[arg(long, value_name = "COMMAND", conflicts_with = "on_dead")]
+    #[arg(long, value_name = "COMMAND", conflicts_with = "on_dead", group = "notice_commands")]
     on_dead_command: Option<String>,
 
     /// Queue that gets a task when tasks are late, or `none`
@@ -107,8 +108,12 @@ struct RuleArgs {
     on_late: Option<String>,
 
     /// Shell command that the server runs instead, with JSON in $TRIPOD_NOTICE
-    #[arg(long, value_name = "COMMAND", conflicts_with = "on_late")]
+    #[arg(long, value_name = "COMMAND", conflicts_with = "on_late", group = "notice_commands")]
     on_late_command: Option<String>,
+
+    /// These commands are safe to repeat: try them up to ten times
+    #[arg(long, requires = "notice_commands")]
+    rerun: bool,
 
     /// How long a task can wait before it is late; 5m in a new queue
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
@@ -129,10 +134,18 @@ impl RuleArgs {
 
     fn apply_to_policy(&self, mut policy: Policy) -> Policy {
         policy.fair = self.fair || (policy.fair && !self.no_fair);
-        policy.on_dead =
-            recipient(self.on_dead.as_deref(), self.on_dead_command.as_deref(), policy.on_dead);
-        policy.on_late =
-            recipient(self.on_late.as_deref(), self.on_late_command.as_deref(), policy.on_late);
+        policy.on_dead = recipient(
+            self.on_dead.as_deref(),
+            self.on_dead_command.as_deref(),
+            self.rerun,
+            policy.on_dead,
+        );
+        policy.on_late = recipient(
+            self.on_late.as_deref(),
+            self.on_late_command.as_deref(),
+            self.rerun,
+            policy.on_late,
+        );
         policy.late_after_ms = self.late_after.map_or(policy.late_after_ms, whole_ms);
         policy
     }
@@ -141,14 +154,17 @@ impl RuleArgs {
 fn recipient(
     queue: Option<&str>,
     script: Option<&str>,
+    rerun: bool,
     old: Option<Recipient>,
 ) -> Option<Recipient> {
     match (queue, script) {
         (Some(queue), _) if queue.eq_ignore_ascii_case("none") => None,
         (Some(queue), _) => Some(Recipient::Queue(queue.to_owned())),
-        (_, Some(script)) => {
-            Some(Recipient::Command(Command { script: Some(script.into()), ..Command::default() }))
-        }
+        (_, Some(script)) => Some(Recipient::Command(Command {
+            script: Some(script.into()),
+            rerun,
+            ..Command::default()
+        })),
         (None, None) => old,
     }
 }

@@ -84,6 +84,11 @@ pub(crate) struct ServeArgs {
     #[arg(short, long, value_name = "N", help_heading = LIMITS)]
     jobs: Option<NonZeroUsize>,
 
+    /// How long running commands may continue when the server is stopped; then they fail, unless
+    /// they are safe to repeat
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = parse_duration, help_heading = LIMITS)]
+    stop_timeout: Duration,
+
     /// Memory for the tasks in the queues; the server refuses new tasks beyond it [default: 50%]
     #[arg(long, value_name = "SIZE", value_parser = parse_memory, help_heading = LIMITS)]
     queue_mem: Option<u64>,
@@ -165,6 +170,7 @@ impl From<ServeArgs> for ServerOptions {
             allow_insecure: args.allow_insecure,
             command_memory_bytes: args.mem,
             jobs: args.jobs,
+            stop_timeout: args.stop_timeout,
             queue_memory_bytes: args.queue_mem,
             require: args.require,
             member: MemberOptions {

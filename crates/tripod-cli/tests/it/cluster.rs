@@ -206,7 +206,7 @@ fn a_command_waits_for_its_member_unless_any_may_run_it() {
     let Some(mut lab) = Lab::new() else { return };
     lab.found();
     let fifo = lab.dir.fifo();
-    lab.sh("a", "tripod add --on any -- 'echo $MACHINE; test -e ../moved || { exec 3> ../fifo; echo $MACHINE >&3; sleep 1000; }'");
+    lab.sh("a", "tripod add --on any --rerun -- 'echo $MACHINE; test -e ../moved || { exec 3> ../fifo; echo $MACHINE >&3; sleep 1000; }'");
     let (pipe_reader, lines) = PipeReader::open(&fifo).lines(1);
     let [first, other] = [true, false]
         .map(|is_it| THREE.into_iter().find(|name| (*name == lines[0]) == is_it).unwrap());
@@ -254,4 +254,19 @@ fn the_dashboard_shows_the_members() {
     browser.until_text("Member c: no answer for");
     lab.take("a").kill();
     browser.until_text("b reaches no majority");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_command_for_any_member_fails_when_its_member_is_lost() {
+    let Some(mut lab) = Lab::new() else { return };
+    lab.found();
+    let fifo = lab.dir.fifo();
+    lab.sh("a", "tripod add --on any -- 'echo $MACHINE > ../fifo; sleep 1000'");
+    let (_, lines) = PipeReader::open(&fifo).lines(1);
+    let [first, other] = [true, false]
+        .map(|is_it| THREE.into_iter().find(|name| (*name == lines[0]) == is_it).unwrap());
+    lab.isolate(first);
+    let shown = lab.sh(other, "tripod wait 1 || true; tripod show 1");
+    assert!(shown.contains("was lost while it ran"), "{shown}");
 }

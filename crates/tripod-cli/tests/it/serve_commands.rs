@@ -13,12 +13,13 @@ use crate::harness::{
     PipeReader, TestDir, run_on, runner_of, send, stderr, stdout, within_deadline,
 };
 
-/// Adds a command that writes its process ID to `fifo` and does not end. If an earlier attempt
-/// still holds its lock, it closes `fifo` without a line.
+/// Adds a command that is safe to repeat, writes its process ID to `fifo` and does not end. If
+/// an earlier attempt still holds its lock, it closes `fifo` without a line.
 fn add_sleeper(server: &Server) {
     let script =
         "exec 9> lock; flock -n 9 || exec true > fifo; exec > fifo; echo $$; exec sleep 1000";
-    let added = server.post_at_socket("/v1/tasks", &json!({ "command": { "script": script } }));
+    let added = server
+        .post_at_socket("/v1/tasks", &json!({ "command": { "script": script, "rerun": true } }));
     assert_eq!(added.status, 201, "{added:?}");
 }
 
@@ -82,6 +83,104 @@ fn a_new_server_waits_for_the_rest_of_a_killed_one() {
     assert_ne!(again, pids);
     let task = next.get("/v1/tasks/1").body;
     assert_eq!((&task["state"], &task["attempts"]), (&json!("running"), &json!(1)), "{task}");
+}
+
+/// Runs `tripod` with the `arguments` for the server, and the setting `rerun`.
+fn tell(dir: &TestDir, server: &Server, rerun: &str, verb: &str, arguments: &[&str]) {
+    let mut command = dir.tripod(verb);
+    command.arg(format!("--server=unix:{}", server.socket.display())).args(arguments);
+    command.env("TRIPOD_RERUN", rerun);
+    let output = run_on(command, b"");
+    assert!(output.status.success(), "{}", stderr(&output));
+}
+
+fn ended(server: &Server, id: u64) -> serde_json::Value {
+    server.ask_at_socket("GET", &format!("/v1/tasks/{id}/wait")).body
+}
+
+/// A script that notes each start in the file `name`, and does not end the first time.
+fn stays_once(name: &str) -> String {
+    format!("echo >> {name}; [ $(wc -l < {name}) -gt 1 ] || exec sleep 1000")
+}
+
+fn starts(dir: &TestDir, name: &str) -> usize {
+    fs::read(dir.path().join(name)).map_or(0, |lines| lines.len())
+}
+
+#[test]
+fn a_stop_or_a_crash_fails_the_running_command_and_not_the_waiting_one() {
+    for crashes in [false, true] {
+        let dir = TestDir::new();
+        let options = ["--jobs=1", "--stop-timeout=1ms"];
+        let server = Server::start(&dir, &options);
+        tell(&dir, &server, "false", "add", &["--", &stays_once("runs")]);
+        wait_until(|| starts(&dir, "runs") == 1);
+        tell(&dir, &server, "false", "add", &["--", "echo >> waits"]);
+        wait_until(|| server.get("/v1/tasks/2").body["state"] == "running");
+        if crashes {
+            server.kill()
+        } else {
+            drop(server.stop())
+        }
+
+        let server = Server::start(&dir, &options);
+        assert_eq!(ended(&server, 2)["state"], "succeeded");
+        let task = ended(&server, 1);
+        let error = task["end"]["error"].as_str().unwrap();
+        assert!(error.contains("`tripod retry`") && error.contains("--rerun"), "{task}");
+        assert_eq!([starts(&dir, "runs"), starts(&dir, "waits")], [1, 1]);
+        tell(&dir, &server, "false", "retry", &["1"]);
+        assert_eq!(ended(&server, 1)["state"], "succeeded");
+    }
+}
+
+#[test]
+fn the_option_the_setting_and_several_attempts_ask_for_a_rerun() {
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &["--jobs=4"]);
+    let cases = [
+        ("false", "--rerun", "succeeded"),
+        ("false", "--attempts=2", "succeeded"),
+        ("true", "--no-rerun", "dead"),
+    ];
+    for (id, (setting, option, _)) in (1..).zip(cases) {
+        let name = format!("starts{id}");
+        tell(&dir, &server, setting, "add", &[option, "--mem=10M", "--", &stays_once(&name)]);
+        wait_until(|| starts(&dir, &name) == 1);
+    }
+    server.kill();
+    let server = Server::start(&dir, &[]);
+    for (id, (_, option, state)) in (1..).zip(cases) {
+        assert_eq!(ended(&server, id)["state"], state, "{option}");
+    }
+}
+
+#[test]
+fn a_stopping_server_lets_commands_finish_within_its_timeout() {
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &["--stop-timeout=1h"]);
+    // Longer than the default timeout.
+    tell(&dir, &server, "false", "add", &["--", "echo >> starts; sleep 4"]);
+    wait_until(|| starts(&dir, "starts") == 1);
+    assert_eq!(server.stop().0, Some(0));
+    assert_eq!(ended(&Server::start(&dir, &[]), 1)["state"], "succeeded");
+}
+
+#[test]
+fn the_command_for_a_notice_is_tried_again_only_if_it_is_safe_to_repeat() {
+    for (options, state) in [(&[][..], "dead"), (&["--rerun"], "succeeded")] {
+        let dir = TestDir::new();
+        let server = Server::start(&dir, &[]);
+        let script = "echo >> starts; [ $(wc -l < starts) -gt 1 ]";
+        let policy = [&["--set", "default", "--on-dead-command", script], options].concat();
+        tell(&dir, &server, "false", "queues", &policy);
+        server.add(&json!({ "attempts": 1 }));
+        let mut claim = server.lease(&json!({}));
+        claim["error"] = "broken".into();
+        assert_eq!(server.post("/v1/leases/fail", &json!({ "claims": [claim] })).status, 200);
+        wait_until(|| starts(&dir, "starts") > 0);
+        assert_eq!(ended(&server, 2)["state"], state);
+    }
 }
 
 #[test]

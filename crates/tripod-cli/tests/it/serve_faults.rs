@@ -275,7 +275,7 @@ fn a_server_started_on_a_full_disk_runs_commands_when_there_is_space() {
     earlier.args(["earlier", "--listen", "127.0.0.1:0", "--socket", "socket"]);
     let server = Server::of(&mut earlier, &dir);
     let script = "echo run >> runs; [ $(wc -l < runs) = 2 ] || exec sleep 1000 > fifo";
-    let command = json!({ "command": { "script": script } });
+    let command = json!({ "command": { "script": script, "rerun": true } });
     assert_eq!(server.post_at_socket("/v1/tasks", &command).status, 201);
     drop(within_deadline(move || File::open(fifo).unwrap()));
     server.kill();

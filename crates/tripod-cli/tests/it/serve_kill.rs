@@ -343,7 +343,8 @@ fn commands_end_with_their_server_and_run_again() {
     let mut server = Server::start(&dir, &["--jobs", "2", "--mem", "1G"]);
     let script = "exec 3>fifo; echo begun >&3; sleep 1000 & setsid sleep 1000 & wait";
     for _ in 0..2 {
-        let task = json!({ "command": { "script": script, "memory_bytes": 1 << 20 } });
+        let task =
+            json!({ "command": { "script": script, "memory_bytes": 1 << 20, "rerun": true } });
         assert_eq!(server.post_at_socket("/v1/tasks", &task).status, 201);
     }
     for _ in 0..5 {

@@ -15,6 +15,7 @@ use crate::effect::Refusal;
 use crate::policy::Policy;
 use crate::step::Step;
 use crate::task::{EndInfo, LeaseInfo, NewTask, TaskId, TaskInfo, TaskState};
+use crate::task_flags::TaskFlags;
 use crate::time::Timestamp;
 
 /// Selects tasks that match all given criteria.
@@ -156,6 +157,13 @@ impl Table {
     #[must_use]
     pub fn task(&self, id: TaskId) -> Option<TaskInfo> {
         self.tasks.get(id).map(|task| self.info(id, task))
+    }
+
+    /// Whether the task has a [tentative](crate::LeaseRequest::tentative) lease, and its worker has
+    /// not begun it.
+    #[must_use]
+    pub fn is_tentative(&self, id: TaskId) -> bool {
+        self.tasks.get(id).is_some_and(|task| task.marks.has(TaskFlags::TENTATIVE))
     }
 
     pub(crate) fn task_with_steps(&self, id: TaskId) -> Option<(TaskInfo, Vec<Step>)> {

@@ -11,9 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tripod::queue::TaskInfo;
-use tripod_api::{
-    COMMAND_QUEUE, Command, NO_RERUN_LABEL, NewTask, Problem, Task, Word, is_command_queue,
-};
+use tripod_api::{COMMAND_QUEUE, Command, NewTask, Problem, Task, Word, is_command_queue};
 
 use crate::access::Caller;
 use crate::problems::{forbidden, invalid};
@@ -39,9 +37,12 @@ pub(crate) fn stored_command(task: &TaskInfo) -> Option<StoredCommand> {
     is_command.then(|| serde_json::from_slice(&task.payload).ok()).flatten()
 }
 
-/// Whether the server must not start the command of `task` a second time by itself.
-pub(crate) fn runs_once(task: &TaskInfo) -> bool {
-    task.labels.iter().any(|(name, value)| (&**name, &**value) == (NO_RERUN_LABEL, "true"))
+/// Whether the user has asked that the command of `task` may start again.
+pub(crate) fn may_rerun(task: &TaskInfo) -> bool {
+    // The attempts of a notice are the queue's default, and no choice of the user.
+    stored_command(task).is_some_and(|StoredCommand { command, notice, .. }| {
+        command.rerun || (task.attempts_max > 1 && notice.is_empty())
+    })
 }
 
 /// The searchable text of a command, without its variables: its command line, then its words
@@ -102,17 +103,7 @@ pub(crate) fn accept(caller: &Caller, mut task: NewTask) -> Result<NewTask, Prob
     task.payload = tripod_api::to_raw(&stored).map_err(invalid)?;
 
     task.kind.get_or_insert(name);
-    // A command has one attempt by default, but only one that asks for that gives up being handed
-    // back.
-    if task.attempts == Some(1) {
-        task.labels.entry(NO_RERUN_LABEL.to_owned()).or_insert_with(|| "true".to_owned());
-    }
-    let has_retries = *task.attempts.get_or_insert(1) > 1;
-    if has_retries && task.labels.get(NO_RERUN_LABEL).is_some_and(|value| value == "true") {
-        return Err(invalid(format!(
-            "a command with the label `{NO_RERUN_LABEL}` has one attempt"
-        )));
-    }
+    task.attempts.get_or_insert(1);
     Ok(task)
 }
 

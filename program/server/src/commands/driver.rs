@@ -21,7 +21,9 @@ use tripod_runner::partial_files;
 use tripod_runner::{CommandNeed, NoResult, Notice, RESERVATION_BYTES_MIN, Runner, Setup};
 
 use super::output_log::{self, OutputLog};
-use super::{CommandEnd, CommandEnding, CommandSettings, CommandTask, Load, TaskAttempt};
+use super::{
+    CommandEnd, CommandEnding, CommandSettings, CommandTask, Load, RERUN_HINT, TaskAttempt,
+};
 
 /// How many commands to lease beyond those that could run: enough for short commands until the
 /// server has leased more, and few enough that most stay in the queue.
@@ -175,9 +177,10 @@ impl Driver {
         let Some(pending) = self.pending.get_mut(&number) else { return };
         pending.command.spec.attempt += 1;
         self.runner.estimate(&mut pending.need);
-        let CommandTask { attempt, spec, .. } = &pending.command;
+        let CommandTask { attempt, spec, start_request, .. } = &mut pending.command;
         let paths = output_log::files(&self.settings.folder, *attempt, spec.joins_streams);
-        let output = OutputLog::begin(paths, self.settings.output_bytes_max);
+        let mut output = OutputLog::begin(paths, self.settings.output_bytes_max);
+        output.start_request = start_request.take();
         match self.runner.submit(spec.clone(), &pending.need, output, |_| {}) {
             Ok(end) => self.in_flight.push(Box::pin(async move { (number, end.await) })),
             Err(error) => {
@@ -206,7 +209,7 @@ impl Driver {
         );
         // A command for a notice runs as a service: it takes no job slot and is never paused.
         need.is_service = command.is_notice;
-        need.runs_once = command.runs_once;
+        need.runs_once = !command.may_rerun;
         need.partial_files = partial_files::load(&output_log::partial_list(
             &self.settings.folder,
             command.attempt.id,
@@ -325,6 +328,10 @@ impl Driver {
                 return self.waiting.push_front(number);
             }
             pending.requested_end.get_or_insert(CommandEnding::Interrupted);
+            if is_starved {
+                let end = pending.end_without_a_run(NoResult::NotRun);
+                return self.conclude(number, end);
+            }
         }
         let end = pending.end(finished, self.settings.limits.budget_bytes);
         self.conclude(number, end);
@@ -369,6 +376,9 @@ impl PendingCommand {
             CommandEnding::Succeeded => String::new(),
             CommandEnding::Cancelled => "cancelled".to_owned(),
             CommandEnding::Interrupted => "stopped with the server".to_owned(),
+            CommandEnding::OutOfMemory if !self.command.may_rerun && !finished.lacks_budget() => {
+                format!("{}; {RERUN_HINT}", finished.reason(budget_bytes))
+            }
             _ => finished.reason(budget_bytes) + hint(&finished) + &finished.remarks_on_kill(),
         };
         let memory_stops = self.need.memory_stops;

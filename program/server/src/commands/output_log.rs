@@ -9,12 +9,13 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use tokio::sync::oneshot;
 use tripod_os::private::FILE_MODE;
 use tripod_os::process::is_shortage;
 use tripod_runner::command::{CommandOutcome, Output, Stream};
 use tripod_text::units::Size;
 
-use super::TaskAttempt;
+use super::{StartRequest, TaskAttempt};
 
 /// How much of a stream to buffer while no file descriptor is available for its file. Beyond that,
 /// the buffered output and all further output are dropped.
@@ -60,6 +61,7 @@ pub struct OutputLog {
     /// Why no further output is stored: a write has failed, or the disk is nearly full. The command
     /// keeps running.
     error: Option<String>,
+    pub(super) start_request: Option<StartRequest>,
 }
 
 #[derive(Debug)]
@@ -83,7 +85,14 @@ impl OutputLog {
         }
         let outputs =
             paths.into_iter().map(|path| OutputFile { path, file: None, unwritten: Vec::new() });
-        Self { outputs: outputs.collect(), bytes_max, kept_bytes: 0, dropped_bytes: 0, error: None }
+        Self {
+            outputs: outputs.collect(),
+            bytes_max,
+            kept_bytes: 0,
+            dropped_bytes: 0,
+            error: None,
+            start_request: None,
+        }
     }
 
     /// Stops storing output if the disk is nearly full, so that the queue keeps the space that it
@@ -133,6 +142,12 @@ impl OutputLog {
 }
 
 impl Output for OutputLog {
+    async fn may_start(&mut self) -> bool {
+        let Some(request) = self.start_request.take() else { return true };
+        let (permit, answer) = oneshot::channel();
+        request.send(permit).is_ok() && answer.await.is_ok()
+    }
+
     /// Stores output up to the size limit, and counts the rest as dropped. Never fails, since
     /// losing output to a full disk is no reason to run a command again.
     fn append(&mut self, stream: Stream, bytes: &[u8]) -> io::Result<()> {

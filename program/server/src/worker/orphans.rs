@@ -2,7 +2,7 @@
 //!
 //! An expired lease would use up an attempt, and most commands have only one. So the leader renews
 //! the lease of a command that only the lost member may run, since it may still be running. Other
-//! commands return to their queue, late enough for the lost member to have stopped them.
+//! commands fail or return to their queue, late enough for the lost member to have stopped them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tripod::queue::cluster::Cluster;
 use tripod::queue::{QueueError, QueueInfo, Table};
 use tripod_api::{command_queue_of, is_command_queue};
 
-use super::{LEASE, leases_in, release_interrupted};
+use super::{LEASE, is_unbegun, leases_in, release_interrupted};
 use crate::members::own_status;
 use crate::server::Server;
 
@@ -44,13 +44,17 @@ async fn renew_or_release(server: &Server, cluster: &Cluster) -> Result<(), Queu
     for QueueInfo { name, .. } in queue.queues().iter().filter(|info| is_command_queue(&info.name))
     {
         let now = queue.look(Table::now);
-        let claims = leases_in(queue, name, |lease| lease.until + RELEASE_AFTER <= now + LEASE)?;
+        let mut claims =
+            leases_in(queue, name, |lease| lease.until + RELEASE_AFTER <= now + LEASE)?;
         if claims.is_empty() {
             continue;
         }
         if members.iter().any(|status| *command_queue_of(&status.member.name) == **name) {
             queue.heartbeat(&claims, LEASE).await?;
         } else {
+            // The member could begin such a command before a release arrives. The end of the lease
+            // decides in one step.
+            claims.retain(|claim| !is_unbegun(queue, claim));
             release_interrupted(queue, claims).await?;
         }
     }

@@ -308,12 +308,12 @@ fn a_server_judges_retries_and_remembers_across_a_restart() {
     let script = r#"
         export TRIPOD_URL=unix:$PWD/socket
         serve() { start $ALONE serve data --listen 127.0.0.1:0 --socket $PWD/socket 2>> log; await 'tripod ls &> /dev/null'; }
-        serve; t add --wait -- "[ -e out ] || $WORK > out"; said "left $PWD/out incomplete"
+        serve; t add --rerun --wait -- "[ -e out ] || $WORK > out"; said "left $PWD/out incomplete"
         tripod add --no-rerun -- 'echo >> starts; sleep 1000' > /dev/null; await '[ -s starts ]'
         kill -9 $(pgrep -P $client); wait $client; serve
         tripod retry 1 >&2; t wait 1; rm out; tripod retry 1 >&2; t wait 1
-        rm out; t wait 2; said 'must not run twice'; wc -l < starts; kill $client; wait
-        anew; serve; t add --wait -- "$WORK > out"; said 'task 3 ran again'; kill $client; wait"#;
+        rm out; t wait 2; said 'was lost while it ran'; wc -l < starts; kill $client; wait
+        anew; serve; t add --rerun --wait -- "$WORK > out"; said 'task 3 ran again'; kill $client; wait"#;
     check(script, "1 first\n1 first\n0 first second\n1\n1\n0 first second\n");
 }
 
