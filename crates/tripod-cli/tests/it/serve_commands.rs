@@ -10,7 +10,7 @@ use tripod_testing::wait_until;
 use crate::harness::http::{CLOSE, head};
 use crate::harness::server::Server;
 use crate::harness::{
-    PipeReader, TestDir, run_on, runner_of, send, stderr, stdout, within_deadline,
+    PipeReader, TestDir, hog, run_on, runner_of, send, stderr, stdout, within_deadline,
 };
 
 /// Adds a command that is safe to repeat, writes its process ID to `fifo` and does not end. If
@@ -153,6 +153,17 @@ fn the_option_the_setting_and_several_attempts_ask_for_a_rerun() {
     for (id, (_, option, state)) in (1..).zip(cases) {
         assert_eq!(ended(&server, id)["state"], state, "{option}");
     }
+}
+
+#[test]
+fn a_command_that_is_killed_for_memory_starts_once_and_names_the_remedy() {
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &["--mem=100M"]);
+    let script = format!("echo >> starts; exec {} 200 1000", hog().display());
+    tell(&dir, &server, "false", "add", &["--mem=10M", "--", &script]);
+    let task = ended(&server, 1);
+    assert!(task["end"]["error"].as_str().unwrap().contains("`tripod retry`"), "{task}");
+    assert_eq!(starts(&dir, "starts"), 1);
 }
 
 #[test]

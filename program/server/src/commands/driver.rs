@@ -376,8 +376,8 @@ impl PendingCommand {
             CommandEnding::Succeeded => String::new(),
             CommandEnding::Cancelled => "cancelled".to_owned(),
             CommandEnding::Interrupted => "stopped with the server".to_owned(),
-            CommandEnding::OutOfMemory if !self.command.may_rerun && !finished.lacks_budget() => {
-                format!("{}; {RERUN_HINT}", finished.reason(budget_bytes))
+            CommandEnding::OutOfMemory if !self.command.may_rerun => {
+                format!("{}{}; {RERUN_HINT}", finished.reason(budget_bytes), hint(&finished))
             }
             _ => finished.reason(budget_bytes) + hint(&finished) + &finished.remarks_on_kill(),
         };
