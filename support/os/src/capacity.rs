@@ -200,11 +200,20 @@ impl MemoryGauge {
         self.is_ample_at(Path::new("/"))
     }
 
+    /// See [`headroom::is_short`].
+    pub fn is_short(&self) -> bool {
+        headroom::is_short(Path::new("/"), self.limiting_groups())
+    }
+
     fn is_ample_at(&self, root: &Path) -> bool {
+        headroom::is_ample(root, self.limiting_groups())
+    }
+
+    fn limiting_groups(&self) -> impl Iterator<Item = &Cgroup> {
         // The first shared group is this process's own. In a container of version 2, it says that
         // limits may be hidden.
         let has_own_limits = |group: &&Cgroup| !is_of_command(group);
-        headroom::is_ample(root, self.groups().chain(self.shared.first()).filter(has_own_limits))
+        self.groups().chain(self.shared.first()).filter(has_own_limits)
     }
 
     /// The memory in bytes that is available now without swapping: the machine's available memory,

@@ -131,11 +131,25 @@ fn gvisor_bytes(root: &Path) -> Option<u64> {
 /// Whether the machine and each of the `groups` are known to have memory to spare. A process in
 /// these groups then neither stalls nor is killed for memory, so the stalls and kills that the
 /// kernel reports for the whole machine are those of other programs, at limits of their own.
-pub fn is_ample<'a>(root: &Path, mut groups: impl Iterator<Item = &'a Cgroup>) -> bool {
-    let of_machine = MachineMemory::read(root).is_some_and(|machine| {
+pub fn is_ample<'a>(root: &Path, groups: impl Iterator<Item = &'a Cgroup>) -> bool {
+    spare_by_level(root, groups).all(|has_spare| has_spare == Some(true))
+}
+
+/// Whether the machine or one of the `groups` is known to have no memory to spare. With a hidden
+/// limit, memory may be neither short nor [ample](is_ample).
+pub fn is_short<'a>(root: &Path, groups: impl Iterator<Item = &'a Cgroup>) -> bool {
+    spare_by_level(root, groups).any(|has_spare| has_spare == Some(false))
+}
+
+/// Whether the machine and then each of the `groups` has memory to spare; `None` if unknown.
+fn spare_by_level<'a>(
+    root: &Path,
+    groups: impl Iterator<Item = &'a Cgroup>,
+) -> impl Iterator<Item = Option<bool>> {
+    let of_machine = MachineMemory::read(root).map(|machine| {
         has_spare(machine.total_bytes, machine.available_bytes, machine.mapped_bytes)
     });
-    of_machine && groups.all(|group| group.is_ample(root))
+    std::iter::once(of_machine).chain(groups.map(move |group| group.has_spare(root)))
 }
 
 /// Whether a fifth of the memory, or 4 GiB, is available. Mapped files do not count as available
@@ -161,15 +175,15 @@ impl Cgroup {
         Some(self.without_caches(self.charged_bytes()?, root))
     }
 
-    fn is_ample(&self, root: &Path) -> bool {
+    fn has_spare(&self, root: &Path) -> Option<bool> {
         let Some(limit_bytes) = self.limits().lowest_bytes() else {
             // Version 2 does not tell the limits of hidden ancestors.
-            return !(self.hides_ancestors && self.version == Version::V2);
+            return (!(self.hides_ancestors && self.version == Version::V2)).then_some(true);
         };
         let key = if self.version == Version::V1 { "total_mapped_file" } else { "file_mapped" };
         let mapped_bytes = self.statistics().and_then(|text| stat(&text, key)).unwrap_or(0);
         let available_bytes = self.needed_bytes(root).map(|it| limit_bytes.saturating_sub(it));
-        available_bytes.is_some_and(|bytes| has_spare(limit_bytes, bytes, mapped_bytes))
+        available_bytes.map(|bytes| has_spare(limit_bytes, bytes, mapped_bytes))
     }
 
     /// The part of the group's `charged_bytes` that the kernel cannot drop.

@@ -3,8 +3,11 @@
 //! A command's own control group counts its kills. Without one, a counter only says that the kernel
 //! has killed some process nearby. The kernel chooses the largest, so each of the largest processes
 //! has a [`KillDetector`], which is asked when the counter rises. Where doubt remains, the command
-//! counts as killed: that costs a rerun, but never a result. A counter of the whole machine is
-//! ignored while the run's own memory is ample.
+//! counts as killed.
+//!
+//! A counter of the whole machine also counts the kills in other containers. It is ignored while
+//! the run's own memory is known to be ample. Unless that memory is known to have been short, only
+//! a process that SIGKILL is known to have ended counts as a victim.
 //!
 //! The detectors hold descriptors of the monitor's thread, so only that thread may call
 //! [`KernelKills::examine`].
@@ -25,6 +28,8 @@ use super::command::{CommandPhase, MonitoredCommand};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum OomKillEvidence {
     None,
+    /// Like `Possible`, but nothing suggests that the victim belongs to the run.
+    Remote,
     /// The kernel has killed a process while the command ran, but none that the monitor had seen.
     Possible,
     Certain,
@@ -40,8 +45,10 @@ pub(super) struct KernelKills {
     /// and the signal.
     looks_again: bool,
     ample: PeriodWithoutShortage,
+    /// When the run's memory was last known to be short, if the counter is that of the machine.
+    last_shortage: Option<Instant>,
     watched: BTreeMap<i32, Watched>,
-    /// The labels of commands that have succeeded with a [`OomKillEvidence::Possible`].
+    /// The labels of commands that have succeeded beside a kill whose victim is unknown.
     pub(super) doubted: Vec<String>,
 }
 
@@ -85,7 +92,20 @@ impl KernelKills {
 
     fn observe(&mut self, memory: Option<&MemoryGauge>, now: Instant) {
         let matters = self.counter.as_ref().is_some_and(KillCounter::counts_other_groups);
-        self.ample.observe(now, matters && memory.is_some_and(MemoryGauge::is_ample));
+        let is_ample = matters && memory.is_some_and(MemoryGauge::is_ample);
+        self.ample.observe(now, is_ample);
+        if !is_ample && self.counts_machine() && memory.is_some_and(MemoryGauge::is_short) {
+            self.last_shortage = Some(now);
+        }
+    }
+
+    fn counts_machine(&self) -> bool {
+        self.counter.as_ref().is_some_and(KillCounter::is_of_machine)
+    }
+
+    /// Whether a kill that is counted `now` has probably hit a process of the run.
+    fn is_kill_near(&self, now: Instant) -> bool {
+        !self.counts_machine() || self.last_shortage.is_some_and(|it| now < it + KILL_BLAMED_WITHIN)
     }
 
     /// How many processes the kernel has killed since the last examination.
@@ -112,18 +132,22 @@ impl KernelKills {
         if commands.first().is_some_and(|oldest| self.ample.covers(oldest.started, now)) {
             self.examined += kills;
         } else if kills > 0 {
-            let found = self.blame(kills, commands);
+            let is_near = self.is_kill_near(now);
+            let found = self.blame(kills, is_near, commands);
             self.looks_again = found < kills && !self.looks_again;
             self.examined += if self.looks_again { found } else { kills };
             if found < kills && !self.looks_again {
-                commands.iter_mut().for_each(|it| it.loss = it.loss.max(OomKillEvidence::Possible));
+                let loss =
+                    if is_near { OomKillEvidence::Possible } else { OomKillEvidence::Remote };
+                commands.iter_mut().for_each(|it| it.loss = it.loss.max(loss));
             }
         }
         self.watched.retain(|pid, _| largest.iter().any(|(kept, ..)| kept == pid));
     }
 
-    /// Marks the commands of the victims, and returns the number of victims.
-    fn blame(&self, kills: u64, commands: &mut [MonitoredCommand]) -> u64 {
+    /// Marks the commands of the victims, and returns the number of victims. A process that has
+    /// merely vanished can be one only if the kill [`is_near`](Self::is_kill_near).
+    fn blame(&self, kills: u64, is_near: bool, commands: &mut [MonitoredCommand]) -> u64 {
         let suspect = |watched: &Watched| {
             let command = commands.iter().find(|command| command.id == watched.command_id);
             match watched.detector.kill_status() {
@@ -135,7 +159,7 @@ impl KernelKills {
             }
         };
         let suspects = Vec::from_iter(self.watched.values().map(suspect));
-        let are_victims = victims(kills, &suspects);
+        let are_victims = victims(if is_near { kills } else { 0 }, &suspects);
         tracing::debug!(kills, ?suspects, ?are_victims, "the kernel has killed");
         let victims = self.watched.iter().zip(&are_victims).filter(|(_, is)| **is);
         let victims = Vec::from_iter(victims.map(|((pid, watched), _)| (*pid, watched)));
@@ -168,10 +192,7 @@ impl KernelKills {
             || (command.loss == OomKillEvidence::Possible && has_unseen_peak)
             || (!self.ample.covers(command.started, now)
                 && self.counter.as_mut().is_some_and(|it| it.explains(exit.status, now)));
-        if !has_hit
-            && command.loss == OomKillEvidence::Possible
-            && exit.status == ExitStatus::Code(0)
-        {
+        if !has_hit && command.loss != OomKillEvidence::None && exit.status == ExitStatus::Code(0) {
             self.doubted.push(label.to_owned());
         }
         has_hit
@@ -190,7 +211,7 @@ fn largest_processes(commands: &[MonitoredCommand]) -> Vec<(i32, u64, u64)> {
 }
 
 /// Says for each suspect, given by its status and its last known size, whether it counts as a
-/// victim of the `kills`.
+/// victim. Vanished processes count as far as the known victims are fewer than the `kills`.
 fn victims(kills: u64, suspects: &[(KillStatus, u64)]) -> Vec<bool> {
     let others = || suspects.iter().filter(|(kill_status, _)| *kill_status != KillStatus::Killed);
     let missing = (kills as usize).saturating_sub(suspects.len() - others().count());
@@ -232,6 +253,11 @@ mod tests {
     fn a_known_victim_clears_all_other_processes() {
         assert_eq!(victims(1, &[(Unknown, 900), (Killed, 10), (Spared, 5)]), [false, true, false]);
         assert_eq!(victims(2, &[(Unknown, 900), (Killed, 10), (Spared, 5)]), [true, true, false]);
+    }
+
+    #[test]
+    fn without_a_kill_nearby_only_a_known_sigkill_counts() {
+        assert_eq!(victims(0, &[(Unknown, 900), (Killed, 10)]), [false, true]);
     }
 
     #[test]

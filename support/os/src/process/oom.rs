@@ -140,6 +140,11 @@ impl KillCounter {
         Self { file, kills, last_kill: None, counts_other_groups }
     }
 
+    /// Whether the count is that of the whole machine, and so includes other containers.
+    pub fn is_of_machine(&self) -> bool {
+        self.file.as_os_str() == OF_MACHINE
+    }
+
     /// Whether the count is that of the whole machine, while this process can see its own limits. A
     /// kill at a time when those limits were far away has then hit another program.
     pub fn counts_other_groups(&self) -> bool {

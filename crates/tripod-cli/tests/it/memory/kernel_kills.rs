@@ -63,3 +63,30 @@ fn a_command_that_has_printed_directly_fails() {
 fn a_command_that_shares_standard_input_is_not_run_again_without_it() {
     check(&["xargs", "-a", "list"], "read line", (126, "", "used up its standard input"));
 }
+
+/// The limit of the run is hidden, the machine has memory to spare, and its count of kills rises.
+/// The command then has a peak that is too brief for a sample.
+#[test]
+fn a_kill_in_another_container_ends_no_command() {
+    if lacks_linux()
+        || !can_mount("mount -t tmpfs none /sys/fs/cgroup && mount --bind /dev/null /proc/vmstat")
+    {
+        return;
+    }
+    let dir = TestDir::new();
+    let job = "echo >> starts; sleep 0.2; echo 'oom_kill 1' 1<> vmstat; sleep 2.5
+        dd if=/dev/zero of=/dev/null bs=48M count=1 2> /dev/null; grep -c '' starts";
+    let memory = "MemTotal: 8000000 kB\nMemFree: 7000000 kB\nMemAvailable: 7000000 kB\n";
+    for (name, text) in [("job", job), ("vmstat", "oom_kill 0\n"), ("meminfo", memory)] {
+        std::fs::write(dir.path().join(name), text).unwrap();
+    }
+    let tripod = dir.tripod("map");
+    let view = r#"mount -t tmpfs none /sys/fs/cgroup && mount --bind vmstat /proc/vmstat &&
+        mount --bind meminfo /proc/meminfo && exec "$0" "$@" sh"#;
+    let mut command = Command::new("unshare");
+    command.args(["--map-root-user", "--mount", "sh", "-c", view]);
+    command.arg(tripod.get_program()).args(tripod.get_args()).current_dir(dir.path());
+    command.envs(tripod.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let output = within_deadline(move || run_on(command, b"job\n"));
+    assert_eq!((output.status.code(), &output.stdout[..]), (Some(0), &b"1\n"[..]), "{output:?}");
+}
