@@ -254,7 +254,7 @@ impl<'a> Engine<'a> {
         if self.intake.resumption.previous_run.name.is_some() {
             self.announce_resumption().await;
         }
-        if self.limits.processors.is_auto {
+        if self.limits.processors.is_auto() {
             self.read_ahead(self.limits.jobs.get(), SHORT_LIST_TIME).await;
         }
         loop {

@@ -354,6 +354,10 @@ pub const SHORTAGE_LASTS: Duration = Duration::from_secs(30);
 /// idle.
 pub const IDLE_PROCESSORS_MAX: f32 = 0.1;
 
+/// Without `-j`, a command starts only if the processors have room for this part of its width. If
+/// it needed room for all of it, commands with a few threads would leave processors idle.
+pub const FITTING_WIDTH_MIN: f32 = 1.0 / 3.0;
+
 /// The most commands that run at once under `-j auto`. Commands that wait for one lock or server
 /// gain nothing from more.
 pub fn auto_jobs_max(processors: usize) -> usize {

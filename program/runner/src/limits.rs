@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 
 use tripod_machine::allocation::{self, Allocation};
-use tripod_machine::rules::bankers_algorithm::Processors;
+use tripod_machine::rules::bankers_algorithm::{JobsRule, Processors};
 use tripod_machine::{ledger, tuning};
 use tripod_os::capacity;
 
@@ -37,7 +37,7 @@ pub enum Cap {
 impl RunnerLimits {
     pub fn strict(jobs: NonZeroUsize, budget_bytes: u64) -> Self {
         let processors =
-            Processors { count: allocation::processors().get() as u32, is_auto: false };
+            Processors { count: allocation::processors().get() as u32, rule: JobsRule::Fixed };
         Self { jobs, processors, budget_bytes, cap: Cap::Strict }
     }
 
@@ -79,17 +79,23 @@ impl RunnerLimits {
             .filter(|it| it.budget_bytes >= RESERVATION_BYTES_MIN)
     }
 
+    /// These limits, with fewer jobs while the threads of the commands fill the processors.
+    pub fn uncrowded(mut self) -> Self {
+        self.processors.rule = JobsRule::Uncrowded;
+        self
+    }
+
     /// Turns limits with one job for each processor into those of `-j auto`.
     pub fn with_auto_jobs(mut self) -> Self {
-        self.processors = Processors { count: self.jobs.get() as u32, is_auto: true };
+        self.processors = Processors { count: self.jobs.get() as u32, rule: JobsRule::Auto };
         let jobs_max = tuning::auto_jobs_max(self.jobs.get());
         Self { jobs: NonZeroUsize::new(jobs_max).unwrap_or(self.jobs), ..self }
     }
 
     /// How many commands run at once if each keeps one thread busy.
     pub fn usual_jobs(&self) -> NonZeroUsize {
-        let Processors { count, is_auto } = self.processors;
-        NonZeroUsize::new(count as usize).filter(|_| is_auto).unwrap_or(self.jobs)
+        let count = NonZeroUsize::new(self.processors.count as usize);
+        count.filter(|_| self.processors.is_auto()).unwrap_or(self.jobs)
     }
 
     /// These limits, with a budget that never rises above `bytes`.

@@ -109,6 +109,15 @@ impl Launch {
         })
     }
 
+    /// Without `-j`, lets fewer commands run while their threads fill the processors. `parallel`
+    /// and `xargs` keep the rule of their originals instead.
+    pub(super) fn uncrowded_by_default(mut self) -> Self {
+        if self.args.jobs.is_none() && self.fleet.is_none() {
+            self.limits = self.limits.uncrowded();
+        }
+        self
+    }
+
     /// The default options for each command.
     pub(super) fn command_options(&self) -> Result<CommandOptions, Failure> {
         let BatchArgs { priority, timeout, retries, no_rerun, task_mem, threads, .. } = self.args;

@@ -49,7 +49,7 @@ pub(super) fn run(args: MapArgs) -> VerbResult {
         FilePlace::InPlace { cleans_up: false }
     };
     let request = fleet.request(&batch, files)?;
-    let mut launch = Launch::new(batch, request)?;
+    let mut launch = Launch::new(batch, request)?.uncrowded_by_default();
     lists.identify(&mut launch.identity);
     pipe.identify(&mut launch.identity);
     fleet.identify(&mut launch.identity);

@@ -77,7 +77,7 @@ pub(super) fn run(args: RunArgs) -> VerbResult {
     // None of these options is added to the identity of the run. The effect of `vars` shows in the
     // scripts and variables of the tasks, and the other options only choose tasks.
     let RunArgs { words, only, force, vars, batch } = args;
-    let mut launch = Launch::new(batch, None)?;
+    let mut launch = Launch::new(batch, None)?.uncrowded_by_default();
     let (file, names) = TaskFile::find(&words).map_err(Failure::usage)?;
     let names: Vec<String> =
         names.iter().map(|name| name.to_string_lossy().into_owned()).chain(only).collect();

@@ -1,5 +1,5 @@
-//! `-j auto` and `--threads`. The simulator of the rule has larger machines, and `bench/mixed` has
-//! the times.
+//! The default number of jobs, `-j auto` and `--threads`. The simulator of the rule has larger
+//! machines, and `bench/mixed` has the times.
 
 use crate::harness::lacks_linux;
 
@@ -27,6 +27,33 @@ fn check(script: &str, expected: &str) {
     if !lacks_linux() {
         crate::fleet::check(None, &format!("{SETUP}\n{script}"), expected);
     }
+}
+
+#[test]
+fn by_default_commands_take_turns_once_their_threads_are_known_to_fill_the_processors() {
+    // Python lets other threads run while it hashes.
+    let script = r#"
+        cat > wide.py <<'END'
+import hashlib, threading, time
+end, data = time.monotonic() + 1, bytes(1 << 24)
+def spin():
+    while time.monotonic() < end: hashlib.sha256(data)
+for _ in range(6): threading.Thread(target=spin).start()
+END
+        echo 'mkdir -p at; : > at/$$; ls at | wc -l > seen-$1; python3 wide.py; rm at/$$; echo $OMP_NUM_THREADS' > wide
+        t map sh wide ::: 1 2 3 4 | xargs; cat seen-3 seen-4
+        tripod why 4 | grep -c 'for processors'
+        echo 'sh meet $((($1 + 1) / 2 * 2)) $1; python3 wide.py' > pair
+        t map -j 2 sh pair ::: 1 2 3 4 && tripod why --json | jq '.limits.processors_ms // 0'"#;
+    check(script, "\n1\n1\n1\n0\n");
+}
+
+#[test]
+fn by_default_processes_with_one_thread_never_make_a_command_wait() {
+    let script = r#"
+        t map 'sh count | sh count | sh count; : {}' ::: 1 2 3 4
+        tripod why --json | jq '.limits.processors_ms // 0'"#;
+    check(script, "0\n");
 }
 
 #[test]
@@ -66,28 +93,29 @@ END
 #[test]
 fn each_command_is_told_its_share_of_threads() {
     let script = r#"
-        show() { t map "$@" | xargs; }; echo 'printenv TRIPOD_THREADS OMP_NUM_THREADS RAYON_NUM_THREADS' > show
+        show() { t map "$@" | xargs; }; echo 'echo $TRIPOD_THREADS $OMP_NUM_THREADS $RAYON_NUM_THREADS' > show
         for on in '' '--on exec:env'; do
             show -j auto $on sh show ::: a; show -j auto $on sh show ::: a b c
         done
         show -j auto --mem 100M --task-mem 80M sh show ::: a b c
         show sh show ::: a 2> /dev/null; show -j 1 sh show ::: a 2> /dev/null; :"#;
-    check(script, &("2 2 2\n1 1 1 1 1 1 1 1 1\n".repeat(2) + "2 2 2 2 2 2 2 2 2\n1\n2\n"));
+    check(script, &("2\n1 1 1 1 1 1 1 1 1\n".repeat(2) + "2 2 2\n1\n2\n"));
 }
 
 #[test]
 fn a_number_of_threads_that_the_user_has_set_wins() {
     let script = r#"
         SHOW=': tesseract; env | grep ^OMP_ | sort | xargs'
-        t map -j auto "$SHOW; : {}" ::: a; t map -j auto "${SHOW#*;}; : {}" ::: a
-        OMP_NUM_THREADS=7 t map -j auto "$SHOW; : {}" ::: a
-        t map -j auto "export OMP_NUM_THREADS=6; $SHOW; : {}" ::: a
-        echo "export OMP_NUM_THREADS=5; $SHOW" > job.sh; t map -j auto sh job.sh ::: a
-        echo "task.a = { command = '$SHOW', env.OMP_NUM_THREADS = 4 }" > tasks.toml; t run -j auto a
+        two() { t map -j auto "$@" ::: a b | uniq; }
+        two "$SHOW; : {}"; two "${SHOW#*;}; : {}"
+        OMP_NUM_THREADS=7 two "$SHOW; : {}"
+        two "export OMP_NUM_THREADS=6; $SHOW; : {}"
+        echo "export OMP_NUM_THREADS=5; $SHOW" > job.sh; two sh job.sh
+        echo "task.a = { command = '$SHOW', env.OMP_NUM_THREADS = 4 }" > tasks.toml; t run --threads 1 a
         mkdir .cargo; echo 'env.RUST_TEST_THREADS = "1"' > .cargo/config.toml
-        t map -j auto 'echo ${RUST_TEST_THREADS-none}; : {}' ::: a"#;
+        two 'echo ${RUST_TEST_THREADS-none}; : {}'"#;
     let expected = [7, 6, 5, 4].map(|count| format!("OMP_NUM_THREADS={count}\n")).concat();
-    let unset = "OMP_NUM_THREADS=2 OMP_THREAD_LIMIT=2\nOMP_NUM_THREADS=2\n";
+    let unset = "OMP_NUM_THREADS=1 OMP_THREAD_LIMIT=1\nOMP_NUM_THREADS=1\n";
     check(script, &format!("{unset}{expected}none\n"));
 }
 

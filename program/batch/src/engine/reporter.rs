@@ -198,7 +198,7 @@ impl<'a> Reporter<'a> {
         if let more @ 1.. = summary.failed - self.failures.len() as u64 {
             lines.push(format!("  and {more} more"));
         }
-        let advice = summary.processor_advice().filter(|_| !self.limits.processors.is_auto);
+        let advice = summary.processor_advice().filter(|_| !self.limits.processors.is_auto());
         lines.extend(advice.map(|advice| format!("tripod: {advice}")));
         lines.extend(match (&self.options.advice.if_failed, &self.options.advice.if_empty) {
             (Some(advice), _) if summary.failed > 0 => Some(format!("tripod: {advice}")),

@@ -471,7 +471,7 @@ impl OpenLog {
         run.started_unix_ms = earlier.run.as_ref().map_or(now_unix_ms, |run| run.started_unix_ms);
         let is_resumed = earlier.run.is_some();
         run.has_names = has_names;
-        run.auto_jobs = limits.processors.is_auto;
+        run.auto_jobs = limits.processors.is_auto();
         run.context = Some(Box::new(log_dir.identity.context()));
         run.array_task = tripod_machine::allocation::array_task();
         run.resumed = is_resumed;

@@ -2,9 +2,14 @@
 //!
 //! Unlike processor time, that number does not fall when other programs use the machine. Nothing is
 //! stored, because a command shows its load within a fraction of a second.
+//!
+//! The **width** of a command is the same mean for only its widest process. A pipeline of programs
+//! with one thread each has a width of at most 1, whatever its load.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+use tripod_os::process::busy::Runnable;
 
 use crate::tuning;
 
@@ -19,15 +24,18 @@ const KINDS_MAX: usize = 4096;
 pub struct Load {
     /// The recent mean; before the first count, the expected value.
     pub threads: f32,
+    /// The recent mean of the width.
+    recent_width: f32,
     life: Usage,
 }
 
-/// For how long commands were measured, and how much of that time they have used their share of
-/// threads.
+/// For how long commands were measured, how much of that time they have used their share of
+/// threads, and the integral of their width over that time.
 #[derive(Debug, Default, Clone, Copy)]
 struct Usage {
     seconds: f32,
     busy_seconds: f32,
+    width_seconds: f32,
 }
 
 /// The loads of commands, by their kinds.
@@ -41,15 +49,33 @@ impl Load {
 
     /// Adds a count of `runnable` threads that stands for the `elapsed` time. The command was told
     /// to use `share` threads.
-    pub fn add_count(&mut self, runnable: usize, share: u32, elapsed: Duration) {
+    pub fn add_count(&mut self, runnable: Runnable, share: u32, elapsed: Duration) {
         let seconds = elapsed.as_secs_f32();
+        let (threads, width) = (runnable.threads as f32, runnable.width as f32);
         self.life.seconds += seconds;
-        self.life.busy_seconds += seconds * (runnable as f32 / share as f32).min(1.0);
+        self.life.busy_seconds += seconds * (threads / share as f32).min(1.0);
+        self.life.width_seconds += seconds * width;
         // A young command has the plain mean of its counts, which leaves the expected value behind
         // sooner.
         let of_mean = seconds / (self.life.seconds + tuning::EXPECTED_LOAD_WEIGHT.as_secs_f32());
         let of_decay = 1.0 - 0.5_f32.powf(elapsed.div_duration_f32(tuning::LOAD_HALF_LIFE));
-        self.threads += (runnable as f32 - self.threads) * of_mean.max(of_decay);
+        self.threads += (threads - self.threads) * of_mean.max(of_decay);
+        self.recent_width += (width - self.recent_width) * of_mean.max(of_decay);
+    }
+
+    /// The width that the command counts with, if its kind has the width `of_kind`. A command that
+    /// still loads its libraries is about to become as wide as its kind.
+    pub fn width(&self, of_kind: f32) -> f32 {
+        self.recent_width.max(of_kind)
+    }
+}
+
+impl Usage {
+    /// Adds `other`, after reducing the present figures to this `weight`.
+    fn add(&mut self, weight: f32, other: Self) {
+        self.seconds = self.seconds * weight + other.seconds;
+        self.busy_seconds = self.busy_seconds * weight + other.busy_seconds;
+        self.width_seconds = self.width_seconds * weight + other.width_seconds;
     }
 }
 
@@ -61,9 +87,7 @@ impl Loads {
         if self.0.len() >= KINDS_MAX && !self.0.contains_key(&kind) {
             self.0.pop_first();
         }
-        let usage = self.0.entry(kind).or_default();
-        usage.seconds = usage.seconds * EARLIER_WEIGHT + load.life.seconds;
-        usage.busy_seconds = usage.busy_seconds * EARLIER_WEIGHT + load.life.busy_seconds;
+        self.0.entry(kind).or_default().add(EARLIER_WEIGHT, load.life);
     }
 
     /// The loads of the kinds of the `present` commands, by these commands and by the ended ones.
@@ -71,8 +95,7 @@ impl Loads {
         let mut all = BTreeMap::<u64, Usage>::new();
         for (kind, Load { life, .. }) in present {
             let usage = all.entry(kind).or_insert(self.0.get(&kind).copied().unwrap_or_default());
-            usage.seconds += life.seconds;
-            usage.busy_seconds += life.busy_seconds;
+            usage.add(1.0, life);
         }
         Self(all)
     }
@@ -80,8 +103,17 @@ impl Loads {
     /// The load that a command of this `kind` is expected to have with one thread. It is 1 while
     /// nothing is known.
     pub fn expected(&self, kind: u64) -> f32 {
-        let Usage { seconds, busy_seconds } = self.0.get(&kind).copied().unwrap_or_default();
+        self.mean(kind, |usage| usage.busy_seconds)
+    }
+
+    /// The mean width of the commands of this `kind`. It is 1 while nothing is known.
+    pub fn width(&self, kind: u64) -> f32 {
+        self.mean(kind, |usage| usage.width_seconds)
+    }
+
+    fn mean(&self, kind: u64, integral: fn(Usage) -> f32) -> f32 {
+        let usage = self.0.get(&kind).copied().unwrap_or_default();
         let prior_seconds = tuning::EXPECTED_LOAD_WEIGHT.as_secs_f32();
-        (busy_seconds + prior_seconds) / (seconds + prior_seconds)
+        (integral(usage) + prior_seconds) / (usage.seconds + prior_seconds)
     }
 }

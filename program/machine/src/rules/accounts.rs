@@ -8,6 +8,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use tripod_model::Priority;
+use tripod_os::process::busy::Runnable;
 
 use super::bankers_algorithm::{
     self, CommandFacts, MemorySituation, Pool, Processors, Scope, StartObstacle, Threads, Verdict,
@@ -66,6 +67,8 @@ pub struct Account {
     /// The number of threads that the command is told, from its admission on.
     pub share: Option<NonZeroU32>,
     load: Load,
+    /// The [width](Threads::width), as of the last decision.
+    width: f32,
     arrival: u64,
     started: Option<Duration>,
     /// Whether the command has started without an estimate. What is learned later must not undo the
@@ -136,7 +139,7 @@ impl Account {
     }
 
     /// Adds a count of the command's `runnable` threads, which stands for the `elapsed` time.
-    pub fn count_threads(&mut self, runnable: usize, elapsed: Duration) {
+    pub fn count_threads(&mut self, runnable: Runnable, elapsed: Duration) {
         self.load.add_count(runnable, self.share.map_or(1, NonZeroU32::get), elapsed);
     }
 
@@ -205,6 +208,7 @@ impl Account {
                 stated: self.request.threads,
                 share: self.share,
                 load: self.load.threads,
+                width: self.width,
                 ready_commands: self.request.ready_commands,
             },
         }
@@ -311,13 +315,17 @@ impl Accounts {
         bankers_algorithm::decide(&situation).waiting[0].is_ok()
     }
 
-    /// Gives each command whose threads were not counted yet the load of its kind.
+    /// Updates the widths, and gives each command whose threads were not counted yet the load of
+    /// its kind.
     fn estimate_loads(&mut self) {
         let present = self.by_number.values().map(|it| (it.request.features.kind, it.load));
         let loads = self.ended_loads.with_present(present);
-        for account in self.by_number.values_mut().filter(|it| !it.load.is_measured()) {
-            let share = account.share.map_or(1, NonZeroU32::get);
-            account.load.threads = loads.expected(account.request.features.kind) * share as f32;
+        for Account { request, share, load, width, .. } in self.by_number.values_mut() {
+            let kind = request.features.kind;
+            *width = load.width(loads.width(kind));
+            if !load.is_measured() {
+                load.threads = loads.expected(kind) * share.map_or(1, NonZeroU32::get) as f32;
+            }
         }
     }
 

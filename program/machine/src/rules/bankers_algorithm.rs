@@ -17,7 +17,7 @@ use tripod_model::Priority;
 
 use crate::estimates::{EndOutlook, Estimate};
 use crate::tuning;
-pub use threads::{Processors, Threads};
+pub use threads::{JobsRule, Processors, Threads};
 
 #[cfg(test)]
 mod model;

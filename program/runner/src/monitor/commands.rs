@@ -216,8 +216,7 @@ impl Commands {
         self.totals.peak_bytes = self.totals.peak_bytes.max(self.totals.used_bytes);
         let of_commands =
             if is_settled { self.next_sample(now) } else { Some(SAMPLE_INTERVAL_MIN) };
-        // Other runs count threads only in samples that are due anyway.
-        let of_count = self.count_due().filter(|_| self.surroundings.limits.processors.is_auto);
+        let of_count = self.count_due().filter(|_| self.awaits_count());
         let others = self.servers.due().into_iter().chain(of_count);
         of_commands.into_iter().chain(others.map(|due| due.saturating_duration_since(now))).min()
     }

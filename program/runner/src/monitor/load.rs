@@ -1,25 +1,27 @@
 //! Counts the runnable threads of the commands: for the
-//! [rule](tripod_machine::rules::bankers_algorithm) under `-j auto`, and to tell the user of any
-//! other run how the processors were used.
+//! [rule](tripod_machine::rules::bankers_algorithm) unless the number of jobs is fixed, and to
+//! tell the user how the processors were used.
 
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use tripod_machine::rules::accounts::AccountStage;
-use tripod_machine::rules::bankers_algorithm::{Processors, StartObstacle};
-use tripod_os::process::busy;
+use tripod_machine::rules::bankers_algorithm::{JobsRule, StartObstacle};
+use tripod_os::process::busy::{self, Runnable};
 use tripod_text::units::whole_ms;
 
 use super::command::{CommandPhase, MonitoredCommand};
 use super::commands::Commands;
 
 /// The time between two counts: under `-j auto` while a command is young and others wait, under
-/// `-j auto` otherwise, and in other runs.
+/// `-j auto` otherwise and without `-j`, and with a fixed number of jobs.
 const YOUNG_COUNT_EVERY: Duration = Duration::from_millis(25);
 const AUTO_COUNT_EVERY: Duration = Duration::from_millis(100);
 const FIXED_COUNT_EVERY: Duration = Duration::from_millis(250);
-/// Counting takes at most one part in this many of a processor: under `-j auto`, and in other runs.
+/// Counting takes at most one part in this many of a processor: under `-j auto`, without `-j`, and
+/// with a fixed number of jobs.
 const AUTO_PARTS: u32 = 20;
+const UNCROWDED_PARTS: u32 = 100;
 const FIXED_PARTS: u32 = 400;
 /// Processors count as idle up to this load for each, and as overcrowded from this load.
 const IDLE_LOAD_MAX: f32 = 0.6;
@@ -56,14 +58,24 @@ impl Commands {
         let (oldest, youngest) = (self.all.first()?.started, self.all.last()?.started);
         let (counted, took) = self.load.counted.unwrap_or((oldest, Duration::ZERO));
         let is_young = counted < youngest + AUTO_COUNT_EVERY;
-        let interval = match self.queue.first_wait {
-            _ if !self.surroundings.limits.processors.is_auto => {
-                FIXED_COUNT_EVERY.max(took * FIXED_PARTS)
-            }
-            Some(StartObstacle::Processors) if is_young => YOUNG_COUNT_EVERY.max(took * AUTO_PARTS),
-            _ => AUTO_COUNT_EVERY.max(took * AUTO_PARTS),
+        let has_waiter = self.queue.first_wait == Some(StartObstacle::Processors);
+        let interval = match self.surroundings.limits.processors.rule {
+            JobsRule::Fixed => FIXED_COUNT_EVERY.max(took * FIXED_PARTS),
+            JobsRule::Uncrowded => AUTO_COUNT_EVERY.max(took * UNCROWDED_PARTS),
+            JobsRule::Auto if has_waiter && is_young => YOUNG_COUNT_EVERY.max(took * AUTO_PARTS),
+            JobsRule::Auto => AUTO_COUNT_EVERY.max(took * AUTO_PARTS),
         };
         Some(counted + interval)
+    }
+
+    /// Whether a count is worth a sample of its own, since it may let a command start. Otherwise
+    /// threads are counted only in samples that are due anyway.
+    pub(super) fn awaits_count(&self) -> bool {
+        match self.surroundings.limits.processors.rule {
+            JobsRule::Fixed => false,
+            JobsRule::Uncrowded => self.queue.first_wait == Some(StartObstacle::Processors),
+            JobsRule::Auto => true,
+        }
     }
 
     pub(super) fn count_threads_if_due(&mut self, now: Instant) {
@@ -79,12 +91,12 @@ impl Commands {
             for command in self.all.iter_mut().filter(|command| command.paused_for().is_none()) {
                 if let Some(runnable) = runnable_threads(command) {
                     self.accounts[command.entry.number].count_threads(runnable, since(command));
-                    busy.extend((runnable > 0).then_some(command));
+                    busy.extend((runnable.threads > 0).then_some(command));
                 }
             }
-            let Processors { count, is_auto } = self.surroundings.limits.processors;
-            if is_auto && busy.len() > count as usize {
-                let waiting_part = 1.0 - count as f32 / busy.len() as f32;
+            let processors = self.surroundings.limits.processors;
+            if processors.is_auto() && busy.len() > processors.count as usize {
+                let waiting_part = 1.0 - processors.count as f32 / busy.len() as f32;
                 busy.into_iter().for_each(|it| it.crowded_out += since(it).mul_f32(waiting_part));
             }
             self.add_to_total(now - counted.unwrap_or(self.all[0].started));
@@ -93,11 +105,12 @@ impl Commands {
     }
 
     fn add_to_total(&mut self, elapsed: Duration) {
-        let processors @ Processors { count, is_auto } = self.surroundings.limits.processors;
+        let processors = self.surroundings.limits.processors;
+        let count = processors.count;
         let running = self.accounts.holders().filter(|it| it.stage == AccountStage::Running);
         let loads = Vec::from_iter(running.filter(|it| !it.request.is_service).map(|it| it.load()));
         let (jobs, load) = (loads.len(), loads.iter().sum::<f32>());
-        if is_auto && jobs > 0 {
+        if processors.is_auto() && jobs > 0 {
             self.load.jobs = Some(processors.jobs_for(load / jobs as f32));
         }
         let is_idle = load <= IDLE_LOAD_MAX * count as f32;
@@ -114,7 +127,7 @@ impl Commands {
 }
 
 /// `None` for a command that is starting or ending.
-fn runnable_threads(command: &MonitoredCommand) -> Option<usize> {
+fn runnable_threads(command: &MonitoredCommand) -> Option<Runnable> {
     let mut known = command.tree.pids().to_vec();
     match command.phase() {
         CommandPhase::Running(first) => known.push(first),
@@ -122,6 +135,6 @@ fn runnable_threads(command: &MonitoredCommand) -> Option<usize> {
         CommandPhase::Starting | CommandPhase::Ended => return None,
     }
     // Where the system shows no threads, a busy command counts as one.
-    let by_processes = || usize::from(command.tree.has_busy_process());
+    let by_processes = || Runnable::of_one_process(command.tree.has_busy_process().into());
     busy::runnable_threads(known).or_else(|| tripod_os::portable::is_selected().then(by_processes))
 }

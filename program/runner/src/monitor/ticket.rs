@@ -44,6 +44,12 @@ impl Ticket {
             request: account.request,
             estimate: account.estimate,
             threads: match account.share {
+                // A command that has all processors needs no variables, and they can do harm.
+                Some(share)
+                    if share.get() == processors.count && account.request.threads.is_none() =>
+                {
+                    ThreadCount::Hint(share.get())
+                }
                 Some(share) => ThreadCount::Share(share.get()),
                 None => ThreadCount::Hint((processors.count as usize / jobs).max(1) as u32),
             },

@@ -8,14 +8,27 @@ use super::table::Processes;
 use super::{own_id, timers};
 use crate::kernel_file::{self, Rows};
 
+/// The threads of some processes that run or wait for a processor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Runnable {
+    pub threads: usize,
+    /// The most of these threads that belong to one process.
+    pub width: usize,
+}
+
+impl Runnable {
+    pub fn of_one_process(threads: usize) -> Self {
+        Self { threads, width: threads }
+    }
+}
+
 /// Counts the threads that do not sleep: they run, wait for a processor or a disk, or are stopped.
 pub fn descendant_threads() -> usize {
     if crate::portable::is_selected() {
         return super::table::busy_descendants();
     }
-    let mut states = Vec::new();
     let children = add_states(own_id(), &mut Vec::new());
-    add_states_of_trees(children, &mut states);
+    let states = states_by_process(children).concat();
     states.iter().filter(|state| matches!(state, b'R' | b'D' | b'T')).count()
 }
 
@@ -24,23 +37,30 @@ pub fn descendant_threads() -> usize {
 ///
 /// Waits for a disk count as one thread, and only if none runs: a shell in `vfork` seems to wait
 /// for a disk too.
-pub fn runnable_threads(known: Vec<i32>) -> Option<usize> {
-    let mut states = Vec::new();
-    if !crate::portable::is_selected() {
-        add_states_of_trees(known, &mut states);
+pub fn runnable_threads(known: Vec<i32>) -> Option<Runnable> {
+    if crate::portable::is_selected() {
+        return None;
     }
-    let running = states.iter().filter(|state| **state == b'R').count();
+    let processes = states_by_process(known);
+    let states = processes.concat();
+    let running = |states: &Vec<u8>| states.iter().filter(|state| **state == b'R').count();
+    let of_disk = usize::from(states.contains(&b'D'));
     let is_alive = states.iter().any(|state| !matches!(state, b'Z' | b'X'));
-    is_alive.then(|| running.max(usize::from(states.contains(&b'D'))))
+    is_alive.then(|| Runnable {
+        threads: running(&states).max(of_disk),
+        width: processes.iter().map(running).fold(of_disk, usize::max),
+    })
 }
 
-fn add_states_of_trees(mut unvisited: Vec<i32>, states: &mut Vec<u8>) {
-    let mut seen = BTreeSet::new();
+/// The states of the threads of the `unvisited` processes and of their descendants.
+fn states_by_process(mut unvisited: Vec<i32>) -> Vec<Vec<u8>> {
+    let (mut seen, mut processes) = (BTreeSet::new(), Vec::new());
     while let Some(pid) = unvisited.pop() {
         if seen.insert(pid) {
-            unvisited.extend(add_states(pid, states));
+            unvisited.extend(add_states(pid, processes.push_mut(Vec::new())));
         }
     }
+    processes
 }
 
 /// Adds the state of each thread of `pid`, and returns the children of `pid`.

@@ -48,7 +48,8 @@ pub(crate) struct BatchArgs {
     /// `auto` keeps the processors just busy: commands that wait make room for more, and each
     /// command is told its share of threads. Otherwise write a number, a part of the processors
     /// such as 50%, so many more than processors such as +2, or 0 for as many as fit into memory.
-    /// The default is the number of processors.
+    /// By default, one command runs for each processor, or fewer while their threads fill the
+    /// processors.
     #[arg(
         short = 'j',
         short_alias = 'P',

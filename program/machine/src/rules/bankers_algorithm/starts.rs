@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use super::threads::Occupancy;
+use super::threads::{JobsRule, Occupancy};
 use super::{Bound, CommandFacts, MemorySituation, Pool, Scope, StartObstacle, Verdict};
 use crate::estimates::Estimate;
 use crate::rules::overtaking;
@@ -96,8 +96,9 @@ impl MemorySituation<'_> {
             }
             if !new.is_service && (gathers_processors || !occupancy.admits(new.threads)) {
                 // A command with stated threads would never start if others could take each
-                // processor that becomes free.
-                gathers_processors |= new.threads.stated.is_some();
+                // processor that becomes free. Without `-j`, the same holds for a wide command.
+                gathers_processors |=
+                    new.threads.stated.is_some() || self.processors.rule == JobsRule::Uncrowded;
                 return Err(StartObstacle::Processors);
             }
             let full = vacancies.iter().find(|vacancy| !vacancy.admits(new, self.running));

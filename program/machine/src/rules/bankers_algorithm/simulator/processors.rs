@@ -1,4 +1,4 @@
-//! `-j auto` on a simulated machine, beside every setting of jobs and threads by hand.
+//! `-j auto` and the default on a simulated machine, beside settings of jobs and threads by hand.
 //!
 //! The runnable threads share the processors evenly. Threads that spin at barriers, as those of
 //! OpenMP do, work ten times slower while there are more runnable threads than processors.
@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use tripod_os::process::busy::Runnable;
+
 use crate::estimates::{Features, Prior};
 use crate::rules::accounts::{Accounts, RunLimits, StartRequest};
-use crate::rules::bankers_algorithm::Processors;
 use crate::rules::bankers_algorithm::tests::cap;
+use crate::rules::bankers_algorithm::{JobsRule, Processors};
 use crate::tuning;
 
 const STEP: Duration = Duration::from_millis(50);
@@ -109,11 +111,21 @@ impl Run {
 
     /// With `fixed_jobs`, the run has that `-j` instead of `auto`.
     fn by_rule(programs: &[Program], machine: Machine, fixed_jobs: Option<usize>) -> Self {
+        let auto = (JobsRule::Auto, tuning::auto_jobs_max(machine.processors as usize));
+        let (rule, jobs) = fixed_jobs.map_or(auto, |jobs| (JobsRule::Fixed, jobs));
+        Self::under(programs, machine, rule, jobs)
+    }
+
+    fn by_default(programs: &[Program], machine: Machine) -> Self {
+        Self::under(programs, machine, JobsRule::Uncrowded, machine.processors as usize)
+    }
+
+    fn under(programs: &[Program], machine: Machine, rule: JobsRule, jobs: usize) -> Self {
         let limits = RunLimits {
             pools: &[cap(machine.fitting * COMMAND_BYTES)],
             rivals: &[],
-            jobs: fixed_jobs.unwrap_or(tuning::auto_jobs_max(machine.processors as usize)),
-            processors: Processors { count: machine.processors, is_auto: fixed_jobs.is_none() },
+            jobs,
+            processors: Processors { count: machine.processors, rule },
             is_stalled: false,
             unseen_bytes: 0,
         };
@@ -136,7 +148,8 @@ impl Run {
                 run.start(*number, programs[*number as usize], threads);
             }
             for (number, (program, threads)) in &run.running {
-                accounts[*number].count_threads(program.runnable(*threads) as usize, STEP);
+                let runnable = Runnable::of_one_process(program.runnable(*threads) as usize);
+                accounts[*number].count_threads(runnable, STEP);
             }
             for number in run.advance(machine) {
                 accounts.remove(number);
@@ -220,6 +233,32 @@ fn stated_threads_count_against_the_processors_whatever_the_jobs() {
         assert_eq!(run(&wide).shares, [16; 40]);
         // The narrow commands do not keep the wide ones from their turns.
         assert_eq!(run(&mixed).shares, [16, 1].repeat(20));
+    }
+}
+
+#[test]
+fn by_default_wide_commands_take_turns_after_the_first_ones() {
+    for machine in MACHINES {
+        let jobs = machine.processors as usize;
+        let programs = list(&[OPENMP], 12 * machine.processors);
+        let run = Run::by_default(&programs, machine);
+        let first = Run::by_hand(&programs[..jobs], machine, jobs, machine.cores);
+        let rest = Run::by_hand(&programs[jobs..], machine, 1, machine.cores);
+        assert!(run.seconds <= 1.01 * (first.seconds + rest.seconds), "{machine:?}");
+        assert_eq!(run.shares, vec![machine.cores; programs.len()]);
+    }
+}
+
+#[test]
+fn by_default_commands_with_one_thread_run_one_for_each_processor() {
+    for machine in MACHINES {
+        let jobs = machine.processors as usize;
+        for kinds in [&[COMPUTES][..], &[WAITS], &[COMPUTES, WAITS, DOWNLOADS_AND_UNPACKS]] {
+            let programs = list(kinds, 5 * machine.processors);
+            let (run, by_hand) =
+                (Run::by_default(&programs, machine), Run::by_hand(&programs, machine, jobs, 1));
+            assert_eq!((run.most_commands, run.seconds), (jobs, by_hand.seconds), "{machine:?}");
+        }
     }
 }
 
