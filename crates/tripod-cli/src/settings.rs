@@ -105,8 +105,9 @@ pub(crate) fn can_be_overridden(options: Command) -> Command {
         let opposite = Arg::new(name.clone()).long(name).action(ArgAction::SetTrue);
         opposite.overrides_with(switch.get_id()).hide(true)
     };
+    let is_new = |new: &Arg| options.get_arguments().all(|arg| arg.get_long() != new.get_long());
     let opposites: Vec<Arg> =
-        settable(&options).filter(|arg| is_switch(arg)).map(opposite).collect();
+        settable(&options).filter(|arg| is_switch(arg)).map(opposite).filter(is_new).collect();
     options.args(opposites).args_override_self(true)
 }
 

@@ -591,10 +591,8 @@ impl Engine<'_> {
             self.statistics.typical = job.need.expected.or(self.statistics.typical);
             self.backlog.reorder(|job| self.executor.runner.update_forecast(&mut job.need));
         }
-        // A rerun can show that the killed attempt had written files.
-        job.need.repeats_writes |= finished.has_written_files && finished.outcome.is_success();
         self.statistics.add_attempt(&finished);
-        self.interventions.add_attempt(job.number, &finished);
+        self.interventions.add_attempt(&finished);
         let attempt = job.attempt();
         if self.prepare_retry(&mut job, &finished, decision.again) {
             self.journal.ended(attempt, &finished);
@@ -612,29 +610,22 @@ impl Engine<'_> {
     }
 
     /// Says that a command was killed for memory. Returns whether it may run again. Under
-    /// `tripod parallel` and `xargs`, a command must neither print anything twice nor write files
-    /// twice unasked, since it would not under the GNU programs.
+    /// `tripod parallel` and `xargs`, a command must not print anything twice, since it would not
+    /// under the GNU programs.
     fn announce_rerun(&self, job: &Job, finished: &FinishedJob) -> bool {
         let has_printed = job.composed.as_ref().is_some_and(|composed| {
             composed.may_have_printed()
                 || (self.reporter.is_passed_through(job) && finished.output.has_received_any())
         });
-        let (runs_again, consequence) = match finished.has_written_files {
-            _ if has_printed => {
-                (false, "; it does not run again, since its output may have been passed on")
-            }
-            _ if job.need.is_service => (true, ""),
-            true if !job.need.runs_once_after_writes => {
-                (true, "; it had written files, and it runs again")
-            }
-            true => (false, "; it does not run again, since it had written files"),
-            false => (true, "; it runs again"),
+        let consequence = match has_printed {
+            true => "; it does not run again, since its output may have been passed on",
+            false => "; it runs again",
         };
         let command = self.work.command_text(job.composed.as_deref(), &job.values, job.number);
         let reason = finished.reason(self.limits.budget_bytes);
         self.stderr
             .line(format!("tripod: {reason}{consequence}: {}", printable::label(&command, 200)));
-        runs_again
+        !has_printed
     }
 
     fn on_no_result(&mut self, mut job: Job, no_result: NoResult) {
@@ -669,7 +660,6 @@ impl Engine<'_> {
         match reason {
             Some(RetryReason::OutOfMemory) => {
                 self.statistics.counts.memory_stops += 1;
-                job.need.repeats_writes |= finished.has_written_files;
             }
             Some(RetryReason::Starved) => job.attempts -= 1,
             None if has_failed && job.has_retries() && self.may_start() => {

@@ -382,17 +382,8 @@ pub struct EndedFrame {
     pub times_us: [u64; 3],
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Paused>,
-    /// These five are as in [`Finished`](tripod_runner::command::FinishedCommand).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub partial_files: Option<tripod_runner::partial_files::PartialFiles>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub obstacle: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heap_advice: Option<String>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_written_files: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub may_have_written_files: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

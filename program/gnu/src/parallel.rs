@@ -44,7 +44,6 @@ pub mod logins;
 mod notation;
 mod options;
 mod outputs;
-mod partial_notes;
 mod perl;
 mod placeholder;
 mod profile;

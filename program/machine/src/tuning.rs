@@ -199,9 +199,8 @@ pub(crate) fn settled_at(grew_until: Duration) -> Duration {
     grew_until + grew_until / 4 + Duration::from_millis(100)
 }
 
-/// A command that has slept for this long has reached its size. One that computes may be between
-/// two steps of its growth, and gets `IDLE_AFTER`.
-pub(crate) const RESTED_AFTER: Duration = Duration::from_secs(1);
+/// A command that has grown within this time counts as growing, however young it is.
+pub(crate) const GROWING_WITHIN: Duration = Duration::from_secs(1);
 
 /// A command counts as working if it wants a processor for at least `1 / WORKING_PARTS` of the
 /// time. A loop that polls and sleeps wants less.
@@ -210,8 +209,8 @@ pub(crate) const WORKING_PARTS: u32 = 5;
 /// A longer gap between two measurements means that the whole run was suspended, as by Ctrl-Z.
 pub(crate) const GAP_MAX: Duration = Duration::from_secs(1);
 
-/// After this time without work a command is idle, and no room is kept for its growth. Waits for a
-/// disk or a request are shorter.
+/// After this time without work a command is idle, and no room is kept for its growth if its size
+/// is known. Waits for a disk or a request are shorter.
 pub(crate) const IDLE_AFTER: Duration = Duration::from_secs(10);
 
 /// After this time without work, a run's command is no longer expected to end, and no paused

@@ -103,8 +103,7 @@ impl Attempt {
             }
         };
         spec.variables.extend(admission.variables());
-        let finished =
-            command::run(&environment, spec, entry, threads, need, output, context).await;
+        let finished = command::run(&environment, spec, entry, threads, output, context).await;
         if let Some(peak) = finished.peak(request.features) {
             environment.monitor.with_peaks(|peaks| peaks.add(peak));
         }

@@ -22,7 +22,7 @@ use tripod_os::process::launch::{Redirected, id_of};
 use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
 use tripod_os::process::template::Template;
 use tripod_os::process::terminal::Terminal;
-use tripod_os::process::{is_shortage, spares_leftovers, table, writes};
+use tripod_os::process::{is_shortage, spares_leftovers, table};
 use tripod_os::signal::Signal;
 use tripod_scheduler::{Priority, StopReason, TaskContext};
 
@@ -31,13 +31,12 @@ use super::gate::Gate;
 use super::leftovers::{self, EndlessPrograms, Messages};
 pub use super::monitor::Paused;
 use super::monitor::{
-    MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, OutputPipes, marking, own_marker,
+    MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, marking, own_marker,
 };
-use super::partial_files::{self, NamedFiles, WriteEvidence};
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
 use super::threads::ThreadCount;
-use super::{CommandError, CommandNeed, GROUP_GRACE, STOP_GRACE};
+use super::{CommandError, GROUP_GRACE, STOP_GRACE};
 pub use outcome::{CommandOutcome, FinishedCommand, Remote};
 pub use output::{Output, Stream};
 use output::{Sink, collect};
@@ -170,12 +169,11 @@ pub(crate) async fn run<O: Output>(
     mut spec: Spec,
     entry: Entry,
     threads: ThreadCount,
-    need: CommandNeed,
     output: O,
     context: &TaskContext,
 ) -> FinishedCommand<O> {
     let mut finished = FinishedCommand::without_a_run(output, CommandOutcome::Killed);
-    let (clock, began) = (Instant::now(), writes::file_time());
+    let clock = Instant::now();
     if let Some(timeout) = spec.timeout {
         // This deadline catches a start that hangs. The command's own timeout begins when its
         // process exists.
@@ -191,26 +189,9 @@ pub(crate) async fn run<O: Output>(
             *directory = of_slot;
         }
     }
-    let named = || NamedFiles {
-        words: spec.program.words(),
-        directory: spec.directory.clone().unwrap_or_else(|| ".".into()),
-        variables: spec.variables.clone(),
-        since: began,
-    };
-    let mut evidence = None;
     let work = async {
-        finished.obstacle = need.partial_files.obstacle_to_start().await;
-        if finished.obstacle.is_some() {
-            return CommandOutcome::OutOfMemory;
-        }
-        let folders_to_watch = match need.doubtful_kill_at_bytes {
-            Some(_) => partial_files::prepare_rerun(named()).await,
-            None => Vec::new(),
-        };
-        match start(shared, &spec, entry, threads, slot, folders_to_watch, context).await {
-            Ok(started) => {
-                supervise(shared, started, &spec, context, &mut finished, &mut evidence).await
-            }
+        match start(shared, &spec, entry, threads, slot, context).await {
+            Ok(started) => supervise(shared, started, &spec, context, &mut finished).await,
             Err(error) if is_shortage(&error) => {
                 CommandOutcome::Starved(start_error(&spec, &error))
             }
@@ -223,9 +204,6 @@ pub(crate) async fn run<O: Output>(
         never = time_out(&shared.monitor, &spec, context) => match never {},
     };
     finished.wall_time = clock.elapsed();
-    if let Some(evidence) = evidence {
-        finished.judge_by_files(need, evidence, named).await;
-    }
     if finished.has_cut_work {
         finished.output.note_cut_work();
     }
@@ -254,7 +232,6 @@ struct RunningProcess {
     monitor: MonitorHandle,
     out: pipe::Receiver,
     err: pipe::Receiver,
-    pipes: Arc<OutputPipes>,
     slot: Slot,
 }
 
@@ -264,7 +241,6 @@ async fn start(
     entry: Entry,
     threads: ThreadCount,
     slot: Slot,
-    folders_to_watch: Vec<PathBuf>,
     context: &TaskContext,
 ) -> io::Result<RunningProcess> {
     let (out, out_writer) = output::new_pipe()?;
@@ -294,15 +270,7 @@ async fn start(
         stderr: err_writer,
         group: group.as_ref().map(CommandGroup::entrance).transpose()?,
     };
-    let names = [&out, &err].into_iter().filter_map(writes::name_of_pipe).collect();
-    let pipes = Arc::new(OutputPipes { names, ..OutputPipes::default() });
-    let monitor = shared.monitor.add(NewCommand {
-        entry,
-        marker,
-        group,
-        output: Arc::clone(&pipes),
-        folders_to_watch,
-    });
+    let monitor = shared.monitor.add(NewCommand { entry, marker, group });
     let in_order = shared.gate.start().await;
     let starter = spec.starter.clone();
     let terminal = spec.terminal.clone();
@@ -326,7 +294,7 @@ async fn start(
     };
     let child = Child::start(&shared.reaper, spawn, Leftovers::Spared, on_start, is_wanted).await?;
     drop(in_order);
-    Ok(RunningProcess { child, monitor, out, err, pipes, slot })
+    Ok(RunningProcess { child, monitor, out, err, slot })
 }
 
 fn spawn(
@@ -386,13 +354,12 @@ async fn supervise<O: Output>(
     spec: &Spec,
     context: &TaskContext,
     finished: &mut FinishedCommand<O>,
-    evidence: &mut Option<WriteEvidence>,
 ) -> CommandOutcome {
-    let RunningProcess { mut child, monitor, out, err, pipes, slot: _slot } = started;
+    let RunningProcess { mut child, monitor, out, err, slot: _slot } = started;
     let mut output_error = None;
     let has_ended = Notify::new();
     let end = {
-        let sink = Sink { output: &mut finished.output, failure: &mut output_error, pipes: &pipes };
+        let sink = Sink { output: &mut finished.output, failure: &mut output_error };
         let mut collected = pin!(collect(out, err, sink, &has_ended));
         let mut ended = pin!(async {
             let mut end = wait_or_stop(&mut child, &monitor, spec, context).await?;
@@ -435,7 +402,6 @@ async fn supervise<O: Output>(
     finished.paused = monitor.paused();
     finished.heap_advice = monitor.runtime().map(|runtime| runtime.advice(peak_bytes));
     note_kill(&monitor, exit, &spec.label, finished);
-    *evidence = Some(monitor.take_evidence());
     drop(monitor);
     if let Some(terminal) = &spec.terminal {
         terminal.take_back();

@@ -17,7 +17,6 @@
 //! | [`command`], [`child`] | start its process, read its output, and wait for its end |
 //! | [`monitor`] | measures it, and carries out what the rule decides |
 //! | `leftovers` | decides which of its background processes may finish, and leaves its servers to the monitor |
-//! | [`partial_files`] | judges its rerun by the files that a killed attempt has left |
 //! | [`warm`] | changes its reservation, if it runs one task after the other |
 //!
 //! [`eta`], `workload` and `telemetry` report progress, and [`signals`] receives the signals that
@@ -75,7 +74,6 @@ mod leftovers;
 mod limits;
 pub mod monitor;
 mod need;
-pub mod partial_files;
 pub mod runtime;
 mod sharing;
 pub mod signals;
@@ -403,7 +401,6 @@ impl Runner {
     /// Learns from a command that has ended here or elsewhere. Returns whether forecasts may have
     /// changed much.
     pub fn learn<O>(&mut self, need: &mut CommandNeed, finished: &FinishedCommand<O>) -> bool {
-        need.note_files(finished);
         self.telemetry.record(finished, need.expected.as_ref());
         // The peak of a local command was already recorded, before the next command could start.
         if let Some(peak) = finished.peak(need.features).filter(|_| finished.remote.is_some()) {

@@ -34,7 +34,6 @@ pub(crate) use servers::StoppedServers;
 pub(crate) use surroundings::OtherCallers;
 pub(crate) use termination::OrphanTermination;
 pub(crate) use ticket::{AdmissionFacts, Ticket};
-pub(crate) use writes::OutputPipes;
 
 mod command;
 mod commands;
@@ -44,7 +43,6 @@ mod kernel_kills;
 mod load;
 mod orphans;
 mod pace;
-mod peers;
 mod queue;
 mod server_review;
 mod servers;
@@ -52,9 +50,7 @@ mod starting;
 mod surroundings;
 mod termination;
 mod ticket;
-mod tmpfs_writes;
 mod warm;
-mod writes;
 
 /// The environment variable that identifies the command of a process, even if the process has lost
 /// its parent.
@@ -149,10 +145,6 @@ pub(crate) struct NewCommand {
     /// The value of [`MARKER`] in its environment, from [`own_marker`].
     pub(crate) marker: String,
     pub(crate) group: Option<CommandGroup>,
-    pub(crate) output: Arc<OutputPipes>,
-    /// For a rerun that has to show whether the killed attempt had written files: the folders in
-    /// which it may write.
-    pub(crate) folders_to_watch: Vec<std::path::PathBuf>,
 }
 
 impl MemoryMonitor {

@@ -13,7 +13,6 @@ use tripod_machine::tuning;
 use tripod_scheduler::adaptive::Forecast;
 
 use super::command::{FinishedCommand, Spec};
-use super::partial_files::PartialFiles;
 
 /// The estimates of a command's memory and duration. They are kept across attempts.
 #[derive(Debug, Default, Clone)]
@@ -33,11 +32,6 @@ pub struct CommandNeed {
     told_duration: Option<Duration>,
     /// How often the command was killed for memory and granted another attempt.
     pub memory_stops: u32,
-    /// Whether one of these attempts [had written files](FinishedCommand::has_written_files).
-    pub repeats_writes: bool,
-    /// The largest size at which an attempt that [may have written
-    /// files](FinishedCommand::may_have_written_files) was killed.
-    pub(super) doubtful_kill_at_bytes: Option<u64>,
     /// How much memory the command used when it was last killed for memory.
     killed_at_bytes: u64,
     /// Whether the last kill came from the system, and not from the rule.
@@ -45,13 +39,8 @@ pub struct CommandNeed {
     /// Whether the command is a service, which runs beside the commands that use it and does not
     /// count as one of the jobs.
     pub is_service: bool,
-    /// Whether the command must never run a second time.
-    pub runs_once: bool,
-    /// Whether that holds once it [has written files](FinishedCommand::has_written_files). The
-    /// caller then refuses the rerun.
-    pub runs_once_after_writes: bool,
-    /// The files that killed attempts have left.
-    pub partial_files: PartialFiles,
+    /// Whether the user has said that the command may start again after it has begun.
+    pub may_rerun: bool,
     /// The number of threads that the user has stated.
     pub threads: Option<NonZeroU32>,
     /// How many commands are running or ready on the machine that gets this command, as of its
@@ -74,13 +63,7 @@ pub struct RemoteNeed {
     #[serde(default)]
     features: Features,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    runs_once: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    runs_once_after_writes: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    doubtful_kill_at_bytes: Option<u64>,
-    #[serde(default, skip_serializing_if = "PartialFiles::is_empty")]
-    partial_files: PartialFiles,
+    may_rerun: bool,
     #[serde(default)]
     ready_commands: usize,
 }
@@ -107,10 +90,7 @@ impl CommandNeed {
         let of_earlier_client = demand.known_bytes.map(|_| Prior::Given(reservation_bytes));
         Self {
             features: demand.features,
-            runs_once: demand.runs_once,
-            runs_once_after_writes: demand.runs_once_after_writes,
-            doubtful_kill_at_bytes: demand.doubtful_kill_at_bytes,
-            partial_files: demand.partial_files,
+            may_rerun: demand.may_rerun,
             ready_commands: demand.ready_commands,
             prior: demand.prior.or(of_earlier_client).unwrap_or_default(),
             told_duration: demand.duration_us.map(Duration::from_micros),
@@ -133,10 +113,7 @@ impl CommandNeed {
             known_bytes: self.prior.known().map(|known| self.asked_bytes(known.expected_bytes)),
             duration_us: self.duration().map(|it| it.as_micros().try_into().unwrap_or(u64::MAX)),
             prior: Some(self.prior),
-            runs_once: self.runs_once,
-            runs_once_after_writes: self.runs_once_after_writes,
-            doubtful_kill_at_bytes: self.doubtful_kill_at_bytes,
-            partial_files: self.partial_files.clone(),
+            may_rerun: self.may_rerun,
             ready_commands: self.ready_commands,
             features: self.features,
         }
@@ -158,24 +135,11 @@ impl CommandNeed {
         self.prior = prior.after_kills(self.memory_stops, self.killed_at_bytes);
     }
 
-    /// Keeps what the next attempt has to know about the files of this one.
-    pub(super) fn note_files<O>(&mut self, finished: &FinishedCommand<O>) {
-        if let Some(files) = &finished.partial_files {
-            self.partial_files.clone_from(files);
-        }
-        if finished.may_have_written_files {
-            self.doubtful_kill_at_bytes =
-                self.doubtful_kill_at_bytes.max(finished.memory_peak_bytes);
-        } else if finished.outcome.is_success() {
-            self.doubtful_kill_at_bytes = None;
-        }
-    }
-
     /// Records that the command was killed for memory, so that its next attempt gets more. Returns
-    /// false if another attempt is not allowed, would give a wrong result, or is useless because
-    /// the command cannot get more than it had.
+    /// false if another attempt is not allowed, or is useless because the command
+    /// cannot get more than it had.
     pub fn recover<O>(&mut self, finished: &FinishedCommand<O>, budget_bytes: u64) -> bool {
-        if self.runs_once || finished.obstacle.is_some() {
+        if !self.may_rerun {
             return false;
         }
         self.killed_at_bytes = finished.memory_peak_bytes.unwrap_or(0);
@@ -209,8 +173,8 @@ impl CommandNeed {
             // Two kinds of command are never paused: the user types into one that has the terminal,
             // and other commands depend on a service.
             may_pause: spec.terminal.is_none() && !self.is_service,
-            runs_once: self.runs_once,
-            runs_once_after_writes: self.runs_once_after_writes,
+            may_rerun: self.may_rerun,
+            is_job: false,
             is_service: self.is_service,
             threads: self.threads,
             ready_commands: self.ready_commands,
@@ -258,6 +222,7 @@ mod tests {
     #[test]
     fn a_killed_command_gets_twice_its_peak_then_everything_and_then_fails() {
         let mut need = CommandNeed::new("any".into(), None, None, Some(10));
+        need.may_rerun = true;
         for expected_bytes in [140, u64::MAX] {
             assert!(need.recover(&killed_at(70), 1000));
             need.set_prior(None);
@@ -269,6 +234,12 @@ mod tests {
 
     #[test]
     fn a_command_that_has_exceeded_the_whole_cap_is_not_run_again() {
-        assert!(!CommandNeed::default().recover(&killed_at(1001), 1000));
+        let mut need = CommandNeed { may_rerun: true, ..CommandNeed::default() };
+        assert!(!need.recover(&killed_at(1001), 1000));
+    }
+
+    #[test]
+    fn a_killed_command_does_not_run_again_unasked() {
+        assert!(!CommandNeed::default().recover(&killed_at(70), 1000));
     }
 }

@@ -55,8 +55,8 @@ pub struct Assignment {
     pub has_asked: bool,
     pub priority: Priority,
     pub has_timeout: bool,
-    /// Whether the task has a single attempt, so that a kill makes it fail.
-    pub runs_once: bool,
+    /// Whether the task runs again after a kill.
+    pub may_rerun: bool,
 }
 
 fn zero_if_small(bytes: u64) -> u64 {
@@ -101,7 +101,7 @@ impl Runner {
             expected_bytes: task.reservation_bytes,
             claim_bytes: task.reservation_bytes + task.spread_bytes,
         };
-        let is_assigned = self.environment.monitor.assign(entry, estimate, task.runs_once);
+        let is_assigned = self.environment.monitor.assign(entry, estimate, task.may_rerun);
         if is_assigned {
             sharing.renew(&entry, task.used_bytes);
         }
@@ -140,7 +140,7 @@ impl Runner {
     pub fn keep_for_good(&self, number: u64, used_bytes: u64) {
         let entry = Entry { number, need_bytes: used_bytes, has_cap: true, ..Entry::default() };
         let estimate = Estimate::exactly(used_bytes + crate::RESERVATION_BYTES_MIN);
-        self.monitor().assign(Entry { priority: Priority::Emergency, ..entry }, estimate, true);
+        self.monitor().assign(Entry { priority: Priority::Emergency, ..entry }, estimate, false);
         self.environment.sharing.renew(&entry, used_bytes);
     }
 

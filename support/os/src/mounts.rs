@@ -26,7 +26,7 @@ pub(crate) fn own() -> &'static str {
 /// Whether the real `path` is in a tmpfs. Goes by the list of mounts, because a question to another
 /// file system could hang.
 #[cfg(feature = "program")]
-pub fn is_in_tmpfs(path: &std::path::Path) -> bool {
+pub(crate) fn is_in_tmpfs(path: &std::path::Path) -> bool {
     static POINTS: OnceLock<std::collections::BTreeMap<PathBuf, bool>> = OnceLock::new();
     let read = || parse(own()).map(|it| (it.point, it.kind == "tmpfs")).collect();
     let points = POINTS.get_or_init(read);

@@ -52,7 +52,6 @@ pub mod thread_priority;
 pub mod timers;
 pub mod tree;
 pub mod trial;
-pub mod writes;
 
 /// When a signal is sent to both a command and this program, this program may receive it up to this
 /// much later.

@@ -256,7 +256,7 @@ impl<'a> Attempts<'a> {
             let record =
                 job.record.take_if(|_| finished.outcome.is_success() && !finished.has_cut_work);
             if let Some((recorder, record)) = recorder.zip(record) {
-                recorder.save(*record, job.need.repeats_writes || finished.has_written_files).await;
+                recorder.save(*record).await;
             }
             EndedAttempt { job, result: Ok(finished) }
         };

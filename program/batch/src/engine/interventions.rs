@@ -1,13 +1,10 @@
 //! Tells at the end of a run where its own kills and pauses may have affected a result.
 //!
-//! Even a quiet run says this. Tripod sees that a killed attempt has written files, but not, for
-//! example, the rows that the attempt has sent to a database server.
+//! Even a quiet run says this.
 
-use std::collections::HashMap;
 use std::time::SystemTime;
 
 use tripod_runner::command::CommandOutcome;
-use tripod_runner::partial_files::PartialFiles;
 use tripod_text::printable::label;
 use tripod_text::units::plural;
 
@@ -18,8 +15,6 @@ const LISTED_MAX: usize = 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Interventions {
-    /// For each killed command without a final result, the names of the files that it was writing.
-    files: HashMap<u64, String>,
     /// A line for each of the first commands that have succeeded in a rerun, and the number of all
     /// such commands.
     reruns: Vec<String>,
@@ -31,31 +26,20 @@ pub(super) struct Interventions {
 }
 
 impl Interventions {
-    pub(super) fn add_attempt(&mut self, number: u64, finished: &FinishedJob) {
-        let names = finished.partial_files.as_ref().and_then(PartialFiles::names);
-        self.files.extend(names.map(|names| (number, names)));
+    pub(super) fn add_attempt(&mut self, finished: &FinishedJob) {
         let paused = finished.paused.map(|_| finished.started);
         self.first_pause = self.first_pause.into_iter().chain(paused).min();
     }
 
     pub(super) fn add_result(&mut self, report: &CommandReport) {
-        let files = self.files.remove(&report.number);
-        let FinishedJob { outcome, obstacle, started, wall_time, .. } = &report.finished;
+        let FinishedJob { outcome, started, wall_time, .. } = &report.finished;
         if !report.is_success() {
-            if matches!(outcome, CommandOutcome::Exited(_) | CommandOutcome::TimedOut)
-                && obstacle.is_none()
-            {
+            if matches!(outcome, CommandOutcome::Exited(_) | CommandOutcome::TimedOut) {
                 self.last_failure = self.last_failure.max(Some(*started + *wall_time));
             }
         } else if report.memory_stops > 0 {
             self.rerun_count += 1;
-            let files = match (report.repeats_writes, files) {
-                (true, Some(names)) => format!(" (it had written files, and was writing {names})"),
-                (true, None) => " (it had written files)".to_owned(),
-                (false, Some(names)) => format!(" (it was writing {names})"),
-                (false, None) => String::new(),
-            };
-            self.reruns.push(format!("\n  {}{files}", label(&report.command, 200)));
+            self.reruns.push(format!("\n  {}", label(&report.command, 200)));
             self.reruns.truncate(LISTED_MAX);
         }
     }
@@ -69,7 +53,7 @@ impl Interventions {
                 more => format!("\n  and {more} more"),
             };
             remarks.push(format!(
-                "tripod: {count} ran again after a kill for memory, and may have done a step twice or not at all (--no-rerun forbids reruns):{}{more}",
+                "tripod: {count} ran again after a kill for memory:{}{more}",
                 self.reruns.concat()
             ));
         }

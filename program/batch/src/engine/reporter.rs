@@ -145,7 +145,6 @@ impl<'a> Reporter<'a> {
             values: job.values.clone(),
             attempts: job.attempts,
             memory_stops: job.need.memory_stops,
-            repeats_writes: job.need.repeats_writes,
             budget_bytes: self.limits.budget_bytes,
             finished,
         }

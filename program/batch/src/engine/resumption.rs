@@ -131,7 +131,7 @@ impl<'a> Resumption<'a> {
             *history = JobHistory { entry: history.entry, ..JobHistory::default() };
         }
         let options = self.work.options(number);
-        if history.killed.is_some() && !options.reruns && options.retries == 0 {
+        if history.killed.is_some() && !options.may_rerun() {
             history.finished = history.killed.take();
             history.memory_stops -= 1;
         }
@@ -160,7 +160,7 @@ impl<'a> Resumption<'a> {
         let Some(finished) = history.finished.as_ref().filter(|_| self.refusal.is_none()) else {
             return false;
         };
-        let may_rerun = self.work.options(number).reruns;
+        let may_rerun = self.work.options(number).rerun == Some(true);
         let has_succeeded = finished.outcome.is_success();
         if may_rerun && is_kill(&finished.outcome) {
             return true;

@@ -15,7 +15,6 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use tripod_fleet::client::WorkerRecord;
 use tripod_machine::rules::bankers_algorithm::Bound;
-use tripod_runner::partial_files::PartialFiles;
 
 use super::change::Change;
 use super::identity::{Changes, Context, Identity};
@@ -203,16 +202,6 @@ pub struct EndedEvent<'a> {
     pub paused_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused_for: Option<Bound>,
-    /// The files that killed attempts have left. The list replaces that of the command's earlier
-    /// events.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) partial_files: Option<PartialFiles>,
-    /// Whether the command has failed because of such a file, so that a resumed run tries it again.
-    #[serde(default, skip_serializing_if = "Not::not")]
-    pub(crate) has_obstacle: bool,
-    /// Whether the attempt was killed for memory after it had written other files too.
-    #[serde(default, skip_serializing_if = "Not::not")]
-    pub(crate) has_written_files: bool,
     /// Where the output is kept. It is set only for a final result with output.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdout: Option<KeptOutput>,

@@ -9,7 +9,6 @@ use std::path::PathBuf;
 
 use tripod_fleet::client::OpenInput;
 use tripod_runner::command::{CommandOutcome, Program, Starter};
-use tripod_runner::partial_files::PartialFiles;
 
 use super::capture::FinishedJob;
 use super::console_writer::ConsoleWriter;
@@ -38,11 +37,6 @@ pub trait ComposedCommand: Starter {
     /// How often to retry the command after a failure.
     fn retries(&self) -> u32 {
         0
-    }
-
-    /// The files that the command has left when it was killed in the run that this one resumes.
-    fn partial_files(&self) -> PartialFiles {
-        PartialFiles::default()
     }
 
     /// Prepares an attempt on another machine, where [`Starter`] is not used.

@@ -48,9 +48,6 @@ pub struct CommandReport {
     pub is_named: bool,
     pub attempts: u32,
     pub memory_stops: u32,
-    /// Whether an attempt had written files when it was killed for memory, and the command then ran
-    /// again.
-    pub(crate) repeats_writes: bool,
     pub budget_bytes: u64,
     pub finished: FinishedJob,
     /// The tag that begins each line of the command's output.
@@ -119,7 +116,6 @@ impl CommandReport {
     pub(crate) fn failure_line(&self) -> String {
         let attempts = match self.attempts {
             1 => String::new(),
-            _ if self.finished.obstacle.is_some() => String::new(),
             attempts => format!(", {attempts} attempts"),
         };
         let command = label(&self.command, COMMAND_WIDTH_MAX);
@@ -132,11 +128,7 @@ impl CommandReport {
         let allowed = if self.is_failure_allowed { ", allowed" } else { "" };
         let place =
             self.finished.remote.as_ref().map(|it| format!(" on {}", it.name)).unwrap_or_default();
-        let saved = match (self.is_saved, &self.finished.obstacle) {
-            (true, _) => ", earlier; --resume-failed runs it again",
-            (false, Some(_)) => ", then use --resume",
-            (false, None) => "",
-        };
+        let saved = if self.is_saved { ", earlier; --resume-failed runs it again" } else { "" };
         let end = if self.is_unfinished() { "did not finish" } else { "failed" };
         format!("{name} {end}{place} ({reason}{attempts}{allowed}{saved}): {command}")
     }
@@ -170,9 +162,6 @@ impl Serialize for CommandReport {
         }
         map.serialize_entry("attempts", &self.attempts)?;
         map.serialize_entry("memory_stops", &self.memory_stops)?;
-        if self.repeats_writes {
-            map.serialize_entry("rerun_after_writes", &true)?;
-        }
         map.serialize_entry("started_unix_ms", &unix_ms(finished.started))?;
         map.serialize_entry("wall_ms", &whole_ms(finished.wall_time))?;
         map.serialize_entry("user_ms", &whole_ms(finished.user_time))?;
@@ -250,7 +239,9 @@ fn for_each_base64(
 /// Why a command has not succeeded, followed by the option that would help, if there is one.
 pub fn reason_with_hint(finished: &FinishedJob, budget_bytes: u64) -> String {
     let hint = match &finished.outcome {
-        _ if finished.obstacle.is_some() => "",
+        CommandOutcome::OutOfMemory if finished.fits_budget(budget_bytes) => {
+            "; --resume-failed runs it again, and --rerun does so at once if that is safe"
+        }
         CommandOutcome::OutOfMemory if finished.remote.is_some() => "; it needs a larger worker",
         _ if finished.lacks_budget() => "; raise --mem",
         _ if finished.has_failed_after_pause() => {
@@ -293,10 +284,6 @@ mod tests {
             memory_peak_bytes: Some(4096),
             memory_reserved_bytes: 8192,
             killed_for: None,
-            partial_files: None,
-            obstacle: None,
-            has_written_files: false,
-            may_have_written_files: false,
             heap_advice: None,
             paused: None,
             has_cut_work: false,
@@ -310,7 +297,6 @@ mod tests {
             is_named: false,
             attempts: 2,
             memory_stops: 1,
-            repeats_writes: false,
             budget_bytes: 1 << 30,
             finished,
             tag: None,

@@ -111,10 +111,10 @@ impl Checks {
 }
 
 impl Recorder {
-    pub(crate) async fn save(mut self, record: PendingRecord, is_rerun_after_writes: bool) {
+    pub(crate) async fn save(mut self, record: PendingRecord) {
         let name = one_line(record.name());
         tokio::select! {
-            saved = spawn_blocking(move || record.save(is_rerun_after_writes)) => {
+            saved = spawn_blocking(move || record.save()) => {
                 if let Err(reason) = saved.expect(NO_PANIC) {
                     self.stderr.line(format!("tripod: {name} will run again next time: {reason}"));
                 }

@@ -113,10 +113,7 @@ struct Fingerprinted {
 pub enum Freshness {
     /// The task is [transparent](Tracking::Transparent), and its fingerprint is now known.
     Passed,
-    UpToDate {
-        /// Whether the last success was a rerun after an attempt that had written files.
-        was_rerun_after_writes: bool,
-    },
+    UpToDate,
     /// Another run has locked the task.
     Locked,
     Outdated {
@@ -231,7 +228,7 @@ impl TrackedTask {
                     self.warn(records.write(&new.record));
                 }
                 self.publish(new);
-                Freshness::UpToDate { was_rerun_after_writes: old.rerun_after_writes }
+                Freshness::UpToDate
             }
             (_, new) => {
                 self.warn(records.remove(self.name()).map(drop));
@@ -334,7 +331,7 @@ impl PendingRecord {
     }
 
     /// Records the task, which has succeeded.
-    pub fn save(self, is_rerun_after_writes: bool) -> Result<(), NotRecorded> {
+    pub fn save(self) -> Result<(), NotRecorded> {
         let Self { task, before, _lock } = self;
         let records = &task.graph.records;
         // A record can only exist here if the file system has no locks.
@@ -353,7 +350,6 @@ impl PendingRecord {
             return Err(NotRecorded::ServiceFailed(service.spec.name.clone()));
         }
         after.record.migrated = false;
-        after.record.rerun_after_writes = is_rerun_after_writes;
         let written = records.write(&after.record);
         task.publish(after);
         written.map_err(NotRecorded::Write)

@@ -182,18 +182,13 @@ impl<'a> TaskGraph<'a> {
                 self.stderr.line(format!("tripod: {name} waits for another run in this directory"));
                 return self.checks.add(job, task.clone(), true);
             }
-            Freshness::UpToDate { was_rerun_after_writes } if job.finished.is_none() => {
-                if was_rerun_after_writes {
-                    self.stderr.line(format!(
-                        "tripod: {name} is up to date, but it last ran again after a kill for memory, and the killed attempt had written files; if its outputs have anything twice, remove them"
-                    ));
-                }
+            Freshness::UpToDate if job.finished.is_none() => {
                 let cause = OmissionCause::Skipped(Skip::UpToDate);
                 return self.steps.push_back(JobStep::Omit(job, cause));
             }
             // The job continues. If it is up to date and has a saved result, the resumed run prints
             // that result.
-            Freshness::UpToDate { .. } | Freshness::Passed => {}
+            Freshness::UpToDate | Freshness::Passed => {}
             Freshness::NoFingerprint(obstacle) => {
                 self.stderr.line(format!("tripod: the tasks behind {name} always run: {obstacle}"));
             }

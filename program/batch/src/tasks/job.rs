@@ -56,13 +56,9 @@ impl Job {
             (argument.stdin.is_none() && !values.is_empty()).then_some(text.as_encoded_bytes());
         let mut need = CommandNeed::new(kind, arguments, argument.size_bytes, options.memory_bytes);
         need.memory_stops = history.memory_stops;
-        need.repeats_writes = history.repeats_writes;
         need.is_service = flags.service;
-        need.runs_once = options.runs_once;
+        need.may_rerun = options.may_rerun();
         need.threads = options.threads;
-        need.runs_once_after_writes = argument.composed.is_some() && options.retries == 0;
-        need.partial_files =
-            argument.composed.as_ref().map_or(history.partial_files, |it| it.partial_files());
         Self {
             number,
             entry: history.entry,
@@ -88,13 +84,13 @@ impl Job {
     pub(crate) fn discard_history(&mut self) {
         self.is_resumed = false;
         if self.finished.take().is_some() {
-            (self.attempts, self.need.memory_stops, self.need.repeats_writes) = (0, 0, false);
+            (self.attempts, self.need.memory_stops) = (0, 0);
         }
     }
 
     /// Whether retries are left after a failure.
     pub(crate) fn has_retries(&self) -> bool {
         let failed_attempts = self.attempts - self.need.memory_stops;
-        failed_attempts <= self.options.retries && !self.options.runs_once
+        failed_attempts <= self.options.retries && self.options.may_rerun()
     }
 }

@@ -27,15 +27,20 @@ pub struct CommandOptions {
     pub timeout: Option<Duration>,
     /// How often to retry after a failure.
     pub retries: u32,
-    /// Whether the command must never run a second time, neither after a kill nor as a retry.
-    pub runs_once: bool,
-    /// Whether the user has said that the command is safe to repeat.
-    pub reruns: bool,
+    /// Whether the command is safe to repeat, if the user has said so. `false` forbids retries too.
+    pub rerun: Option<bool>,
     /// The initial reservation, if the user has specified it.
     pub memory_bytes: Option<u64>,
     /// The number of threads, if the user has stated it.
     pub threads: Option<NonZeroU32>,
     pub uses: Uses,
+}
+
+impl CommandOptions {
+    /// Whether the user has asked for a second start, by `--rerun` or by retries.
+    pub(crate) fn may_rerun(&self) -> bool {
+        self.rerun.unwrap_or(self.retries > 0)
+    }
 }
 
 #[derive(Debug)]

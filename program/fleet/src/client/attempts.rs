@@ -117,7 +117,7 @@ impl<O: Output> Client<O> {
                 bytes,
                 is_given,
                 duration: need.expected.map(|it| it.duration),
-                may_rerun: !need.runs_once,
+                may_rerun: need.may_rerun,
             },
         );
     }
@@ -291,29 +291,14 @@ impl<O: Output> Client<O> {
     }
 
     pub(super) fn on_ended(&mut self, worker: WorkerId, ended: EndedFrame) {
-        let EndedFrame {
-            ticket,
-            end,
-            peak_bytes,
-            reserved_bytes,
-            times_us,
-            paused,
-            partial_files,
-            obstacle,
-            heap_advice,
-            has_written_files,
-            may_have_written_files,
-        } = ended;
+        let EndedFrame { ticket, end, peak_bytes, reserved_bytes, times_us, paused, heap_advice } =
+            ended;
         let Some(RemoteAttempt { finished, .. }) = self.attempt(worker, ticket) else { return };
         [finished.wall_time, finished.user_time, finished.system_time] =
             times_us.map(|time| Duration::from_micros(time.min(FIGURE_MAX)));
         finished.memory_peak_bytes = peak_bytes.map(|bytes| bytes.min(FIGURE_MAX));
         finished.memory_reserved_bytes = reserved_bytes.min(FIGURE_MAX);
         finished.paused = paused.map(|it| Paused { time: it.time.min(finished.wall_time), ..it });
-        finished.partial_files = partial_files;
-        finished.has_written_files = has_written_files;
-        finished.may_have_written_files = may_have_written_files;
-        finished.obstacle = obstacle.map(|text| in_one_line(text.lines()));
         finished.heap_advice = heap_advice.map(|text| in_one_line(text.lines()));
         let ending;
         (finished.outcome, ending) = match end {

@@ -292,10 +292,6 @@ pub(super) fn ended(finished: &FinishedCommand<Forwarder>) -> EndedFrame {
         peak_bytes: finished.memory_peak_bytes,
         reserved_bytes: finished.memory_reserved_bytes,
         paused: finished.paused,
-        partial_files: finished.partial_files.clone(),
-        has_written_files: finished.has_written_files,
-        may_have_written_files: finished.may_have_written_files,
-        obstacle: finished.obstacle.as_ref().map(brief),
         heap_advice: finished
             .heap_advice
             .clone()

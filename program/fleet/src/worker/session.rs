@@ -338,11 +338,7 @@ impl Session {
                         reserved_bytes: 0,
                         times_us: [0; 3],
                         paused: None,
-                        partial_files: None,
-                        obstacle: None,
                         heap_advice: None,
-                        has_written_files: false,
-                        may_have_written_files: false,
                     };
                     self.outbox.send(&FromWorker::Ended(ended));
                 }
@@ -453,7 +449,7 @@ impl Session {
         let started = Arc::clone(&has_started);
         let mut need = CommandNeed::of_demand(command.demand, reservation_bytes);
         need.threads = self.threads;
-        let may_rerun = !need.runs_once;
+        let may_rerun = need.may_rerun;
         let (permit, awaited) = (!may_rerun).then(oneshot::channel).unzip();
         let output = Forwarder {
             ticket,
@@ -499,9 +495,6 @@ impl Session {
                 )
             }
         };
-        if let Some(directory) = workspace.directory.as_ref().filter(|_| self.place.is_private()) {
-            finished.forget_files_below(directory);
-        }
         let mut ended = attempt::ended(&finished);
         let outcome = &finished.outcome;
         // Hold the result back for a moment. If a signal reaches the worker meanwhile, the worker

@@ -90,9 +90,7 @@ impl Composer {
             let results = self.templates.results(&self.setup, &mut self.evaluator, &mut command)?;
             let is_saved =
                 self.options.skips_saved && results.as_ref().is_some_and(|[out, ..]| out.is_file());
-            if (self.done.contains(&number) || is_saved)
-                && !self.setup.partial_notes.has_obstacle(number)
-            {
+            if self.done.contains(&number) || is_saved {
                 self.setup.counter.count_resumed();
                 continue;
             }

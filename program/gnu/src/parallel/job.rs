@@ -410,12 +410,7 @@ impl ComposedCommand for ParallelJob {
         self.resources().stdout_mark.is_some_and(StdoutMark::may_have_changed)
     }
 
-    fn partial_files(&self) -> tripod_runner::partial_files::PartialFiles {
-        self.setup.partial_notes.of(self.number)
-    }
-
     fn collect(&self, finished: &mut FinishedJob) {
-        self.setup.partial_notes.update(self.number, finished);
         let mut resources = self.resources();
         resources.block_file = None;
         let needs_files = match self.setup.printing {
@@ -488,7 +483,10 @@ impl ComposedCommand for ParallelJob {
             // again.
             joblog.as_ref().map_or(Ok(()), |mut log| log.write_all(&entry.line()))?;
         }
-        if end.code == -1 || finished.obstacle.is_some() || counter.halts_at(end) {
+        if end.code == -1
+            || finished.outcome == CommandOutcome::OutOfMemory
+            || counter.halts_at(end)
+        {
             let error = self.problem.get().map(JobError::to_string);
             let reason = error.unwrap_or_else(|| reason_with_hint(finished, budget_bytes));
             let number = self.number;

@@ -15,7 +15,6 @@ use tripod_runner::command::Stream;
 
 use super::counter::JobCounter;
 use super::error::ParallelError;
-use super::partial_notes::PartialNotes;
 use super::result_tables::{PastJoblog, ResultsTable, TableFormat};
 use super::rows::Names;
 use super::shell::CallerShell;
@@ -70,7 +69,6 @@ pub(super) struct RunSetup {
     pub(super) removes_copies: bool,
     pub(super) names: Names,
     pub(super) joblog: Option<File>,
-    pub(super) partial_notes: PartialNotes,
     pub(super) table: Option<Mutex<ResultsTable>>,
     pub(super) counter: Arc<JobCounter>,
 }
@@ -138,7 +136,6 @@ impl RunSetup {
             removes_copies: given.has("cleanup"),
             names,
             joblog: written("joblog").map(|name| past.open_log(name)).transpose()?,
-            partial_notes: PartialNotes::open(given),
             table: table.transpose()?.map(Mutex::new),
             counter: Arc::new(JobCounter::new(halt)),
         })

@@ -194,15 +194,14 @@ impl ComposedCommand for XargsCommand {
     ) -> io::Result<()> {
         let is_interrupt = finished.outcome.is_interrupt();
         let is_fatal = self.fatal_code(&finished.outcome).is_some();
-        if (is_fatal || finished.obstacle.is_some()) && !is_interrupt {
+        if is_fatal && !is_interrupt {
             let name = self.words[0].display();
             let reason = reason_with_hint(finished, budget_bytes);
             let note = match finished.outcome {
                 CommandOutcome::Error(_) | CommandOutcome::Starved(_) => {
                     format!("tripod: {reason}")
                 }
-                _ if is_fatal => format!("tripod: {name}: {reason}; no more commands start"),
-                _ => format!("tripod: {name}: {reason}"),
+                _ => format!("tripod: {name}: {reason}; no more commands start"),
             };
             console.write_printable(&one_line(note));
         }

@@ -87,15 +87,14 @@ fn a_claim_rises_eight_times_as_fast_as_a_surprise_up_to_a_part_of_the_budget() 
 }
 
 #[test]
-fn an_unknown_command_that_has_written_files_keeps_its_claim_through_a_rest() {
+fn an_unknown_command_keeps_its_claim_through_a_rest() {
     let space = Budgets { budget_bytes: 1000 * MIB, is_strict: false, tightest_bytes: 1000 * MIB };
-    let after_rest = |has_written_files| {
-        let mut rested = history(&[200; 30], false);
-        rested.last.has_written_files = has_written_files;
-        let estimate = Prior::Unknown.estimate(0, &rested, &RunningPeers::default(), space);
+    let claim_mib = |is_busy| {
+        let history = history(&[200; 30], is_busy);
+        let estimate = Prior::Unknown.estimate(0, &history, &RunningPeers::default(), space);
         estimate.claim_bytes / MIB
     };
-    assert_eq!([false, true].map(after_rest), [250, 750]);
+    assert_eq!([true, false].map(claim_mib), [250, 750]);
 }
 
 #[test]

@@ -11,7 +11,7 @@ pub enum EndOutlook {
     #[default]
     Working,
     /// The command has done little work for a while, or has not grown for a long time. It may be
-    /// waiting for a paused command, so no room is kept for its growth.
+    /// waiting for a paused command, so room is kept for its growth only if its size is unknown.
     Idle,
     /// The command may never end, like a server, so no room is kept for its growth and no paused
     /// command waits for it.
@@ -35,8 +35,6 @@ pub struct Observation {
     pub waits_for_lock: bool,
     /// Whether the command has been seen to read its input file piece by piece.
     pub reads_in_pieces: bool,
-    /// Whether the command has written files that a rerun may write twice.
-    pub has_written_files: bool,
     /// Whether a pause would not stop the command.
     pub escapes_pause: bool,
 }
@@ -62,6 +60,8 @@ pub struct UsageHistory {
     /// How long the command has been idle since it last grew. Time spent working is subtracted
     /// [`tuning::WORKING_PARTS`] times over.
     idle_time: Duration,
+    /// How long the command has worked since `last_grew_at`.
+    worked_since_growth: Duration,
 }
 
 impl UsageHistory {
@@ -71,11 +71,13 @@ impl UsageHistory {
         let worked = if new.is_busy && self.last.is_busy { elapsed } else { computed };
         self.idle_time = (self.idle_time + elapsed).saturating_sub(worked * tuning::WORKING_PARTS);
         self.idle_time = self.idle_time.min(tuning::LASTING_AFTER);
+        self.worked_since_growth += worked.min(elapsed);
         self.peak_bytes = self.peak_bytes.max(new.used_bytes);
         self.granted_bytes = self.granted_bytes.min(new.used_bytes);
         if self.peak_bytes > tuning::grown_from(self.grown_to_bytes) {
             self.grown_to_bytes = self.peak_bytes;
             self.last_grew_at = new.ran;
+            self.worked_since_growth = Duration::ZERO;
         }
         self.last = new;
         if self.is_growing() {
@@ -99,7 +101,7 @@ impl UsageHistory {
     /// Whether the command has grown in the last second, or in the later three quarters of its
     /// life.
     pub(crate) fn has_grown_lately(&self) -> bool {
-        self.last.ran < 4 * self.last_grew_at + tuning::RESTED_AFTER
+        self.last.ran < 4 * self.last_grew_at + tuning::GROWING_WITHIN
     }
 
     /// Whether the command seems to have reached its peak.
@@ -107,16 +109,11 @@ impl UsageHistory {
         self.last.ran > tuning::settled_at(self.last_grew_at)
     }
 
-    /// Whether the command has probably reached its final size: it has settled, and has also slept
-    /// or gone without growth for too long to be between two steps of its growth.
-    ///
-    /// Always false for a command that has written files. A wrong guess could get the command
-    /// killed, and its rerun might write those files twice.
+    /// Whether the command has probably reached its final size: it has settled, and has worked
+    /// without growth for too long to be between two steps of its growth. A rest shows nothing,
+    /// since the command may wait for its data.
     pub(crate) fn has_reached_size(&self) -> bool {
-        let has_long_settled = self.last.ran > self.last_grew_at + tuning::IDLE_AFTER;
-        !self.last.has_written_files
-            && self.has_settled()
-            && (has_long_settled || self.idle_time >= tuning::RESTED_AFTER)
+        self.has_settled() && self.worked_since_growth > tuning::IDLE_AFTER
     }
 
     pub(crate) fn is_idle(&self) -> bool {

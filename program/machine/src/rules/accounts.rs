@@ -32,10 +32,10 @@ pub struct StartRequest {
     pub usual_duration: Option<Duration>,
     pub priority: Priority,
     pub may_pause: bool,
-    /// Whether the command must not run a second time, so that a kill makes it fail.
-    pub runs_once: bool,
-    /// Whether that holds once the command has written files.
-    pub runs_once_after_writes: bool,
+    /// Whether the command runs again after a kill, instead of failing.
+    pub may_rerun: bool,
+    /// Whether the command is a job of a build, whose kill would make the whole build fail.
+    pub is_job: bool,
     pub is_service: bool,
     /// The number of threads that the user has stated.
     pub threads: Option<NonZeroU32>,
@@ -180,9 +180,8 @@ impl Account {
     }
 
     fn command(&self) -> CommandFacts {
-        let StartRequest { prior, priority, may_pause, runs_once, is_service, .. } = self.request;
-        let has_written_files = self.history.last.has_written_files;
-        let runs_once = runs_once || (self.request.runs_once_after_writes && has_written_files);
+        let StartRequest { prior, priority, may_pause, may_rerun, is_job, is_service, .. } =
+            self.request;
         CommandFacts {
             scope: Scope::Run,
             priority,
@@ -198,8 +197,8 @@ impl Account {
                 _ => EndOutlook::Lasting,
             },
             may_pause: may_pause && !self.history.last.escapes_pause,
-            may_rerun: !is_service && !runs_once,
-            has_written_files,
+            may_be_killed: !is_service && !is_job,
+            may_rerun,
             has_guessed_claim: self.began_unknown
                 || prior.known().is_none_or(|it| it.claim_bytes < self.used_bytes()),
             holds_wanted_lock: self.holds_wanted_lock,

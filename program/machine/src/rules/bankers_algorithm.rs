@@ -52,10 +52,10 @@ pub struct CommandFacts {
     /// Whether the command can be paused. Only its own caller can pause a command, so for another
     /// caller's command this field says whether it is paused now.
     pub may_pause: bool,
-    /// Whether the command can run again after a kill.
+    /// Whether the command may be killed to make room. A service and a job of a build may not.
+    pub may_be_killed: bool,
+    /// Whether the command runs again after a kill, instead of failing.
     pub may_rerun: bool,
-    /// Whether the command has written files that a rerun may write twice.
-    pub has_written_files: bool,
     /// Whether the command is a service. A service does not count against the number of jobs, and
     /// ends only after the commands that use it.
     pub is_service: bool,
@@ -225,18 +225,18 @@ impl CommandFacts {
     }
 
     /// The growth for which there has to be room beside the claims of senior commands. A command
-    /// that cannot run again holds its memory until it ends, so it should begin only if it can
+    /// that may not be killed holds its memory until it ends, so it should begin only if it can
     /// finish.
     fn promised_bytes(&self) -> u64 {
-        if self.may_rerun { 0 } else { self.reserved_bytes() - self.used_bytes }
+        if self.may_be_killed { 0 } else { self.reserved_bytes() - self.used_bytes }
     }
 
     /// Whether room is kept for the command's growth. An idle command may wait for a paused one, so
-    /// it gets room only if its size is unknown and its kill would do harm.
+    /// it gets room only if its size is unknown.
     fn keeps_claim(&self) -> bool {
         match self.activity {
             EndOutlook::Working => true,
-            EndOutlook::Idle => self.has_written_files && self.has_guessed_claim,
+            EndOutlook::Idle => self.has_guessed_claim,
             EndOutlook::Lasting | EndOutlook::Ending => false,
         }
     }
@@ -342,23 +342,23 @@ impl Pool {
                 it.activity != EndOutlook::Ending && (it.scope == Scope::Run || !is_urgent)
             })
         };
-        let standing = |it: &CommandFacts| (!it.may_rerun, it.priority, is_promised(it));
+        let standing = |it: &CommandFacts| (!it.may_be_killed, it.priority, is_promised(it));
         // Among otherwise equal candidates, kill the largest. It frees the most memory, so fewer
         // commands are killed.
         let rank = |&(index, it): &(usize, &CommandFacts)| {
             (standing(it), Some(index) == oldest, Reverse((it.used_bytes, index)))
         };
         let (index, victim) = candidates().min_by_key(rank)?;
-        let makes_way = victim.may_rerun && !is_promised(victim) && Some(index) != oldest;
-        // A command whose rerun is harmless takes the place of one that has written files. Only the
+        let makes_way = victim.may_be_killed && !is_promised(victim) && Some(index) != oldest;
+        // A command that can run again takes the place of one that would fail. Only the
         // run's own commands change places, so all callers still agree whose turn it is.
         let harmless = candidates().filter(|(_, it)| {
-            it.scope == Scope::Run && !it.has_written_files && standing(it) == standing(victim)
+            it.scope == Scope::Run && it.may_rerun && standing(it) == standing(victim)
         });
         let helps = |(_, it): &(_, &CommandFacts)| {
             it.used_bytes > tuning::pause_margin_bytes(self.budget_bytes)
         };
-        let stand_in = harmless.filter(helps).min_by_key(rank).filter(|_| victim.has_written_files);
+        let stand_in = harmless.filter(helps).min_by_key(rank).filter(|_| !victim.may_rerun);
         let index = stand_in.map_or(index, |(index, _)| index);
         match self.bound {
             Bound::Budget => never_fits

@@ -98,7 +98,7 @@ impl JobAccounts {
         given_bytes: Option<u64>,
     ) {
         self.accounts
-            .add(number, StartRequest { features, runs_once: true, ..StartRequest::default() });
+            .add(number, StartRequest { features, is_job: true, ..StartRequest::default() });
         let job = JobAccount {
             pausing,
             is_paused: false,

@@ -47,7 +47,7 @@ impl LedgerView {
             estimate_of(entry, self.readings.now)
         };
         CommandFacts {
-            has_written_files: false,
+            may_rerun: true,
             threads: super::bankers_algorithm::Threads::default(),
             scope: if entry.counts_in(self.readings.group) { Scope::Group } else { Scope::Machine },
             priority: entry.priority,
@@ -64,7 +64,7 @@ impl LedgerView {
                 _ => EndOutlook::Working,
             },
             may_pause: entry.state == EntryState::Paused,
-            may_rerun: entry.may_rerun,
+            may_be_killed: entry.may_rerun,
             is_service: entry.is_service(),
         }
     }

@@ -65,7 +65,9 @@ impl SingleCommand {
             is_growing: self.history.is_growing() && allowed_bytes == 0,
             activity: EndOutlook::Working,
             may_pause: own.may_pause,
-            may_rerun: own.may_rerun && self.may_be_killed() && own.used_bytes > allowance_bytes,
+            may_be_killed: own.may_rerun
+                && self.may_be_killed()
+                && own.used_bytes > allowance_bytes,
             ..ledger.as_rival(own)
         };
         let verdict = if command.is_growing

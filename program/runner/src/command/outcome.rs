@@ -10,20 +10,14 @@ use tripod_os::signal::SIGINT;
 use tripod_text::units::{Elapsed, Size};
 
 use crate::CommandError;
-use crate::CommandNeed;
 use crate::monitor::Paused;
-use crate::partial_files::{AttemptExit, NamedFiles, PartialFiles, WriteEvidence};
-
-const WRITTEN_TWICE: &str = "ran again after a kill for memory, and writes files before it reaches \
-    the size of that kill, so it may have written them twice; check its files";
 
 /// How a command ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CommandOutcome {
     Exited(ExitStatus),
     TimedOut,
-    /// The rule for memory or the system has killed a process of the command for lack of memory. Or
-    /// an earlier attempt was killed, and has left an [obstacle](FinishedCommand::obstacle).
+    /// The rule for memory or the system has killed a process of the command for lack of memory.
     OutOfMemory,
     /// The command was cancelled while it ran, alone or together with its run.
     Killed,
@@ -105,19 +99,6 @@ pub struct FinishedCommand<O> {
     pub was_killed_by_system: bool,
     /// The memory limit for which the rule has killed the command, if it has.
     pub killed_for: Option<Bound>,
-    /// Whether the attempt was killed for memory after it had written files that are not among the
-    /// `partial_files`. A rerun may write them twice. This is also set for a rerun which shows that
-    /// the killed attempt had done so.
-    pub has_written_files: bool,
-    /// Whether the attempt was killed for memory after it had sent bytes that may have gone to
-    /// pipes or to files. Its rerun then has to show which.
-    pub may_have_written_files: bool,
-    /// The incomplete files of this attempt and earlier ones; `None` if this attempt changes
-    /// nothing about them.
-    pub partial_files: Option<PartialFiles>,
-    /// Set if the command cannot succeed until the user has dealt with one of these files. It names
-    /// the file and the remedy.
-    pub obstacle: Option<String>,
     /// How to limit the heap of the command, if its largest process has a runtime that collects
     /// garbage.
     pub heap_advice: Option<String>,
@@ -147,58 +128,9 @@ impl<O> FinishedCommand<O> {
             has_cut_work: false,
             was_killed_by_system: false,
             killed_for: None,
-            has_written_files: false,
-            may_have_written_files: false,
-            partial_files: None,
-            obstacle: None,
             heap_advice: None,
             paused: None,
             remote: None,
-        }
-    }
-
-    /// Adds the partial files to this result, and turns a success that cannot be trusted into a
-    /// failure.
-    pub(super) async fn judge_by_files(
-        &mut self,
-        need: CommandNeed,
-        evidence: WriteEvidence,
-        named: impl FnOnce() -> NamedFiles,
-    ) {
-        let is_success = self.outcome.is_success();
-        let forbids_copies = need.runs_once_after_writes;
-        let end = match self.outcome {
-            CommandOutcome::OutOfMemory => {
-                self.has_written_files = evidence.shows_written_files(named()).await;
-                self.may_have_written_files =
-                    evidence.has_sent_elsewhere && !self.has_written_files;
-                AttemptExit::Killed
-            }
-            CommandOutcome::Exited(_) => {
-                self.has_written_files =
-                    need.doubtful_kill_at_bytes.is_some_and(|it| evidence.shows_writes_before(it));
-                let peak_bytes = self.memory_peak_bytes.unwrap_or(0);
-                AttemptExit::Exited { is_success, peak_bytes, forbids_copies }
-            }
-            _ => return,
-        };
-        if end == AttemptExit::Killed || !need.partial_files.is_empty() {
-            let (files, obstacle) = need.partial_files.review(end, evidence).await;
-            (self.partial_files, self.obstacle) = (Some(files), obstacle);
-        }
-        if end != AttemptExit::Killed && self.has_written_files && forbids_copies {
-            self.obstacle.get_or_insert_with(|| WRITTEN_TWICE.into());
-        }
-        if is_success && self.obstacle.is_some() {
-            self.outcome = CommandOutcome::OutOfMemory;
-        }
-    }
-
-    /// Forgets the partial files in a `directory` that no later attempt will see.
-    pub fn forget_files_below(&mut self, directory: &std::path::Path) {
-        let is_killed = self.was_killed_by_system || self.killed_for.is_some();
-        if let Some(files) = self.partial_files.as_mut().filter(|_| is_killed) {
-            self.obstacle = files.forget_below(directory);
         }
     }
 
@@ -213,10 +145,9 @@ impl<O> FinishedCommand<O> {
         matches!(self.killed_for, Some(Bound::Others | Bound::Machine))
     }
 
-    /// Whether estimates can learn from this attempt: it has ended by itself, and no partial file
-    /// has cut it short.
+    /// Whether estimates can learn from this attempt: it has ended by itself.
     pub(crate) fn is_typical(&self) -> bool {
-        matches!(self.outcome, CommandOutcome::Exited(_)) && self.obstacle.is_none()
+        matches!(self.outcome, CommandOutcome::Exited(_))
     }
 
     /// The command's peak memory, for later estimates; `None` unless the attempt [is
@@ -233,17 +164,11 @@ impl<O> FinishedCommand<O> {
     /// a remote command, the budget of its worker is used instead.
     pub fn reason(&self, budget_bytes: u64) -> String {
         let cause = self.cause(budget_bytes);
-        match (&self.outcome, &self.obstacle, self.paused) {
-            (CommandOutcome::OutOfMemory, Some(obstacle), _) => obstacle.clone(),
-            (_, Some(obstacle), _) => format!("{cause}; {obstacle}"),
-            (_, None, Some(paused)) if self.has_failed_after_pause() => {
-                format!(
-                    "{cause} after a pause of {} for {}",
-                    Elapsed(paused.time),
-                    paused.bound.subject()
-                )
+        match self.paused.filter(|_| self.has_failed_after_pause()) {
+            Some(Paused { time, bound }) => {
+                format!("{cause} after a pause of {} for {}", Elapsed(time), bound.subject())
             }
-            _ => cause,
+            None => cause,
         }
     }
 
@@ -253,23 +178,25 @@ impl<O> FinishedCommand<O> {
         self.paused.is_some() && self.is_typical() && !self.outcome.is_success()
     }
 
+    /// Whether the command has stayed within `budget_bytes`, or within the budget of its worker. If
+    /// it was killed, it may then succeed beside fewer commands.
+    pub fn fits_budget(&self, budget_bytes: u64) -> bool {
+        let budget_bytes = self.remote.as_ref().map_or(budget_bytes, |remote| remote.budget_bytes);
+        self.memory_peak_bytes.unwrap_or(0) < budget_bytes
+    }
+
     /// Whether a larger budget would have prevented the command's kill.
     pub fn lacks_budget(&self) -> bool {
         self.outcome == CommandOutcome::OutOfMemory
-            && self.obstacle.is_none()
             && !self.was_killed_by_system
             && self.killed_for.is_none_or(|bound| bound == Bound::Budget)
     }
 
-    /// Remarks to follow the reason of a final kill: how to limit the heap, and which files the
-    /// command has left. They are often empty.
+    /// A remark to follow the reason of a final kill: how to limit the heap. It is often empty.
     pub fn remarks_on_kill(&self) -> String {
-        if self.outcome != CommandOutcome::OutOfMemory || self.obstacle.is_some() {
-            return String::new();
-        }
-        let names = self.partial_files.as_ref().and_then(PartialFiles::names);
-        let files = names.map(|names| format!("{names} may be incomplete"));
-        self.heap_advice.iter().chain(&files).flat_map(|remark| ["; ", remark]).collect()
+        let advice =
+            self.heap_advice.as_ref().filter(|_| self.outcome == CommandOutcome::OutOfMemory);
+        advice.map(|advice| format!("; {advice}")).unwrap_or_default()
     }
 
     fn cause(&self, budget_bytes: u64) -> String {

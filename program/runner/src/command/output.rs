@@ -2,14 +2,12 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::net::unix::pipe;
 use tokio::sync::Notify;
 
 use super::CommandOutcome;
-use crate::monitor::OutputPipes;
 
 /// How long to wait for the output of an ended command if another process still holds its pipe.
 /// After this time, the pipes are emptied once more, and later output is not read.
@@ -60,7 +58,6 @@ pub(super) struct Sink<'a, O> {
     pub(super) output: &'a mut O,
     /// The first error. Later output is read and dropped, so that the command is not blocked.
     pub(super) failure: &'a mut Option<io::Error>,
-    pub(super) pipes: &'a OutputPipes,
 }
 
 /// A pipe from a command to this process.
@@ -151,7 +148,6 @@ fn read_once(
     }
     BYTES.with_borrow_mut(|bytes| {
         let len = pipe.try_read(bytes)?;
-        sink.pipes.read_bytes.fetch_add(len as u64, Ordering::Relaxed);
         if len > 0 && sink.failure.is_none() {
             *sink.failure = sink.output.append(stream, &bytes[..len]).err();
         }

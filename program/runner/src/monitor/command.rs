@@ -18,7 +18,6 @@ use super::files::FileNotes;
 use super::kernel_kills::OomKillEvidence;
 use super::termination::Termination;
 use super::{NewCommand, Paused};
-use crate::partial_files::WriteEvidence;
 
 #[derive(Debug)]
 pub(super) struct MonitoredCommand {
@@ -82,7 +81,7 @@ pub(super) fn unknown_children(commands: &[MonitoredCommand]) -> io::Result<Vec<
 impl MonitoredCommand {
     /// A command that is about to start; `id` is its position in the order of starts.
     pub(super) fn new(id: u64, command: NewCommand, started: Instant) -> Self {
-        let NewCommand { entry, marker, group, output, folders_to_watch } = command;
+        let NewCommand { entry, marker, group } = command;
         let now = clock::now();
         Self {
             id,
@@ -98,7 +97,7 @@ impl MonitoredCommand {
             termination: None,
             killed_for: None,
             loss: OomKillEvidence::None,
-            files: FileNotes::new(output, folders_to_watch),
+            files: FileNotes::default(),
             phase: CommandPhase::Starting,
             began: started,
             paused: None,
@@ -188,8 +187,6 @@ impl MonitoredCommand {
             is_busy: self.tree.has_busy_process(),
             waits_for_lock: self.waits_for_lock || self.waits_at_server,
             reads_in_pieces: self.files.reads_in_pieces,
-            // The counts of a warm command include its earlier tasks.
-            has_written_files: !self.is_warm && self.files.has_written_files(),
             escapes_pause: self.tree.escapes_pause(),
         }
     }
@@ -249,14 +246,10 @@ impl MonitoredCommand {
         self.advance_termination(now);
     }
 
-    pub(super) fn take_evidence(&mut self) -> WriteEvidence {
-        std::mem::take(&mut self.files).into_evidence(self.killed_for.is_some())
-    }
-
-    /// Stops the command, notes its files, and terminates it.
+    /// Stops the command, and terminates it.
     fn kill_for_memory(&mut self, bound: Bound, now: Instant) {
         self.tree.pause(now);
-        // A command that has just finished by itself must not run again.
+        // A command that has just finished by itself keeps its result.
         let has_work = match self.phase {
             _ if self.done.is_some() => false,
             CommandPhase::Running(pid) if table::is_alive(pid) || !table::is_own_namespace() => {
@@ -267,7 +260,6 @@ impl MonitoredCommand {
         if has_work && self.loss != OomKillEvidence::Certain {
             self.killed_for = Some(bound);
         }
-        self.files.take(&self.tree, now);
         let termination = self
             .termination
             .get_or_insert_with(|| Termination::new(&[(Signal::TERM, CLEAN_UP_TIME)], now));

@@ -22,7 +22,6 @@ use super::kernel_kills::{KernelKills, OomKillEvidence};
 use super::load::LoadMeter;
 use super::orphans::Orphans;
 use super::pace::{Pacer, SampleScope};
-use super::peers::WritesByKind;
 use super::queue::StartQueue;
 use super::servers::Servers;
 use super::surroundings::MachineView;
@@ -62,7 +61,6 @@ pub(super) struct Commands {
     pub(super) orphans: Orphans,
     pub(super) servers: Servers,
     pub(super) kernel_kills: KernelKills,
-    pub(super) peers: WritesByKind,
     pub(super) load: LoadMeter,
     locks: Locks,
     pacer: Pacer,
@@ -87,7 +85,6 @@ impl Commands {
             orphans: Orphans::default(),
             servers: Servers::default(),
             kernel_kills: KernelKills::default(),
-            peers: WritesByKind::default(),
             load: LoadMeter::default(),
             locks: Locks::default(),
             pacer: Pacer::default(),
@@ -331,7 +328,6 @@ impl Commands {
     /// they would delay the next sample. `prepare` gets each command with its position, just before
     /// its note.
     fn note_files(&mut self, now: Instant, mut prepare: impl FnMut(usize, &mut MonitoredCommand)) {
-        self.exclude_files_of_others();
         let is_tight = self.all.iter().any(|it| !matches!(it.verdict, Verdict::Run { .. }));
         let mut due = Vec::from_iter(self.all.iter_mut().enumerate().filter(|(_, it)| {
             !it.is_being_terminated() && it.files.is_due(&it.tree, it.ran(now), is_tight, now)
@@ -341,29 +337,16 @@ impl Commands {
         for (index, command) in due {
             prepare(index, command);
             command.files.take(&command.tree, now);
-            let kind = self.accounts[command.entry.number].request.features.kind;
-            self.peers.learn(kind, &command.files);
             if began.elapsed() > SAMPLE_INTERVAL_MIN {
                 break;
             }
         }
         let files = Vec::from_iter(self.all.iter().map(|command| CommandFiles {
-            open: command.files.open().collect(),
+            open: command.files.open.iter().collect(),
             is_still: command.paused_for().is_some() && command.is_steady(),
         }));
         for (command, is_holder) in self.all.iter().zip(self.locks.find_holders(&files)) {
             self.accounts[command.entry.number].holds_wanted_lock = is_holder;
-        }
-    }
-
-    /// Tells each command whose writes to a tmpfs are watched which files the other commands are
-    /// filling.
-    fn exclude_files_of_others(&mut self) {
-        for index in 0..self.all.len() {
-            let Some(mut tmpfs) = self.all[index].files.tmpfs.take() else { continue };
-            let others = self.all.iter().filter(|it| it.id != self.all[index].id);
-            tmpfs.exclude(&others.flat_map(|it| it.files.filled()).collect());
-            self.all[index].files.tmpfs = Some(tmpfs);
         }
     }
 

@@ -11,7 +11,6 @@ use tripod_os::signal::Signal;
 
 use super::command::MonitoredCommand;
 use super::{MemoryMonitor, Paused};
-use crate::partial_files::WriteEvidence;
 
 /// Registers a command with the monitor until dropped.
 #[derive(Debug)]
@@ -142,16 +141,6 @@ impl MonitorHandle {
     /// The memory limit for which the rule has killed the command, if it has.
     pub(crate) fn killed_for(&self) -> Option<Bound> {
         self.with(|command| command.killed_for)
-    }
-
-    /// Takes what the monitor has seen of the command's files.
-    pub(crate) fn take_evidence(&self) -> WriteEvidence {
-        let mut evidence = self.with(MonitoredCommand::take_evidence);
-        let commands = &self.monitor.lock().commands;
-        commands
-            .peers
-            .complete(commands.accounts[self.number].request.features.kind, &mut evidence);
-        evidence
     }
 
     pub(crate) fn paused(&self) -> Option<Paused> {

@@ -28,7 +28,7 @@ impl MemoryMonitor {
 
     /// Begins a task of a warm command with this estimate; false if the rule does not let it start,
     /// or if this command is ending.
-    pub(crate) fn assign(&self, entry: Entry, estimate: Estimate, runs_once: bool) -> bool {
+    pub(crate) fn assign(&self, entry: Entry, estimate: Estimate, may_rerun: bool) -> bool {
         let now = Instant::now();
         let mut shared = self.lock();
         let commands = &mut shared.commands;
@@ -43,7 +43,7 @@ impl MemoryMonitor {
             return false;
         }
         commands.renew(entry, AccountStage::Running, estimate, now);
-        commands.accounts[entry.number].request.runs_once = runs_once;
+        commands.accounts[entry.number].request.may_rerun = may_rerun;
         if let Some(wait) = commands.next_sample(now) {
             self.schedule_sample_by(&mut shared, now + wait);
         }
@@ -139,7 +139,7 @@ impl Commands {
                 },
                 priority,
                 may_pause,
-                runs_once: false,
+                may_rerun: true,
                 ..account.request
             };
             account.start(command.entry.started);

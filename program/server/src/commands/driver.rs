@@ -17,7 +17,6 @@ use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::table;
 use tripod_runner::command::{CommandOutcome, FinishedCommand};
 use tripod_runner::eta::RemainingWork;
-use tripod_runner::partial_files;
 use tripod_runner::{CommandNeed, NoResult, Notice, RESERVATION_BYTES_MIN, Runner, Setup};
 
 use super::output_log::{self, OutputLog};
@@ -209,11 +208,7 @@ impl Driver {
         );
         // A command for a notice runs as a service: it takes no job slot and is never paused.
         need.is_service = command.is_notice;
-        need.runs_once = !command.may_rerun;
-        need.partial_files = partial_files::load(&output_log::partial_list(
-            &self.settings.folder,
-            command.attempt.id,
-        ));
+        need.may_rerun = command.may_rerun;
         self.last_number += 1;
         let number = self.last_number;
         command.spec.number = number;
@@ -313,14 +308,10 @@ impl Driver {
             }
         };
         let decision = self.runner.ended(number, &mut pending.need, &finished);
-        if let Some(files) = &finished.partial_files {
-            let id = pending.command.attempt.id;
-            partial_files::save(&output_log::partial_list(&self.settings.folder, id), files);
-        }
         if finished.outcome == CommandOutcome::OutOfMemory {
             let CommandTask { attempt, kind, .. } = &pending.command;
             let reason = finished.reason(self.settings.limits.budget_bytes);
-            tracing::warn!(task = attempt.id, %kind, runs_again = decision.again.is_some(), has_written_files = finished.has_written_files, "{reason}");
+            tracing::warn!(task = attempt.id, %kind, runs_again = decision.again.is_some(), "{reason}");
         }
         let is_starved = matches!(finished.outcome, CommandOutcome::Starved(_));
         if decision.again.is_some() || (is_starved && self.is_stopping) {
@@ -388,9 +379,7 @@ impl PendingCommand {
 
 /// What the user can do about a failed command, to follow its reason.
 fn hint(finished: &FinishedCommand<OutputLog>) -> &'static str {
-    if finished.obstacle.is_some() {
-        ", then use `tripod retry`"
-    } else if finished.lacks_budget() {
+    if finished.lacks_budget() {
         "; raise --mem"
     } else if finished.has_failed_after_pause() {
         "; to avoid pauses, add commands with a --mem that they do not exceed"

@@ -34,11 +34,6 @@ pub(crate) fn files(folder: &Path, attempt: TaskAttempt, is_joined: bool) -> Vec
     names.iter().map(|name| folder.join(format!("{id}.{number}.{name}"))).collect()
 }
 
-/// The file that lists the partial files of a task whose command was killed for memory.
-pub(crate) fn partial_list(folder: &Path, id: u64) -> PathBuf {
-    folder.join(format!("{id}.partial"))
-}
-
 /// The task that a file with this name belongs to; `None` if it is not an output file.
 pub(crate) fn task_of(name: &str) -> Option<u64> {
     let parts: Vec<&str> = name.split('.').collect();

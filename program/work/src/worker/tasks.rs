@@ -78,7 +78,7 @@ impl Worker {
                     has_asked: self.processes[&number].has_asked_for(reservation_bytes),
                     priority: priority(lease.priority),
                     has_timeout: lease.timeout_ms.is_some(),
-                    runs_once: lease.attempts_max == 1,
+                    may_rerun: lease.attempts_max != 1,
                 };
                 if self.runner.assign(number, memory) {
                     self.start(number, next, memory);

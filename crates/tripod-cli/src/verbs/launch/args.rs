@@ -86,13 +86,15 @@ pub(crate) struct BatchArgs {
     #[arg(long, value_name = "N", default_value_t = 0, help_heading = HEADING)]
     pub(crate) retries: u32,
 
-    /// Commands are safe to repeat: --resume runs those again that were killed, whose files have
-    /// changed, or whose output is missing
-    #[arg(long, overrides_with = "no_rerun", hide_short_help = true)]
+    /// Commands are safe to repeat: run one again if it is killed for memory or loses its worker
+    ///
+    /// With --resume, commands also run again if their files have changed or their output is
+    /// missing.
+    #[arg(long, help_heading = HEADING, hide_short_help = true)]
     pub(crate) rerun: bool,
 
-    /// Never start a command twice: it fails if it is killed for memory, and is not retried
-    #[arg(long, hide_short_help = true)]
+    /// Never start a command twice, not even for --retries
+    #[arg(long, overrides_with = "rerun", hide_short_help = true)]
     pub(crate) no_rerun: bool,
 
     /// Priority of the commands

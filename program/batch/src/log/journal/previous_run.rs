@@ -24,7 +24,6 @@ use tripod_os::private;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_runner::CommandError;
 use tripod_runner::command::{CommandOutcome, Paused, Remote};
-use tripod_runner::partial_files::PartialFiles;
 
 use super::choice::OtherStarts;
 use super::variables::{self, Variables};
@@ -67,8 +66,6 @@ pub struct JobHistory {
     pub attempts: u32,
     /// How many attempts were killed for memory, not counting a kill that was the final result.
     pub memory_stops: u32,
-    /// Whether one of these attempts had written files.
-    pub(crate) repeats_writes: bool,
     /// The final result with its output, if there is one.
     pub finished: Option<FinishedJob>,
     /// The last attempt, if it was killed for memory, and the run ended before the rerun began.
@@ -76,7 +73,6 @@ pub struct JobHistory {
     /// The position of the final result in the log.
     pub(crate) ended_at: u64,
     pub files: FileStamps,
-    pub(crate) partial_files: PartialFiles,
 }
 
 /// How far a run has got.
@@ -127,7 +123,6 @@ struct PastCommand {
     ended_at: Option<NonZeroU64>,
     attempts: u32,
     memory_stops: u16,
-    repeats_writes: bool,
     is_output_lost: bool,
     state: PastState,
 }
@@ -164,9 +159,6 @@ pub(super) struct PastEvents {
     /// The commands of the run, sorted by their numbers.
     commands: Vec<PastCommand>,
     variables_hashes: HashMap<u64, String>,
-    /// The files that killed attempts have left. They are remembered even if a command's result is
-    /// forgotten.
-    partial_files: HashMap<u64, PartialFiles>,
     /// The commands that need an [`OutputLost`](LogEvent::OutputLost) event.
     pub(super) lost: HashSet<u64>,
     /// The offsets of the events for attempts that were killed for memory, and not yet repeated.
@@ -344,7 +336,6 @@ impl PastEvents {
 
     fn add_ended(&mut self, folder: &Path, offset: u64, ended: &EndedEvent<'_>) -> io::Result<()> {
         self.forget_result(ended.number);
-        self.partial_files.extend(ended.partial_files.clone().map(|files| (ended.number, files)));
         let is_its_own = |period: &&Period| ended.resumed_ms.is_none_or(|ms| ms == period.at_ms);
         let Some(period) = self.periods.last().filter(is_its_own) else { return Ok(()) };
         let Ok(index) = self.find(ended.number) else { return Ok(()) };
@@ -356,12 +347,9 @@ impl PastEvents {
         record.memory_stops = record.memory_stops.saturating_add(was_stopped.into());
         self.kills.extend(was_stopped.then_some((ended.number, offset)));
         let has_succeeded = ended.outcome == "succeeded";
-        record.repeats_writes |= (was_stopped || has_succeeded) && ended.has_written_files;
         record.ended_at = NonZeroU64::new(offset).filter(|_| ended.is_final);
         record.state = if has_succeeded { PastState::Succeeded } else { PastState::Unsuccessful };
-        if ended.has_obstacle {
-            record.forget_result();
-        } else if ended.is_final && outputs != Outputs::Known([None, None]) {
+        if ended.is_final && outputs != Outputs::Known([None, None]) {
             for section in outputs.sections(folder, ended.number).iter().flatten() {
                 if !section.is_whole().map_err(in_file("output"))? {
                     record.is_output_lost = true;
@@ -431,8 +419,7 @@ impl PreviousRun {
         let Some(skipped) = equal.position(has_variables) else { return Ok(None) };
         commands[first..=first + skipped].rotate_right(1);
         commands[first].state = PastState::Taken;
-        let PastCommand { number, attempts, memory_stops, repeats_writes, ended_at, .. } =
-            commands[first];
+        let PastCommand { number, attempts, memory_stops, ended_at, .. } = commands[first];
         let is_lost = commands[first].is_output_lost;
         let finished = ended_at.map(|at| self.finished(at.get(), is_lost));
         let (finished, files) = finished.transpose()?.unzip();
@@ -442,12 +429,10 @@ impl PreviousRun {
             is_resumed: true,
             attempts,
             memory_stops: memory_stops.into(),
-            repeats_writes,
             finished,
             killed: killed.transpose()?.map(|(killed, _)| killed),
             ended_at: ended_at.map_or(0, NonZeroU64::get),
             files: files.unwrap_or_default(),
-            partial_files: self.past.partial_files.remove(&number).unwrap_or_default(),
         }))
     }
 

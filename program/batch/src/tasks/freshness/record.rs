@@ -48,9 +48,6 @@ pub(super) struct TaskRecord {
     /// run since.
     #[serde(default)]
     pub(super) migrated: bool,
-    /// Whether the success was a rerun after an attempt that had written files.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) rerun_after_writes: bool,
     pub(super) inputs: Digests,
     pub(super) outputs: Digests,
 }

@@ -66,7 +66,6 @@ impl TaskScan {
             after: Some(hashes(&fingerprints, known.after.as_ref())),
             migrated: (known.after.is_none() || known.migrated)
                 && dependencies.iter().all(|dependency| dependency.is_migrated()),
-            rerun_after_writes: known.rerun_after_writes,
             inputs: digest::by_name(&inputs),
             outputs: digest::by_name(&outputs),
         };

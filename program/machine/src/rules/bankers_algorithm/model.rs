@@ -75,7 +75,7 @@ impl Run {
                 EndOutlook::Working
             },
             may_pause: true,
-            may_rerun: true,
+            may_be_killed: true,
             ..CommandFacts::default()
         }
     }

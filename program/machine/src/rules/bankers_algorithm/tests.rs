@@ -32,6 +32,7 @@ fn steady(used_bytes: u64, expected_bytes: u64, claim_bytes: u64) -> CommandFact
         used_bytes,
         estimate,
         may_pause: true,
+        may_be_killed: true,
         may_rerun: true,
         ..CommandFacts::default()
     }
@@ -94,11 +95,11 @@ fn no_room_is_kept_for_an_idle_command() {
 }
 
 #[test]
-fn room_is_kept_for_an_idle_command_of_unknown_size_that_has_written_files() {
+fn room_is_kept_for_an_idle_command_of_unknown_size() {
     let behind = |has_guessed_claim| {
         let idle = CommandFacts { activity: EndOutlook::Idle, ..steady(10, 800, 900) };
-        let writer = CommandFacts { has_written_files: true, has_guessed_claim, ..idle };
-        verdicts(cap(1000), &[writer, outgrown(300)])
+        let resting = CommandFacts { has_guessed_claim, ..idle };
+        verdicts(cap(1000), &[resting, outgrown(300)])
     };
     assert_eq!([true, false].map(behind), [[RUN, PAUSE], [RUN, RUN]]);
 }
@@ -114,18 +115,18 @@ fn the_victim_has_the_lowest_priority_then_no_promise_and_then_the_most_memory()
 }
 
 #[test]
-fn a_command_that_has_written_files_is_killed_last() {
+fn a_command_that_cannot_run_again_is_killed_last() {
     let [oldest, large, small] = [500, 400, 100].map(outgrown);
-    let written = |command| CommandFacts { has_written_files: true, ..command };
-    assert_eq!(verdicts(cap(1000), &[oldest, written(large), small]), [OVERRUN, PAUSE, KILL]);
-    let both_younger = [oldest, written(large), written(small)];
+    let once = |command| CommandFacts { may_rerun: false, ..command };
+    assert_eq!(verdicts(cap(1000), &[oldest, once(large), small]), [OVERRUN, PAUSE, KILL]);
+    let both_younger = [oldest, once(large), once(small)];
     assert_eq!(verdicts(cap(1000), &both_younger), [KILL, PAUSE, PAUSE]);
-    let tiny = [outgrown(10), written(outgrown(590)), written(large)];
+    let tiny = [outgrown(10), once(outgrown(590)), once(large)];
     assert_eq!(verdicts(cap(1000), &tiny)[..2], [OVERRUN, KILL], "that kill would not help");
-    let all = [oldest, large, small].map(written);
+    let all = [oldest, large, small].map(once);
     assert_eq!(verdicts(cap(1000), &all), [OVERRUN, KILL, PAUSE]);
     let machine = Pool { bound: Bound::Machine, ..cap(1000) };
-    let both = [steady(600, 600, 600), written(steady(600, 600, 600))];
+    let both = [steady(600, 600, 600), once(steady(600, 600, 600))];
     assert_eq!(verdicts(machine, &both), [Kill(Bound::Machine), RUN]);
 }
 
@@ -283,18 +284,15 @@ fn no_task_waits_for_the_end_of_a_template() {
 }
 
 #[test]
-fn a_command_that_would_fail_for_its_files_is_left_to_the_kernel() {
+fn the_younger_command_is_the_victim_whether_or_not_it_can_run_again() {
     use crate::estimates::Observation;
     use crate::rules::accounts::{Accounts, RunLimits, StartRequest};
-    let kills = [false, true].map(|runs_once_after_writes| {
+    let victims = [false, true].map(|may_rerun| {
         let mut accounts = Accounts::default();
         for number in [1, 2] {
-            accounts
-                .add(number, StartRequest { runs_once_after_writes, ..StartRequest::default() });
+            accounts.add(number, StartRequest { may_rerun, ..StartRequest::default() });
             accounts[number].start(std::time::Duration::ZERO);
-            let writer =
-                Observation { used_bytes: 600, has_written_files: true, ..Default::default() };
-            accounts[number].observe(writer);
+            accounts[number].observe(Observation { used_bytes: 600, ..Default::default() });
         }
         let pools = &[Pool { bound: Bound::Machine, ..cap(1000) }];
         let limits = RunLimits {
@@ -305,7 +303,7 @@ fn a_command_that_would_fail_for_its_files_is_left_to_the_kernel() {
             is_stalled: false,
             unseen_bytes: 0,
         };
-        accounts.decide(&limits).verdicts.values().filter(|it| matches!(it, Kill(_))).count()
+        accounts.decide(&limits).verdicts.into_values().position(|it| matches!(it, Kill(_)))
     });
-    assert_eq!(kills, [1, 0]);
+    assert_eq!(victims, [Some(1); 2]);
 }
