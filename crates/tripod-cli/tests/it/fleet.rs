@@ -49,11 +49,11 @@ const CHAOS: &str = r#"
     command='flock -n locks/{} sleep 0.1 || echo twice {} >> doubled; echo {}'
     pick() { set -- $1; (($#)) && shift $((RANDOM % $#)) && echo $1; }
     while ((SECONDS < end)); do
-        start tripod map -qk --resume --silence 2s $ON "$command" :::: all > /dev/null 2>> said
+        start tripod map -qk --resume --rerun --silence 2s $ON "$command" :::: all > /dev/null 2>> said
         sleep 0.$((RANDOM % 6 + 4)); kill -9 $(pick "$(workers) $(own "$CARRIER")") 2> /dev/null
         sleep 0.$((RANDOM % 9 + 1)); kill -9 $(pick "$client $(pgrep -P $client)") 2> /dev/null; wait $client 2> /dev/null
     done
-    tripod map -qk --resume --silence 2s $ON "$command" :::: all 2>> said | cmp - all || tail said; cat doubled 2> /dev/null
+    tripod map -qk --resume --rerun --silence 2s $ON "$command" :::: all 2>> said | cmp - all || tail said; cat doubled 2> /dev/null
     # No command has started after its result was logged.
     jq -rn 'foreach inputs as $it ({}; if $it.is_final then .["\($it.number)"] = 1 else . end;
         select($it.type == "started" and .["\($it.number)"]) | "again \($it.number)")' .tripod/runs/*/events.jsonl

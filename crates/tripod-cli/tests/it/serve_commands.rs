@@ -141,6 +141,7 @@ fn the_option_the_setting_and_several_attempts_ask_for_a_rerun() {
     let cases = [
         ("false", "--rerun", "succeeded"),
         ("false", "--attempts=2", "succeeded"),
+        ("true", "--priority=normal", "succeeded"),
         ("true", "--no-rerun", "dead"),
     ];
     for (id, (setting, option, _)) in (1..).zip(cases) {

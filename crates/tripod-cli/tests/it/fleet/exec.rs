@@ -146,7 +146,7 @@ fn a_sent_file_hides_none_within_a_sent_directory() {
 #[test]
 fn a_command_that_kills_its_worker_fails_no_other() {
     let script = r#"
-        tripod map -q --json -j 2 --silence 1s --on exec:env 'sleep 0.3; [ {} = 2 ] || kill -9 $PPID; sleep 2' ::: 1 2 |
+        tripod map -q --json --rerun -j 2 --silence 1s --on exec:env 'sleep 0.3; [ {} = 2 ] || kill -9 $PPID; sleep 2' ::: 1 2 |
             jq -r 'select(.number) | "\(.number) \(.outcome == "succeeded")"' | sort"#;
     check(script, "1 false\n2 true\n");
 }
@@ -163,7 +163,7 @@ fn a_command_that_exits_with_0_when_its_whole_job_is_ended_has_not_succeeded() {
             rm -f began both; start tripod map -qk --resume "$@" "$command" ::: 1 > out 2> /dev/null
             await '[ -s both ]'; read pid supervisor < both; while [ -e /proc/$pid ]; do sleep 0.01; done; kill -CONT $supervisor; wait $client
         }
-        run --on exec:env; echo $? $(< out); rm -r .tripod
+        run --rerun --on exec:env; echo $? $(< out); rm -r .tripod
         run; echo $?; tripod map -qk --resume "$command" ::: 1"#;
     check(script, "0 whole\n143\nwhole\n");
 }
@@ -180,7 +180,7 @@ fn failures_that_run_again_elsewhere_are_named_also_if_they_fail_there() {
         machine one; machine two
         # One worker holds a command until the other has failed five, and then bears witness.
         command='case {} in good) until [ $(cat ran 2> /dev/null | wc -l) -ge 5 ]; do sleep 0.05; done;; *) echo {} >> ran; exit 1;; esac'
-        tripod map -j 1 --on exec:./one --on exec:./two "$command" ::: good 1 2 3 4 5 6 7 8 2> said
+        tripod map --rerun -j 1 --on exec:./one --on exec:./two "$command" ::: good 1 2 3 4 5 6 7 8 2> said
         echo $(($(sort ran | uniq -d | wc -l) > 0)) $(grep -c 'run a second time elsewhere, where they fail too' said | sed 's/2/1/')"#;
     check(script, "1 1\n");
 }
@@ -208,7 +208,7 @@ fn no_partial_file_has_its_name_when_a_worker_dies_while_it_returns_files() {
     let script = r#"
         # The first carrier passes 200 KB on, and then stalls.
         machine slow '[ -e cut ] || { : > cut; "$@" | { stdbuf -o0 head -c 200000; exec sleep 1000; }; exit; }'
-        start tripod map -q --on exec:./slow --silence 2s --return small --return large ': > small; head -c 9000000 /dev/zero > large; : {}' ::: 1
+        start tripod map -q --rerun --on exec:./slow --silence 2s --return small --return large ': > small; head -c 9000000 /dev/zero > large; : {}' ::: 1
         await '[ "$(find . -name ".tripod-*" -size +100k)" ]'; kill -9 $(workers); count 'small large'
         wait $client; wc -c < large"#;
     check(script, "0\n9000000\n");
@@ -260,7 +260,7 @@ fn a_slow_reader_holds_commands_back_and_ends_no_lease() {
 fn a_machine_that_fails_everything_or_never_comes_is_named_and_fails_no_command() {
     let script = r#"
         mkdir bin; ln -s /bin/true bin/tool; machine good 'PATH=$PWD/bin:$PATH'; machine bad; machine gone 'echo no route >&2; exit 1'
-        run() { PATH=$PATH:$1 tripod map -j 2 --on 'exec:env PATH=/usr/bin:/bin ./good' --on 'exec:env PATH=/usr/bin:/bin ./bad' --on exec:./gone "${@:2}" ::: $(seq 60) 2>&1 |
+        run() { PATH=$PATH:$1 tripod map --rerun -j 2 --on 'exec:env PATH=/usr/bin:/bin ./good' --on 'exec:env PATH=/usr/bin:/bin ./bad' --on exec:./gone "${@:2}" ::: $(seq 60) 2>&1 |
             grep -oE '60 succeeded|\((exit code [0-9]+|cannot start tool).*and succeed elsewhere|exec:./gone: no route' | sed 's/:.*)/)/' | sort; }
         run . 'sleep 0.05; [ $WHERE = good ] && : {}'; run . 'sleep 0.05; tool {}'
         tripod why | grep -o 'gone: never came.*'
@@ -375,7 +375,7 @@ fn a_killed_client_ends_the_commands_at_once_although_a_worker_outlives_a_lost_c
 fn a_worker_that_cannot_attach_again_is_used_as_before() {
     let script = r#"
         machine old "sed -u 's/\"attaches_again\":true/\"attaches_later\":true/' | \"\$@\"; exit"
-        tripod map -q --on exec:./old '[ -e began ] || { : > began; pkill -g $(ps -o pgid= -p $PPID) -x sed; sleep 1000; }; echo {}' ::: again 2> /dev/null"#;
+        tripod map -q --rerun --on exec:./old '[ -e began ] || { : > began; pkill -g $(ps -o pgid= -p $PPID) -x sed; sleep 1000; }; echo {}' ::: again 2> /dev/null"#;
     check(script, "again\n");
 }
 
@@ -402,7 +402,7 @@ fn a_lost_worker_fails_the_command_that_runs_and_none_that_was_sent_ahead() {
     let script = r#"
         for victim in '-KILL $PPID' '-TERM $(ps -o ppid= -p $PPID)'; do cd $(mktemp -dp .)
             command="echo {} >> starts; [ {} != 40 ] || [ -e killed ] || { : > killed; kill $victim; sleep 1000; }"
-            run() { seq 60 | tripod map -q --no-rerun -j 1 --on exec:env "$@" "$command" 2> said; }
+            run() { seq 60 | tripod map -q -j 1 --on exec:env "$@" "$command" 2> said; }
             run --resume; echo $? $(grep -c 'went away.*--resume-failed.*--rerun' said) $(sort -u starts | wc -l) $(wc -l < starts)
             run --resume-failed; echo $? $(sort starts | uniq -d)
         done"#;
@@ -414,7 +414,7 @@ fn a_machine_that_fails_everything_is_avoided_and_no_command_starts_twice() {
     let script = r#"
         machine good; machine bad
         command='echo {} >> starts; [ $WHERE = good ] || { : > failed{}; exit 1; }; until [ $(ls | grep -c ^failed) -ge 5 ]; do sleep 0.05; done'
-        seq 30 | tripod map --no-rerun -j 1 --on exec:./good --on exec:./bad "$command" 2> said
+        seq 30 | tripod map -j 1 --on exec:./good --on exec:./bad "$command" 2> said
         echo $? $(wc -l < starts) $(($(count 'failed*') < 10)) $(grep -c 'so it is avoided; .*--resume-failed' said)"#;
     check(script, "1 30 1 1\n");
 }

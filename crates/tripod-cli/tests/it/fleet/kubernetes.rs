@@ -24,7 +24,7 @@ fn all_pods_take_part_and_follow_the_template() {
 fn an_eviction_a_quota_a_missing_image_and_a_killed_client_are_survived_or_explained() {
     let script = r#"
         admin() { kubectl --kubeconfig $FLEET_DIR/admin "$@" > /dev/null; }
-        start tripod map -q $ON '[ -e began ] || { : > began; sleep 1000; }; echo {}' ::: again; await '[ -e began ]'
+        start tripod map -q --rerun $ON '[ -e began ] || { : > began; sleep 1000; }; echo {}' ::: again; await '[ -e began ]'
         pod=$(kubectl get pods -o jsonpath='{.items[0].metadata.name}')
         echo '{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"'$pod'"}}' | admin create --raw /api/v1/namespaces/default/pods/$pod/eviction -f -
         wait $client; echo $?; await '[ -z "$(jobs_left)" ]'

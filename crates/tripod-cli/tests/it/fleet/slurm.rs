@@ -59,9 +59,9 @@ fn a_job_that_is_cancelled_or_runs_out_of_time_can_be_resumed() {
 #[ignore = "needs Slurm"]
 fn a_command_that_outgrows_its_worker_gets_a_larger_one_and_a_cancelled_worker_is_replaced() {
     let script = r#"
-        tripod map -q $ON "$HOG {} 0.3" ::: 20 20 20 20 > /dev/null; tripod map -q $ON --workers 1 --worker-cpus 1 --task-mem 20M "$HOG {} 0.3" ::: 400; echo $?
+        tripod map -q $ON "$HOG {} 0.3" ::: 20 20 20 20 > /dev/null; tripod map -q --rerun $ON --workers 1 --worker-cpus 1 --task-mem 20M "$HOG {} 0.3" ::: 400; echo $?
         jq -s '[.[] | select(.state == "arrived").memory_budget_bytes] | length > 1 and first < last' .tripod/runs/2/events.jsonl
-        start tripod map -q $ON '[ -e began ] || { : > began; sleep 1000; }; echo {}' ::: again
+        start tripod map -q --rerun $ON '[ -e began ] || { : > began; sleep 1000; }; echo {}' ::: again
         await '[ -e began ]'; scancel --me; wait $client; echo $?
         tripod map $ON --engine-arg=--partition=none true ::: 1 2>&1 | grep -oi 'invalid partition name'"#;
     check(script, "400\n0\ntrue\nagain\n0\nInvalid partition name\n");
@@ -73,7 +73,7 @@ fn a_job_that_is_cancelled_or_suspended_leaves_no_partial_result_and_no_lock() {
     let script = r#"
         command='exec 9> lock; flock 9; [ -e began ] && exec echo whole {}; trap "echo part; exit 0" TERM; sleep 3; : > began; sleep 1000 & wait'
         for end in scancel 'scontrol suspend'; do
-            rm -f began; start tripod map -q --silence 3s $ON "$command" ::: 1 2> said
+            rm -f began; start tripod map -q --rerun --silence 3s $ON "$command" ::: 1 2> said
             await '[ -e began ]'; $end $(squeue -h -o %i); wait $client; echo $? $(grep -c 'does not answer' said)
         done"#;
     check(script, "whole 1\n0 0\nwhole 1\n0 1\n");

@@ -21,7 +21,7 @@ fn a_host_that_is_cut_off_fails_no_command_and_runs_none_twice_at_once() {
         start tripod map -q -j 1 --on ssh://a,b --silence 20s "$command" ::: 1 2 2> said
         await '[ $(count "*.began") = 2 ]'; ip link set fl-b down; sleep 1; ip link set fl-b up; : > go
         wait $client; echo $? $(cat *.began | wc -l); cat said; rm go *.began
-        start tripod map -q -j 1 --on ssh://a,b --silence 3s "$command" ::: 1 2 2> said
+        start tripod map -q --rerun -j 1 --on ssh://a,b --silence 3s "$command" ::: 1 2 2> said
         await '[ $(count "*.began") = 2 ]'; ip link set fl-b down; : > a.go
         wait $client; echo $? $(cat *.began | wc -l); grep -o 'lost b (it does not answer); 1 command will run again' said"#;
     check(script, "0 2\n0 3\nlost b (it does not answer); 1 command will run again\n");

@@ -17,7 +17,7 @@ grep -q '{{"run":'; frame '{{"started":{{"ticket":1,"reserved_bytes":0,"waited":
 {frames}
 grep -q '"stop"'; frame '{{"bye":{{"reason":""}}}}'
 END
-        start tripod map -q --on 'exec:bash worker' --return out true ::: 1 2> ../said
+        start tripod map --rerun -q --on 'exec:bash worker' --return out true ::: 1 2> ../said
         await '[ -s ../said ]'; kill $client 2> /dev/null; wait $client; head -n 1 ../said | sed 's/ within.*//'; cd ..; find . -name '*evil*'"#
     );
     super::check(None, &script, &format!("tripod: {expected}\n"));
