@@ -119,7 +119,7 @@ pub fn run(
     let status = tokio::task::LocalSet::new().block_on(&runtime, async {
         let mut engine = Engine::start(work, reporting, plan, signals).await?;
         engine.run_jobs().await;
-        engine.executor.finish(|it| engine.stderr.line(format!("tripod: {}", it.text))).await;
+        engine.executor.finish().await;
         let notices = engine.executor.runner.take_notices();
         engine.print_notices(notices);
         engine.on_fleet_events();
@@ -321,9 +321,6 @@ impl<'a> Engine<'a> {
                 let had_terminal = self.attempts.terminal.is_some();
                 if let Some(ended) = self.signalled.hold_if_signalled(ended, had_terminal) {
                     self.on_ended(ended);
-                }
-                if let Some(notice) = self.executor.runner.take_notice_after_output() {
-                    self.reporter.printer.say(format!("tripod: {}", notice.text));
                 }
             }
             () = self.graph.wait(), if is_graph_waiting => {}

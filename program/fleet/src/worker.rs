@@ -21,7 +21,7 @@ use tripod_runner::signals::Signals;
 use tripod_text::console::ignore_broken_pipe;
 use tripod_text::failure::VerbResult;
 
-use crate::engine::start::{self, GREETING, SPARES_LEFTOVERS};
+use crate::engine::start::{self, FOLLOWS_GNU, GREETING};
 use crate::frame::{
     Decoder, FrameLimits, FromClient, FromWorker, Outbox, PROTOCOL, WorkerIdentity,
 };
@@ -53,8 +53,8 @@ pub fn main(words: Vec<OsString>) -> VerbResult {
         ignore_broken_pipe(writeln!(io::stdout(), "{PROTOCOL} {}", start::own_id()?))?;
         return Ok(ExitCode::SUCCESS);
     }
-    if words.iter().any(|word| word == SPARES_LEFTOVERS) {
-        process::spare_leftovers();
+    if words.iter().any(|word| word == FOLLOWS_GNU) {
+        process::follow_gnu();
     }
     let supervisor = process::own_id();
     match supervisor::split()? {

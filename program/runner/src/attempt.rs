@@ -11,10 +11,6 @@ use crate::command::{self, CommandOutcome, FinishedCommand, Output, RunnerContex
 use crate::monitor::{AdmissionFacts, MemoryMonitor, Ticket};
 use crate::{CommandNeed, SAMPLE_EVERY};
 
-const SERVER_POLL_EVERY: Duration = Duration::from_millis(5);
-/// The user is told of a wait for a server that lasts this long. Ending a server takes less.
-pub(crate) const SERVER_WAIT_TOLD_AFTER: Duration = Duration::from_secs(2);
-
 /// The memory that a command started with, and how long the command waited for it.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct StartFacts {
@@ -66,26 +62,17 @@ impl Attempt {
             () = environment.gate.until_closed() => return None,
             () = context.cancelled() => return None,
         };
-        let mut waited_for_others = asked.elapsed();
+        let waited_for_others = asked.elapsed();
         tokio::select! {
             biased;
             may_start = output.may_start() => may_start.then_some(())?,
             () = environment.gate.until_closed() => return None,
             () = context.cancelled() => return None,
         }
-        loop {
-            if !environment.gate.enter().await || context.is_cancelled() {
-                return None;
-            }
-            if ticket.begin() {
-                break;
-            }
-            tokio::select! {
-                waited = wait_for_servers(&environment, request.features.kind) => waited_for_others += waited,
-                () = environment.gate.until_closed() => return None,
-                () = context.cancelled() => return None,
-            }
+        if !environment.gate.enter().await || context.is_cancelled() {
+            return None;
         }
+        ticket.begin();
         on_start(StartFacts {
             reserved_bytes: estimate.expected_bytes,
             claim_bytes: request.prior.known().map(|_| estimate.claim_bytes),
@@ -109,19 +96,6 @@ impl Attempt {
         }
         Some(finished)
     }
-}
-
-/// Waits until each server that an earlier command has left is gone, or stays for good. Returns how
-/// long that took.
-async fn wait_for_servers(environment: &RunnerContext, kind: u64) -> Duration {
-    let began = Instant::now();
-    while let Some(name) = environment.monitor.awaited_server(kind) {
-        if began.elapsed() >= SERVER_WAIT_TOLD_AFTER {
-            environment.leftovers.doubted(&name);
-        }
-        tokio::time::sleep(SERVER_POLL_EVERY).await;
-    }
-    began.elapsed()
 }
 
 /// Waits until other programs leave `bytes` of memory. Gives up after `SHORTAGE_LASTS`, since they

@@ -1,4 +1,8 @@
-//! Runs one command: starts it, waits for all its processes, and terminates them if necessary.
+//! Runs one command: starts it, waits for its end, and terminates it if necessary.
+//!
+//! A command has ended when its first process has ended, and its output is closed or its process
+//! group is empty. So the output of `job &` is whole, and a daemon holds nothing up. Whatever is
+//! left then keeps running, as under xargs.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -6,13 +10,12 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::pin::pin;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::net::unix::pipe;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tripod_machine::resources::Uses;
 use tripod_machine::rules::Entry;
 use tripod_machine::rules::bankers_algorithm::Bound;
@@ -22,13 +25,13 @@ use tripod_os::process::launch::{Redirected, id_of};
 use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
 use tripod_os::process::template::Template;
 use tripod_os::process::terminal::Terminal;
-use tripod_os::process::{is_shortage, spares_leftovers, table};
+use tripod_os::process::{groups, is_shortage, table};
 use tripod_os::signal::Signal;
 use tripod_scheduler::{Priority, StopReason, TaskContext};
 
 use super::child::Child;
 use super::gate::Gate;
-use super::leftovers::{self, EndlessPrograms, Messages};
+use super::messages::Messages;
 pub use super::monitor::Paused;
 use super::monitor::{
     MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, marking, own_marker,
@@ -74,6 +77,9 @@ const TIMEOUT_PRECISION: Duration = Duration::from_millis(5);
 /// How often to look after a command that is being terminated.
 const TERMINATION_POLL_EVERY: Duration = Duration::from_millis(20);
 
+/// The user is told of a wait for background processes that lasts this long.
+const BACKGROUND_WAIT_TOLD_AFTER: Duration = Duration::from_secs(2);
+
 /// The parts of the runner that all commands share.
 #[derive(Debug)]
 pub struct RunnerContext {
@@ -84,8 +90,7 @@ pub struct RunnerContext {
     pub slots: Slots,
     pub gate: Arc<Gate>,
     pub sharing: Sharing,
-    pub leftovers: Messages,
-    pub endless: EndlessPrograms,
+    pub(crate) messages: Messages,
 }
 
 /// A command to run.
@@ -124,6 +129,8 @@ pub struct Spec {
     /// The time between SIGTERM and SIGKILL if the command is cancelled or times out; `None` for
     /// [`CLEAN_UP_TIME`].
     pub cancel_grace: Option<Duration>,
+    /// Whether all processes of the command are terminated when its first process ends.
+    pub ends_whole: bool,
     pub starter: Option<Arc<dyn Starter>>,
 }
 
@@ -204,9 +211,6 @@ pub(crate) async fn run<O: Output>(
         never = time_out(&shared.monitor, &spec, context) => match never {},
     };
     finished.wall_time = clock.elapsed();
-    if finished.has_cut_work {
-        finished.output.note_cut_work();
-    }
     finished.output.ended(&finished.outcome);
     finished
 }
@@ -347,7 +351,7 @@ fn start_error(spec: &Spec, error: &io::Error) -> CommandError {
     }
 }
 
-/// Collects the output of `started` until all its processes have ended.
+/// Collects the output of `started` until the command has ended.
 async fn supervise<O: Output>(
     shared: &RunnerContext,
     started: RunningProcess,
@@ -358,42 +362,29 @@ async fn supervise<O: Output>(
     let RunningProcess { mut child, monitor, out, err, slot: _slot } = started;
     let mut output_error = None;
     let has_ended = Notify::new();
-    let end = {
-        let sink = Sink { output: &mut finished.output, failure: &mut output_error };
-        let mut collected = pin!(collect(out, err, sink, &has_ended));
-        let mut ended = pin!(async {
-            let mut end = wait_or_stop(&mut child, &monitor, spec, context).await?;
-            monitor.reaped(child.pid, end.exit.leaves_group);
-            finish_leftovers(&mut end, &monitor, shared, spec, context).await;
-            finish_termination(&monitor).await;
-            while monitor.has_unexamined_kills() {
-                tokio::time::sleep(GROUP_POLL_EVERY).await;
-            }
-            monitor.end();
-            if end.has_leftovers {
-                monitor.leftovers();
-            }
-            kill_remaining(&monitor).await;
-            Ok::<_, CommandError>(end)
-        });
-        tokio::select! {
-            _ = &mut collected => ended.await,
-            end = &mut ended => {
-                // `collected` completes as soon as the last process that holds the pipes has ended.
-                has_ended.notify_one();
-                let still_open = collected.await;
-                if monitor.has_kept_server() {
-                    still_open.into_iter().flatten().for_each(output::discard);
-                }
-                end
-            }
-        }
+    let (closing, closed) = oneshot::channel::<()>();
+    let sink = Sink { output: &mut finished.output, failure: &mut output_error };
+    let collected = async {
+        let still_open = collect(out, err, sink, &has_ended).await;
+        drop(closing);
+        still_open
     };
-    let End { exit, reason, problem, has_cut_work, .. } = match end {
+    let ended = async {
+        let end = wait_for_end(shared, &mut child, &monitor, closed, spec, context).await;
+        has_ended.notify_one();
+        end
+    };
+    let (still_open, end) = tokio::join!(collected, ended);
+    for (pipe, stream) in still_open {
+        let destination = finished.output.late_destination(stream);
+        if let Err(error) = output::pass_on(&shared.reaper, pipe, destination) {
+            tracing::warn!(%error, "cannot start cat for the output of a background process");
+        }
+    }
+    let End { exit, reason, has_lost_process } = match end {
         Ok(end) => end,
         Err(problem) => return CommandOutcome::Error(problem),
     };
-    finished.has_cut_work = has_cut_work;
     finished.user_time = exit.user_time;
     finished.system_time = exit.system_time;
     let peak_bytes = monitor.peak_bytes(exit.process_peak_bytes.unwrap_or(0));
@@ -401,7 +392,7 @@ async fn supervise<O: Output>(
     finished.memory_reserved_bytes = monitor.reserved_bytes().max(peak_bytes);
     finished.paused = monitor.paused();
     finished.heap_advice = monitor.runtime().map(|runtime| runtime.advice(peak_bytes));
-    note_kill(&monitor, exit, &spec.label, finished);
+    note_kill(&monitor, has_lost_process, finished);
     drop(monitor);
     if let Some(terminal) = &spec.terminal {
         terminal.take_back();
@@ -417,24 +408,18 @@ async fn supervise<O: Output>(
         (None, None) if finished.killed_for.is_some() || finished.was_killed_by_system => {
             CommandOutcome::OutOfMemory
         }
-        (None, None) => problem.map_or(CommandOutcome::Exited(exit.status), CommandOutcome::Error),
+        (None, None) => CommandOutcome::Exited(exit.status),
     }
 }
 
 /// If the rule or the kernel has killed a process of the command for memory, notes that in
 /// `finished`. The exit code cannot tell: a pipeline that has lost its first program still exits
 /// with 0.
-fn note_kill<O>(
-    monitor: &MonitorHandle,
-    exit: Exit,
-    label: &str,
-    finished: &mut FinishedCommand<O>,
-) {
+fn note_kill<O>(monitor: &MonitorHandle, by_kernel: bool, finished: &mut FinishedCommand<O>) {
     finished.killed_for = monitor.killed_for();
     if finished.killed_for.is_some() {
         return;
     }
-    let by_kernel = monitor.has_lost_process(exit, label);
     if by_kernel && monitor.has_hit_limit() {
         // The kernel only enforced the run's own budget, so this is no shortage of the machine.
         finished.killed_for = Some(Bound::Budget);
@@ -449,20 +434,58 @@ struct End {
     exit: Exit,
     /// Set if the command was terminated because it was cancelled or timed out.
     reason: Option<StopReason>,
-    has_leftovers: bool,
-    /// Whether background processes of the command were killed although they may have had work to
-    /// do.
-    has_cut_work: bool,
-    /// Why the command's result may be incomplete.
-    problem: Option<CommandError>,
+    /// Whether the system has killed a process of the command for memory.
+    has_lost_process: bool,
 }
 
-impl End {
-    fn of(mut exit: Exit, reason: Option<StopReason>) -> Self {
-        let are_spared = reason.is_none() && !exit.wanted_terminal && spares_leftovers();
-        exit.leaves_group &= !are_spared;
-        let has_leftovers = !are_spared && (exit.leaves_group || table::may_have_adopted());
-        Self { exit, reason, has_leftovers, has_cut_work: false, problem: None }
+/// Waits until the command has ended. `closed` completes when no process holds its output.
+async fn wait_for_end(
+    shared: &RunnerContext,
+    child: &mut Child,
+    monitor: &MonitorHandle,
+    closed: oneshot::Receiver<()>,
+    spec: &Spec,
+    context: &TaskContext,
+) -> Result<End, CommandError> {
+    let (exit, mut reason) = wait_or_stop(child, monitor, spec, context).await?;
+    monitor.reaped(child.pid, exit.leaves_group);
+    // The children of a killed process may wait for it for ever.
+    let was_killed = matches!(exit.status, ExitStatus::Signal(_)) && spec.starter.is_none();
+    let ends_whole = spec.ends_whole || was_killed || exit.wanted_terminal;
+    if exit.leaves_group && !ends_whole {
+        tokio::select! {
+            biased;
+            _ = closed => {}
+            () = wait_for_group(child.pid, monitor, &shared.messages, &spec.label) => {}
+            () = context.cancelled() => reason = context.stop_reason(),
+        }
+    }
+    while monitor.has_unexamined_kills() {
+        tokio::time::sleep(GROUP_POLL_EVERY).await;
+    }
+    let has_lost_process =
+        monitor.killed_for().is_none() && monitor.has_lost_process(exit, &spec.label);
+    if ends_whole || has_lost_process || reason.is_some() {
+        monitor.terminate(&spec.stop_signals());
+    }
+    finish_termination(monitor).await;
+    monitor.end();
+    if monitor.is_being_terminated() {
+        kill_remaining(monitor).await;
+    }
+    Ok(End { exit, reason, has_lost_process })
+}
+
+/// Waits until the process `group` of a command is empty, or the command is being terminated.
+async fn wait_for_group(group: i32, monitor: &MonitorHandle, messages: &Messages, label: &str) {
+    let began = Instant::now();
+    while groups::has_members(group) && !monitor.is_being_terminated() {
+        if began.elapsed() >= BACKGROUND_WAIT_TOLD_AFTER {
+            messages.add("background", || {
+                format!("waiting for a background process that holds the output of the command for `{label}`; to let it run on, start it with `> log 2>&1 &`")
+            });
+        }
+        tokio::time::sleep(began.elapsed().clamp(GROUP_POLL_EVERY, TERMINATION_POLL_EVERY)).await;
     }
 }
 
@@ -470,34 +493,13 @@ impl End {
 /// shell dies at once, but its programs may need to clean up.
 async fn finish_termination(monitor: &MonitorHandle) {
     while monitor.advance_termination().is_some_and(|since_kill| since_kill < GROUP_GRACE)
-        && !monitor.leftovers().is_empty()
+        && !monitor.claim_orphans().is_empty()
     {
         tokio::time::sleep(TERMINATION_POLL_EVERY).await;
     }
 }
 
-/// If a command has ended by itself, lets its background processes finish.
-async fn finish_leftovers(
-    end: &mut End,
-    monitor: &MonitorHandle,
-    shared: &RunnerContext,
-    spec: &Spec,
-    context: &TaskContext,
-) {
-    if !end.has_leftovers || end.reason.is_some() || end.exit.wanted_terminal {
-        return;
-    }
-    tokio::select! {
-        biased;
-        result = leftovers::finish(monitor, &shared.leftovers, &shared.endless) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
-        () = context.cancelled() => end.reason = context.stop_reason(),
-    }
-    if end.reason.is_some() {
-        monitor.terminate(&spec.stop_signals());
-    }
-}
-
-/// Kills the processes that an ended command has left in its groups, and waits until their memory
+/// Kills the processes that a terminated command has left in its groups, and waits until their memory
 /// is free.
 async fn kill_remaining(monitor: &MonitorHandle) {
     // A process that does not end in this time is in an uninterruptible sleep.
@@ -513,11 +515,11 @@ async fn wait_or_stop(
     monitor: &MonitorHandle,
     spec: &Spec,
     context: &TaskContext,
-) -> Result<End, CommandError> {
+) -> Result<(Exit, Option<StopReason>), CommandError> {
     let pid = child.pid;
     let exit = &mut child.exit;
     let reason = tokio::select! {
-        exit = &mut *exit => return exit.map(|exit| End::of(exit, None)).map_err(|_| CommandError::Lost),
+        exit = &mut *exit => return exit.map(|exit| (exit, None)).map_err(|_| CommandError::Lost),
         () = context.cancelled() => context.stop_reason(),
     };
     // This process may have noticed the timeout late, when the command had already ended. A command
@@ -526,12 +528,12 @@ async fn wait_or_stop(
         && !table::is_alive(pid)
         && let Ok(exit) = tokio::time::timeout(REAP_GRACE, &mut *exit).await
     {
-        return exit.map(|exit| End::of(exit, None)).map_err(|_| CommandError::Lost);
+        return exit.map(|exit| (exit, None)).map_err(|_| CommandError::Lost);
     }
     monitor.terminate(&spec.stop_signals());
     while monitor.advance_termination().is_some_and(|since_kill| since_kill < STOP_GRACE) {
         match tokio::time::timeout(TERMINATION_POLL_EVERY, &mut *exit).await {
-            Ok(Ok(exit)) => return Ok(End::of(exit, reason)),
+            Ok(Ok(exit)) => return Ok((exit, reason)),
             Ok(Err(_)) => break,
             Err(_) => {}
         }

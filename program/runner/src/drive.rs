@@ -9,7 +9,6 @@ use tripod_machine::tuning;
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_text::units::Size;
 
-use crate::attempt::SERVER_WAIT_TOLD_AFTER;
 use crate::command::RunnerContext;
 use crate::{Cap, Runner, SAMPLE_EVERY};
 
@@ -89,13 +88,14 @@ impl Runner {
     /// The notices that [`drive`](Self::drive) has not returned yet. Call it when a command has
     /// ended, since the run may be over before the next turn.
     pub fn take_notices(&mut self) -> Vec<Notice> {
-        let RunnerContext { sharing, leftovers, monitor, groups, .. } = &*self.environment;
+        let RunnerContext { sharing, messages, monitor, groups, .. } = &*self.environment;
         let left_bytes = groups.as_ref().map_or(0, CommandGroups::left_bytes);
         if left_bytes > self.limits.budget_bytes / 4 {
-            leftovers.left_files(left_bytes);
+            messages.add("files", || {
+                let left = Size(left_bytes);
+                format!("ended commands have left {left} of files in a tmpfs, such as /dev/shm; that memory comes on top of the budget")
+            });
         }
-        monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped_stray(name));
-        leftovers.stopped_servers(monitor.take_stopped_servers());
         let beyond = monitor.first_beyond_budget().filter(|_| {
             // Exceeding a budget that the user has not chosen is a normal part of the rule.
             self.limits.cap == Cap::Soft && !std::mem::replace(&mut self.has_told_excess, true)
@@ -108,32 +108,7 @@ impl Runner {
             format!("the kernel has killed an unknown process for memory, probably of another program; check the result for `{label}`")
         });
         let texts =
-            excess.into_iter().chain(doubts).chain(sharing.take_messages()).chain(leftovers.take());
+            excess.into_iter().chain(doubts).chain(sharing.take_messages()).chain(messages.take());
         texts.map(|text| Notice { text, is_warning: false }).collect()
-    }
-
-    /// Ends the servers that commands have left for each other, with SIGTERM first. Call it when
-    /// all commands have ended. It blocks for about a second at most, or for ten more while a
-    /// server handles the input of a named pipe. Notices go to `tell` as they arise.
-    pub fn end_servers(&self, mut tell: impl FnMut(Notice)) {
-        let RunnerContext { leftovers, monitor, .. } = &*self.environment;
-        let mut tell_new = || {
-            leftovers.take().into_iter().for_each(|text| tell(Notice { text, is_warning: false }));
-        };
-        let began = Instant::now();
-        monitor.end_servers(|name| {
-            if began.elapsed() >= SERVER_WAIT_TOLD_AFTER {
-                leftovers.draining(name);
-                tell_new();
-            }
-        });
-        leftovers.stopped_servers(monitor.take_stopped_servers());
-        tell_new();
-    }
-
-    /// The notice that belongs after the output of a command that has just ended, if there is one.
-    pub fn take_notice_after_output(&self) -> Option<Notice> {
-        let text = self.environment.leftovers.take_after_output()?;
-        Some(Notice { text, is_warning: false })
     }
 }

@@ -27,11 +27,6 @@ pub enum CommandError {
     WantedTerminal,
     #[error("its output could not be stored: {0}")]
     Output(String),
-    #[error(
-        "`{name}` still read from its pipe, did nothing for {seconds} s, and was stopped; start it with `&` on a named \
-         pipe, and `wait` for it"
-    )]
-    AbandonedReader { name: String, seconds: u64 },
     #[error("lost track of the process")]
     Lost,
     #[error("it could not be stopped")]

@@ -16,7 +16,6 @@
 //! | [`threads`] | tells it how many threads to use |
 //! | [`command`], [`child`] | start its process, read its output, and wait for its end |
 //! | [`monitor`] | measures it, and carries out what the rule decides |
-//! | `leftovers` | decides which of its background processes may finish, and leaves its servers to the monitor |
 //! | [`warm`] | changes its reservation, if it runs one task after the other |
 //!
 //! [`eta`], `workload` and `telemetry` report progress, and [`signals`] receives the signals that
@@ -70,8 +69,8 @@ mod drive;
 mod error;
 pub mod eta;
 pub mod gate;
-mod leftovers;
 mod limits;
+mod messages;
 pub mod monitor;
 mod need;
 pub mod runtime;
@@ -222,9 +221,8 @@ impl Runner {
         let telemetry = Telemetry::register(&metrics, name, &monitor);
         let telemetry = telemetry.map_err(io::Error::other)?;
         let sharing = Sharing::new(setup.ledger);
-        // Use no control groups if leftover processes are spared: a group cannot be removed while
-        // processes are left in it.
-        let groups = (!tripod_os::process::spares_leftovers())
+        // The commands of `tripod parallel` and `xargs` stay where the originals start them.
+        let groups = (!tripod_os::process::follows_gnu())
             .then(|| sharing.create_cgroups(limits.strict_bytes()))
             .flatten();
         if let Some(problem) = tripod_os::process::measuring_problem().filter(|_| groups.is_none())
@@ -244,8 +242,7 @@ impl Runner {
             slots: Slots::default(),
             gate: Arc::new(Gate::new(setup.delay, setup.starts_in_order)),
             sharing,
-            leftovers: leftovers::Messages::default(),
-            endless: leftovers::EndlessPrograms::default(),
+            messages: messages::Messages::default(),
         };
         let submitted_max = limits.jobs.get().saturating_add(setup.queued_max);
         // The rule already enforces the number of jobs. This limit only makes that number appear in
@@ -319,8 +316,8 @@ impl Runner {
     /// `output`. Commands that are submitted between two polls of [`drive`](Self::drive) start by
     /// priority.
     ///
-    /// The future completes when the command and all processes that it started have ended. The
-    /// command runs even if the future is not polled. Pass the result to [`ended`](Self::ended) or
+    /// The future completes when the command has ended. The command
+    /// runs even if the future is not polled. Pass the result to [`ended`](Self::ended) or
     /// [`release`](Self::release).
     ///
     /// # Errors

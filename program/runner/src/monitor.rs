@@ -22,7 +22,7 @@ use tripod_machine::rules::{Entry, EntryState};
 use tripod_machine::tuning;
 use tripod_os::capacity::MemoryGauge;
 use tripod_os::process::cgroup::CommandGroup;
-use tripod_os::process::{descriptor_table, own_id, spares_leftovers, table, thread_priority};
+use tripod_os::process::{descriptor_table, follows_gnu, own_id, table, thread_priority};
 use tripod_scheduler::{TaskId, TaskScheduler};
 
 use crate::RunnerLimits;
@@ -30,9 +30,7 @@ use command::MonitoredCommand;
 use commands::Commands;
 pub(crate) use handle::MonitorHandle;
 pub use load::ProcessorUse;
-pub(crate) use servers::StoppedServers;
 pub(crate) use surroundings::OtherCallers;
-pub(crate) use termination::OrphanTermination;
 pub(crate) use ticket::{AdmissionFacts, Ticket};
 
 mod command;
@@ -44,8 +42,6 @@ mod load;
 mod orphans;
 mod pace;
 mod queue;
-mod server_review;
-mod servers;
 mod starting;
 mod surroundings;
 mod termination;
@@ -240,7 +236,7 @@ impl MemoryMonitor {
     }
 
     /// Registers a command before it starts: a process whose marker belongs to no registered
-    /// command counts as a leftover.
+    /// command is left alone.
     pub(crate) fn add(self: &Arc<Self>, command: NewCommand) -> MonitorHandle {
         let now = Instant::now();
         let mut shared = self.lock();
@@ -264,34 +260,6 @@ impl MemoryMonitor {
         if shared.sample_due.is_none_or(|planned| due < planned) {
             shared.sample_due = Some(due);
             self.rescheduled.notify_one();
-        }
-    }
-
-    fn schedule_review(&self, shared: &mut Shared) {
-        if let Some(due) = shared.commands.servers.due() {
-            self.schedule_sample_by(shared, due);
-        }
-    }
-
-    /// The name of a [server](servers) for which a command of this `kind` has to wait.
-    pub(crate) fn awaited_server(&self, kind: u64) -> Option<String> {
-        self.lock().commands.servers.awaited(kind).map(str::to_owned)
-    }
-
-    /// Takes the names of the servers that were ended since the last call.
-    pub(crate) fn take_stopped_servers(&self) -> StoppedServers {
-        std::mem::take(&mut self.lock().commands.servers.stopped)
-    }
-
-    /// Ends the servers that commands have left, and blocks until they are gone. Call it when no
-    /// command is left. While a server finishes its input, `on_wait` gets its name again and again.
-    pub(crate) fn end_servers(&self, mut on_wait: impl FnMut(&str)) {
-        let deadline = Instant::now() + servers::rule::DRAIN_LASTS + tuning::CLEAN_UP_TIME * 2;
-        while Instant::now() < deadline && self.lock().commands.hurry_servers(Instant::now()) {
-            self.lock().commands.review_servers(Instant::now());
-            let draining = self.lock().commands.servers.draining().map(str::to_owned);
-            draining.iter().for_each(|name| on_wait(name));
-            std::thread::sleep(commands::SAMPLE_INTERVAL_MIN);
         }
     }
 
@@ -336,12 +304,6 @@ impl MemoryMonitor {
 
     pub(crate) fn waits_for_processors(&self) -> bool {
         self.lock().commands.queue.first_wait == Some(StartObstacle::Processors)
-    }
-
-    /// Takes the name of a leftover process that was killed since the last call, and whose command
-    /// is unknown.
-    pub(crate) fn take_killed_stray(&self) -> Option<String> {
-        self.lock().commands.orphans.killed_stray.take()
     }
 
     /// Takes the labels of the commands that have succeeded, although the kernel has killed an
@@ -491,11 +453,10 @@ pub fn marking(marker: &str) -> impl Iterator<Item = (OsString, OsString)> {
     [(MARKER.into(), marker.into())].into_iter().chain(outer)
 }
 
-/// The beginning of the markers of the process `runner`. If this run lets daemons outlive it, its
-/// markers begin with a zero. The daemons are then not mistaken for the leftovers of a later run
-/// that gets the same process ID.
+/// The beginning of the markers of the process `runner`. Those of `tripod parallel` and `xargs`
+/// begin with a zero, so that no later run takes their processes for its own.
 fn marker_prefix(runner: i32) -> String {
-    format!("{}{runner}-", if spares_leftovers() { "0" } else { "" })
+    format!("{}{runner}-", if follows_gnu() { "0" } else { "" })
 }
 
 /// Kills the commands of an earlier `runner` process, which was killed together with its
@@ -512,7 +473,7 @@ pub fn kill_leftovers_of(runner: Option<i32>) -> usize {
     table::kill_marked(table::Mark { names, prefix, started_before })
 }
 
-/// Whether `marker` belongs to a command of this run.
+/// Whether `marker` belongs to this run.
 fn is_own(marker: &str) -> bool {
-    marker.starts_with(&marker_prefix(own_id())) && marker != helper_marker()
+    marker.starts_with(&marker_prefix(own_id()))
 }

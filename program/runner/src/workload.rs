@@ -54,14 +54,6 @@ impl Runner {
                 _ => bound.reason().to_owned(),
             }
         });
-        let is_waiting = |number: &u64| running.iter().all(|command| command.number != *number);
-        let next = self.submitted.numbers().filter(is_waiting).min();
-        let kind =
-            next.and_then(|number| self.submitted.get(number)).map(|it| it.need.features.kind);
-        let by_server = kind.and_then(|kind| self.monitor().awaited_server(kind));
-        let by_server = by_server.map(|name| {
-            format!("it is not clear yet whether `{name}`, which a command has left, is shared")
-        });
-        self.environment.sharing.reason().or(by_server).or(by_jobs).or(by_memory)
+        self.environment.sharing.reason().or(by_jobs).or(by_memory)
     }
 }

@@ -161,6 +161,7 @@ impl CommandTask {
             priority,
             uses: Uses::default(),
             timeout,
+            ends_whole: false,
             starter: None,
         };
         Some(Self {

@@ -215,6 +215,7 @@ fn spec(
         uses: Uses::default(),
         timeout: None,
         cancel_grace: Some(STOP_GRACE),
+        ends_whole: true,
         starter: Some(Arc::new(origin)),
     }
 }

@@ -107,7 +107,6 @@ pub async fn run(options: WorkOptions, signals: OwnedFd) -> Result<(), WorkError
             _ = ticks.tick() => worker.on_tick(),
         }
     }
-    worker.runner.end_servers(Notice::log);
     table::kill_all_descendants();
     worker.save_estimates();
     worker.saves.join_all().await;

@@ -37,6 +37,7 @@ mod macos;
 pub mod oom;
 pub mod open_files;
 pub mod pause_guard;
+#[cfg(not(target_os = "linux"))]
 mod pipe_end;
 pub mod pipes;
 pub mod reaper;
@@ -137,14 +138,14 @@ pub fn is_shortage(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|number| shortages.contains(&number))
 }
 
-static SPARES_LEFTOVERS: OnceLock<()> = OnceLock::new();
+static FOLLOWS_GNU: OnceLock<()> = OnceLock::new();
 
-/// Keeps the processes that commands leave behind from being killed, as xargs does. This applies to
-/// the whole program, so call it before the supervisor forks.
-pub fn spare_leftovers() {
-    SPARES_LEFTOVERS.get_or_init(|| ());
+/// Says that this program stands in for GNU parallel or xargs. This applies to the whole program,
+/// so call it before the supervisor forks.
+pub fn follow_gnu() {
+    FOLLOWS_GNU.get_or_init(|| ());
 }
 
-pub fn spares_leftovers() -> bool {
-    SPARES_LEFTOVERS.get().is_some()
+pub fn follows_gnu() -> bool {
+    FOLLOWS_GNU.get().is_some()
 }

@@ -34,7 +34,7 @@ pub(super) fn run(mut launch: Launch, batch: Batch) -> Result<ExitCode, Failure>
     let work = BatchWork::Map { template: Template::of_lines(Shell::default()), kind, options };
     launch.front_end = Some(front_end);
     launch.limits = launch.limits.softened();
-    process::spare_leftovers();
+    process::follow_gnu();
     launch.run(&work, ArgumentSource::Stream(commands), &template)
 }
 

@@ -246,9 +246,6 @@ fn supervise(work: &BatchWork, reporting: &Reporting, plan: BatchPlan) -> VerbRe
     // The engine does nearly all of its work on one thread.
     tripod_os::memory::share_one_arena();
     let status = engine::run(work, reporting, plan, signals);
-    if !process::spares_leftovers() {
-        process::table::kill_all_descendants();
-    }
     match status {
         Ok(status) => Ok(process::ending::end_with(status)),
         Err(StartError::NoTerminal(error)) => Err(LaunchError::NoTerminal(error).into()),

@@ -1,6 +1,7 @@
 //! `tripod map` as its users meet it: the real binary, real commands.
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing there")]
 
+mod background;
 mod backup;
 // How the queue is held to what it said, whoever stands between.
 #[path = "../../../tripod-queue/tests/it/book.rs"]
@@ -9,7 +10,7 @@ mod browser;
 mod client;
 mod cluster;
 mod commands;
-mod daemons;
+
 mod dashboard;
 mod doctor;
 mod failed_calls;

@@ -170,6 +170,7 @@ impl<'a> Attempts<'a> {
                 Some(composed) => Some(composed.stop_signals().iter().map(|(_, time)| *time).sum()),
                 None => is_service.then_some(SERVICE_STOP_GRACE),
             },
+            ends_whole: is_service,
             starter: job.composed.clone().map(|composed| composed as _),
         }
     }
@@ -253,8 +254,7 @@ impl<'a> Attempts<'a> {
                 let written = tokio::task::spawn_blocking(write).await;
                 finished = written.expect("writing does not panic, and the runtime ends after it");
             }
-            let record =
-                job.record.take_if(|_| finished.outcome.is_success() && !finished.has_cut_work);
+            let record = job.record.take_if(|_| finished.outcome.is_success());
             if let Some((recorder, record)) = recorder.zip(record) {
                 recorder.save(*record).await;
             }

@@ -161,9 +161,8 @@ impl Executor {
         }
     }
 
-    /// Ends the workers, and the servers that commands have left.
-    pub(super) async fn finish(&mut self, tell: impl FnMut(Notice)) {
-        self.runner.end_servers(tell);
+    /// Ends the workers.
+    pub(super) async fn finish(&mut self) {
         if let Some(fleet) = &self.fleet {
             fleet.finish().await;
         }

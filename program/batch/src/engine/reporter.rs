@@ -82,6 +82,7 @@ impl<'a> Reporter<'a> {
     /// An empty capture for the next attempt of `job`.
     pub(super) fn capture(&self, job: &Job) -> Capture {
         let mut capture = Capture::new(self.memory.clone());
+        capture.is_for_json = self.options.is_json;
         if !self.options.timing.is_live() {
             return capture;
         }

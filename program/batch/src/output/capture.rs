@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::process::Stdio;
 use std::sync::Arc;
 
 use tripod_memory::{Buffer, MemoryManager};
@@ -45,6 +46,8 @@ pub struct Capture {
     /// Whether the output is printed live and nothing needs a whole copy, so that long output is
     /// not kept.
     pub(crate) is_expendable: bool,
+    /// Whether the standard output of the run holds records of JSON, and so nothing else.
+    pub(crate) is_for_json: bool,
     /// Keeps further commands from starting if this command fails or is interrupted.
     pub(crate) gate_closer: Option<GateCloser>,
     /// Waits for the text that says that a service is ready.
@@ -69,6 +72,7 @@ impl Capture {
             live: None,
             discarded_bytes: None,
             is_expendable: false,
+            is_for_json: false,
             gate_closer: None,
             text_watch: None,
         }
@@ -153,6 +157,14 @@ impl Capture {
 }
 
 impl Output for Capture {
+    fn late_destination(&self, stream: Stream) -> Stdio {
+        if stream == Stream::Out && !self.is_for_json {
+            io::stdout().into()
+        } else {
+            io::stderr().into()
+        }
+    }
+
     fn started(&mut self, slot: u32) {
         self.slot = Some(slot);
         self.live.iter_mut().for_each(|live| live.set_slot(slot));

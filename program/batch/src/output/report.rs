@@ -286,7 +286,6 @@ mod tests {
             killed_for: None,
             heap_advice: None,
             paused: None,
-            has_cut_work: false,
             was_killed_by_system: false,
         };
         CommandReport {

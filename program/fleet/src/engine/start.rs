@@ -19,8 +19,8 @@ use crate::frame::{Decoder, Outbox, PAYLOAD_BYTES_MAX, PROTOCOL};
 
 /// The last line before the frames of a worker.
 pub(crate) const GREETING: &str = "@tripod worker";
-/// With this option, a worker does not kill the processes that a command leaves behind.
-pub(crate) const SPARES_LEFTOVERS: &str = "--spare-leftovers";
+/// With this option, a worker runs the commands of `tripod parallel`.
+pub(crate) const FOLLOWS_GNU: &str = "--gnu";
 const SCRIPT: &str = include_str!("start.sh");
 /// The most text that a machine may print before the worker's greeting. A machine that prints more
 /// is not used.
@@ -88,7 +88,7 @@ impl OwnProgram {
     /// of it before it runs any part.
     fn script(&self, prelude: &str) -> Vec<u8> {
         let Self { path, id, bytes } = self;
-        let options = if process::spares_leftovers() { SPARES_LEFTOVERS } else { "" };
+        let options = if process::follows_gnu() { FOLLOWS_GNU } else { "" };
         let own = Vec::from_iter(path.as_os_str().as_bytes().split(|byte| *byte == b'\''))
             .join(&b"'\\''"[..]);
         let system = tripod_os::host::system();

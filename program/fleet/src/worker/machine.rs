@@ -116,7 +116,7 @@ pub(super) fn limits(
     }
     // Soften the limits for `tripod parallel`. Only its workers spare the processes that a command
     // leaves behind.
-    Ok(if tripod_os::process::spares_leftovers() { limits.softened() } else { limits })
+    Ok(if tripod_os::process::follows_gnu() { limits.softened() } else { limits })
 }
 
 pub(super) fn uses(setup: &Setup, settings: &ledger::Settings) -> Result<Uses, UnfitMachine> {

@@ -248,8 +248,7 @@ impl Session {
             is_sure
         };
         let is_sure = tokio::time::timeout(KILL_TIMEOUT, killed).await.unwrap_or(false);
-        self.runner.end_servers(|notice| self.pass_on([notice]));
-        if had_commands || !process::spares_leftovers() {
+        if had_commands {
             table::kill_all_descendants();
         }
         self.pass_on_last_notices();
@@ -299,7 +298,7 @@ impl Session {
     /// Passes on what the runner has to say about commands that have ended.
     fn pass_on_last_notices(&mut self) {
         let notices = self.runner.take_notices().into_iter();
-        self.pass_on(notices.chain(self.runner.take_notice_after_output()));
+        self.pass_on(notices);
     }
 
     fn on_frame(&mut self, frame: FromClient, payload: &[u8]) {
@@ -442,6 +441,7 @@ impl Session {
             uses: self.uses,
             timeout: command.timeout,
             cancel_grace: command.cancel_grace,
+            ends_whole: false,
             starter: None,
         };
         let has_started = Arc::new(AtomicBool::new(false));

@@ -92,9 +92,6 @@ pub struct FinishedCommand<O> {
     /// `None` for a command that was too small and too short to measure.
     pub memory_peak_bytes: Option<u64>,
     pub memory_reserved_bytes: u64,
-    /// Whether background processes of the command were killed although they may have had work to
-    /// do.
-    pub has_cut_work: bool,
     /// Whether the kernel or systemd-oomd has killed the command for lack of memory.
     pub was_killed_by_system: bool,
     /// The memory limit for which the rule has killed the command, if it has.
@@ -125,7 +122,6 @@ impl<O> FinishedCommand<O> {
             system_time: Duration::ZERO,
             memory_peak_bytes: None,
             memory_reserved_bytes: 0,
-            has_cut_work: false,
             was_killed_by_system: false,
             killed_for: None,
             heap_advice: None,

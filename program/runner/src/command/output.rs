@@ -2,15 +2,20 @@
 
 use std::cell::RefCell;
 use std::io;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use tokio::net::unix::pipe;
 use tokio::sync::Notify;
+use tripod_os::process::launch::id_of;
+use tripod_os::process::reaper::{Leftovers, Reaper};
 
 use super::CommandOutcome;
+use crate::monitor::{helper_marker, marking};
 
 /// How long to wait for the output of an ended command if another process still holds its pipe.
-/// After this time, the pipes are emptied once more, and later output is not read.
+/// After this time, the pipes are emptied once more, and later output is [passed on](pass_on).
 const OUTPUT_GRACE: Duration = Duration::from_secs(1);
 /// How many reads it takes to empty the largest pipe, which holds 1 MiB.
 const LAST_READS_MAX: usize = 16;
@@ -45,9 +50,10 @@ pub trait Output: Send + 'static {
         std::future::ready(())
     }
 
-    /// Is called before [`ended`](Self::ended) if background processes of the command were killed
-    /// although they may have had work to do.
-    fn note_cut_work(&mut self) {}
+    /// Where that goes which a daemon writes to `stream` after the end of its command.
+    fn late_destination(&self, _stream: Stream) -> Stdio {
+        Stdio::null()
+    }
 
     /// Is called when the command has ended, before the next one can start.
     fn ended(&mut self, _outcome: &CommandOutcome) {}
@@ -70,13 +76,13 @@ pub(super) fn new_pipe() -> io::Result<(pipe::Receiver, io::PipeWriter)> {
 
 /// Reads both streams to their end, or for a while after the command `has_ended`. Time in which the
 /// output is not ready does not count, since the pipes still hold the end of the command's output.
-/// Returns the pipes if a process still holds one of them.
+/// Returns the pipes that a process still holds.
 pub(super) async fn collect(
     out: pipe::Receiver,
     err: pipe::Receiver,
     mut sink: Sink<'_, impl Output>,
     has_ended: &Notify,
-) -> Option<[pipe::Receiver; 2]> {
+) -> Vec<(pipe::Receiver, Stream)> {
     let mut is_open = [true; 2];
     let mut deadline: Option<tokio::time::Instant> = None;
     while is_open.contains(&true) {
@@ -98,7 +104,8 @@ pub(super) async fn collect(
                     let mut has_more = || read_once(pipe, stream, &mut sink).is_ok_and(|len| len > 0);
                     let _ = (0..LAST_READS_MAX).all(|_| has_more());
                 }
-                return Some([out, err]);
+                let all = [(out, Stream::Out), (err, Stream::Err)].into_iter();
+                return all.filter(|(_, stream)| is_open[*stream as usize]).collect();
             }
             ready = out.readable(), if is_open[Stream::Out as usize] => {
                 (Stream::Out, ready.and_then(|()| read_once(&out, Stream::Out, &mut sink)))
@@ -117,22 +124,18 @@ pub(super) async fn collect(
             }
         }
     }
-    None
+    Vec::new()
 }
 
-/// Reads and drops all that a server writes to the `pipe` of its ended command. A closed pipe would
-/// make the server fail.
-pub(super) fn discard(pipe: pipe::Receiver) {
-    tokio::spawn(async move {
-        let mut bytes = vec![0; 16 << 10];
-        while pipe.readable().await.is_ok() {
-            match pipe.try_read(&mut bytes) {
-                Ok(1..) => tokio::task::yield_now().await,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Ok(0) | Err(_) => return,
-            }
-        }
-    });
+/// Copies all that a daemon writes to the `pipe` of its ended command. A closed pipe would make the
+/// daemon fail, so the copying process outlives this one if the daemon does.
+pub(super) fn pass_on(reaper: &Reaper, pipe: pipe::Receiver, destination: Stdio) -> io::Result<()> {
+    let mut cat = Command::new("cat");
+    cat.stdin(pipe.into_blocking_fd()?).stdout(destination).stderr(Stdio::null());
+    cat.current_dir("/").envs(marking(&helper_marker())).process_group(0);
+    tripod_os::process::leaks::prevent(&mut cat);
+    let start = reaper.begin();
+    start.finish(id_of(cat.spawn()), Leftovers::Spared, drop).map(drop)
 }
 
 /// Reads the available output once, and stores it.

@@ -50,11 +50,6 @@ pub(super) struct MonitoredCommand {
     /// The total of the command's pauses that are over.
     paused: Option<Paused>,
     paused_since: Option<Instant>,
-    /// Since when the command is [paused for a server](Self::pause_for_server).
-    server_pause_since: Option<Instant>,
-    /// Since when the command has done its work, and only waits for the end of its background
-    /// processes.
-    pub(super) done: Option<Instant>,
     /// The time that the command has lost because `-j auto` has started more commands than there
     /// are processors.
     pub(super) crowded_out: Duration,
@@ -102,8 +97,6 @@ impl MonitoredCommand {
             began: started,
             paused: None,
             paused_since: None,
-            server_pause_since: None,
-            done: None,
             crowded_out: Duration::ZERO,
         }
     }
@@ -139,8 +132,7 @@ impl MonitoredCommand {
         self.tree.first_has_ended(leaves_group.then_some(pid));
     }
 
-    /// Marks the command as ended. Its remaining processes now count as leftovers, to which the
-    /// memory rules no longer apply.
+    /// Marks the command as ended. The rule for memory does not apply to its remaining processes.
     pub(super) fn set_ended(&mut self) {
         self.phase = CommandPhase::Ended;
     }
@@ -158,18 +150,17 @@ impl MonitoredCommand {
         Some(Paused { time: earlier + now.saturating_duration_since(since), bound })
     }
 
-    /// How long the command has run, without pauses and only until it is `done`.
+    /// How long the command has run, without pauses.
     pub(super) fn ran(&self, now: Instant) -> Duration {
         if self.phase == CommandPhase::Starting {
             return Duration::ZERO;
         }
-        let now = self.done.or(self.server_pause_since).unwrap_or(now);
         let paused = self.paused(now).map(|paused| paused.time).unwrap_or_default();
         now.saturating_duration_since(self.began).saturating_sub(paused)
     }
 
     /// Measures the command's processes, and returns whether that has succeeded. A wait for a lock
-    /// is looked for only if paused commands or servers `may_hold_locks`.
+    /// is looked for only if paused commands `may_hold_locks`.
     pub(super) fn measure(&mut self, may_hold_locks: bool, now: Instant) -> bool {
         let is_measured = self.tree.measure(now).is_ok();
         self.due = if is_measured { now + SAMPLE_INTERVAL_MAX } else { now };
@@ -202,25 +193,10 @@ impl MonitoredCommand {
         self.paused = None;
     }
 
-    /// Pauses the command whatever its verdict, while a server that it might use is being ended. A
-    /// command that is being terminated goes on.
-    pub(super) fn pause_for_server(&mut self, now: Instant) {
-        if !self.is_being_terminated() {
-            self.server_pause_since.get_or_insert(now);
-            self.tree.pause(now);
-        }
-    }
-
-    /// Lets the next verdict apply again. Returns whether the command was paused for a server.
-    pub(super) fn end_server_pause(&mut self, now: Instant) -> bool {
-        self.server_pause_since.take().map(|since| self.skip_suspension(since, now)).is_some()
-    }
-
     /// Leaves the time from `since` to `now` out of the command's times, because the user had
-    /// suspended the run, or the command was paused for a server.
+    /// suspended the run.
     pub(super) fn skip_suspension(&mut self, since: Instant, now: Instant) {
-        let stops = self.paused_since.iter_mut().chain(&mut self.server_pause_since);
-        for moment in stops.chain([&mut self.began]) {
+        for moment in self.paused_since.iter_mut().chain([&mut self.began]) {
             *moment += now.saturating_duration_since(since.max(*moment));
         }
     }
@@ -251,7 +227,6 @@ impl MonitoredCommand {
         self.tree.pause(now);
         // A command that has just finished by itself keeps its result.
         let has_work = match self.phase {
-            _ if self.done.is_some() => false,
             CommandPhase::Running(pid) if table::is_alive(pid) || !table::is_own_namespace() => {
                 true
             }
@@ -292,7 +267,7 @@ impl MonitoredCommand {
         } else if self.entry.state == EntryState::Paused {
             self.tree.pause(now);
             self.tree.swap_out(now);
-        } else if self.server_pause_since.is_none() {
+        } else {
             self.tree.resume(now);
         }
     }

@@ -23,7 +23,6 @@ use super::load::LoadMeter;
 use super::orphans::Orphans;
 use super::pace::{Pacer, SampleScope};
 use super::queue::StartQueue;
-use super::servers::Servers;
 use super::surroundings::MachineView;
 use super::{MemoryTotals, NewCommand, starting};
 use crate::RunnerLimits;
@@ -59,7 +58,6 @@ pub(super) struct Commands {
     pub(super) first_beyond_budget: Option<u64>,
     pub(super) totals: MemoryTotals,
     pub(super) orphans: Orphans,
-    pub(super) servers: Servers,
     pub(super) kernel_kills: KernelKills,
     pub(super) load: LoadMeter,
     locks: Locks,
@@ -83,7 +81,6 @@ impl Commands {
             first_beyond_budget: None,
             totals: MemoryTotals::default(),
             orphans: Orphans::default(),
-            servers: Servers::default(),
             kernel_kills: KernelKills::default(),
             load: LoadMeter::default(),
             locks: Locks::default(),
@@ -142,7 +139,6 @@ impl Commands {
     pub(super) fn measure_machine(&mut self) {
         self.surroundings.measure(self.used_bytes());
         self.surroundings.tmpfs_bytes = self.all.iter().map(|it| it.tree.tmpfs_bytes()).sum();
-        self.surroundings.server_bytes = self.servers.used_bytes();
         self.totals.budget_bytes = self.surroundings.budget_bytes();
     }
 
@@ -167,10 +163,6 @@ impl Commands {
             unseen_bytes: self.sample_time.as_millis() as u64 * BURST_BYTES_PER_MS,
         };
         ask(&mut self.accounts, &limits)
-    }
-
-    pub(super) fn find_orphans(&mut self, now: Instant) {
-        self.orphans.scan(now, &mut self.all, &self.servers.all, self.started);
     }
 
     /// Pauses or resumes all commands, for Ctrl-Z and `fg`.
@@ -199,23 +191,20 @@ impl Commands {
     /// Takes a sample. Returns how long after `now` the next one is due; `None` when nothing runs.
     pub(super) fn sample(&mut self, now: Instant) -> Option<Duration> {
         starting::find(&mut self.all);
-        self.orphans.scan_if_due(now, &mut self.all, &self.servers.all, self.started);
+        self.orphans.scan_if_due(now, &mut self.all);
         self.count_threads_if_due(now);
         let is_settled = self.enforce(now);
-        self.review_servers(now);
         let mut unattributed = Processes::default();
         for pid in self.orphans.unattributed() {
             // Only displayed, so a process that cannot be read is skipped.
             let _ = unattributed.add_child_tree(pid);
         }
-        self.totals.used_bytes =
-            self.used_bytes() + unattributed.used_bytes + self.servers.used_bytes();
+        self.totals.used_bytes = self.used_bytes() + unattributed.used_bytes;
         self.totals.peak_bytes = self.totals.peak_bytes.max(self.totals.used_bytes);
         let of_commands =
             if is_settled { self.next_sample(now) } else { Some(SAMPLE_INTERVAL_MIN) };
         let of_count = self.count_due().filter(|_| self.awaits_count());
-        let others = self.servers.due().into_iter().chain(of_count);
-        of_commands.into_iter().chain(others.map(|due| due.saturating_duration_since(now))).min()
+        of_commands.into_iter().chain(of_count.map(|due| due.saturating_duration_since(now))).min()
     }
 
     /// How long the monitor leaves the processor and the lock to other threads. `took` is the
@@ -284,7 +273,7 @@ impl Commands {
     /// Measures the commands that this `pace` asks for, and the machine. Returns for each command
     /// whether it was measured, and then whether all measurements succeeded.
     fn measure(&mut self, pace: SampleScope, now: Instant) -> (Vec<bool>, bool) {
-        let may_hold_locks = self.has_paused() || !self.servers.all.is_empty();
+        let may_hold_locks = self.has_paused();
         let mut are_measured = vec![false; self.all.len()];
         let mut is_complete = true;
         let mut measure = |index: usize, command: &mut MonitoredCommand| {
@@ -355,13 +344,6 @@ impl Commands {
     /// processes.
     fn end_commands_with_losses(&mut self, now: Instant) {
         self.kernel_kills.examine(&mut self.all, self.surroundings.memory.as_ref(), now);
-        let hit = self
-            .all
-            .iter()
-            .filter(|it| it.loss == OomKillEvidence::Certain && !it.is_being_terminated());
-        for id in Vec::from_iter(hit.map(|command| command.id)) {
-            self.take_used_servers(id, now);
-        }
         for command in
             self.all.iter_mut().filter(|command| command.loss == OomKillEvidence::Certain)
         {
@@ -403,11 +385,7 @@ impl Commands {
         let is_beyond_budget = self.used_bytes() > self.surroundings.budget_bytes();
         // No command is killed while a measurement that led to the verdict may be old, or too high.
         let is_unconfirmed = self.all.iter().any(|command| command.tree.is_unconfirmed());
-        let is_victim =
-            |it: &&MonitoredCommand| matches!(verdicts[&it.entry.number], Verdict::Kill(_));
-        let victim = self.all.iter().find(is_victim).map(|command| command.id);
-        let has_lost_servers = victim.is_some_and(|id| self.take_used_servers(id, now));
-        let is_kill_doubted = (are_measured.contains(&false) || is_unconfirmed || has_lost_servers)
+        let is_kill_doubted = (are_measured.contains(&false) || is_unconfirmed)
             && verdicts.values().any(|it| matches!(it, Verdict::Kill(_)));
         for (command, is_measured) in self.all.iter_mut().zip(are_measured) {
             let number = command.entry.number;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tripod_machine::rules::EntryState;
 use tripod_machine::rules::accounts::AccountStage;
 use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_os::process::reaper::Exit;
+use tripod_os::process::table;
 use tripod_os::signal::Signal;
 
-use super::command::MonitoredCommand;
+use super::command::{CommandPhase, MonitoredCommand};
 use super::{MemoryMonitor, Paused};
 
 /// Registers a command with the monitor until dropped.
@@ -41,62 +41,37 @@ impl MonitorHandle {
         self.with(|command| command.set_finishing(pid, leaves_group));
     }
 
-    /// The roots of the trees of processes that the first process has left behind. Also kills the
-    /// leftovers of ended commands, without waiting for the next sample.
-    pub(crate) fn leftovers(&self) -> Vec<i32> {
+    /// The orphans of a command that is being terminated, without waiting for the next sample.
+    pub(crate) fn claim_orphans(&self) -> Vec<i32> {
         let commands = &mut self.monitor.lock().commands;
-        commands.find_orphans(Instant::now());
-        commands.orphans.claim_daemons(self.id, &mut commands.all);
-        let command = commands.all.iter().find(|command| command.id == self.id);
-        command.map(|command| commands.orphans.of(&command.marker).collect()).unwrap_or_default()
+        commands.orphans.scan(Instant::now(), &mut commands.all);
+        commands.orphans.claim(self.id);
+        // Scan again: a scan misses the children of a process that ends meanwhile.
+        commands.orphans.scan(Instant::now(), &mut commands.all);
+        commands.orphans.of(self.id)
     }
 
-    /// Leaves the leftover `root` to the monitor if it is a [server](super::servers), and returns
-    /// whether it is one.
-    pub(crate) fn hand_over(&self, root: i32) -> bool {
-        let (mut shared, now) = (self.monitor.lock(), Instant::now());
-        let is_server = shared.commands.take_server(self.id, root, now);
-        self.monitor.schedule_review(&mut shared);
-        is_server
-    }
-
-    /// Leaves to the monitor those of the command's servers that other commands are using. Returns
-    /// whether it had any.
-    pub(crate) fn hand_over_used(&self) -> bool {
-        let mut shared = self.monitor.lock();
-        let has_any = shared.commands.take_used_servers(self.id, Instant::now());
-        self.monitor.schedule_review(&mut shared);
-        has_any
-    }
-
-    /// Whether a server that the command has left is being ended.
-    pub(crate) fn has_leaving_server(&self) -> bool {
-        self.monitor.lock().commands.servers.states_of(self.id).0
-    }
-
-    /// Whether a server that the command has left stays for other commands.
-    pub(crate) fn has_kept_server(&self) -> bool {
-        self.monitor.lock().commands.servers.states_of(self.id).1
-    }
-
-    /// Records whether the command waits only for processes that it has not asked to wait for. That
-    /// time counts against no timeout, and a kill for memory costs no rerun.
-    pub(crate) fn set_done(&self, is_done: bool) {
-        self.with(|command| {
-            command.done = is_done.then(|| command.done.unwrap_or_else(Instant::now))
-        });
-    }
-
-    /// Records that the command has ended, so that its remaining processes are killed when they are
-    /// found.
+    /// Records that the command has ended. Unless it was terminated, the processes that it has left
+    /// behind run on as ordinary programs.
     pub(crate) fn end(&self) {
-        self.with(MonitoredCommand::set_ended);
-        let (mut shared, now) = (self.monitor.lock(), Instant::now());
-        shared.commands.accounts[self.number].stage = AccountStage::Ending;
-        // Decide now, before the next command starts.
-        shared.commands.servers.hurry_doubtful(now);
-        shared.commands.review_servers(now);
-        self.monitor.schedule_review(&mut shared);
+        let has_orphans = table::may_have_adopted();
+        let commands = &mut self.monitor.lock().commands;
+        commands.accounts[self.number].stage = AccountStage::Ending;
+        if has_orphans {
+            commands.orphans.scan(Instant::now(), &mut commands.all);
+        }
+        let Some(command) = commands.get(self.id) else { return };
+        command.set_ended();
+        if !command.is_being_terminated() {
+            if has_orphans || !command.tree.is_empty() {
+                command.tree.leave_alone();
+            }
+            commands.orphans.release(self.id);
+        }
+    }
+
+    pub(crate) fn is_being_terminated(&self) -> bool {
+        self.with(|command| command.is_being_terminated())
     }
 
     /// Kills the processes that are left in the command's process group or control group. Returns
@@ -114,8 +89,7 @@ impl MonitorHandle {
 
     /// Begins to terminate the command: with each of `signals` in turn, and then with SIGKILL.
     pub(crate) fn terminate(&self, signals: &[(Signal, Duration)]) {
-        self.leftovers();
-        self.monitor.lock().commands.take_used_servers(self.id, Instant::now());
+        self.claim_orphans();
         self.with(|command| command.terminate(signals, Instant::now()));
         let account = &mut self.monitor.lock().commands.accounts[self.number];
         account.request.may_pause = false;
@@ -126,11 +100,6 @@ impl MonitorHandle {
     /// it; `None` if the command is not being terminated.
     pub(crate) fn advance_termination(&self) -> Option<Duration> {
         self.with(|command| command.advance_termination(Instant::now()))
-    }
-
-    /// Whether the rule lets the command run, or has paused or killed it.
-    pub(crate) fn state(&self) -> EntryState {
-        self.with(|command| command.entry.state)
     }
 
     /// See [`Tree::runtime`](tripod_os::process::tree::Tree::runtime).
@@ -184,8 +153,12 @@ impl MonitorHandle {
 impl Drop for MonitorHandle {
     fn drop(&mut self) {
         let mut shared = self.monitor.lock();
-        let _ended = shared.commands.remove(self.id);
+        let removed = shared.commands.remove(self.id);
         // Release the lock first: dropping the command removes its control group, which may block.
         drop(shared);
+        // Nothing watches the command any more, as after a panic.
+        if let Some(mut command) = removed.filter(|it| it.phase() != CommandPhase::Ended) {
+            command.tree.kill();
+        }
     }
 }

@@ -1,20 +1,17 @@
-//! Finds out to which command an orphaned process belongs, and whether it is a leftover.
+//! Finds out to which command an orphaned process belongs.
 //!
 //! This process adopts orphans as a child subreaper. The variable [`MARKER`] in their environment
 //! names their command. An orphan without that variable (after `env -i`, or of a run within a
 //! command) may be in the process group of a command, or have been in its tree at an earlier scan.
-//! Otherwise it can only belong to a command that was started before the orphan was found. The
-//! orphans of a [server](super::servers) belong to that server.
+//! Otherwise it belongs to one of the commands that ran when it was found.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use tripod_os::process::table;
-use tripod_os::signal::Signal;
+use tripod_os::process::{groups, table};
 
 use super::command::{CommandPhase, MonitoredCommand, unknown_children};
 use super::commands::SAMPLE_INTERVAL_MAX;
-use super::servers::Server;
 use super::{MARKER, is_own};
 
 /// Linux gives orphans to the first thread. But a command that clones itself with `CLONE_PARENT`
@@ -24,241 +21,147 @@ const THREADS_READ_EVERY: Duration = Duration::from_secs(1);
 /// The adopted processes as of the last scan.
 #[derive(Debug, Default)]
 pub(super) struct Orphans {
-    known: HashMap<i32, OrphanOrigin>,
-    /// The processes found in the trees of commands, with the markers of the commands.
-    members: HashMap<i32, String>,
+    known: HashMap<i32, Owner>,
+    /// The processes found in the trees of commands, with the IDs of the commands.
+    members: HashMap<i32, u64>,
     scanned: Option<Instant>,
     /// When the children of all threads were last read.
     threads_read: Option<Instant>,
-    /// The name of a process that was killed and belonged to no command in particular.
-    pub(super) killed_stray: Option<String>,
 }
 
-/// The command from which an adopted process comes.
+/// The command from which an adopted process comes, by its ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum OrphanOrigin {
-    /// The command with this marker.
-    Marked(String),
-    /// Any command whose position in the order of starts is at most this number.
-    UpTo(u64),
+enum Owner {
+    Command(u64),
+    OneOf(Vec<u64>),
+    /// The process has outlived its command, and is left alone.
+    Nobody,
 }
 
 impl Orphans {
     /// Takes the regular [scan](Self::scan). While nothing was adopted, that reads one file instead
     /// of one per thread.
-    pub(super) fn scan_if_due(
-        &mut self,
-        now: Instant,
-        commands: &mut [MonitoredCommand],
-        servers: &[Server],
-        started: u64,
-    ) {
+    pub(super) fn scan_if_due(&mut self, now: Instant, commands: &mut [MonitoredCommand]) {
         if self.scanned.is_some_and(|last| now < last + SAMPLE_INTERVAL_MAX) {
             return;
         }
         let are_threads_due = self.threads_read.is_none_or(|last| now >= last + THREADS_READ_EVERY);
         if are_threads_due || !self.known.is_empty() || table::may_have_adopted() {
-            self.scan(now, commands, servers, started);
+            self.scan(now, commands);
         } else {
-            self.assign(&[], now, commands, servers, started);
+            self.assign(&[], now, commands);
         }
     }
 
-    /// Gives adopted processes to their commands, and kills those whose command has ended.
-    /// Processes that cannot be read for lack of resources are left for the next scan.
-    pub(super) fn scan(
-        &mut self,
-        now: Instant,
-        commands: &mut [MonitoredCommand],
-        servers: &[Server],
-        started: u64,
-    ) {
+    /// Gives adopted processes to their commands. Processes that cannot be read for lack of
+    /// resources are left for the next scan.
+    pub(super) fn scan(&mut self, now: Instant, commands: &mut [MonitoredCommand]) {
         let Ok(children) = unknown_children(commands) else { return };
         self.threads_read = Some(now);
-        self.assign(&children, now, commands, servers, started);
+        self.assign(&children, now, commands);
     }
 
     /// The part of a scan that follows the search for the unknown `children` of this process.
-    fn assign(
-        &mut self,
-        children: &[i32],
-        now: Instant,
-        commands: &mut [MonitoredCommand],
-        servers: &[Server],
-        started: u64,
-    ) {
+    fn assign(&mut self, children: &[i32], now: Instant, commands: &mut [MonitoredCommand]) {
         self.scanned = Some(now);
-        let of_commands = commands.iter().map(|it| (&it.marker, it.tree.pids()));
-        let trees = of_commands.chain(servers.iter().map(|it| (&it.marker, &*it.processes.pids)));
-        let mut current = HashSet::new();
-        for (marker, pids) in trees {
-            pids.iter().for_each(|pid| self.members.entry(*pid).or_default().clone_from(marker));
-            current.extend(pids.iter().copied());
-        }
-        let mut known = HashMap::new();
-        for &pid in children {
-            let owner = self.owner(pid, commands, started);
-            let belongs = belongs_to(&owner, commands);
-            let is_its_server = |server: &&Server| match &owner {
-                OrphanOrigin::Marked(marker) => {
-                    self.members.get(&pid) == Some(&server.marker)
-                        || server.marker == *marker
-                        || (server.owner_marker == *marker && belongs == Belongs::Nobody)
-                }
-                OrphanOrigin::UpTo(_) => false,
-            };
-            if let Some(server) = servers.iter().find(is_its_server) {
-                known.insert(pid, OrphanOrigin::Marked(server.marker.clone()));
-                continue;
-            }
-            match belongs {
-                // The child may be the main process of a command that is just starting.
-                Belongs::Starting => continue,
-                Belongs::Nobody if tripod_os::process::spares_leftovers() => continue,
-                // Processes that escape this signal are found again as orphans.
-                Belongs::Nobody => {
-                    self.note_if_stray(pid, &owner);
-                    let _ = table::signal_child_tree(pid, Signal::KILL);
-                }
-                Belongs::Running => {}
-            }
-            known.insert(pid, owner);
-        }
-        self.members.retain(|pid, _| known.contains_key(pid) || current.contains(pid));
-        self.known = known;
+        let in_trees =
+            commands.iter().flat_map(|it| it.tree.pids().iter().map(|pid| (*pid, it.id)));
+        let in_trees = HashMap::from_iter(in_trees);
+        self.members.extend(&in_trees);
+        let owner = |&pid: &i32| Some((pid, self.owner(pid, commands)?));
+        self.known = children.iter().filter_map(owner).collect();
+        self.members = in_trees;
         for command in commands {
-            command.tree.set_orphans(self.of(&command.marker).collect());
+            command.tree.set_orphans(self.of(command.id));
         }
     }
 
-    /// The roots of the adopted trees that belong to the command with this marker.
-    pub(super) fn of(&self, own: &str) -> impl Iterator<Item = i32> {
-        self.known.iter().filter_map(move |(pid, owner)| match owner {
-            OrphanOrigin::Marked(marker) if marker == own => Some(*pid),
-            _ => None,
-        })
-    }
-
-    pub(super) fn has(&self, pid: i32) -> bool {
-        self.known.contains_key(&pid)
-    }
-
-    /// Gives the orphan `pid` to the command or server with this marker.
-    pub(super) fn reassign(&mut self, pid: i32, marker: &str) {
-        self.known.insert(pid, OrphanOrigin::Marked(marker.to_owned()));
-    }
-
-    /// Gives the command with this ID, which is ending, the daemons that no other running command
-    /// can own. A daemon that rewrites its title, as ssh and Redis do, has lost its marker.
-    pub(super) fn claim_daemons(&mut self, id: u64, commands: &mut [MonitoredCommand]) {
-        let runs = |it: &&MonitoredCommand| {
-            matches!(it.phase(), CommandPhase::Starting | CommandPhase::Running(_))
-        };
-        let oldest = commands.iter().filter(runs).map(|it| it.id).find(|other| *other != id);
-        let Some(command) = commands.iter_mut().find(|command| command.id == id) else { return };
-        for (pid, origin) in &mut self.known {
-            if matches!(*origin, OrphanOrigin::UpTo(last) if (id..oldest.unwrap_or(u64::MAX)).contains(&last))
-                && tripod_os::process::groups::has_left_session(*pid)
-            {
-                *origin = OrphanOrigin::Marked(command.marker.clone());
-            }
-        }
-        command.tree.set_orphans(self.of(&command.marker).collect());
+    /// The roots of the adopted trees that belong to the command with this ID.
+    pub(super) fn of(&self, id: u64) -> Vec<i32> {
+        let own = self.known.iter().filter(|(_, owner)| **owner == Owner::Command(id));
+        own.map(|(pid, _)| *pid).collect()
     }
 
     /// The roots of the adopted trees that no single command can be charged with.
     pub(super) fn unattributed(&self) -> impl Iterator<Item = i32> {
-        self.known.iter().filter_map(|(pid, owner)| match owner {
-            OrphanOrigin::UpTo(_) => Some(*pid),
-            OrphanOrigin::Marked(_) => None,
-        })
+        let shared = self.known.iter().filter(|(_, owner)| matches!(owner, Owner::OneOf(_)));
+        shared.map(|(pid, _)| *pid)
     }
 
-    fn note_if_stray(&mut self, pid: i32, owner: &OrphanOrigin) {
-        let mut tree = table::Processes::default();
-        // A process that is ending by itself has lost its marker together with its memory.
-        if matches!(owner, OrphanOrigin::UpTo(_))
-            && tree.add_child_tree(pid).is_ok()
-            && tree.used_bytes > 0
-        {
-            self.killed_stray = table::name(pid);
+    /// Gives a command that is being terminated the orphans that no other command can own. A
+    /// daemon that rewrites its title, as ssh and Redis do, has lost its marker.
+    pub(super) fn claim(&mut self, id: u64) {
+        for owner in self.known.values_mut() {
+            if let Owner::OneOf(ids) = owner {
+                ids.retain(|other| *other != id);
+                if ids.is_empty() {
+                    *owner = Owner::Command(id);
+                }
+            }
         }
     }
 
-    fn owner(&mut self, pid: i32, commands: &[MonitoredCommand], started: u64) -> OrphanOrigin {
-        let before = self.known.remove(&pid);
-        if let Some(OrphanOrigin::Marked(marker)) = before {
-            return OrphanOrigin::Marked(marker);
+    /// Leaves alone each orphan that may come from a command which has ended by itself.
+    pub(super) fn release(&mut self, id: u64) {
+        for owner in self.known.values_mut().filter(|owner| owner.may_be(id)) {
+            *owner = Owner::Nobody;
+        }
+    }
+
+    /// `None` if `pid` may be the first process of a command that is just starting.
+    fn owner(&self, pid: i32, commands: &[MonitoredCommand]) -> Option<Owner> {
+        let before = self.known.get(&pid).cloned();
+        if matches!(before, Some(Owner::Command(_) | Owner::Nobody)) {
+            return before;
         }
         // The marker is read again at each scan, because the environment is empty in the middle of
         // an exec.
-        let marker = table::environment_variable(pid, MARKER).filter(|marker| is_own(marker));
-        let marker = marker.or_else(|| self.members.get(&pid).cloned());
-        let marker = marker.or_else(|| marker_of_group(pid, commands));
-        marker.map(OrphanOrigin::Marked).or(before).unwrap_or(OrphanOrigin::UpTo(started))
+        let by_marker =
+            table::environment_variable(pid, MARKER).filter(|it| is_own(it)).map(|marker| {
+                let marked = commands.iter().find(|command| command.marker == marker);
+                marked.map_or(Owner::Nobody, |command| Owner::Command(command.id))
+            });
+        let by_place = || self.members.get(&pid).copied().or_else(|| leader_of(pid, commands));
+        let owner = by_marker.or_else(|| by_place().map(Owner::Command)).or(before);
+        let owner = owner.unwrap_or_else(|| match commands {
+            [] => Owner::Nobody,
+            _ => Owner::OneOf(commands.iter().map(|command| command.id).collect()),
+        });
+        let mut starting = commands.iter().filter(|it| it.phase() == CommandPhase::Starting);
+        (!starting.any(|command| owner.may_be(command.id))).then_some(owner)
     }
 }
 
-/// The marker of the command in whose process group `pid` is.
-fn marker_of_group(pid: i32, commands: &[MonitoredCommand]) -> Option<String> {
-    let group = tripod_os::process::groups::group_of(pid)?;
-    let leads =
-        |phase| phase == CommandPhase::Running(group) || phase == CommandPhase::Finishing(group);
-    commands.iter().find(|command| leads(command.phase())).map(|command| command.marker.clone())
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Belongs {
-    Starting,
-    Running,
-    Nobody,
-}
-
-fn belongs_to(owner: &OrphanOrigin, commands: &[MonitoredCommand]) -> Belongs {
-    let comes_from = |command: &&MonitoredCommand| match owner {
-        OrphanOrigin::Marked(marker) => command.marker == *marker,
-        OrphanOrigin::UpTo(id) => command.id <= *id,
-    };
-    let possible = || commands.iter().filter(comes_from).map(|command| command.phase());
-    if possible().any(|phase| phase == CommandPhase::Starting) {
-        Belongs::Starting
-    } else if possible()
-        .any(|phase| matches!(phase, CommandPhase::Running(_) | CommandPhase::Finishing(_)))
-    {
-        Belongs::Running
-    } else {
-        Belongs::Nobody
+impl Owner {
+    fn may_be(&self, id: u64) -> bool {
+        match self {
+            Self::Command(own) => *own == id,
+            Self::OneOf(ids) => ids.contains(&id),
+            Self::Nobody => false,
+        }
     }
+}
+
+/// The ID of the command in whose process group `pid` is.
+fn leader_of(pid: i32, commands: &[MonitoredCommand]) -> Option<u64> {
+    let group = groups::group_of(pid)?;
+    let leading = [CommandPhase::Running(group), CommandPhase::Finishing(group)];
+    commands.iter().find(|command| leading.contains(&command.phase())).map(|command| command.id)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::command::tests::command;
     use super::*;
 
-    // Decided on a table, not on processes: the children of other tests are own children too.
     #[test]
-    fn a_process_is_a_leftover_once_no_command_can_own_it() {
-        let marked = |id: u64| OrphanOrigin::Marked(format!("marker-{id}"));
-        let starting = CommandPhase::Starting;
-        let running = CommandPhase::Running(4711);
-        let ended = CommandPhase::Ended;
-        for (owner, phases, expected) in [
-            (marked(1), &[][..], Belongs::Nobody),
-            (marked(1), &[running], Belongs::Running),
-            (marked(1), &[ended], Belongs::Nobody),
-            (marked(1), &[ended, running], Belongs::Nobody),
-            // What is being started bears its marker before its process is known.
-            (marked(1), &[starting, running], Belongs::Starting),
-            (marked(2), &[starting, running], Belongs::Running),
-            // Without a marker, it may belong to any command up to this one.
-            (OrphanOrigin::UpTo(2), &[ended, running, running], Belongs::Running),
-            (OrphanOrigin::UpTo(2), &[ended, ended, running], Belongs::Nobody),
-            (OrphanOrigin::UpTo(0), &[running], Belongs::Nobody),
-        ] {
-            let commands: Vec<_> =
-                (1..).zip(phases).map(|(id, phase)| command(id, *phase)).collect();
-            assert_eq!(belongs_to(&owner, &commands), expected, "{owner:?} {phases:?}");
-        }
+    fn an_unmarked_orphan_is_ended_only_if_all_its_possible_owners_are_terminated() {
+        let after = |end_first: fn(&mut Orphans, u64)| {
+            let known = HashMap::from([(4711, Owner::OneOf(vec![1, 2]))]);
+            let mut orphans = Orphans { known, ..Orphans::default() };
+            end_first(&mut orphans, 1);
+            orphans.claim(2);
+            [1, 2].map(|id| orphans.of(id).len())
+        };
+        assert_eq!([after(Orphans::claim), after(Orphans::release)], [[0, 1], [0, 0]]);
     }
 }

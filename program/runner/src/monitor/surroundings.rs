@@ -39,8 +39,6 @@ pub(super) struct MachineView {
     /// The memory of the commands that is in files. It holds back commands, but no command is
     /// killed because of it.
     pub(super) tmpfs_bytes: u64,
-    /// The memory of the servers that commands have left behind. It holds back commands too.
-    pub(super) server_bytes: u64,
     /// The memory of the run's commands, and how much it has lately grown from one measurement to
     /// the next.
     own_bytes: u64,
@@ -61,7 +59,6 @@ impl MachineView {
             dies_whole: false,
             is_critical: false,
             tmpfs_bytes: 0,
-            server_bytes: 0,
             own_bytes: 0,
             stride_bytes: 0,
         }
@@ -104,13 +101,10 @@ impl MachineView {
 
     /// All pools that limit the run's commands. The run's own budget comes first.
     pub(super) fn pools(&self) -> Vec<Pool> {
-        // A budget that follows the available memory already lacks that of the servers.
-        let follows = matches!(self.limits.cap, Cap::Following { .. });
-        let server_bytes = if follows { 0 } else { self.server_bytes.min(self.budget_bytes() - 1) };
         let own = Pool {
             bound: Bound::Budget,
             scope: Scope::Run,
-            budget_bytes: self.budget_bytes() - server_bytes,
+            budget_bytes: self.budget_bytes(),
             limit_bytes: self.limits.strict_bytes().unwrap_or(u64::MAX),
         };
         let without_files = |pool: Pool| Pool {

@@ -1,5 +1,5 @@
 //! The one way in which a command is ended: for memory, at its timeout, or because it was
-//! cancelled. The processes that a command leaves behind are ended in the same way.
+//! cancelled.
 //!
 //! All processes are stopped, get SIGTERM, and continue. So they get the signal at the same moment,
 //! and the reader of a pipe cannot take the death of its writer for the end of its input. SIGKILL
@@ -8,15 +8,12 @@
 //! A lone process is not stopped. The kernel gives a stopped process's signal to whichever thread
 //! continues first, and Python wakes from a sleep only if its main thread gets the signal.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use tripod_machine::tuning::{CLEAN_UP_BYTES, CLEAN_UP_TIME};
-use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
 use tripod_os::signal::{self, SIGCONT, Signal};
-
-use crate::GROUP_GRACE;
 
 #[derive(Debug)]
 pub(super) struct Termination {
@@ -77,44 +74,5 @@ impl Termination {
         // On every call: SIGCONT can miss a process, and the tree may have been paused since.
         tree.resume(now);
         Duration::ZERO
-    }
-}
-
-/// The termination of orphans that a command has left behind.
-#[derive(Debug)]
-pub(crate) struct OrphanTermination {
-    tree: Tree,
-    termination: Termination,
-    /// All processes that were seen in the tree.
-    pids: BTreeSet<i32>,
-}
-
-impl OrphanTermination {
-    /// Sends SIGTERM to the trees below `roots`.
-    pub(crate) fn begin(roots: &[i32]) -> Self {
-        let now = Instant::now();
-        let mut orphans = Self {
-            tree: Tree::new(None, now),
-            termination: Termination::new(&[(Signal::TERM, CLEAN_UP_TIME)], now),
-            pids: roots.iter().copied().collect(),
-        };
-        orphans.advance(now);
-        orphans
-    }
-
-    pub(crate) fn includes(&self, pid: i32) -> bool {
-        self.pids.contains(&pid)
-    }
-
-    /// Sends the signal that is due. Returns whether to call again, because a process is left and
-    /// can be expected to end.
-    pub(crate) fn advance(&mut self, now: Instant) -> bool {
-        self.pids.retain(|pid| table::is_alive(*pid));
-        // Any of the processes may have lost its parent by now. The tree skips those that have not.
-        self.tree.set_orphans(self.pids.iter().copied().collect());
-        // After an error, the processes of the last measurement are used.
-        let _ = self.tree.measure(now);
-        self.pids.extend(self.tree.pids());
-        !self.pids.is_empty() && self.termination.advance(&mut self.tree, now) < GROUP_GRACE
     }
 }

@@ -58,18 +58,9 @@ impl Ticket {
         }
     }
 
-    /// Counts the command as running, so that the servers that it may use stay. Returns false if it
-    /// has to wait for [one of them](MemoryMonitor::awaited_server) first.
-    pub(crate) fn begin(&self) -> bool {
-        let commands = &mut self.monitor.lock().commands;
-        let may_begin = commands
-            .servers
-            .awaited(commands.accounts[self.number].request.features.kind)
-            .is_none();
-        if may_begin {
-            commands.accounts[self.number].stage = AccountStage::Running;
-        }
-        may_begin
+    /// Counts the command as running.
+    pub(crate) fn begin(&self) {
+        self.monitor.lock().commands.accounts[self.number].stage = AccountStage::Running;
     }
 }
 

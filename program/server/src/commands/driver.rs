@@ -154,7 +154,6 @@ impl Driver {
                 }
             }
         }
-        self.runner.end_servers(Notice::log);
         // Kill all remaining descendants, including those that no longer belong to a command's
         // process tree.
         table::kill_all_descendants();
@@ -297,7 +296,7 @@ impl Driver {
 
     fn on_ended(&mut self, (number, result): EndedRun) {
         let notices = self.runner.take_notices().into_iter();
-        notices.chain(self.runner.take_notice_after_output()).for_each(Notice::log);
+        notices.for_each(Notice::log);
         let Some(pending) = self.pending.get_mut(&number) else { return };
         let finished = match result {
             Ok(finished) => finished,

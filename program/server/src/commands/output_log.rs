@@ -163,13 +163,6 @@ impl Output for OutputLog {
         Ok(())
     }
 
-    /// Reports that a background process was terminated. The note goes into the task's output, the
-    /// only place where the task's owner looks.
-    fn note_cut_work(&mut self) {
-        let text = "tripod: stopped a process that the command left in the background; to let it finish, end the command with `wait`\n";
-        let _ = self.append(self.stream_for_notes(), text.as_bytes());
-    }
-
     /// Writes the output that is still buffered. The pipes of the command are closed now, so file
     /// descriptors are available again.
     fn ended(&mut self, _: &CommandOutcome) {

@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use super::table::Processes;
-use super::{own_id, timers};
-use crate::kernel_file::{self, Rows};
+use super::own_id;
+use crate::kernel_file;
 
 /// The threads of some processes that run or wait for a processor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,45 +77,6 @@ fn add_states(pid: i32, states: &mut Vec<u8>) -> Vec<i32> {
 pub fn is_at_work(process: &super::table::Process) -> bool {
     process.is_busy()
         || (process.has_several_threads() && !process.is_stopped() && has_busy_thread(process.pid))
-}
-
-/// Whether all threads of the `measured` tree below `child` have slept at one and the same moment.
-///
-/// One pass through a tree that works can find each process asleep, as when a child ends and wakes
-/// its parent behind the pass. So a second pass has to find the same processes, and no thread that
-/// has run in between.
-pub fn is_tree_asleep(child: i32, measured: &Processes) -> bool {
-    !measured.has_busy && (crate::portable::is_selected() || sleeps_while(child, measured, || true))
-}
-
-/// Whether the `measured` tree below `child` can do nothing until somebody writes to a pipe. A tree
-/// that waits for a timer or an answer is asleep too, but still has work to do.
-pub fn is_tree_out_of_input(child: i32, measured: &Processes) -> bool {
-    let all_wait = || measured.pids.iter().copied().all(timers::waits_only_for_pipes);
-    !measured.has_busy && sleeps_while(child, measured, all_wait)
-}
-
-/// Whether `condition` holds, and no thread of the tree has run while it was checked.
-fn sleeps_while(child: i32, measured: &Processes, condition: impl FnOnce() -> bool) -> bool {
-    let Some(before) = switches_of_sleepers(&measured.pids) else { return false };
-    let mut again = Processes::default();
-    condition()
-        && again.add_child_tree(child).is_ok()
-        && again.pids == measured.pids
-        && switches_of_sleepers(&again.pids) == Some(before)
-}
-
-/// How often each thread of `pids` has left a processor; `None` if one of the threads is busy.
-fn switches_of_sleepers(pids: &[i32]) -> Option<Vec<u64>> {
-    let threads = pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task"))).flatten();
-    let statuses = threads.flatten().flat_map(|it| kernel_file::read(it.path().join("status")));
-    let switches = |status: String| {
-        let rows = Rows::of(&status);
-        let count = |key| rows.value(key).and_then(|it| it.parse::<u64>().ok()).unwrap_or(0);
-        let is_busy = rows.value("State:").is_some_and(|state| state.starts_with(['R', 'D']));
-        (!is_busy).then(|| count("voluntary_ctxt_switches:") + count("nonvoluntary_ctxt_switches:"))
-    };
-    statuses.map(switches).collect()
 }
 
 /// Whether a thread of `pid` runs, or waits for a processor or a disk. The first thread of Go or

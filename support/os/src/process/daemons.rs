@@ -11,14 +11,7 @@ use super::own_id;
 use super::table::{self, Processes};
 use crate::signal::{self, SIGKILL};
 
-pub use named_pipes::NamedPipes;
-pub use sockets::Sockets;
-pub use visits::Visits;
-
 mod connections;
-mod named_pipes;
-mod sockets;
-mod visits;
 
 /// After a search, the next one waits this many times as long as it took: the first if no daemon is
 /// known, and the second otherwise.

@@ -58,24 +58,13 @@ pub(crate) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
             // Both ends are open for both directions. The one for reading comes first in `pipepair`
             // (`sys/pipe.h`).
             let pipe = (0, info.identity.min(info.other_end));
-            let is_written = info.identity > info.other_end;
-            let is_read = !is_written;
-            return Some(PipeEnd { descriptor, pipe, is_named: false, is_read, is_written });
+            return Some(PipeEnd { descriptor, pipe });
         }
         let is_named = [libc::KF_TYPE_FIFO, libc::KF_TYPE_VNODE].contains(&info.kind)
             && info.vnode_kind == libc::KF_VTYPE_VFIFO;
         let pipe = (info.device, info.identity);
-        let is_read = info.flags & libc::KF_FLAG_READ != 0;
-        let is_written = info.flags & libc::KF_FLAG_WRITE != 0;
-        is_named.then_some(PipeEnd { descriptor, pipe, is_named, is_read, is_written })
+        is_named.then_some(PipeEnd { descriptor, pipe })
     })
-}
-
-/// How many bytes wait in a pipe of process `pid`. Relies on `pipe_fill_kinfo` in `sys_pipe.c`,
-/// which does not report this for a named pipe.
-pub(crate) fn unread_bytes(pid: i32, descriptor: i32) -> Option<u64> {
-    let info = descriptors(pid)?.into_iter().find(|info| info.descriptor == descriptor)?;
-    (info.kind == libc::KF_TYPE_PIPE).then_some(info.unread_bytes.into())
 }
 
 /// The open descriptors of `pid`, from the sysctl `kern.proc.filedesc`, whose records vary in

@@ -10,7 +10,6 @@ use super::pipe_end::PipeEnd;
 /// From `sys/proc_info.h` and `sys/fcntl.h`.
 const PROC_PIDFDVNODEINFO: c_int = 1;
 const PROC_PIDFDPIPEINFO: c_int = 6;
-const FREAD: u32 = 1;
 const FWRITE: u32 = 2;
 
 /// `pipe_fdinfo`. A `vnode_fdinfo` is shorter, and the same up to `stat`.
@@ -78,11 +77,6 @@ fn descriptor_info(pid: i32, descriptor: i32, kind: c_int) -> Option<DescriptorI
     unsafe { one(|start, bytes| libc::proc_pidfdinfo(pid, descriptor, kind, start, bytes) > 0) }
 }
 
-/// How many bytes wait in a pipe of process `pid`. Relies on `fill_pipeinfo` in `sys_pipe.c`.
-pub(crate) fn unread_bytes(pid: i32, descriptor: i32) -> Option<u64> {
-    Some(descriptor_info(pid, descriptor, PROC_PIDFDPIPEINFO)?.stat.vst_size.cast_unsigned())
-}
-
 /// Each end of a nameless pipe has an inode of its own (`pipe_stat`), so the handle of its reading
 /// end identifies it.
 fn pipe_end(pid: i32, descriptor: i32) -> Option<PipeEnd> {
@@ -91,14 +85,13 @@ fn pipe_end(pid: i32, descriptor: i32) -> Option<PipeEnd> {
     let is_named = nameless.is_none();
     let DescriptorInfo { open_flags, stat, handles, .. } =
         nameless.or_else(|| read(PROC_PIDFDVNODEINFO))?;
-    let is_read = open_flags & FREAD != 0;
     let is_written = open_flags & FWRITE != 0;
     let pipe = if is_named {
         (stat.vst_dev.into(), stat.vst_ino)
     } else {
         (0, handles[usize::from(is_written)])
     };
-    let end = PipeEnd { descriptor, pipe, is_named, is_read, is_written };
+    let end = PipeEnd { descriptor, pipe };
     (stat.vst_mode & libc::S_IFMT == libc::S_IFIFO).then_some(end)
 }
 

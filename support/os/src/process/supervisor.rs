@@ -72,7 +72,7 @@ pub fn split() -> io::Result<ForkRole> {
             original.set_as_mask();
             if let Err(error) = become_subreaper() {
                 tracing::warn!(%error,
-                    "background processes of commands are not killed when the commands end");
+                    "background processes of commands may escape timeouts and kills");
             }
             // Register the memory barrier now. Once there are more threads, the kernel takes some
             // 10 ms for it.
@@ -117,12 +117,6 @@ pub fn has_reached_both(signal: libc::c_int) -> bool {
     RECEIVED.load(Ordering::SeqCst) & (1 << signal) != 0
 }
 
-/// Whether a script has started `pid` with `&`, which makes it ignore SIGINT. `None` if that is
-/// unknown, for example because this process ignores SIGINT too.
-pub fn is_in_background(pid: i32) -> Option<bool> {
-    table::ignores_interrupt(pid).filter(|_| !is_ignored(libc::SIGINT))
-}
-
 /// Whether this process ignores `signal` now, for example because it was started under `nohup`.
 pub fn is_ignored(signal: libc::c_int) -> bool {
     // SAFETY: all zeroes is a valid value of this plain C struct.
@@ -132,7 +126,7 @@ pub fn is_ignored(signal: libc::c_int) -> bool {
     asked == 0 && current.sa_sigaction == libc::SIG_IGN
 }
 
-/// Forwards signals until the runner process has ended, then kills its remaining processes.
+/// Forwards signals until the runner process has ended.
 fn supervise(runner: Pid, taken: SignalSet, channel: &OwnedFd) -> ExitCode {
     let _ = rustix::io::ioctl_fionbio(channel, true);
     detach_stdio();
@@ -203,7 +197,7 @@ pub(super) fn become_daemon() {
     }
 }
 
-/// Kills the processes that the runner process left behind, and returns its exit code. If the
+/// Returns the exit code of the runner process, and kills its processes if it was killed. If the
 /// runner process has ended by SIGINT, as it does after Ctrl-C, this process ends by SIGINT too.
 fn finish(status: libc::c_int) -> ExitCode {
     let is_orderly = !libc::WIFSIGNALED(status) || libc::WTERMSIG(status) == libc::SIGINT;
@@ -212,16 +206,9 @@ fn finish(status: libc::c_int) -> ExitCode {
     while Instant::now() < deadline && !table::started_descendants().is_empty() {
         std::thread::sleep(Duration::from_millis(10));
     }
-    let are_spared = is_orderly && super::spares_leftovers();
-    let stopped = if are_spared {
-        0
-    } else if is_orderly {
-        table::kill_known_descendants()
-    } else {
-        table::kill_all_descendants()
-    };
+    let stopped = if is_orderly { 0 } else { table::kill_all_descendants() };
     while reap_any().is_some() {}
-    if are_spared {
+    if is_orderly {
         super::oom::spare_descendants();
     }
     match ExitStatus::from_raw(status) {

@@ -33,7 +33,7 @@ mod procfs;
 pub(crate) mod snapshot;
 
 pub use kill::{Mark, kill_all_but_daemons, kill_all_descendants, kill_marked};
-pub(super) use kill::{kill_known_descendants, spare_present_children, started_descendants};
+pub(super) use kill::{spare_present_children, started_descendants};
 use mappings::Correction;
 pub(super) use mappings::Mapping;
 
@@ -408,29 +408,6 @@ pub fn may_have_adopted() -> bool {
         return has_children();
     }
     procfs::main_thread_has_children().unwrap_or(true)
-}
-
-/// Whether `pid` ignores SIGINT, as a process does that a script has started with `&`. `None` if
-/// the system does not tell.
-pub fn ignores_interrupt(pid: i32) -> Option<bool> {
-    has_signal_in(pid, libc::SIGINT, &["SigIgn:"])
-}
-
-/// Whether SIGTERM ends `pid` at once, because the process neither catches, ignores nor blocks that
-/// signal. False where the system does not tell.
-pub fn dies_of_sigterm(pid: i32) -> bool {
-    has_signal_in(pid, libc::SIGTERM, &["SigCgt:", "SigIgn:", "SigBlk:"]) == Some(false)
-}
-
-/// Whether `signal` is in one of these `masks` of the process (proc_pid_status(5)).
-fn has_signal_in(pid: i32, signal: i32, masks: &[&str]) -> Option<bool> {
-    let status = kernel_file::read(format!("/proc/{pid}/status")).ok()?;
-    let read = |name: &&str| {
-        let mask = status.lines().find_map(|line| line.strip_prefix(name))?;
-        u128::from_str_radix(mask.trim(), 16).ok()
-    };
-    let signals = masks.iter().try_fold(0, |all, name| Some(all | read(name)?))?;
-    Some(signals & (1 << (signal - 1)) != 0)
 }
 
 /// How far the resident memory of `pid` is below its peak. The call resets the peak

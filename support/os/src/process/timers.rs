@@ -68,40 +68,6 @@ pub fn waits_for_input(pid: i32) -> bool {
     }
 }
 
-/// Whether each thread of `pid` is known to wait for a pipe, a child or another thread, without a
-/// timeout. An event loop does not count, since the kernel does not show what that loop expects.
-pub(super) fn waits_only_for_pipes(pid: i32) -> bool {
-    let waits = |thread: fs::DirEntry| {
-        let call = kernel_file::read(thread.path().join("syscall"));
-        call.is_ok_and(|call| is_wait_for_pipe_or_relative(pid, &call) == Some(true))
-    };
-    fs::read_dir(format!("/proc/{pid}/task")).is_ok_and(|threads| threads.flatten().all(waits))
-}
-
-#[cfg(target_os = "linux")]
-fn is_wait_for_pipe_or_relative(pid: i32, call: &str) -> Option<bool> {
-    use std::os::unix::fs::FileTypeExt;
-
-    let mut words = call.split(' ');
-    Some(match words.next()?.parse().ok()? {
-        libc::SYS_read | libc::SYS_readv | libc::SYS_splice => {
-            let descriptor = u32::from_str_radix(words.next()?.strip_prefix("0x")?, 16).ok()?;
-            fs::metadata(format!("/proc/{pid}/fd/{descriptor}")).ok()?.file_type().is_fifo()
-        }
-        // Opening a named pipe waits for its other end. The `wait` of dash waits for SIGCHLD.
-        libc::SYS_openat | libc::SYS_wait4 | libc::SYS_waitid | libc::SYS_rt_sigsuspend => true,
-        #[cfg(target_arch = "x86_64")]
-        libc::SYS_open => true,
-        libc::SYS_futex => parse(call)? == Sleep::Endless,
-        _ => false,
-    })
-}
-
-#[cfg(not(target_os = "linux"))]
-fn is_wait_for_pipe_or_relative(_: i32, _: &str) -> Option<bool> {
-    None
-}
-
 /// `None` for a thread that is in no system call.
 #[cfg(target_os = "linux")]
 fn parse(call: &str) -> Option<Sleep> {
@@ -146,7 +112,6 @@ mod tests {
     use tripod_testing::{is_installed, skip, wait_until};
 
     use super::*;
-    use crate::process::busy;
     use crate::process::table::Processes;
 
     #[test]
@@ -182,44 +147,6 @@ mod tests {
                     && (has_deadline(process), waits_for_input(pid))
                         == (Some(expected), is_for_input)
             });
-            python.kill().unwrap();
-            python.wait().unwrap();
-        }
-    }
-
-    #[test]
-    fn a_wait_for_a_pipe_is_told_from_a_wait_for_a_timer_or_an_answer() {
-        if crate::portable::is_selected() || !crate::process::kill_at_exit::is_possible() {
-            return skip("kernel support for /proc/PID/syscall");
-        }
-        if !is_installed("python3") {
-            return;
-        }
-        let thread = |target| format!("threading.Thread(target={target}).start(); os.read(0, 1)");
-        for (wait, expected) in [
-            ("os.read(0, 1)", true),
-            ("subprocess.run('cat')", true),
-            (&thread("threading.Event().wait"), true),
-            (&thread("lambda: time.sleep(100)"), false),
-            ("time.sleep(100)", false),
-            ("ends = socket.socketpair(); os.read(ends[0].fileno(), 1)", false),
-            ("select.select([0], [], [])", false),
-        ] {
-            let script = format!(
-                "import os, select, socket, subprocess, threading, time\nprint(flush=True); {wait}"
-            );
-            let mut python = Command::new("python3");
-            python.args(["-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped());
-            let mut python = python.spawn().unwrap();
-            python.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-            let pid = python.id().cast_signed();
-            let mut processes = Processes::default();
-            wait_until(|| {
-                processes = Processes::default();
-                processes.add_child_tree(pid).unwrap();
-                busy::is_tree_asleep(pid, &processes)
-            });
-            assert_eq!(busy::is_tree_out_of_input(pid, &processes), expected, "{wait}");
             python.kill().unwrap();
             python.wait().unwrap();
         }

@@ -529,6 +529,17 @@ impl Tree {
         self.roots.without_daemons().is_ok_and(|roots| roots.into_iter().any(table::is_alive))
     }
 
+    /// Lets the remaining processes run on as ordinary programs, even if the tree is paused.
+    pub fn leave_alone(&mut self) {
+        // After an error, the processes of the last measurement are used.
+        let _ = self.update_processes();
+        if self.run_state != RunState::Running {
+            let _ = self.signal(Signal::CONT);
+        }
+        oom::spare(self.pids().to_vec());
+        self.release();
+    }
+
     /// Lets the remaining processes live on, without limits, when the tree is dropped.
     pub fn release(&mut self) {
         if let Some(group) = &mut self.group {
@@ -543,22 +554,6 @@ impl Tree {
             // The group holds processes that cannot be moved, and they must not be killed with it.
             std::mem::forget(self.group.take());
         }
-    }
-
-    /// Lets the orphan `root` and the processes `pids` below it live on as a program of their own.
-    /// The tree no longer signals the process group that has outlived its first process, since they
-    /// may be in it.
-    pub fn give_up(&mut self, root: i32, pids: &[i32]) {
-        self.roots.orphans.iter_mut().for_each(|orphans| orphans.retain(|pid| *pid != root));
-        self.process_group = None;
-        self.group.iter().for_each(|group| group.release(pids));
-        // The kernel should kill commands first, because they can run again.
-        pids.iter().for_each(|pid| oom::prefer(*pid, oom::Preference::BySize));
-        if self.run_state.is_paused() {
-            let _ = table::signal_child_tree(root, Signal::CONT);
-        }
-        // After an error, the next measurement drops the processes.
-        let _ = self.update_processes();
     }
 
     /// Moves the processes of daemons out of the control group, and returns them.

@@ -23,59 +23,6 @@ pub(super) fn peers() -> HashMap<u32, u32> {
     tcp_peers(&tcp_tables()).into_iter().chain(unix_peers().unwrap_or_default()).collect()
 }
 
-/// A socket that listens.
-#[derive(Debug)]
-pub(super) struct Listener {
-    /// A path as the server has given it, or an address and a port in hexadecimal digits.
-    pub(super) address: String,
-    /// False for a relative path, which does not tell where the socket is.
-    pub(super) is_absolute: bool,
-    /// Whether a connection waits to be accepted.
-    pub(super) has_waiting: bool,
-}
-
-/// The listening sockets in the TCP `tables`, by their inodes (proc_net(5)).
-pub(super) fn tcp_listeners(tables: &[String; 2]) -> HashMap<u32, Listener> {
-    const LISTEN: &str = "0A";
-    let parse = |row: Vec<&str>| match row[..] {
-        [_, address, _, LISTEN, queues, _, _, _, _, inode, ..] => {
-            let has_waiting = !queues.ends_with(":00000000");
-            Some((
-                inode.parse().ok()?,
-                Listener { address: address.to_owned(), is_absolute: true, has_waiting },
-            ))
-        }
-        _ => None,
-    };
-    tables.iter().flat_map(|table| rows(table)).filter_map(parse).collect()
-}
-
-/// All Unix sockets by their inodes, each with `None` unless it listens (proc_net(5)).
-pub(super) fn unix_sockets() -> HashMap<u32, Option<Listener>> {
-    const ACCEPTS: &str = "00010000";
-    const CONNECTING: &str = "02";
-    let table = kernel_file::read("/proc/net/unix").unwrap_or_default();
-    // A connection that waits has the path of its listener.
-    let waiting = rows(&table).filter(|row| row.get(5) == Some(&CONNECTING));
-    let wanted = Vec::from_iter(waiting.filter_map(|row| Some(row.get(7..)?.join(" "))));
-    let listener = |path: String| Listener {
-        has_waiting: wanted.contains(&path),
-        is_absolute: path.starts_with(['/', '@']),
-        address: path,
-    };
-    let parse = |row: Vec<&str>| match row[..] {
-        [_, _, _, flags, _, _, inode, ref path @ ..] => {
-            Some((inode.parse().ok()?, (flags == ACCEPTS).then(|| listener(path.join(" ")))))
-        }
-        _ => None,
-    };
-    rows(&table).filter_map(parse).collect()
-}
-
-fn rows(table: &str) -> impl Iterator<Item = Vec<&str>> {
-    table.lines().map(|row| row.split_whitespace().collect())
-}
-
 /// Maps the inode of each connected socket to the address of its other end, if that has one.
 pub(super) fn addresses() -> HashMap<u32, String> {
     let tables = tcp_tables();

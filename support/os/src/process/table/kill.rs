@@ -5,8 +5,8 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use super::{
-    all_pids, ancestors, current_stat, environment, has_children, is_exiting, marks,
-    own_descendants, start_tick, variable_in,
+    all_pids, ancestors, current_stat, environment, has_children, is_exiting, own_descendants,
+    start_tick, variable_in,
 };
 use crate::process::groups::{group_of, has_members, session_of};
 use crate::process::own_id;
@@ -29,9 +29,6 @@ struct Inherited {
     heir: i32,
     /// The inherited children, and their descendants at the start of this process.
     pids: HashSet<i32>,
-    /// The name and value of an environment variable that marks the descendants which this process
-    /// has started itself.
-    variable: &'static [String; 2],
 }
 
 fn inherited() -> Option<&'static Inherited> {
@@ -43,7 +40,7 @@ fn inherited() -> Option<&'static Inherited> {
 pub(crate) fn spare_present_children() {
     if has_children() {
         let pids = HashSet::from_iter(own_descendants());
-        INHERITED.get_or_init(|| Inherited { heir: own_id(), pids, variable: marks::variable() });
+        INHERITED.get_or_init(|| Inherited { heir: own_id(), pids });
     }
 }
 
@@ -73,18 +70,6 @@ pub fn kill_all_but_daemons(first: Option<i32>) {
         Some(Vec::from_iter(started_descendants().into_iter().filter(is_of_command)))
             .filter(|found| !found.is_empty())
     });
-}
-
-/// As [`kill_all_descendants`], but also spares the daemons that inherited children have started.
-/// Such a daemon cannot be told from a command that hides its environment, so use this only when
-/// all commands should have ended anyway.
-pub(crate) fn kill_known_descendants() -> usize {
-    match inherited() {
-        Some(Inherited { variable: [name, value], .. }) => {
-            kill_marked(Mark { names: &[name], prefix: value, started_before: None })
-        }
-        None => kill_all_descendants(),
-    }
 }
 
 /// `pid` and its ancestors.

@@ -54,7 +54,7 @@ pub(super) fn are_used() -> bool {
 
 /// The name and value of a variable that all future descendants inherit. The first call sets it,
 /// and must be made while the process has a single thread.
-pub(super) fn variable() -> &'static [String; 2] {
+fn variable() -> &'static [String; 2] {
     static VARIABLE: OnceLock<[String; 2]> = OnceLock::new();
     VARIABLE.get_or_init(|| {
         let variable =
