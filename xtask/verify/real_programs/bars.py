@@ -50,7 +50,7 @@ def missed_in_all(counted: list[Verdict]) -> Iterator[str]:
         yield f"at least {RIGHT_MIN} of the counted runs are right, but only {right} of {len(counted)}"
 
 
-def missed_with_room(verb: str, run: ToolRun, xargs: ToolRun) -> Iterator[str]:
+def missed_with_room(run: ToolRun, xargs: ToolRun) -> Iterator[str]:
     """The bars that a verb of Tripod has missed with plenty of memory, each with the evidence."""
     if run.exit_code is None:
         yield "no run hangs"
@@ -61,9 +61,11 @@ def missed_with_room(verb: str, run: ToolRun, xargs: ToolRun) -> Iterator[str]:
         yield f"outputs and exit codes are as under xargs, but not {some(different)}"
     if left := sorted(run.files - xargs.files):
         yield f"no file is left that xargs does not leave, but {some(left)}"
-    # The stand-ins leave background processes alone, as the originals do.
-    if verb == "map" and run.survivors:
-        yield f"no process outlives the run, but {some(run.survivors)}"
+    if run.repeated:
+        yield f"no command starts twice, but {some(run.repeated)}"
+    # The number of daemons can depend on the timing, as with Gradle.
+    if different := sorted(set(run.survivors) ^ set(xargs.survivors)):
+        yield f"the same programs are left running as under xargs, but not {some(different)}"
 
 
 def differences(outputs: dict[str, str], expected: dict[str, str]) -> list[str]:

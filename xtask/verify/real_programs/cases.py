@@ -18,7 +18,7 @@ TURN_FACTORS = [1.2, 1.5, 2.5, 8]
 ORDERS = ["falling", "shuffled", "rising"]
 # Falling sizes are the hardest, because the largest jobs start while nothing is known.
 QUICK = {
-    "programs": ["jq", "pool", "sqlite", "gpg", "fixed-port-daemon", "git-gc"],
+    "programs": ["jq", "pool", "sqlite", "gpg", "fixed-port-daemon", "git-gc", "download-nohup"],
     "factors": [1.5], "orders": ["falling"], "no_xargs": True, "show_logs": True,
 }
 

@@ -12,9 +12,9 @@ need. Then six run at once, in a container of a multiple of that need. The exit 
 
 In the roomy half, tools that start daemons, take locks or work in the background run with plenty of memory:
 
-5. The outputs and the exit codes of the commands are as under xargs, and the run fails only if it does there.
-6. Tripod leaves no file that xargs does not leave.
-7. No process outlives `tripod map`.
+5. The outputs and the exit codes of the commands are as under xargs, none starts twice, and the run fails only if it does there.
+6. Tripod leaves no file that xargs does not leave, except its own in the home directory.
+7. The same programs are left running as under xargs.
 
 Each miss begins with the options that select its case.
 """

@@ -58,7 +58,7 @@ class Report:
         self._print_row(tool, ORIGINAL, "proven", run)
 
     def add_tool(self, tool: Tool, verb: str, run: ToolRun, xargs: ToolRun) -> None:
-        bars = list(missed_with_room(verb, run, xargs))
+        bars = list(missed_with_room(run, xargs))
         self._print_row(tool, f"tripod {verb}", "DIFFERENT" if bars else "the same", run)
         self.misses += [f"--programs {tool.name} --verb {verb}: {it}" for it in bars]
         if bars:

@@ -12,12 +12,13 @@ from textwrap import dedent
 
 import namespaces
 from control_groups import Container, control_group
-from runs import Launcher, checksums, new_home, with_environment
+from runs import STARTS, Launcher, checksums, new_home, repeated_jobs, with_environment
 from tools import COUNT, Tool
 
 LIMIT_BYTES = 8 << 30
 DEADLINE_SECONDS = 180
-TRIPODS_OWN = re.compile(r"\.local(/share|/state)?|(share|\.local/(share|state)/tripod|files/\.tripod)(/.*)?")
+# The ledger and the data in the home. Nothing in the working directory is exempt.
+TRIPODS_OWN = re.compile(r"\.local(/share|/state)?|(share|\.local/(share|state)/tripod)(/.*)?")
 # Process IDs, times, checksums and the names of Python's temporary files differ from run to run.
 VARYING = re.compile(r"\b[0-9a-f]+\b|[0-9a-z]{16,}|\btmp\w{8}\b|\d+", re.IGNORECASE)
 
@@ -28,8 +29,10 @@ class ToolRun:
     exit_code: int | None
     # By name: the checksum of each output, the exit code of each command, and the sorted lines of standard output.
     outputs: dict[str, str]
+    # The commands that have started more than once.
+    repeated: list[str]
     seconds: float
-    # The names of the processes that were still there when the launcher had ended.
+    # The names of the processes that were still there when the launcher and the work in the background had ended.
     survivors: list[str]
     # The new files and folders in the home after these processes had ended, with `#` for the parts that vary.
     files: set[str]
@@ -76,22 +79,24 @@ def run(tool: Tool, launcher: Launcher, user: str) -> ToolRun:
         if not place.succeeds(outside, tool.prepare):
             sys.exit(f"{tool.name} could not be prepared:\n{place.read('scripts.errors')}")
         prepared, start = place.names(), time.monotonic()
-        exit_code = wait(place.start(container, launcher.line(command(tool, launcher), numbers(), "bash"), "run"))
-        seconds, survivors = time.monotonic() - start, container.process_names()
+        exit_code = wait(place.start(container, launcher.line(command(tool), numbers(), "bash"), "run"))
+        seconds, left_at_end = time.monotonic() - start, container.process_names()
+        place.succeeds(outside, tool.settle)
         container.wait_until_idle()
-        if not launcher.tripod and (lack := unproven(tool, place, outside, survivors)):
+        survivors = container.process_names()
+        if not launcher.tripod and (lack := unproven(tool, place, outside, left_at_end)):
             sys.exit(f"{tool.name} shows nothing, because under xargs {lack}:\n{place.read('run.errors')}")
         container.terminate_all()
         files = place.names() - prepared
         place.succeeds(outside, tool.collect)
         outputs = checksums(place.folder) | exit_codes(place.folder) | {"stdout": "".join(sorted(place.read("run").splitlines(True)))}
-        return ToolRun(exit_code, outputs, seconds, survivors, files, place.read("run.errors"))
+        return ToolRun(exit_code, outputs, repeated_jobs(place.folder), seconds, survivors, files, place.read("run.errors"))
 
 
-def command(tool: Tool, launcher: Launcher) -> str:
-    """The script of each command. It stops at the first failure, and notes its exit code."""
-    clean_up = ":" if launcher.verb == "map" else tool.clean_up
-    return "\n".join(["set -e; n={}; code=$PWD/$n.code; trap 'echo $? >$code' EXIT", dedent(tool.command).strip(), clean_up])
+def command(tool: Tool) -> str:
+    """The script of each command. It notes its start, stops at the first failure, and notes its exit code."""
+    head = f"set -e; n={{}}; echo $n >>{STARTS}; code=$PWD/$n.code; trap 'echo $? >$code' EXIT"
+    return "\n".join([head, dedent(tool.command).strip(), ":"])
 
 
 def numbers() -> list[str]:
@@ -102,12 +107,12 @@ def exit_codes(folder: Path) -> dict[str, str]:
     return {it.name: it.read_text().strip() for it in folder.glob("*.code")}
 
 
-def unproven(tool: Tool, place: Workplace, outside: Container, survivors: list[str]) -> str | None:
+def unproven(tool: Tool, place: Workplace, outside: Container, left_at_end: list[str]) -> str | None:
     codes = exit_codes(place.folder)
     if list(codes.values()).count("0") != COUNT - tool.failures:
         return f"the exit codes were {codes}"
-    if tool.leaves and tool.leaves not in survivors:
-        return f"no {tool.leaves} was left running, but {survivors}"
+    if tool.leaves and tool.leaves not in left_at_end:
+        return f"no {tool.leaves} was left running, but {left_at_end}"
     if not place.succeeds(outside, tool.proof):
         return f"its proof failed:\n{place.read('scripts.errors')}"
     return None

@@ -18,9 +18,9 @@ class Tool:
     prepare: str = ":"
     # The results of a run are its standard output, the exit code of each command, and its files `*.out`.
     command: str
-    # What a user of xargs or parallel must add to the command, and a user of `map` need not.
-    clean_up: str = ":"
     jobs: int = 3
+    # This runs after the launcher, and waits for work in the background that does not keep a processor busy.
+    settle: str = ":"
     # These show that the run under xargs has done what the tool was chosen for: the number of commands that must fail,
     # a process that must outlive xargs, and a script that must succeed while the daemons still run.
     failures: int = 0
@@ -159,6 +159,16 @@ SHARED_DAEMONS = [
             until redis-cli -s socket ping | grep PONG; do sleep 0.05; done
             redis-cli -s socket sort numbers >all.out; kill $!; wait""",
     ),
+    # No command is connected for more than a moment. A second server would begin at 1 again.
+    Tool(
+        name="tickets", package="redis-server", probe="redis-server --version",
+        command=f"""
+            flock -o start sh -c 'redis-cli ping || redis-server --bind 127.0.0.1 --save "" --daemonize yes --pidfile pid
+                until redis-cli ping | grep PONG; do sleep 0.05; done' &>/dev/null
+            redis-cli incr ticket >>tickets
+            {PAUSE}""",
+        leaves="redis-server", proof=f"sort -n tickets | cmp - <(seq {COUNT})", collect="sort -n tickets >all.out",
+    ),
 ]
 
 # Each command starts a server for itself.
@@ -189,8 +199,9 @@ OWN_SERVERS = [
         prepare=f"for n in $(seq {COUNT}); do mkdir $n; echo page $n >$n/index.html; done",
         command="""
             python3 -m http.server --bind 127.0.0.1 --directory $n 8000 &>/dev/null &
-            until curl --silent 127.0.0.1:8000 >$n.out; do sleep 0.05; done""",
-        clean_up="kill $!; wait", jobs=1, proof=f"[ $(sort -u *.out | wc -l) = {COUNT} ]",
+            until curl --silent 127.0.0.1:8000 >$n.out; do sleep 0.05; done
+            kill $!; wait""",
+        jobs=1, proof=f"[ $(sort -u *.out | wc -l) = {COUNT} ]",
     ),
     # The same with a daemon, which leaves the session of its command.
     Tool(
@@ -203,11 +214,29 @@ OWN_SERVERS = [
             done""",
         command="""
             /usr/sbin/nginx -p $PWD/$n -c nginx.conf -e stderr
-            curl --silent 127.0.0.1:8000 >$n.out""",
-        clean_up="kill $(<$n/pid); while curl --silent 127.0.0.1:8000 >/dev/null; do sleep 0.05; done",
+            curl --silent 127.0.0.1:8000 >$n.out
+            kill $(<$n/pid); while curl --silent 127.0.0.1:8000 >/dev/null; do sleep 0.05; done""",
         jobs=1, proof=f"[ $(sort -u *.out | wc -l) = {COUNT} ]",
     ),
 ]
+
+
+def download(name: str, command: str) -> Tool:
+    """The server takes a second for each answer. Meanwhile `curl` sleeps, and holds a share of the lock `downloads`."""
+    return Tool(
+        name=name, package="python3 curl", probe="python3 --version && curl --version",
+        prepare="""
+            python3 -c 'if True:
+                import http.server, time
+                class Slow(http.server.SimpleHTTPRequestHandler):
+                    def do_GET(self): time.sleep(1); super().do_GET()
+                http.server.ThreadingHTTPServer(("127.0.0.1", 8000), Slow).serve_forever()' &>/dev/null &
+            seq 100000 >page
+            until curl --silent --head 127.0.0.1:8000; do sleep 0.05; done""",
+        command=f"exec 9>>downloads; flock --shared 9; {command}",
+        settle="flock downloads true", leaves="curl", proof=f"for n in $(seq {COUNT}); do cmp page $n.out; done",
+    )
+
 
 # The work continues after the command has ended.
 BACKGROUND_WORK = [
@@ -236,6 +265,9 @@ BACKGROUND_WORK = [
         command="seq $n 300000 > >(sort | gzip >$n.out)",
         leaves="gzip", proof=f"{ALL_OUTPUTS} && gzip --test *.out",
     ),
+    download("download", "curl --silent -o $n.out 127.0.0.1:8000/page &"),
+    # This one holds no pipe of its command, so it also outlives the run.
+    download("download-nohup", "nohup curl --silent -o $n.out 127.0.0.1:8000/page &>/dev/null &"),
 ]
 
 # The commands share files.
