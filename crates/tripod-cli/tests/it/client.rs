@@ -530,17 +530,6 @@ fn following_fails_if_the_server_stops_before_the_command() {
 }
 
 #[test]
-fn the_output_says_that_work_in_the_background_was_stopped() {
-    let session = Session::start();
-    session.ok(&["add", "--wait", "mkfifo up; (echo > up; sleep 1000; true) & read line < up"]);
-    let output = session.ok(&["log", "1"]);
-    assert!(
-        output.starts_with("tripod: stopped a process that the command left in the background"),
-        "{output}"
-    );
-}
-
-#[test]
 fn output_is_followed_until_the_command_ends() {
     let session = Session::start();
     let fifo = session.folder.path().join("fifo");
@@ -585,12 +574,12 @@ fn a_running_command_is_stopped_when_its_task_is_cancelled() {
 }
 
 #[test]
-fn a_command_runs_again_after_a_server_crash() {
+fn a_command_that_is_safe_to_repeat_runs_again_after_a_server_crash() {
     let mut session = Session::start();
     let fifo = session.folder.path().join("fifo");
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
     let script = "echo x >> runs; [ $(wc -l < runs) = 2 ] || { : > fifo; sleep 600; }";
-    session.ok(&["add", "--", script]);
+    session.ok(&["add", "--rerun", "--", script]);
     // The first run opens the pipe and does not end.
     drop(within_deadline(move || File::open(fifo).unwrap()));
     session.crash();

@@ -66,8 +66,9 @@ fn a_command_that_needs_nearly_all_runs_alone() {
 #[test]
 fn a_command_that_can_never_fit_fails_and_the_others_finish() {
     let program = format!("{} {{}} 0.1", hog().display());
-    let arguments =
-        ["--json", "--mem", "200M", "-j", "4", &program, ":::", "20", "1000", "30", "40"];
+    let arguments = [
+        "--json", "--rerun", "--mem", "200M", "-j", "4", &program, ":::", "20", "1000", "30", "40",
+    ];
     let output = TestDir::new().run(&arguments, b"");
     assert_eq!(output.status.code(), Some(1));
     let records = records(&output);
@@ -100,7 +101,7 @@ fn the_command_of_lower_priority_is_killed_although_it_is_older() {
     let dir = TestDir::new();
     std::fs::write(dir.path().join("tasks.toml"), tasks).unwrap();
     let mut run = dir.tripod("run");
-    run.args(["--json", "-k", "-j", "2", "--mem", "200M", "tasks.toml"]);
+    run.args(["--json", "--rerun", "-k", "-j", "2", "--mem", "200M", "tasks.toml"]);
     let output = within_deadline(move || run_on(run, b""));
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     let stops: Vec<_> =
@@ -220,7 +221,8 @@ fn a_machine_that_runs_out_of_memory_has_the_youngest_run_again() {
             *) echo again; esac; : {{}}",
         hog = hog().display()
     );
-    let arguments = ["--json", "--no-learn", "-j", "2", "--mem", "1G", &program, ":::", "1", "2"];
+    let arguments =
+        ["--json", "--rerun", "--no-learn", "-j", "2", "--mem", "1G", &program, ":::", "1", "2"];
     let Some(output) = run_on_machine(300_000, &arguments) else { return };
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     let records = records(&output);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tripod_testing::{skip, until, wait_until};
 
 use crate::harness::http::ask;
-use crate::harness::{PipeReader, TestDir, records, state_of, stderr, stdout, wait};
+use crate::harness::{TestDir, records, state_of, stderr, stdout, wait};
 
 #[test]
 fn keep_order_prints_in_the_order_of_the_arguments() {
@@ -347,20 +347,6 @@ fn the_cpu_time_and_memory_of_a_command_are_measured() {
     assert_eq!(record["stdout"], "64\n");
     let peak = record["memory_peak_bytes"].as_u64().unwrap();
     assert!((64 << 20..96 << 20).contains(&peak), "{record}");
-}
-
-#[test]
-fn a_background_process_ends_with_its_command() {
-    let dir = TestDir::new();
-    let fifo = dir.fifo();
-    let program = format!(
-        "exec 9>'{}'; echo up >&9; sleep 1000 & setsid sleep 1000 & (setsid sleep 1000 &); echo on",
-        fifo.display()
-    );
-    let child = dir.map(&["-q", &program, ":::", "x"]).stdout(Stdio::piped()).spawn().unwrap();
-    assert_eq!(PipeReader::open(&fifo).until_all_are_gone(), "up\n");
-    let output = wait(child);
-    assert_eq!((output.status.code(), stdout(&output)), (Some(0), "on x\n".to_owned()));
 }
 
 #[test]

@@ -212,30 +212,6 @@ fn a_server_can_be_suspended_and_still_stopped() {
 }
 
 #[test]
-fn a_leftover_without_its_environment_ends_when_its_command_has() {
-    let dir = TestDir::new();
-    let fifo = dir.fifo();
-    let program = format!(
-        ": {{}}; exec 9>'{}'; echo up >&9; setsid env -i sleep 1000 > /dev/null 2>&1 & sleep 0.3",
-        fifo.display()
-    );
-    // The second command outlives the leftover of the first.
-    let program = format!("if [ {{}} = 2 ]; then cat > /dev/null < keep; else {program}; fi");
-    let keep = dir.path().join("keep");
-    assert!(std::process::Command::new("mkfifo").arg(&keep).status().unwrap().success());
-    let child = dir
-        .map(&["-j", "1", "-q", "--progress", "none", &program, ":::", "1", "2"])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let pipe_reader = PipeReader::open(&fifo);
-    assert_eq!(pipe_reader.until_all_are_gone(), "up\n");
-    std::fs::write(&keep, "done").unwrap();
-    assert!(wait(child).status.success());
-}
-
-#[test]
 fn it_works_where_the_end_of_children_is_ignored() {
     // As when started by a program that ignores SIGCHLD and executes tripod.
     let script = "import os, signal, sys; signal.signal(signal.SIGCHLD, signal.SIG_IGN); \
@@ -280,38 +256,19 @@ fn a_reader_that_outlives_its_command_finishes_its_work() {
 }
 
 #[test]
-fn other_leftovers_are_stopped_and_that_is_said_once() {
-    for script in ["sleep 1000 &", "setsid sleep 1000 >&- 2>&- &", "sleep 1000 | sleep 1000 &"] {
-        let (code, said) = with_leftovers(&TestDir::new(), &["-j2"], &format!(": {{}}; {script}"));
-        assert_eq!(
-            (code, said.matches("left in the background").count()),
-            (Some(0), 1),
-            "{script}: {said}"
-        );
-    }
-}
-
-#[test]
-fn the_output_of_a_command_comes_before_the_message_about_its_leftovers() {
-    let output =
-        crate::seal::shell(&TestDir::new(), "tripod map -q 'echo {}; sleep 1000 &' ::: a 2>&1");
-    assert!(output.stdout.starts_with(b"a\ntripod: stopped `"), "{output:?}");
-}
-
-#[test]
 fn a_session_and_a_group_that_are_outside_the_namespace_do_no_harm() {
     let inside = "unshare --user --map-root-user --pid --fork --mount-proc";
     let dir = TestDir::new();
     if !crate::seal::shell(&dir, &format!("{inside} true")).status.success() {
         return skip("a namespace of processes");
     }
-    for line in ["map -q ': {}; sleep 1000 &' ::: a", "share -- sh -c 'kill -USR1 $PPID; :'"] {
+    for line in ["map -q ': {}; setsid sleep 0.1 &' ::: a", "share -- sh -c 'kill -USR1 $PPID; :'"]
+    {
         let output = crate::seal::shell(
             &dir,
             &format!("{inside} sh -c \"tripod {}; :\"", line.replace('$', "\\$")),
         );
         assert!(!stderr(&output).contains("panicked"), "{line}: {output:?}");
-        assert_eq!(stderr(&output).contains("left in the background"), line.starts_with("map"));
     }
 }
 

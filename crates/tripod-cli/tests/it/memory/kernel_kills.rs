@@ -20,7 +20,7 @@ fn killed_once(line: &[&str], first: &str) -> Option<Output> {
         std::fs::write(dir.path().join(name), text).unwrap();
     }
     let mut tripod = dir.tripod(line[0]);
-    tripod.args(&line[1..]).arg("sh");
+    tripod.arg("--rerun").args(&line[1..]).arg("sh");
     let view = r#"mount -t tmpfs none /sys/fs/cgroup && mount --bind vmstat /proc/vmstat || exit
         (until victim=$(ls victim-*); do sleep 0.01; done; echo 'oom_kill 1' 1<> vmstat; kill -9 ${victim#*-}) > /dev/null 2>&1 &
         exec "$0" "$@""#;

@@ -29,7 +29,7 @@ def why(*words):
 fn run_two(dir: &TestDir, size: &str, program: &str) -> Output {
     std::fs::write(dir.path().join("program.py"), [PRELUDE, program].concat()).unwrap();
     let command = "python3 program.py {}; exit $?";
-    let options = ["--json", "-k", "-j2", "--mem", "200M", "--task-mem", size];
+    let options = ["--json", "--rerun", "-k", "-j2", "--mem", "200M", "--task-mem", size];
     let output = dir.run(&[&options[..], &[command, ":::", "1", "2"]].concat(), b"");
     assert!(output.status.success(), "{output:?}");
     output

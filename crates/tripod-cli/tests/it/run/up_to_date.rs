@@ -206,13 +206,3 @@ fn stored_records_and_events_are_read() {
     }
     assert_eq!(build(), ["build succeeded", "db succeeded"], "a damaged record is none");
 }
-
-#[test]
-fn a_task_whose_background_work_was_stopped_is_not_up_to_date() {
-    let dir = crate::harness::TestDir::new();
-    let task = "[task.a]\ncommand = 'echo ran; sleep 600 & touch out'\noutputs = 'out'\n";
-    std::fs::write(dir.path().join("tasks.toml"), task).unwrap();
-    for _ in 0..2 {
-        assert_eq!(dir.tripod("run").arg("a").output().unwrap().stdout, b"ran\n");
-    }
-}

@@ -94,7 +94,7 @@ fn a_program_under_a_debugger_gets_no_signal() {
     let machine = project(&format!("{debugged} > $@"));
     for script in [
         "share -- make -j2 1.out 2.out".to_owned(),
-        format!("$TRIPOD map -j2 '{debugged} > {{}}.out' ::: 1 2"),
+        format!("$TRIPOD map --rerun -j2 '{debugged} > {{}}.out' ::: 1 2"),
     ] {
         machine.shell(&format!("rm -f ?.out; {script}"));
         assert_eq!(machine.shell("cat ?.out | grep -x 250 || :"), "250\n250\n", "{script}");

@@ -69,6 +69,7 @@ fn a_command_of_map_makes_way_and_runs_again() {
     let command = format!("test -e again || {{ : > again; {} {{}} 1000; }}", hog().display());
     let mut map = Caller::start(machine.dir.map(&[
         "--json",
+        "--rerun",
         "-j",
         "1",
         "--task-mem",
