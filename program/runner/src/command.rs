@@ -499,8 +499,8 @@ async fn finish_termination(monitor: &MonitorHandle) {
     }
 }
 
-/// Kills the processes that a terminated command has left in its groups, and waits until their memory
-/// is free.
+/// Kills the processes that a terminated command has left in its groups, and waits until their
+/// memory is free.
 async fn kill_remaining(monitor: &MonitorHandle) {
     // A process that does not end in this time is in an uninterruptible sleep.
     let deadline = Instant::now() + GROUP_GRACE;
