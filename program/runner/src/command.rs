@@ -416,7 +416,8 @@ async fn supervise<O: Output>(
 /// `finished`. The exit code cannot tell: a pipeline that has lost its first program still exits
 /// with 0.
 fn note_kill<O>(monitor: &MonitorHandle, by_kernel: bool, finished: &mut FinishedCommand<O>) {
-    finished.killed_for = monitor.killed_for();
+    finished.has_cut_call = monitor.has_cut_call();
+    finished.killed_for = monitor.killed_for().or(finished.has_cut_call.then_some(Bound::Budget));
     if finished.killed_for.is_some() {
         return;
     }

@@ -127,7 +127,8 @@ impl Jobs {
             };
             self.accounts.observe(number, elapsed, observation);
             self.jobs.entry(number).and_modify(|job| job.is_busy = observation.is_busy);
-            let pausing = self.family.pausing(head);
+            let escapes = members.iter().any(|it| tree.cannot_stop(&it.process));
+            let pausing = if escapes { Pausing::Never } else { self.family.pausing(head) };
             self.accounts[number].is_of_build = pausing == Pausing::Early;
             let is_late = matches!(pausing, Pausing::Halfway | Pausing::Late);
             self.summary.has_paused_late |= is_late && self.accounts[number].is_paused;

@@ -205,6 +205,14 @@ impl Notices {
         );
     }
 
+    pub(super) fn killed_after_cut(&mut self, used_bytes: u64, reruns: bool) {
+        let next = if reruns { "it runs again" } else { "run it again, with a larger --mem" };
+        let text = format!(
+            "killed the command, because a pause for memory has cut one of its reads or writes short; {next}"
+        );
+        self.warn("out_of_memory", json!({ "used_bytes": used_bytes }), text);
+    }
+
     pub(super) fn killed_as_runaway(&mut self, used_bytes: u64, available_bytes: u64) {
         let text = format!(
             "killed the command for lack of memory: it has grown to {}, and only {} are left (look for a leak, or run fewer jobs; a command within its --mem is spared)",

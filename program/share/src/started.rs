@@ -161,7 +161,7 @@ impl StartedCommand {
 
     /// Whether Tripod has stopped the command's first process.
     pub(super) fn is_first_held(&self) -> bool {
-        self.is_paused() || self.tree.is_held(self.pid)
+        self.is_paused() || self.tree.has_stopped(self.pid)
     }
 
     /// The peak memory of the ended command.
@@ -222,9 +222,9 @@ impl StartedCommand {
     pub(super) fn kill_for_memory(&mut self) {
         let used_bytes = self.process_bytes();
         self.jobs.end_tools(&mut self.tree);
-        // Pause first: the search for all processes takes time, and the command must not grow
+        // Stop first: the search for all processes takes time, and the command must not grow
         // meanwhile.
-        self.tree.pause(Instant::now());
+        self.tree.suspend(Instant::now());
         self.paused = None;
         table::kill_all_but_daemons(Some(self.pid));
         if self.tree.measure(Instant::now()).is_err() || self.process_bytes() > used_bytes / 2 {
@@ -241,7 +241,8 @@ impl StartedCommand {
     pub(super) fn pause(&mut self) -> bool {
         let now = Instant::now();
         let begins = self.paused.is_none();
-        self.paused.get_or_insert(now);
+        // The time counts only from the moment at which a process is stopped.
+        self.paused = self.paused.filter(|_| self.tree.is_delayed()).or(Some(now));
         guard_processes(&mut self.guard, &self.tree);
         self.tree.pause(now);
         self.tree.swap_out(now);
@@ -253,8 +254,8 @@ impl StartedCommand {
     pub(super) fn resume(&mut self) -> Option<Duration> {
         if self.suspended.is_none() {
             self.tree.resume(Instant::now());
-            self.guard
-                .take_if(|_| self.jobs.summary.budget_bytes.is_none() && !self.jobs.holds_any());
+            let may_hold = self.jobs.summary.budget_bytes.is_some() || self.jobs.holds_any();
+            self.guard.take_if(|_| !may_hold && !self.tree.is_resuming());
         }
         let paused = self.paused.take()?.elapsed();
         self.stopped_for += paused;
@@ -299,7 +300,7 @@ impl StartedCommand {
 
 /// Starts the `guard` if there is none, and tells it the processes of `tree`.
 fn guard_processes(guard: &mut Option<PauseGuard>, tree: &Tree) {
-    *guard = guard.take().or_else(|| PauseGuard::start(tree).ok());
+    *guard = guard.take().or_else(|| PauseGuard::start().ok());
     if let Some(guard) = guard {
         guard.cover(tree.pids());
     }

@@ -316,6 +316,10 @@ impl Watcher {
             }
             let peak_bytes = started.peak_bytes();
             let ran = started.finish();
+            if started.tree.has_cut_call() && status == ExitStatus::Code(0) {
+                self.invocation.notices.killed_after_cut(peak_bytes, false);
+                status = ExitStatus::Signal(SIGKILL);
+            }
             let entry = *self.entry();
             if !matches!(status, ExitStatus::Signal(_)) {
                 self.invocation.notices.check_budget(&entry, peak_bytes);

@@ -184,7 +184,7 @@ END
 
 
 class Enforcement(unittest.TestCase):
-    def test_a_paused_command_is_frozen_and_goes_to_swap(self):
+    def test_a_paused_command_is_stopped_and_goes_to_swap(self):
         root("modprobe zram; echo 512M >/sys/block/zram0/disksize; mkswap -q /dev/zram0; swapon /dev/zram0")
         self.addCleanup(root, "swapoff /dev/zram0")
         output = login("""export TRIPOD_SHARE_MEM=200M
@@ -192,7 +192,7 @@ class Enforcement(unittest.TestCase):
             until_true '[ -e up ]'
             tripod share --mem 20M -- sh -c 'echo $$ >pid; exec allocate steps 150 0' & until_true '[ -s pid ]'
             g=$(group $(cat pid))
-            until_true 'grep -q "frozen 1" $g/cgroup.events && (( $(cat $g/memory.swap.current) >> 20 >= 30 ))'
+            until_true '[[ $(ps -o state= $(cat pid)) = T ]] && (( $(cat $g/memory.swap.current) >> 20 >= 30 ))'
             touch done; wait $!; echo ended with $?""")
         self.assertIn("ended with 0", output)
 
@@ -200,7 +200,7 @@ class Enforcement(unittest.TestCase):
         root("modprobe zram; echo 512M >/sys/block/zram0/disksize; mkswap -q /dev/zram0; swapon /dev/zram0")
         self.addCleanup(root, "swapoff /dev/zram0; sysctl vm.swappiness=60")
         script = """allocate steps 250 0; echo alone: $?
-            tripod doctor | grep 'freeze a command'
+            tripod doctor | grep 'slow a command'
             $map -q -j 3 allocate steps 80 1 ::: a b c; echo map: $?"""
         for swappiness, alone, pauses in (60, 0, "move its memory to swap"), (0, 137, "free no memory"):
             root(f"sysctl vm.swappiness={swappiness}")
@@ -347,9 +347,9 @@ class Desktop(unittest.TestCase):
 
 
 class Signals(unittest.TestCase):
-    def test_a_suspended_run_is_frozen_and_goes_on(self):
+    def test_a_suspended_run_is_stopped_and_goes_on(self):
         output = login("""$map -q 'echo $$ >pid; until [ -e {} ]; do sleep 0.1; done' ::: done & run=$!
-            until_true '[ -s pid ]'; kill -TSTP $run; until_true 'grep -q "frozen 1" $(group $(cat pid))/cgroup.events'
+            until_true '[ -s pid ]'; kill -TSTP $run; until_true '[[ $(ps -o state= $(cat pid)) = T ]]'
             until_true '[[ $(ps -o state= $run) = T ]]'; touch done; kill -CONT $run
             until_true '[ ! -e /proc/$(cat pid) ]'; wait $run; echo ended with $?""")
         self.assertIn("ended with 0", output)
@@ -362,32 +362,32 @@ class Signals(unittest.TestCase):
                 until_true '! systemctl --user list-units --plain | grep -q ^tripod-'; echo gone""")
             self.assertIn("gone", output, end)
 
-    def test_a_frozen_command_can_clean_up_and_its_shell_and_daemon_see_no_pause(self):
+    def test_a_paused_command_can_clean_up_and_its_shell_and_daemon_see_no_pause(self):
         script = "trap 'echo cleaned; exit 9' TERM; echo $$ >pid; setsid -f sh -c 'echo $$ >daemon; exec sleep 600'"
         output = login(f"""export TRIPOD_SHARE_MEM=200M; cat >script <<'END'
 {script}; set -m; allocate steps 150 600 & echo $! >job; wait $!; echo saw $?
 END
             tripod share --mem 130M -- sh -c 'touch up; until [ -e done ]; do :; done' & until_true '[ -e up ]'
             tripod share --mem 20M -- bash script & until_true '[ -s daemon ]'
-            until_true 'grep -q "frozen 1" $(group $(cat pid))/cgroup.events'; grep frozen $(group $(cat daemon))/cgroup.events
+            until_true '[[ $(ps -o state= $(cat job)) = T ]]'; echo daemon: $(ps -o state= $(cat daemon))
             kill $!; wait $!; echo ended with $?; kill $(cat daemon job); touch done; wait""")
-        self.assertRegex(output, "frozen 0\n(.|\n)*cleaned\n(.|\n)*ended with 9")
+        self.assertRegex(output, "daemon: S\n(.|\n)*cleaned\n(.|\n)*ended with 9")
         self.assertNotIn("saw", output)
 
-    def test_a_frozen_process_goes_on_when_its_callers_are_killed_at_once(self):
+    def test_a_paused_process_goes_on_when_its_callers_are_killed_at_once(self):
         output = login("""export TRIPOD_SHARE_MEM=160M TRIPOD_SHARE_DIR=$PWD/ledger
             tripod share --mem 130M -- sh -c 'touch up; until [ -e done ]; do :; done' & until_true '[ -e up ]'
             setsid tripod share --mem 20M -- sh -c 'setsid allocate steps 100 600 & echo $! >pid; wait' & until_true '[ -s pid ]'
-            until_true 'grep -q "frozen 1" $(group $(cat pid))/cgroup.events'; kill -STOP -- -$!; kill -9 -- -$!
-            until_true 'grep "frozen 0" $(group $(cat pid))/cgroup.events'; kill $(cat pid) && echo thawed; touch done; wait""")
-        self.assertIn("thawed", output)
+            until_true '[[ $(ps -o state= $(cat pid)) = T ]]'; kill -STOP -- -$!; kill -9 -- -$!
+            until_true '[[ $(ps -o state= $(cat pid)) != T ]]'; kill $(cat pid) && echo continued; touch done; wait""")
+        self.assertIn("continued", output)
 
-    def test_the_next_caller_thaws_a_command_whose_callers_were_killed(self):
+    def test_the_next_caller_lifts_the_limit_of_a_command_whose_callers_were_killed(self):
         output = login("""tripod share -- sh -c 'echo $PPID >watcher; sleep 600 & echo $! >pid; wait' &
-            until_true '[ -s pid ]'; kill -STOP $! $(cat watcher); echo 1 >$(group $(cat pid))/cgroup.freeze
+            until_true '[ -s pid ]'; kill -STOP $! $(cat watcher); echo 1G >$(group $(cat pid))/memory.high
             kill -9 $! $(cat watcher); until_true '[ ! -e /proc/$(cat watcher) ]'; tripod share --no-learn -- true
-            grep frozen $(group $(cat pid))/cgroup.events; kill $(cat pid)""")
-        self.assertIn("frozen 0", output)
+            echo limit: $(cat $(group $(cat pid))/memory.high); kill $(cat pid)""")
+        self.assertIn("limit: max", output)
 
     def test_a_nested_run_counts_for_its_command_and_too_few_groups_are_no_failure(self):
         output = login("$map --json 'tripod map -q --no-log -j 2 allocate steps 40 ::: 4 4; : {}' ::: 1")

@@ -154,11 +154,11 @@ fn advice(reason: &NoDelegation) -> Option<&'static str> {
 fn pauses(has_groups: bool, swap_bytes: u64) -> String {
     match (has_groups, swap_bytes) {
         (true, 0) => {
-            "freeze a command; they free no memory, because no swap is free or vm.swappiness is 0"
+            "stop and slow a command; they free no memory, because no swap is free or vm.swappiness is 0"
                 .to_owned()
         }
         (true, _) => {
-            format!("freeze a command, and move its memory to swap ({} free)", Size(swap_bytes))
+            format!("stop and slow a command, and move its memory to swap ({} free)", Size(swap_bytes))
         }
         (false, _) => "stop a command with SIGSTOP, and free no memory".to_owned(),
     }

@@ -104,8 +104,7 @@ impl TestDir {
         // Each test has a machine of its own, even if the tests run under `tripod share`.
         command
             .env("TRIPOD_SHARE_DIR", self.ledger())
-            // Tests look for stopped processes, and a frozen one does not show as such.
-            // `xtask verify guest` has those.
+            // `xtask verify guest` tests control groups.
             .env("TRIPOD_SHARE_CGROUPS", "false")
             .env_remove("TRIPOD_SHARED")
             .env_remove("MAKEFLAGS")

@@ -284,6 +284,7 @@ mod tests {
             memory_peak_bytes: Some(4096),
             memory_reserved_bytes: 8192,
             killed_for: None,
+            has_cut_call: false,
             heap_advice: None,
             paused: None,
             was_killed_by_system: false,

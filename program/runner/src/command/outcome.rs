@@ -96,6 +96,8 @@ pub struct FinishedCommand<O> {
     pub was_killed_by_system: bool,
     /// The memory limit for which the rule has killed the command, if it has.
     pub killed_for: Option<Bound>,
+    /// Whether the command was killed because a pause had cut one of its reads or writes short.
+    pub has_cut_call: bool,
     /// How to limit the heap of the command, if its largest process has a runtime that collects
     /// garbage.
     pub heap_advice: Option<String>,
@@ -124,6 +126,7 @@ impl<O> FinishedCommand<O> {
             memory_reserved_bytes: 0,
             was_killed_by_system: false,
             killed_for: None,
+            has_cut_call: false,
             heap_advice: None,
             paused: None,
             remote: None,
@@ -204,6 +207,11 @@ impl<O> FinishedCommand<O> {
                 format!("killed by signal {signal}")
             }
             CommandOutcome::TimedOut => format!("timed out after {}", Elapsed(self.ran())),
+            CommandOutcome::OutOfMemory if self.has_cut_call => {
+                format!(
+                    "killed at {peak}, because a pause for memory has cut a read or write short"
+                )
+            }
             CommandOutcome::OutOfMemory if self.was_killed_by_system => {
                 format!("killed by the system for lack of memory at {peak}")
             }

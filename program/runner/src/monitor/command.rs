@@ -224,7 +224,7 @@ impl MonitoredCommand {
 
     /// Stops the command, and terminates it.
     fn kill_for_memory(&mut self, bound: Bound, now: Instant) {
-        self.tree.pause(now);
+        self.tree.suspend(now);
         // A command that has just finished by itself keeps its result.
         let has_work = match self.phase {
             CommandPhase::Running(pid) if table::is_alive(pid) || !table::is_own_namespace() => {
@@ -267,6 +267,7 @@ impl MonitoredCommand {
         } else if self.entry.state == EntryState::Paused {
             self.tree.pause(now);
             self.tree.swap_out(now);
+            self.paused_since.take_if(|_| !self.tree.is_delayed());
         } else {
             self.tree.resume(now);
         }

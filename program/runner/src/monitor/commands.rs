@@ -181,7 +181,7 @@ impl Commands {
             if is_suspended {
                 // A process that escapes this pause keeps running, because this program stops as
                 // well and cannot repeat the signal.
-                command.tree.pause(now);
+                command.tree.suspend(now);
             } else if command.entry.state == EntryState::Running {
                 command.tree.resume(now);
             }
@@ -247,7 +247,7 @@ impl Commands {
                 return time.clamp(SAMPLE_INTERVAL_MIN, GROWING_SAMPLE_INTERVAL_MAX).max(shortest);
             }
             let burst = Duration::from_millis(room_bytes / BURST_BYTES_PER_MS).max(shortest);
-            let time = if command.paused_for().is_some() { SAMPLE_INTERVAL_MAX } else { burst };
+            let time = if command.tree.is_still() { SAMPLE_INTERVAL_MAX } else { burst };
             command.due =
                 command.due.min(now + time.clamp(STEADY_SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX));
             command.due.saturating_duration_since(now)
@@ -390,6 +390,7 @@ impl Commands {
         for (command, is_measured) in self.all.iter_mut().zip(are_measured) {
             let number = command.entry.number;
             let verdict = match verdicts[&number] {
+                _ if command.tree.has_cut_call() => Verdict::Kill(Bound::Budget),
                 // Records name a pause for the container as one for the machine.
                 Verdict::Kill(Bound::Container) if is_kill_doubted => {
                     Verdict::Pause(Bound::Machine)

@@ -107,6 +107,11 @@ impl MonitorHandle {
         self.with(|command| command.tree.runtime())
     }
 
+    /// See [`Tree::has_cut_call`](tripod_os::process::tree::Tree::has_cut_call).
+    pub(crate) fn has_cut_call(&self) -> bool {
+        self.with(|command| command.tree.has_cut_call())
+    }
+
     /// The memory limit for which the rule has killed the command, if it has.
     pub(crate) fn killed_for(&self) -> Option<Bound> {
         self.with(|command| command.killed_for)

@@ -59,7 +59,7 @@ impl Termination {
             let is_lone =
                 tree.pids().len() <= 1 && tree.measure(now).is_ok() && tree.pids().len() <= 1;
             if !is_lone {
-                tree.pause(now);
+                tree.suspend(now);
                 // After an error, the processes of the last measurement are used.
                 let _ = tree.measure(now);
             }

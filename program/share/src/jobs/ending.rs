@@ -163,7 +163,7 @@ impl Jobs {
         if !self.has_tool() {
             return;
         }
-        tree.pause(Instant::now());
+        tree.suspend(Instant::now());
         // After an error, the earlier measurement still names most processes.
         let _ = tree.measure(Instant::now());
         self.family.update(tree);

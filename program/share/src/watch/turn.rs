@@ -42,7 +42,9 @@ impl Watcher {
         }
         self.lookout.begin_turn();
         self.report();
-        if let Some(status) = self.enforce_limit().or_else(|| self.end_stuck_build()) {
+        if let Some(status) =
+            self.enforce_limit().or_else(|| self.end_stuck_build()).or_else(|| self.end_after_cut())
+        {
             return Some(status);
         }
         let turn = self.member.turn();
@@ -133,6 +135,10 @@ impl Watcher {
             };
             self.lookout.watch_size(time.clamp(shortest, TURN_EVERY_MAX), tolerance_bytes);
         }
+        if started.is_paused() && !started.tree.is_still() {
+            // A process that was not stopped may begin to grow.
+            self.turn_due = self.turn_due.min(Instant::now() + TURN_EVERY_MIN);
+        }
         self.invocation.notices.is_build = started.jobs.summary.budget_bytes.is_some();
         self.invocation.notices.check_budget(&entry, entry.used_bytes);
         let own =
@@ -166,6 +172,19 @@ impl Watcher {
         let limit_bytes = self.invocation.limit_bytes.filter(|bytes| used_bytes > *bytes)?;
         started.kill_for_memory();
         self.invocation.notices.killed_at_limit(used_bytes, limit_bytes);
+        Some(ExitStatus::Signal(SIGKILL))
+    }
+
+    /// Kills the command if a pause has cut one of its calls short. It runs again if it may.
+    fn end_after_cut(&mut self) -> Option<ExitStatus> {
+        let entry = *self.entry();
+        let started = self.started.as_mut().filter(|it| it.tree.has_cut_call())?;
+        self.invocation.notices.killed_after_cut(entry.used_bytes, entry.may_rerun);
+        if entry.may_rerun {
+            self.requeue(entry.used_bytes);
+            return None;
+        }
+        started.kill_for_memory();
         Some(ExitStatus::Signal(SIGKILL))
     }
 

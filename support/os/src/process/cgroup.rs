@@ -1,5 +1,5 @@
-//! The control groups (version 2) of commands: the kernel measures, limits, freezes and kills all
-//! their processes.
+//! The control groups (version 2) of commands: the kernel measures, limits and kills all their
+//! processes.
 //!
 //! ```text
 //! the delegated group     see `delegation`
@@ -78,7 +78,7 @@ pub struct CommandGroup {
     run_hits_before: u64,
     /// The values of `memory.high` and `memory.max`.
     limits_bytes: [u64; 2],
-    /// Exists while the group is frozen, and its memory may go to swap.
+    /// Exists while the command is paused, and its memory may go to swap.
     reclaim: Option<Arc<()>>,
 }
 
@@ -352,7 +352,7 @@ impl CommandGroup {
         pids.iter().copied().filter(is_outside).collect()
     }
 
-    /// Moves processes out of the group, so that they are neither frozen nor killed with it.
+    /// Moves processes out of the group, so that they are neither slowed nor killed with it.
     pub(super) fn release(&self, pids: &[i32]) {
         let leaf = self.run.subtree.leaf();
         let leaf = if leaf.exists() { &leaf } else { &self.run.subtree.directory };
@@ -366,25 +366,12 @@ impl CommandGroup {
         processes_in(&self.directory)
     }
 
-    /// Freezes or thaws all processes, unseen by them and their parents. Returns false if the
-    /// kernel cannot.
-    pub(super) fn set_frozen(&mut self, is_frozen: bool) -> bool {
-        if !is_frozen {
-            self.reclaim = None;
-        }
-        self.write("cgroup.freeze", u8::from(is_frozen))
+    pub(super) fn end_swap_out(&mut self) {
+        self.reclaim = None;
     }
 
-    pub(super) fn open_freezer(&self) -> io::Result<File> {
-        File::options().write(true).open(self.directory.join("cgroup.freeze"))
-    }
-
-    pub(super) fn thaw(&self) {
-        self.write("cgroup.freeze", 0);
-    }
-
-    /// Moves the memory of the frozen group to swap, on another thread, until there is none or the
-    /// group is thawed.
+    /// Moves the memory of the group to swap, on another thread, until there is none or the
+    /// swapping is [ended](Self::end_swap_out).
     pub(super) fn swap_out(&mut self) {
         if self.reclaim.is_some() {
             return;
@@ -412,10 +399,6 @@ impl CommandGroup {
         kill(&self.directory);
     }
 
-    pub(super) fn is_frozen(&self) -> bool {
-        self.event("cgroup.events", "frozen") > 0
-    }
-
     /// Whether the kernel has had to hold the group at its `memory.max`.
     pub(super) fn has_reached_limit(&self) -> bool {
         self.event("memory.events", "max") > 0
@@ -437,10 +420,10 @@ impl Drop for CommandGroup {
             return self.kill();
         }
         subgroups(&self.directory).for_each(|group| drop(remove_tree(&group)));
-        // Reset the limits and the freezer, which the command itself may have changed too.
+        // Reset the limits and the freezer, which the command itself may have changed.
         let is_reset = self.write("memory.high", "max")
             & self.write("memory.max", "max")
-            & self.set_frozen(false);
+            & self.write("cgroup.freeze", 0);
         let mut pool = self.run.lock();
         if is_reset {
             pool.retired.push(self.directory.clone());
@@ -524,8 +507,8 @@ fn kill(directory: &Path) {
     }
 }
 
-/// Removes the groups of runs that were killed. Processes that are still in them keep running, even
-/// if they were paused.
+/// Removes the groups of runs that were killed. Processes that are still in them keep running, and
+/// are no longer slowed down.
 fn remove_leftovers(parent: &Path) {
     for directory in subgroups(parent) {
         let name = directory.file_name().and_then(|name| name.to_str()?.strip_prefix(RUN_PREFIX));
@@ -535,12 +518,8 @@ fn remove_leftovers(parent: &Path) {
         // our own ID, as is frequent in containers.
         let may_live = id != std::process::id() && Path::new("/proc").join(id.to_string()).exists();
         if !may_live && File::open(&directory).is_ok_and(|file| file.try_lock().is_ok()) {
-            for (file, value) in [("cgroup.freeze", "0"), ("memory.high", "max")] {
-                let open = |group: PathBuf| File::options().write(true).open(group.join(file));
-                subgroups(&directory)
-                    .flat_map(open)
-                    .for_each(|mut file| drop(file.write_all(value.as_bytes())));
-            }
+            let open = |group: PathBuf| File::options().write(true).open(group.join("memory.high"));
+            subgroups(&directory).flat_map(open).for_each(|mut file| drop(file.write_all(b"max")));
             let _ = remove_tree(&directory);
         }
     }

@@ -6,10 +6,8 @@
 #![allow(unsafe_code, reason = "fork is not offered by a safe crate")]
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
 
-use super::tree::Tree;
 use crate::signal::{self, SIGCONT};
 
 /// How many processes a guard can remember.
@@ -27,11 +25,10 @@ pub struct PauseGuard {
 }
 
 impl PauseGuard {
-    /// Starts a guard for `tree`. The guard has a session of its own, so `tree` takes it for a
-    /// daemon and does not pause it.
-    pub fn start(tree: &Tree) -> io::Result<Self> {
+    /// Starts a guard. It has a session of its own, so the command's tree takes it for a daemon
+    /// and does not pause it.
+    pub fn start() -> io::Result<Self> {
         let ((messages, line), (mut started, starting)) = (io::pipe()?, io::pipe()?);
-        let freezer: Option<File> = tree.open_freezer();
         let mut pids = Vec::with_capacity(PROCESSES_MAX);
         // SAFETY: the child only makes system calls, so it needs no lock that another thread may
         // have held.
@@ -41,7 +38,6 @@ impl PauseGuard {
                 super::groups::start_session();
                 drop((line, starting));
                 if follow(messages, &mut pids).is_err() {
-                    let _ = freezer.map(|mut file| file.write_all(b"0"));
                     pids.iter().rev().for_each(|pid| signal::send(*pid, SIGCONT));
                 }
                 // SAFETY: it ends the child without running any code of the parent.

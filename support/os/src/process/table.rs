@@ -160,6 +160,11 @@ impl Process {
         self.stat.processor_time
     }
 
+    /// The page faults so far, or 0 if the system does not tell.
+    pub(super) fn faults(&self) -> u64 {
+        self.stat.footprint.map_or(0, |footprint| footprint.faults)
+    }
+
     /// A value that changes when the process executes its first program, or one with another name.
     pub fn program_mark(&self) -> u64 {
         self.stat.name_hash ^ u64::from(self.stat.is_fork)
@@ -408,6 +413,25 @@ pub fn may_have_adopted() -> bool {
         return has_children();
     }
     procfs::main_thread_has_children().unwrap_or(true)
+}
+
+/// Whether `pid` has a handler for the signal that reports the stop of a child.
+pub(super) fn catches_sigchld(pid: i32) -> bool {
+    let status = kernel_file::read(format!("/proc/{pid}/status")).unwrap_or_default();
+    let caught =
+        kernel_file::Rows::of(&status).value("SigCgt:").map(|it| u128::from_str_radix(it, 16));
+    matches!(caught, Some(Ok(mask)) if mask & (1 << (libc::SIGCHLD - 1)) != 0)
+}
+
+/// Whether a signal or a tracer has stopped `pid`, or its first thread has ended so that it cannot
+/// show a stop. Always false outside Linux.
+pub(super) fn is_halted(pid: i32) -> bool {
+    let status = kernel_file::read(format!("/proc/{pid}/status"));
+    let is_halted = |state: &str| state.starts_with(['T', 't', 'Z']);
+    status.map_or_else(
+        |error| super::is_shortage(&error),
+        |status| kernel_file::Rows::of(&status).value("State:").is_some_and(is_halted),
+    )
 }
 
 /// How far the resident memory of `pid` is below its peak. The call resets the peak

@@ -22,11 +22,14 @@ use run_state::RunState;
 use shared_pages::SharedPages;
 use tmpfs_files::TmpfsFiles;
 
+mod calls;
 mod demand;
 mod growth;
 mod held;
+mod pause;
 mod run_state;
 mod shared_pages;
+mod stop;
 mod tmpfs_files;
 
 /// How long a command is paused before its memory goes to swap. Most pauses end sooner, by a kill
@@ -81,8 +84,11 @@ pub struct Tree {
     paused: Instant,
     run_state: RunState,
     held: held::HeldProcesses,
-    /// The processes that have got SIGSTOP in the last pause.
-    stopped: BTreeSet<i32>,
+    stops: pause::Stops,
+    /// Whether the kernel's limit was set for the current pause.
+    is_throttled: bool,
+    /// The processes that a suspension has stopped; `None` once they all run again.
+    suspended: Option<BTreeSet<i32>>,
 }
 
 /// The children of this process that belong to a tree, with everything below them.
@@ -121,7 +127,9 @@ impl Tree {
             measured: now,
             run_state: RunState::Running,
             held: held::HeldProcesses::default(),
-            stopped: BTreeSet::new(),
+            stops: pause::Stops::default(),
+            is_throttled: false,
+            suspended: None,
         }
     }
 
@@ -169,8 +177,12 @@ impl Tree {
         {
             return Ok(());
         }
-        self.update_processes()?;
-        self.run_state.observe(self.has_stopped_process());
+        self.stops.check();
+        let earlier = self.update_processes()?;
+        if self.suspended.is_some() {
+            self.run_state.observe(self.has_stopped_process());
+            self.suspended.take_if(|_| self.run_state == RunState::Running);
+        }
         self.note_runtime();
         let used_bytes = match &self.group {
             Some(group) => {
@@ -182,6 +194,7 @@ impl Tree {
             None => self.add_up(now),
         };
         let grown_bytes = used_bytes.saturating_sub(self.used_bytes);
+        self.stops.observe(&earlier, &self.processes, grown_bytes > 0, now);
         self.used_bytes = used_bytes;
         self.kernel_room_bytes = None;
         if !self.is_unconfirmed {
@@ -192,7 +205,7 @@ impl Tree {
         if used_bytes > 0 && self.can_grow() {
             self.growth_rate.observe(grown_bytes, since);
         }
-        if used_bytes > 0 && !self.run_state.is_paused() {
+        if used_bytes > 0 && !self.is_delayed() {
             let is_busy = || self.processes.all.iter().any(busy::is_at_work);
             self.demand.observe(since, self.processor_time(), is_busy);
         }
@@ -202,14 +215,14 @@ impl Tree {
     /// A pause takes effect only when a system call returns. So a process that loads a file with
     /// one `read` goes on growing until it has the whole file.
     fn can_grow(&self) -> bool {
-        !self.run_state.is_killed() && (!self.run_state.is_paused() || self.processes.has_busy)
+        !self.run_state.is_killed() && (!self.is_still() || self.processes.has_busy)
     }
 
     /// The memory of a command without a control group.
     fn add_up(&mut self, now: Instant) -> u64 {
         let processes = &self.processes.all;
         self.tmpfs_files.iter_mut().for_each(|files| files.update(processes, now));
-        let bytes = self.shared.used_bytes(processes, !self.run_state.is_paused(), now);
+        let bytes = self.shared.used_bytes(processes, !self.is_still(), now);
         let bytes = if crate::host::is_gvisor() { self.within_sandbox(bytes) } else { bytes };
         bytes + self.tmpfs_bytes()
     }
@@ -341,10 +354,6 @@ impl Tree {
         self.demand.time
     }
 
-    pub(super) fn is_frozen(&self) -> bool {
-        self.group.as_ref().is_some_and(CommandGroup::is_frozen)
-    }
-
     /// The processes as of the last measurement.
     pub fn pids(&self) -> &[i32] {
         &self.processes.pids
@@ -393,7 +402,15 @@ impl Tree {
     /// Lets the kernel slow the command down above `soft_bytes`, and kill it above `hard_bytes`, if
     /// it has a control group. `u64::MAX` sets no limit. Without a soft limit, there is no hard
     /// limit either.
+    ///
+    /// During a pause, the soft limit stays at the size that the command had at its beginning. That
+    /// slows down the processes that could not be stopped.
     pub fn limit_by_kernel(&mut self, soft_bytes: u64, hard_bytes: u64) {
+        let is_paused = self.run_state.is_paused() && !self.is_suspended();
+        if std::mem::replace(&mut self.is_throttled, is_paused) && is_paused {
+            return;
+        }
+        let soft_bytes = if is_paused { self.used_bytes } else { soft_bytes };
         let room = |bytes: u64| match bytes {
             u64::MAX => bytes,
             _ => bytes.saturating_sub(self.used_bytes).max(KERNEL_ROOM_BYTES_MIN),
@@ -428,49 +445,47 @@ impl Tree {
         self.growth_rate.time_to_grow(self.limit_bytes.saturating_sub(self.used_bytes))
     }
 
-    /// Whether a pause would leave a process running, because it is [traced](Process::is_traced).
-    pub fn escapes_pause(&self) -> bool {
-        self.group.is_none() && self.processes.all.iter().any(Process::is_traced)
-    }
-
-    /// Pauses the processes, by freezing their control group or by SIGSTOP. A traced process gets
-    /// no signal: `gdb -batch` would take it for the end of the program.
-    pub fn pause(&mut self, now: Instant) {
+    /// Stops all processes, for Ctrl-Z or before they are terminated. Unlike a
+    /// [pause](Self::pause), that may cut a large read or write short. A traced process gets no
+    /// signal: `gdb -batch` would take it for the end of the program.
+    pub fn suspend(&mut self, now: Instant) {
         if !self.run_state.is_paused() {
             self.paused = now;
         }
-        if self.run_state == RunState::Running {
-            self.stopped.clear();
-        }
+        self.stops.check();
+        self.suspended.get_or_insert_default();
         self.run_state.pause();
         self.send_due_signal();
     }
 
-    /// The file that freezes and thaws its control group, if it has one.
-    pub(super) fn open_freezer(&self) -> Option<std::fs::File> {
-        self.group.as_ref()?.open_freezer().ok()
+    fn is_suspended(&self) -> bool {
+        self.suspended.is_some() && self.run_state.is_paused()
     }
 
     /// Frees the memory of a tree that has been paused for a while, if there is swap and a control
     /// group.
     pub fn swap_out(&mut self, now: Instant) {
-        let is_due = self.run_state.is_paused() && now >= self.paused + SWAP_OUT_AFTER;
+        let is_due = self.is_delayed() && now >= self.paused + SWAP_OUT_AFTER;
         if let Some(group) = self.group.as_mut().filter(|_| is_due) {
             group.swap_out();
         }
     }
 
-    /// Continues the processes after a pause. Does nothing once a measurement has seen them all
-    /// run.
+    /// Continues the processes after a pause or a suspension. Repeat the call while the tree [is
+    /// resuming](Self::is_resuming).
     pub fn resume(&mut self, now: Instant) {
         if self.run_state.is_paused() {
             self.expect_growth(now);
             self.run_state.resume();
+            self.group.iter_mut().for_each(CommandGroup::end_swap_out);
+        }
+        if self.suspended.is_none() && self.run_state.is_resuming() {
+            self.end_pause();
         }
         self.send_due_signal();
     }
 
-    /// Whether the tree was resumed, and no measurement has yet seen all its processes run.
+    /// Whether the tree was resumed, and some of its processes may still be stopped.
     pub fn is_resuming(&self) -> bool {
         self.run_state.is_resuming()
     }
@@ -512,7 +527,6 @@ impl Tree {
                 self.release_daemons();
                 group.kill();
             }
-            (Some(group), _) if signal == Signal::CONT => group.thaw(),
             (None, Some(process_group)) if signal == Signal::KILL => {
                 signal::send(-process_group, SIGKILL)
             }
@@ -542,8 +556,8 @@ impl Tree {
 
     /// Lets the remaining processes live on, without limits, when the tree is dropped.
     pub fn release(&mut self) {
+        self.stops.continue_now(|_| true);
         if let Some(group) = &mut self.group {
-            group.set_frozen(false);
             // The processes may fork while they are moved, so repeat until the group is empty.
             for _ in 0..100 {
                 group.release(&group.pids());
@@ -556,11 +570,9 @@ impl Tree {
         }
     }
 
-    /// Moves the processes of daemons out of the control group, and returns them.
-    fn release_daemons(&self) -> Vec<i32> {
-        let (Some(group), mut daemons) = (&self.group, Processes::default()) else {
-            return Vec::new();
-        };
+    /// Moves the processes of daemons out of the control group.
+    fn release_daemons(&self) {
+        let (Some(group), mut daemons) = (&self.group, Processes::default()) else { return };
         for root in self
             .roots
             .all()
@@ -573,37 +585,29 @@ impl Tree {
         if !daemons.pids.is_empty() {
             group.release(&daemons.pids);
         }
-        daemons.pids
     }
 
+    /// Sends all processes the signal for a suspension, for its end, or for a kill.
     fn send_due_signal(&mut self) {
-        let Some(signal) = self.run_state.due() else { return };
+        let is_for_all = self.suspended.is_some() || self.run_state.is_killed();
+        let Some(signal) = self.run_state.due().filter(|_| is_for_all) else { return };
         let is_pause = signal == Signal::STOP;
-        let daemons = if is_pause { self.release_daemons() } else { Vec::new() };
-        if self.group.as_mut().is_some_and(|group| group.set_frozen(is_pause)) && is_pause {
-            // A shell with job control would notice SIGSTOP, so only the processes that have
-            // escaped the freezer get the signal.
-            let escaped = self.processes.all.iter().filter(|it| self.escaped.contains(&it.pid));
-            for process in escaped.filter(|it| !daemons.contains(&it.pid) && !it.is_traced()) {
-                self.stopped.insert(process.pid);
-                signal::send(process.pid, signal.as_raw());
-            }
-            return;
-        }
-        let mut stopped = std::mem::take(&mut self.stopped);
+        let mut stopped = self.suspended.take().unwrap_or_default();
         let is_spared = |process: &Process| {
             stopped.extend((is_pause && !process.is_traced()).then_some(process.pid));
             signal != Signal::KILL && process.is_traced() && !stopped.contains(&process.pid)
         };
         let has_reached_all = self.signal_except(signal, is_spared).is_ok();
-        self.stopped = stopped;
         self.run_state.sent(has_reached_all);
+        self.suspended = (self.run_state != RunState::Running).then_some(stopped);
         if signal == Signal::CONT {
+            self.stops.continue_now(|_| true);
             self.hold_again();
         }
     }
 
-    fn update_processes(&mut self) -> io::Result<()> {
+    /// Reads the processes, and returns those of the measurement before.
+    fn update_processes(&mut self) -> io::Result<Processes> {
         let processes = self.read_processes()?;
         let known = sorted(self.pids());
         let preference = match self.roots.orphans {
@@ -616,8 +620,7 @@ impl Tree {
             .filter(|pid| known.binary_search(pid).is_err())
             .for_each(|pid| oom::prefer(*pid, preference));
         self.file_bytes_max = self.file_bytes_max.max(processes.file_bytes_max);
-        self.processes = processes;
-        Ok(())
+        Ok(std::mem::replace(&mut self.processes, processes))
     }
 
     fn read_processes(&mut self) -> io::Result<Processes> {

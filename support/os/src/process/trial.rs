@@ -62,8 +62,8 @@ fn examine(pid: i32, group: Option<CommandGroup>) -> Findings {
     let mut tree = Tree::new(group, Instant::now());
     tree.set_orphans(vec![pid]);
     let was_measured = shows(&mut tree, |tree| tree.used_bytes() >= (HELD_MIB * MIB) as u64);
-    tree.pause(Instant::now());
-    let was_paused = shows(&mut tree, |tree| tree.has_stopped_process() || tree.is_frozen());
+    tree.suspend(Instant::now());
+    let was_paused = shows(&mut tree, Tree::has_stopped_process) && tree.shows_calls();
     Findings { was_measured, was_paused, was_held_by_kernel }
 }
 

@@ -164,7 +164,8 @@ fn the_holder_of_a_wanted_lock_is_not_left_paused() {
 fn a_failure_after_a_pause_says_so() {
     let script = r#"
         printf '[task.%s]\nmemory = "%s"\ncommand = "%s"\n' > tasks.toml \
-            older 170M 'until tripod why younger | grep -q paused; do sleep 0.01; done' younger 20M "./job 'grow(90); seen(); exit(3)'"
+            older 170M 'until [ -s pid ] && ps -o state= -p $(cat pid) | grep -q T; do sleep 0.01; done' \
+            younger 20M "echo \$\$ > pid; exec ./job 'grow(90); seen(); exit(3)'"
         t run -q -j 2 --mem 200M tasks.toml; said 'exit code 3 after a pause of .*--task-mem'"#;
     check(script, "1\n");
 }

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::Tree;
-use crate::process::table::{self, Process};
-use crate::signal::{self, SIGCONT, SIGSTOP};
+use crate::process::table::Process;
 
 /// How often held processes are measured. Only a signal from outside can change them.
 const READ_EVERY: Duration = Duration::from_millis(500);
@@ -22,37 +21,49 @@ pub(super) struct HeldProcesses {
     read: Option<Instant>,
 }
 
+impl HeldProcesses {
+    pub(super) fn includes(&self, pid: i32) -> bool {
+        self.pids.contains(&pid)
+    }
+}
+
 impl Tree {
     /// Stops exactly these processes, and continues those that an earlier call has stopped. Repeat
-    /// the call after each measurement.
+    /// the call after each measurement: as in a [pause](Self::pause), a process is stopped only at
+    /// a safe moment.
     ///
     /// `watching_parents` are parents that would notice the stop of a child, as a shell with job
     /// control does. They stop before their children, and continue after them.
     pub fn hold(&mut self, pids: &BTreeSet<i32>, watching_parents: BTreeSet<i32>) {
-        let earlier = std::mem::replace(&mut self.held.pids, pids | &watching_parents);
+        self.held.pids = pids | &watching_parents;
         self.held.watching_parents = watching_parents;
         self.stop(|process| !process.is_stopped());
-        let released = self.pids().iter().rev().filter(|pid| !self.is_held(**pid));
-        released.filter(|pid| earlier.contains(pid)).for_each(|pid| signal::send(*pid, SIGCONT));
+        if !self.run_state.is_paused() {
+            self.stops.release(|pid| !self.held.includes(pid));
+        }
     }
 
     pub fn is_held(&self, pid: i32) -> bool {
-        self.held.pids.contains(&pid)
+        self.held.includes(pid)
     }
 
     /// Stops the held processes again, after the whole command was continued.
     pub fn hold_again(&mut self) {
         self.held.read = None;
+        self.stops.forget_continued();
         self.stop(|_| true);
     }
 
-    fn stop(&self, may_run: impl Fn(&Process) -> bool) {
-        let deadline = Instant::now() + table::STOPPED_WITHIN;
-        for process in self.processes.all.iter().filter(|it| self.is_held(it.pid) && may_run(it)) {
-            if self.held.watching_parents.contains(&process.parent()) {
-                table::wait_while_parent_runs(process.pid, deadline);
+    fn stop(&mut self, may_run: impl Fn(&Process) -> bool) {
+        let due = self.processes.all.iter().filter(|it| self.is_held(it.pid) && may_run(it));
+        let mut running = Vec::new();
+        for (pid, parent) in Vec::from_iter(due.map(|it| (it.pid, it.parent()))) {
+            let parent = Some(parent).filter(|it| self.held.watching_parents.contains(it));
+            if parent.is_some_and(|it| running.contains(&it))
+                || self.stop_below(parent, pid).is_err()
+            {
+                running.push(pid);
             }
-            signal::send(process.pid, SIGSTOP);
         }
     }
 

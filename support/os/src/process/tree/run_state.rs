@@ -20,7 +20,7 @@ const SENT_TO_ALL_MAX: u8 = 3;
 pub(super) enum RunState {
     /// No signal was ever sent, or a sample has confirmed that the command runs again.
     Running,
-    /// Paused by SIGSTOP, or by freezing the control group.
+    /// Paused or suspended.
     Paused,
     /// Allowed to run again, but not yet confirmed.
     Resuming { sent_to_all: u8 },

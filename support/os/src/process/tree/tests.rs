@@ -38,7 +38,7 @@ fn a_resumed_command_is_expected_to_grow_however_long_it_was_paused() {
     tree.limit(tree.used_bytes() + 32 * MIB);
     let fresh = tree.time_to_limit();
     assert!(fresh.is_some());
-    tree.pause(now);
+    tree.suspend(now);
     wait_until(|| {
         if tree.has_busy_process() {
             assert!(tree.time_to_limit().is_some(), "it can grow until it has stopped");
@@ -79,7 +79,7 @@ fn a_command_has_no_memory_before_its_exec() {
 }
 
 #[test]
-fn a_shell_with_job_control_does_not_see_a_pause() {
+fn a_shell_with_job_control_does_not_see_a_suspension() {
     let mut command = Command::new("bash");
     command.args(["-c", "set -m; sh -c 'echo up; read line; exit 3'; exit $?"]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -94,7 +94,7 @@ fn a_shell_with_job_control_does_not_see_a_pause() {
     let mut tree = Tree::new(None, Instant::now());
     tree.set_first(shell.id().cast_signed());
     for _ in 0..200 {
-        tree.pause(Instant::now());
+        tree.suspend(Instant::now());
         tree.measure(Instant::now()).unwrap();
         tree.resume(Instant::now());
         tree.measure(Instant::now()).unwrap();
@@ -146,7 +146,7 @@ fn without_descriptors_nothing_is_forgotten_and_a_paused_command_can_go_on() {
     let now = Instant::now();
     let (shell, mut tree) = shell(now);
     let used_bytes = tree.used_bytes();
-    tree.pause(now);
+    tree.suspend(now);
     // The process stops when it is scheduled.
     let stops = WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT;
     waitid(WaitId::Pid(Pid::from_child(&shell)), stops).unwrap();
