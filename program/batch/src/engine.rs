@@ -541,13 +541,7 @@ impl Engine<'_> {
         let label_width_max = self.displays.progress.label_width_max();
         let inputs = AttemptInputs { stdin, output, label_width_max };
         self.submitted.add(&job);
-        if let Err(refused) = self.attempts.submit(job, inputs, &mut self.executor, &mut self.graph)
-        {
-            let (job, error) = *refused;
-            self.submitted.remove(job.number);
-            self.backlog.add_again(job);
-            self.abort(io::Error::other(error), Stop::Everything);
-        }
+        self.attempts.submit(job, inputs, &mut self.executor, &mut self.graph);
     }
 
     /// Returns a hook that closes the gate as soon as this attempt fails or is interrupted, so that
@@ -703,10 +697,7 @@ impl Engine<'_> {
             self.journal.ended(attempt, &report.finished);
         } else {
             self.journal.concluded(attempt, &report, || self.intake.paths_of(&report));
-            if matches!(report.finished.outcome, CommandOutcome::Exited(_)) && !report.is_success()
-            {
-                self.signalled.note_failure(Instant::now(), attempt.entry);
-            }
+            self.signalled.note_result(Instant::now(), attempt.entry, &report.finished);
         }
         // `--halt` counts neither an allowed failure nor the planned end of a service.
         if !(report.is_failure_allowed || (is_service && report.is_success())) {
@@ -831,13 +822,12 @@ impl Engine<'_> {
             self.executor.kill_all();
         } else if !self.graph.is_in_cleanup() {
             self.executor.close(stop == Stop::Running);
-            for number in self.submitted.numbers() {
-                self.executor.runner.withdraw(number);
-                // Services are not cancelled here: each is stopped after the tasks that use it have
-                // ended.
-                if stop == Stop::Running && !self.submitted.is_service(number) {
-                    self.executor.runner.cancel(number);
-                }
+            // Services are not cancelled here: each is stopped after the tasks that use it have
+            // ended.
+            let is_due =
+                |number: &u64| stop == Stop::Running && !self.submitted.is_service(*number);
+            for number in self.submitted.numbers().filter(is_due) {
+                self.executor.runner.cancel(number);
             }
         }
     }

@@ -184,7 +184,6 @@ pub enum FromClient {
     },
     Run {
         ticket: DeliveryId,
-        reservation_bytes: u64,
         command: Arc<CommandFrame>,
     },
     /// Answers [`MayStart`](FromWorker::MayStart).

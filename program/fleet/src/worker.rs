@@ -155,7 +155,7 @@ fn is_gone(other: &WorkerIdentity) -> bool {
         && table::is_own_namespace()
         && !other.pids.into_iter().any(table::is_alive);
     if has_ended {
-        tripod_runner::monitor::kill_leftovers_of(Some(other.pids[1]));
+        tripod_runner::marker::kill_leftovers_of(Some(other.pids[1]));
     }
     has_ended
 }

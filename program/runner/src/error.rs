@@ -1,8 +1,17 @@
-//! Why a command has failed, if its exit status does not say so. The texts name no option; each
-//! verb adds its advice.
+//! Why a command has no result, or has failed although its exit status does not say so. The texts
+//! name no option; each verb adds its advice.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+
+/// Why a command has no result.
+#[derive(Debug)]
+pub enum NoResult {
+    /// The command was cancelled before it started.
+    NotRun,
+    /// The command could not be killed, or another error occurred; the reason is a phrase.
+    Lost(String),
+}
 
 /// The text of each variant is a phrase that follows the name of the command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -7,7 +7,12 @@ use tripod_machine::rules::bankers_algorithm::{JobsRule, Processors};
 use tripod_machine::{ledger, tuning};
 use tripod_os::capacity;
 
-use crate::RESERVATION_BYTES_MIN;
+/// The smallest reservation: less than any process needs.
+pub const RESERVATION_BYTES_MIN: u64 = 1 << 20;
+/// Less memory than this counts as small. A warm command does not ask the ledger for a small
+/// amount, neither at its start nor for a task. A small warm command is not ended to make room for
+/// other callers.
+pub const SMALL_BYTES: u64 = 64 << 20;
 
 /// Limits of the number and the memory of commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,36 +9,32 @@
 //! The commands of other callers can be seen only in the ledger's files, so
 //! [`Sharing`](crate::sharing::Sharing) reports them to the monitor every 100 ms.
 
-use std::ffi::OsString;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
 use tripod_machine::estimates::Peaks;
-use tripod_machine::rules::accounts::StartRequest;
 use tripod_machine::rules::bankers_algorithm::{Bound, StartObstacle};
 use tripod_machine::rules::{Entry, EntryState};
 use tripod_machine::tuning;
 use tripod_os::capacity::MemoryGauge;
-use tripod_os::process::cgroup::CommandGroup;
-use tripod_os::process::{descriptor_table, follows_gnu, own_id, table, thread_priority};
-use tripod_scheduler::{TaskId, TaskScheduler};
+use tripod_os::process::{descriptor_table, thread_priority};
 
-use crate::RunnerLimits;
+use crate::limits::RunnerLimits;
 use command::MonitoredCommand;
+pub(crate) use command::NewCommand;
 use commands::Commands;
+pub use commands::{MemoryTotals, ProcessorUse};
 pub(crate) use handle::MonitorHandle;
-pub use load::ProcessorUse;
 pub(crate) use surroundings::OtherCallers;
 pub(crate) use ticket::{AdmissionFacts, Ticket};
+pub use warm::WarmUsage;
 
 mod command;
 mod commands;
 mod files;
 mod handle;
 mod kernel_kills;
-mod load;
 mod orphans;
 mod pace;
 mod queue;
@@ -48,21 +44,12 @@ mod termination;
 mod ticket;
 mod warm;
 
-/// The environment variable that identifies the command of a process, even if the process has lost
-/// its parent.
-pub const MARKER: &str = "TRIPOD_TASK";
-/// If the run is itself a command of other runs, this variable has their markers, separated by
-/// spaces.
-pub(crate) const OUTER_MARKERS: &str = "TRIPOD_WITHIN";
-
 /// The running commands and their memory.
 #[derive(Debug)]
 pub struct MemoryMonitor {
     shared: Mutex<Shared>,
     /// Notified when the next sample becomes due earlier.
     rescheduled: Condvar,
-    /// The scheduler, which holds a delayed task for each waiting command.
-    scheduler: TaskScheduler,
 }
 
 #[derive(Debug)]
@@ -72,15 +59,6 @@ struct Shared {
     sample_due: Option<Instant>,
     /// The end of the monitor's pause after its last sample. No sample begins before this time.
     rested: Instant,
-}
-
-/// The memory of all commands of this run together, as of the last sample.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct MemoryTotals {
-    /// The budget of the run at present.
-    pub budget_bytes: u64,
-    pub used_bytes: u64,
-    pub peak_bytes: u64,
 }
 
 /// A snapshot of a command that is running or paused.
@@ -95,13 +73,6 @@ pub struct CommandSnapshot {
     pub paused_for: Option<Bound>,
     /// Whether the command is being killed for memory.
     pub is_killed: bool,
-}
-
-/// How long a command was paused in total, and which memory limit caused its last pause.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Paused {
-    pub time: Duration,
-    pub bound: Bound,
 }
 
 /// What must happen on the machine before another command starts.
@@ -122,27 +93,6 @@ impl std::fmt::Display for Shortage {
     }
 }
 
-/// The memory use of a warm command (a process that runs one task after the other), measured after
-/// a task.
-#[derive(Debug, Default, Clone, Copy)]
-pub struct WarmUsage {
-    pub used_bytes: u64,
-    /// The peak since the end of its previous task.
-    pub peak_bytes: u64,
-    /// Whether the rule or the kernel has killed a process of the command. Its task then has not
-    /// ended by itself, whatever it reports.
-    pub is_killed: bool,
-}
-
-/// A command that is about to start.
-#[derive(Debug, Default)]
-pub(crate) struct NewCommand {
-    pub(crate) entry: Entry,
-    /// The value of [`MARKER`] in its environment, from [`own_marker`].
-    pub(crate) marker: String,
-    pub(crate) group: Option<CommandGroup>,
-}
-
 impl MemoryMonitor {
     /// Starts a thread that monitors the commands within these `limits`. The thread has its own
     /// table of file descriptors, because the threads that start commands may fill the shared
@@ -150,12 +100,8 @@ impl MemoryMonitor {
     ///
     /// # Errors
     /// If the system refuses to create a thread.
-    pub(crate) fn start(
-        limits: RunnerLimits,
-        peaks: Peaks,
-        scheduler: TaskScheduler,
-    ) -> io::Result<Arc<Self>> {
-        let monitor = Self::idle(limits, peaks, scheduler);
+    pub(crate) fn start(limits: RunnerLimits, peaks: Peaks) -> io::Result<Arc<Self>> {
+        let monitor = Self::idle(limits, peaks);
         let watching = Arc::clone(&monitor);
         let (ready, is_ready) = mpsc::channel();
         let thread = std::thread::Builder::new().name("watch".to_owned());
@@ -174,13 +120,13 @@ impl MemoryMonitor {
     }
 
     /// A monitor without a thread.
-    pub(crate) fn idle(limits: RunnerLimits, peaks: Peaks, scheduler: TaskScheduler) -> Arc<Self> {
+    pub(crate) fn idle(limits: RunnerLimits, peaks: Peaks) -> Arc<Self> {
         let shared = Mutex::new(Shared {
             commands: Commands::new(limits, peaks),
             sample_due: None,
             rested: Instant::now(),
         });
-        Arc::new(Self { shared, rescheduled: Condvar::new(), scheduler })
+        Arc::new(Self { shared, rescheduled: Condvar::new() })
     }
 
     /// Tells the monitor where to measure the memory that is available to the commands, and how
@@ -195,14 +141,6 @@ impl MemoryMonitor {
         commands.surroundings.machine_reserve_bytes =
             tuning::machine_reserve_bytes(machine_budget_bytes);
         commands.totals.budget_bytes = commands.surroundings.budget_bytes();
-    }
-
-    /// Adds a command to the waiting ones. The delay of its `task` ends when the rule admits the
-    /// command.
-    pub(crate) fn enqueue(&self, number: u64, request: StartRequest, task: TaskId) {
-        let commands = &mut self.lock().commands;
-        commands.accounts.add(number, request);
-        commands.queue.add(number, task);
     }
 
     /// Whether the kernel has killed a process that the monitor has yet to look for. If so, the
@@ -230,9 +168,8 @@ impl MemoryMonitor {
     fn start_admitted(&self, mut shared: MutexGuard<'_, Shared>) {
         let admitted = std::mem::take(&mut shared.commands.queue.admitted);
         drop(shared);
-        for waiter in admitted {
-            self.scheduler.end_delay(waiter.task, waiter.lacks_memory_since.is_some());
-        }
+        // A command that was cancelled meanwhile does not listen.
+        admitted.into_iter().for_each(|admit| _ = admit.send(()));
     }
 
     /// Registers a command before it starts: a process whose marker belongs to no registered
@@ -300,6 +237,16 @@ impl MemoryMonitor {
     pub fn jobs(&self) -> usize {
         let commands = &self.lock().commands;
         commands.load.jobs.unwrap_or(commands.surroundings.limits.usual_jobs().get())
+    }
+
+    /// Whether the rule has yet to admit this command.
+    pub(crate) fn is_queued(&self, number: u64) -> bool {
+        self.lock().commands.queue.has(number)
+    }
+
+    /// How many commands had to wait for memory when their turn came.
+    pub fn memory_waits(&self) -> u64 {
+        self.lock().commands.queue.memory_waits
     }
 
     pub(crate) fn waits_for_processors(&self) -> bool {
@@ -431,49 +378,4 @@ impl MemoryMonitor {
     fn lock(&self) -> MutexGuard<'_, Shared> {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// The marker of an attempt at a command. Processes of other runs have other markers and are left
-/// alone: this run may itself be a command of another.
-pub(crate) fn own_marker(number: u64, attempt: u32) -> String {
-    format!("{}{number}-{attempt}", marker_prefix(own_id()))
-}
-
-/// The marker of a process that belongs to the run but to no command, such as a check whether a
-/// service is ready.
-pub fn helper_marker() -> String {
-    marker_prefix(own_id()) + "helper"
-}
-
-/// The environment variables that give a process its `marker`. They include the markers of the
-/// enclosing runs, so that a later run that cleans up after one of those also finds the process.
-pub fn marking(marker: &str) -> impl Iterator<Item = (OsString, OsString)> {
-    let outer = Vec::from_iter([OUTER_MARKERS, MARKER].into_iter().flat_map(std::env::var));
-    let outer = (!outer.is_empty()).then(|| (OUTER_MARKERS.into(), outer.join(" ").into()));
-    [(MARKER.into(), marker.into())].into_iter().chain(outer)
-}
-
-/// The beginning of the markers of the process `runner`. Those of `tripod parallel` and `xargs`
-/// begin with a zero, so that no later run takes their processes for its own.
-fn marker_prefix(runner: i32) -> String {
-    format!("{}{runner}-", if follows_gnu() { "0" } else { "" })
-}
-
-/// Kills the commands of an earlier `runner` process, which was killed together with its
-/// supervisor. Returns the number of processes.
-pub fn kill_leftovers_of(runner: Option<i32>) -> usize {
-    let Some(runner) = runner else { return 0 };
-    // The runner process releases its lock while it exits. If a process with its ID lives on, the
-    // ID has been reused. The new process may have commands of its own, so only processes that are
-    // older than it are killed.
-    let is_reused = !table::is_exiting(runner) && table::is_alive(runner);
-    let started_before = is_reused.then(|| table::start_tick(runner).unwrap_or(0));
-    let names = &[MARKER, OUTER_MARKERS];
-    let prefix = &marker_prefix(runner);
-    table::kill_marked(table::Mark { names, prefix, started_before })
-}
-
-/// Whether `marker` belongs to this run.
-fn is_own(marker: &str) -> bool {
-    marker.starts_with(&marker_prefix(own_id()))
 }

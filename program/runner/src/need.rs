@@ -12,16 +12,17 @@ use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_machine::tuning;
 use tripod_scheduler::adaptive::Forecast;
 
-use super::command::{FinishedCommand, Spec};
+use crate::command::{FinishedCommand, Spec};
+use crate::limits::SMALL_BYTES;
 
 /// The estimates of a command's memory and duration. They are kept across attempts.
 #[derive(Debug, Default, Clone)]
 pub struct CommandNeed {
     /// The kind of the command, for estimates.
-    pub(super) kind: Arc<str>,
+    pub(crate) kind: Arc<str>,
     /// The size of the command's input.
     pub size_bytes: Option<u64>,
-    pub(super) features: Features,
+    pub(crate) features: Features,
     /// The memory that the user specified.
     given_bytes: Option<u64>,
     /// The estimate of the command's memory, as of its last submission.
@@ -53,13 +54,9 @@ pub struct CommandNeed {
 /// The estimates for a command, as a client sends them to a worker.
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub struct RemoteNeed {
-    /// The expected memory. Older clients and workers lack `prior` and `features`, and use only
-    /// this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    known_bytes: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     duration_us: Option<u64>,
-    prior: Option<Prior>,
+    prior: Prior,
     #[serde(default)]
     features: Features,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -86,13 +83,12 @@ impl CommandNeed {
     }
 
     /// The need of a command that a client has sent.
-    pub fn of_demand(demand: RemoteNeed, reservation_bytes: u64) -> Self {
-        let of_earlier_client = demand.known_bytes.map(|_| Prior::Given(reservation_bytes));
+    pub fn of_demand(demand: RemoteNeed) -> Self {
         Self {
             features: demand.features,
             may_rerun: demand.may_rerun,
             ready_commands: demand.ready_commands,
-            prior: demand.prior.or(of_earlier_client).unwrap_or_default(),
+            prior: demand.prior,
             told_duration: demand.duration_us.map(Duration::from_micros),
             ..Self::default()
         }
@@ -101,18 +97,13 @@ impl CommandNeed {
     /// The need of a warm command (a process that runs one task after the other) until it is ready
     /// for its first task. A small command does not queue in the ledger; only its tasks do.
     pub fn of_warm_start(bytes: u64) -> Self {
-        Self {
-            prior: Prior::Given(bytes),
-            skips_ledger: bytes < super::SMALL_BYTES,
-            ..Self::default()
-        }
+        Self { prior: Prior::Given(bytes), skips_ledger: bytes < SMALL_BYTES, ..Self::default() }
     }
 
     pub fn demand(&self) -> RemoteNeed {
         RemoteNeed {
-            known_bytes: self.prior.known().map(|known| self.asked_bytes(known.expected_bytes)),
             duration_us: self.duration().map(|it| it.as_micros().try_into().unwrap_or(u64::MAX)),
-            prior: Some(self.prior),
+            prior: self.prior,
             may_rerun: self.may_rerun,
             ready_commands: self.ready_commands,
             features: self.features,
@@ -125,7 +116,7 @@ impl CommandNeed {
 
     /// Sets the memory estimate for the next attempt. `of_peaks` is the estimate from the recorded
     /// peaks of the command's kind.
-    pub(super) fn set_prior(&mut self, of_peaks: Option<Prior>) {
+    pub(crate) fn set_prior(&mut self, of_peaks: Option<Prior>) {
         // For small commands, and for commands that earlier releases have measured, only the
         // highest peak is stored.
         let highest_bytes = self.expected.map(|it| it.memory_peak_bytes.unwrap_or(0));
@@ -156,12 +147,12 @@ impl CommandNeed {
     /// The memory that the machine should have free before the next attempt. It is set only if the
     /// kernel killed the last attempt within the budget, which means that other programs held the
     /// memory.
-    pub(super) fn awaited_bytes(&self, budget_bytes: u64) -> Option<u64> {
+    pub(crate) fn awaited_bytes(&self, budget_bytes: u64) -> Option<u64> {
         let was_crowded_out = self.was_killed_by_system && self.killed_at_bytes < budget_bytes;
         was_crowded_out.then(|| budget_bytes.min(self.killed_at_bytes * tuning::RERUN_FACTOR))
     }
 
-    pub(super) fn request(&self, spec: &Spec) -> StartRequest {
+    pub(crate) fn request(&self, spec: &Spec) -> StartRequest {
         StartRequest {
             features: self.features,
             prior: self.prior,
@@ -183,7 +174,7 @@ impl CommandNeed {
 
     /// The ledger entry of the command, once the rule has admitted it with this `request` and
     /// `expected_bytes`.
-    pub(super) fn entry(&self, spec: &Spec, request: &StartRequest, expected_bytes: u64) -> Entry {
+    pub(crate) fn entry(&self, spec: &Spec, request: &StartRequest, expected_bytes: u64) -> Entry {
         Entry {
             number: spec.number,
             need_bytes: self.asked_bytes(expected_bytes),

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -25,16 +25,20 @@ use tripod_machine::tuning::STALLED_PERCENT;
 use tripod_os::capacity::MemoryGauge;
 use tripod_os::process::cgroup::CommandGroups;
 
-use super::monitor::{MemoryMonitor, OtherCallers};
-use super::{CommandError, SMALL_BYTES};
+use crate::error::CommandError;
+use crate::limits::SMALL_BYTES;
+use crate::monitor::{MemoryMonitor, OtherCallers};
+
+/// How often the runner takes a turn in the ledger, that is, reads all entries and writes its own.
+pub(crate) const TURN_EVERY: Duration = Duration::from_millis(100);
 
 /// The number of the entry that asks for more memory for a warm command. Commands have numbers
 /// from 1.
 const REQUEST: u64 = 0;
 
 /// The run's membership in the ledger, for the runner and the tasks of its commands.
-#[derive(Debug)]
-pub struct Sharing(Mutex<Memberships>);
+#[derive(Debug, Clone)]
+pub struct Sharing(Arc<Mutex<Memberships>>);
 
 #[derive(Debug)]
 struct Memberships {
@@ -66,13 +70,13 @@ struct Membership {
 
 /// A command's right to run. Its entry leaves the ledger when this is dropped.
 #[derive(Debug)]
-pub(super) struct LedgerPermit<'a> {
-    sharing: &'a Sharing,
+pub(crate) struct LedgerPermit {
+    sharing: Sharing,
     number: u64,
 }
 
 impl Sharing {
-    pub(super) fn new(settings: Settings) -> Self {
+    pub(crate) fn new(settings: Settings) -> Self {
         let outermost = (!settings.accounts).then(|| settings.clone());
         let (memory, resources) = match settings.of_nested_runs() {
             Some(nested) => (nested, Some(settings)),
@@ -80,21 +84,21 @@ impl Sharing {
         };
         let memory = Membership::new(memory);
         let resources = resources.map(Membership::new);
-        Self(Mutex::new(Memberships { memory, resources, outermost }))
+        Self(Arc::new(Mutex::new(Memberships { memory, resources, outermost })))
     }
 
     /// Creates the control groups of the run's commands, which can use `limit_bytes` together.
-    pub(super) fn create_cgroups(&self, limit_bytes: Option<u64>) -> Option<CommandGroups> {
+    pub(crate) fn create_cgroups(&self, limit_bytes: Option<u64>) -> Option<CommandGroups> {
         tripod_machine::cgroups::create(&mut self.lock().memory.member, limit_bytes)
     }
 
     /// The budget of the machine when the run began.
-    pub(super) fn budget_bytes(&self) -> u64 {
+    pub(crate) fn budget_bytes(&self) -> u64 {
         self.lock().memory.budget_bytes
     }
 
     /// The memory of the control group in which the run was started.
-    pub(super) fn memory(&self) -> MemoryGauge {
+    pub(crate) fn memory(&self) -> MemoryGauge {
         self.lock().memory.member.viewer().memory().clone()
     }
 
@@ -103,8 +107,8 @@ impl Sharing {
     /// # Errors
     /// If the command needs resources, and either the ledger cannot be used or the wait is a
     /// deadlock.
-    pub(super) async fn enter(&self, entry: &Entry) -> Result<LedgerPermit<'_>, CommandError> {
-        let admission = LedgerPermit { sharing: self, number: entry.number };
+    pub(crate) async fn enter(&self, entry: &Entry) -> Result<LedgerPermit, CommandError> {
+        let admission = LedgerPermit { sharing: self.clone(), number: entry.number };
         self.lock().rejoin_if_enclosing_command_ended();
         let for_resources = self.lock().resources.as_mut().map(|resources| resources.ask(entry));
         let uses = if for_resources.is_some() { Uses::default() } else { entry.uses };
@@ -120,7 +124,7 @@ impl Sharing {
 
     /// Asks for more memory for a warm command, unless an earlier request covers it. Returns
     /// whether it is granted.
-    pub(super) fn request(&self, entry: &Entry) -> bool {
+    pub(crate) fn request(&self, entry: &Entry) -> bool {
         let membership = &mut self.lock().memory;
         // The size of the request is kept separately from the entry, since a request can be granted
         // with less.
@@ -134,33 +138,33 @@ impl Sharing {
     }
 
     /// The ledger entry of a command, once a turn has written the budget into the entry.
-    pub(super) fn entry(&self, number: u64) -> Option<Entry> {
+    pub(crate) fn entry(&self, number: u64) -> Option<Entry> {
         self.lock().memory.member.entry(number).copied().filter(|entry| entry.budget_bytes > 0)
     }
 
     /// Takes a turn in the ledger, and returns whether the active commands of other callers leave
     /// no room for `entry`. Only commands with at least its priority count; see
     /// [`LedgerView::crowds_out`].
-    pub(super) fn crowds_out(&self, entry: &Entry) -> bool {
+    pub(crate) fn crowds_out(&self, entry: &Entry) -> bool {
         let membership = &mut self.lock().memory;
         let ledger = membership.turn().or_else(|| membership.member.turn().ok());
         ledger.is_some_and(|ledger| ledger.crowds_out(entry))
     }
 
-    pub(super) fn request_waits(&self) -> bool {
+    pub(crate) fn request_waits(&self) -> bool {
         self.lock().memory.waiting.contains_key(&REQUEST)
     }
 
-    pub(super) fn withdraw_request(&self) {
+    pub(crate) fn withdraw_request(&self) {
         // Other members have to see the granted memory in the command's own entry before the
         // request disappears.
         self.lock().memory.turn();
-        drop(LedgerPermit { sharing: self, number: REQUEST });
+        drop(LedgerPermit { sharing: self.clone(), number: REQUEST });
     }
 
     /// Replaces the entry of a warm command that begins or ends a task. Other members see the entry
     /// after the next turn, or at once if the command has become large without asking.
-    pub(super) fn renew(&self, entry: &Entry, used_bytes: u64) {
+    pub(crate) fn renew(&self, entry: &Entry, used_bytes: u64) {
         let membership = &mut self.lock().memory;
         let now = ledger::now();
         let earlier = membership.member.entry(entry.number).copied();
@@ -183,7 +187,7 @@ impl Sharing {
     /// Reports the commands' memory to the ledger, and tells the monitor of other callers. With
     /// `may_kill`, the run also kills commands to keep a machine budget that the user has set.
     /// Returns whether other callers lack memory.
-    pub(super) fn take_turn(&self, monitor: &MemoryMonitor, may_kill: bool) -> bool {
+    pub(crate) fn take_turn(&self, monitor: &MemoryMonitor, may_kill: bool) -> bool {
         // With the lock held, no command that the monitor lists can have left the ledger.
         let mut memberships = self.lock();
         memberships.rejoin_if_enclosing_command_ended();
@@ -211,18 +215,18 @@ impl Sharing {
 
     /// The waiting commands for which the run's services leave too little of a resource, each with
     /// the name of that resource.
-    pub(super) fn blocked_by_services(&self) -> BTreeMap<u64, Name> {
+    pub(crate) fn blocked_by_services(&self) -> BTreeMap<u64, Name> {
         self.lock().each().flat_map(|membership| membership.blocked_by_services()).collect()
     }
 
     /// Ends the wait of a command with an error.
-    pub(super) fn refuse(&self, number: u64, error: &CommandError) {
+    pub(crate) fn refuse(&self, number: u64, error: &CommandError) {
         for admit in self.lock().each().filter_map(|it| it.waiting.remove(&number)) {
             let _ = admit.send(Err(error.clone()));
         }
     }
 
-    pub(super) fn reason(&self) -> Option<String> {
+    pub(crate) fn reason(&self) -> Option<String> {
         self.lock().each().find_map(|membership| membership.reason.clone())
     }
 
@@ -386,9 +390,9 @@ impl Membership {
     }
 }
 
-impl LedgerPermit<'_> {
+impl LedgerPermit {
     /// The variables that tell the command its resources, and that it is accounted for.
-    pub(super) fn variables(&self) -> Vec<(OsString, OsString)> {
+    pub(crate) fn variables(&self) -> Vec<(OsString, OsString)> {
         self.sharing
             .lock()
             .each()
@@ -397,7 +401,7 @@ impl LedgerPermit<'_> {
     }
 }
 
-impl Drop for LedgerPermit<'_> {
+impl Drop for LedgerPermit {
     fn drop(&mut self) {
         for membership in self.sharing.lock().each() {
             membership.waiting.remove(&self.number);

@@ -21,7 +21,7 @@ use tripod::queue::log::LogError;
 use tripod::queue::{DurableQueue, OpenError};
 use tripod_machine::ledger;
 use tripod_os::{capacity, private, systemd};
-use tripod_runner::{RunnerLimits, monitor};
+use tripod_runner::{RunnerLimits, marker};
 
 use crate::access::tokens::Tokens;
 use crate::access::{self, ListenerKind};
@@ -90,7 +90,7 @@ pub fn run(
     }
     let runtime = start_runtime()?;
     let opened = open_queue(options)?;
-    let processes = monitor::kill_leftovers_of(last_server);
+    let processes = marker::kill_leftovers_of(last_server);
     if processes > 0 {
         tracing::info!(processes, "killed the commands that the last server has left");
     }

@@ -115,7 +115,6 @@ impl Channel {
             Inherited,
             |_| {},
         );
-        let ended = ended.map_err(io::Error::other)?;
         let (lines, mut unsent) = mpsc::unbounded_channel::<String>();
         let unwritten = Arc::new(AtomicUsize::new(0));
         let left = Arc::clone(&unwritten);

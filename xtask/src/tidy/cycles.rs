@@ -3,7 +3,8 @@
 //! Modules with the same parent are siblings. One sibling imports another if any file of it uses
 //! anything inside the other. Siblings that are single files may import each other, but a folder is
 //! part of no cycle, so that it can be read without the code that uses it. A module may use the
-//! items of its ancestors, and tests may use everything.
+//! items of its ancestors, and tests may use everything. In the runner, not even single files form
+//! a cycle.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,6 +16,9 @@ use super::tree::Tree;
 /// The crates outside `program/` that are checked too.
 const OTHERS: [&str; 4] =
     ["crates/tripod-cli", "crates/tripod-client", "support/os", "support/text"];
+
+/// The crate in which no two siblings import each other.
+const WITHOUT_CYCLES: &str = "program/runner/src";
 
 /// The path of a module from the root of its crate.
 type Path<'a> = &'a [&'a str];
@@ -38,12 +42,13 @@ fn check_crate(tree: &Tree, sources: &str) -> Vec<Finding> {
     modules.retain(|(_, module)| !tests.iter().any(|test| module.path.starts_with(test)));
 
     let graph = graph(&modules);
-    let folders: BTreeSet<Path> =
-        modules.iter().filter_map(|(_, module)| Some(module.path.split_last()?.1)).collect();
+    let folders = modules.iter().filter_map(|(_, module)| Some(module.path.split_last()?.1));
+    let files = graph.keys().copied().filter(|_| sources == WITHOUT_CYCLES);
+    let starts: BTreeSet<Path> = folders.chain(files).collect();
     let mut reported = BTreeSet::new();
-    folders
+    starts
         .into_iter()
-        .filter_map(|folder| shortest_cycle(&graph, folder))
+        .filter_map(|start| shortest_cycle(&graph, start))
         .filter(|cycle| reported.insert(cycle.iter().copied().collect::<BTreeSet<_>>()))
         .map(|cycle| finding(&graph, &cycle))
         .collect()
@@ -152,5 +157,14 @@ mod tests {
             ("b.rs", "use crate::a::A;"),
         ];
         assert!(findings(&files).is_empty());
+    }
+
+    #[test]
+    fn the_files_of_the_runner_form_no_cycle() {
+        let count = |sources: &str| {
+            let [a, b] = ["a", "b"].map(|name| format!("{sources}/{name}.rs"));
+            check(&Tree::of(&[(&a, "use crate::b::B;"), (&b, "use crate::a::A;")])).len()
+        };
+        assert_eq!([WITHOUT_CYCLES, "program/batch/src"].map(count), [1, 0]);
     }
 }

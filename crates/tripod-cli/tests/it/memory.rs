@@ -59,7 +59,8 @@ fn a_reservation_that_is_large_enough_stops_nobody() {
 
 #[test]
 fn a_command_that_needs_nearly_all_runs_alone() {
-    let summary = check(&["-j", "4", "--task-mem", "40M", "-k"], &[100, 380, 100, 100], 420);
+    let summary =
+        check(&["--rerun", "-j", "4", "--task-mem", "40M", "-k"], &[100, 380, 100, 100], 420);
     assert!(summary["memory_stops"].as_u64().unwrap() <= 16, "{summary}");
 }
 

@@ -194,9 +194,13 @@ fn a_command_that_was_killed_with_the_run_is_run_again() {
 #[test]
 fn a_command_that_a_signal_to_the_whole_job_reaches_first_is_run_again() {
     // It dies of the signal, its shell makes an exit code of it, or it catches it.
-    for (name, end) in
-        [("TERM", "kill $$"), ("HUP", "exit 129"), ("INT", "exit 130"), ("TERM", "exit 1")]
-    {
+    for (name, end) in [
+        ("TERM", "kill $$"),
+        ("HUP", "exit 129"),
+        ("INT", "exit 130"),
+        ("TERM", "exit 1"),
+        ("TERM", "sleep 0.6; exit 0"),
+    ] {
         let dir = TestDir::new();
         // When the first process of `a` is gone, `b` signals both processes of the run. It spins,
         // because the signal must follow at once.

@@ -329,16 +329,6 @@ impl TaskScheduler {
         self.shared().cancel(id)
     }
 
-    /// Queues a [delayed](Task::run_after) task now, for a caller that decides itself when there is
-    /// memory for it. The delay counts as a wait in the queue.
-    #[doc(hidden)]
-    pub fn end_delay(&self, id: TaskId, has_waited_for_memory: bool) {
-        if has_waited_for_memory {
-            self.shared().telemetry.waited_for_memory();
-        }
-        self.shared().change(|state, now| state.queue.end_delay(now, id));
-    }
-
     /// Returns the current counts, which are consistent with each other.
     #[must_use]
     pub fn stats(&self) -> SchedulerStats {

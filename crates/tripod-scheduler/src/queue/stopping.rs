@@ -310,17 +310,6 @@ impl<P: Copy> Queue<P> {
         Some(due_ns.saturating_sub(now))
     }
 
-    /// Queues a delayed task before it is due. Like a throttled task, it keeps its time of arrival.
-    pub(crate) fn end_delay(&mut self, now: u64, id: TaskId) {
-        if let Some(slot) =
-            self.slots.find(id).filter(|it| self.slots[*it].state == LifecycleState::Delayed)
-        {
-            self.step(now, slot, LifecycleEvent::Due);
-            self.enqueue(now, slot);
-            self.set_timer(slot, self.waiting_ns(slot));
-        }
-    }
-
     /// Whether the total timeout of a task has passed.
     pub(crate) fn is_past_end(&self, now: u64, id: TaskId) -> bool {
         self.slots.find(id).is_some_and(|slot| self.end_ns(slot) <= now)

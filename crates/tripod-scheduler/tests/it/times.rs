@@ -40,19 +40,6 @@ async fn a_delayed_task_starts_at_its_time() {
     assert!(started.abs_diff(48 * HOUR) < 120 * SECOND, "{started:?}");
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_endless_delay_can_be_ended_in_any_order() {
-    let scheduler = scheduler(1);
-    let older = scheduler.submit(clock().run_after(Duration::MAX)).unwrap();
-    tokio::time::advance(HOUR).await;
-    let younger = scheduler.submit(clock().run_after(Duration::MAX)).unwrap();
-    scheduler.end_delay(younger.id(), false);
-    assert_at(Duration::ZERO, younger).await;
-    scheduler.end_delay(older.id(), true);
-    assert_at(HOUR, older).await;
-    assert_eq!(scheduler.stats().memory_waits, 1);
-}
-
 #[tokio::test]
 async fn a_clock_that_is_paused_after_the_scheduler_was_built_is_followed() {
     let scheduler = scheduler(1);

@@ -13,7 +13,6 @@ use tripod_fleet::frame::{Bytes, CommandFrame, ProgramCall};
 use tripod_os::process::terminal::Terminal;
 use tripod_runner::command::{Program, Spec};
 use tripod_runner::{NoResult, StartFacts};
-use tripod_scheduler::SubmitError;
 use tripod_text::printable::argument_label;
 
 use super::executor::Executor;
@@ -75,16 +74,13 @@ impl<'a> Attempts<'a> {
     }
 
     /// Submits the command of `job`, which starts when there is room for it.
-    ///
-    /// # Errors
-    /// If the runner was stopped. The job comes back with the error.
     pub(super) fn submit(
         &mut self,
         job: Job,
         inputs: AttemptInputs,
         executor: &mut Executor,
         graph: &mut TaskGraph<'_>,
-    ) -> Result<(), Box<(Job, SubmitError)>> {
+    ) {
         let AttemptInputs { stdin, mut output, label_width_max } = inputs;
         let spec = self.spec(&job, stdin, label_width_max);
         let runner = &mut executor.runner;
@@ -116,7 +112,7 @@ impl<'a> Attempts<'a> {
                 }
             };
             self.ends.push(self.follow(job, end, graph));
-            return Ok(());
+            return;
         }
         let spec = Spec {
             program: self.niceness.into_iter().fold(spec.program, Program::with_niceness),
@@ -134,12 +130,8 @@ impl<'a> Attempts<'a> {
                 let _ = started.send(());
             }
         };
-        let end = match runner.submit(spec, &job.need, output, on_start) {
-            Ok(end) => end,
-            Err(error) => return Err(Box::new((job, error))),
-        };
+        let end = runner.submit(spec, &job.need, output, on_start);
         self.ends.push(self.follow(job, end.inspect(|_| drop(alive)), graph));
-        Ok(())
     }
 
     fn spec(&self, job: &Job, stdin: Option<File>, label_width_max: usize) -> Spec {

@@ -14,7 +14,6 @@ use tripod_fleet::client::{
 use tripod_runner::command::CommandOutcome;
 use tripod_runner::eta::Eta;
 use tripod_runner::{CommandNeed, Notice, RetryDecision, RetryReason, Runner};
-use tripod_scheduler::Drain;
 use tripod_scheduler::adaptive::Forecast;
 use tripod_text::units::whole_ms;
 
@@ -148,7 +147,7 @@ impl Executor {
     }
 
     pub(super) fn kill_all(&mut self) {
-        self.runner.stop(Drain::Now);
+        self.runner.kill_all();
         self.fleet.iter().for_each(Fleet::kill);
     }
 
@@ -263,7 +262,7 @@ impl Executor {
             memory_budget_bytes: summary
                 .memory_budget_bytes
                 .max(runner.monitor().totals().budget_bytes),
-            memory_waits: runner.scheduler().stats().memory_waits,
+            memory_waits: runner.monitor().memory_waits(),
             processors: runner.monitor().processor_use(),
             machine_short_ms: whole_ms(runner.monitor().machine_delay()),
             ..summary

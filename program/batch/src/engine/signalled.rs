@@ -4,8 +4,8 @@
 //! Slurm and systemd signal all processes, in any order, so a command can end before the run itself
 //! gets the signal. If a signal has ended a command, its result is therefore held back for a
 //! moment. So is a success that a signal may have caused. A command that catches the signal and
-//! exits with another code looks like any failure. Holding back all failures would slow a run down,
-//! so such a result is retracted from the log afterwards.
+//! exits by itself looks like any other, whatever its exit code. Holding back all results would slow
+//! a run down, so such a result is retracted from the log afterwards.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -22,10 +22,16 @@ pub(super) struct SignalledResults {
     /// The attempts that a signal may have ended, each with the time at which its result counts.
     /// They are sorted by that time.
     held: VecDeque<(Instant, EndedAttempt)>,
-    /// The time and the log entry of each failure around the first signal. Before any signal, these
-    /// are the latest failures.
-    failures: VecDeque<(Instant, u64)>,
+    /// The results around the first signal that it may have caused. Before any signal, these are
+    /// the latest such results.
+    doubtful: VecDeque<LoggedResult>,
     first_signal: Option<Instant>,
+}
+
+struct LoggedResult {
+    ended: Instant,
+    entry: u64,
+    is_success: bool,
 }
 
 impl SignalledResults {
@@ -83,31 +89,36 @@ impl SignalledResults {
         Some(ended)
     }
 
-    /// The log entries that a resumed run should repeat: the failures around a signal that reached
-    /// all processes.
+    /// The log entries that a resumed run should repeat: the results around a signal that reached
+    /// all processes. A success is repeated only after SIGTERM, since Ctrl-C spares the commands.
     pub(super) fn to_retract(&self, exit_signal: Option<i32>) -> impl Iterator<Item = u64> {
         let hit_all =
             self.first_signal.is_some() && exit_signal.is_some_and(supervisor::has_reached_both);
-        self.failures.iter().filter(move |_| hit_all).map(|(_, entry)| *entry)
+        let is_hit = move |it: &&LoggedResult| !it.is_success || exit_signal == Some(SIGTERM);
+        self.doubtful.iter().filter(move |it| hit_all && is_hit(it)).map(|it| it.entry)
     }
 
     pub(super) fn note_signal(&mut self, now: Instant) {
-        self.forget_old_failures(now);
+        self.forget_old_results(now);
         self.first_signal.get_or_insert(now);
     }
 
-    /// Records that the log has a failure as the final result of `entry`.
-    pub(super) fn note_failure(&mut self, now: Instant, entry: u64) {
-        self.forget_old_failures(now);
-        if self.first_signal.is_none_or(|first| now < first + SIGNAL_PATIENCE) {
-            self.failures.push_back((now, entry));
+    /// Records that the log has `finished` as the final result of `entry`. A brief success is not
+    /// doubted: many of those end at any moment, and all would run twice.
+    pub(super) fn note_result(&mut self, now: Instant, entry: u64, finished: &FinishedJob) {
+        self.forget_old_results(now);
+        let is_success = finished.outcome.is_success();
+        let is_doubtful = matches!(finished.outcome, CommandOutcome::Exited(_))
+            && (!is_success || (finished.remote.is_none() && finished.wall_time > SIGNAL_PATIENCE));
+        if is_doubtful && self.first_signal.is_none_or(|first| now < first + SIGNAL_PATIENCE) {
+            self.doubtful.push_back(LoggedResult { ended: now, entry, is_success });
         }
     }
 
-    fn forget_old_failures(&mut self, now: Instant) {
+    fn forget_old_results(&mut self, now: Instant) {
         if self.first_signal.is_none() {
-            let old = self.failures.partition_point(|(ended, _)| *ended + SIGNAL_PATIENCE < now);
-            self.failures.drain(..old);
+            let old = self.doubtful.partition_point(|it| it.ended + SIGNAL_PATIENCE < now);
+            self.doubtful.drain(..old);
         }
     }
 }

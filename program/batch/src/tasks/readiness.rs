@@ -14,7 +14,7 @@ use tripod_os::process::reaper::{ExitStatus, Leftovers, Reaper};
 use tripod_os::signal::{self, SIGKILL};
 use tripod_runner::child::Child;
 use tripod_runner::command::Program;
-use tripod_runner::monitor::{helper_marker, marking};
+use tripod_runner::marker::{helper_marker, marking};
 use tripod_text::units::Elapsed;
 
 /// The pause between two checks starts at the minimum, and doubles up to the maximum.

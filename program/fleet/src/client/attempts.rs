@@ -142,8 +142,7 @@ impl<O: Output> Client<O> {
         let name = Arc::clone(&link.name);
         let budget_bytes = link.budget_bytes;
         attempt.finished.remote = Some(Remote { name, budget_bytes });
-        let run =
-            FromClient::Run { ticket, reservation_bytes, command: Arc::clone(&attempt.command) };
+        let run = FromClient::Run { ticket, command: Arc::clone(&attempt.command) };
         if attempt.files.is_empty() && attempt.input.is_none() {
             outbox.send(&run);
             return self.rules.delivered(now, worker, ticket);

@@ -20,7 +20,7 @@ use tripod_os::signal::{SIGTERM, SIGTSTP};
 use tripod_runner::command::{CommandOutcome, FinishedCommand, Spec};
 use tripod_runner::signals::Signals;
 use tripod_runner::{CommandNeed, NoResult, Notice, Runner, StartFacts};
-use tripod_scheduler::{Drain, Priority};
+use tripod_scheduler::Priority;
 
 use super::attempt::{self, Forwarder, ReceivedInputs, Workspace, brief};
 use super::connection::{self, Connection, ConnectionEvent};
@@ -220,7 +220,7 @@ impl Session {
     /// on the commands without a result.
     async fn end(mut self, reason: String) {
         self.reports.shutdown().await;
-        self.runner.stop(Drain::Now);
+        self.runner.kill_all();
         self.outbox.hurry();
         let had_commands = !self.submitted.is_empty();
         let killed = async {
@@ -321,10 +321,10 @@ impl Session {
                 );
             }
             FromClient::Input { ticket } => self.inputs_of(Some(ticket), 0).add_input(payload),
-            FromClient::Run { ticket, reservation_bytes, command } => {
+            FromClient::Run { ticket, command } => {
                 let checked = machine::check_variables(&command.read_variables, &self.variables);
                 let submitted = checked.and_then(|()| {
-                    self.submit(ticket, reservation_bytes, Arc::unwrap_or_clone(command))
+                    self.submit(ticket, Arc::unwrap_or_clone(command))
                         .map_err(|error| format!("cannot store its files: {error}"))
                 });
                 if let Err(reason) = submitted {
@@ -400,12 +400,7 @@ impl Session {
         }
     }
 
-    fn submit(
-        &mut self,
-        ticket: DeliveryId,
-        reservation_bytes: u64,
-        mut command: CommandFrame,
-    ) -> io::Result<()> {
+    fn submit(&mut self, ticket: DeliveryId, mut command: CommandFrame) -> io::Result<()> {
         if let Some(common) = self.inputs.remove(&None) {
             self.common = Some(common.unpack(self.place));
         }
@@ -447,7 +442,7 @@ impl Session {
         let has_started = Arc::new(AtomicBool::new(false));
         let outbox = Arc::clone(&self.outbox);
         let started = Arc::clone(&has_started);
-        let mut need = CommandNeed::of_demand(command.demand, reservation_bytes);
+        let mut need = CommandNeed::of_demand(command.demand);
         need.threads = self.threads;
         let may_rerun = need.may_rerun;
         let (permit, awaited) = (!may_rerun).then(oneshot::channel).unzip();
@@ -461,7 +456,7 @@ impl Session {
             started.store(true, Ordering::Relaxed);
             outbox.send(&FromWorker::Started { ticket, reserved_bytes, waited });
         };
-        let end = self.runner.submit(spec, &need, output, on_start).map_err(io::Error::other)?;
+        let end = self.runner.submit(spec, &need, output, on_start);
         self.submitted.insert(ticket, Submitted { has_started, may_rerun, permit, workspace });
         let ends = self.ends.0.clone();
         tokio::task::spawn_local(async move { ends.send((ticket, end.await)).is_ok() });

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use serde::{Deserialize, Serialize};
 use tripod_machine::estimates::{Features, Peak};
 use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::signal::SIGINT;
 use tripod_text::units::{Elapsed, Size};
 
-use crate::CommandError;
-use crate::monitor::Paused;
+use crate::error::CommandError;
+use crate::limits::RESERVATION_BYTES_MIN;
 
 /// How a command ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,6 +106,13 @@ pub struct FinishedCommand<O> {
     pub remote: Option<Remote>,
 }
 
+/// How long a command was paused in total, and which memory limit caused its last pause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Paused {
+    pub time: Duration,
+    pub bound: Bound,
+}
+
 /// The worker on another machine that has run a command.
 #[derive(Debug, Default, Clone)]
 pub struct Remote {
@@ -155,7 +163,7 @@ impl<O> FinishedCommand<O> {
         // A failed command may get further and use more next time, so its peak is not tied to its
         // arguments.
         let arguments = if self.outcome.is_success() { features.arguments } else { 0 };
-        let bytes = self.memory_peak_bytes.unwrap_or(0).max(crate::RESERVATION_BYTES_MIN);
+        let bytes = self.memory_peak_bytes.unwrap_or(0).max(RESERVATION_BYTES_MIN);
         self.is_typical().then_some(Peak { features: Features { arguments, ..features }, bytes })
     }
 

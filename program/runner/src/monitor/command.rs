@@ -9,15 +9,24 @@ use tripod_machine::rules::bankers_algorithm::{Bound, Verdict};
 use tripod_machine::rules::{Entry, EntryState};
 use tripod_machine::tuning::CLEAN_UP_TIME;
 use tripod_os::clock;
+use tripod_os::process::cgroup::CommandGroup;
 use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
 use tripod_os::signal::Signal;
 
-use super::commands::SAMPLE_INTERVAL_MAX;
 use super::files::FileNotes;
-use super::kernel_kills::OomKillEvidence;
+use super::pace::SAMPLE_INTERVAL_MAX;
 use super::termination::Termination;
-use super::{NewCommand, Paused};
+use crate::command::Paused;
+
+/// A command that is about to start.
+#[derive(Debug, Default)]
+pub(crate) struct NewCommand {
+    pub(crate) entry: Entry,
+    /// The value of [`MARKER`](crate::marker::MARKER) in its environment.
+    pub(crate) marker: String,
+    pub(crate) group: Option<CommandGroup>,
+}
 
 #[derive(Debug)]
 pub(super) struct MonitoredCommand {
@@ -53,6 +62,17 @@ pub(super) struct MonitoredCommand {
     /// The time that the command has lost because `-j auto` has started more commands than there
     /// are processors.
     pub(super) crowded_out: Duration,
+}
+
+/// Whether the kernel has killed a process of a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum OomKillEvidence {
+    None,
+    /// Like `Possible`, but nothing suggests that the victim belongs to the run.
+    Remote,
+    /// The kernel has killed a process while the command ran, but none that the monitor had seen.
+    Possible,
+    Certain,
 }
 
 /// The life cycle of a command.

@@ -17,20 +17,21 @@ use tripod_os::process::locks::{CommandFiles, Locks};
 use tripod_os::process::table::Processes;
 use tripod_os::signal::{self, SIGCONT};
 
-use super::command::{CommandPhase, MonitoredCommand, unknown_children};
-use super::kernel_kills::{KernelKills, OomKillEvidence};
-use super::load::LoadMeter;
+use super::command::{
+    CommandPhase, MonitoredCommand, NewCommand, OomKillEvidence, unknown_children,
+};
+use super::kernel_kills::KernelKills;
 use super::orphans::Orphans;
-use super::pace::{Pacer, SampleScope};
+use super::pace::{Pacer, SAMPLE_INTERVAL_MAX, SAMPLE_INTERVAL_MIN, SampleScope};
 use super::queue::StartQueue;
+use super::starting;
 use super::surroundings::MachineView;
-use super::{MemoryTotals, NewCommand, starting};
-use crate::RunnerLimits;
+use crate::limits::RunnerLimits;
+use load::LoadMeter;
+pub use load::ProcessorUse;
 
-/// The longest and the shortest time between two samples. The timer cannot wait for less than the
-/// shortest.
-pub(super) const SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(100);
-pub(super) const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(1);
+mod load;
+
 /// The longest interval while a command may be growing.
 const GROWING_SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// A command that has stopped growing may suddenly grow again at this rate. So the less room it
@@ -45,6 +46,15 @@ const UNHURRIED_PARTS: u32 = 20;
 /// With more commands than this, a sample takes milliseconds, during which no command can start or
 /// end. The monitor then pauses after each sample for about as long as the sample took.
 const MANY_COMMANDS: usize = 64;
+
+/// The memory of all commands of this run together, as of the last sample.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryTotals {
+    /// The budget of the run at present.
+    pub budget_bytes: u64,
+    pub used_bytes: u64,
+    pub peak_bytes: u64,
+}
 
 #[derive(Debug)]
 pub(super) struct Commands {

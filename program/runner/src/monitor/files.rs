@@ -8,7 +8,7 @@ use tripod_machine::tuning::NEGLIGIBLE_BYTES;
 use tripod_os::process::open_files::{self, Access, OpenFile};
 use tripod_os::process::tree::Tree;
 
-use super::commands::SAMPLE_INTERVAL_MAX;
+use super::pace::SAMPLE_INTERVAL_MAX;
 
 /// The longest time between two notes while all commands have room.
 const NOTE_EVERY: Duration = Duration::from_secs(1);

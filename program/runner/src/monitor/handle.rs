@@ -9,8 +9,9 @@ use tripod_os::process::reaper::Exit;
 use tripod_os::process::table;
 use tripod_os::signal::Signal;
 
+use super::MemoryMonitor;
 use super::command::{CommandPhase, MonitoredCommand};
-use super::{MemoryMonitor, Paused};
+use crate::command::Paused;
 
 /// Registers a command with the monitor until dropped.
 #[derive(Debug)]

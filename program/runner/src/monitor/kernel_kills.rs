@@ -22,18 +22,7 @@ use tripod_os::process::kill_detector::{KillDetector, KillStatus};
 use tripod_os::process::oom::{KILL_BLAMED_WITHIN, KillCounter};
 use tripod_os::process::reaper::{Exit, ExitStatus};
 
-use super::command::{CommandPhase, MonitoredCommand};
-
-/// Whether the kernel has killed a process of a command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum OomKillEvidence {
-    None,
-    /// Like `Possible`, but nothing suggests that the victim belongs to the run.
-    Remote,
-    /// The kernel has killed a process while the command ran, but none that the monitor had seen.
-    Possible,
-    Certain,
-}
+use super::command::{CommandPhase, MonitoredCommand, OomKillEvidence};
 
 #[derive(Debug, Default)]
 pub(super) struct KernelKills {

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use tripod_os::process::{groups, table};
 
 use super::command::{CommandPhase, MonitoredCommand, unknown_children};
-use super::commands::SAMPLE_INTERVAL_MAX;
-use super::{MARKER, is_own};
+use super::pace::SAMPLE_INTERVAL_MAX;
+use crate::marker::{MARKER, is_own};
 
 /// Linux gives orphans to the first thread. But a command that clones itself with `CLONE_PARENT`
 /// gives a child to the thread that has started the command.

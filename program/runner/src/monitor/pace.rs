@@ -1,10 +1,13 @@
 //! Decides how much work a sample does, by [one figure](tripod_machine::gauge) for the machine.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tripod_machine::gauge::{Gauge, GaugeReading};
 
-use super::commands::SAMPLE_INTERVAL_MAX;
+/// The longest and the shortest time between two samples. The timer cannot wait for less than the
+/// shortest.
+pub(super) const SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(100);
+pub(super) const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 /// Which commands a sample measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,8 +59,6 @@ impl Pacer {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     fn name(pace: SampleScope) -> &'static str {

@@ -1,11 +1,10 @@
-//! The submitted commands that have not started: their tasks, and how long each has waited for
-//! memory.
+//! The submitted commands that have not started: how to wake each, and how long it has waited.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use tokio::sync::oneshot;
 use tripod_machine::rules::bankers_algorithm::{Bound, StartObstacle};
-use tripod_scheduler::TaskId;
 
 #[derive(Debug, Default)]
 pub(super) struct StartQueue {
@@ -18,13 +17,15 @@ pub(super) struct StartQueue {
     decided: Option<Instant>,
     /// For how long commands have waited because the machine was short of memory.
     pub(super) machine_delay: Duration,
-    /// The commands that may start, and whose tasks the scheduler still delays.
-    pub(super) admitted: Vec<Waiter>,
+    /// How many of the admitted commands had to wait for memory.
+    pub(super) memory_waits: u64,
+    /// The commands that may start, and that are yet to be woken.
+    pub(super) admitted: Vec<oneshot::Sender<()>>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Default)]
 pub(super) struct Waiter {
-    pub(super) task: TaskId,
+    admit: Option<oneshot::Sender<()>>,
     /// When the command was first next in line and within the limit on jobs, but had no room in the
     /// run's budget.
     pub(super) lacks_memory_since: Option<Instant>,
@@ -33,11 +34,12 @@ pub(super) struct Waiter {
 }
 
 impl StartQueue {
-    pub(super) fn add(&mut self, number: u64, task: TaskId) {
-        self.waiters.insert(
-            number,
-            Waiter { task, lacks_memory_since: None, lacks_processors_since: None },
-        );
+    pub(super) fn add(&mut self, number: u64, admit: oneshot::Sender<()>) {
+        self.waiters.insert(number, Waiter { admit: Some(admit), ..Waiter::default() });
+    }
+
+    pub(super) fn has(&self, number: u64) -> bool {
+        self.waiters.contains_key(&number)
     }
 
     pub(super) fn remove(&mut self, number: u64) -> Option<Waiter> {
@@ -54,7 +56,11 @@ impl StartQueue {
         self.first_wait = starts.iter().find_map(|(_, start)| start.err());
         for &(number, start) in starts {
             match start {
-                Ok(()) => self.admitted.extend(self.waiters.get(&number)),
+                Ok(()) => {
+                    let Some(waiter) = self.waiters.get_mut(&number) else { continue };
+                    self.memory_waits += u64::from(waiter.lacks_memory_since.is_some());
+                    self.admitted.extend(waiter.admit.take());
+                }
                 Err(StartObstacle::Jobs) => {}
                 Err(StartObstacle::Processors) => {
                     let note = |it: &mut Waiter| _ = it.lacks_processors_since.get_or_insert(now);

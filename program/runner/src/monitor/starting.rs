@@ -7,8 +7,8 @@
 
 use tripod_os::process::table;
 
-use super::MARKER;
 use super::command::{CommandPhase, MonitoredCommand, unknown_children};
+use crate::marker::MARKER;
 
 /// Finds the processes of commands that are being started.
 ///

@@ -6,7 +6,7 @@ use tripod_machine::rules::bankers_algorithm::{Bound, Pool, Scope};
 use tripod_machine::tuning;
 use tripod_os::capacity::{self, MemoryGauge};
 
-use crate::{Cap, RESERVATION_BYTES_MIN, RunnerLimits};
+use crate::limits::{Cap, RESERVATION_BYTES_MIN, RunnerLimits};
 
 /// The commands of other callers and the state of the machine, as of the last turn in the ledger.
 #[derive(Debug, Default)]

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tokio::sync::oneshot;
 use tripod_machine::estimates::Estimate;
 use tripod_machine::rules::accounts::{AccountStage, StartRequest};
 
 use super::MemoryMonitor;
-use crate::RunnerLimits;
+use crate::limits::RunnerLimits;
 use crate::threads::ThreadCount;
 
 /// A command's account with the monitor. When the ticket is dropped, the command's place among the
@@ -16,6 +17,7 @@ use crate::threads::ThreadCount;
 pub(crate) struct Ticket {
     monitor: Arc<MemoryMonitor>,
     number: u64,
+    admitted: oneshot::Receiver<()>,
 }
 
 /// With what the rule has admitted a command, and how long the command has waited for that.
@@ -29,14 +31,20 @@ pub(crate) struct AdmissionFacts {
 }
 
 impl Ticket {
-    pub(crate) fn new(monitor: &Arc<MemoryMonitor>, number: u64) -> Self {
-        Self { monitor: Arc::clone(monitor), number }
+    /// Adds a command to those that wait for the rule.
+    pub(crate) fn new(monitor: &Arc<MemoryMonitor>, number: u64, request: StartRequest) -> Self {
+        let (admit, admitted) = oneshot::channel();
+        let commands = &mut monitor.lock().commands;
+        commands.accounts.add(number, request);
+        commands.queue.add(number, admit);
+        Self { monitor: Arc::clone(monitor), number, admitted }
     }
 
-    /// Takes the command out of the queue.
-    pub(crate) fn take_admission(&self) -> AdmissionFacts {
+    /// Waits until the rule has admitted the command, and takes it out of the queue.
+    pub(crate) async fn admission(&mut self) -> AdmissionFacts {
+        (&mut self.admitted).await.expect("only its ticket removes a command from the queue");
         let commands = &mut self.monitor.lock().commands;
-        let waiter = commands.queue.remove(self.number);
+        let waiter = commands.queue.remove(self.number).unwrap_or_default();
         let waited = |since: Option<Instant>| since.map(|it| it.elapsed()).unwrap_or_default();
         let account = &commands.accounts[self.number];
         let RunnerLimits { jobs, processors, .. } = commands.surroundings.limits;
@@ -53,8 +61,8 @@ impl Ticket {
                 Some(share) => ThreadCount::Share(share.get()),
                 None => ThreadCount::Hint((processors.count as usize / jobs).max(1) as u32),
             },
-            waited_for_memory: waited(waiter.and_then(|it| it.lacks_memory_since)),
-            waited_for_processors: waited(waiter.and_then(|it| it.lacks_processors_since)),
+            waited_for_memory: waited(waiter.lacks_memory_since),
+            waited_for_processors: waited(waiter.lacks_processors_since),
         }
     }
 

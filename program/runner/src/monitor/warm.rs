@@ -10,15 +10,27 @@ use tripod_machine::rules::{Entry, EntryState};
 use tripod_os::process::{daemons, table};
 use tripod_scheduler::Priority;
 
+use super::MemoryMonitor;
 use super::command::{CommandPhase, MonitoredCommand};
 use super::commands::Commands;
-use super::{MemoryMonitor, WarmUsage};
-use crate::RESERVATION_BYTES_MIN;
+use crate::limits::RESERVATION_BYTES_MIN;
 
 /// Reading all connections of the machine is slow.
 const COMPARE_SERVERS_EVERY: Duration = Duration::from_secs(1);
 /// How long the monitor usually takes to look for the victim of a kill.
 const EXAMINED_WITHIN: Duration = Duration::from_millis(1);
+
+/// The memory use of a warm command (a process that runs one task after the other), measured after
+/// a task.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct WarmUsage {
+    pub used_bytes: u64,
+    /// The peak since the end of its previous task.
+    pub peak_bytes: u64,
+    /// Whether the rule or the kernel has killed a process of the command. Its task then has not
+    /// ended by itself, whatever it reports.
+    pub is_killed: bool,
+}
 
 impl MemoryMonitor {
     /// The commands that hold memory, as the rule sees them: by seniority, and with their numbers.

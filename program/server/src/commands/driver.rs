@@ -10,7 +10,6 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot, watch};
-use tripod::Drain;
 use tripod_api::Workload;
 use tripod_machine::estimates::UnsavedEstimates;
 use tripod_os::process::reaper::ExitStatus;
@@ -179,13 +178,8 @@ impl Driver {
         let paths = output_log::files(&self.settings.folder, *attempt, spec.joins_streams);
         let mut output = OutputLog::begin(paths, self.settings.output_bytes_max);
         output.start_request = start_request.take();
-        match self.runner.submit(spec.clone(), &pending.need, output, |_| {}) {
-            Ok(end) => self.in_flight.push(Box::pin(async move { (number, end.await) })),
-            Err(error) => {
-                tracing::debug!(%error, "not started");
-                self.conclude(number, CommandEnd::without_a_run(CommandEnding::NotStarted));
-            }
-        }
+        let end = self.runner.submit(spec.clone(), &pending.need, output, |_| {});
+        self.in_flight.push(Box::pin(async move { (number, end.await) }));
     }
 
     /// Reports to the server how many commands it may submit.
@@ -270,19 +264,12 @@ impl Driver {
     pub(super) fn stop(&mut self, timeout: Duration) {
         let due = Instant::now() + timeout;
         if !std::mem::replace(&mut self.is_stopping, true) {
-            self.runner.stop(Drain::FinishRunning);
+            self.runner.close();
             self.stop_due = Some(due);
         }
         self.stop_due = self.stop_due.map(|planned| planned.min(due));
         for number in std::mem::take(&mut self.waiting) {
             self.conclude(number, CommandEnd::without_a_run(CommandEnding::NotStarted));
-        }
-        // Cancel the commands that have not started. The scheduler would return them only after all
-        // running ones have ended.
-        let running = self.runner.monitor().running();
-        let has_started = |number| running.iter().any(|command| command.number == number);
-        for number in self.pending.keys().copied().filter(|number| !has_started(*number)) {
-            self.runner.cancel(number);
         }
     }
 
@@ -291,7 +278,7 @@ impl Driver {
         for pending in self.pending.values_mut() {
             pending.requested_end.get_or_insert(CommandEnding::Interrupted);
         }
-        self.runner.stop(Drain::Now);
+        self.runner.kill_all();
     }
 
     fn on_ended(&mut self, (number, result): EndedRun) {

@@ -6,8 +6,8 @@ use tripod::Priority;
 use tripod::queue::QueueError;
 use tripod_api::work::{Heartbeat, Lease};
 use tripod_api::{Claim, hints};
+use tripod_runner::Assignment;
 use tripod_runner::SMALL_BYTES;
-use tripod_runner::warm::Assignment;
 use tripod_text::units::{Size, whole_ms};
 
 use super::leasing::AHEAD_TIME;

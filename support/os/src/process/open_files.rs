@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::kernel_file;
 
 /// How many descriptors of a process are read. A server may have thousands of sockets.
-pub(super) const DESCRIPTORS_MAX: usize = 256;
+const DESCRIPTORS_MAX: usize = 256;
 /// The byte that a writer of SQLite locks while it waits for the readers to leave ("The Lock-Byte
 /// Page" in SQLite's description of its file format).
 const SQLITE_PENDING_BYTE: &str = "1073741824";
@@ -59,28 +59,15 @@ pub(super) fn matching(pid: i32, is_wanted: fn(&Path) -> bool) -> Vec<OpenFile> 
         let descriptor = link.file_name().to_str()?.parse().ok()?;
         let path = fs::read_link(link.path()).ok().filter(|path| is_wanted(path))?;
         let info = kernel_file::read(format!("/proc/{pid}/fdinfo/{descriptor}")).ok()?;
-        let file = parse(descriptor, path, &info)?;
-        Some(if crate::host::is_gvisor() {
-            with_cautious_guesses(file, &link.path(), info.contains("pos:"))
-        } else {
-            file
-        })
+        let mut file = parse(descriptor, path, &info)?;
+        // gVisor tells no locks.
+        if crate::host::is_gvisor() && file.access == Access::ReadAndWrite {
+            file.lock = Some(HeldLock::Exclusive);
+        }
+        Some(file)
     };
     let links = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
     links.take(DESCRIPTORS_MAX).filter_map(read).collect()
-}
-
-/// gVisor tells no locks, so a file that is open for reading and writing counts as locked. Older
-/// releases also tell no positions. A file that is open for appending then counts as written to if
-/// it is not empty.
-fn with_cautious_guesses(file: OpenFile, link: &Path, has_position: bool) -> OpenFile {
-    match file.access {
-        Access::ReadAndWrite => OpenFile { lock: Some(HeldLock::Exclusive), ..file },
-        Access::Append if !has_position => {
-            OpenFile { position: link.metadata().map_or(0, |it| it.len()), ..file }
-        }
-        Access::Append | Access::Read | Access::Write => file,
-    }
 }
 
 /// Whether `path`, as /proc shows it, is that of a file which has lost its name.

@@ -494,11 +494,6 @@ pub fn has_one_thread(pid: i32) -> bool {
     current_stat(pid).is_some_and(|stat| stat.threads == 1)
 }
 
-/// Whether `pid` has reaped a child. Always false outside Linux.
-pub fn has_reaped(pid: i32) -> bool {
-    procfs::read_faults_of_children(pid).is_some_and(|faults| faults > 0)
-}
-
 /// Whether there is a process `pid` that has not ended.
 pub fn is_alive(pid: i32) -> bool {
     current_stat(pid).is_some_and(|stat| !stat.is_zombie)
@@ -550,14 +545,7 @@ pub fn ancestors(pid: i32) -> impl Iterator<Item = i32> {
 ///
 /// Signals its process group first: this is atomic, so it reaches processes that are just being
 /// forked, and needs no files.
-///
-/// # Errors
-/// If the system lacks a resource. Some processes outside the group may then be missed.
-pub fn signal_child_tree(child: i32, signal: Signal) -> io::Result<()> {
-    signal_child_tree_except(child, signal, |_| false)
-}
-
-/// Like [`signal_child_tree`], but asks once for each process whether it `is_spared`.
+/// Asks once for each process whether it `is_spared`.
 pub(super) fn signal_child_tree_except(
     child: i32,
     signal: Signal,
@@ -745,7 +733,7 @@ mod tests {
         // Between fork and exec the child still has this process's environment.
         assert_eq!(until(|| environment_variable(pid, "TRIPOD_TASK")), "one=two");
         assert!(own_children().expect("there is no shortage").contains(&pid));
-        signal_child_tree(pid, Signal::KILL).expect("there is no shortage");
+        signal_child_tree_except(pid, Signal::KILL, |_| false).expect("there is no shortage");
         assert!(!child.wait().expect("it ends").success());
     }
 
@@ -766,7 +754,7 @@ mod tests {
         let known = [whole.pids.clone(), vec![own_id()]].concat();
         partial.add_missed(&known).expect("there is no shortage");
         assert_eq!(partial.pids, whole.pids);
-        signal_child_tree(pid, Signal::KILL).expect("there is no shortage");
+        signal_child_tree_except(pid, Signal::KILL, |_| false).expect("there is no shortage");
         child.wait().expect("it ends");
     }
 
@@ -785,7 +773,7 @@ mod tests {
         let mut line = String::new();
         said.read_line(&mut line).expect("it says that it is up");
         let pid = i32::try_from(child.id()).expect("an id fits");
-        signal_child_tree(pid, Signal::STOP).expect("there is no shortage");
+        signal_child_tree_except(pid, Signal::STOP, |_| false).expect("there is no shortage");
         let states = || {
             let mut tree = Processes::default();
             tree.add_child_tree(pid).expect("there is no shortage");
@@ -794,9 +782,9 @@ mod tests {
         };
         // A process reacts to a stop signal only when it is scheduled.
         wait_until(|| states() == [true; 3]);
-        signal_child_tree(pid, Signal::CONT).expect("there is no shortage");
+        signal_child_tree_except(pid, Signal::CONT, |_| false).expect("there is no shortage");
         wait_until(|| states() == [false; 3]);
-        signal_child_tree(pid, Signal::KILL).expect("there is no shortage");
+        signal_child_tree_except(pid, Signal::KILL, |_| false).expect("there is no shortage");
         child.wait().expect("it ends");
         // Every process holds the pipe, so it closes when the last one ends.
         assert_eq!(said.read_line(&mut line).expect("it can be read"), 0);

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tripod_machine::allocation::{ARRAY_TASK, array_task};
 use tripod_os::private::{self, NotPrivate, PrivateFolder};
 use tripod_os::process::table;
-use tripod_runner::monitor;
+use tripod_runner::marker;
 use tripod_text::console::say;
 
 use super::choice::{self, first_run};
@@ -163,7 +163,7 @@ impl RunLogDir {
             numbers.into_iter().rev().map(move |number| runs.join(number.to_string()))
         });
         let runners = BTreeSet::from_iter(lock::killed(beside).chain(holder.local_pid()));
-        match runners.into_iter().map(Some).map(monitor::kill_leftovers_of).sum() {
+        match runners.into_iter().map(Some).map(marker::kill_leftovers_of).sum() {
             0_usize => {}
             1 => say("killed 1 process that an earlier run has left"),
             count => say(format_args!("killed {count} processes that an earlier run has left")),

@@ -6,7 +6,7 @@ use std::ffi::{OsStr, OsString};
 
 use serde_json::Value;
 use tripod_runner::command::SLOT;
-use tripod_runner::monitor::MARKER;
+use tripod_runner::marker::MARKER;
 use tripod_runner::threads::THREADS;
 
 use super::error::FieldError;

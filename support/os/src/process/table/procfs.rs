@@ -169,11 +169,6 @@ fn stat_fields(line: &[u8]) -> Option<impl Iterator<Item = &str>> {
     Some(std::str::from_utf8(&line[name_end + 1..]).ok()?.split_ascii_whitespace())
 }
 
-/// The page faults of the children that `pid` has reaped.
-pub(super) fn read_faults_of_children(pid: i32) -> Option<u64> {
-    stat_fields(&fs::read(format!("/proc/{pid}/stat")).ok()?)?.nth(8)?.parse().ok()
-}
-
 fn parse_stat(line: &[u8]) -> Option<Stat> {
     let mut fields = stat_fields(line)?;
     let state = fields.next()?;

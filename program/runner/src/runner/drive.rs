@@ -9,8 +9,10 @@ use tripod_machine::tuning;
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_text::units::Size;
 
-use crate::command::RunnerContext;
-use crate::{Cap, Runner, SAMPLE_EVERY};
+use super::Runner;
+use crate::context::RunnerContext;
+use crate::limits::Cap;
+use crate::sharing::TURN_EVERY;
 
 /// A message for the user.
 #[derive(Debug)]
@@ -60,7 +62,7 @@ impl Runner {
     }
 
     fn take_turn(&mut self, now: Instant) {
-        self.turn_due = now + SAMPLE_EVERY;
+        self.turn_due = now + TURN_EVERY;
         self.throttle.raise(now, self.limits.jobs.get());
         self.environment.groups.iter().for_each(CommandGroups::renew_limits);
         self.others_lack_memory =

@@ -5,8 +5,8 @@ use tripod_machine::rules::bankers_algorithm::Bound;
 use tripod_text::units::{Size, whole_ms};
 
 use super::Runner;
-use super::eta::Eta;
-use super::monitor::CommandSnapshot;
+use crate::eta::Eta;
+use crate::monitor::CommandSnapshot;
 
 /// How many running commands to list.
 const RUNNING_MAX: usize = 100;

@@ -8,15 +8,12 @@ use tripod_machine::rules::Entry;
 use tripod_scheduler::Priority;
 
 use super::Runner;
-use super::monitor::WarmUsage;
+use crate::limits::{RESERVATION_BYTES_MIN, SMALL_BYTES};
+use crate::monitor::WarmUsage;
 
 /// The most memory that a task without an estimate requests from the machine's ledger. If that is
 /// too little, the task is rerun.
 const GUESS_BYTES_MAX: u64 = 256 << 20;
-/// Less memory than this counts as small. A warm command does not ask the ledger for a small
-/// amount, neither at its start nor for a task. A small warm command is not ended to make room for
-/// other callers.
-pub const SMALL_BYTES: u64 = 64 << 20;
 
 /// A task that is shorter than this is not measured. It cannot allocate much, and measuring it
 /// would take as long as running it.
@@ -139,7 +136,7 @@ impl Runner {
     /// all tasks, and no other caller waits for its memory.
     pub fn keep_for_good(&self, number: u64, used_bytes: u64) {
         let entry = Entry { number, need_bytes: used_bytes, has_cap: true, ..Entry::default() };
-        let estimate = Estimate::exactly(used_bytes + crate::RESERVATION_BYTES_MIN);
+        let estimate = Estimate::exactly(used_bytes + RESERVATION_BYTES_MIN);
         self.monitor().assign(Entry { priority: Priority::Emergency, ..entry }, estimate, false);
         self.environment.sharing.renew(&entry, used_bytes);
     }

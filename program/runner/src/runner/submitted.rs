@@ -1,13 +1,13 @@
-//! The commands that were submitted to the scheduler, running or waiting.
+//! The commands that were submitted, running or waiting.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use tripod_scheduler::TaskId;
+use tokio::sync::watch;
 use tripod_scheduler::adaptive::Forecast;
 
-use super::CommandNeed;
-use super::monitor::CommandSnapshot;
+use crate::monitor::CommandSnapshot;
+use crate::need::CommandNeed;
 
 /// The submitted commands, by their numbers.
 #[derive(Debug, Default)]
@@ -18,8 +18,8 @@ pub(crate) struct Submitted {
 
 #[derive(Debug)]
 pub(crate) struct SubmittedCommand {
-    /// The command's task in the scheduler.
-    pub(crate) task: TaskId,
+    /// Set to true to cancel the command. Nothing listens once the command has ended.
+    pub(crate) cancel: watch::Sender<bool>,
     pub(crate) label: String,
     pub(crate) need: CommandNeed,
 }

@@ -7,8 +7,8 @@ use tripod_metrics::MetricsCollector;
 use tripod_metrics::{Counter, Family, FloatCounter, Histogram};
 use tripod_scheduler::adaptive::Forecast;
 
-use super::command::{CommandOutcome, FinishedCommand};
-use super::monitor::MemoryMonitor;
+use crate::command::{CommandOutcome, FinishedCommand};
+use crate::monitor::MemoryMonitor;
 
 /// Upper bounds in seconds, from a millisecond to an hour.
 const SECONDS: [f64; 14] =
@@ -115,7 +115,6 @@ impl Telemetry {
 mod tests {
     use std::time::Duration;
 
-    use tripod_scheduler::TaskScheduler;
     use tripod_scheduler::adaptive::{Learner, TaskProfile};
 
     use super::*;
@@ -125,11 +124,7 @@ mod tests {
     async fn forecasts_and_reservations_can_be_compared_with_measurements() {
         let metrics = MetricsCollector::new();
         let limits = crate::RunnerLimits::strict(std::num::NonZeroUsize::MIN, 1 << 30);
-        let monitor = MemoryMonitor::idle(
-            limits,
-            Default::default(),
-            TaskScheduler::builder().build().unwrap(),
-        );
+        let monitor = MemoryMonitor::idle(limits, Default::default());
         let telemetry = Telemetry::register(&metrics, "map", &monitor).unwrap();
         let learner = Learner::new();
         let task = TaskProfile::new("any");

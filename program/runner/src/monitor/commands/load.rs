@@ -10,8 +10,8 @@ use tripod_machine::rules::bankers_algorithm::{JobsRule, StartObstacle};
 use tripod_os::process::busy::{self, Runnable};
 use tripod_text::units::whole_ms;
 
-use super::command::{CommandPhase, MonitoredCommand};
-use super::commands::Commands;
+use super::Commands;
+use crate::monitor::command::{CommandPhase, MonitoredCommand};
 
 /// The time between two counts: under `-j auto` while a command is young and others wait, under
 /// `-j auto` otherwise and without `-j`, and with a fixed number of jobs.
@@ -43,11 +43,11 @@ pub struct ProcessorUse {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct LoadMeter {
+pub(in crate::monitor) struct LoadMeter {
     /// `None` before the first count.
-    pub(super) total: Option<ProcessorUse>,
+    pub(in crate::monitor) total: Option<ProcessorUse>,
     /// Under `-j auto`, how many commands like the present ones keep the processors busy.
-    pub(super) jobs: Option<usize>,
+    pub(in crate::monitor) jobs: Option<usize>,
     /// When threads were last counted, and how long that took.
     counted: Option<(Instant, Duration)>,
 }
