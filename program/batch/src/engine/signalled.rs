@@ -4,8 +4,8 @@
 //! Slurm and systemd signal all processes, in any order, so a command can end before the run itself
 //! gets the signal. If a signal has ended a command, its result is therefore held back for a
 //! moment. So is a success that a signal may have caused. A command that catches the signal and
-//! exits by itself looks like any other, whatever its exit code. Holding back all results would slow
-//! a run down, so such a result is retracted from the log afterwards.
+//! exits by itself looks like any other, whatever its exit code. Holding back all results would
+//! slow a run down, so such a result is retracted from the log afterwards.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
