@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares a first run of `tripod map -j auto` with the default, and with settings of jobs and threads by hand.
+"""Compares a first run of `tripod map` with `xargs -P`, and `-j auto` with settings of jobs and threads by hand.
 
 A setting by hand is `-j N`, alone or with one thread for each command by OMP_NUM_THREADS and OMP_THREAD_LIMIT. The first
 round tries each setting, and the later rounds only the best one. Needs a C compiler, numpy, tesseract, ImageMagick and the
@@ -44,14 +44,14 @@ for _ in range(150):
 
 @dataclass(frozen=True)
 class Setting:
-    jobs: str
+    jobs: str | None
     has_one_thread: bool = False
 
     def __str__(self) -> str:
         return f"`-j {self.jobs}`" + ", one thread" * self.has_one_thread
 
 
-AUTO, DEFAULT = Setting("auto"), Setting(str(PROCESSORS))
+AUTO, DEFAULT, FIXED = Setting("auto"), Setting(None), Setting(str(PROCESSORS))
 FOR_THREADS = [Setting("1"), Setting(str(PROCESSORS), has_one_thread=True)]
 FOR_WAITS = [Setting(str(factor * PROCESSORS), has_one_thread=True) for factor in (2, 4, 8)]
 
@@ -87,7 +87,7 @@ def prepare(folder: Path) -> dict[str, Row]:
     draw.shuffle(mix)
     return rows | {
         "a mix of these": Row(mix, FOR_THREADS[1:] + FOR_WAITS),
-        "xz, on one thread": Row(["xz -T1 -c text.log >/dev/null"] * 6 * PROCESSORS, [DEFAULT]),
+        "xz, on one thread": Row(["xz -T1 -c text.log >/dev/null"] * 6 * PROCESSORS, [FIXED]),
     }
 
 
@@ -96,13 +96,44 @@ def run(tripod: Path, setting: Setting, commands: list[str], folder: Path) -> fl
     with tempfile.TemporaryDirectory() as data:
         environment = os.environ | {"XDG_DATA_HOME": data, "XDG_STATE_HOME": data, "TRIPOD_SHARE_DIR": f"{data}/ledger"}
         environment |= ONE_THREAD if setting.has_one_thread else {}
-        words = [str(tripod), "map", "--json", "--no-log", "-j", setting.jobs]
+        words = [str(tripod), "map", "--json", "--no-log", *(["-j", setting.jobs] if setting.jobs else [])]
         began = time.monotonic()
         done = subprocess.run(words, input="\n".join(commands), cwd=folder, env=environment, text=True, capture_output=True, check=False)
         seconds = time.monotonic() - began
     if done.returncode != 0 or json.loads(done.stdout.splitlines()[-1])["memory_stops"] > 0:
         sys.exit(f"a command has failed or run twice with {setting}: {done.stderr}")
     return seconds
+
+
+def run_xargs(commands: list[str], folder: Path) -> float:
+    words = ["xargs", "-d", "\n", "-n", "1", "-P", str(PROCESSORS), "sh", "-c"]
+    began = time.monotonic()
+    subprocess.run(words, input="\n".join(commands), cwd=folder, text=True, capture_output=True, check=True)
+    return time.monotonic() - began
+
+
+def compare_default(tripod: Path, rows: dict[str, Row], rounds: int, folder: Path) -> None:
+    print("| 24 commands | `xargs -P`, s | the default, s | the default / `xargs` |")
+    print("|---" * 4 + "|")
+    # Crowded threads take minutes, and differ by far more than the noise.
+    for title, count in {"an OpenMP loop": 1, "numpy": 1, "xz, on one thread": 3 * rounds}.items():
+        if title in rows:
+            commands = rows[title].commands[:1] * 24
+            pairs = [(run_xargs(commands, folder), run(tripod, DEFAULT, commands, folder)) for _ in range(count)]
+            xargs, default = ([pair[column] for pair in pairs] for column in (0, 1))
+            print(f"| {title} | {statistics.median(xargs):.1f} | {statistics.median(default):.1f} | {ratio(default, xargs)} |", flush=True)
+
+
+def compare_auto(tripod: Path, rows: dict[str, Row], rounds: int, folder: Path) -> None:
+    print("| | the default, s | the best by hand | s | `-j auto`, s | `-j auto` / the best by hand |")
+    print("|---" * 6 + "|")
+    for title, row in rows.items():
+        default = run(tripod, DEFAULT, row.commands, folder)
+        best = min(row.by_hand, key=lambda it: run(tripod, it, row.commands, folder))
+        pairs = [[run(tripod, it, row.commands, folder) for it in (best, AUTO)] for _ in range(rounds)]
+        by_hand, auto = ([pair[column] for pair in pairs] for column in (0, 1))
+        cells = [f"{default:.1f}", str(best), *(f"{statistics.median(it):.1f}" for it in (by_hand, auto))]
+        print(f"| {title} | {' | '.join(cells)} | {ratio(auto, by_hand)} |", flush=True)
 
 
 def main() -> None:
@@ -112,19 +143,12 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
     tripod = options.tripod.resolve()
-    print("| | default, s | the best by hand | s | `-j auto`, s | `-j auto` / the best by hand |")
-    print("|---" * 6 + "|")
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        for title, row in prepare(folder).items():
-            if not any(part in title for part in options.only):
-                continue
-            first = {it: run(tripod, it, row.commands, folder) for it in dict.fromkeys([DEFAULT, *row.by_hand])}
-            best = min(first, key=lambda it: first[it])
-            rounds = [[run(tripod, it, row.commands, folder) for it in (best, AUTO)] for _ in range(options.rounds)]
-            by_hand, auto = ([times[column] for times in rounds] for column in (0, 1))
-            cells = [f"{first[DEFAULT]:.1f}", str(best), *(f"{statistics.median(it):.1f}" for it in (by_hand, auto))]
-            print(f"| {title} | {' | '.join(cells)} | {ratio(auto, by_hand)} |", flush=True)
+        rows = {title: row for title, row in prepare(folder).items() if any(part in title for part in options.only)}
+        compare_default(tripod, rows, options.rounds, folder)
+        print()
+        compare_auto(tripod, rows, options.rounds, folder)
 
 
 if __name__ == "__main__":

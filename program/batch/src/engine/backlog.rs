@@ -1,4 +1,4 @@
-//! The queue of commands that are not yet submitted to the scheduler.
+//! The queue of commands that are not yet submitted to the runner.
 //!
 //! The longest command comes first, because a long one that starts last delays the end of the run.
 //! With `--keep-order` the oldest comes first, because the output of all others waits for its

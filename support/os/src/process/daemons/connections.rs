@@ -1,4 +1,4 @@
-//! Which sockets of this machine listen, which are connected to each other, and to which servers.
+//! Which sockets of this machine are connected to each other, and to which servers.
 
 use std::collections::HashMap;
 use std::io::{self, Read};
@@ -41,11 +41,11 @@ pub(super) fn addresses() -> HashMap<u32, String> {
 }
 
 /// Reading these takes milliseconds, even if they are empty.
-pub(super) fn tcp_tables() -> [String; 2] {
+fn tcp_tables() -> [String; 2] {
     ["/proc/net/tcp", "/proc/net/tcp6"].map(|it| kernel_file::read(it).unwrap_or_default())
 }
 
-pub(super) fn tcp_peers(tables: &[String; 2]) -> Vec<(u32, u32)> {
+fn tcp_peers(tables: &[String; 2]) -> Vec<(u32, u32)> {
     let sockets: HashMap<_, _> =
         tables.iter().flat_map(|it| it.lines()).filter_map(parse_row).collect();
     let pairs = sockets
@@ -65,7 +65,7 @@ fn parse_row(row: &str) -> Option<((&str, &str), u32)> {
     Some(((address(1)?, address(2)?), inode))
 }
 
-pub(super) fn unix_peers() -> io::Result<Vec<(u32, u32)>> {
+fn unix_peers() -> io::Result<Vec<(u32, u32)>> {
     let mut kernel = Socket::new(AF_NETLINK.into(), Type::DGRAM, Some(NETLINK_SOCK_DIAG.into()))?;
     // A `nlmsghdr` and a `unix_diag_req`.
     let mut request = [0; 40];
