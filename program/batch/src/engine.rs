@@ -696,7 +696,7 @@ impl Engine<'_> {
         if is_cut_short {
             self.journal.ended(attempt, &report.finished);
         } else {
-            self.journal.concluded(attempt, &report, || self.intake.paths_of(&report));
+            self.journal.concluded(attempt, &report, || self.intake.files_of(&report));
             self.signalled.note_result(Instant::now(), attempt.entry, &report.finished);
         }
         // `--halt` counts neither an allowed failure nor the planned end of a service.

@@ -2,15 +2,16 @@
 
 use std::env;
 use std::ffi::OsStr;
-use std::mem::take;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{self, Path, PathBuf};
 
 pub use stamps::FileStamps;
 pub(crate) use stamps::{Sharing, TreeScanner};
+use words::words_of;
 
 mod stamps;
+mod words;
 
 /// Gives each path a single spelling: relative to the working directory if the path is below it,
 /// and otherwise absolute.
@@ -21,26 +22,52 @@ pub(crate) fn from_here(path: &Path) -> String {
     if plain.is_empty() { ".".to_owned() } else { plain.display().to_string() }
 }
 
-/// The words of a shell `command` as paths, given that the command starts in `directory`. Files
-/// that the command appends to are left out, since other commands append to them too.
-pub fn paths_in(command: &OsStr, directory: &Path) -> Vec<PathBuf> {
-    let mut directory = directory.to_owned();
-    let mut paths = Vec::new();
-    let mut words = words_of(command.as_bytes()).into_iter();
-    while let Some(word) = words.next() {
-        match &word[..] {
-            b">>" => drop(words.next()),
-            b"cd" => directory.push(OsStr::from_bytes(&words.next().unwrap_or_default())),
-            [b'-', ..] if !word.contains(&b'=') => {}
-            _ => {
-                // An option or a variable may have the file as its value.
-                let value = word.splitn(2, |byte| *byte == b'=').skip(1);
-                let names = value.chain([&word[..]]);
-                paths.extend(names.map(|name| directory.join(OsStr::from_bytes(name))));
-            }
+/// What a command names.
+#[derive(Debug, Default)]
+pub struct NamedFiles {
+    pub(crate) paths: Vec<PathBuf>,
+    /// The words with wildcards, in the syntax of [`glob`].
+    pub(crate) patterns: Vec<String>,
+}
+
+impl NamedFiles {
+    /// The words of a shell `command`, given that the command starts in `directory`. Files that the
+    /// command appends to are left out, since other commands append to them too.
+    pub(crate) fn of(command: &OsStr, directory: &Path) -> Self {
+        let mut directory = directory.to_owned();
+        let mut named = Self::default();
+        let mut words = words_of(command.as_bytes()).into_iter();
+        while let Some(word) = words.next() {
+            let text = word.text();
+            // An option or a variable may have the file as its value.
+            let value = text.splitn(2, |byte| *byte == b'=').nth(1);
+            let names = match &text[..] {
+                b">>" => {
+                    words.next();
+                    continue;
+                }
+                b"cd" => {
+                    directory.push(OsStr::from_bytes(&words.next().unwrap_or_default().text()));
+                    continue;
+                }
+                [b'-', b'-', ..] | [b'-'] | [b'-', _] => [value, None],
+                [b'-', _, attached @ ..] => [value, Some(attached)],
+                whole => [value, Some(whole)],
+            };
+            let names = names.into_iter().flatten();
+            named.paths.extend(names.map(|name| directory.join(OsStr::from_bytes(name))));
+            named.patterns.extend(word.pattern().and_then(|pattern| {
+                let directory = glob::Pattern::escape(directory.to_str()?);
+                Path::new(&directory).join(pattern).to_str().map(str::to_owned)
+            }));
         }
+        named
     }
-    paths
+}
+
+/// The paths that a shell `command` [names](NamedFiles::of).
+pub fn paths_in(command: &OsStr, directory: &Path) -> Vec<PathBuf> {
+    NamedFiles::of(command, directory).paths
 }
 
 /// The first pipe that `command` has from a process substitution of the calling shell, such as
@@ -56,29 +83,6 @@ pub(crate) fn substitution_in(command: &OsStr) -> Option<PathBuf> {
     paths_in(command, Path::new("")).into_iter().find(is_of_shell)
 }
 
-/// Splits at blanks and operators, and removes quotes. Of the operators, only `>>` remains.
-fn words_of(command: &[u8]) -> Vec<Vec<u8>> {
-    let mut words = Vec::new();
-    let mut word = Vec::new();
-    let mut quote = None;
-    let mut bytes = command.iter().copied().peekable();
-    while let Some(byte) = bytes.next() {
-        match (quote, byte) {
-            (Some(open), _) if byte == open => quote = None,
-            (None | Some(b'"'), b'\\') => word.extend(bytes.next()),
-            (None, b'\'' | b'"') => quote = Some(byte),
-            (None, b'>') if bytes.next_if_eq(&b'>').is_some() => {
-                words.extend([take(&mut word), b">>".to_vec()]);
-            }
-            (None, _) if b" \t\n;|&<>()`".contains(&byte) => words.push(take(&mut word)),
-            _ => word.push(byte),
-        }
-    }
-    words.push(word);
-    words.retain(|word| !word.is_empty());
-    words
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,7 +90,17 @@ mod tests {
     #[test]
     fn paths_follow_quotes_options_and_cd() {
         let command = r#"./x -v <'a b' >> log;cd "sub" || y --in=c\ d"#;
-        let expected = ["w/./x", "w/a b", "w/sub/y", "w/sub/c d", "w/sub/--in=c d"];
+        let expected = ["w/./x", "w/a b", "w/sub/y", "w/sub/c d"];
         assert_eq!(paths_in(command.as_ref(), "w".as_ref()), expected.map(PathBuf::from));
+    }
+
+    #[test]
+    fn only_what_the_shell_would_expand_is_expanded() {
+        let command = r#"a.{x,y{1,2}} '{b,c}' -fref '$HOME' "${CARGO_PKG_NAME}"/$UNSET"#;
+        let expected =
+            ["a.x", "a.y1", "a.x", "a.y2", "{b,c}", "ref", "$HOME", "tripod-batch/$UNSET"];
+        assert_eq!(paths_in(command.as_ref(), "".as_ref()), expected.map(PathBuf::from));
+        let named = NamedFiles::of("[ 'a.*' ] && cat 's?'_**.fq".as_ref(), "w[1]".as_ref());
+        assert_eq!(named.patterns, ["w[[]1[]]/s[?]_*.fq"]);
     }
 }

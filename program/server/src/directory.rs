@@ -50,6 +50,12 @@ pub(crate) fn last_server(directory: &Path) -> Option<i32> {
     fs::read_to_string(directory.join("log.lock")).ok()?.trim().parse().ok()
 }
 
+/// Records that this server's commands have ended, so that the next server spares their background
+/// processes. The directory must still be locked.
+pub(crate) fn forget_server(directory: &Path) -> io::Result<()> {
+    private::open_own(&directory.join("log.lock"), File::options().write(true))?.set_len(0)
+}
+
 /// How long to wait for the lock of the last server, judging by its current state.
 pub(crate) fn lock_timeout(directory: &Path) -> Duration {
     let Some(server) = last_server(directory).filter(|server| table::is_alive(*server)) else {

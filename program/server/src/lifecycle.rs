@@ -214,7 +214,7 @@ async fn serve(
     systemd::notify("STOPPING=1");
     tracing::info!("stopping after the open requests are answered");
     tokio::select! {
-        () = stop(&server, options.stop_timeout, all_closed) => {}
+        () = stop(&server, options, all_closed) => {}
         // Acknowledged changes are already on disk, and the supervisor kills the running commands,
         // so only the next start takes longer. If the supervisor is dead, nothing else ends this
         // process.
@@ -339,11 +339,19 @@ async fn follow_certificate(server: Arc<Server>) {
 }
 
 /// Finishes the open requests, stops the commands and closes the queue.
-async fn stop(server: &Server, timeout: Duration, mut all_closed: mpsc::Receiver<Infallible>) {
+async fn stop(
+    server: &Server,
+    options: &ServerOptions,
+    mut all_closed: mpsc::Receiver<Infallible>,
+) {
+    let timeout = options.stop_timeout;
     server.shutdown.cancel();
     let closed = tokio::time::timeout(timeout + DRAIN_TIMEOUT, all_closed.recv());
     if tokio::join!(closed, server.commands.stop(timeout)).0.is_err() {
         tracing::warn!("some requests were not answered in time");
+    }
+    if let Err(error) = directory::forget_server(&options.directory) {
+        tracing::warn!(%error, "the next server will kill the background processes of commands");
     }
     server.queue.close().await;
 }

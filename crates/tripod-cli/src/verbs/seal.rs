@@ -78,8 +78,11 @@ pub(super) enum FileError {
     EmptyInput { name: String },
     #[error("cannot run {name}: {error}")]
     Run { name: String, error: io::Error },
-    #[error("{name} has failed ({status}), so its output is not sealed")]
-    CommandFailed { name: String, status: ExitStatus },
+    #[error(
+        "{name} has failed ({status}), so its output is not sealed{}",
+        if *lacks_input { "; if it needs the piped input, add --force" } else { "" }
+    )]
+    CommandFailed { name: String, status: ExitStatus, lacks_input: bool },
     #[error("{name} has changed while it was read")]
     Changed { name: String },
     #[error(transparent)]
@@ -154,18 +157,19 @@ fn seal(args: &SealArgs) -> Result<(), FileError> {
     }
     let sealer = sealer(args)?;
     let memory = memory()?;
+    let guards_a_file = || !args.force && args.output.as_deref().is_some_and(names_a_file);
     let unfinished = match &args.command[..] {
         [] => seal_file(args, &sealer, &memory)?,
         [program, arguments @ ..] => {
             let output = open_output(args.output.as_deref(), replace)?;
-            command::read_output(program, arguments, |input| {
+            command::read_output(program, arguments, !guards_a_file(), |input| {
                 encrypt(input, output, &sealer, &memory)
             })?
         }
     };
     let Unfinished { name, writer, is_empty } = unfinished;
     // A command can succeed and write its data elsewhere, as `tar cf FILE` does.
-    if is_empty && !args.force && args.output.as_deref().is_some_and(names_a_file) {
+    if is_empty && guards_a_file() {
         return Err(FileError::EmptyInput { name });
     }
     let cannot_write = |error| FileError::Write { name: name.clone(), error };

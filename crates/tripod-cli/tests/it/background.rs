@@ -50,6 +50,27 @@ fn a_stop_ends_the_whole_command_but_spares_what_earlier_commands_have_left() {
 }
 
 #[test]
+fn a_resumed_run_spares_what_an_orderly_run_has_left() {
+    let script = r#"
+        run() { tripod map -q --resume 'setsid ./later {} > /dev/null 2>&1 &' ::: "$@" 2> /dev/null; }
+        run a; run a b; : > go; await '[ -e a -a -e b ]'; echo spared"#;
+    check(script, "spared\n");
+}
+
+#[test]
+fn a_stop_and_a_restart_of_the_server_spare_what_its_tasks_have_left() {
+    let script = r#"
+        export XDG_RUNTIME_DIR=$(mktemp -d)
+        for name in a b; do
+            start tripod serve data --listen 127.0.0.1:0 2> /dev/null
+            tripod add --wait -- "setsid ./later $name > /dev/null 2>&1 &" > /dev/null 2>&1
+            kill $client; wait $client
+        done
+        rm -r $XDG_RUNTIME_DIR; : > go; await '[ -e a -a -e b ]'; echo spared"#;
+    check(script, "spared\n");
+}
+
+#[test]
 fn a_timeout_ends_the_wait_for_a_background_process() {
     check("tripod map -q --timeout 1s 'sleep 1000 & : {}' ::: a 2>&1 | grep -c 'timed out'", "1\n");
 }

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::io;
 use std::mem::replace;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Component, Path};
 
 use tripod_fleet::client::SharedDirectory;
 
@@ -12,7 +12,7 @@ use super::resumption::Resumption;
 use crate::input::{Argument, ArgumentChannel};
 use crate::log::event::Queued;
 use crate::log::journal::{JobHistory, Journal, PreviousRun, variables};
-use crate::named_files::{from_here, paths_in};
+use crate::named_files::{NamedFiles, from_here};
 use crate::output::{CommandReport, ConsoleWriter, OptionTemplates};
 use crate::tasks::BatchWork;
 
@@ -138,16 +138,16 @@ impl<'a> Intake<'a> {
         details
     }
 
-    /// The paths that this command depends on. A resumed run checks whether they have changed.
-    pub(super) fn paths_of(&self, report: &CommandReport) -> Vec<PathBuf> {
+    /// The files that this command depends on. A resumed run checks whether they have changed.
+    pub(super) fn files_of(&self, report: &CommandReport) -> NamedFiles {
         // Two kinds of command have no such paths. `tripod parallel` and `xargs` do not resume from
         // the run log, and a task with an up-to-date check has declared its files.
         let is_tracked = self.work.task(report.number).is_some_and(|task| task.tracked.is_some());
         if report.composed.is_some() || is_tracked {
-            return Vec::new();
+            return NamedFiles::default();
         }
         let directory = self.templates.directory(&report.values, report.number).unwrap_or_default();
-        let mut paths = paths_in(&report.command, &directory);
+        let NamedFiles { mut paths, patterns } = NamedFiles::of(&report.command, &directory);
         // Words such as `.` and `/` are mostly no input: think of `jq .` or `cp {} .`.
         paths.retain(|path| {
             *path != directory && path.components().any(|it| matches!(it, Component::Normal(_)))
@@ -159,7 +159,7 @@ impl<'a> Intake<'a> {
         paths.extend(self.templates.common.iter().cloned());
         paths.sort_unstable();
         paths.dedup();
-        paths
+        NamedFiles { paths, patterns }
     }
 
     /// Warns if a line is probably not passed as the user meant it.

@@ -205,7 +205,7 @@ impl<'a> Resumption<'a> {
     pub(super) fn lack(&self) -> Option<String> {
         (self.lacking_count > 0).then(|| {
             format!(
-                "tripod: the output of {} is missing: the log is damaged, or the run had succeeded without --resume or --log; --rerun repeats such commands",
+                "tripod: the output of {} is missing: a run that succeeds keeps none without --resume or --log, or else the log is damaged; --rerun repeats such commands",
                 plural(self.lacking_count, "finished command")
             )
         })

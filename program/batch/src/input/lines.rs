@@ -58,7 +58,8 @@ pub(super) fn without_stray_blanks(line: OsString) -> OsString {
 
 /// Whether `line` has nothing but blanks, and names no file.
 pub(super) fn is_blank(line: &OsStr) -> bool {
-    line.is_empty() || line.as_bytes().trim_ascii().is_empty() && !is_file(line.as_bytes())
+    let is_space = |text: &str| text.trim_start().is_empty();
+    line.is_empty() || line.to_str().is_some_and(is_space) && !is_file(line.as_bytes())
 }
 
 pub(super) fn is_file(name: &[u8]) -> bool {

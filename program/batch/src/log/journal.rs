@@ -32,7 +32,7 @@ use super::identity::read_script;
 use super::location::{self, EVENTS, JOBLOG, OUTPUT};
 use super::lock::TOUCH_EVERY;
 use super::output::KeptOutput;
-use crate::named_files::{FileStamps, Sharing};
+use crate::named_files::{FileStamps, NamedFiles, Sharing};
 use crate::output::joblog::KnownRows;
 use crate::output::report::reason_with_hint;
 use crate::output::{CommandReport, ConsoleWriter, FinishedJob, Skip, Summary, joblog};
@@ -94,7 +94,7 @@ struct OpenLog {
     /// The words of the template as paths; `None` if each command has a script of its own.
     template_paths: Option<HashSet<PathBuf>>,
     /// Whether the log may have stamps of directories.
-    has_directories: AtomicBool,
+    needs_times: AtomicBool,
     /// The time of this run's `run` event, if this run resumes an earlier one.
     resumed_ms: Option<u64>,
     known_rows: Mutex<KnownRows>,
@@ -343,15 +343,17 @@ impl Journal {
         &self,
         attempt: AttemptId,
         report: &CommandReport,
-        files: impl FnOnce() -> Vec<PathBuf>,
+        files: impl FnOnce() -> NamedFiles,
     ) {
         let Some(log) = &self.log else { return };
         let mut ended = log.ended(attempt, &report.finished, true);
-        for path in files() {
+        let NamedFiles { paths, patterns } = files();
+        patterns.into_iter().for_each(|pattern| ended.files.add_pattern(pattern));
+        for path in paths {
             let sharing = |file: &Metadata| log.sharing(&path, file, &report.values);
             ended.files.add(&path, sharing, (log.began, report.finished.started));
         }
-        log.has_directories.fetch_or(ended.files.has_directories(), Ordering::Relaxed);
+        log.needs_times.fetch_or(ended.files.needs_times(), Ordering::Relaxed);
         log.writer.add_with(|lines| {
             lines.unfinished = lines.unfinished.saturating_sub(1);
             let output = &report.finished.output;
@@ -385,7 +387,7 @@ impl Journal {
         if summary.exit_code == 0 && !log.log_dir.keeps_output() {
             log.remove_output();
         }
-        if log.has_directories.load(Ordering::Relaxed) {
+        if log.needs_times.load(Ordering::Relaxed) {
             tokio::time::sleep(FILE_CLOCK_LAG).await;
         }
         let remove = async {
@@ -492,7 +494,7 @@ impl OpenLog {
             removed,
             began,
             template_paths: has_template.then(|| log_dir.identity.paths()),
-            has_directories: AtomicBool::new(is_resumed),
+            needs_times: AtomicBool::new(is_resumed),
             own: path::absolute(&log_dir.path).unwrap_or_default(),
             log_dir,
             writer,

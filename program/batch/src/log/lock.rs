@@ -28,8 +28,7 @@ pub struct RunLock(Arc<File>);
 #[derive(Debug, Default)]
 pub struct Holder {
     pid: Option<i32>,
-    /// The machine and namespace in which `pid` is valid; `None` after an orderly end, and in the
-    /// logs of earlier versions.
+    /// The machine and namespace in which `pid` is valid; `None` after an orderly end.
     space: Option<String>,
     /// The time since the file was last touched.
     pub(crate) silent_for: Duration,
@@ -105,10 +104,9 @@ impl Holder {
         Ok(Self { pid, space: pid.and(lines.next()).map(String::from), ..Self::default() })
     }
 
-    /// The process that ran the commands, unless it ran on another machine.
+    /// The process that ran the commands, unless it ran on another machine or has ended in order.
     pub(crate) fn local_pid(&self) -> Option<i32> {
-        self.pid
-            .filter(|_| self.space.as_ref().is_none_or(|it| *it == tripod_os::process::id_space()))
+        self.pid.filter(|_| self.space == Some(tripod_os::process::id_space()))
     }
 }
 

@@ -2,13 +2,13 @@
 //!
 //! A file is compared by its size and time of modification. A directory is not read when a command
 //! ends, since few runs are resumed. Instead, a resumed run looks for anything in it that has
-//! changed while the run was not active.
+//! changed while the run was not active. The same holds for the matches of a wildcard.
 
 use std::collections::{BTreeMap, HashMap};
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, Metadata};
 use std::ops::RangeInclusive;
-use std::os::unix::ffi::OsStringExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -29,6 +29,14 @@ pub struct FileStamps {
     files: BTreeMap<String, Stamp>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     directories: BTreeMap<String, DirectoryStamp>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    patterns: BTreeMap<String, PatternStamp>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct PatternStamp {
+    unix_us: u64,
+    matches: usize,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -75,8 +83,15 @@ impl FileStamps {
         }
     }
 
-    pub(crate) fn has_directories(&self) -> bool {
-        !self.directories.is_empty()
+    pub(crate) fn add_pattern(&mut self, pattern: String) {
+        let unix_us = since_epoch(SystemTime::now()).as_micros() as u64;
+        let matches = matches_of(&pattern).count();
+        self.patterns.insert(pattern, PatternStamp { unix_us, matches });
+    }
+
+    /// Whether a resumed run will compare the times of files with those of this run.
+    pub(crate) fn needs_times(&self) -> bool {
+        !self.directories.is_empty() || !self.patterns.is_empty()
     }
 
     /// Whether the file at `path` has a stamp, and another file has taken its place.
@@ -98,10 +113,15 @@ impl FileStamps {
             let is_same = |now: Stamp| now == **then || (now.0, then.0) == (0, 0);
             !metadata(path).map(|now| stamp(&now)).is_some_and(is_same) && counts(path)
         };
-        files.find(has_changed).map(|(path, _)| path).or_else(|| {
+        let in_files = files.find(has_changed).map(|(path, _)| path);
+        let in_directories = || {
             let directories = self.directories.iter().map(|(key, then)| (path_of(key), *then));
             let mut counted = directories.filter(|(path, _)| counts(path));
             counted.find_map(|(path, then)| scanner.change_since(&path, then, &counts))
+        };
+        in_files.or_else(in_directories).or_else(|| {
+            let mut counted = self.patterns.iter().filter(|(it, _)| counts(it.as_ref()));
+            counted.find_map(|(pattern, then)| scanner.change_of_matches(pattern, *then, &counts))
         })
     }
 }
@@ -113,6 +133,8 @@ pub(crate) struct TreeScanner {
     periods: Vec<RangeInclusive<SystemTime>>,
     /// The shared directories that were scanned.
     known: HashMap<PathBuf, TreeChanges>,
+    /// The patterns that were scanned, with the number of their matches.
+    matched: HashMap<String, (usize, TreeChanges)>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -125,7 +147,7 @@ struct TreeChanges {
 
 impl TreeScanner {
     pub(crate) fn new(periods: Vec<RangeInclusive<SystemTime>>) -> Self {
-        Self { periods, known: HashMap::new() }
+        Self { periods, known: HashMap::new(), matched: HashMap::new() }
     }
 
     fn change_since(
@@ -137,7 +159,8 @@ impl TreeScanner {
         if !root.is_dir() {
             return Some(root.to_owned());
         }
-        let changes = self.known.get(root).cloned().unwrap_or_else(|| self.scan(root, counts));
+        let known = self.known.get(root).cloned();
+        let changes = known.unwrap_or_else(|| self.scan(vec![root.to_owned()], counts));
         if then.is_shared {
             self.known.insert(root.to_owned(), changes.clone());
         }
@@ -145,16 +168,35 @@ impl TreeScanner {
         (since_epoch(time) > Duration::from_micros(then.unix_us)).then_some(path)
     }
 
-    /// Looks at everything below `root`, and at the targets of links without entering them. It goes
-    /// by the ctime, which a program cannot set back.
-    fn scan(&self, root: &Path, counts: &impl Fn(&Path) -> bool) -> TreeChanges {
+    fn change_of_matches(
+        &mut self,
+        pattern: &str,
+        then: PatternStamp,
+        counts: &impl Fn(&Path) -> bool,
+    ) -> Option<PathBuf> {
+        if !self.matched.contains_key(pattern) {
+            let mut matches = Vec::from_iter(matches_of(pattern));
+            let count = matches.len();
+            matches.retain(|path| counts(path));
+            self.matched.insert(pattern.to_owned(), (count, self.scan(matches, counts)));
+        }
+        let (count, TreeChanges { latest, .. }) = &self.matched[pattern];
+        let is_later = |time: SystemTime| since_epoch(time) > Duration::from_micros(then.unix_us);
+        let changed = latest.clone().filter(|(time, _)| is_later(*time)).map(|(_, path)| path);
+        changed.or_else(|| (*count < then.matches).then(|| pattern.into()))
+    }
+
+    /// Looks at everything below the `roots`, and at the targets of links without entering them. It
+    /// goes by the ctime, which a program cannot set back.
+    fn scan(&self, roots: Vec<PathBuf>, counts: &impl Fn(&Path) -> bool) -> TreeChanges {
         let mut changes = TreeChanges::default();
-        let mut paths = vec![root.to_owned()];
-        while let Some(path) = paths.pop() {
+        let mut paths = Vec::from_iter(roots.into_iter().map(|root| (root, true)));
+        while let Some((path, is_root)) = paths.pop() {
             let Ok(own) = path.symlink_metadata() else { continue };
-            if own.is_dir() || path == root {
+            if own.is_dir() || is_root {
                 let entries = fs::read_dir(&path).into_iter().flatten().flatten();
-                paths.extend(entries.map(|entry| entry.path()).filter(|path| counts(path)));
+                let counted = entries.map(|entry| entry.path()).filter(|path| counts(path));
+                paths.extend(counted.map(|path| (path, false)));
             }
             let target = own.is_symlink().then(|| metadata(&path)).flatten();
             for file in target.into_iter().chain([own]) {
@@ -169,6 +211,15 @@ impl TreeScanner {
         }
         changes
     }
+}
+
+/// The paths to which the shell expands `pattern`.
+fn matches_of(pattern: &str) -> impl Iterator<Item = PathBuf> + use<> {
+    // With its option for hidden names, `glob` panics at a name that is not UTF-8.
+    let is_hidden = |name: Option<&OsStr>| name.is_some_and(|it| it.as_bytes().starts_with(b"."));
+    let wants_hidden = is_hidden(Path::new(pattern).file_name());
+    let all = glob::glob(pattern).into_iter().flatten().flatten();
+    all.filter(move |path| wants_hidden || !is_hidden(path.file_name()))
 }
 
 /// The metadata of an ordinary file or a directory.

@@ -119,7 +119,8 @@ impl CommandReport {
             attempts => format!(", {attempts} attempts"),
         };
         let command = label(&self.command, COMMAND_WIDTH_MAX);
-        let reason = one_line(reason_with_hint(&self.finished, self.budget_bytes));
+        let explain = if self.is_saved { FinishedJob::reason } else { reason_with_hint };
+        let reason = one_line(explain(&self.finished, self.budget_bytes));
         let name = if self.is_named {
             label(self.values.text(), COMMAND_WIDTH_MAX)
         } else {
@@ -244,6 +245,7 @@ pub fn reason_with_hint(finished: &FinishedJob, budget_bytes: u64) -> String {
         }
         CommandOutcome::OutOfMemory if finished.remote.is_some() => "; it needs a larger worker",
         _ if finished.lacks_budget() => "; raise --mem",
+        CommandOutcome::OutOfMemory => "; it needs more memory than is free here",
         _ if finished.has_failed_after_pause() => {
             "; a --task-mem that no command exceeds avoids pauses"
         }

@@ -37,6 +37,8 @@ pub struct Observation {
     pub reads_in_pieces: bool,
     /// Whether a pause would not stop the command.
     pub escapes_pause: bool,
+    /// Whether a process of the command waits for another with a time limit.
+    pub has_deadline: bool,
 }
 
 impl Observation {

@@ -202,6 +202,7 @@ impl Account {
             has_guessed_claim: self.began_unknown
                 || prior.known().is_none_or(|it| it.claim_bytes < self.used_bytes()),
             holds_wanted_lock: self.holds_wanted_lock,
+            has_deadline: self.history.last.has_deadline,
             is_service,
             threads: Threads {
                 stated: self.request.threads,

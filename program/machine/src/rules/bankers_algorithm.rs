@@ -46,6 +46,8 @@ pub struct CommandFacts {
     /// Whether the command holds a lock on a file that others want. They may fail if the command is
     /// paused.
     pub holds_wanted_lock: bool,
+    /// Whether the command has a time limit of its own, which a pause would use up.
+    pub has_deadline: bool,
     /// Whether the command asks for more memory: it has just grown, or is paused.
     pub is_growing: bool,
     pub activity: EndOutlook,
@@ -168,11 +170,12 @@ pub fn decide(situation: &MemorySituation<'_>) -> Decision {
 
 /// Decides which commands are paused, if they are meant to end in the order of `running`.
 fn verdicts_in_order(pools: &[Pool], running: &[CommandFacts]) -> Vec<Verdict> {
-    // A pause of a lock's holder may make others fail, so it is risked only instead of a kill.
+    // A pause that can make a time limit expire is risked only instead of a kill.
     let is_kill_near = pools.iter().any(|pool| {
         pool.used_bytes(running) + tuning::pause_margin_bytes(pool.budget_bytes) > pool.limit_bytes
     });
-    let may_pause = |it: &CommandFacts| it.may_pause && (!it.holds_wanted_lock || is_kill_near);
+    let is_risky = |it: &CommandFacts| it.holds_wanted_lock || it.has_deadline;
+    let may_pause = |it: &CommandFacts| it.may_pause && (!is_risky(it) || is_kill_near);
     let rooms: Vec<Vec<u64>> = pools.iter().map(|pool| pool.rooms(running)).collect();
     let full_pools = |index: usize| {
         pools.iter().zip(&rooms).filter(move |(_, rooms)| rooms[index] == 0).map(|(pool, _)| pool)

@@ -57,6 +57,7 @@ impl LedgerView {
             keeps_given_size: false,
             has_guessed_claim: !entry.has_cap && entry.used_bytes > entry.share_bytes(),
             holds_wanted_lock: false,
+            has_deadline: false,
             is_growing: entry.is_growing,
             activity: match entry.state {
                 _ if !self.is_ending(entry) => EndOutlook::Lasting,

@@ -224,8 +224,8 @@ impl<O> FinishedCommand<O> {
                 format!("killed by the system for lack of memory at {peak}")
             }
             CommandOutcome::OutOfMemory if !self.lacks_budget() || peak.0 < budget_bytes => {
-                let bound = self.killed_for.unwrap_or(Bound::Budget);
-                format!("killed for memory at {peak}, because {}", bound.reason())
+                let why = self.killed_for.map(|bound| format!(", because {}", bound.reason()));
+                format!("killed for memory at {peak}{}", why.unwrap_or_default())
             }
             CommandOutcome::OutOfMemory => {
                 format!(

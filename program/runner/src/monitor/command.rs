@@ -199,6 +199,7 @@ impl MonitoredCommand {
             waits_for_lock: self.waits_for_lock || self.waits_at_server,
             reads_in_pieces: self.files.reads_in_pieces,
             escapes_pause: self.tree.escapes_pause(),
+            has_deadline: self.files.has_deadline,
         }
     }
 

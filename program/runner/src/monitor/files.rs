@@ -1,5 +1,5 @@
 //! Notes on the files that a running command has open. They show its locks, and whether it reads
-//! its input piece by piece.
+//! its input piece by piece. Its time limits are noted at the same moments.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -21,6 +21,7 @@ pub(super) struct FileNotes {
     /// otherwise 0.
     pub(super) input_bytes: u64,
     pub(super) reads_in_pieces: bool,
+    pub(super) has_deadline: bool,
     /// When the last note was taken.
     pub(super) taken: Option<Instant>,
     /// The open files and the size of the command, as of the last note.
@@ -42,6 +43,7 @@ impl FileNotes {
         let open = processes.iter().take(PROCESSES_MAX).flat_map(|(pid, _)| open_files::of(*pid));
         let earlier = std::mem::replace(&mut self.open, open.collect());
         (self.taken, self.used_bytes) = (Some(now), tree.used_bytes());
+        self.has_deadline = tree.has_deadline().unwrap_or(self.has_deadline);
         self.reads_in_pieces =
             self.reads_in_pieces || self.is_amid_input(&earlier, tree.has_busy_process());
     }

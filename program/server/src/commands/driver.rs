@@ -13,7 +13,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tripod_api::Workload;
 use tripod_machine::estimates::UnsavedEstimates;
 use tripod_os::process::reaper::ExitStatus;
-use tripod_os::process::table;
 use tripod_runner::command::{CommandOutcome, FinishedCommand};
 use tripod_runner::eta::RemainingWork;
 use tripod_runner::{CommandNeed, NoResult, Notice, RESERVATION_BYTES_MIN, Runner, Setup};
@@ -153,9 +152,6 @@ impl Driver {
                 }
             }
         }
-        // Kill all remaining descendants, including those that no longer belong to a command's
-        // process tree.
-        table::kill_all_descendants();
         save(self.runner.take_unsaved());
         // `CommandThread::stop` waits for this channel to close.
         self.requests.close();

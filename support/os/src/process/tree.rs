@@ -182,6 +182,8 @@ impl Tree {
         if self.suspended.is_some() {
             self.run_state.observe(self.has_stopped_process());
             self.suspended.take_if(|_| self.run_state == RunState::Running);
+        } else {
+            self.stops.continue_parents(&self.processes);
         }
         self.note_runtime();
         let used_bytes = match &self.group {

@@ -161,6 +161,31 @@ fn the_holder_of_a_wanted_lock_is_not_left_paused() {
 }
 
 #[test]
+fn a_command_with_a_time_limit_of_its_own_is_not_paused_while_there_is_room() {
+    let script = r#"
+        echo "import subprocess; subprocess.run(['./job', 'grow(90); seen()'], timeout=90)" > limit.py
+        for limited in "timeout 90 ./job 'grow(90); seen()'" 'python3 limit.py'; do
+            printf '[task.%s]\nmemory = "%s"\ncommand = "%s"\n' > tasks.toml \
+                older 170M 'until [ -e done ]; do sleep 0.01; done' younger 20M "$limited; : > done"
+            rm -f done; t run -j 2 --mem 200M tasks.toml; grep -c paused err
+        done; :"#;
+    check(script, "0\n0\n0\n0\n");
+}
+
+#[test]
+fn a_parent_that_answers_a_pause_by_stopping_itself_is_continued() {
+    let script = r#"
+        printf '[task.%s]\nmemory = "%s"\ncommand = "%s"\n' > tasks.toml \
+            older 170M 'until [ -s pid ] && ps -o state= -p $(cat pid) | grep -q T; do sleep 0.01; done' \
+            younger 20M 'script -qec ./grow /dev/null'
+        printf '%s\n' '#!/bin/sh' "echo \$\$ > pid; exec ./job 'grow(90); seen()'" > grow; chmod +x grow
+        t run -j 2 --mem 200M tasks.toml; said paused"#;
+    if is_installed("script") {
+        check(script, "0\n");
+    }
+}
+
+#[test]
 fn a_failure_after_a_pause_says_so() {
     let script = r#"
         printf '[task.%s]\nmemory = "%s"\ncommand = "%s"\n' > tasks.toml \

@@ -16,7 +16,7 @@ fn a_command_whose_saved_output_is_damaged_is_missed_or_runs_again() {
         run --log named >/dev/null; zero named/output/3.stdout 1; run --log named --resume 2>/dev/null";
     insta::assert_snapshot!(shell(&format!("{RUN}{script}")), @r"
     tripod: resuming run 1: 3 done, 0 failed, 0 left
-    tripod: the output of 1 finished command is missing: the log is damaged, or the run had succeeded without --resume or --log; --rerun repeats such commands
+    tripod: the output of 1 finished command is missing: a run that succeeds keeps none without --resume or --log, or else the log is damaged; --rerun repeats such commands
     out1 out3
     ran
     tripod: commands run again whose output is not in the log

@@ -16,7 +16,7 @@ fn a_success_keeps_its_output_only_if_asked_and_a_resume_fails_without_it() {
     $ list='1 quiet 2'; run --resume-failed
     tripod: resuming run 1: 2 done, 0 failed, 1 left
     4202
-    tripod: the output of 1 finished command is missing: the log is damaged, or the run had succeeded without --resume or --log; --rerun repeats such commands
+    tripod: the output of 1 finished command is missing: a run that succeeds keeps none without --resume or --log, or else the log is damaged; --rerun repeats such commands
     exit code 1
     $ run --resume --rerun
     tripod: commands run again whose output is not in the log
@@ -90,6 +90,12 @@ fn changes_to_any_input_are_noticed() {
         ("map --resume 'cat {}/y >{}/copy' ::: d", "echo 2 >d/y"),
         ("map --resume -n1 --wd {} 'ls #{}' ::: d", ": >d/new"),
         ("run --resume a", "echo 22 >conf"),
+        ("map --resume 'cat {}*f' ::: con", "echo 22 >conf"),
+        ("map --resume 'cat {}*f' ::: con", ": >con2f"),
+        ("map --resume 'ls d/* #{}' ::: 1", "rm d/y"),
+        ("map --resume 'ls d/{y,link} #{}; :' ::: 1", "echo 22 >d/y"),
+        ("map --resume 'grep -fconf $PWD/f #{}' ::: 1", "echo 22 >conf"),
+        ("map --resume 'grep -fconf $PWD/f #{}' ::: 1", "echo 22 >f"),
     ] {
         assert_eq!(codes_after(line, change), "11", "{line}, {change}");
     }
@@ -106,6 +112,8 @@ fn changes_by_the_run_itself_or_elsewhere_are_harmless() {
         ("map --resume -j1 'cd out/sub; cp ../../{} .; ls ../../out' ::: f conf", ": >out/sub/x"),
         ("map --resume -j1 'touch {}/new' ::: d d/sub", ":"),
         ("map --resume echo . / ::: d", ": >new"),
+        ("map --resume -j1 'touch d/{}; ls d/*' ::: a b", ": >d/.hidden"),
+        ("map --resume \"echo 'c*f'\" ::: 1", "echo 22 >conf"),
     ] {
         assert_eq!(codes_after(line, change), "00", "{line}, {change}");
     }

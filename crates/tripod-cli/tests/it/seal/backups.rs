@@ -24,14 +24,14 @@ fn session(script: &str) -> String {
 #[test]
 fn a_command_replaces_a_backup_only_if_it_succeeds() {
     assert_shell_session!(session, @r"
-    $ tripod seal -o backup -- sh -c 'seq 90000; echo lost >&2; exit 3'; echo $?
+    $ tripod seal -o backup -- sh -c 'seq 90000; echo lost >&2; exit 3' < /dev/null; echo $?
     lost
     tripod: sh has failed (exit status: 3), so its output is not sealed
     1
     $ tripod seal -o backup --force -- sh -c 'seq 9; kill -KILL $$'; echo $?
     tripod: sh has failed (signal: 9 (SIGKILL)), so its output is not sealed
     1
-    $ tripod seal -o backup -- sh -c 'seq 9; exec >&-; sleep 0.1; exit 1'; echo $?
+    $ tripod seal -o backup -- sh -c 'seq 9; exec >&-; sleep 0.1; exit 1' < /dev/null; echo $?
     tripod: sh has failed (exit status: 1), so its output is not sealed
     1
     $ tripod seal -o backup -- ./missing; echo $?
@@ -41,8 +41,12 @@ fn a_command_replaces_a_backup_only_if_it_succeeds() {
     backup
     good
 
-    # The command has the standard input of Tripod.
-    $ echo better | tripod seal -o backup -- cat; ls -A; tripod open backup
+    # A pipe replaces no file through the command either.
+    $ false | tripod seal -o backup -- gzip 2>&1 | tail -n 1
+    tripod: gzip has failed (exit status: 1), so its output is not sealed; if it needs the piped input, add --force
+    $ echo unread | tripod seal -o backup -- echo fine; tripod open backup
+    fine
+    $ echo better | tripod seal -o backup --force -- cat; ls -A; tripod open backup
     backup
     better
     ");

@@ -1,8 +1,9 @@
 //! The part of the rule that says in which order the running commands are meant to end.
 //!
-//! It is the order of seniority, with two exceptions among the run's commands of one priority:
+//! It is the order of seniority, with these exceptions among the run's commands of one priority:
 //!
 //! - The holder of a lock that others want goes first, since they cannot end before it lets go.
+//! - A command with a time limit of its own comes next, so that the others are paused instead.
 //! - If the oldest command cannot reach its guessed claim, a larger command that lacks less goes
 //!   first. Otherwise both would become large, and neither could end without a kill.
 
@@ -17,7 +18,9 @@ pub(super) fn of_ends(pools: &[Pool], running: &[CommandFacts]) -> Vec<usize> {
     for places in places.chunk_by(|one, next| running[*one].priority == running[*next].priority) {
         let leader = better_leader(pools, running, places);
         let mut sorted = places.to_vec();
-        sorted.sort_by_key(|at| (!running[*at].holds_wanted_lock, Some(*at) != leader));
+        sorted.sort_by_key(|&at| {
+            (!running[at].holds_wanted_lock, !running[at].has_deadline, Some(at) != leader)
+        });
         places.iter().zip(sorted).for_each(|(place, at)| order[*place] = at);
     }
     order

@@ -185,12 +185,16 @@ fn a_command_does_not_wait_for_a_service() {
 }
 
 #[test]
-fn the_holder_of_a_wanted_lock_goes_first_and_is_paused_only_instead_of_a_kill() {
-    let holder = |used| CommandFacts { holds_wanted_lock: true, ..growing(used, 600, 600) };
-    assert_eq!(verdicts(cap(1000), &[growing(450, 800, 800), holder(300)]), [PAUSE, RUN]);
-    let full = [steady(400, 400, 400), holder(600)];
-    assert_eq!(verdicts(Pool { limit_bytes: 1200, ..cap(1000) }, &full), [RUN, OVERRUN]);
-    assert_eq!(verdicts(cap(1000), &full), [RUN, PAUSE]);
+fn a_wanted_lock_or_a_time_limit_goes_first_and_is_paused_only_instead_of_a_kill() {
+    for holds_wanted_lock in [true, false] {
+        let has_deadline = !holds_wanted_lock;
+        let holder =
+            |used| CommandFacts { holds_wanted_lock, has_deadline, ..growing(used, 600, 600) };
+        assert_eq!(verdicts(cap(1000), &[growing(450, 800, 800), holder(300)]), [PAUSE, RUN]);
+        let full = [steady(400, 400, 400), holder(600)];
+        assert_eq!(verdicts(Pool { limit_bytes: 1200, ..cap(1000) }, &full), [RUN, OVERRUN]);
+        assert_eq!(verdicts(cap(1000), &full), [RUN, PAUSE]);
+    }
 }
 
 #[test]
@@ -217,6 +221,7 @@ fn whatever_changes_the_order_some_command_goes_on() {
         let mut running = [(); 4].map(|()| CommandFacts {
             has_guessed_claim: random.bool(),
             holds_wanted_lock: random.u8(..4) == 0,
+            has_deadline: random.u8(..4) == 0,
             priority: if random.u8(..4) == 0 { Priority::High } else { Priority::Normal },
             ..growing(random.u64(1..500), random.u64(1..500), random.u64(500..1000))
         });

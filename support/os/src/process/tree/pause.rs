@@ -12,6 +12,7 @@ use super::run_state::RunState;
 use super::stop::{self, Refusal, Stop, Writers};
 use crate::process::groups::group_of;
 use crate::process::table::{self, Process, Processes};
+use crate::process::timers;
 use crate::signal::{self, SIGCONT};
 
 /// For this time after it has grown, a process counts as growing.
@@ -25,6 +26,9 @@ pub(super) struct Stops {
     /// The processes that are growing, and when they were last seen to.
     growing: BTreeMap<i32, Instant>,
     unstoppable: BTreeSet<i32>,
+    /// The parents of the processes that were ever stopped. Such a parent may learn of the stop
+    /// when it is over, and answer it by stopping itself, as `script` does.
+    parents: BTreeSet<i32>,
     writers: Writers,
     has_cut_call: bool,
 }
@@ -86,6 +90,18 @@ impl Stops {
         self.growing.retain(|_, seen| now < *seen + GROWING_FOR);
         self.unstoppable.retain(|pid| stop::is_unstoppable(*pid));
         self.writers.retain(&new.pids);
+        self.parents.retain(|pid| new.pids.contains(pid));
+    }
+
+    /// Continues the parents that have stopped themselves. Such a parent then continues its child,
+    /// so it has to wait while that is meant to be stopped.
+    pub(super) fn continue_parents(&self, processes: &Processes) {
+        let is_due = |it: &&Process| {
+            it.is_stopped()
+                && self.parents.contains(&it.pid)
+                && !it.children.iter().chain([&it.pid]).any(|pid| self.has(*pid))
+        };
+        processes.all.iter().filter(is_due).for_each(|it| signal::send(it.pid, SIGCONT));
     }
 
     /// Forgets the stops of the processes that somebody else has continued.
@@ -171,6 +187,8 @@ impl Tree {
             table::wait_while_parent_runs(pid, Instant::now() + table::STOPPED_WITHIN);
         }
         self.stops.stop(pid)?;
+        let stopped = self.processes.all.iter().find(|it| it.pid == pid);
+        self.stops.parents.extend(stopped.map(Process::parent));
         // A parent that was stopped after its child has to continue after it all the same.
         let position = |pid: i32| self.processes.pids.iter().position(|it| *it == pid);
         self.stops.sent.sort_by_cached_key(|(pid, _)| position(*pid));
@@ -189,6 +207,14 @@ impl Tree {
     /// trusted then, so its stopped processes stay stopped until it is terminated.
     pub fn has_cut_call(&self) -> bool {
         self.stops.has_cut_call
+    }
+
+    /// Whether a process waits for another with a time limit, as `timeout` does, which a pause could
+    /// use up; `None` if that cannot be told at this moment.
+    pub fn has_deadline(&self) -> Option<bool> {
+        let parents = self.processes().filter(|it| !it.children.is_empty());
+        let answers = Vec::from_iter(parents.map(timers::has_deadline));
+        [Some(true), None].into_iter().find(|it| answers.contains(it)).unwrap_or(Some(false))
     }
 
     /// Whether a pause would leave a process running: see [`cannot_stop`](Self::cannot_stop).

@@ -1,0 +1,94 @@
+//! Divides a shell command into words, and expands what can stand for a file: `~`, variables of the
+//! environment, braces and wildcards. It runs nothing, so the result of `$(...)` stays unknown.
+
+use std::env;
+use std::ffi::OsStr;
+use std::mem::take;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+
+/// The most words that the braces of one word expand to.
+const ALTERNATIVES_MAX: usize = 256;
+
+/// A word without its quotes: each byte, and whether the shell gives it a meaning.
+#[derive(Debug, Default, Clone)]
+pub(super) struct Word(Vec<(u8, bool)>);
+
+impl Word {
+    pub(super) fn text(&self) -> Vec<u8> {
+        self.0.iter().map(|(byte, _)| *byte).collect()
+    }
+
+    /// The word in the syntax of [`glob`], if it has a wildcard.
+    pub(super) fn pattern(&self) -> Option<String> {
+        self.0.iter().find(|(byte, is_active)| *is_active && b"*?[".contains(byte))?;
+        let mut pattern = Vec::new();
+        for &(byte, is_active) in &self.0 {
+            match byte {
+                b'*' | b'?' | b'[' | b']' if !is_active => pattern.extend([b'[', byte, b']']),
+                // In the shell, two stars mean no more than one.
+                b'*' if pattern.ends_with(b"*") => {}
+                _ => pattern.push(byte),
+            }
+        }
+        String::from_utf8(pattern).ok().filter(|it| glob::Pattern::new(it).is_ok())
+    }
+
+    fn add_quoted(&mut self, bytes: impl IntoIterator<Item = u8>) {
+        self.0.extend(bytes.into_iter().map(|byte| (byte, false)));
+    }
+
+    /// The words that `a.{x,y}` stands for.
+    fn alternatives(self) -> Vec<Self> {
+        let (mut open, mut done) = (vec![self], Vec::new());
+        while done.len() < ALTERNATIVES_MAX
+            && let Some(Self(word)) = open.pop()
+        {
+            let end = word.iter().position(|it| *it == (b'}', true)).unwrap_or(0);
+            let Some(start) = word[..end].iter().rposition(|it| *it == (b'{', true)) else {
+                done.push(Self(word));
+                continue;
+            };
+            let parts = word[start + 1..end].rsplit(|it| *it == (b',', true));
+            open.extend(parts.map(|part| Self([&word[..start], part, &word[end + 1..]].concat())));
+        }
+        done
+    }
+}
+
+/// Splits at blanks and operators. Of the operators, only `>>` remains.
+pub(super) fn words_of(mut command: &[u8]) -> Vec<Word> {
+    let mut words = Vec::new();
+    let mut word = Word::default();
+    let mut quote = None;
+    while let Some(&byte) = command.split_off_first() {
+        match (quote, byte) {
+            (Some(open), _) if byte == open => quote = None,
+            (None | Some(b'"'), b'\\') => word.add_quoted(command.split_off_first().copied()),
+            (None | Some(b'"'), b'$') if let Some((value, rest)) = variable_at(command) => {
+                word.add_quoted(value);
+                command = rest;
+            }
+            (None, b'~') if word.0.is_empty() && command.starts_with(b"/") => {
+                word.add_quoted(env::var_os("HOME").unwrap_or_default().into_vec());
+            }
+            (None, b'\'' | b'"') => quote = Some(byte),
+            (None, b'>') if let Some(rest) = command.strip_prefix(b">") => {
+                words.extend([take(&mut word), Word(vec![(b'>', true); 2])]);
+                command = rest;
+            }
+            (None, _) if b" \t\n;|&<>()`".contains(&byte) => words.push(take(&mut word)),
+            _ => word.0.push((byte, quote.is_none())),
+        }
+    }
+    words.push(word);
+    words.into_iter().flat_map(Word::alternatives).filter(|word| !word.0.is_empty()).collect()
+}
+
+/// The value of the variable whose `NAME` or `{NAME}` begins `text`, and the text after it.
+fn variable_at(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    let (end, text) = text.strip_prefix(b"{").map_or(("", text), |inner| ("}", inner));
+    let len = text.iter().take_while(|it| it.is_ascii_alphanumeric() || **it == b'_').count();
+    let (name, rest) = text.split_at(len);
+    let value = env::var_os(OsStr::from_bytes(name))?;
+    Some((value.into_vec(), rest.strip_prefix(end.as_bytes())?))
+}
