@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::Tree;
 use super::run_state::RunState;
-use super::stop::{self, Refusal, Stop, Writers};
+use super::stop::{self, Refusal, Sightings, Stop};
 use crate::process::groups::group_of;
 use crate::process::table::{self, Process, Processes};
 use crate::process::timers;
@@ -29,7 +29,7 @@ pub(super) struct Stops {
     /// The parents of the processes that were ever stopped. Such a parent may learn of the stop
     /// when it is over, and answer it by stopping itself, as `script` does.
     parents: BTreeSet<i32>,
-    writers: Writers,
+    seen: Sightings,
     has_cut_call: bool,
 }
 
@@ -43,7 +43,7 @@ impl Stops {
             self.sent.retain(|(stopped, _)| *stopped != pid);
         }
         if !self.has(pid) {
-            let attempt = Stop::attempt(pid, &mut self.writers);
+            let attempt = Stop::attempt(pid, &mut self.seen);
             self.unstoppable.extend(matches!(attempt, Err(Refusal::Unstoppable)).then_some(pid));
             self.sent.push((pid, attempt?));
         }
@@ -89,7 +89,7 @@ impl Stops {
         });
         self.growing.retain(|_, seen| now < *seen + GROWING_FOR);
         self.unstoppable.retain(|pid| stop::is_unstoppable(*pid));
-        self.writers.retain(&new.pids);
+        self.seen.retain(&new.pids);
         self.parents.retain(|pid| new.pids.contains(pid));
     }
 

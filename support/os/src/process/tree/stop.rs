@@ -44,10 +44,14 @@ pub(super) struct Stop {
     unchecked: Vec<(Thread, Option<Counts>)>,
 }
 
-/// For each thread whose large writes tend to block: its count of writes, and since when that has
-/// stood.
+/// What earlier attempts have seen of running threads, by the IDs of process and thread.
 #[derive(Debug, Default)]
-pub(super) struct Writers(BTreeMap<(i32, i32), (u64, Instant)>);
+pub(super) struct Sightings {
+    /// For a thread whose writes tend to block: its count of writes, and since when that has stood.
+    writers: BTreeMap<(i32, i32), (u64, Instant)>,
+    /// The figures of a thread at the last attempt, if that has failed.
+    last: BTreeMap<(i32, i32), Progress>,
+}
 
 /// The finished reads and writes of a thread (proc_pid_io(5)).
 #[derive(Debug, Default, Clone, Copy)]
@@ -72,7 +76,7 @@ struct Progress {
 
 impl Stop {
     /// Stops `pid`, unless that might cut a call short. It takes a fraction of a millisecond.
-    pub(super) fn attempt(pid: i32, writers: &mut Writers) -> Result<Self, Refusal> {
+    pub(super) fn attempt(pid: i32, seen: &mut Sightings) -> Result<Self, Refusal> {
         // On other systems, a call goes on after a stop.
         if crate::portable::is_selected() {
             return Ok(Self::send(pid, Vec::new()));
@@ -81,10 +85,10 @@ impl Stop {
         let running = running_among(&threads)?;
         if let ([thread], [_]) = (&running[..], &threads[..]) {
             // The watch also shows whether it has gone to sleep, so the signal can follow at once.
-            return Ok(Self::send(pid, vec![(*thread, watch(&running, true, writers)?[0].counts)]));
+            return Ok(Self::send(pid, vec![(*thread, watch(&running, true, seen)?[0].counts)]));
         }
         if !running.is_empty() {
-            watch(&running, false, writers)?;
+            watch(&running, false, seen)?;
         }
         let counts = Vec::from_iter(threads.iter().map(|thread| (*thread, Counts::of(*thread))));
         let is_unwatched_writer = |thread: &Thread| {
@@ -172,7 +176,7 @@ fn running_among(threads: &[Thread]) -> Result<Vec<Thread>, Refusal> {
 fn watch(
     running: &[Thread],
     is_only_thread: bool,
-    writers: &mut Writers,
+    seen: &mut Sightings,
 ) -> Result<Vec<Progress>, Refusal> {
     let pid = running[0].pid;
     if is_only_thread && calls::has_endless_device_open(pid) {
@@ -185,10 +189,12 @@ fn watch(
     };
     let look = || progress().and_then(|it| Some((faults(&it)?, it))).ok_or(Refusal::Unsure);
     let (faults_before, before) = look()?;
-    let restless = running.iter().zip(&before).filter(|(it, now)| !writers.is_quiet(**it, **now));
+    let restless = running.iter().zip(&before).filter(|(it, now)| !seen.is_quiet(**it, **now));
     if restless.count() > 0 {
         return Err(Refusal::Unsure);
     }
+    let before =
+        Vec::from_iter(running.iter().zip(before).map(|(it, now)| seen.watched_since(*it, now)));
     std::thread::sleep(WATCH_FOR);
     let (faults_after, after) = look()?;
     let is_in_own_code = |(old, new): (&Progress, &Progress)| {
@@ -200,10 +206,16 @@ fn watch(
         let reads = |it: &Progress| it.counts.map(|counts| counts.reads.calls);
         !(is_only_thread && has_slept && reads(new) == reads(old))
     };
-    let is_safe = faults_after > faults_before && before.iter().zip(&after).all(is_in_own_code);
+    let pairs = || before.iter().zip(&after);
+    let grows = faults_after > faults_before || pairs().any(|(old, new)| new.faults > old.faults);
+    let is_safe = grows && pairs().all(is_in_own_code);
     // A thread that has slept between two reads may have gone on to a write.
     let is_in_call = || after[0].sleeps > before[0].sleeps && running_among(running).is_err();
-    if is_safe && !(is_only_thread && is_in_call()) { Ok(after) } else { Err(Refusal::Unsure) }
+    if is_safe && !(is_only_thread && is_in_call()) {
+        return Ok(after);
+    }
+    seen.last.extend(running.iter().map(|it| (it.pid, it.id)).zip(after));
+    Err(Refusal::Unsure)
 }
 
 /// The call of a stopped `thread`; [`Call::Running`] if it has not stopped yet.
@@ -226,23 +238,31 @@ fn may_be_short(transfer: Transfer, bytes: u64, old: Counts, new: Counts) -> boo
     !transferred_bytes.is_multiple_of(bytes)
 }
 
-impl Writers {
+impl Sightings {
     /// Whether `thread` is unlikely to begin a write that blocks in the next moment.
     fn is_quiet(&mut self, thread: Thread, progress: Progress) -> bool {
         let writes = progress.writes();
-        if !writes.are_large() || progress.sleeps * WRITES_PER_SLEEP_MAX < writes.calls {
+        if !progress.tends_to_block() {
             return true;
         }
         let fresh = (writes.calls, Instant::now());
-        let known = self.0.entry((thread.pid, thread.id)).or_insert(fresh);
+        let known = self.writers.entry((thread.pid, thread.id)).or_insert(fresh);
         if known.0 != writes.calls {
             *known = fresh;
         }
         known.1.elapsed() >= QUIET_FOR
     }
 
+    /// The figures from which the watch of `thread` counts. On a busy machine, a thread seldom has a
+    /// processor during one short watch. So the last attempt counts, unless it has slept since.
+    fn watched_since(&mut self, thread: Thread, now: Progress) -> Progress {
+        let last = self.last.remove(&(thread.pid, thread.id));
+        last.filter(|last| last.sleeps == now.sleeps && !now.tends_to_block()).unwrap_or(now)
+    }
+
     pub(super) fn retain(&mut self, pids: &[i32]) {
-        self.0.retain(|(pid, _), _| pids.contains(pid));
+        self.writers.retain(|(pid, _), _| pids.contains(pid));
+        self.last.retain(|(pid, _), _| pids.contains(pid));
     }
 }
 
@@ -276,6 +296,10 @@ impl Progress {
 
     fn writes(&self) -> Count {
         self.counts.unwrap_or_default().writes
+    }
+
+    fn tends_to_block(&self) -> bool {
+        self.writes().are_large() && self.sleeps * WRITES_PER_SLEEP_MAX >= self.writes().calls
     }
 }
 
