@@ -56,6 +56,12 @@ impl NamedFiles {
             };
             let names = names.into_iter().flatten();
             named.paths.extend(names.map(|name| directory.join(OsStr::from_bytes(name))));
+            // A word may be a program itself, as after `sh -c`.
+            if text.iter().any(|byte| b" (".contains(byte)) {
+                let inner = words_of(&text).into_iter().map(|it| it.text());
+                let inner = inner.map(|name| directory.join(OsStr::from_bytes(&name)));
+                named.paths.extend(inner.filter(|path| path.is_file()));
+            }
             named.patterns.extend(word.pattern().and_then(|pattern| {
                 let directory = glob::Pattern::escape(directory.to_str()?);
                 Path::new(&directory).join(pattern).to_str().map(str::to_owned)

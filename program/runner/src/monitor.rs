@@ -32,6 +32,7 @@ pub use warm::WarmUsage;
 
 mod command;
 mod commands;
+mod deadlines;
 mod files;
 mod handle;
 mod kernel_kills;

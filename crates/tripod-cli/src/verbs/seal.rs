@@ -78,11 +78,12 @@ pub(super) enum FileError {
     EmptyInput { name: String },
     #[error("cannot run {name}: {error}")]
     Run { name: String, error: io::Error },
+    #[error("{name} has failed ({status}), so its output is not sealed")]
+    CommandFailed { name: String, status: ExitStatus },
     #[error(
-        "{name} has failed ({status}), so its output is not sealed{}",
-        if *lacks_input { "; if it needs the piped input, add --force" } else { "" }
+        "{name} reads from a pipe, which does not tell whether its data is complete, so no file is replaced; make the whole pipeline the command, or add </dev/null if {name} needs no input"
     )]
-    CommandFailed { name: String, status: ExitStatus, lacks_input: bool },
+    CommandReadsPipe { name: String },
     #[error("{name} has changed while it was read")]
     Changed { name: String },
     #[error(transparent)]

@@ -25,8 +25,9 @@ impl Word {
         for &(byte, is_active) in &self.0 {
             match byte {
                 b'*' | b'?' | b'[' | b']' if !is_active => pattern.extend([b'[', byte, b']']),
-                // In the shell, two stars mean no more than one.
-                b'*' if pattern.ends_with(b"*") => {}
+                // Two stars mean more than one only as a whole name.
+                b'*' if pattern.ends_with(b"*")
+                    && !matches!(pattern[..], [b'*'] | [.., b'/', b'*']) => {}
                 _ => pattern.push(byte),
             }
         }
@@ -48,7 +49,14 @@ impl Word {
                 done.push(Self(word));
                 continue;
             };
-            let parts = word[start + 1..end].rsplit(|it| *it == (b',', true));
+            let inner = &word[start + 1..end];
+            // A wildcard covers a sequence such as `{1..9}`.
+            let inner = if inner.windows(2).any(|it| it == [(b'.', true); 2]) {
+                &[(b'*', true)]
+            } else {
+                inner
+            };
+            let parts = inner.rsplit(|it| *it == (b',', true));
             open.extend(parts.map(|part| Self([&word[..start], part, &word[end + 1..]].concat())));
         }
         done
@@ -65,8 +73,13 @@ pub(super) fn words_of(mut command: &[u8]) -> Vec<Word> {
             (Some(open), _) if byte == open => quote = None,
             (None | Some(b'"'), b'\\') => word.add_quoted(command.split_off_first().copied()),
             (None | Some(b'"'), b'$') if let Some((value, rest)) = variable_at(command) => {
-                word.add_quoted(value);
                 command = rest;
+                for byte in value {
+                    match byte {
+                        b' ' | b'\t' | b'\n' if quote.is_none() => words.push(take(&mut word)),
+                        _ => word.0.push((byte, quote.is_none())),
+                    }
+                }
             }
             (None, b'~') if word.0.is_empty() && command.starts_with(b"/") => {
                 word.add_quoted(env::var_os("HOME").unwrap_or_default().into_vec());
@@ -84,11 +97,17 @@ pub(super) fn words_of(mut command: &[u8]) -> Vec<Word> {
     words.into_iter().flat_map(Word::alternatives).filter(|word| !word.0.is_empty()).collect()
 }
 
-/// The value of the variable whose `NAME` or `{NAME}` begins `text`, and the text after it.
+/// The value of the variable whose `NAME` or `{NAME...}` begins `text`, and the text after it. Of
+/// the operators in braces, only a default has an effect.
 fn variable_at(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
-    let (end, text) = text.strip_prefix(b"{").map_or(("", text), |inner| ("}", inner));
+    let inner = text.strip_prefix(b"{");
+    let text = inner.unwrap_or(text);
     let len = text.iter().take_while(|it| it.is_ascii_alphanumeric() || **it == b'_').count();
     let (name, rest) = text.split_at(len);
-    let value = env::var_os(OsStr::from_bytes(name))?;
-    Some((value.into_vec(), rest.strip_prefix(end.as_bytes())?))
+    let value = env::var_os(OsStr::from_bytes(name)).map(OsStringExt::into_vec);
+    if inner.is_none() {
+        return Some((value?, rest));
+    }
+    let (operator, rest) = rest.split_at(rest.iter().position(|it| *it == b'}')?);
+    Some((value.or_else(|| Some(operator.strip_prefix(b":-")?.to_vec()))?, &rest[1..]))
 }

@@ -245,7 +245,9 @@ pub fn reason_with_hint(finished: &FinishedJob, budget_bytes: u64) -> String {
         }
         CommandOutcome::OutOfMemory if finished.remote.is_some() => "; it needs a larger worker",
         _ if finished.lacks_budget() => "; raise --mem",
-        CommandOutcome::OutOfMemory => "; it needs more memory than is free here",
+        CommandOutcome::OutOfMemory => {
+            "; free some memory or raise the container's limit, and pass --resume-failed"
+        }
         _ if finished.has_failed_after_pause() => {
             "; a --task-mem that no command exceeds avoids pauses"
         }

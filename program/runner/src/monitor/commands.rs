@@ -335,7 +335,8 @@ impl Commands {
         let began = Instant::now();
         for (index, command) in due {
             prepare(index, command);
-            command.files.take(&command.tree, now);
+            let paused = command.paused(now).map(|paused| paused.time).unwrap_or_default();
+            command.files.take(&command.tree, paused, now);
             if began.elapsed() > SAMPLE_INTERVAL_MIN {
                 break;
             }

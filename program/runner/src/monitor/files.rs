@@ -8,6 +8,7 @@ use tripod_machine::tuning::NEGLIGIBLE_BYTES;
 use tripod_os::process::open_files::{self, Access, OpenFile};
 use tripod_os::process::tree::Tree;
 
+use super::deadlines;
 use super::pace::SAMPLE_INTERVAL_MAX;
 
 /// The longest time between two notes while all commands have room.
@@ -37,13 +38,13 @@ impl FileNotes {
         has_grown || self.taken.is_none_or(|taken| now >= taken + interval)
     }
 
-    pub(super) fn take(&mut self, tree: &Tree, now: Instant) {
+    pub(super) fn take(&mut self, tree: &Tree, paused: Duration, now: Instant) {
         let mut processes = tree.sizes().to_vec();
         processes.sort_by_key(|(_, bytes)| Reverse(*bytes));
         let open = processes.iter().take(PROCESSES_MAX).flat_map(|(pid, _)| open_files::of(*pid));
         let earlier = std::mem::replace(&mut self.open, open.collect());
         (self.taken, self.used_bytes) = (Some(now), tree.used_bytes());
-        self.has_deadline = tree.has_deadline().unwrap_or(self.has_deadline);
+        self.has_deadline = deadlines::is_pressed(tree, paused).unwrap_or(self.has_deadline);
         self.reads_in_pieces =
             self.reads_in_pieces || self.is_amid_input(&earlier, tree.has_busy_process());
     }

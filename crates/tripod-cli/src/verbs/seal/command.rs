@@ -5,11 +5,10 @@
 //!
 //! The exception is a pipe as standard input, if a file is to be replaced. The command might pass on
 //! the data of a program that has failed. But cron and ssh give every command a pipe, so the pipe
-//! itself is no error: as under nohup, the command gets an input that cannot be read.
+//! itself is no error. The command gets another pipe with one byte, and must leave that unread.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::File;
-use std::io;
+use std::io::{self, PipeReader, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::process::{Command, Stdio};
 
@@ -31,15 +30,24 @@ pub(super) fn read_output<T>(
     let mut command = Command::new(program);
     let has_pipe =
         tripod_os::files::file_type(io::stdin()).is_some_and(|it| it.is_fifo() || it.is_socket());
-    let lacks_input = has_pipe && !may_read_pipe;
-    if lacks_input {
-        command.stdin(File::options().write(true).open("/dev/null").map_err(cannot_run)?);
+    let probe = (has_pipe && !may_read_pipe).then(probe).transpose().map_err(cannot_run)?;
+    if let Some(probe) = &probe {
+        command.stdin(probe.try_clone().map_err(cannot_run)?);
     }
     let mut child = command.args(arguments).stdout(Stdio::piped()).spawn().map_err(cannot_run)?;
     let read = read(Input::of_command(&name, child.stdout.take().expect("it is piped")));
     let status = child.wait().map_err(cannot_run);
+    if probe.is_some_and(|probe| tripod_os::files::unread_bytes(probe) == 0) {
+        return Err(FileError::CommandReadsPipe { name });
+    }
     match (read?, status?) {
         (read, status) if status.success() => Ok(read),
-        (_, status) => Err(FileError::CommandFailed { name, status, lacks_input }),
+        (_, status) => Err(FileError::CommandFailed { name, status }),
     }
+}
+
+/// A pipe with one byte in it.
+fn probe() -> io::Result<PipeReader> {
+    let (reader, mut writer) = io::pipe()?;
+    writer.write_all(b"\n").map(|()| reader)
 }

@@ -161,15 +161,18 @@ fn the_holder_of_a_wanted_lock_is_not_left_paused() {
 }
 
 #[test]
-fn a_command_with_a_time_limit_of_its_own_is_not_paused_while_there_is_room() {
+fn a_pause_does_not_use_up_a_time_limit_of_the_command_while_there_is_room() {
     let script = r#"
         echo "import subprocess; subprocess.run(['./job', 'grow(90); seen()'], timeout=90)" > limit.py
-        for limited in "timeout 90 ./job 'grow(90); seen()'" 'python3 limit.py'; do
+        beside() {
             printf '[task.%s]\nmemory = "%s"\ncommand = "%s"\n' > tasks.toml \
-                older 170M 'until [ -e done ]; do sleep 0.01; done' younger 20M "$limited; : > done"
-            rm -f done; t run -j 2 --mem 200M tasks.toml; grep -c paused err
-        done; :"#;
-    check(script, "0\n0\n0\n0\n");
+                older 170M 'until [ -e done ]; do sleep 0.01; done' younger 20M "$1 && : > done"
+            rm -f done; t run -j 2 --mem 200M tasks.toml; grep -c paused err; :
+        }
+        beside 'python3 limit.py'
+        # Of a known limit, a pause may take a tenth.
+        beside "timeout 30 ./job 'grow(90); seen()'""#;
+    check(script, "0\n0\n0\n1\n");
 }
 
 #[test]

@@ -24,14 +24,14 @@ fn session(script: &str) -> String {
 #[test]
 fn a_command_replaces_a_backup_only_if_it_succeeds() {
     assert_shell_session!(session, @r"
-    $ tripod seal -o backup -- sh -c 'seq 90000; echo lost >&2; exit 3' < /dev/null; echo $?
+    $ tripod seal -o backup -- sh -c 'seq 90000; echo lost >&2; exit 3'; echo $?
     lost
     tripod: sh has failed (exit status: 3), so its output is not sealed
     1
     $ tripod seal -o backup --force -- sh -c 'seq 9; kill -KILL $$'; echo $?
     tripod: sh has failed (signal: 9 (SIGKILL)), so its output is not sealed
     1
-    $ tripod seal -o backup -- sh -c 'seq 9; exec >&-; sleep 0.1; exit 1' < /dev/null; echo $?
+    $ tripod seal -o backup -- sh -c 'seq 9; exec >&-; sleep 0.1; exit 1'; echo $?
     tripod: sh has failed (exit status: 1), so its output is not sealed
     1
     $ tripod seal -o backup -- ./missing; echo $?
@@ -42,8 +42,11 @@ fn a_command_replaces_a_backup_only_if_it_succeeds() {
     good
 
     # A pipe replaces no file through the command either.
-    $ false | tripod seal -o backup -- gzip 2>&1 | tail -n 1
-    tripod: gzip has failed (exit status: 1), so its output is not sealed; if it needs the piped input, add --force
+    $ false | tripod seal -o backup -- gzip
+    tripod: gzip reads from a pipe, which does not tell whether its data is complete, so no file is replaced; make the whole pipeline the command, or add </dev/null if gzip needs no input
+    $ ls | tripod seal -o backup -- tar cz -T /dev/stdin 2> /dev/null; echo $?; tripod open backup
+    2
+    good
     $ echo unread | tripod seal -o backup -- echo fine; tripod open backup
     fine
     $ echo better | tripod seal -o backup --force -- cat; ls -A; tripod open backup
