@@ -115,11 +115,13 @@ def run_xargs(commands: list[str], folder: Path) -> float:
 def compare_default(tripod: Path, rows: dict[str, Row], rounds: int, folder: Path) -> None:
     print("| 24 commands | `xargs -P`, s | the default, s | the default / `xargs` |")
     print("|---" * 4 + "|")
-    # Crowded threads take minutes, and differ by far more than the noise.
-    for title, count in {"an OpenMP loop": 1, "numpy": 1, "xz, on one thread": 3 * rounds}.items():
+    for title, has_threads in {"an OpenMP loop": True, "numpy": True, "xz, on one thread": False}.items():
         if title in rows:
             commands = rows[title].commands[:1] * 24
-            pairs = [(run_xargs(commands, folder), run(tripod, DEFAULT, commands, folder)) for _ in range(count)]
+            # Crowded threads take minutes under xargs, so one run serves for all rounds.
+            once = run_xargs(commands, folder) if has_threads else None
+            count = rounds if has_threads else 3 * rounds
+            pairs = [(once or run_xargs(commands, folder), run(tripod, DEFAULT, commands, folder)) for _ in range(count)]
             xargs, default = ([pair[column] for pair in pairs] for column in (0, 1))
             print(f"| {title} | {statistics.median(xargs):.1f} | {statistics.median(default):.1f} | {ratio(default, xargs)} |", flush=True)
 
