@@ -78,7 +78,7 @@ pub fn paths_in(command: &OsStr, directory: &Path) -> Vec<PathBuf> {
 
 /// The first pipe that `command` has from a process substitution of the calling shell, such as
 /// `/dev/fd/63`.
-pub(crate) fn substitution_in(command: &OsStr) -> Option<PathBuf> {
+pub fn substitution_in(command: &OsStr) -> Option<PathBuf> {
     // Scripts use the descriptors below 10 themselves, mostly for their logs.
     let is_of_shell = |path: &PathBuf| {
         path.parent().is_some_and(|folder| folder.ends_with("fd"))

@@ -81,7 +81,7 @@ pub(super) enum FileError {
     #[error("{name} has failed ({status}), so its output is not sealed")]
     CommandFailed { name: String, status: ExitStatus },
     #[error(
-        "{name} reads from a pipe, which does not tell whether its data is complete, so no file is replaced; make the whole pipeline the command, or add </dev/null if {name} needs no input"
+        "{name} reads from a pipe, which does not tell whether its data is complete, so no file is replaced; run the whole pipeline, as in `-- bash -o pipefail -c 'dump | gzip'`, or add --force"
     )]
     CommandReadsPipe { name: String },
     #[error("{name} has changed while it was read")]

@@ -3,14 +3,16 @@
 //! The command runs as it would before a `|`: in the same process group, so that it can use the
 //! terminal and gets Ctrl-C, and with the same standard input and standard error.
 //!
-//! The exception is a pipe as standard input, if a file is to be replaced. The command might pass on
-//! the data of a program that has failed. But cron and ssh give every command a pipe, so the pipe
-//! itself is no error. The command gets another pipe with one byte, and must leave that unread.
+//! The exception is a pipe as standard input, if a file is to be replaced. The command might pass
+//! on the data of a program that has failed. But cron and ssh give every command a pipe, so that
+//! alone is no error. The command gets another pipe with one byte, and must leave that unread.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, PipeReader, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::process::{Command, Stdio};
+
+use tripod_batch::named_files::substitution_in;
 
 use super::FileError;
 use super::input::Input;
@@ -26,6 +28,9 @@ pub(super) fn read_output<T>(
 ) -> Result<T, FileError> {
     let name = program.display().to_string();
     let cannot_run = |error| FileError::Run { name: name.clone(), error };
+    if !may_read_pipe && arguments.iter().any(|word| substitution_in(word).is_some()) {
+        return Err(FileError::CommandReadsPipe { name });
+    }
     tripod_os::signal::keep_exit_statuses();
     let mut command = Command::new(program);
     let has_pipe =

@@ -43,7 +43,9 @@ fn a_command_replaces_a_backup_only_if_it_succeeds() {
 
     # A pipe replaces no file through the command either.
     $ false | tripod seal -o backup -- gzip
-    tripod: gzip reads from a pipe, which does not tell whether its data is complete, so no file is replaced; make the whole pipeline the command, or add </dev/null if gzip needs no input
+    tripod: gzip reads from a pipe, which does not tell whether its data is complete, so no file is replaced; run the whole pipeline, as in `-- bash -o pipefail -c 'dump | gzip'`, or add --force
+    $ bash -c 'tripod seal -o backup -- tar cz -T <(false)' 2> /dev/null; echo $?
+    2
     $ ls | tripod seal -o backup -- tar cz -T /dev/stdin 2> /dev/null; echo $?; tripod open backup
     2
     good

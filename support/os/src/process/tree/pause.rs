@@ -12,7 +12,6 @@ use super::run_state::RunState;
 use super::stop::{self, Refusal, Sightings, Stop};
 use crate::process::groups::group_of;
 use crate::process::table::{self, Process, Processes};
-use crate::process::timers;
 use crate::signal::{self, SIGCONT};
 
 /// For this time after it has grown, a process counts as growing.
@@ -207,14 +206,6 @@ impl Tree {
     /// trusted then, so its stopped processes stay stopped until it is terminated.
     pub fn has_cut_call(&self) -> bool {
         self.stops.has_cut_call
-    }
-
-    /// Whether a process waits for another with a time limit, as `timeout` does, which a pause could
-    /// use up; `None` if that cannot be told at this moment.
-    pub fn has_deadline(&self) -> Option<bool> {
-        let parents = self.processes().filter(|it| !it.children.is_empty());
-        let answers = Vec::from_iter(parents.map(timers::has_deadline));
-        [Some(true), None].into_iter().find(|it| answers.contains(it)).unwrap_or(Some(false))
     }
 
     /// Whether a pause would leave a process running: see [`cannot_stop`](Self::cannot_stop).

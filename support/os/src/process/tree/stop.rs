@@ -253,8 +253,8 @@ impl Sightings {
         known.1.elapsed() >= QUIET_FOR
     }
 
-    /// The figures from which the watch of `thread` counts. On a busy machine, a thread seldom has a
-    /// processor during one short watch. So the last attempt counts, unless it has slept since.
+    /// The figures from which the watch of `thread` counts. On a busy machine, a thread seldom has
+    /// a processor during one short watch. So the last attempt counts, unless it has slept since.
     fn watched_since(&mut self, thread: Thread, now: Progress) -> Progress {
         let last = self.last.remove(&(thread.pid, thread.id));
         last.filter(|last| last.sleeps == now.sleeps && !now.tends_to_block()).unwrap_or(now)
