@@ -29,7 +29,7 @@ use crate::need::CommandNeed;
 use crate::sharing::Sharing;
 use crate::slots::Slots;
 pub use drive::Notice;
-use submitted::{Submitted, SubmittedCommand};
+use submitted::{Submitted, SubmittedCommand, Wish};
 use telemetry::Telemetry;
 use throttle::Throttle;
 pub use warm::Assignment;
@@ -266,21 +266,21 @@ impl Runner {
         let (shared, scheduler) = (Arc::clone(&self.environment), self.scheduler.clone());
         let (need, kind) = (need.clone(), if need.is_service { "service" } else { self.name });
         let ticket = Ticket::new(&shared.monitor, spec.number, need.request(&spec));
-        let (cancel, mut is_cancelled) = watch::channel(false);
-        let command = SubmittedCommand { cancel, label: spec.label.clone(), need: need.clone() };
+        let (wish, mut wished) = watch::channel(Wish::Run);
+        let command = SubmittedCommand { wish, label: spec.label.clone(), need: need.clone() };
         self.submitted.add(spec.number, command);
         self.has_new_commands = true;
         let life = tokio::spawn(async move {
             // A command whose runner is gone counts as cancelled too.
-            let mut cancelled = std::pin::pin!(async { _ = is_cancelled.wait_for(|is| *is).await });
             let admitted = tokio::select! {
                 biased;
-                () = &mut cancelled => None,
+                () = async { _ = wished.wait_for(|wish| *wish != Wish::Run).await } => None,
                 () = shared.gate.until_closed() => None,
                 admitted = admission::wait(&shared, ticket, &spec, &need, &mut output) => admitted,
             };
             let admitted = admitted.ok_or(NoResult::NotRun)?;
             let execution = Execution { shared, admitted, spec, output, on_start };
+            let cancelled = async { _ = wished.wait_for(|wish| *wish == Wish::Cancel).await };
             execution.run(&scheduler, kind, cancelled).await
         });
         async { life.await.unwrap_or_else(|error| Err(NoResult::Lost(error.to_string()))) }
@@ -347,13 +347,13 @@ impl Runner {
     /// Terminates a command, or prevents its start. Returns false if it has already ended.
     pub fn cancel(&self, number: u64) -> bool {
         let command = self.submitted.get(number);
-        command.is_some_and(|command| command.cancel.send(true).is_ok())
+        command.is_some_and(|command| command.wish.send(Wish::Cancel).is_ok())
     }
 
     /// Prevents the start of a command that still waits.
     pub fn withdraw(&self, number: u64) {
-        if self.monitor().is_queued(number) {
-            self.cancel(number);
+        if let Some(command) = self.submitted.get(number) {
+            command.wish.send_modify(|wish| *wish = Wish::Withdraw.max(*wish));
         }
     }
 

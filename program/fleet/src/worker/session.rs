@@ -6,7 +6,6 @@ use std::ffi::OsString;
 use std::io;
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -82,7 +81,6 @@ pub(super) struct Session {
 }
 
 struct Submitted {
-    has_started: Arc<AtomicBool>,
     may_rerun: bool,
     permit: Option<oneshot::Sender<()>>,
     workspace: Workspace,
@@ -346,7 +344,7 @@ impl Session {
                 let permit = self.submitted.get_mut(&ticket).and_then(|it| it.permit.take());
                 permit.map(|permit| permit.send(()));
             }
-            FromClient::Withdraw { ticket } => self.withdraw(ticket),
+            FromClient::Withdraw { ticket } => self.runner.withdraw(ticket),
             FromClient::Cancel { ticket } => {
                 self.runner.cancel(ticket);
                 self.transfers.remove(&ticket);
@@ -368,9 +366,7 @@ impl Session {
                 });
             }
             FromClient::Suspend => {
-                Vec::from_iter(self.submitted.keys().copied())
-                    .into_iter()
-                    .for_each(|it| self.withdraw(it));
+                self.submitted.keys().for_each(|ticket| self.runner.withdraw(*ticket));
                 self.runner.monitor().set_suspended(true);
                 self.watchdog.with(Lease::suspend);
                 self.is_suspended = true;
@@ -392,12 +388,6 @@ impl Session {
             ReceivedInputs::new(self.scratch.with_room_for(bytes).map(|parent| parent.join(name())))
         };
         self.inputs.entry(ticket).or_insert_with(new)
-    }
-
-    fn withdraw(&self, ticket: DeliveryId) {
-        if self.submitted.get(&ticket).is_some_and(|it| !it.has_started.load(Ordering::Relaxed)) {
-            self.runner.cancel(ticket);
-        }
     }
 
     fn submit(&mut self, ticket: DeliveryId, mut command: CommandFrame) -> io::Result<()> {
@@ -439,9 +429,7 @@ impl Session {
             ends_whole: false,
             starter: None,
         };
-        let has_started = Arc::new(AtomicBool::new(false));
         let outbox = Arc::clone(&self.outbox);
-        let started = Arc::clone(&has_started);
         let mut need = CommandNeed::of_demand(command.demand);
         need.threads = self.threads;
         let may_rerun = need.may_rerun;
@@ -453,11 +441,10 @@ impl Session {
             permit: awaited,
         };
         let on_start = move |StartFacts { reserved_bytes, waited_for_others: waited, .. }| {
-            started.store(true, Ordering::Relaxed);
             outbox.send(&FromWorker::Started { ticket, reserved_bytes, waited });
         };
         let end = self.runner.submit(spec, &need, output, on_start);
-        self.submitted.insert(ticket, Submitted { has_started, may_rerun, permit, workspace });
+        self.submitted.insert(ticket, Submitted { may_rerun, permit, workspace });
         let ends = self.ends.0.clone();
         tokio::task::spawn_local(async move { ends.send((ticket, end.await)).is_ok() });
         Ok(())

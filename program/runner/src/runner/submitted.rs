@@ -16,10 +16,19 @@ pub(crate) struct Submitted {
     services: usize,
 }
 
+/// What the caller wants of a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Wish {
+    Run,
+    /// It should not start. If it was admitted meanwhile, it runs to its end.
+    Withdraw,
+    Cancel,
+}
+
 #[derive(Debug)]
 pub(crate) struct SubmittedCommand {
-    /// Set to true to cancel the command. Nothing listens once the command has ended.
-    pub(crate) cancel: watch::Sender<bool>,
+    /// Nothing listens once the command has ended.
+    pub(crate) wish: watch::Sender<Wish>,
     pub(crate) label: String,
     pub(crate) need: CommandNeed,
 }
