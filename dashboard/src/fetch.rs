@@ -146,11 +146,6 @@ impl<T: DeserializeOwned> Fetched<T> {
         self.state.problem.as_ref()
     }
 
-    /// Whether the server lacks the route of the last request, as a server of an older version may.
-    pub(crate) fn is_missing(&self) -> bool {
-        self.problem().is_some_and(|it| it.status == 404 && it.kind != ProblemKind::UnknownTask)
-    }
-
     /// The request that is under way.
     pub(crate) fn request(&self) -> Option<u32> {
         self.state.request

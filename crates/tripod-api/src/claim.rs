@@ -1,8 +1,5 @@
 //! Claims and retries. [`work`](crate::work) has the requests of workers.
 
-#[expect(deprecated, reason = "the types stay for released programs")]
-pub(crate) mod replaced;
-
 use serde::{Deserialize, Serialize};
 
 /// A task and the token of its lease.

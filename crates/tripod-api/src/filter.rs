@@ -235,49 +235,6 @@ impl TaskQuery {
     }
 }
 
-#[expect(deprecated, reason = "the type stays for released programs")]
-pub(crate) mod replaced {
-    use super::{Filter, PARAMETERS, QueryError, TaskQuery};
-
-    /// Selects tasks by a filter and a search text.
-    #[deprecated(note = "use `TaskQuery`, which can also select an error")]
-    #[derive(Clone, Debug, Default, PartialEq, Eq)]
-    pub struct Search {
-        /// The filter.
-        pub filter: Filter,
-        /// The text to search for; see [`TaskQuery::text`].
-        pub text: String,
-    }
-
-    impl From<Filter> for Search {
-        fn from(filter: Filter) -> Self {
-            Self { filter, text: String::new() }
-        }
-    }
-
-    impl Search {
-        /// Returns the query string, without a question mark.
-        #[must_use]
-        pub fn to_query(&self) -> String {
-            TaskQuery { text: self.text.clone(), ..self.filter.clone().into() }.to_query()
-        }
-
-        /// Parses a query string.
-        ///
-        /// # Errors
-        /// As [`Filter::from_query`].
-        pub fn from_query(query: &str) -> Result<Self, QueryError> {
-            match TaskQuery::from_query(query)? {
-                TaskQuery { filter, text, error: None } => Ok(Self { filter, text }),
-                _ => {
-                    let known = PARAMETERS.trim_end_matches(", error");
-                    Err(QueryError::Unknown { name: "error".to_owned(), known })
-                }
-            }
-        }
-    }
-}
-
 /// The tasks to change: set either `tasks` or `filter`.
 ///
 /// A filter without states selects the tasks that the request can change ([`BulkAction::states`]).

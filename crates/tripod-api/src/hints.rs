@@ -10,6 +10,10 @@ pub const OUTGREW_STEP: &str = "(tripod) outgrew ";
 /// The beginning of the label that says when a task is cancelled unless it has started. The kind
 /// follows.
 pub const EXPIRES_LABEL: &str = "tripod.expires.";
+/// The beginning of the label that [`memory`] reads.
+pub const MEMORY_LABEL: &str = "tripod.memory.";
+/// The beginning of the label that [`model`] reads.
+pub const MODEL_LABEL: &str = "tripod.model.";
 
 /// Returns the value of the label `tripod.expires.KIND`: a duration after the task's earliest
 /// start, such as `10min`, or a time of RFC 3339.
@@ -22,14 +26,14 @@ pub fn expires<'a>(labels: &'a BTreeMap<String, String>, kind: &str) -> Option<&
 /// task adds to its process.
 #[must_use]
 pub fn memory<'a>(labels: &'a BTreeMap<String, String>, kind: &str) -> Option<&'a str> {
-    find(labels, "tripod.memory.", kind)
+    find(labels, MEMORY_LABEL, kind)
 }
 
 /// Returns the name in the label `tripod.model.KIND`. It identifies the model that the task loads
 /// and leaves in its process.
 #[must_use]
 pub fn model<'a>(labels: &'a BTreeMap<String, String>, kind: &str) -> Option<&'a str> {
-    find(labels, "tripod.model.", kind)
+    find(labels, MODEL_LABEL, kind)
 }
 
 /// Returns the largest budget that a task has outgrown, given the names of the task's steps.

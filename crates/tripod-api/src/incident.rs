@@ -99,6 +99,8 @@ pub enum IncidentKind {
     Hung,
     /// A queue has tasks of a kind that none of its workers asks for.
     UnknownKind,
+    /// Ended tasks were deleted before their time, because memory or disk space was short.
+    DeletedEarly,
     /// A type that this version does not know.
     #[serde(other)]
     Other = 7,

@@ -1,9 +1,9 @@
 //! The limits for the strings, lists and maps of a request.
 //!
 //! The schemas state the limits as `maxLength`, `maxItems` and `maxProperties`, and the server
-//! enforces the schemas. The OpenAPI document has `x-maxItems` in place of `maxItems`. The server
-//! refuses a longer string with the status 413, and a longer list or map with 422. Responses have
-//! no limits, because a data directory that an earlier version wrote may contain longer texts.
+//! enforces the schemas. It refuses a longer string with the status 413, and a longer list or map
+//! with 422. Responses have no limits, because a data directory that an earlier version wrote may
+//! contain longer texts.
 //!
 //! The server does not parse payloads, results and progress. Their schemas limit the length of the
 //! JSON text as `x-maxBytes`, and the nesting of its lists and objects as `x-maxDepth`.

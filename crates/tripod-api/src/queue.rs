@@ -48,9 +48,9 @@ pub struct QueueSettings {
     pub key_rate: Option<Rate>,
     /// The maximum number of unfinished tasks; more are refused. Default: 10,000,000.
     pub tasks_max: u32,
-    /// How long succeeded and cancelled tasks are stored; default: at most 10,000, for 7 days.
+    /// How long succeeded and cancelled tasks are stored; default: any number, for 7 days.
     pub history: Retention,
-    /// How long dead tasks are stored; default: at most 100,000, for 90 days.
+    /// How long dead tasks are stored; default: any number, for 90 days.
     pub dead: Retention,
 }
 
@@ -64,8 +64,8 @@ impl Default for QueueSettings {
             key_concurrency: None,
             key_rate: None,
             tasks_max: 10_000_000,
-            history: Retention { tasks_max: 10_000, age_ms: 7 * DAY_MS },
-            dead: Retention { tasks_max: 100_000, age_ms: 90 * DAY_MS },
+            history: Retention { tasks_max: u32::MAX, age_ms: 7 * DAY_MS },
+            dead: Retention { tasks_max: u32::MAX, age_ms: 90 * DAY_MS },
         }
     }
 }
@@ -227,6 +227,9 @@ pub struct ScheduleState {
     /// Whether it skips its times.
     #[serde(default)]
     pub is_paused: bool,
+    /// How many times it has skipped because its last task had not begun.
+    #[serde(default)]
+    pub skipped: u64,
 }
 
 /// All schedules, by name: `GET /v1/schedules`.

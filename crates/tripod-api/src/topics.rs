@@ -15,17 +15,11 @@ pub mod adding_tasks {
 }
 
 pub mod holding_tasks {
-    //! The proof of a lease, and the earlier forms of the requests of workers.
+    //! The proof of a lease.
     //!
     //! A worker proves with a [`Claim`] that a task is its own, and says with [`Retry`] what
-    //! follows a failure. The requests that carry them are in [`work`](crate::work). The deprecated
-    //! types of this module stay for released programs.
+    //! follows a failure. The requests that carry them are in [`work`](crate::work).
 
-    #[expect(deprecated, reason = "they stay for released programs")]
-    pub use crate::claim::replaced::{
-        Completion, Completions, Failure, Failures, Heartbeat, Heartbeats, Lease, LeaseRequest,
-        Leases, Releases,
-    };
     pub use crate::claim::{Claim, Retry};
 }
 
@@ -41,8 +35,6 @@ pub mod many_tasks {
     //! `GET /v1/events` sends a [`TaskEvent`] for each change that matches an [`EventFilter`].
 
     pub use crate::event::{EventFilter, Missed, TaskEvent};
-    #[expect(deprecated, reason = "it stays for released programs")]
-    pub use crate::filter::replaced::Search;
     pub use crate::filter::{BulkAction, QueryError, Rescheduling, Selection, TaskQuery};
     pub use crate::preview::{Overflow, Preview, PreviewRequest};
     pub use crate::summary::{ErrorCount, ReasonCount, Summary};

@@ -72,6 +72,9 @@ pub struct Lease {
     pub token: u64,
     /// When the lease expires, unless the worker renews it.
     pub until: Time,
+    /// Identifies the task to other services. It is the same in every attempt, and no task of
+    /// another server has it.
+    pub idempotency_key: String,
     /// The queue of the task.
     pub queue: String,
     /// The kind of the task.

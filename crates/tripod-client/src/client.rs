@@ -113,17 +113,6 @@ impl Client {
         self.request_json(Method::POST, path, serde_json::to_vec(body)?.into()).await
     }
 
-    /// Sends a GET request; returns `None` if the server is too old to have the route.
-    pub async fn get_if_known<T: DeserializeOwned>(
-        &self,
-        path: &str,
-    ) -> Result<Option<T>, ClientError> {
-        match self.get(path).await {
-            Err(ClientError::Refused(problem)) if problem.kind == ProblemKind::NoRoute => Ok(None),
-            answer => answer.map(Some),
-        }
-    }
-
     pub async fn put<T: DeserializeOwned>(
         &self,
         path: &str,

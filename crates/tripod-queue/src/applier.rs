@@ -55,7 +55,8 @@ impl Applier {
         let leases = effects.iter().filter_map(|effect| {
             let Effect::Leased(id) = effect else { return None };
             let (task, steps) = state.table.task_with_steps(*id)?;
-            Some(Lease { claim: Claim { task: *id, token: index }, task, steps })
+            let idempotency_key = state.table.idempotency_key(*id);
+            Some(Lease { claim: Claim { task: *id, token: index }, task, steps, idempotency_key })
         });
         Some(LeasesInFlight { leases: leases.collect(), engine: Arc::clone(&self.engine) })
     }

@@ -102,7 +102,7 @@ pub(crate) enum Action {
     /// Ends expired leases, and removes tasks whose retention is over.
     Tick {},
     /// Moves all leases forward by a time that must not count against them: the clock was set
-    /// forward, the disk was full, or a cluster had no working leader.
+    /// forward, the disk was full, the queue was closed, or a cluster had no working leader.
     ClockSet {
         forward_ms: u64,
     },
@@ -125,8 +125,7 @@ pub(crate) enum Action {
     /// Ends expired leases, but removes no task for its age. Also logged just to record the time,
     /// or to test whether a full disk has room again.
     EndLeases {},
-    /// The `DurableQueue` was closed for `after_ms` while workers kept running, so they could not
-    /// renew their leases.
+    /// Moves only the ends of leases. Stored logs have it where the queue was closed.
     Resumed {
         after_ms: u64,
     },
@@ -193,6 +192,10 @@ pub(crate) enum Action {
     /// An action that switches the table to the rules of level 7 for good, and is then applied.
     Raising {
         raised: Box<Raised>,
+    },
+    /// Switches the table to the rules of level 8 for good. `seed` is a random number.
+    Upgrade {
+        seed: u64,
     },
     /// An action of level 2 that is applied by the rules of level 1. Only [`Action::lowered`] makes
     /// one.
@@ -270,9 +273,12 @@ impl Action {
     /// policy. Level 5 can decline a lease. Level 6 records every start, and has functions,
     /// tentative leases, expiry and exact delays. Level 7 gives a timed-out attempt time to stop,
     /// holds a rate in every period, and has numbered calls and hooks. Once an entry has level 7,
-    /// its rules apply to all later entries.
+    /// its rules apply to all later entries. The same holds for level 8, which gives each task a
+    /// key of its own, lets a schedule skip times, hides variables from hooks, and stops timeouts
+    /// after an outage until the worker is back.
     pub(crate) fn level(&self) -> u8 {
         match self {
+            Self::Upgrade { .. } => 8,
             Self::Raising { .. } => 7,
             _ if self.new_tasks().any(NewTask::is_extended) => 6,
             Self::Remarked { .. } | Self::Declare { .. } | Self::ClockCorrected { .. } => 6,
@@ -438,6 +444,7 @@ variants!(only Action {
     32 => Declare { declarations },
     33 => ClockCorrected { by_ms, jumped_at, jump_ms },
     34 => Raising { raised },
+    35 => Upgrade { seed },
 } inside Lowered);
 
 /// What happens to a task after a failed attempt.
@@ -530,9 +537,9 @@ pub struct QueueSettings {
     pub key_rate: Option<Rate>,
     /// The maximum number of unfinished tasks; default: 10,000,000. Further ones are refused.
     pub tasks_max: u32,
-    /// The retention of tasks that succeeded or were cancelled; default: 10,000 tasks and 7 days.
+    /// The retention of tasks that succeeded or were cancelled; default: any number for 7 days.
     pub history: Retention,
-    /// The retention of dead tasks; default: 100,000 tasks and 90 days.
+    /// The retention of dead tasks; default: any number for 90 days.
     pub dead: Retention,
 }
 
@@ -546,8 +553,8 @@ impl Default for QueueSettings {
             key_concurrency: None,
             key_rate: None,
             tasks_max: 10_000_000,
-            history: Retention { tasks_max: 10_000, age_ms: 7 * DAY_MS },
-            dead: Retention { tasks_max: 100_000, age_ms: 90 * DAY_MS },
+            history: Retention { tasks_max: u32::MAX, age_ms: 7 * DAY_MS },
+            dead: Retention { tasks_max: u32::MAX, age_ms: 90 * DAY_MS },
         }
     }
 }

@@ -18,7 +18,8 @@ pub(crate) struct Restored {
 }
 
 /// Makes the directory of a single queue usable again after damage to its log. The
-/// IDs of the tasks that are lost are not given again: new tasks get IDs of 16 digits.
+/// IDs of the tasks that are lost are not given again: new tasks get IDs of 16 digits. All queues
+/// are paused, since the lost entries may have ended some of their tasks.
 ///
 /// # Errors
 /// If the directory is in use, or cannot be read or written.
@@ -30,7 +31,10 @@ pub fn repair(directory: impl AsRef<Path>) -> Result<Option<Repaired>, LogError>
     // that is done.
     if report.damage.is_some() {
         match read_intact(directory, &report) {
-            Ok(Restored { table, applied }) => renumber::save(table, applied, directory)?,
+            Ok(Restored { mut table, applied }) => {
+                table.pause_all();
+                renumber::save(table, applied, directory)?;
+            }
             Err(OpenError::Log(error)) => return Err(error),
             // No queue can open this directory anyway, so no ID can be issued twice.
             Err(_) => {}

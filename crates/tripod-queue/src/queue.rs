@@ -15,6 +15,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use tokio::sync::{broadcast, oneshot};
+use tripod_memory::SystemMemory;
 use tripod_metrics::{MetricsCollector, PartMetrics};
 
 use crate::backup::Backup;
@@ -96,7 +97,8 @@ impl DurableQueueBuilder {
         self
     }
 
-    /// Sets the approximate memory limit for tasks; default: none.
+    /// Sets the approximate memory limit for tasks; default: half of the memory budget of the
+    /// machine or container.
     ///
     /// New tasks beyond the limit are refused with [`QueueError::MemoryFull`]. Workers can still
     /// end their tasks. To make room for the results, the queue forgets the oldest tasks that
@@ -458,7 +460,7 @@ impl DurableQueue {
             snapshot_after_bytes: 64 << 20,
             payload_bytes_max: 1 << 20,
             gathers_calls: false,
-            memory_bytes_max: u64::MAX,
+            memory_bytes_max: SystemMemory::new().budget_bytes().map_or(u64::MAX, |all| all / 2),
             metrics: None,
             #[cfg(feature = "cluster")]
             election_timeout: crate::cluster::ELECTION_TIMEOUT,

@@ -94,6 +94,9 @@ pub struct Lease {
     /// The steps that earlier attempts have saved, in the order of saving. All their children have
     /// ended.
     pub steps: Vec<Step>,
+    /// Identifies the task to other services. It is the same in every attempt, and no task of
+    /// another directory has it.
+    pub idempotency_key: String,
 }
 
 /// Leases on their way to the worker. If the worker is gone, they are released.

@@ -22,6 +22,7 @@ mod kind_index;
 mod last_runs;
 mod lease;
 mod lease_times;
+mod level_8;
 mod manage;
 mod needle;
 mod needs;
@@ -79,6 +80,7 @@ use crate::time::Timestamp;
 use calls::Calls;
 use forgotten::Forgotten;
 use history::WorkerName;
+use level_8::Level8;
 use needs::NeedIndex;
 use queue::Queue;
 use record::Task;
@@ -117,6 +119,10 @@ pub struct Table {
     expiries: BTreeSet<(Timestamp, TaskId)>,
     /// Whether an entry of level 7 has been applied. The rules of that level hold from then on.
     has_level_7: bool,
+    /// Present once the table has the rules of level 8.
+    level_8: Option<Level8>,
+    /// When ended tasks were last removed for lack of memory or disk space. Not part of the state.
+    shed_at: Option<Timestamp>,
     calls: Calls,
     /// It is kept only while there are `calls`.
     forgotten: Forgotten,
@@ -157,7 +163,7 @@ pub struct Table {
 impl Default for Table {
     fn default() -> Self {
         let mut table = Self::empty();
-        table.add_queue(DEFAULT_QUEUE.into(), QueueSettings::default());
+        table.add_queue(DEFAULT_QUEUE.into(), QueueSettings::initial());
         table
     }
 }
@@ -175,6 +181,8 @@ impl Table {
             stubs: BTreeSet::new(),
             expiries: BTreeSet::new(),
             has_level_7: false,
+            level_8: None,
+            shed_at: None,
             calls: Calls::default(),
             forgotten: Forgotten::default(),
             remarks: None,
@@ -266,6 +274,7 @@ impl Table {
                 self.move_leases(|started_at, until| {
                     (started_at.plus_ms(forward_ms), until.plus_ms(forward_ms))
                 });
+                self.stop_timeouts();
                 for turns in self.queues.iter_mut().filter_map(|queue| queue.turns.as_mut()) {
                     turns.usage.shift(|at| at.plus_ms(forward_ms));
                 }
@@ -296,6 +305,10 @@ impl Table {
             Action::Raising { raised } => {
                 self.has_level_7 = true;
                 self.carry_out(index, raised.0)
+            }
+            Action::Upgrade { seed } => {
+                self.upgrade(seed);
+                vec![Effect::Set]
             }
             Action::Lowered(action) => self.carry_out(index, *action),
         }

@@ -21,6 +21,8 @@ impl TaskFlags {
     pub(crate) const DELAYED: Self = Self(32);
     /// The worker has leased the task, and has yet to say that it begins.
     pub(crate) const TENTATIVE: Self = Self(64);
+    /// The worker has not been heard of since an outage of the queue. From level 8 on.
+    pub(crate) const CUT_OFF: Self = Self(128);
 
     pub(crate) const fn has(self, mark: Self) -> bool {
         self.0 & mark.0 != 0

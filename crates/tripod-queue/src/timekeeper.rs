@@ -81,13 +81,11 @@ impl Timekeeper {
                 self.last_jump = (now.minus_ms(whole_ms(by)), by);
                 self.distrusted_until =
                     self.distrusted_until.max(reading.steady + by.min(DISTRUST_MAX));
-                let forward = if has_looked {
+                if has_looked {
                     tracing::warn!(?by, "the clock was set forward");
-                    Action::ClockSet { forward_ms: whole_ms(by) }
-                } else {
-                    Action::Resumed { after_ms: whole_ms(by) }
-                };
-                adjustments.extend(table.has_leases().then_some(forward));
+                    let forward = Action::ClockSet { forward_ms: whole_ms(by) };
+                    adjustments.extend(table.has_leases().then_some(forward));
+                }
             }
             Jump::Back(by) => {
                 tracing::warn!(?by, "the clock was set back; adjusting the times of tasks");
@@ -104,6 +102,11 @@ impl Timekeeper {
                 });
                 adjusted_at = now + by;
             }
+        }
+        // The time since the last entry is an outage, or a difference between the clocks of two
+        // leaders. It counts against no lease, however short it is.
+        if !has_looked && now > table.now() && table.has_leases() {
+            adjustments = vec![Action::ClockSet { forward_ms: whole_ms(now.since(table.now())) }];
         }
         ClockAdvance { now, adjusted_at, adjustments }
     }
@@ -140,7 +143,8 @@ impl Timekeeper {
     pub(crate) fn duties(&self, now: Timestamp, steady: Duration, table: &Table) -> Vec<Action> {
         let tick = if self.is_distrusted(steady) { Action::EndLeases {} } else { Action::Tick {} };
         let is_due = self.next_tick(steady, table).is_some_and(|at| at <= now);
-        let mut duties = Vec::from_iter(table.notices(now));
+        let mut duties = Vec::from_iter(table.upgrade_action());
+        duties.extend(table.notices(now));
         duties.extend(is_due.then_some(tick));
         duties.extend(table.fires(now));
         duties

@@ -3,9 +3,9 @@
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tripod_api::{
-    Access, Cluster, Dependents, FailedAttempts, Family, History, Incidents, LastRuns, Queue,
-    Queues, Run, ScheduleStates, Summary, Task, TaskList, TaskQuery, TaskState, Why, WorkerStates,
-    Workers, Workload, is_command_queue,
+    Access, Cluster, Dependents, Family, History, Incidents, LastRuns, Queue, Queues, Run,
+    ScheduleStates, Summary, Task, TaskList, TaskQuery, TaskState, Why, WorkerStates, Workers,
+    Workload, is_command_queue,
 };
 
 use super::{App, Effect};
@@ -58,7 +58,6 @@ pub(crate) struct Data {
     pub(crate) task: Fetched<Task>,
     history: Fetched<History>,
     /// Requested only from a server that has no histories.
-    pub(crate) failures: Fetched<FailedAttempts>,
     pub(crate) why: Fetched<Why>,
     /// The tasks that depend on the shown task.
     pub(crate) dependents: Fetched<Dependents>,
@@ -86,7 +85,6 @@ impl Data {
             || self.roster.take(answer)
             || self.history.take(answer)
             || self.newest.take(answer)
-            || self.failures.take(answer)
             || self.queues.take(answer)
             || self.incidents.take(answer)
             || self.dead.take(answer)
@@ -116,7 +114,6 @@ impl Data {
         self.workers.expire();
         self.roster.expire();
         self.history.expire();
-        self.failures.expire();
         self.summary.expire();
         self.held.expire();
         self.task.expire();
@@ -149,10 +146,6 @@ impl Data {
 
     pub(crate) fn history(&self, id: u64) -> Option<&History> {
         self.history.answer_to(&format!("{}/history", task_path(id)))
-    }
-
-    pub(crate) fn failures(&self, id: u64) -> Option<&FailedAttempts> {
-        self.failures.answer_to(&format!("{}/failures", task_path(id)))
     }
 
     /// The summary of the tasks that match `filter`. `None` while only the summary for another
@@ -283,13 +276,6 @@ impl RequestSender<'_> {
         self.ask_at(fetched, path, path, (self.now_ms / period_ms) as u64 ^ self.stamp << 40);
     }
 
-    /// Requests `path` every two seconds, unless the server has answered that it lacks this route.
-    fn if_offered<T: DeserializeOwned>(&mut self, fetched: &mut Fetched<T>, path: &str) {
-        if fetched.is_new(path) || !fetched.is_missing() {
-            self.every(2_000.0, fetched, path);
-        }
-    }
-
     /// Requests the data that the current page needs from a task server.
     fn ask_server(&mut self, data: &mut Data, place: &Place, has_commands: bool) {
         self.once(&mut data.access, "v1/access");
@@ -318,12 +304,9 @@ impl RequestSender<'_> {
                 self.every(2_000.0, &mut data.why, &format!("{path}/why"));
                 self.every(2_000.0, &mut data.family, &format!("{path}/family"));
                 self.ask(&mut data.dependents, &format!("{path}/dependents"));
-                self.if_offered(&mut data.history, &format!("{path}/history"));
-                if data.history.is_missing() {
-                    self.ask(&mut data.failures, &format!("{path}/failures"));
-                }
+                self.every(2_000.0, &mut data.history, &format!("{path}/history"));
             }
-            Place::Workers => return self.if_offered(&mut data.roster, "v1/workers/status"),
+            Place::Workers => return self.every(2_000.0, &mut data.roster, "v1/workers/status"),
             Place::Schedules => {
                 self.ask(&mut data.last_runs, "v1/last-runs");
                 return self.every(5_000.0, &mut data.schedules, "v1/schedules");

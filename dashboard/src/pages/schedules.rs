@@ -74,7 +74,9 @@ fn times(app: &App, schedule: &ScheduleState) -> Element {
         return text("em", "paused");
     }
     let times = std::iter::once(&schedule.next).chain(&schedule.later);
+    let skipped =
+        (schedule.skipped > 0).then(|| text("em", format!(" (has skipped {})", schedule.skipped)));
     element("details")
-        .with(element("summary").with(time(app, schedule.next)))
+        .with(element("summary").with(time(app, schedule.next)).all(skipped))
         .all(times.map(|time| text("div", app.zone.exact(time.as_ms()))))
 }

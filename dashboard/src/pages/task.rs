@@ -53,7 +53,6 @@ pub(super) fn page(app: &App, id: u64) -> Vec<Node> {
     page.extend(family::section(app, id).map(Into::into));
     page.extend(task.command.as_ref().map(|command| section("Command", command.line()).into()));
     page.extend(app.output.as_ref().map(|output| shown_output(output.flow, &output.text).into()));
-    page.extend(failures(app, id).filter(|_| history.is_none()).map(Into::into));
     // A command gets no section for its progress, since the list of facts already shows how it is
     // doing.
     let lease = task
@@ -104,27 +103,6 @@ fn reasons(app: &App, task: &Task) -> Option<Element> {
 
 fn error(name: &str, error: &str) -> Element {
     element("section").key(name).with(text("h2", name)).with(verbatim(error).set("class", "error"))
-}
-
-/// The table that replaces the timeline if the server is too old to have histories.
-fn failures(app: &App, id: u64) -> Option<Element> {
-    let failures = &app.data.failures(id).filter(|found| !found.failures.is_empty())?.failures;
-    let rows = failures.iter().map(|failure| {
-        element("tr")
-            .with(number(failure.attempt.to_string()))
-            .with(element("td").with(time(app, failure.at)))
-            .with(number(duration(failure.duration_ms)))
-            .with(text("td", &failure.worker))
-            .with(block("td", "error").with(verbatim(&failure.error)))
-    });
-    let table = table(&["#Attempt", "Failed", "#After", "Worker", "Error"])
-        .with(element("tbody").all(rows));
-    Some(
-        element("section")
-            .key("failures")
-            .with(text("h2", "Failed attempts"))
-            .with(wide(table, "Failed attempts")),
-    )
 }
 
 fn facts(app: &App, task: &Task) -> Element {

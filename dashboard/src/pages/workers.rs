@@ -12,10 +12,6 @@ use crate::view::{Element, Node, block, element, text};
 pub(super) fn page(app: &App) -> Vec<Node> {
     let roster = &app.data.roster;
     let content = match roster.value().map(|all| &all.workers[..]) {
-        None if roster.is_missing() => block("p", "quiet")
-            .text("This server is too old to list all workers. The page of each ")
-            .with(link("queue", &Place::Queues))
-            .text(" names its own."),
         None => roster.problem().map_or_else(loading, problem),
         Some([]) => block("p", "quiet")
             .text("No worker has been here in the last minute. ")

@@ -1,8 +1,8 @@
 //! Decides who may send a request, by its listener and its token, and for how long.
 //!
-//! Only the owner can open the socket, so clients of the socket may do everything. While the
-//! loopback address needs no token, browser pages must be kept out: DNS rebinding is detected by
-//! `Host`, and pages of other sites by `Origin`.
+//! Only the owner can open the socket, so clients of the socket may do everything. Until there
+//! are tokens, the owner needs none on the loopback address either. So the pages in the owner's
+//! browser must be kept out: DNS rebinding is detected by `Host`, and other sites by `Origin`.
 
 use std::sync::Arc;
 
@@ -30,6 +30,8 @@ const TOKEN: HeaderName = HeaderName::from_static("x-tripod-token");
 
 const NO_TOKEN: &str =
     "send the header `Authorization: Bearer TOKEN`; `tripod token add` creates a token";
+const OTHER_USER: &str = "without a token, the server answers only connections that it knows to \
+     be of its own user; `tripod token add` creates a token";
 const UNKNOWN_TOKEN: &str =
     "the token is unknown or was removed; `tripod token add` creates a new one";
 pub(crate) const ALL_REMOVED: &str = "the last token was removed, and requests still need one; `tripod token add` creates a new \
@@ -40,8 +42,10 @@ pub(crate) const ALL_REMOVED: &str = "the last token was removed, and requests s
 pub(crate) enum ListenerKind {
     /// The Unix socket.
     Socket,
-    /// An address that only this machine can reach.
+    /// An address that only this machine can reach, with a client of the server's own user.
     Loopback,
+    /// The same address, with any other client: every request needs a token.
+    OtherUser,
     /// An address that other machines can reach: every request needs a token.
     Network,
     /// Any address, if the owner has allowed requests without tokens and TLS.
@@ -89,6 +93,9 @@ impl Caller {
                 }
             },
             None if listener_kind == ListenerKind::Network => return Err(unauthorized(NO_TOKEN)),
+            None if listener_kind == ListenerKind::OtherUser => {
+                return Err(unauthorized(if tokens.is_open() { OTHER_USER } else { NO_TOKEN }));
+            }
             None => Credential::Anonymous,
         };
         let caller = Self { tokens: Arc::clone(tokens), credential, needed: Some(needed) };
@@ -285,6 +292,7 @@ mod tests {
         }
         check(ListenerKind::Insecure, &[(HOST, "tasks.example")], 200);
         check(ListenerKind::Network, &[(HOST, "localhost")], 401);
+        check(ListenerKind::OtherUser, &[(HOST, "localhost")], 401);
         check(ListenerKind::Socket, &[(HOST, "anything"), (ORIGIN, "null")], 200);
     }
 

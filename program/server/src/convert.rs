@@ -219,6 +219,7 @@ pub(crate) fn lease(lease: &queue::Lease, outcomes: Option<Outcomes>) -> Lease {
     Lease {
         task: task.id.get(),
         token: lease.claim.token,
+        idempotency_key: lease.idempotency_key.clone(),
         until: task.lease.as_ref().map_or(Time::default(), |lease| time(lease.until)),
         queue: task.queue.to_string(),
         kind: task.kind.to_string(),
@@ -359,6 +360,7 @@ pub(crate) fn schedule(info: &ScheduleInfo) -> ScheduleState {
         next: time(info.next),
         later: info.times().skip(1).take(4).map(time).collect(),
         is_paused: info.paused,
+        skipped: info.skipped,
     }
 }
 

@@ -42,6 +42,10 @@ pub enum ServeError {
     Unmarked(PathBuf),
     #[error("{0} is not a member of a cluster")]
     MemberRequired(PathBuf),
+    #[error(
+        "{directory} is empty, but was a member of a cluster; is its volume mounted? To begin a new single server there, remove {note}"
+    )]
+    MemberMissing { directory: PathBuf, note: PathBuf },
     #[error("{0} has no data of a server")]
     DataRequired(PathBuf),
     #[error("cannot listen on {address}: {error}")]

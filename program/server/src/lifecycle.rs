@@ -33,7 +33,7 @@ use crate::gauges;
 use crate::http::openapi;
 use crate::http::route::Route;
 use crate::kinds::AskedKinds;
-use crate::members::{self, MemberError, Membership, Secret};
+use crate::members::{self, MemberError, Membership, Secret, known_directories};
 use crate::memory::BodyBudgets;
 use crate::peaks::Peaks;
 use crate::routes::{self, RequestHandler, history};
@@ -90,6 +90,7 @@ pub fn run(
     }
     let runtime = start_runtime()?;
     let opened = open_queue(options)?;
+    known_directories::record(&options.directory, opened.membership.is_some());
     let processes = marker::kill_leftovers_of(last_server);
     if processes > 0 {
         tracing::info!(processes, "killed the commands that the last server has left");
@@ -289,7 +290,9 @@ async fn start(
     // a command. A member must answer even without a majority, so it does not wait long.
     let limit = if server.membership.is_some() { PREPARE_TIMEOUT } else { Duration::MAX };
     let is_prepared = tokio::time::timeout(limit, worker::prepare(server)).await == Ok(true);
-    tokio::spawn(context(listener_kind, tls).accept_at_address(listener));
+    let for_others = (listener_kind == ListenerKind::Loopback)
+        .then(|| context(ListenerKind::OtherUser, tls.clone()));
+    tokio::spawn(context(listener_kind, tls).accept_at_address(listener, for_others));
     tokio::spawn(context(ListenerKind::Socket, None).accept_at_socket(socket));
     tokio::spawn(worker::work(Arc::clone(server), is_prepared, shutdown_guard));
     tokio::spawn(worker::sweep_output(Arc::clone(server)));

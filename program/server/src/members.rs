@@ -35,6 +35,7 @@ mod founding;
 mod greeting;
 mod identity;
 pub(crate) mod invitation;
+pub(crate) mod known_directories;
 pub(crate) mod metrics;
 mod peers;
 mod recovery;

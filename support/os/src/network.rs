@@ -4,6 +4,10 @@ use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+pub use peer::is_from_own_user;
+
+mod peer;
+
 /// Whether this machine has the address. No packet is sent.
 pub fn is_local(address: SocketAddr) -> bool {
     let source = || {

@@ -31,6 +31,7 @@ pub mod kill_at_exit;
 pub mod kill_detector;
 pub mod launch;
 pub mod leaks;
+pub mod lifeline;
 pub mod locks;
 #[cfg(target_os = "macos")]
 mod macos;

@@ -207,6 +207,7 @@ fn recover(directory: &Path, recovery: Recovery, skips_question: bool) -> Result
         say(format_args!("the present files are kept in {}", one_line(&folder)));
     }
     announce(directory, &recovery.finish(directory).map_err(member_failure)?);
+    say(super::data::PAUSED_AFTER_LOSS);
     Ok(())
 }
 

@@ -103,6 +103,8 @@ fn check(directory: &Path, json: bool) -> Result<ExitCode, LogError> {
     Ok(ExitCode::from(if is_intact { 0 } else { EXIT_DAMAGED }))
 }
 
+pub(super) const PAUSED_AFTER_LOSS: &str = "all queues are paused, since some of their tasks may have run already; continue with `tripod resume QUEUE...`";
+
 fn repair(directory: &Path) -> Result<ExitCode, LogError> {
     if member::directory_of(directory).is_some() {
         say(format_args!(
@@ -123,6 +125,7 @@ fn repair(directory: &Path) -> Result<ExitCode, LogError> {
     for file in &repaired.set_aside {
         writeln!(io::stdout(), "  {}", one_line(file))?;
     }
+    say(PAUSED_AFTER_LOSS);
     Ok(ExitCode::SUCCESS)
 }
 

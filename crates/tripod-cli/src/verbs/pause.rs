@@ -22,10 +22,11 @@ pub(super) async fn run(args: &PauseArgs) -> VerbResult {
 
 #[derive(Debug, Args)]
 pub(super) struct QueueArgs {
-    /// Name of the queue
-    queue: String,
+    /// Names of the queues
+    #[arg(required = true, value_name = "QUEUE")]
+    queues: Vec<String>,
 
-    /// Print the queue as a JSON object
+    /// Print each queue as a JSON object
     #[arg(long)]
     json: bool,
 
@@ -35,9 +36,12 @@ pub(super) struct QueueArgs {
 
 impl QueueArgs {
     pub(super) async fn switch(&self, action: &str) -> VerbResult {
-        let queue = self.server.client()?.switch_queue(&self.queue, action).await?;
-        if self.json {
-            print_json(&queue)?;
+        let client = self.server.client()?;
+        for name in &self.queues {
+            let queue = client.switch_queue(name, action).await?;
+            if self.json {
+                print_json(&queue)?;
+            }
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -186,10 +186,10 @@ pub(super) async fn run(args: &QueuesArgs) -> VerbResult {
     let client = args.server.client()?;
     change(&client, args).await?;
     let QueueStates { queues } = client.get("/v1/queues").await?;
-    let workers = client.get_if_known("/v1/workers").await?;
+    let workers = client.get("/v1/workers").await?;
     let head = ["QUEUE", "BLOCKED", "QUEUED", "RUNNING", "SUCCEEDED", "DEAD", "CANCELLED", "NOTE"];
     let now = display::now();
-    print_list(args.json, &queues, head, |queue| row(now, queue, workers.as_ref()))?;
+    print_list(args.json, &queues, head, |queue| row(now, queue, &workers))?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -242,14 +242,14 @@ async fn set_rules(client: &Client, name: &str, args: &QueuesArgs) -> Result<(),
     Ok(())
 }
 
-fn note(now: Time, QueueState { queue, policy }: &QueueState, workers: Option<&Workers>) -> String {
+fn note(now: Time, QueueState { queue, policy }: &QueueState, workers: &Workers) -> String {
     let to = |recipient: &Recipient| match recipient {
         Recipient::Queue(name) => format!("tells {name}"),
         Recipient::Command(_) => "runs a command".to_owned(),
     };
     let age = Elapsed(Duration::from_millis(policy.late_after_ms));
     let notes = [
-        Some(queue_note(now, queue, workers)).filter(|note| !note.is_empty()),
+        Some(queue_note(now, queue, Some(workers))).filter(|note| !note.is_empty()),
         policy.fair.then(|| "fair".to_owned()),
         policy.on_dead.as_ref().map(|whom| format!("{} if tasks die", to(whom))),
         policy.on_late.as_ref().map(|whom| format!("{} if tasks wait {age}", to(whom))),
@@ -257,7 +257,7 @@ fn note(now: Time, QueueState { queue, policy }: &QueueState, workers: Option<&W
     Vec::from_iter(notes.into_iter().flatten()).join(", ")
 }
 
-fn row(now: Time, state: &QueueState, workers: Option<&Workers>) -> [Cell; 8] {
+fn row(now: Time, state: &QueueState, workers: &Workers) -> [Cell; 8] {
     let queue = &state.queue;
     let counts = &queue.counts;
     [

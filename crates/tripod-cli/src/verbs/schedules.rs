@@ -64,7 +64,8 @@ pub(super) async fn run(args: &SchedulesArgs) -> VerbResult {
 }
 
 fn row(now: Time, schedule: &ScheduleState) -> [Cell; 5] {
-    let ScheduleState { name, cron, zone, queue, next, is_paused, .. } = schedule;
+    let ScheduleState { name, cron, zone, queue, next, is_paused, skipped, .. } = schedule;
     let next = if *is_paused { "paused".to_owned() } else { format!("in {}", between(now, *next)) };
+    let next = if *skipped > 0 { format!("{next}; has skipped {skipped}") } else { next };
     [name, cron, zone, queue, &next].map(Cell::from)
 }

@@ -35,10 +35,9 @@ pub(super) async fn run(args: &ShowArgs) -> VerbResult {
     let client = args.server.viewer()?;
     let task = client.task(args.id).await?;
     let path = |part| format!("/v1/tasks/{}/{part}", args.id);
-    let FailedAttempts { failures } =
-        client.get_if_known(&path("failures")).await?.unwrap_or_default();
-    let Dependents { tasks } = client.get_if_known(&path("dependents")).await?.unwrap_or_default();
-    let history = client.get_if_known(&path("history")).await?;
+    let FailedAttempts { failures } = client.get(&path("failures")).await?;
+    let Dependents { tasks } = client.get(&path("dependents")).await?;
+    let history = client.get(&path("history")).await?;
     let details = Details { task, failures, needed_by: tasks, history };
     print_as(args.json, &details, |out| write(out, now(), &details))?;
     Ok(ExitCode::SUCCESS)
@@ -53,9 +52,7 @@ struct Details {
     failures: Vec<FailedAttempt>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     needed_by: Vec<u64>,
-    /// `None` if the server is too old.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    history: Option<History>,
+    history: History,
 }
 
 fn write(out: &mut dyn Write, now: Time, details: &Details) -> io::Result<()> {
@@ -84,7 +81,7 @@ fn write(out: &mut dyn Write, now: Time, details: &Details) -> io::Result<()> {
     line("payload", json(task.payload.as_deref()))?;
     line("added", at(task.added_at))?;
     line("starts", when((task.run_at > now).then_some(task.run_at)))?;
-    line("expires", when(history.as_ref().and_then(|it| it.expires_at)))?;
+    line("expires", when(history.expires_at))?;
     line("attempts", format!("{} of {}", task.attempts, task.attempts_max))?;
     line("started", when(lease.map(|lease| lease.started_at)))?;
     line("worker", lease.map(|lease| one_line(&lease.worker)).unwrap_or_default())?;
@@ -92,7 +89,7 @@ fn write(out: &mut dyn Write, now: Time, details: &Details) -> io::Result<()> {
     line("ended", when(end.map(|end| end.at)))?;
     line("error", end.and_then(|end| end.error.as_deref()).map(indented).unwrap_or_default())?;
     line("result", json(end.and_then(|end| end.result.as_deref())))?;
-    if history.as_ref().is_some_and(|it| it.is_forgotten) {
+    if history.is_forgotten {
         line("kept", "only its unique key; its payload, result and history are gone".to_owned())?;
     }
     line("key", task.key.as_deref().map(one_line).unwrap_or_default())?;
@@ -105,7 +102,7 @@ fn write(out: &mut dyn Write, now: Time, details: &Details) -> io::Result<()> {
         let age = between(*at, now);
         line("failed", format!("attempt {attempt}, {age} ago: {}", one_line(error)))?;
     }
-    let starts = history.iter().flat_map(|it| &it.starts);
+    let starts = history.starts.iter();
     starts.into_iter().try_for_each(|start| line("ran", describe_start(now, start)))
 }
 
@@ -147,7 +144,12 @@ mod tests {
         let task = serde_json::from_value(task).unwrap();
         assert_eq!(task_note(now, &task), "KeyError: 7");
         assert_eq!(describe_end(&task), "task 7 is dead after 1 attempt: KeyError: 7");
-        let details = Details { task, failures: Vec::new(), needed_by: Vec::new(), history: None };
+        let details = Details {
+            task,
+            failures: Vec::new(),
+            needed_by: Vec::new(),
+            history: History::default(),
+        };
         let mut text = Vec::new();
         write(&mut text, now, &details).unwrap();
         assert!(
@@ -164,7 +166,12 @@ mod tests {
             "after": [5, 6], "labels": { "team": "a" },
         });
         let task = serde_json::from_value(task).unwrap();
-        let details = Details { task, failures: Vec::new(), needed_by: Vec::new(), history: None };
+        let details = Details {
+            task,
+            failures: Vec::new(),
+            needed_by: Vec::new(),
+            history: History::default(),
+        };
         let mut text = Vec::new();
         write(&mut text, Time::from_ms(3_000), &details).unwrap();
         let expected = "\

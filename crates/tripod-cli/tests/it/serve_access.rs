@@ -15,6 +15,7 @@ use crate::harness::{TestDir, assert_session, run_on, stderr, stdout, transcript
 use crate::seal::shell;
 
 mod commands;
+mod every_route;
 mod expiry;
 mod leases;
 mod table;

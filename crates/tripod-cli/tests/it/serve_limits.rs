@@ -90,7 +90,7 @@ impl Document {
                     all.push(too_long(most, "x".repeat(most as usize + 1).into()));
                 }
                 ["array", ..] => {
-                    let most = limit("x-maxItems");
+                    let most = limit("maxItems");
                     let item = self.shortest(&form["items"]);
                     all.push(too_long(most, vec![item; most as usize + 1].into()));
                     let within = self.too_long(&form["items"], &format!("{place}[0]"));

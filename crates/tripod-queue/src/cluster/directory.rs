@@ -293,6 +293,8 @@ pub(super) fn found(host: &Host, image: &mut Image, member: &Member) -> io::Resu
     if last.is_some() {
         // The other members of the old cluster may have issued higher task IDs and lease tokens.
         image.commands = renumber::skip_lost(&mut image.table, image.commands);
+        // They may also have run tasks that wait here.
+        image.table.pause_all();
     }
     image.machine = ClusterState {
         meta: SnapshotMeta {

@@ -19,7 +19,6 @@ use super::{election, locked, roster};
 use crate::clock::JUMP_MIN;
 use crate::codec::variants;
 use crate::command::{Action, Command};
-use crate::task::whole_ms;
 use crate::timekeeper::{ClockAdvance, Timekeeper};
 
 /// How often the time is logged while tasks are leased. The next leader extends leases by all the
@@ -52,7 +51,6 @@ struct Leadership {
     /// The empty entry that began this period.
     first: LogId,
     timekeeper: Timekeeper,
-    is_new: bool,
     /// How long to wait for proposals before the next timed duty is due.
     patience: Duration,
 }
@@ -130,7 +128,7 @@ impl Leadership {
             &node.replica.engine.state().table,
             node.replica.host.watch.read().steady,
         );
-        Ok(Self { first: written.log_id, timekeeper, is_new: true, patience: Duration::ZERO })
+        Ok(Self { first: written.log_id, timekeeper, patience: Duration::ZERO })
     }
 
     fn plan(&mut self, node: &Node, proposals: Vec<Proposal>) -> Round {
@@ -138,14 +136,10 @@ impl Leadership {
         let checksum = locked(&replica.machine).checksum;
         let reading = replica.host.watch.read();
         let table = &replica.engine.state().table;
-        let ClockAdvance { now, adjusted_at, mut adjustments } =
+        let ClockAdvance { now, adjusted_at, adjustments } =
             self.timekeeper.advance(reading, table);
-        // After a change of leader, the gap in time may be an outage or a difference between
-        // clocks. Extend leases by the whole gap, so that they end late, never early.
-        if std::mem::take(&mut self.is_new) && now > table.now() {
-            adjustments = vec![Action::ClockSet { forward_ms: whole_ms(now.since(table.now())) }];
-        }
         let mut actions = self.timekeeper.duties(now, reading.steady, table);
+        actions.retain(|it| !matches!(it, Action::Upgrade { .. }) || it.level() <= node.level());
         actions.extend(replica.engine.shed_action(table));
         // The other members learn the time only from rounds, so log one even if nothing else is to
         // be done.

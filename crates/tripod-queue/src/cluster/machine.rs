@@ -20,7 +20,7 @@ use crate::time::Timestamp;
 /// The highest level of the rules (see `Action::level`) that this version knows. A request that an
 /// earlier version does not know, or applies differently, needs a new level. Such a request is only
 /// proposed once all members have reported that they support its level.
-pub(super) const LEVEL: u8 = 7;
+pub(super) const LEVEL: u8 = 8;
 
 /// The refusal of a removal that must be checked again, because another removal came first.
 pub(super) const OVERTAKEN: &str = "another member was removed meanwhile";

@@ -268,6 +268,7 @@ impl Table {
 
     pub(super) fn unschedule(&mut self, name: Arc<str>) -> Result<(), Refusal> {
         self.paused_schedules.remove(&name);
+        self.level_8.as_mut().map(|it| it.schedules.remove(&name));
         match self.schedules.remove(&name) {
             Some(_) => Ok(()),
             None => Err(Refusal::UnknownSchedule { name }),
@@ -297,6 +298,13 @@ impl Table {
             return vec![Effect::Set];
         }
         let task = schedule.task.clone();
-        self.enqueue(vec![task])
+        if self.skips(name, &task) {
+            return vec![Effect::Set];
+        }
+        let effects = self.enqueue(vec![task]);
+        if let Some(Effect::Added(id)) = effects.first() {
+            self.note_fired(name, *id);
+        }
+        effects
     }
 }

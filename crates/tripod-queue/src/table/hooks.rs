@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use serde::de::IgnoredAny;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Table;
 use super::functions::OPTION_LABELS;
@@ -37,6 +37,16 @@ fn json_or_null(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).ok().filter(is_json).unwrap_or("null")
 }
 
+/// The payload of a command of `tripod serve` without the values of its variables, which only
+/// admins may see; `None` for any other task.
+fn without_variables(queue: &str, payload: &[u8]) -> Option<String> {
+    queue.split('@').next().filter(|name| *name == "commands")?;
+    let mut payload: Value = serde_json::from_slice(payload).ok()?;
+    let variables = payload.pointer_mut("/command/environment")?.as_object_mut()?;
+    variables.values_mut().for_each(|value| *value = json!(""));
+    Some(payload.to_string())
+}
+
 impl Task {
     /// The value of the label whose name is `prefix` and the kind of this task.
     fn option_label(&self, prefix: &str) -> Option<&str> {
@@ -60,13 +70,15 @@ impl Table {
             task.option_label(HOOK_LABEL).filter(|_| task.option_label(END_LABEL).is_none());
         let (queue, kind) = target?.split_once('/')?;
         let (own_queue, end) = (&self.queues[task.queue as usize].name, task.end.as_ref()?);
+        let hidden =
+            self.level_8.as_ref().and_then(|_| without_variables(own_queue, &task.payload));
         let fields = [
             ("task", &*id.to_string()),
             ("queue", &json!(**own_queue).to_string()),
             ("kind", &json!(*task.kind).to_string()),
             ("state", &json!(task.state.as_str()).to_string()),
             ("attempts", &task.attempts.to_string()),
-            ("arguments", json_or_null(&task.payload)),
+            ("arguments", hidden.as_deref().unwrap_or_else(|| json_or_null(&task.payload))),
             ("result", json_or_null(&end.result)),
             ("error", &json!(*end.error).to_string()),
         ]

@@ -5,10 +5,10 @@
 //! equal bytes, including a table that was restored.
 //!
 //! The first block is a [`Frame`], followed by the names of the paused schedules, the [state of
-//! level 7](Table::encode_level_7), the [functions](Table::encode_functions) and the
-//! [policies](Table::encode_policies). Each further block has tasks in the order of their IDs, each
-//! as its ID and a [`Task`]. Version 1 has neither paused schedules nor failed attempts; it is read
-//! as it is, and the next snapshot has version 2.
+//! level 7](Table::encode_level_7) and [of level 8](super::level_8), the
+//! [functions](Table::encode_functions) and the [policies](Table::encode_policies). Each further
+//! block has tasks in the order of their IDs, each as its ID and a [`Task`]. Version 1 has neither
+//! paused schedules nor failed attempts; it is read as it is, and the next snapshot has version 2.
 
 use std::sync::Arc;
 
@@ -94,6 +94,7 @@ impl Table {
         frame.encode(&mut out);
         self.paused_schedules.encode(&mut out);
         self.encode_level_7(&mut out);
+        self.encode_level_8(&mut out);
         self.encode_functions(&mut out);
         self.encode_policies(&mut out);
         out
@@ -196,6 +197,7 @@ impl Table {
             table.queues.push(queue);
         }
         table.restore_level_7(&mut block)?;
+        table.restore_level_8(&mut block)?;
         table.restore_functions(&mut block)?;
         table.restore_policies(block)?;
         Ok(table)

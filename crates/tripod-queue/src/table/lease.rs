@@ -152,8 +152,13 @@ impl Table {
         if begins {
             task.marks.set(TaskFlags::TENTATIVE, false);
         }
+        let is_back = task.marks.has(TaskFlags::CUT_OFF);
+        task.marks.set(TaskFlags::CUT_OFF, false);
         let lease = task.lease.as_mut().expect("it is held");
         let before = lease.until;
+        if is_back {
+            lease.started_at = now;
+        }
         if begins {
             (lease.started_at, lease.until) = (now, now);
         }
@@ -363,6 +368,7 @@ impl Table {
         let lease = task.lease.take().expect("a leased task has a lease");
         let state = task.state;
         task.marks.set(TaskFlags::TENTATIVE, false);
+        task.marks.set(TaskFlags::CUT_OFF, false);
         // Update the count of running tasks before the queue checks its limits.
         Self::set_state(queue, task, TaskState::Queued);
         queue.stopped(now, task.key());

@@ -90,6 +90,8 @@ pub struct ScheduleInfo {
     pub next: Timestamp,
     /// Whether the schedule is paused, so that it adds no tasks.
     pub paused: bool,
+    /// How many times the schedule has skipped because its last task had not begun.
+    pub skipped: u64,
 }
 
 impl ScheduleInfo {
@@ -258,6 +260,7 @@ impl Table {
             queue: Arc::clone(&schedule.task.queue),
             next: schedule.next,
             paused: self.paused_schedules.contains(name),
+            skipped: self.skipped(name),
         })
     }
 

@@ -3,6 +3,7 @@ mod functions;
 mod inspection;
 mod interleavings;
 mod level_7;
+mod level_8;
 mod model;
 mod needs;
 mod notices;

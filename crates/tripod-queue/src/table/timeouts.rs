@@ -3,6 +3,9 @@
 //! From level 7 on (see `Action::level`), the lease outlasts the timeout, so that no retry begins
 //! while the first attempt still cleans up. The worker's renewals are refused meanwhile, which
 //! tells it to stop. Any report confirms that it has.
+//!
+//! From level 8 on, an outage of the queue stops the timeout, since the task may have ended in time
+//! and its report be on the way. The worker's next renewal starts the timeout again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +24,8 @@ impl Task {
     /// When the present attempt times out. The time of a tentative lease runs only once the task
     /// begins.
     pub(super) fn times_out_at(&self) -> Option<Timestamp> {
-        let has_limit = self.timeout_ms > 0 && !self.marks.has(TaskFlags::TENTATIVE);
+        let is_stopped = self.marks.has(TaskFlags::TENTATIVE) || self.marks.has(TaskFlags::CUT_OFF);
+        let has_limit = self.timeout_ms > 0 && !is_stopped;
         self.lease.as_ref().filter(|_| has_limit).map(|it| it.started_at.plus_ms(self.timeout_ms))
     }
 
@@ -44,6 +48,18 @@ impl Task {
 }
 
 impl Table {
+    /// Stops the timeouts that have not run out, after an outage.
+    pub(super) fn stop_timeouts(&mut self) {
+        let leased = self.leases.iter().map(|(_, id)| *id).filter(|_| self.level_8.is_some());
+        let is_in_time = |id: &TaskId| {
+            self.tasks.get(*id).and_then(Task::times_out_at).is_some_and(|at| at > self.now)
+        };
+        for id in Vec::from_iter(leased.filter(is_in_time)) {
+            let task = self.tasks.get_mut(id).expect("a leased task exists");
+            task.marks.set(TaskFlags::CUT_OFF, true);
+        }
+    }
+
     /// Whether the task has timed out at `now`, and its worker has yet to confirm that it has
     /// stopped.
     pub(super) fn is_overtime(&self, id: TaskId, now: Timestamp) -> bool {

@@ -35,6 +35,9 @@ const BACKLOG_AGE: Duration = Duration::from_secs(30);
 /// counted.
 const HISTORY_TASKS_MIN: u32 = 100;
 
+/// For this long after ended tasks were removed early, that counts as a trouble.
+const SHED_SHOWN_FOR: Duration = Duration::from_secs(3_600);
+
 /// A problem with a queue, a schedule or the memory that will not resolve itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -72,6 +75,12 @@ pub enum Trouble {
         bytes: u64,
         /// The memory limit for tasks.
         bytes_max: u64,
+    },
+    /// In the last hour, ended tasks were removed before their time, with their results, because
+    /// memory or disk space was short.
+    DeletedEarly {
+        /// When that last happened.
+        at: Timestamp,
     },
     /// The task of a schedule would be refused.
     ScheduleRefused {
@@ -181,6 +190,8 @@ impl Survey {
             tasks_max: queue.settings.tasks_max,
         });
         let (mut troubles, mut schedules): (Vec<_>, _) = (full.collect(), Vec::new());
+        let shed_at = table.shed_at.filter(|at| now.since(*at) < SHED_SHOWN_FOR);
+        troubles.extend(shed_at.map(|at| Trouble::DeletedEarly { at }));
         let active =
             table.schedules.iter().filter(|(name, _)| !table.paused_schedules.contains(*name));
         for (name, schedule) in active {

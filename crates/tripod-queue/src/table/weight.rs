@@ -122,7 +122,9 @@ impl Table {
         for id in ids {
             let Ok((task, queue)) = self.task_mut(*id) else { continue };
             let ended_at = task.end.as_ref().map(|end| end.at);
+            let is_early = queue.history.spare().len() <= queue.settings.history.tasks_max as usize;
             if ended_at.is_some_and(|at| queue.history.remove((at, *id))) {
+                self.shed_at = self.shed_at.max(is_early.then_some(self.now));
                 self.end_retention(*id, &mut effects);
                 self.cancel_dependents(&mut effects);
             }

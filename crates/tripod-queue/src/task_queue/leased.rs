@@ -20,6 +20,7 @@ use crate::typed::why_unkept;
 pub(super) struct Leased {
     pub(super) claim: Claim,
     pub(super) task: TaskInfo,
+    pub(super) idempotency_key: String,
     pub(super) steps: BTreeMap<Arc<str>, Arc<[u8]>>,
     pub(super) outcomes: Outcomes,
     /// Whether the outcomes of the task's inputs and children must still be read. The attempt then
@@ -28,14 +29,21 @@ pub(super) struct Leased {
 }
 
 impl From<Lease> for Leased {
-    fn from(Lease { claim, task, steps }: Lease) -> Self {
+    fn from(Lease { claim, task, steps, idempotency_key }: Lease) -> Self {
         let omits_outcomes =
             !task.after.is_empty() || steps.iter().any(|step| step.result().is_none());
         let steps = steps.into_iter().filter_map(|step| match step.content {
             StepContent::Result { bytes } => Some((step.name, bytes)),
             StepContent::Children { .. } => None,
         });
-        Self { claim, task, steps: steps.collect(), outcomes: Outcomes::default(), omits_outcomes }
+        Self {
+            claim,
+            task,
+            idempotency_key,
+            steps: steps.collect(),
+            outcomes: Outcomes::default(),
+            omits_outcomes,
+        }
     }
 }
 

@@ -27,8 +27,8 @@ impl Attempt {
     /// Either way, returns the result as read back from JSON.
     ///
     /// The process can die just before it saves, so `code` gets an idempotency key for other
-    /// services: `ID:NAME`, with the ID of the task. If `code` itself waits by [`map`](Self::map)
-    /// or [`sleep`](Self::sleep), it runs again afterwards.
+    /// services, which no other step and no other task has. If `code` itself waits by
+    /// [`map`](Self::map) or [`sleep`](Self::sleep), it runs again afterwards.
     ///
     /// The handler is dropped here if the task was cancelled, or the result cannot be saved. The
     /// task is dead at once if this attempt has used `name` before, or the result is beyond [a
@@ -58,7 +58,7 @@ impl Attempt {
             None => {
                 held.run.go_on().await?;
                 let (result, _running) =
-                    held.run.step(code(format!("{}:{name}", self.task().id))).await?;
+                    held.run.step(code(format!("{}:{name}", held.lease.idempotency_key))).await?;
                 self.save(name, result).await
             }
         };

@@ -68,23 +68,6 @@ fn the_last_error_is_shown_whole_and_an_earlier_one_as_the_server_has_shortened_
 }
 
 #[test]
-fn an_older_server_shows_the_failed_attempts_and_is_not_asked_again() {
-    let mut page = Page::open("#/tasks/3");
-    page.answer("v1/tasks/3", &task(3, "dead"));
-    page.answer_with("v1/tasks/3/history", 404, &Value::Null);
-    let failure = json!({ "attempt": 1, "worker": "w", "at": "2026-01-01T00:00:00Z", "duration_ms": 1, "error": "a\nb" });
-    page.answer("v1/tasks/3/failures", &json!({ "failures": [failure] }));
-    assert!(page.says("Failed attempts") && page.says(r#"Text("a\nb")"#) && !page.says("alert"));
-    let paths = later_requests(&mut page);
-    assert!(paths.contains("v1/tasks/3") && !paths.contains("history"), "{paths}");
-
-    page.app.go_to("#/workers");
-    page.turn();
-    page.answer_with("v1/workers/status", 404, &Value::Null);
-    assert!(page.says("too old") && !page.says("alert"));
-}
-
-#[test]
 fn the_history_of_a_task_that_is_not_there_yet_is_asked_for_again() {
     let mut page = Page::open("#/tasks/3");
     let unknown = json!({ "type": "urn:tripod:problem:unknown-task", "title": "", "status": 404, "detail": "" });

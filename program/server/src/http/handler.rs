@@ -40,12 +40,9 @@ impl AuthorizedCall {
         self.head.uri.query().unwrap_or_default()
     }
 
-    /// Reads an optional number from the query, and ignores an invalid one. This is for routes that
-    /// have always accepted any query, and must keep doing so.
+    /// Reads an optional number from the query. The route must declare it as a whole number.
     pub(crate) fn number_in_query(&self, name: &str) -> Option<u64> {
-        self.query()
-            .split('&')
-            .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
+        self.text_in_query(name)?.parse().ok()
     }
 
     /// Reads an optional text from the query.

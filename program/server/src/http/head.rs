@@ -1,12 +1,39 @@
-//! Checks the lengths of the parameters in the path, the query and the headers of a request.
+//! Checks the parameters in the path, the query and the headers of a request.
 
 use axum::http::HeaderName;
 use axum::http::request::Parts;
+use tripod_api::{Problem, QueryError};
 
 use super::limits::ExceededLimit;
 use super::route::Parameter;
+use crate::problems::malformed;
 
-/// Checks the parameters of a request; `in_path` is the value of the path parameter.
+/// Refuses a parameter that the route does not have, a repeated one, and a bad number. Any of these
+/// would otherwise be ignored, and a request might change tasks that its sender has not meant.
+pub(crate) fn check_names(parameters: &[Parameter], query: &str) -> Result<(), Problem> {
+    let known = || parameters.iter().filter(|known| known.location == "query");
+    let mut seen = Vec::new();
+    // A client that accepts old data says so in each of its reads.
+    for (name, value) in form_urlencoded::parse(query.as_bytes()).filter(|it| it.0 != "stale") {
+        let Some(Parameter { schema, .. }) = known().find(|known| known.name == name) else {
+            let names = Vec::from_iter(known().map(|known| known.name)).join(", ");
+            let names = if names.is_empty() { "none" } else { &names };
+            return Err(malformed(format!(
+                "unknown parameter `{name}`; known parameters: {names}"
+            )));
+        };
+        if schema["type"] == "integer" && value.parse::<u64>().is_err() {
+            return Err(malformed(QueryError::invalid(&name, &value, "write a whole number")));
+        }
+        if schema["type"] != "array" && seen.contains(&name) {
+            return Err(malformed(format!("the parameter `{name}` may be given only once")));
+        }
+        seen.extend((schema["type"] != "array").then_some(name));
+    }
+    Ok(())
+}
+
+/// Checks the lengths of the parameters of a request; `in_path` is the value of the path parameter.
 pub(crate) fn check(
     parameters: &[Parameter],
     head: &Parts,
@@ -36,7 +63,6 @@ fn check_query(parameters: &[Parameter], query: &str) -> Result<(), ExceededLimi
     let mut counts = vec![0; parameters.len()];
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
         let is_named = |known: &Parameter| known.location == "query" && known.name == name;
-        // Unknown parameters are refused later, when the query is parsed.
         let Some(index) = parameters.iter().position(is_named) else { continue };
         counts[index] += 1;
         parameters[index].limits.of_each().check_text(&name, &value)?;

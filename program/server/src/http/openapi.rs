@@ -23,7 +23,7 @@ pub(crate) fn document(routes: &[Arc<Route>]) -> Value {
         let operation = operation(route, &problem, &mut generator);
         paths.entry(route.path).or_default().insert(method, operation);
     }
-    let mut document = json!({
+    json!({
         "openapi": "3.1.0",
         "info": {
             "title": "tripod",
@@ -36,25 +36,7 @@ pub(crate) fn document(routes: &[Arc<Route>]) -> Value {
             "schemas": generator.take_definitions(true),
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
-    });
-    demote_max_items(&mut document);
-    document
-}
-
-/// Replaces `maxItems` by an extension. Version 0.1.0 does not state these limits, and clients that
-/// are generated from this document must not refuse lists that the server accepted from them
-/// before.
-fn demote_max_items(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            if let Some(most) = fields.remove("maxItems") {
-                fields.insert("x-maxItems".to_owned(), most);
-            }
-            fields.values_mut().for_each(demote_max_items);
-        }
-        Value::Array(values) => values.iter_mut().for_each(demote_max_items),
-        _ => {}
-    }
+    })
 }
 
 pub(crate) fn limits(schema: MakeSchema) -> SchemaLimits {

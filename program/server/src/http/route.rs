@@ -204,7 +204,7 @@ impl Route {
         if self.role.is_some() {
             problems.extend([ProblemKind::Unauthorized, ProblemKind::Forbidden]);
         }
-        if !self.parameters.is_empty() {
+        if self.path.starts_with("/v1/") {
             problems.push(ProblemKind::Malformed);
         }
         if self.parameters.iter().any(|parameter| parameter.limits.has_limit()) {
@@ -298,6 +298,10 @@ impl Route {
         let is_stale = is_stale?;
         let mut path_parameter = self.path_parameter(&mut request).await?;
         let (head, body) = request.into_parts();
+        // Scrapers and probes add parameters of their own to the other paths.
+        if let Some(query) = head.uri.query().filter(|_| self.path.starts_with("/v1/")) {
+            head::check_names(&self.parameters, query)?;
+        }
         head::check(&self.parameters, &head, &path_parameter).map_err(body::too_long)?;
         if self.path.starts_with("/v1/queues/") {
             server.resolve_queue(&mut path_parameter);

@@ -36,6 +36,13 @@ pub(super) fn check_directory_and_restore_mark(options: &ServerOptions) -> Resul
         }
         (_, Some(Requirement::Member)) => Err(ServeError::MemberRequired(directory.clone())),
         (_, Some(Requirement::Data)) => Err(ServeError::DataRequired(directory.clone())),
+        (Standing::Empty, None)
+            if member.invitation.is_none()
+                && member.peers.is_none()
+                && let Some(note) = members::known_directories::find(directory) =>
+        {
+            Err(ServeError::MemberMissing { directory: directory.clone(), note })
+        }
         (_, None) => Ok(()),
     }
 }

@@ -127,8 +127,9 @@ impl ConnectionContext {
         }
     }
 
-    /// Accepts connections from a TCP address until the server stops.
-    pub(super) async fn accept_at_address(self, listener: TcpListener) {
+    /// Accepts connections from a TCP address until the server stops. If there is a context
+    /// `for_others`, this one serves only the server's own user.
+    pub(super) async fn accept_at_address(self, listener: TcpListener, for_others: Option<Self>) {
         let shutdown = &self.server.shutdown;
         while let Some(accepted) = shutdown.run_until_cancelled(listener.accept()).await {
             match accepted {
@@ -137,12 +138,12 @@ impl ConnectionContext {
                     let _ = stream.set_nodelay(true);
                     // Close the connection of a client that does not read, or has disappeared.
                     network::limit_stall(&stream, UNREAD_TIMEOUT);
+                    let other = for_others.as_ref().filter(|_| !network::is_from_own_user(&stream));
+                    let context = other.unwrap_or(&self).clone();
                     let place = self.server.connections.place(false).await;
                     match self.tls.clone() {
-                        Some(tls) => {
-                            spawn(self.clone().serve_tls(tls, stream, place.is_served), place)
-                        }
-                        None => spawn(self.clone().serve(stream, place.is_served), place),
+                        Some(tls) => spawn(context.serve_tls(tls, stream, place.is_served), place),
+                        None => spawn(context.serve(stream, place.is_served), place),
                     }
                 }
                 Err(error) => wait_on_shortage(&error).await,

@@ -9,7 +9,7 @@ use crate::access::tokens::Role;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
 use crate::problems::invalid;
-use crate::{convert, hooks};
+use crate::{convert, labels};
 
 pub(crate) fn routes() -> Vec<Route> {
     let route = Route::post("/v1/functions", Role::Work, declare).about(
@@ -46,8 +46,7 @@ fn check(
                 "the schedules of a function must add tasks of its own queue and kind",
             ));
         }
-        convert::expiry(&task.labels, kind_of(task))?;
-        hooks::check(call, &task.queue, &task.labels)?;
+        labels::check(call, &task.queue, &task.labels)?;
     }
     Ok(())
 }

@@ -190,6 +190,7 @@ fn describe(now: Timestamp, trouble: Trouble) -> Option<RatedIncident> {
     let severity = match &trouble {
         Trouble::Hung { tasks, running, .. } if tasks < running => Warning,
         Trouble::Growing { .. }
+        | Trouble::DeletedEarly { .. }
         | Trouble::ScheduleRefused { .. }
         | Trouble::ScheduleFails { .. } => Warning,
         _ => Critical,
@@ -238,6 +239,13 @@ fn describe(now: Timestamp, trouble: Trouble) -> Option<RatedIncident> {
                 "The memory for tasks is full, with {used} of {limit}: new tasks are refused if they do not fit (--queue-mem)"
             );
             incident(IncidentKind::MemoryFull, None, detail)
+        }
+        Trouble::DeletedEarly { at } => {
+            let detail = format!(
+                "Ended tasks and their results were deleted early {} ago, for lack of memory (--queue-mem) or disk space; add room, or shorten --keep",
+                Elapsed(now.since(at))
+            );
+            incident(IncidentKind::DeletedEarly, None, detail)
         }
         Trouble::ScheduleRefused { schedule, refusal } => incident(
             IncidentKind::Schedule,

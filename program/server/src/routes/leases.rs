@@ -28,13 +28,6 @@ pub(crate) fn routes() -> Vec<Route> {
     let all = [
         Route::post("/v1/leases", Role::Work, lease)
             .about("Lease tasks; if there are none, wait up to `wait_ms` for one.")
-            .query("memory_bytes", "The most memory that this worker can give to a task.", whole_number())
-            .query(
-                "tentative",
-                "With 1, the worker promises to send a heartbeat with `begins` before it runs a task that has a single \
-                 attempt. If the lease of such a task ends before that, the task keeps its attempt.",
-                whole_number(),
-            )
             .errors(&[ProblemKind::UnknownQueue])
             // If the response is dropped, the queue releases the leases.
             .abortable(),
@@ -46,7 +39,17 @@ pub(crate) fn routes() -> Vec<Route> {
             .errors(&[ProblemKind::UnknownQueue])
             .abortable(),
     ];
-    all.map(Route::only_writing).into()
+    let with_query = |route: Route| {
+        route
+            .query("memory_bytes", "The most memory that this worker can give to a task.", whole_number())
+            .query(
+                "tentative",
+                "With 1, the worker promises to send a heartbeat with `begins` before it runs a task that has a single \
+                 attempt. If the lease of such a task ends before that, the task keeps its attempt.",
+                whole_number(),
+            )
+    };
+    all.map(with_query).map(Route::only_writing).into()
 }
 
 async fn lease(mut call: AuthorizedCall, request: LeaseRequest) -> ApiResult<Leases> {

@@ -22,7 +22,7 @@ use crate::http::openapi::{text, whole_number};
 use crate::http::route::Route;
 use crate::kinds::KnownKinds;
 use crate::problems::{self, forbidden, invalid};
-use crate::{convert, hooks};
+use crate::{convert, labels};
 
 /// How long a task that has outgrown its worker is delayed, so that a larger worker gets it. A
 /// request of `tripod work` waits for a second. So after this delay the small worker's request is
@@ -182,7 +182,7 @@ fn allow_children(call: &AuthorizedCall, held: &Release) -> Result<(), Problem> 
     for (step, children) in &held.children {
         for child in children {
             let queue = child.queue.as_deref().unwrap_or(&own);
-            hooks::check(call, &own, &child.labels)?;
+            labels::check(call, &own, &child.labels)?;
             if is_command_queue(queue) {
                 return Err(invalid(format!(
                     "cannot save step {step:?}: a child cannot be a command"

@@ -20,7 +20,7 @@ use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::openapi::{text, whole_number};
 use crate::http::route::Route;
 use crate::problems::{invalid, malformed, unavailable};
-use crate::{hooks, outline, worker};
+use crate::{labels, outline, worker};
 
 /// The default number of tasks in a list.
 const LIMIT: u32 = 100;
@@ -150,9 +150,8 @@ async fn add(call: AuthorizedCall, submission: GivenSubmission) -> ApiResult<Add
 /// Checks a new task. A command that names no member goes to this member's queue.
 pub(crate) fn accept(call: &AuthorizedCall, mut given: GivenTask) -> Result<GivenTask, Problem> {
     given.task = command_queue::accept(&call.caller, given.task)?;
-    let NewTask { queue, kind, labels, .. } = &mut given.task;
-    convert::expiry(labels, kind.as_ref().unwrap_or(queue))?;
-    hooks::check(call, queue, labels)?;
+    let NewTask { queue, labels, .. } = &mut given.task;
+    labels::check(call, queue, labels)?;
     call.server.resolve_queue(queue);
     Ok(given)
 }
@@ -334,7 +333,7 @@ async fn show(call: AuthorizedCall) -> ApiResult<Task> {
 
 async fn wait(call: AuthorizedCall) -> ApiResult<Task> {
     let id = call.task_id()?;
-    let timeout = timeout(call.query())?;
+    let timeout = timeout(call.number_in_query("timeout_ms"))?;
     let ended = call.server.queue.wait(id);
     tokio::select! {
         biased;
@@ -344,18 +343,11 @@ async fn wait(call: AuthorizedCall) -> ApiResult<Task> {
     details(&call)
 }
 
-fn timeout(query: &str) -> Result<Duration, QueryError> {
-    if query.is_empty() {
-        return Ok(WAIT);
-    }
-    let Some(value) = query.strip_prefix("timeout_ms=") else {
-        let name = query.split_once('=').map_or(query, |(name, _)| name).to_owned();
-        return Err(QueryError::Unknown { name, known: "timeout_ms" });
-    };
-    let timeout = value.parse().map(Duration::from_millis);
-    timeout.ok().filter(|timeout| *timeout <= WAIT_MAX).ok_or_else(|| {
+fn timeout(asked_ms: Option<u64>) -> Result<Duration, QueryError> {
+    let Some(ms) = asked_ms else { return Ok(WAIT) };
+    Some(Duration::from_millis(ms)).filter(|timeout| *timeout <= WAIT_MAX).ok_or_else(|| {
         let problem = format!("it must be a number from 0 to {}", WAIT_MAX.as_millis());
-        QueryError::invalid("timeout_ms", value, problem)
+        QueryError::invalid("timeout_ms", &ms.to_string(), problem)
     })
 }
 
@@ -411,14 +403,10 @@ async fn change(
 /// Drops the tasks that no longer match the query of the request, because they have changed since
 /// the client selected them.
 async fn still_matching(call: &AuthorizedCall, ids: Vec<TaskId>) -> ApiResult<Vec<TaskId>> {
-    // Unknown parameters are ignored, since earlier releases accepted them here.
-    let is_known =
-        |pair: &&str| !matches!(TaskQuery::from_query(pair), Err(QueryError::Unknown { .. }));
-    let known = call.query().split('&').filter(is_known).collect::<Vec<_>>().join("&");
-    if known.is_empty() {
+    if call.query().is_empty() {
         return Ok(ids);
     }
-    let search = to_search(call, &TaskQuery::from_query(&known)?);
+    let search = search_of(call)?;
     search_off_thread(call, move |queue| queue.matching(&search, &ids)).await
 }
 

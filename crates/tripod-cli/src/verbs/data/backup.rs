@@ -13,6 +13,7 @@ use tripod_api::{COMMAND_QUEUE, Time, is_command_queue};
 use tripod_client::{Client, ClientError, Download};
 use tripod_os::output_file::{Output, is_stdout};
 use tripod_os::private;
+use tripod_server::access::tokens::TokenSet;
 use tripod_server::backup::{self, BackupDirectoryError};
 use tripod_text::console::say;
 use tripod_text::failure::{Failure, VerbResult};
@@ -45,9 +46,13 @@ pub(super) struct RestoreArgs {
     /// Data directory for the server; it must be empty, or is created
     directory: PathBuf,
 
-    /// Pause all queues, so that you can look at the copy before any of its tasks runs
-    #[arg(long)]
+    /// Pause all queues, since their tasks may have run after the backup [default]
+    #[arg(long, overrides_with = "running")]
     paused: bool,
+
+    /// Leave the queues as they were, so that their tasks start at once
+    #[arg(long, overrides_with = "paused")]
+    running: bool,
 }
 
 /// Why the file of a backup cannot be used.
@@ -204,10 +209,10 @@ pub(super) fn check(file: &Path, json: bool) -> VerbResult {
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn restore(RestoreArgs { file, directory, paused }: &RestoreArgs) -> VerbResult {
+pub(super) fn restore(RestoreArgs { file, directory, running, .. }: &RestoreArgs) -> VerbResult {
     backup::check_empty(directory).map_err(directory_failure)?;
     let mut contents = read(file)?;
-    let paused_queues = if *paused { contents.pause() } else { Vec::new() };
+    let paused_queues = if *running { Vec::new() } else { contents.pause() };
     let table = contents.table();
     let shown = one_line(directory);
     let tasks = plural(table.len(), "task");
@@ -222,8 +227,17 @@ pub(super) fn restore(RestoreArgs { file, directory, paused }: &RestoreArgs) -> 
          `tripod cluster new {shown}`"
     ));
     if !paused_queues.is_empty() {
-        let queues = one_line(paused_queues.join(", "));
-        say(format_args!("these queues start no task until `tripod resume QUEUE`: {queues}"));
+        let queues = one_line(paused_queues.join(" "));
+        say(format_args!(
+            "the queues are paused, since their tasks may have run after the backup; cancel those that must not run again, and then run `tripod resume {queues}`"
+        ));
+    }
+    let tokens = TokenSet::read(directory).map_err(Failure::usage)?.tokens;
+    if !tokens.is_empty() {
+        let names = one_line(Vec::from_iter(tokens.iter().map(|it| &*it.name)).join(", "));
+        say(format_args!(
+            "these tokens are valid, even if they were removed after the backup: {names}; `tripod token rm {shown} NAME` removes one"
+        ));
     }
     if !member_queues.is_empty() {
         let queues = one_line(member_queues.join(", "));

@@ -58,7 +58,7 @@ impl SelectionArgs {
         let client = self.server.client()?;
         let mut search = self.filter.to_search();
         if !self.ids.is_empty() {
-            let dependents = cancelled_dependents(&client, action, &self.ids).await;
+            let dependents = cancelled_dependents(&client, action, &self.ids).await?;
             let exit_code = apply(&client, action, &self.ids, &search, self.json).await?;
             if dependents > 0 && exit_code == ExitCode::SUCCESS {
                 say(format_args!("this also cancels {}", plural(dependents, "dependent task")));
@@ -79,15 +79,18 @@ impl SelectionArgs {
     }
 }
 
-/// How many other tasks would be cancelled by `action`, because they wait for one of `ids`. The
-/// answer is 0 if the server gives no preview, as an older server does.
-async fn cancelled_dependents(client: &Client, action: BulkAction, ids: &[u64]) -> usize {
+/// How many other tasks would be cancelled by `action`, because they wait for one of `ids`.
+async fn cancelled_dependents(
+    client: &Client,
+    action: BulkAction,
+    ids: &[u64],
+) -> Result<usize, ClientError> {
     if !matches!(action, BulkAction::Cancel | BulkAction::Prune) {
-        return 0;
+        return Ok(0);
     }
     let request = PreviewRequest { tasks: Some(ids.to_vec()) };
-    let preview: Preview = client.post("/v1/tasks/preview", &request).await.unwrap_or_default();
-    preview.dependents as usize
+    let preview: Preview = client.post("/v1/tasks/preview", &request).await?;
+    Ok(preview.dependents as usize)
 }
 
 async fn apply(
@@ -146,9 +149,8 @@ async fn confirm(
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Err(Failure::usage(SelectionError::Unconfirmed { action: name, tasks }));
     }
-    // An older server has no preview, so only the general warning is given.
     let path = format!("/v1/tasks/preview?{}", search.to_query());
-    let preview: Preview = client.post(&path, &PreviewRequest::default()).await.unwrap_or_default();
+    let preview: Preview = client.post(&path, &PreviewRequest::default()).await?;
     let ask = || {
         for warning in preview.warnings(action, |count| plural(count as usize, "task")) {
             writeln!(io::stderr(), "{warning}")?;

@@ -51,6 +51,8 @@ fn a_member_never_starts_as_a_single_server() {
         damage(&lab, line);
         lab.refuses("a", &format!("{SERVE} a/tasks # {line}"), 2, said);
     }
+    lab.sh("a", "rm -r a/tasks; mkdir a/tasks");
+    lab.refuses("a", &format!("{SERVE} a/tasks"), 2, "was a member of a cluster");
     damage(&lab, "true");
     lab.refuses("a", &format!("{SERVE} a/tasks/cluster"), 2, "is a part of a member");
     for what in ["member", "data"] {

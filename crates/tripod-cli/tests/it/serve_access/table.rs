@@ -208,8 +208,8 @@ fn the_table_in_the_guide_is_correct() {
     let holder = with(&server, &holder);
     let page = "Origin: https://evil.example\r\n";
     let columns = [
-        ("Others, no token made yet", vec![with(&open, "")]),
-        ("Others, with tokens", vec![with(&server, "")]),
+        ("You, no token made yet", vec![with(&open, "")]),
+        ("Others", vec![with(&server, "")]),
         ("`read`", vec![with(&server, &read)]),
         ("`submit`", vec![with(&server, &submit)]),
         ("`work`", vec![with(&server, &work)]),

@@ -92,7 +92,7 @@ impl Model {
             schedules: Vec::new(),
             paused_schedules: Vec::new(),
         };
-        model.configure(DEFAULT_QUEUE.into(), QueueSettings::default());
+        model.configure(DEFAULT_QUEUE.into(), QueueSettings::initial());
         model
     }
 
@@ -109,8 +109,9 @@ impl Model {
             Action::Remarked { .. }
             | Action::Declare { .. }
             | Action::ClockCorrected { .. }
-            | Action::Raising { .. } => {
-                unreachable!("levels 6 and 7 have tests of their own")
+            | Action::Raising { .. }
+            | Action::Upgrade { .. } => {
+                unreachable!("levels 6 to 8 have tests of their own")
             }
             Action::Enqueue { tasks } => self.enqueue(&tasks),
             Action::Lease { queues, worker, tasks_max, duration_ms } => {

@@ -188,7 +188,14 @@ pub(super) fn leased(lease: work::Lease) -> Leased {
     };
     let claim = Claim { task: task.id, token: lease.token };
     let steps = lease.steps.into_iter().map(|(name, json)| (name.into(), bytes(Some(json))));
-    Leased { claim, task, steps: steps.collect(), outcomes, omits_outcomes: lease.omits_outcomes }
+    Leased {
+        claim,
+        task,
+        idempotency_key: lease.idempotency_key,
+        steps: steps.collect(),
+        outcomes,
+        omits_outcomes: lease.omits_outcomes,
+    }
 }
 
 pub(super) fn outcomes(
