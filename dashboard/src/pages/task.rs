@@ -3,8 +3,7 @@
 use tripod_api::{ReasonKind, Task};
 
 use super::parts::{
-    button, command, loading, number, problem, state, table, task_link, time, verbatim, wide,
-    worker_name,
+    button, command, loading, problem, state, task_link, time, verbatim, worker_name,
 };
 use super::queues::{queue_link, silence};
 use super::tasks::{may_change, shown_state};

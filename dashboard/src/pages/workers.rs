@@ -2,11 +2,10 @@
 
 use tripod_api::{RunningTask, WorkerState};
 
-use super::parts::{figure, link, loading, problem, table, task_link, time, wide, worker_name};
+use super::parts::{figure, loading, problem, table, task_link, time, wide, worker_name};
 use super::queues::queue_link;
 use crate::app::App;
 use crate::format::{NONE, bytes, count, duration};
-use crate::place::Place;
 use crate::view::{Element, Node, block, element, text};
 
 pub(super) fn page(app: &App) -> Vec<Node> {
