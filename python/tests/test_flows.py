@@ -8,7 +8,6 @@ import uuid
 from datetime import timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
-from unittest import mock
 from zoneinfo import ZoneInfo, available_timezones
 
 import flows
@@ -16,7 +15,6 @@ from harness import DEADLINE, ServerCase, until
 
 import tripod
 import tripod.testing
-from tripod._client import Client
 from tripod._crashes import log_crash
 
 
@@ -139,12 +137,6 @@ class Definitions(unittest.TestCase):
         for hook, message in [(print, "@app.task"), (tasks["busy"], "outcome="), (tasks["ended"].options(delay=1), "options")]:
             with self.assertRaisesRegex(TypeError, message):
                 tasks["order"].options(on_end=hook)
-
-    def test_a_server_without_hooks_is_refused(self):
-        tasks = flows.define(tripod.App(url="unix:/nowhere")).tasks
-        old = mock.patch.object(Client, "ask", side_effect=tripod.Refused("no route", 404, "not-found"))
-        with old, self.assertRaisesRegex(tripod.Refused, "too old"):
-            tasks["order"].options(on_end=tasks["ended"]).add()
 
     def test_a_schedule_takes_the_object_of_a_time_zone(self):
         self.assertEqual(tripod.Cron("0 9 * * *", timezone.utc), tripod.Cron("0 9 * * *"))

@@ -65,14 +65,19 @@ class OrdinaryValues(unittest.TestCase):
         self.assert_arrives(numpy.float32(nan), numpy.float32)
         self.assert_arrives(Table(std=nan, best=inf, cells={"a": [nan, None], "b": -inf}), Table)
 
-    def test_an_older_worker_cannot_call_the_function_with_such_a_payload(self):
-        for function in (lambda it=1: it, lambda it, **more: it, lambda **more: more["it"], lambda *, it=1, **more: it):
+    def test_such_an_argument_reaches_a_function_with_any_parameters(self):
+        for function in (lambda it=1: it, lambda it=1, **more: it, lambda **more: more["it"]):
             for value in (nan, date.min):
                 app = tripod.App()
-                with tripod.testing.Queue(app) as queue:
+                with tripod.testing.Queue(app):
                     self.assertEqual(repr(app.task(function).add(it=value).result()), repr(value))
-                payload = queue.tasks[0].payload
-                with self.assertRaises(TypeError):
-                    function(**payload) if isinstance(payload, dict) else function(payload)
-        with self.assertRaisesRegex(tripod.Mismatch, "older worker"):
-            tripod.App().task(lambda it=1, **more: it).add(nan)
+
+    def test_the_forms_that_earlier_releases_have_stored_are_read(self):
+        app, packed = tripod.App(), {"(tripod) with NaN": {"it": "(tripod) Infinity"}}
+        app.task(kind="echo")(lambda **more: [more, tripod.step("saved", int)])
+        with tripod.testing.Queue(app) as queue:
+            queue.add([{"queue": "default", "kind": "echo", "payload": [packed]}])
+            queue.tasks[0].steps = {"saved": packed, "(tripod) type of saved": ["with NaN"]}
+            self.assertEqual(app.handle(1).result(), [{"it": inf}, {"it": inf}])
+            queue.tasks[0].result = {"(tripod) error": packed}
+            self.assertEqual(app.handle(1).result(), {"it": inf})

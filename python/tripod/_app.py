@@ -6,15 +6,14 @@ import contextlib
 import copy
 import functools
 import inspect
-import logging
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, SupportsIndex, TypeVar, overload
 
 from . import _annotations, _definitions, _once, _tracing
-from ._client import TOO_OLD_FOR_HOOKS, Client
-from ._errors import Error, ResultLost, Unreachable
+from ._client import Client
+from ._errors import Error, ResultLost
 from ._handle import Backend, Handle
 from ._json import Object
 from ._options import Cron, Duration, Options, fields_of, hint_labels, milliseconds
@@ -90,12 +89,6 @@ class App:
     @property
     def _source(self) -> _Source:
         return _Source(self, self._stand_in)
-
-    def _warn_if_hooks_are_ignored(self) -> None:
-        """For a worker, which cannot refuse as `add` does. Under `tripod work`, the app need not reach any server."""
-        with contextlib.suppress(Unreachable, ValueError):
-            if not self._stand_in and not self._client.knows_hooks(patience=0):
-                logging.getLogger("tripod").warning(TOO_OLD_FOR_HOOKS)
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
@@ -300,7 +293,7 @@ class Task(Generic[P, R]):
             hint = f"; write .options({min(options)}=...).add(...)" if options else ""
             raise TypeError(f"{self.kind}: {error}{hint}") from None
         arguments = dict(zip(parameters, args, strict=False)) | kwargs
-        payload = dump_payload(arguments, definition.signature, definition.type_of)
+        payload = dump_payload(arguments, definition.type_of)
         defaults = {name: it.default for name, it in parameters.items() if it.default is not it.empty}
         return self._options_for(defaults | arguments) | {"payload": payload}
 

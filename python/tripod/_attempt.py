@@ -25,7 +25,7 @@ from ._failures import log_attempt
 from ._handle import Source
 from ._json import Object, stored
 from ._outcome import is_hook, read_outcome
-from ._results import NO_LONGER_KEPT, dump_task_result, lost_result, raising_if_lost, read_result
+from ._results import NO_LONGER_KEPT, dump_result, lost_result, raising_if_lost, read_result
 from ._retry import Retry
 from ._sending import to_json
 
@@ -213,7 +213,7 @@ class Attempt:
 
     def _completion(self, result: object) -> Report:
         try:
-            return "complete", {"result": stored(dump_task_result(result, self._result_type), "the result")}
+            return "complete", {"result": stored(dump_result(result, self._result_type, "the result"), "the result")}
         except Exception as error:  # noqa: BLE001
             is_explained = isinstance(error, Fatal) and not isinstance(error, Mismatch)
             return self.without_result(str(error) if is_explained else f"cannot save the result: {error}")

@@ -17,12 +17,8 @@ from ._errors import Refused, Unreachable
 from ._gathering import gatherer_of
 from ._json import Object, encode
 from ._numbering import NUMBERING
-from ._options import HOOK_LABEL
-
-TOO_OLD_FOR_HOOKS = "the server is too old for the option `on_end`; upgrade it"
 
 _PADDING = "\ufeff, \t\r\n"
-_EXPIRES = "tripod.expires."
 _OUTDATED = "this call is outdated"
 _ANSWER_SECONDS = 10.0
 # A frozen member can carry out a request long after its client has gone on to another.
@@ -35,7 +31,6 @@ class Client:
         urls = re.split(r",\s*(?=https?://|unix:)", url, flags=re.IGNORECASE) if isinstance(url, str) else url
         self._endpoints = [Endpoint(url.strip(_PADDING)) for url in urls]
         self._current, self._patience = 0, patience
-        self._knows_expiry = self._knows_hooks = False
         self._headers = {"Content-Type": "application/json"}
         if token := (token or os.environ.get("TRIPOD_TOKEN", "")).strip(_PADDING):
             if not token.isprintable():
@@ -43,10 +38,6 @@ class Client:
             self._headers["Authorization"] = f"Bearer {token}"
 
     def add(self, tasks: list[Object]) -> list[Object]:
-        if not self._knows_expiry and _has_label(tasks, _EXPIRES):
-            self._check_expiry()
-        if _has_label(tasks, HOOK_LABEL) and not self.knows_hooks():
-            raise Refused(TOO_OLD_FOR_HOOKS, 422)
         try:
             return self._add_numbered(tasks)
         except Refused as refusal:
@@ -60,26 +51,6 @@ class Client:
         with NUMBERING.call() as call:
             keyed = [{"unique": {"key": f"{call}{at:x}", "window_ms": window_ms}} | it for at, it in enumerate(tasks)]
             return [gatherer_of(self).add(keyed[0], self._add_keyed)] if len(keyed) == 1 else self._add_keyed(keyed)
-
-    def _check_expiry(self) -> None:
-        """An older server would take the option for a mere label, and run the task however late."""
-        try:
-            self.ask("/functions", {"functions": []})
-        except Refused as refusal:
-            if refusal.status in (404, 405):
-                raise Refused("the server is too old for the option `expires`; upgrade it", 422) from None
-        self._knows_expiry = True
-
-    def knows_hooks(self, patience: float | None = None) -> bool:
-        """An older server would take the option for a mere label. It also lacks this route, whatever the token's roles."""
-        if not self._knows_hooks:
-            try:
-                self.ask("/tasks/0/state", patience=patience)
-            except Refused as refusal:
-                if refusal.status == 404 and refusal.kind != "unknown-task":
-                    return False
-            self._knows_hooks = True
-        return True
 
     def _add_keyed(self, tasks: list[Object]) -> list[Object]:
         return list(self.ask("/tasks", {"tasks": tasks})["tasks"])
@@ -142,10 +113,6 @@ class Client:
                 raise Unreachable(f"{summary}: " + "; ".join(problems))
             time.sleep(random.uniform(pause / 2, pause))
             pause = min(2 * pause + 0.05, 1)
-
-
-def _has_label(tasks: list[Object], beginning: str) -> bool:
-    return any(name.startswith(beginning) for task in tasks for name in task.get("labels", ()))
 
 
 def _read(status: int, text: bytes) -> Any:

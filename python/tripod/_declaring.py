@@ -61,10 +61,9 @@ class Declarer:
         try:
             warnings = self._client.ask("/functions", {"functions": self._functions}, patience=1)["warnings"]
         except Refused as refusal:
-            why = "the server is too old" if refusal.status in (404, 405) else refusal
-            warnings = [f"cannot declare the options and schedules of the functions: {why}"]
+            warnings = [f"cannot declare the options and schedules of the functions: {refusal}"]
         except Unreachable as outage:
-            # A cluster that is being upgraded still hands out tasks.
+            # A server that cannot store the declaration may still hand out tasks.
             if not str(outage).startswith("no server can take"):
                 raise
             warnings = [f"cannot declare the options and schedules of the functions: {outage}"]

@@ -1,7 +1,7 @@
 """Numbers the calls that add tasks, so that a server can tell a repeated request from a new one.
 
 Each task gets a unique key with the number of its call, and of the oldest call that has no answer yet. The server
-forgets all older calls, so it needs memory only for those in flight. An older server keeps the keys for their window.
+forgets all older calls, so it needs memory only for those in flight.
 """
 
 import contextlib

@@ -6,8 +6,7 @@ Most results are plain JSON. Two kinds of object stand in for the others:
   a database. The types have the shape of the value, with the name of a type or `null` in place of each part.
 - `{"(tripod) error": "..."}` says why a task's result could not be saved.
 
-A task's result that `_floats` has packed stands in place of that reason. So an older reader finds the result lost, as it
-was with an older worker, and does not take a text for a number.
+A stored result may have a value that `_floats` has packed in place of that reason.
 """
 
 import copy
@@ -25,7 +24,7 @@ from ._sending import compare, dump, to_json
 VALUE, TYPES, _ERROR = f"{NOTE}value", f"{NOTE}types", f"{NOTE}error"
 _SCALARS_BY_NAME = {kind.__name__: kind for kind in SCALARS}
 
-NO_LONGER_KEPT = "it is no longer kept; by default, a queue keeps the latest 10,000 results, for 7 days"
+NO_LONGER_KEPT = "it is no longer kept"
 
 
 def dump_typed(value: object, annotation: Any, path: str) -> tuple[Any, Any]:
@@ -52,11 +51,6 @@ def is_typed(data: object) -> bool:
 def dump_result(value: object, annotation: Any, path: str) -> Any:
     data, types = dump_typed(value, annotation, path)
     return _floats.pack({VALUE: data, TYPES: types} if types else data, path)
-
-
-def dump_task_result(value: object, annotation: Any) -> Any:
-    data = dump_result(value, annotation, "the result")
-    return {_ERROR: data} if _floats.is_packed(data) else data
 
 
 def lost_result(error: str) -> Object:

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from . import _annotations, _floats
+from . import _annotations
 from ._app import Task
 from ._attempt import Attempt
 from ._errors import Mismatch
@@ -27,9 +27,6 @@ def save(attempt: Attempt, name: str, function: Callable[..., Any], result: obje
     except Mismatch as error:
         is_lambda = getattr(function, "__name__", "") == "<lambda>" and "annotate" in str(error)
         attempt.refuse(f'cannot save step "{name}": {error}' + (", in a `def` instead of the lambda" if is_lambda else ""))
-    if _floats.is_packed(steps[name]):
-        # An older worker would take the packed value for the result. It fails at a note that is not a text.
-        steps[f"{NOTE}type of {name}"] = ["with NaN"]
     attempt.save(name, steps)
     return _read(attempt, name, function, steps)
 

@@ -145,8 +145,6 @@ def _add_children(attempt: Attempt, name: str, task: Task[..., Any], children: l
         raise Fatal(f'the children of step "{name}" cannot have unique, idempotency_key, after or run_at')
     if len(children) > _CHILDREN_MAX:
         attempt.refuse(f'cannot save step "{name}": it has {len(children)} children, and the limit is {_CHILDREN_MAX}')
-    if "on_end" in task._fields:
-        task.app._warn_if_hooks_are_ignored()
     saved = attempt.storable(name, _tracing.with_context(children), CHILDREN_BYTES_MAX)
     if progress := attempt.progress_as_step():
         steps = steps | {_progress.step_name(name): progress}

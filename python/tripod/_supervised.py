@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import faulthandler
 import json
-import logging
 import os
 import select
 import signal
@@ -32,22 +31,9 @@ _CLOSES_WITHIN_SECONDS = 0.2
 
 def work_supervised(apps: Sequence[App], wanted: Object) -> None:
     # Before any fork, since the files may change while the template lives.
-    ready = wanted | _further_fields(apps)
+    ready = wanted | {"last_words": True, "crashes": True, "code": _code.stamps(), "functions": functions_of(apps)}
     if not os.environ.pop("TRIPOD_WORK_FORK", None) or serve_as_template(wanted):
         _SupervisedWorker(apps).run(ready)
-
-
-def _further_fields(apps: Sequence[App]) -> Object:
-    """The fields of `ready` that this version of `tripod work` knows."""
-    known = os.environ.pop("TRIPOD_WORK_FIELDS", "").split(",")
-    fields: Object = {name: True for name in ("last_words", "crashes") if name in known}
-    if "code" in known:
-        fields["code"] = _code.stamps()
-    if "functions" in known:
-        fields["functions"] = functions_of(apps)
-    elif any(task._schedules for app in apps for task in app.tasks.values()):
-        logging.getLogger("tripod").warning("`tripod work` is too old to set up the schedules in the code")
-    return fields
 
 
 class _SupervisedWorker:
@@ -66,7 +52,7 @@ class _SupervisedWorker:
     def run(self, ready: Object) -> None:
         if not faulthandler.is_enabled():
             # After a crash, `tripod work` puts the stack into the error of the task.
-            faulthandler.enable(self._socket.fileno() if "last_words" in ready else _STDERR)
+            faulthandler.enable(self._socket.fileno())
         with handling(signal.SIGTERM, self._terminate), self._socket, self._lines:
             with contextlib.suppress(Cancelled):
                 self._work(("ready", ready))

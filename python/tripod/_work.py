@@ -30,8 +30,6 @@ def work(*apps: App, jobs: int = 1, lease: Duration = 30) -> None:
         raise Error("the apps of one worker need the same url and token")
     if jobs < 1 or milliseconds(lease) < 1000:
         raise Error("a worker needs at least one job, and a lease of at least 1s")
-    if any("on_end" in task._fields for app in apps for task in app.tasks.values()):
-        apps[0]._warn_if_hooks_are_ignored()
     wanted = {"queues": sorted({app.queue for app in apps}), "kinds": kinds}
     # So that what a task has printed survives its kill.
     if isinstance(sys.stdout, io.TextIOWrapper):
