@@ -9,9 +9,26 @@ import typing
 from collections.abc import Callable, Mapping
 from typing import Any, get_args, get_origin
 
+if sys.version_info >= (3, 14):
+    import annotationlib
+
 UNIONS = (typing.Union, types.UnionType)
 
 _AWAITABLES = (collections.abc.Awaitable, collections.abc.Coroutine)
+
+
+def signature(function: Callable[..., Any]) -> inspect.Signature:
+    """Does not fail at an annotation whose names are defined later, or only for type checkers."""
+    if sys.version_info >= (3, 14):
+        return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
+    return inspect.signature(function)
+
+
+def written(owner: Any) -> dict[str, Any]:
+    """The annotations of a function or class itself. Those with unknown names stay unresolved."""
+    if sys.version_info >= (3, 14):
+        return annotationlib.get_annotations(owner, format=annotationlib.Format.FORWARDREF)
+    return inspect.get_annotations(owner)
 
 
 def of_function(function: Callable[..., Any]) -> dict[str, Any]:
@@ -23,8 +40,8 @@ def of_function(function: Callable[..., Any]) -> dict[str, Any]:
         return {"return": function}
     if not inspect.isroutine(function):
         function = type(function).__call__
-    written = getattr(function, "__annotations__", None) or {}
-    found = {name: _resolve(annotation, getattr(function, "__globals__", {})) for name, annotation in written.items()}
+    names = getattr(function, "__globals__", {})
+    found = {name: _resolve(annotation, names) for name, annotation in written(function).items()}
     if get_origin(result := found.get("return")) in _AWAITABLES:
         found["return"] = get_args(result)[-1]
     return found
@@ -36,7 +53,7 @@ def of_fields(kind: type) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for owner in reversed(kind.__mro__):
         names = {kind.__name__: kind} | getattr(sys.modules.get(owner.__module__), "__dict__", {})
-        found |= {name: _resolve(annotation, names) for name, annotation in inspect.get_annotations(owner).items()}
+        found |= {name: _resolve(annotation, names) for name, annotation in written(owner).items()}
     return found
 
 
@@ -57,11 +74,19 @@ def unwrap(annotation: Any) -> Any:
         elif origin is typing.Annotated:
             annotation = get_args(annotation)[0]
         elif type(alias := origin or annotation).__name__ == "TypeAliasType":
-            annotation = substitute(alias.__value__, dict(zip(alias.__type_params__, get_args(annotation), strict=False)))
+            arguments = dict(zip(alias.__type_params__, get_args(annotation), strict=False))
+            annotation = substitute(_lazy_part(alias, "__value__"), arguments)
         elif isinstance(annotation, typing.TypeVar):
-            annotation = annotation.__bound__ or Any
+            annotation = _lazy_part(annotation, "__bound__") or Any
         else:
             return type(None) if annotation is None else annotation
+
+
+def _lazy_part(annotation: Any, name: str) -> Any:
+    try:
+        return getattr(annotation, name)
+    except NameError:
+        return Any
 
 
 def substitute(annotation: Any, arguments: Mapping[Any, Any]) -> Any:

@@ -164,7 +164,7 @@ class _Definition:
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self.function = function
-        self.signature = inspect.signature(function)
+        self.signature = _annotations.signature(function)
         self.is_used = False
         self.is_replaced = False
         self._module = _definitions.running_module()

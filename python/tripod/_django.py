@@ -21,16 +21,22 @@ def import_module(name: str) -> ModuleType:
     except Exception as error:
         if type(error).__name__ != "AppRegistryNotReady":
             raise
-        importlib.import_module("django").setup()
+        _set_up()
         return importlib.import_module(name)
     if "DJANGO_SETTINGS_MODULE" in os.environ and importlib.util.find_spec("django"):
         try:
             if not importlib.import_module("django.apps").apps.ready:
-                importlib.import_module("django").setup()
+                _set_up()
         except Exception:
             # The variable may be meant for another program.
             logging.getLogger("tripod").exception("cannot set Django up")
     return module
+
+
+def _set_up() -> None:
+    importlib.import_module("django").setup()
+    # A process of `multiprocessing` that is no fork first runs the module that this names.
+    sys.modules["__main__"].__spec__ = importlib.util.find_spec(f"{__package__}._django_main")
 
 
 def close_old_connections() -> None:

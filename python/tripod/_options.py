@@ -1,6 +1,5 @@
 """The options of a task, and their fields in requests."""
 
-import inspect
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -8,6 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone, tzinfo
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypedDict
 
+from . import _annotations
 from ._json import Object
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ def hint_labels(kind: str, hints: Object, arguments: Object) -> dict[str, str]:
 
 def _call(hint: Callable[..., Any], arguments: Object) -> Any:
     """Passes only the arguments that the function names."""
-    parameters = inspect.signature(hint).parameters
+    parameters = _annotations.signature(hint).parameters
     takes_all = any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters.values())
     return hint(**{name: value for name, value in arguments.items() if takes_all or name in parameters})
 

@@ -20,7 +20,10 @@ from ._scalars import scalar_of
 
 _LISTS = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
 _COLLECTIONS: dict[Any, type] = {set: set, frozenset: frozenset, abc.Set: set, abc.MutableSet: set, deque: deque}
-_DICTS = (dict, abc.Mapping, abc.MutableMapping, defaultdict, OrderedDict, Counter)
+_OTHER_DICTS: tuple[type, ...] = (OrderedDict, Counter)
+if sys.version_info >= (3, 15):
+    _OTHER_DICTS += (frozendict,)  # noqa: F821
+_DICTS = (dict, abc.Mapping, abc.MutableMapping, defaultdict, *_OTHER_DICTS)
 _JSON_TYPES: dict[Any, tuple[type, ...]] = {
     str: (str,),
     int: (int,),
@@ -76,7 +79,7 @@ def _has_converted_part(annotation: Any, within: tuple[Any, ...]) -> bool:
         return any(isinstance(option, enum.Enum) for option in parts)
     if _is_typed_dict(kind):
         return any(_has_converted_part(part, within) for part in (*_annotations.of_fields(kind).values(), *parts))
-    if kind in (OrderedDict, Counter) or (kind in _DICTS and parts and unwrap(parts[0]) in (int, float, bool)):
+    if kind in _OTHER_DICTS or (kind in _DICTS and parts and unwrap(parts[0]) in (int, float, bool)):
         return True
     if kind in _DICTS and parts and get_origin(unwrap(parts[0])) in (*UNIONS, Literal):
         return True
@@ -191,7 +194,7 @@ class _Reader:
         of_keys, of_values = (*parts, Any, Any)[:2]
         keys = [self._key(text, of_keys, f"the key {text!r} of {path}") for text in data]
         result = dict(zip(keys, self._read_all(data.items(), of_values, path), strict=True))
-        return kind(result) if kind in (OrderedDict, Counter) else result
+        return kind(result) if kind in _OTHER_DICTS else result
 
     def _key(self, text: str, annotation: Any, path: str) -> Any:
         """A key is a text, or else the JSON of another value."""

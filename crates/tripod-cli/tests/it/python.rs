@@ -109,6 +109,11 @@ fn nan_and_scalars_without_an_annotation_arrive() {
 }
 
 #[test]
+fn the_package_follows_the_language() {
+    passes("test_new_python");
+}
+
+#[test]
 fn the_server_keeps_its_guarantees() {
     passes("test_guarantees");
 }
