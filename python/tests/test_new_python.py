@@ -1,11 +1,17 @@
 """What has changed in recent versions of Python."""
 
+import asyncio
+import contextvars
 import importlib.util
 import sys
 import textwrap
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from harness import DEADLINE, PLAIN, ServerCase
+
+import tripod
+import tripod.testing
 
 START = """
 import dataclasses, typing, tripod, tripod.testing
@@ -64,6 +70,46 @@ class Annotations(unittest.TestCase):
                 def check():
                     assert kinds.add({"a": "2026-01-01"}).result() == ["frozendict", "date"]
             """)
+
+
+def key():
+    try:
+        return tripod.current().idempotency_key
+    except tripod.Error:
+        return None
+
+
+class Contexts(unittest.TestCase):
+    def test_the_thread_of_a_pool_has_only_the_task_that_it_is_given(self):
+        app = tripod.App()
+
+        def keys():
+            return [pool.submit(key).result(), pool.submit(contextvars.copy_context().run, key).result()]
+
+        @app.task
+        def charge():
+            return [tripod.step(name, keys) for name in "ab"]
+
+        with ThreadPoolExecutor(1) as pool, tripod.testing.Queue(app):
+            for task in (1, 2):
+                self.assertEqual(charge.add().result(), [[None, f"{task}:a"], [None, f"{task}:b"]])
+
+    def test_a_coroutine_that_outlives_its_task_loses_the_key(self):
+        app, second, background = tripod.App(), asyncio.Event(), []
+
+        async def serve():
+            await second.wait()
+            return key()
+
+        @app.task
+        async def charge():
+            if not background:
+                return background.append(asyncio.create_task(serve()))
+            second.set()
+            return [await background[0], await asyncio.to_thread(key)]
+
+        with tripod.testing.Queue(app):
+            self.assertEqual([charge.add().result() for _ in range(2)], [None, [None, "2"]])
 
 
 class Pools(ServerCase):

@@ -28,6 +28,7 @@ from ._outcome import is_hook, read_outcome
 from ._results import NO_LONGER_KEPT, dump_result, lost_result, raising_if_lost, read_result
 from ._retry import Retry
 from ._sending import to_json
+from ._threads import prepare_new_threads
 
 Report = tuple[str, Object]
 """`complete`, `fail` or `release`, and the fields of its claim."""
@@ -42,7 +43,7 @@ _LOGGED_CHARS_MAX = 4000
 _BESIDE_WAIT_SECONDS, _AFTER_END_SECONDS = 30, 3
 _POLL_SECONDS = 0.02
 _START_SECONDS = 0.25
-_ATTEMPT: ContextVar[Attempt] = ContextVar("attempt")
+_ATTEMPT: ContextVar[Attempt | None] = ContextVar("attempt", default=None)
 # The names of the steps that are running, the outermost first.
 _STEPS: ContextVar[tuple[str, ...]] = ContextVar("steps", default=())
 
@@ -65,7 +66,10 @@ class Context:
 
 
 def current() -> Context:
-    lease = running().lease
+    attempt = running()
+    lease = attempt.lease
+    if attempt.has_ended:
+        raise Error(f"this code has the context of task {lease['task']}, whose attempt has ended")
     return Context(
         id=lease["task"],
         attempt=lease["attempt"],
@@ -91,12 +95,18 @@ def progress(value: object) -> None:
 
 
 def running() -> Attempt:
-    attempt = _ATTEMPT.get(None)
+    attempt = _ATTEMPT.get()
     if attempt is None or attempt.pid != os.getpid():
         raise Error(
             "no task is running here; use tripod.testing in a test, and contextvars.copy_context().run in a new thread"
         )
     return attempt
+
+
+def _forget_task() -> None:
+    """A thread of a pool goes on to work for other steps and tasks than the one that starts it."""
+    _ATTEMPT.set(None)
+    _once.GUARDS.set(())
 
 
 class Attempt:
@@ -126,6 +136,8 @@ class Attempt:
         self._outer_transactions = open_transactions()
         self._lock = threading.Lock()
         self._is_over = False
+        # Unlike `_is_over`, this is false while the task cleans up, and in its hooks.
+        self.has_ended = False
         self._was_stopped = False
         # Once this is set, it counts, whatever the function returns or raises.
         self._report: Report | None = None
@@ -139,11 +151,13 @@ class Attempt:
             return "release", {"delay_ms": 1000}
         self.source, self._result_type = task.app._source, task._definition.result_type
         self._apps = apps
+        prepare_new_threads(_forget_task)
         before = _ATTEMPT.set(self), _STEPS.set(()), _once.GUARDS.set(())
         try:
             with _sentry.own_scope():
                 return self._run_in_hooks(task, run_async)
         finally:
+            self.has_ended = True
             _ATTEMPT.reset(before[0])
             _STEPS.reset(before[1])
             _once.GUARDS.reset(before[2])
