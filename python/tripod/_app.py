@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, SupportsIndex, TypeVar, overload
 
-from . import _annotations, _definitions, _once, _tracing
+from . import _adding, _annotations, _definitions, _items, _once, _tracing
 from ._client import Client
 from ._errors import Error, ResultLost
 from ._handle import Backend, Handle
@@ -34,6 +34,7 @@ B_contra = TypeVar("B_contra", contravariant=True)
 C_contra = TypeVar("C_contra", contravariant=True)
 
 Hook = Callable[["Context"], contextlib.AbstractContextManager[object]]
+_Call = tuple[Sequence[object], Object]
 
 _HINTS = ("memory", "model", "expires", "on_end")
 
@@ -262,23 +263,32 @@ class Task(Generic[P, R]):
 
     def add(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
         """Adds a task with these arguments, and returns once it is on disk."""
-        return self._add([self._request(args, kwargs)])[0]
+        return self._add([(args, kwargs)], _adding.place())[0]
 
     async def add_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
-        return await in_thread(lambda: self.add(*args, **kwargs))
+        return (await in_thread(self._add, [(args, kwargs)], _adding.place()))[0]
 
     def add_all(self: TakesOne[A, R], items: Iterable[A]) -> list[Handle[R]]:
         """Adds a task for each of up to 10,000 items, with the item as its argument: either all or none."""
         assert isinstance(self, Task)
         if "unique" in self._fields:
             raise TypeError("several tasks cannot share one `unique` or `idempotency_key`")
-        tasks = [self._request([item], {}) for item in items]
-        return self._add(tasks) if tasks else []
+        calls: list[_Call] = [((item,), {}) for item in items]
+        return self._add(calls, _adding.place()) if calls else []
 
-    def _add(self, tasks: list[Object]) -> list[Handle[R]]:
-        source = self.app._source
-        with _tracing.adding(tasks) if _tracing.is_used() else contextlib.nullcontext(tasks) as traced:
-            return [Handle(it["id"], it["is_new"], source, _kind=self.kind) for it in source.backend.add(traced)]
+    def _add(self, calls: list[_Call], place: _adding.Place | None) -> list[Handle[R]]:
+        source, tasks = self.app._source, [self._request(*call) for call in calls]
+
+        def send(tasks: list[Object]) -> list[Object]:
+            with _tracing.adding(tasks) if _tracing.is_used() else contextlib.nullcontext(tasks) as traced:
+                return source.backend.add(traced)
+
+        if place:
+            rows = [(*args, *kwargs.values()) for args, kwargs in calls]
+            answers = place.adds.add(place, tasks, _items.digests_with_keys(rows, tasks), send)
+        else:
+            answers = send(tasks)
+        return [Handle(it["id"], it["is_new"], source, _kind=self.kind) for it in answers]
 
     def _request(self, args: Sequence[object], kwargs: Object) -> Object:
         definition = self._definition

@@ -17,7 +17,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
-from . import _floats, _once, _progress, _sentry, _tracing
+from . import _adding, _floats, _once, _progress, _sentry, _tracing
 from ._app import App, Task
 from ._django import open_transactions
 from ._errors import Cancelled, Error, Fatal, Mismatch, Refused, ResultLost, Suspended
@@ -107,6 +107,7 @@ def _forget_task() -> None:
     """A thread of a pool goes on to work for other steps and tasks than the one that starts it."""
     _ATTEMPT.set(None)
     _once.GUARDS.set(())
+    _adding.PASSED.set(None)
 
 
 class Attempt:
@@ -121,6 +122,7 @@ class Attempt:
         self.sync_steps: set[str] = set()
         self._main: asyncio.Task[Any] | None = None
         self._save = save
+        self._adds = _adding.Adds(self.saved, _STEPS, self.refuse)
         self._apps: Sequence[App] = ()
         # As the server counts it: the attempt that saves a step becomes the first.
         self._number: int = lease["attempt"]
@@ -187,6 +189,7 @@ class Attempt:
         return report or ("fail", {"error": "a hook has swallowed the error of another hook", "retry": "backoff"})
 
     def _run(self, task: Task[..., Any], run_async: RunAsync) -> Report:
+        before = _adding.PASSED.set((self._adds, 0))
         try:
             result = self._call(task)
             report = run_async(self._await(result)) if inspect.isawaitable(result) else self._completion(result)
@@ -201,9 +204,14 @@ class Attempt:
             # A thread that the task has left behind must not save into the next task.
             with self._lock:
                 self._is_over = True
+            self._adds.has_ended = True
+            _adding.PASSED.reset(before)
         if self.pid != os.getpid():
             os._exit(int(report[0] == "fail"))
-        return self._report or report
+        verb, fields = self._report or report
+        if verb == "release":
+            return verb, fields | {"steps": fields["steps"] | self._adds.notes_for_wait()}
+        return verb, fields
 
     def _call(self, task: Task[..., Any]) -> Any:
         if is_hook(self.lease):
@@ -239,7 +247,7 @@ class Attempt:
         return "complete", {"result": lost_result(error)}
 
     async def _await(self, result: Awaitable[Any]) -> Report:
-        self._main = asyncio.current_task()
+        self._main = self._adds.main = asyncio.current_task()
         try:
             report = self._completion(await result)
         except (Cancelled, KeyboardInterrupt):
@@ -307,6 +315,8 @@ class Attempt:
         if name in self._names:
             self.refuse(f'step "{name}" is used twice; in a loop, put a number or an ID into its name')
         self._names.add(name)
+        if name in self.saved or name in self.lease.get("children", ()):
+            self._adds.pass_by(name)
 
     @contextlib.contextmanager
     def within(self, name: str) -> Iterator[None]:
@@ -334,6 +344,7 @@ class Attempt:
         if name in self._left:
             raise Suspended
         self.send({"steps": steps})
+        self._adds.forget(name)
         self._has_gone_on = self._raised is not None
 
     def report_progress(self, value: object) -> None:
@@ -366,6 +377,7 @@ class Attempt:
                 'task %s: "%s" leaves the function, which rolls back the transaction around it; end the transaction first',
                 self.lease["task"], name,
             )
+        self._adds.wait(name)
         notes = _once.notes_for_wait() | _tracing.notes_for_wait(self.lease)
         self.end("release", fields | {"steps": fields["steps"] | notes})
 

@@ -20,7 +20,17 @@ def digests(rows: list[tuple[Any, ...]], children: list[Object]) -> list[str]:
     """They do not depend on the names of the parameters, on the order of keys, or on fields that have their default."""
     arguments = (split_payload(child["payload"])[0] for child in children)
     values = (_without_defaults(row, list(data.values())) for row, data in zip(rows, arguments, strict=True))
-    return [hashlib.sha256(json.dumps(it, sort_keys=True).encode()).hexdigest()[:_DIGITS] for it in values]
+    return list(map(_digest, values))
+
+
+def digests_with_keys(rows: list[tuple[Any, ...]], tasks: list[Object]) -> list[str]:
+    """Also tells tasks apart by their unique keys."""
+    pairs = zip(digests(rows, tasks), tasks, strict=True)
+    return [_digest([digest, task["unique"]["key"]]) if "unique" in task else digest for digest, task in pairs]
+
+
+def _digest(data: object) -> str:
+    return hashlib.sha256(json.dumps(data, sort_keys=True).encode()).hexdigest()[:_DIGITS]
 
 
 def _without_defaults(value: Any, data: Any) -> Any:

@@ -67,6 +67,11 @@ fn the_client_adds_tasks() {
 }
 
 #[test]
+fn an_add_within_a_task_adds_one_task() {
+    passes("test_adding");
+}
+
+#[test]
 fn values_arrive_as_their_annotations_say() {
     passes("test_values");
 }
