@@ -8,7 +8,8 @@ import logging
 import random
 import unittest
 import uuid
-from collections import OrderedDict, deque
+from collections import OrderedDict, defaultdict, deque
+from collections.abc import Sequence
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
@@ -17,6 +18,7 @@ from zoneinfo import ZoneInfo, available_timezones
 
 import tripod
 import tripod.testing
+from tripod._fitting import check
 from tripod._json import encode
 from tripod._receiving import load
 from tripod._sending import dump
@@ -249,6 +251,81 @@ class InTasks(unittest.TestCase):
             queue.run()
         self.assertEqual((queue.tasks[0].state, queue.tasks[0].attempts), ("dead", 1))
         self.assertIn("due is no date: 7", queue.tasks[0].error)
+
+
+class Slug(str): ...
+
+
+class Arguments(unittest.TestCase):
+    def task(self, annotation, default=0):
+        def echo(it: annotation = default):
+            return repr(it)
+
+        return tripod.App().task(echo)
+
+    def test_one_that_does_not_fit_is_refused_by_add_and_ends_its_task_at_once(self):
+        for value, annotation, message in [
+            ("21", int, "it is no int: '21'"),
+            (2.5, int, "no int"),
+            (21, str, "no str"),
+            ("2.5", float, "no float"),
+            ("false", bool, "no bool"),
+            (0, bool, "no bool"),
+            (None, int, "no int"),
+            (None, date, "no date"),
+            (None, Order, "no Order"),
+            (7, Slug, "no Slug"),
+            ("21", Annotated[NewType("Count", int), "count"] | None, "no int"),
+            ([], int | str, r"no int \| str"),
+            ("c", Literal["a", "b"], "no typing.Literal"),
+            ("ab", list[str], r"no list\[str\]"),
+            ([], dict, "no dict"),
+            ([1, "2"], list[int], r"it\[1\] is no int"),
+            (["2"], set[int], "no int"),
+            ([1, "2"], tuple[int, int], r"it\[1\] is no int"),
+            ({"a": [None]}, dict[str, list[int]], r"it\['a'\]\[0\] is no int"),
+            ({"number": 1, "parts": [{"number": "2"}]}, Order, r"it.parts\[0\].number is no int"),
+            ({"content": "2"}, Box[int], "it.content is no int"),
+            (["1", "12:00"], Point, "it.x is no int"),
+            ({"size": [1, 2]}, Row, "lacks the key 'id'"),
+        ]:
+            task = self.task(annotation)
+            with self.subTest(value=value, annotation=annotation), tripod.testing.Queue(task.app) as queue:
+                self.assertRaisesRegex(tripod.Mismatch, message, task.add, value)
+                queue.add([{"queue": "default", "kind": "echo", "payload": {"it": value}}])
+                queue.run()
+                self.assertEqual((queue.tasks[0].state, queue.tasks[0].attempts), ("dead", 1))
+                self.assertRegex(queue.tasks[0].error, message)
+
+    def test_what_a_type_checker_allows_and_unknown_classes_pass(self):
+        class Options(TypedDict, total=False):
+            size: int
+
+        for value, annotation, default in [
+            (2, float, 0), (True, int, 0), (None, int, None), ("a", Slug, 0), ("a", logging.Logger, 0), ({}, Options, 0),
+            ("ab", Sequence[str], 0), ({"a": 1}, defaultdict[str, int], 0), (None, object, 0), (7, "Unknown", 0),
+        ]:
+            task = self.task(annotation, default)
+            with tripod.testing.Queue(task.app):
+                self.assertEqual(task.add(value).result(), repr(value))
+
+    def test_drawn_values_fit_their_types(self):
+        for seed in range(1000):
+            draw = random.Random(seed)
+            annotation, make = any_type(draw, seed % 4)
+            check(arrives(make(draw), annotation), annotation, f"seed {seed}")
+
+    def test_a_child_is_checked_but_a_step_and_a_result_are_not(self):
+        task = self.task(int)
+
+        @task.app.task
+        def loose() -> int:
+            return "21"
+
+        parent = task.app.task(lambda: tripod.map("all", task, [tripod.step("loose", loose)]))
+        with tripod.testing.Queue(task.app):
+            self.assertEqual(loose.add().result(), "21")
+            self.assertRaisesRegex(tripod.TaskFailed, 'step "all": it is no int', parent.add().result)
 
 
 class SecondValidation(unittest.TestCase):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, SupportsIndex, TypeVar, overload
 
-from . import _adding, _annotations, _definitions, _items, _once, _tracing
+from . import _adding, _annotations, _definitions, _fitting, _items, _once, _tracing
 from ._client import Client
 from ._errors import Error, ResultLost
 from ._handle import Backend, Handle
@@ -182,6 +182,10 @@ class _Definition:
     def result_type(self) -> Any:
         return self._annotations.get("return", Any)
 
+    @property
+    def has_annotated_parameters(self) -> bool:
+        return bool(self._annotations.keys() - {"return"})
+
     def type_of(self, argument: str) -> Any:
         parameters = self.signature.parameters
         if argument not in parameters:
@@ -278,6 +282,7 @@ class Task(Generic[P, R]):
 
     def _add(self, calls: list[_Call], place: _adding.Place | None) -> list[Handle[R]]:
         source, tasks = self.app._source, [self._request(*call) for call in calls]
+        self._check(tasks)
 
         def send(tasks: list[Object]) -> list[Object]:
             with _tracing.adding(tasks) if _tracing.is_used() else contextlib.nullcontext(tasks) as traced:
@@ -315,13 +320,26 @@ class Task(Generic[P, R]):
             request["labels"] = request.get("labels", {}) | hint_labels(self.kind, hints, arguments or {})
         return request
 
+    def _check(self, requests: list[Object]) -> None:
+        """Raises `Mismatch` if a worker would refuse the arguments."""
+        if self._definition.has_annotated_parameters:
+            for request in requests:
+                self._arguments(*split_payload(request["payload"]))
+
+    def _arguments(self, data: Object, types: Object) -> Object:
+        definition, source, arguments = self._definition, self.app._source, {}
+        for name, item in data.items():
+            annotation, parameter = definition.type_of(name), definition.signature.parameters.get(name)
+            arguments[name] = load_argument(name, item, types, annotation, source)
+            _fitting.check(arguments[name], annotation, name, parameter.default if parameter else ...)
+        return arguments
+
     def _call(self, payload: object) -> Any:
         function: Callable[..., Any] = self.function
-        type_of, source = self._definition.type_of, self.app._source
         payload, types = split_payload(payload)
         if isinstance(payload, dict):
-            return function(**{name: load_argument(name, it, types, type_of(name), source) for name, it in payload.items()})
+            return function(**self._arguments(payload, types))
         if payload is None:
             return function()
         first = next(iter(self._definition.signature.parameters), "")
-        return function(load_argument(first, payload, types, type_of(first), source))
+        return function(*self._arguments({first: payload}, types).values())

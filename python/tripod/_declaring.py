@@ -29,10 +29,11 @@ def _describe(task: Task[..., Any]) -> Object:
     # These name other tasks and dates, which make sense only for a single call.
     options = {name: value for name, value in task._options_for(None).items() if name not in ("after", "run_at")}
     try:
-        schedules = {
+        schedules: Object = {
             name: {"cron": cron.expression, "zone": cron.zone, "task": task._request((), dict(cron.arguments))}
             for name, cron in task._schedules.items()
         }
+        task._check([schedule["task"] for schedule in schedules.values()])
     except (TypeError, ValueError) as error:
         raise Error(f"a schedule of {task.kind!r} has wrong arguments: {error}") from None
     code = getattr(inspect.unwrap(task.function), "__code__", None)

@@ -1,6 +1,7 @@
 """Reads plain JSON as the type that its annotation names.
 
-What needs no conversion, such as a `list[int]`, is passed on unchecked. Types that this module does not know count as `Any`.
+What needs no conversion, such as a `list[int]`, is passed on; `_fitting` checks arguments.
+Types that this module does not know count as `Any`.
 """
 
 import dataclasses
@@ -18,12 +19,12 @@ from ._handle import Handle, Source
 from ._json import encode_leniently
 from ._scalars import scalar_of
 
-_LISTS = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
-_COLLECTIONS: dict[Any, type] = {set: set, frozenset: frozenset, abc.Set: set, abc.MutableSet: set, deque: deque}
+LISTS = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
+COLLECTIONS: dict[Any, type] = {set: set, frozenset: frozenset, abc.Set: set, abc.MutableSet: set, deque: deque}
 _OTHER_DICTS: tuple[type, ...] = (OrderedDict, Counter)
 if sys.version_info >= (3, 15):
     _OTHER_DICTS += (frozendict,)  # noqa: F821
-_DICTS = (dict, abc.Mapping, abc.MutableMapping, defaultdict, *_OTHER_DICTS)
+DICTS = (dict, abc.Mapping, abc.MutableMapping, defaultdict, *_OTHER_DICTS)
 _JSON_TYPES: dict[Any, tuple[type, ...]] = {
     str: (str,),
     int: (int,),
@@ -49,7 +50,7 @@ def is_numpy_scalar(kind: type) -> bool:
     return numpy is not None and issubclass(kind, (numpy.number, numpy.bool_))
 
 
-def _is_typed_dict(kind: Any) -> bool:
+def is_typed_dict(kind: Any) -> bool:
     return isinstance(kind, type) and issubclass(kind, dict) and hasattr(kind, "__required_keys__")
 
 
@@ -77,19 +78,19 @@ def _has_converted_part(annotation: Any, within: tuple[Any, ...]) -> bool:
     parts = get_args(annotation)
     if kind is Literal:
         return any(isinstance(option, enum.Enum) for option in parts)
-    if _is_typed_dict(kind):
+    if is_typed_dict(kind):
         return any(_has_converted_part(part, within) for part in (*_annotations.of_fields(kind).values(), *parts))
-    if kind in _OTHER_DICTS or (kind in _DICTS and parts and unwrap(parts[0]) in (int, float, bool)):
+    if kind in _OTHER_DICTS or (kind in DICTS and parts and unwrap(parts[0]) in (int, float, bool)):
         return True
-    if kind in _DICTS and parts and get_origin(unwrap(parts[0])) in (*UNIONS, Literal):
+    if kind in DICTS and parts and get_origin(unwrap(parts[0])) in (*UNIONS, Literal):
         return True
-    if kind in (*UNIONS, *_LISTS, *_DICTS):
+    if kind in (*UNIONS, *LISTS, *DICTS):
         return any(_has_converted_part(part, within) for part in parts)
     if not isinstance(kind, type):
         return False
     is_record = dataclasses.is_dataclass(kind) or is_model(kind)
     is_scalar = scalar_of(kind) is not None or is_numpy_scalar(kind)
-    return kind in _COLLECTIONS or is_record or is_scalar or issubclass(kind, tuple | enum.Enum)
+    return kind in COLLECTIONS or is_record or is_scalar or issubclass(kind, tuple | enum.Enum)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -130,10 +131,10 @@ class _Reader:
             return _choose(data, parts)
         if kind in _JSON_TYPES:
             return _expect(data, *_JSON_TYPES[kind])
-        if kind in _LISTS or kind in _COLLECTIONS:
+        if kind in LISTS or kind in COLLECTIONS:
             items = self._read_all(enumerate(_expect(data, list)), parts[0] if parts else Any, path)
-            return _COLLECTIONS[kind](items) if kind in _COLLECTIONS else items
-        if kind in _DICTS:
+            return COLLECTIONS[kind](items) if kind in COLLECTIONS else items
+        if kind in DICTS:
             return self._dict(_expect(data, dict), kind, parts, path)
         if kind is tuple:
             return self._tuple(_expect(data, list), parts, path)
@@ -153,7 +154,7 @@ class _Reader:
         if is_model(kind):
             return kind.model_validate_json(encode_leniently(data))
         is_named_tuple = issubclass(kind, tuple) and hasattr(kind, "_fields")
-        if not (is_named_tuple or _is_typed_dict(kind) or dataclasses.is_dataclass(kind)):
+        if not (is_named_tuple or is_typed_dict(kind) or dataclasses.is_dataclass(kind)):
             return data
         if is_named_tuple:
             data = dict(zip(kind._fields, _expect(data, list), strict=len(data) > len(kind._fields)))
@@ -163,7 +164,7 @@ class _Reader:
             name: self.read(item, _annotations.substitute(annotations.get(name, Any), variables), f"{path}.{name}")
             for name, item in _expect(data, dict).items()
         }
-        if _is_typed_dict(kind):
+        if is_typed_dict(kind):
             if self.is_strict and not kind.__required_keys__ <= fields.keys() <= annotations.keys():
                 raise TypeError("it has other keys")
             return fields

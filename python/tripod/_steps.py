@@ -145,6 +145,11 @@ def _add_children(attempt: Attempt, name: str, task: Task[..., Any], children: l
         raise Fatal(f'the children of step "{name}" cannot have unique, idempotency_key, after or run_at')
     if len(children) > _CHILDREN_MAX:
         attempt.refuse(f'cannot save step "{name}": it has {len(children)} children, and the limit is {_CHILDREN_MAX}')
+    # Not in later runs, since the children exist by then.
+    try:
+        task._check(children)
+    except Mismatch as error:
+        attempt.refuse(f'cannot save step "{name}": {error}')
     saved = attempt.storable(name, _tracing.with_context(children), CHILDREN_BYTES_MAX)
     if progress := attempt.progress_as_step():
         steps = steps | {_progress.step_name(name): progress}
