@@ -11,10 +11,10 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, SupportsIndex, TypeVar, overload
 
-from . import _adding, _annotations, _definitions, _fitting, _items, _once, _tracing
+from . import _adding, _annotations, _definitions, _django, _fitting, _items, _once, _tracing
 from ._client import Client
 from ._errors import Error, ResultLost
-from ._handle import Backend, Handle
+from ._handle import Backend, Handle, Promised
 from ._json import Object
 from ._options import Cron, Duration, Options, fields_of, hint_labels, milliseconds
 from ._payloads import dump_payload, load_argument, split_payload
@@ -266,7 +266,10 @@ class Task(Generic[P, R]):
         return task
 
     def add(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
-        """Adds a task with these arguments, and returns once it is on disk."""
+        """Adds a task with these arguments, and returns once it is on disk.
+
+        Within a transaction of Django, this returns at once, and the commit adds the task.
+        """
         return self._add([(args, kwargs)], _adding.place())[0]
 
     async def add_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
@@ -281,18 +284,29 @@ class Task(Generic[P, R]):
         return self._add(calls, _adding.place()) if calls else []
 
     def _add(self, calls: list[_Call], place: _adding.Place | None) -> list[Handle[R]]:
-        source, tasks = self.app._source, [self._request(*call) for call in calls]
+        tasks = [self._request(*call) for call in calls]
         self._check(tasks)
+        rows = [(*args, *kwargs.values()) for args, kwargs in calls] if place else []
+        digests = _items.digests_with_keys(rows, tasks) if place else []
+        if not (connections := self._fields.get("on_commit", True) and _django.uncommitted()):
+            return self._send(tasks, place, digests)
+        handles: list[Promised[R]] = [Promised(self.kind) for _ in tasks]
+
+        def add() -> None:
+            for promised, handle in zip(handles, self._send(tasks, place, digests), strict=True):
+                promised.become(handle)
+
+        _django.after_commits(connections, add)
+        return list(handles)
+
+    def _send(self, tasks: list[Object], place: _adding.Place | None, digests: list[str]) -> list[Handle[R]]:
+        source = self.app._source
 
         def send(tasks: list[Object]) -> list[Object]:
             with _tracing.adding(tasks) if _tracing.is_used() else contextlib.nullcontext(tasks) as traced:
                 return source.backend.add(traced)
 
-        if place:
-            rows = [(*args, *kwargs.values()) for args, kwargs in calls]
-            answers = place.adds.add(place, tasks, _items.digests_with_keys(rows, tasks), send)
-        else:
-            answers = send(tasks)
+        answers = place.adds.add(place, tasks, digests, send) if place else send(tasks)
         return [Handle(it["id"], it["is_new"], source, _kind=self.kind) for it in answers]
 
     def _request(self, args: Sequence[object], kwargs: Object) -> Object:
@@ -315,6 +329,7 @@ class Task(Generic[P, R]):
     def _options_for(self, arguments: Object | None) -> Object:
         """The fields of a request without its payload. Without arguments, options that are functions are left out."""
         request: Object = {"queue": self.app.queue, "kind": self.kind} | self._fields
+        request.pop("on_commit", None)
         hints = {name: request.pop(name) for name in _HINTS if name in request}
         if hints := {name: hint for name, hint in hints.items() if arguments is not None or not callable(hint)}:
             request["labels"] = request.get("labels", {}) | hint_labels(self.kind, hints, arguments or {})

@@ -1,6 +1,7 @@
 """The set-up and the database connections of Django, if the program uses it."""
 
 import contextlib
+import functools
 import importlib
 import importlib.util
 import logging
@@ -9,6 +10,8 @@ import sys
 from collections.abc import Callable
 from types import ModuleType
 from typing import Any
+
+from ._errors import Error
 
 # PQTRANS_INTRANS and PQTRANS_INERROR.
 _OPEN_IN_LIBPQ = (2, 3)
@@ -106,7 +109,34 @@ def active_locale() -> Callable[[], None]:
 
 def open_transactions() -> set[object]:
     """The `atomic` blocks that this thread is in."""
+    return {block for connection in _connections() for block in getattr(connection, "atomic_blocks", [])}
+
+
+def uncommitted() -> list[Any]:
+    """The connections of this thread that are in a transaction. A `TestCase` never commits its own."""
+    found = []
+    for connection in _connections():
+        if connection.in_atomic_block:
+            if not any(getattr(block, "_from_testcase", False) for block in getattr(connection, "atomic_blocks", [])):
+                found.append(connection)
+        elif connection.connection and not connection.autocommit and _is_in_transaction(connection.connection) is not False:
+            raise Error("without autocommit, Django does not tell of a commit; commit first, and add with on_commit=False")
+    return found
+
+
+def after_commits(connections: list[Any], action: Callable[[], None]) -> None:
+    """Calls `action` once all have committed, and never if one rolls back."""
+    left = set(connections)
+
+    def on_commit(connection: Any) -> None:
+        left.remove(connection)
+        if not left:
+            action()
+
+    for connection in connections:
+        connection.on_commit(functools.partial(on_commit, connection))
+
+
+def _connections() -> list[Any]:
     database, configuration = sys.modules.get("django.db"), sys.modules.get("django.conf")
-    if not (database and configuration and configuration.settings.configured):
-        return set()
-    return {block for connection in database.connections.all() for block in getattr(connection, "atomic_blocks", [])}
+    return list(database.connections.all()) if database and configuration and configuration.settings.configured else []

@@ -92,6 +92,28 @@ class Handle(Generic[R]):
         return found[0]
 
 
+class Promised(Handle[R]):
+    """The handle of a task that is added when a transaction commits. It then becomes a plain handle."""
+
+    def __init__(self, kind: str) -> None:
+        vars(self)["_kind"] = kind
+
+    def __getattr__(self, name: str) -> Any:
+        if name not in ("id", "is_new", "_source"):
+            raise AttributeError(name)
+        raise Error(
+            f"{self._kind} is added only when its transaction commits; use the handle after that, or add with"
+            " .options(on_commit=False)"
+        )
+
+    def __repr__(self) -> str:
+        return f"Handle({self._kind}, not committed)"
+
+    def become(self, handle: Handle[R]) -> None:
+        vars(self).update(vars(handle))
+        object.__setattr__(self, "__class__", Handle)
+
+
 class _Wait(Generic[R]):
     def __init__(self, handle: Handle[R], timeout: Duration | None) -> None:
         self.deadline = math.inf if timeout is None else time.monotonic() + milliseconds(timeout) / 1000

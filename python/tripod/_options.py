@@ -58,6 +58,8 @@ class Options(TypedDict, total=False):
     """The name of what it loads and leaves in its process. A function gets the arguments that it names."""
     on_end: TakesOutcome
     """A task that gets the `outcome` once this one has succeeded, has died or was cancelled."""
+    on_commit: bool
+    """Whether an `add` within a transaction of Django waits for the commit; default: true."""
 
 
 @dataclass(frozen=True)

@@ -4,7 +4,6 @@ from array import array
 
 import tripod
 from django.core.mail import send_mail
-from django.db import transaction
 from django.utils import timezone
 
 from . import outside
@@ -22,7 +21,7 @@ REPORT_DAYS = 5 * 365
 def request_payout(customer_id: int, cents: int) -> None:
     """A view would call this. The task is added after the commit, so that the worker finds the row."""
     payout = Payout.objects.create(customer_id=customer_id, cents=cents)
-    transaction.on_commit(lambda: pay.add(payout.pk))
+    pay.add(payout.pk)
 
 
 @app.task(attempts=1, priority="high")

@@ -72,6 +72,11 @@ fn an_add_within_a_task_adds_one_task() {
 }
 
 #[test]
+fn an_add_within_a_transaction_waits_for_the_commit() {
+    passes("test_django");
+}
+
+#[test]
 fn values_arrive_as_their_annotations_say() {
     passes("test_values");
 }
