@@ -90,6 +90,13 @@ class Workers(ServerCase):
         work("Europe/Berlin")
         until(lambda: not self.ask("/incidents")["incidents"])
 
+    def test_a_process_that_is_ending_runs_its_exit_handlers_despite_sigterm(self):
+        worker = self.work("--jobs", "1")
+        self.result("__import__('atexit').register(lambda: [os.kill(os.getpid(), 15), os.mkdir('flushed')]) and 1")
+        worker.terminate()
+        self.assert_ends(worker)
+        self.assertTrue((self.folder / "flushed").exists())
+
     def test_the_next_process_hears_of_a_crash(self):
         worker = self.work("--jobs", "1")
         handle = self.add("ctypes.string_at(0)")

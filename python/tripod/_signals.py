@@ -32,3 +32,9 @@ def handling(number: int, handler: Callable[[], None]) -> Iterator[None]:
         yield
     finally:
         restore()
+
+
+def ignore(number: int) -> None:
+    """Lasts beyond `handling`, until the process has ended. Does nothing outside the main thread."""
+    if threading.current_thread() is threading.main_thread():
+        signal.signal(number, signal.SIG_IGN)

@@ -20,7 +20,7 @@ from ._django import close_old_connections
 from ._errors import Cancelled
 from ._forking import serve_as_template
 from ._json import Object, encode
-from ._signals import handling
+from ._signals import handling, ignore
 from ._threads import in_thread
 
 _STDERR = 2
@@ -57,6 +57,8 @@ class _SupervisedWorker:
             with contextlib.suppress(Cancelled):
                 self._work(("ready", ready))
             self._is_busy = False
+            # The SIGTERM that comes with the end of the input must not cut the exit handlers short.
+            ignore(signal.SIGTERM)
             faulthandler.enable(_STDERR)
             with contextlib.closing(self._loop):
                 for task in (tasks := asyncio.all_tasks(self._loop)):
