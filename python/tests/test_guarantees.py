@@ -10,23 +10,31 @@ import tripod
 from tripod import _client, _numbering
 
 CLEANS_UP = """
-import os, signal, tasks, tripod
+import asyncio, os, sys, tasks, time, tripod
 @tasks.app.task
 def export():
     if tripod.current().attempt > 1:
         return os.path.exists("cleaned")
     try:
-        signal.pause()
+        while True:
+            time.sleep(0.01)
     finally:
-        tasks.meet()
-        os.mkdir("cleaned")
-tripod.work(tasks.app)
+        clean_up()
+@tasks.app.task
+async def export_async():
+    if tripod.current().attempt > 1:
+        return os.path.exists("cleaned")
+    await asyncio.to_thread(clean_up)
+def clean_up():
+    tasks.meet()
+    os.mkdir("cleaned")
+tripod.work(tasks.app, jobs=len(sys.argv))
 """
 
 
 class Timeouts(ServerCase):
-    def retry_waits_for_the_clean_up(self):
-        task = self.ask("/tasks", {"kind": "export", "timeout_ms": 1000, "backoff": {"initial_ms": 0, "max_ms": 0}})
+    def retry_waits_for_the_clean_up(self, kind="export"):
+        task = self.ask("/tasks", {"kind": kind, "timeout_ms": 1000, "backoff": {"initial_ms": 0, "max_ms": 0}})
         handle = self.app.handle(task["tasks"][0]["id"])
         with self.meet():
             until(lambda: "has timed out" in str(self.ask(f"/tasks/{handle.id}/why")))
@@ -41,6 +49,18 @@ class Timeouts(ServerCase):
     def test_in_a_plain_worker(self):
         self.start(sys.executable, "-c", CLEANS_UP)
         self.retry_waits_for_the_clean_up()
+
+    def test_in_a_worker_with_threads(self):
+        self.start(sys.executable, "-c", CLEANS_UP, "second job")
+        self.retry_waits_for_the_clean_up()
+
+    def test_in_a_thread_of_an_async_task(self):
+        worker = self.start(sys.executable, "-c", CLEANS_UP)
+        task = self.ask("/tasks", {"kind": "export_async", "timeout_ms": 500, "backoff": {"initial_ms": 0, "max_ms": 0}})
+        with self.meet():
+            until_logged(worker, "was stopped here")
+            self.assertEqual(self.ask("/leases", {"wait_ms": 500})["leases"], [])
+        self.assertTrue(self.app.handle(task["tasks"][0]["id"]).result(DEADLINE))
 
 
 class NumberedCalls(ServerCase):

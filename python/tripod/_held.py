@@ -1,4 +1,8 @@
-"""A task that a plain worker has leased."""
+"""A task that a plain worker has leased.
+
+A stopped task is reported only once its code has ended. Until then the worker renews the lease, so
+that no retry begins beside it.
+"""
 
 import asyncio
 import contextlib
@@ -6,6 +10,7 @@ import logging
 import signal
 import threading
 from collections.abc import Callable, Coroutine, Sequence
+from concurrent.futures import Future, wait
 from typing import Any
 
 from ._app import App
@@ -13,6 +18,7 @@ from ._attempt import Attempt, Report
 from ._client import Client
 from ._errors import Cancelled, Fatal, Refused, Unreachable
 from ._json import NOTE, Object
+from ._threads import LEFT_RUNNING, raise_in
 
 # Stops a task in the main thread, also within a system call. Windows has no such signal.
 INTERRUPT: int | None = getattr(signal, "SIGUSR1", None)
@@ -27,7 +33,11 @@ class Held:
         self._client, self._lease, self._lease_ms, self._loop = client, lease, lease_ms, loop
         self._attempt = Attempt(lease, self._save)
         self._async_task: asyncio.Task[Any] | None = None
-        self._is_stopped = self._blocks_main_thread = False
+        self._is_stopped = False
+        # The thread that is in the code of a plain `def` task. `stop` holds the lock to interrupt it.
+        self._thread: threading.Thread | None = None
+        self._interrupting = threading.Lock()
+        self._in_threads: set[Future[Any]] = set()
 
     def run(self, apps: Sequence[App]) -> Report:
         try:
@@ -38,10 +48,12 @@ class Held:
             if self._lease["attempts_max"] == 1 and not self._begin():
                 return "release", {"unstarted": True}
             try:
-                self._blocks_main_thread = threading.current_thread() is threading.main_thread()
+                self._thread = threading.current_thread()
                 report = self._attempt.run(apps, self._run_async)
             finally:
-                self._blocks_main_thread = False
+                self._end_interrupts()
+                if self._is_stopped:
+                    wait(self._in_threads.copy())
             if not self._is_stopped or report[0] != "fail":
                 return report
         return ("release", {}) if self._is_stopped else ("fail", {"error": "the task has raised tripod.Cancelled"})
@@ -62,20 +74,30 @@ class Held:
         self._attempt.stop()
         if self._async_task:
             self._loop.call_soon_threadsafe(self._async_task.cancel)
-        elif self._blocks_main_thread and INTERRUPT:
-            signal.pthread_kill(threading.main_thread().ident or 0, INTERRUPT)
+        with self._interrupting:
+            if self._thread is threading.main_thread() and INTERRUPT:
+                signal.pthread_kill(self._thread.ident or 0, INTERRUPT)
+            elif self._thread:
+                raise_in(self._thread, Cancelled)
 
     def is_interrupted(self) -> bool:
-        return self._is_stopped and self._blocks_main_thread
+        return self._is_stopped and self._thread is threading.main_thread()
+
+    def _end_interrupts(self) -> None:
+        with self._interrupting:
+            self._thread = None
+            if self._is_stopped:
+                raise_in(threading.current_thread(), None)
 
     def _run_async(self, coroutine: Coroutine[Any, Any, Report]) -> Report:
         async def cancellable() -> Report:
+            LEFT_RUNNING.set(self._in_threads)
             self._async_task = asyncio.current_task()
             if self._is_stopped and self._async_task:
                 self._async_task.cancel()
             return await coroutine
 
-        self._blocks_main_thread = False
+        self._end_interrupts()
         return asyncio.run_coroutine_threadsafe(cancellable(), self._loop).result()
 
     def _fetch_outcomes(self) -> None:

@@ -18,6 +18,7 @@ from ._errors import Cancelled, Refused, Unreachable
 from ._held import INTERRUPT, Held
 from ._json import Object
 from ._signals import handling
+from ._threads import NotingExecutor
 
 _LOG = logging.getLogger("tripod")
 # A worker that stops has to wait for its request, which may bring a task.
@@ -31,6 +32,7 @@ class PlainWorker:
         self._request = wanted | {"worker": name, "duration_ms": lease_ms, "wait_ms": _WAIT_SECONDS * 1000}
         self._declarer = Declarer(self._client, apps)
         self._loop = asyncio.new_event_loop()
+        self._loop.set_default_executor(NotingExecutor(thread_name_prefix="asyncio"))
         self._held: set[Held] = set()
         self._leasing = threading.Lock()
         self._is_stopping = self._is_cut_off = False
