@@ -1,10 +1,12 @@
 """`tripod work --fork`."""
 
+import importlib.util
 import os
 import signal
 import sys
+import unittest
 
-from harness import DEADLINE, ServerCase, until
+from harness import DEADLINE, PLAIN, ServerCase, until
 
 LOADS_MODEL = [
     sys.executable, "-c",
@@ -45,3 +47,84 @@ class Forks(ServerCase):
         ready = """echo '{"ready": {"queues": ["default"], "kinds": ["run"]}}' >&0; cat"""
         self.assertIn("it cannot fork", self.assert_ends(self.work("--fork", program=["sh", "-c", ready]), 1))
         self.assertIn("raise --mem", self.assert_ends(self.work("--fork", "--mem", "100M", program=LOADS_MODEL), 1))
+
+
+class LikeFreshProcesses(ServerCase):
+    def forking(self, source):
+        start = "import atexit, mmap, os, random, shutil, socket, sqlite3, tasks, tempfile, threading, tripod"
+        task = "app = tripod.App()\n@app.task\ndef run(code): return eval(code)"
+        (self.folder / "program.py").write_text(f"{start}\n{source}\n{task}")
+        return self.work("--fork", "--jobs", "2", program=[*PLAIN[:-1], "program"], TMPDIR=str(self.folder))
+
+    def in_two_forks(self, code):
+        handles = [self.add(f"tasks.meet() or [{code}]") for _ in range(2)]
+        for door in [self.meet() for _ in handles]:
+            door.close()
+        return [handle.result(DEADLINE) for handle in handles]
+
+    def test_each_has_its_own_place_in_a_file_and_all_append_to_a_log(self):
+        (self.folder / "table").write_text("abc")
+        self.forking("table, log = open('table', 'rb', 0), open('log', 'ab', 0)\ntable.read(1)")
+        self.assertEqual(self.in_two_forks("table.read(1).decode(), log.write(b'x')"), [["b", 1]] * 2)
+        self.assertEqual((self.folder / "log").read_text(), "xx")
+
+    def assert_draws(self, source, own, seeded):
+        self.forking(source)
+        first, second = self.in_two_forks(", ".join(own + seeded))
+        self.assertEqual([a == b for a, b in zip(first, second, strict=True)], [False] * len(own) + [True] * len(seeded))
+
+    def test_random_numbers_differ_unless_the_program_has_set_a_seed(self):
+        source = "own, seeded = random.Random(), random.Random(7)\nrandom.seed(7)"
+        self.assert_draws(source, ["own.random()"], ["seeded.random()", "random.random()"])
+
+    @unittest.skipUnless(importlib.util.find_spec("numpy"), "the Python package `numpy`")
+    def test_those_of_numpy_too(self):
+        source = "import numpy.random as np\nnew, old = map(np.default_rng, (None, 7)), map(np.RandomState, (None, 7, None))"
+        own = ["random.random()", "np.random()", "new[0].random()", "new[0].spawn(1)[0].random()", "old[0].random()"]
+        self.assert_draws(f"{source}\nnew, old = list(new), list(old)\nold[2].seed()", [*own, "old[2].random()"], ["new[1].random()", "old[1].random()"])
+
+    def test_what_forks_would_share_or_lack_is_refused_by_name(self):
+        source = """
+connection = socket.socket(socket.AF_UNIX)
+connection.connect('socket')
+database, pipe, memory, scratch = sqlite3.connect('db'), os.pipe(), mmap.mmap(-1, 1), tempfile.TemporaryDirectory()
+threading.Thread(target=threading.Event().wait, name='poller', daemon=True).start()
+@atexit.register
+def sign_off(): ...
+"""
+        handle, log = self.add("1"), self.assert_ends(self.forking(source), 1)
+        for words in ["connection to", "/db, which", "(pipe:", "shared memory", "temporary path", "poller", "sign_off"]:
+            self.assertIn(words, log)
+        self.assertEqual(handle.state(), "queued")
+
+    def test_a_program_may_replace_these_in_each_fork(self):
+        self.add("0")
+        self.forking("""
+database = None
+def start():
+    global database, connection
+    if database:
+        database.close()
+    database, connection = sqlite3.connect('db'), socket.socket(socket.AF_UNIX)
+    threading.Thread(target=threading.Event().wait, daemon=True).start()
+start()
+os.register_at_fork(after_in_child=start)
+tripod.App().handle(1).state()
+""")
+        self.assertEqual(self.in_two_forks("*database.execute('select 1')"), [[[1]]] * 2)
+
+    def test_a_fork_runs_the_exit_handlers_of_a_library_but_leaves_its_folders(self):
+        (self.folder / "site-packages").mkdir()
+        (self.folder / "site-packages/library.py").write_text("""
+import atexit, os, shutil, tempfile
+first, second = tempfile.TemporaryDirectory(), tempfile.mkdtemp()
+atexit.register(shutil.rmtree, second)
+atexit.register(lambda: os.mkdir(f'flushed {os.getpid()}'))
+""")
+        self.environment["PYTHONPATH"] += f":{self.folder}/site-packages"
+        self.forking("import library")
+        handle, pid = self.add("tasks.meet()"), int(self.meet().recv(10))
+        handle.cancel()
+        until((self.folder / f"flushed {pid}").exists)
+        self.error(handle)
+        self.assertEqual(self.result("list(map(os.path.isdir, [library.first.name, library.second]))"), [True, True])

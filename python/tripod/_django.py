@@ -62,6 +62,9 @@ def close_all_connections() -> None:
     if configuration and configuration.settings.configured:
         if database := sys.modules.get("django.db"):
             database.connections.close_all()
+            for connection in database.connections.all():
+                if hasattr(connection, "close_pool"):
+                    connection.close_pool()
         if cache := sys.modules.get("django.core.cache"):
             cache.close_caches()
 

@@ -79,6 +79,9 @@ class Endpoint:
         self._idle.append(connection)
         return answer
 
+    def close(self) -> None:
+        _close(self._idle)
+
     def _take(self) -> http.client.HTTPConnection:
         with contextlib.suppress(IndexError):
             if self._pid != os.getpid():

@@ -1,29 +1,82 @@
-"""Makes this process the template of `tripod work --fork`: it takes no tasks, and forks the processes that do."""
+"""Makes this process the template of `tripod work --fork`: it takes no tasks, and forks the processes that do.
+
+A fork has to give the same results as a fresh process. If it cannot, it says why, and ends.
+"""
 
 import gc
 import json
 import os
+import signal
 import socket
 import sys
+from collections.abc import Sequence
 
+from . import _exits, _inheritance, _seeds
+from ._app import App
 from ._django import close_all_connections
+from ._endpoint import Endpoint
 from ._json import Object, encode
+from ._signals import handling, ignore
 
 _REQUEST_BYTES = 1 << 16
 
+if os.environ.get("TRIPOD_WORK_FORK"):
+    _exits.watch()
+    _inheritance.watch()
+    _seeds.watch()
 
-def serve_as_template(wanted: Object) -> bool:
+
+def serve_as_template(apps: Sequence[App], wanted: Object) -> bool:
     """Returns true in each fork, whose standard input is then its own socket. Returns false when the worker has ended."""
     # Two processes must not talk over one connection.
     close_all_connections()
-    # The collector would write to every object, and so copy the pages into each fork.
     gc.collect()
+    objects = gc.get_objects()
+    for endpoint in (it for it in objects if type(it) is Endpoint):
+        endpoint.close()
+    packages = {task.__module__.partition(".")[0] for app in apps for task in app.tasks.values()}
+    exits, generators = _exits.Exits(packages, objects), _seeds.generators_among(objects)
+    del objects
+    inheritance = _inheritance.Inheritance()
+    # The collector would write to every object, and so copy the pages into each fork.
     gc.freeze()
+    # The template outlasts its forks, even if systemd signals every process.
+    with handling(signal.SIGTERM, lambda: None):
+        if not _serve(wanted):
+            ignore(signal.SIGTERM)
+            return False
+    if obstacles := exits.obstacles() + _take_over(inheritance):
+        _refuse(obstacles)
+    exits.leave_removals_to_template()
+    _seeds.reseed(generators)
+    return True
+
+
+def _take_over(inheritance: _inheritance.Inheritance) -> list[str]:
+    if not inheritance.take_over():
+        return []
+    # A pool may have dropped its connections in this fork, and left them to the collector.
+    gc.unfreeze()
+    gc.collect()
+    return inheritance.take_over()
+
+
+def _refuse(obstacles: list[str]) -> None:
+    lines = [
+        "tripod: --fork cannot give each process its own copy of what the program has made at import:",
+        *(f"  {it}" for it in obstacles),
+        "make these in a task or in os.register_at_fork(after_in_child=...), or leave out --fork",
+    ]
+    os.write(2, "\n".join([*lines, ""]).encode(errors="backslashreplace"))
+    os._exit(1)
+
+
+def _serve(wanted: Object) -> bool:
     with socket.socket(fileno=os.dup(0)) as worker:
         worker.settimeout(None)
         worker.sendall(encode({"ready": wanted | {"forks": True}}) + b"\n")
         while request := _receive(worker):
-            variables, own_input, answer = request
+            variables, (own_input, answer, *kept) = request
             if is_fork := _fork_twice(answer):
                 os.dup2(own_input, 0)
                 os.environ.update(variables)
@@ -31,12 +84,14 @@ def serve_as_template(wanted: Object) -> bool:
             os.close(answer)
             if is_fork:
                 return True
+            for descriptor in kept:
+                os.close(descriptor)
     return False
 
 
-def _receive(worker: socket.socket) -> tuple[dict[str, str], int, int] | None:
-    """The variables for a fork, its standard input, and the socket for its ID."""
-    line, descriptors, _, _ = socket.recv_fds(worker, _REQUEST_BYTES, 2)
+def _receive(worker: socket.socket) -> tuple[dict[str, str], list[int]] | None:
+    """The variables for a fork, and its descriptors: its input, the socket for its ID, and one to keep open."""
+    line, descriptors, _, _ = socket.recv_fds(worker, _REQUEST_BYTES, 3)
     while line and not line.endswith(b"\n") and (more := worker.recv(_REQUEST_BYTES)):
         line += more
     if not line:
@@ -44,7 +99,7 @@ def _receive(worker: socket.socket) -> tuple[dict[str, str], int, int] | None:
     # The programs that a task starts must not take themselves for workers.
     all_variables = json.loads(line)["fork"]["variables"]
     variables = {name: it for name, it in all_variables.items() if not name.startswith("TRIPOD_WORK")}
-    return variables, descriptors[0], descriptors[1]
+    return variables, descriptors
 
 
 def _fork_twice(answer: int) -> bool:

@@ -32,7 +32,7 @@ _CLOSES_WITHIN_SECONDS = 0.2
 def work_supervised(apps: Sequence[App], wanted: Object) -> None:
     # Before any fork, since the files may change while the template lives.
     ready = wanted | {"last_words": True, "crashes": True, "code": _code.stamps(), "functions": functions_of(apps)}
-    if not os.environ.pop("TRIPOD_WORK_FORK", None) or serve_as_template(wanted):
+    if not os.environ.pop("TRIPOD_WORK_FORK", None) or serve_as_template(apps, wanted):
         _SupervisedWorker(apps).run(ready)
 
 
