@@ -8,8 +8,7 @@ import functools
 import inspect
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, SupportsIndex, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, Protocol, SupportsIndex, TypeVar, overload
 
 from . import _adding, _annotations, _definitions, _django, _fitting, _items, _once, _tracing
 from ._client import Client
@@ -138,8 +137,7 @@ class App:
         return Handle(int(task), False, source)
 
 
-@dataclass(frozen=True)
-class _Source:
+class _Source(NamedTuple):
     app: App
     stand_in: Backend | None
 
@@ -342,10 +340,12 @@ class Task(Generic[P, R]):
                 self._arguments(*split_payload(request["payload"]))
 
     def _arguments(self, data: Object, types: Object) -> Object:
-        definition, source, arguments = self._definition, self.app._source, {}
+        definition, arguments = self._definition, dict(data)
         for name, item in data.items():
-            annotation, parameter = definition.type_of(name), definition.signature.parameters.get(name)
-            arguments[name] = load_argument(name, item, types, annotation, source)
+            if (annotation := definition.type_of(name)) is Any and name not in types:
+                continue
+            parameter = definition.signature.parameters.get(name)
+            arguments[name] = load_argument(name, item, types, annotation, self.app._source)
             _fitting.check(arguments[name], annotation, name, parameter.default if parameter else ...)
         return arguments
 

@@ -146,8 +146,10 @@ class Attempt:
 
     def run(self, apps: Sequence[App], run_async: RunAsync) -> Report:
         queue, kind = self.lease["queue"], self.lease["kind"]
-        task = next((app.tasks[kind] for app in apps if app.queue == queue and kind in app.tasks), None)
-        if task is None:
+        for app in apps:
+            if app.queue == queue and (task := app.tasks.get(kind)):
+                break
+        else:
             # A worker asks for all its kinds in all its queues.
             warnings.warn(f"leaving the tasks {kind!r} of the queue {queue!r} to other workers", stacklevel=1)
             return "release", {"delay_ms": 1000}
@@ -192,7 +194,8 @@ class Attempt:
         before = _adding.PASSED.set((self._adds, 0))
         try:
             result = self._call(task)
-            report = run_async(self._await(result)) if inspect.isawaitable(result) else self._completion(result)
+            is_async = result is not None and inspect.isawaitable(result)
+            report = run_async(self._await(result)) if is_async else self._completion(result)
         except Cancelled as stop:
             self._log_stop(stop)
             raise
@@ -234,6 +237,8 @@ class Attempt:
             self.log(logging.INFO, "was stopped here", stop, {"retry": "backoff"})
 
     def _completion(self, result: object) -> Report:
+        if result is None:
+            return "complete", {"result": None}
         try:
             return "complete", {"result": stored(dump_result(result, self._result_type, "the result"), "the result")}
         except Exception as error:  # noqa: BLE001

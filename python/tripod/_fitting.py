@@ -6,6 +6,7 @@ Results and steps are not checked, since their work is done.
 
 import dataclasses
 import enum
+import functools
 from collections import abc
 from typing import Any, Literal, get_args, get_origin
 
@@ -16,6 +17,7 @@ from ._handle import Handle
 from ._receiving import COLLECTIONS, DICTS, LISTS, is_model, is_numpy_scalar, is_typed_dict
 from ._scalars import scalar_of
 
+_SEQUENCES = (*LISTS, *COLLECTIONS)
 # As for a type checker, a `bool` is an `int`, and an `int` is a `float`.
 _PLAIN: dict[Any, tuple[type, ...]] = {
     str: (str,),
@@ -30,36 +32,47 @@ def check(value: Any, annotation: Any, path: str, default: object = ...) -> None
     """Raises `Mismatch`. If its `default` is `None`, the value may be `None` too."""
     if annotation is Any or (value is None and default is None):
         return
-    annotation = unwrap(annotation)
-    if not _fits(value, get_origin(annotation) or annotation, get_args(annotation), path):
-        name = annotation.__name__ if isinstance(annotation, type) and not get_args(annotation) else annotation
+    try:
+        annotation, kind, parts, classes = _analyse_cached(annotation)
+    except TypeError:
+        # An annotation such as `Annotated[int, []]` has no hash.
+        annotation, kind, parts, classes = _analyse(annotation)
+    if classes:
+        if fits := isinstance(value, classes):
+            _check_parts(value, kind, parts, path)
+    elif kind is Literal:
+        fits = any(type(value) is type(option) and value == option for option in parts)
+    else:
+        fits = kind not in UNIONS or _fits_union(value, parts, path)
+    if not fits:
+        name = annotation.__name__ if isinstance(annotation, type) and not parts else annotation
         raise Mismatch(f"{path} is no {name}: {value!r:.80}")
 
 
-def _fits(value: Any, kind: Any, parts: tuple[Any, ...], path: str) -> bool:
-    """Raises for a part of the value that does not fit."""
-    if kind in UNIONS:
-        return _fits_union(value, parts, path)
-    if kind is Literal:
-        return any(type(value) is type(option) and value == option for option in parts)
-    if not isinstance(kind, type):
-        return True
-    if is_instance := isinstance(value, _classes_of(kind)):
-        _check_parts(value, kind, parts, path)
-    return is_instance
+def _analyse(annotation: Any) -> tuple[Any, Any, tuple[Any, ...], Any]:
+    """The annotation without its wrappers, its origin, its arguments, and the classes of its values."""
+    annotation = unwrap(annotation)
+    kind = get_origin(annotation) or annotation
+    is_class = isinstance(kind, type) and kind not in UNIONS
+    return annotation, kind, get_args(annotation), _classes_of(kind) if is_class else None
+
+
+_analyse_cached = functools.lru_cache(1024)(_analyse)
 
 
 def _check_parts(value: Any, kind: Any, parts: tuple[Any, ...], path: str) -> None:
-    if kind in DICTS:
+    if kind in _PLAIN:
+        return
+    if kind in _SEQUENCES or (kind is tuple and (not parts or parts[-1] is Ellipsis)):
+        _check_all(enumerate(value), parts[0] if parts else Any, path)
+    elif kind in DICTS:
         of_keys, of_values = (*parts, Any, Any)[:2]
         for key in value if of_keys is not Any else ():
             check(key, of_keys, f"a key of {path}")
         _check_all(value.items(), of_values, path)
-    elif kind is tuple and parts and parts[-1] is not Ellipsis:
+    elif kind is tuple:
         for index, (item, part) in enumerate(zip(value, parts, strict=False)):
             check(item, part, f"{path}[{index}]")
-    elif kind in (*LISTS, *COLLECTIONS, tuple):
-        _check_all(enumerate(value), parts[0] if parts else Any, path)
     else:
         _check_fields(value, kind, parts, path)
 
@@ -72,7 +85,7 @@ def _classes_of(kind: type) -> type | tuple[type, ...]:
         return abc.Mapping
     is_record = dataclasses.is_dataclass(kind) or is_model(kind) or hasattr(kind, "_fields") and issubclass(kind, tuple)
     is_scalar = scalar_of(kind) or is_numpy_scalar(kind) or issubclass(kind, enum.Enum)
-    if is_record or is_scalar or kind in (*LISTS, *COLLECTIONS, tuple, Handle):
+    if is_record or is_scalar or kind in (*_SEQUENCES, tuple, Handle):
         return kind
     # A subclass of these arrives as its base.
     return next((_PLAIN.get(it, it) for it in (str, int, float, list, dict) if issubclass(kind, it)), object)

@@ -10,6 +10,7 @@ import resource
 import signal
 import socket
 import sys
+from collections.abc import Mapping
 from typing import Any
 
 from ._django import active_locale
@@ -37,7 +38,7 @@ class ProcessState:
         self._recursion_limit = sys.getrecursionlimit()
         self._limits = _limits()
         self._variables = dict(os.environ)
-        self._before_task = _variables()
+        self._before_task = dict(_variables())
 
     def restore(self, has_failed: bool) -> bool:
         """Returns false if the process is beyond repair, so that the next task needs a new one."""
@@ -82,11 +83,10 @@ class ProcessState:
         sys.setrecursionlimit(max(sys.getrecursionlimit(), self._recursion_limit))
 
     def _restore_variables(self, has_failed: bool) -> bool:
-        before, self._before_task = self._before_task, _variables()
-        if before == self._before_task:
+        if self._before_task == _variables():
             return True
         os.environ.update({name: value for name, value in self._variables.items() if name not in os.environ})
-        self._before_task = _variables()
+        self._before_task = dict(_variables())
         # A task that has failed may not have come to undo a change that was meant only for itself.
         return not has_failed
 
@@ -119,6 +119,7 @@ def _is_lower(limit: tuple[int, int], other: tuple[int, int]) -> bool:
     return limit[0] != resource.RLIM_INFINITY and (other[0] == resource.RLIM_INFINITY or limit[0] < other[0])
 
 
-def _variables() -> dict[Any, Any]:
-    """A copy of the environment. Decoding it would take longer than a short task."""
-    return dict(getattr(os.environ, "_data", os.environ))
+def _variables() -> Mapping[Any, Any]:
+    """The environment. Decoding it would take longer than a short task."""
+    variables: Mapping[Any, Any] = getattr(os.environ, "_data", os.environ)
+    return variables

@@ -41,7 +41,8 @@ class _SupervisedWorker:
         self._apps = apps
         self._socket = socket.socket(fileno=os.dup(0))
         self._socket.settimeout(None)
-        self._lines = self._socket.makefile("rb")
+        # The file of `makefile` has a layer in Python.
+        self._lines = open(self._socket.fileno(), "rb", closefd=False)  # noqa: SIM115
         self._is_busy = False
         # One loop serves all tasks, since clients of databases belong to the loop that has opened them.
         self._loop = asyncio.new_event_loop()
@@ -108,7 +109,7 @@ class _SupervisedWorker:
         with contextlib.suppress(ConnectionError):
             self._socket.sendall(encode({verb: fields}) + b"\n")
             while (line := self._lines.readline()).endswith(b"\n"):
-                message = dict(json.loads(line.decode()))
+                message: Object = json.loads(line.decode())
                 if "crash" not in message:
                     return message
                 log_crash(message["crash"])
