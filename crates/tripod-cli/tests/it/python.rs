@@ -1,7 +1,8 @@
 //! Runs the tests in `python/tests`, of the Python package and of `tripod work`.
 
-use std::fs;
+use std::path::Path;
 use std::process::Command;
+use std::{env, fs};
 
 use tripod_testing::{is_installed, skip};
 
@@ -27,16 +28,45 @@ pub(crate) fn with_package(command: &mut Command) -> &mut Command {
     command.env("PYTHONPATH", format!("{PACKAGE}:{PACKAGE}/tests"))
 }
 
+/// The quick tests of what depends on the version of Python.
+const FOR_EACH_VERSION: [&str; 10] = [
+    "test_adding.Waits",
+    "test_client.Steps",
+    "test_django",
+    "test_flows.InQueue",
+    "test_fork.LikeFreshProcesses",
+    "test_gathering",
+    "test_guarantees.Timeouts.test_in_a_worker_with_threads",
+    "test_new_python",
+    "test_ordinary_values",
+    "test_values",
+];
+
 fn passes(tests: &str) {
-    if !["python3", "pkill"].into_iter().all(is_installed) {
+    passes_under("python3", &[tests]);
+}
+
+/// `name` is that of an installation in the folder `TRIPOD_PYTHONS`, which `.ci/run` fills.
+fn passes_under_version(name: &str) {
+    let Some(folder) = env::var_os("TRIPOD_PYTHONS") else {
+        return skip(&format!("the {name} Python (set TRIPOD_PYTHONS, as .ci/run does)"));
+    };
+    if !lacks_linux() {
+        let python = Path::new(&folder).join(name).join("bin/python");
+        passes_under(python.to_str().unwrap(), &FOR_EACH_VERSION);
+    }
+}
+
+fn passes_under(interpreter: &str, tests: &[&str]) {
+    if ![interpreter, "pkill"].into_iter().all(is_installed) {
         return;
     }
     let dir = TestDir::new();
-    let mut python = dir.program("python3");
+    let mut python = dir.program(interpreter);
     with_package(&mut python)
         .env("TRIPOD", env!("CARGO_BIN_EXE_tripod"))
         .env_remove("TRIPOD_TOKEN");
-    let output = python.args(["-c", RUNNER, tests]).output().unwrap();
+    let output = python.args(["-c", RUNNER]).args(tests).output().unwrap();
     assert!(output.status.success(), "{}{}", stdout(&output), stderr(&output));
     stdout(&output).lines().filter_map(|line| line.strip_prefix("lacks ")).for_each(skip);
 }
@@ -58,6 +88,21 @@ fn every_class_of_tests_is_run_from_this_file() {
             assert!(is_base || is_run(&format!("{module}.{name}")), "nothing runs {module}.{name}");
         }
     }
+}
+
+#[test]
+fn the_package_works_on_the_oldest_python() {
+    passes_under_version("oldest");
+}
+
+#[test]
+fn the_package_works_on_the_newest_python() {
+    passes_under_version("newest");
+}
+
+#[test]
+fn the_package_works_on_free_threaded_python() {
+    passes_under_version("free-threaded");
 }
 
 #[test]
