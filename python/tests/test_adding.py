@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import threading
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 from harness import DEADLINE, PLAIN, ServerCase
@@ -112,6 +113,19 @@ class Waits(unittest.TestCase):
             await asyncio.gather(*map(flow, "a" if next(self.runs) == 1 else "cba"))
 
         self.assertEqual(sorted(self.added_by(caller)), ["a", "b", "c"])
+
+    def test_the_threads_of_a_pool_add_once_without_the_context(self):
+        def add(items):
+            return sorted(handle.id for handle in pool.map(self.mail.add, items))
+
+        def caller():
+            tripod.step("saved", add, "a")
+            for name in ("first", "second"):
+                add("ab")
+                tripod.sleep(name, 1)
+
+        with ThreadPoolExecutor(1) as pool:
+            self.assertEqual(self.added_by(caller), ["a", "a", "b", "a", "b"])
 
     def test_a_wait_notes_an_add_that_is_under_way(self):
         begun, left, add = threading.Event(), threading.Event(), tripod.testing.Queue.add

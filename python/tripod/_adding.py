@@ -46,20 +46,24 @@ class Place(NamedTuple):
     """The number of the last note whose wait this code has passed."""
     is_in_order: bool
     """False in further threads and coroutines, whose order differs between runs."""
+    is_stray: bool = False
+    """Whether the code lacks the context of the task, and so may be no part of it."""
 
 
 # Each thread and coroutine of a task passes its own waits.
 PASSED: ContextVar[tuple[Adds, int] | None] = ContextVar("passed", default=None)
+# Those of the task that has this process to itself. In a test, one task can run within another.
+SOLE: list[Adds] = []
 
 
 def place() -> Place | None:
     """`None` outside a task, and in what a task has left running or has forked."""
-    if not (found := PASSED.get()):
-        return None
-    adds, passed = found
-    if adds.has_ended or adds.pid != os.getpid():
-        return None
-    return Place(adds, next(reversed(adds.steps.get()), None), passed, _flow() is adds.main)
+    if (found := PASSED.get()) and found[0].is_open:
+        adds, passed = found
+        return Place(adds, next(reversed(adds.steps.get()), None), passed, _flow() is adds.main)
+    # The thread of a pool lacks the context, but there is only one task that it can work for.
+    adds_of_process = (it for it in SOLE[-1:] if it.is_open and not it.is_in_step())
+    return next((Place(it, None, it.passed_max, False, is_stray=True) for it in adds_of_process), None)
 
 
 def _flow() -> object:
@@ -72,8 +76,15 @@ def _flow() -> object:
 class Adds:
     """What one run of a task adds, and what its earlier runs have added."""
 
-    def __init__(self, saved: Object, steps: ContextVar[tuple[str, ...]], refuse: Callable[[str], NoReturn]) -> None:
-        self.steps, self._refuse, self.pid = steps, refuse, os.getpid()
+    def __init__(
+        self,
+        saved: Object,
+        steps: ContextVar[tuple[str, ...]],
+        is_in_step: Callable[[], bool],
+        refuse: Callable[[str], NoReturn],
+    ) -> None:
+        self.steps, self.is_in_step, self._refuse, self._pid = steps, is_in_step, refuse, os.getpid()
+        self.passed_max = 0
         self.main: object = threading.current_thread()
         self.has_ended = False
         self._lock = threading.Lock()
@@ -91,6 +102,10 @@ class Adds:
             self._notes += 1
             self._read(note, self._notes)
 
+    @property
+    def is_open(self) -> bool:
+        return not self.has_ended and self._pid == os.getpid()
+
     def _read(self, note: Object, number: int) -> None:
         self._last_note_of |= dict.fromkeys(note["before"], number)
         earlier = self._earlier.setdefault((note["step"], note["function"]), {})
@@ -106,7 +121,7 @@ class Adds:
         function = f"{tasks[0]['queue']}/{tasks[0]['kind']}"
         with (turn := threading.Lock()):
             with self._lock:
-                if self.has_ended and self._wait:
+                if self.has_ended and self._wait and not at.is_stray:
                     raise Cancelled
                 earlier = self._earlier.get((at.step, function), {})
                 answers = [_take(earlier, digest, at.passed) for digest in digests]
@@ -133,6 +148,7 @@ class Adds:
         """The code skips this step or wait, since an earlier run has saved it."""
         if (number := self._last_note_of.get(name)) and (found := PASSED.get()):
             PASSED.set((self, max(number, found[1])))
+            self.passed_max = max(self.passed_max, number)
 
     def forget(self, step: str) -> None:
         """The step is saved, so its code does not run again."""
@@ -151,7 +167,7 @@ class Adds:
                 pass
         notes, numbers = {}, itertools.count(self._notes + 1)
         for step, groups in list(self._new.items()):
-            for (function, is_before, is_in_order), tasks in groups.items():
+            for (function, is_before, is_in_order), tasks in list(groups.items()):
                 before = self._wait if is_before else ()
                 facts = {"step": step, "function": function, "before": before, "is_in_order": is_in_order}
                 for first in range(0, len(tasks), _NOTE_TASKS_MAX):

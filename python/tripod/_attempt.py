@@ -111,8 +111,9 @@ def _forget_task() -> None:
 
 
 class Attempt:
-    def __init__(self, lease: Object, save: Save) -> None:
-        self.lease, self.pid = lease, os.getpid()
+    def __init__(self, lease: Object, save: Save, *, has_process: bool = False) -> None:
+        """`has_process` says that the process works on nothing but this attempt."""
+        self.lease, self.pid, self._has_process = lease, os.getpid(), has_process
         self.saved: Object = lease.get("steps", {})
         self.error: BaseException | None = None
         self.source: Source | None = None
@@ -122,7 +123,7 @@ class Attempt:
         self.sync_steps: set[str] = set()
         self._main: asyncio.Task[Any] | None = None
         self._save = save
-        self._adds = _adding.Adds(self.saved, _STEPS, self.refuse)
+        self._adds = _adding.Adds(self.saved, _STEPS, self._is_in_step, self.refuse)
         self._apps: Sequence[App] = ()
         # As the server counts it: the attempt that saves a step becomes the first.
         self._number: int = lease["attempt"]
@@ -192,6 +193,8 @@ class Attempt:
 
     def _run(self, task: Task[..., Any], run_async: RunAsync) -> Report:
         before = _adding.PASSED.set((self._adds, 0))
+        if self._has_process:
+            _adding.SOLE.append(self._adds)
         try:
             result = self._call(task)
             is_async = result is not None and inspect.isawaitable(result)
@@ -209,6 +212,8 @@ class Attempt:
                 self._is_over = True
             self._adds.has_ended = True
             _adding.PASSED.reset(before)
+            if self._has_process:
+                _adding.SOLE.remove(self._adds)
         if self.pid != os.getpid():
             os._exit(int(report[0] == "fail"))
         verb, fields = self._report or report
@@ -308,6 +313,9 @@ class Attempt:
             if task:
                 _LOG.warning('task %s: cancelling step "%s" %s s after a wait or the end', self.lease["task"], name, seconds)
                 task.cancel()
+
+    def _is_in_step(self) -> bool:
+        return bool(self.sync_steps or self._async_steps)
 
     def begin(self, name: str) -> None:
         """Checks that a step with this name may begin."""
