@@ -79,9 +79,13 @@ class LikeFreshProcesses(ServerCase):
 
     @unittest.skipUnless(importlib.util.find_spec("numpy"), "the Python package `numpy`")
     def test_those_of_numpy_too(self):
-        source = "import numpy.random as np\nnew, old = map(np.default_rng, (None, 7)), map(np.RandomState, (None, 7, None))"
-        own = ["random.random()", "np.random()", "new[0].random()", "new[0].spawn(1)[0].random()", "old[0].random()"]
-        self.assert_draws(f"{source}\nnew, old = list(new), list(old)\nold[2].seed()", [*own, "old[2].random()"], ["new[1].random()", "old[1].random()"])
+        source = """
+import numpy.random as np
+new, old = list(map(np.default_rng, (None, 7))), list(map(np.RandomState, (None, 7, None)))
+old[2].seed()
+"""
+        own = ["random", "np", "new[0]", "new[0].spawn(1)[0]", "old[0]", "old[2]"]
+        self.assert_draws(source, [f"{it}.random()" for it in own], ["new[1].random()", "old[1].random()"])
 
     def test_what_forks_would_share_or_lack_is_refused_by_name(self):
         source = """

@@ -116,7 +116,7 @@ def open_transactions() -> set[object]:
 
 
 def uncommitted() -> list[Any]:
-    """The connections of this thread that are in a transaction. A `TestCase` never commits its own."""
+    """This thread's connections that are in a transaction. A `TestCase` never commits its own."""
     found = []
     for connection in _connections():
         if connection.in_atomic_block:

@@ -42,7 +42,7 @@ def _noting(make: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class Exits:
-    """The handlers of a template. `packages` are those of its tasks, and `objects` all that it has."""
+    """The handlers of a template. `packages` have its tasks, and `objects` are all it has."""
 
     def __init__(self, packages: set[str], objects: list[Any]) -> None:
         self._packages = packages | {"__main__"}

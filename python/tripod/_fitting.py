@@ -50,7 +50,7 @@ def check(value: Any, annotation: Any, path: str, default: object = ...) -> None
 
 
 def _analyse(annotation: Any) -> tuple[Any, Any, tuple[Any, ...], Any]:
-    """The annotation without its wrappers, its origin, its arguments, and the classes of its values."""
+    """The unwrapped annotation, its origin, its arguments, and the classes of its values."""
     annotation = unwrap(annotation)
     kind = get_origin(annotation) or annotation
     is_class = isinstance(kind, type) and kind not in UNIONS

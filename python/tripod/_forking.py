@@ -1,4 +1,4 @@
-"""Makes this process the template of `tripod work --fork`: it takes no tasks, and forks the processes that do.
+"""The template of `tripod work --fork`: it takes no tasks, and forks the processes that do.
 
 A fork has to give the same results as a fresh process. If it cannot, it says why, and ends.
 """
@@ -90,7 +90,7 @@ def _serve(wanted: Object) -> bool:
 
 
 def _receive(worker: socket.socket) -> tuple[dict[str, str], list[int]] | None:
-    """The variables for a fork, and its descriptors: its input, the socket for its ID, and one to keep open."""
+    """A fork's variables and descriptors: its input, the socket for its ID, and one to keep."""
     line, descriptors, _, _ = socket.recv_fds(worker, _REQUEST_BYTES, 3)
     while line and not line.endswith(b"\n") and (more := worker.recv(_REQUEST_BYTES)):
         line += more

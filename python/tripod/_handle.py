@@ -93,7 +93,7 @@ class Handle(Generic[R]):
 
 
 class Promised(Handle[R]):
-    """The handle of a task that is added when a transaction commits. It then becomes a plain handle."""
+    """The handle of a task that a commit will add. It then becomes a plain handle."""
 
     def __init__(self, kind: str) -> None:
         vars(self)["_kind"] = kind

@@ -34,7 +34,7 @@ class Held:
         self._attempt = Attempt(lease, self._save)
         self._async_task: asyncio.Task[Any] | None = None
         self._is_stopped = False
-        # The thread that is in the code of a plain `def` task. `stop` holds the lock to interrupt it.
+        # The thread that runs a plain `def` task. `stop` holds the lock to interrupt it.
         self._thread: threading.Thread | None = None
         self._interrupting = threading.Lock()
         self._in_threads: set[Future[Any]] = set()

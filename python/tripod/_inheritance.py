@@ -57,7 +57,7 @@ class Inheritance:
             # All processes of a family write to one resource tracker.
             if target not in (*_GIVEN, *_STATELESS) and number != getattr(tracker, "_fd", None):
                 self._descriptors[number] = _Descriptor(target, fcntl.fcntl(number, fcntl.F_GETFL))
-                # This has no effect on a file. It tells the file from one that a fork has opened anew.
+                # Files ignore this flag. It tells this one from one that a fork has opened anew.
                 if _is_file(number):
                     with contextlib.suppress(OSError):
                         os.set_blocking(number, False)
@@ -83,7 +83,7 @@ class Inheritance:
         return shared
 
     def _lost_threads(self) -> list[str]:
-        """OpenBLAS and others end their threads before a fork, so this looks at the template as it is now."""
+        """OpenBLAS ends its threads before a fork, so this looks at the template as it is now."""
         lost = []
         for folder in Path(f"/proc/{self._template}/task").glob("*"):
             with contextlib.suppress(OSError):

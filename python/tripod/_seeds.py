@@ -1,4 +1,4 @@
-"""Gives a fork the random numbers of a fresh process: its own, unless the program has set a seed."""
+"""Gives a fork the random numbers of a fresh process: its own, unless a seed was set."""
 
 import functools
 import os
@@ -49,7 +49,7 @@ def reseed(generators: list[Any]) -> None:
             if generator not in _SEEDED:
                 generator.seed()
         elif _has_drawn_its_seed(generator):
-            # In place, since other objects point into it. This also renews what `spawn` derives from.
+            # In place, since other objects point into it. This also renews the seed of `spawn`.
             generator.__init__()
     torch = getattr(sys.modules.get("torch"), "default_generator", None)
     # It draws a seed of 64 bits, so a short one is the program's.

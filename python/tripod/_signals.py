@@ -35,6 +35,6 @@ def handling(number: int, handler: Callable[[], None]) -> Iterator[None]:
 
 
 def ignore(number: int) -> None:
-    """Lasts beyond `handling`, until the process has ended. Does nothing outside the main thread."""
+    """Lasts beyond `handling`. Does nothing outside the main thread."""
     if threading.current_thread() is threading.main_thread():
         signal.signal(number, signal.SIG_IGN)
