@@ -1,6 +1,5 @@
 """The options of a task, and their fields in requests."""
 
-import inspect
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -8,6 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone, tzinfo
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypedDict
 
+from . import _annotations
 from ._json import Object
 
 if TYPE_CHECKING:
@@ -58,6 +58,8 @@ class Options(TypedDict, total=False):
     """The name of what it loads and leaves in its process. A function gets the arguments that it names."""
     on_end: TakesOutcome
     """A task that gets the `outcome` once this one has succeeded, has died or was cancelled."""
+    on_commit: bool
+    """Whether an `add` within a transaction of Django waits for the commit; default: true."""
 
 
 @dataclass(frozen=True)
@@ -105,7 +107,7 @@ def hint_labels(kind: str, hints: Object, arguments: Object) -> dict[str, str]:
 
 def _call(hint: Callable[..., Any], arguments: Object) -> Any:
     """Passes only the arguments that the function names."""
-    parameters = inspect.signature(hint).parameters
+    parameters = _annotations.signature(hint).parameters
     takes_all = any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters.values())
     return hint(**{name: value for name, value in arguments.items() if takes_all or name in parameters})
 
