@@ -93,7 +93,7 @@ class Adding(ServerCase):
                 "tripod.map('a', app.tasks['run'].options(attempts=1), ['1', '1 / 0'])",
                 "1 // (tripod.current().attempt - 1)",
                 "tripod.step('a', int), tripod.step('a', int)",
-                "tripod.step('a', lambda: tripod.current().idempotency_key)",
+                "tripod.step('a', lambda: tripod.current().idempotency_key.split('-')[-1])",
                 "tripod.current().inputs",
             ]:
                 task = app.tasks["run"].options(key="acme", attempts=2, backoff=0, after=[1] if found else [])

@@ -1,7 +1,11 @@
 """Timeouts, repeated requests and refused schedules, with real workers."""
 
 import http.client
+import os
+import signal
+import subprocess
 import sys
+import unittest
 from unittest import mock
 
 from harness import DEADLINE, PLAIN, ServerCase, until, until_logged
@@ -54,6 +58,15 @@ class Timeouts(ServerCase):
         self.start(sys.executable, "-c", CLEANS_UP, "second job")
         self.retry_waits_for_the_clean_up()
 
+    def test_a_thread_that_cannot_be_interrupted_holds_its_retry_back(self):
+        self.start(*PLAIN, "--jobs", "2")
+        code = "tripod.current().attempt > 1 or meet()"
+        handle = self.add(code, attempts=2, timeout="200ms", backoff=0)
+        with self.meet():
+            until(lambda: "has timed out" in str(self.ask(f"/tasks/{handle.id}/why")))
+            self.assertRaises(TimeoutError, handle.result, 6)
+        self.assertTrue(handle.result(DEADLINE))
+
     def test_in_a_thread_of_an_async_task(self):
         worker = self.start(sys.executable, "-c", CLEANS_UP)
         task = self.ask("/tasks", {"kind": "export_async", "timeout_ms": 500, "backoff": {"initial_ms": 0, "max_ms": 0}})
@@ -97,6 +110,19 @@ class NumberedCalls(ServerCase):
 
 
 class Workers(ServerCase):
+    @unittest.skipUnless(sys.platform == "linux" and "TRIPOD_PORTABLE" not in os.environ, "Linux")
+    def test_a_task_dies_with_both_processes_of_its_worker(self):
+        for options in ([], ["--fork"]):
+            worker = self.work(*options)
+            self.add("meet()")
+            door = self.meet()
+            door.recv(10)
+            both = [worker.pid, int(subprocess.check_output(["pgrep", "-P", str(worker.pid)]))]
+            for sent in (signal.SIGSTOP, signal.SIGKILL):
+                for pid in both:
+                    os.kill(pid, sent)
+            self.assertEqual(door.recv(10), b"")
+
     def test_a_schedule_that_cannot_exist_is_an_incident_until_it_is_corrected(self):
         def work(zone):
             code = f"import tripod; app = tripod.App(); app.task(schedule=tripod.Cron('0 9 * * *', {zone!r}))(lambda: 0); tripod.work(app)"

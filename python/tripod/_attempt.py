@@ -60,7 +60,7 @@ class Context:
     inputs: list[Any]
     """The results of the tasks in its option `after`."""
     idempotency_key: str
-    """For other services: its ID and the name of the step that is running, the same in every attempt."""
+    """For other services: it names this task and the step that is running, and is the same in every attempt."""
     kind: str = ""
     queue: str = ""
 
@@ -77,7 +77,7 @@ def current() -> Context:
         key=lease.get("key"),
         labels=lease.get("labels", {}),
         inputs=raising_if_lost([_input(outcome) for outcome in lease.get("inputs", [])]),
-        idempotency_key=":".join([str(lease["task"]), *_STEPS.get()[-1:]]),
+        idempotency_key=":".join([lease["idempotency_key"], *_STEPS.get()[-1:]]),
         kind=lease["kind"],
         queue=lease["queue"],
     )

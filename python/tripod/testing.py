@@ -231,6 +231,7 @@ class Queue:
         task.state, task.attempts = "running", task.attempts + 1
         lease: Object = task.request | {
             "task": task.id,
+            "idempotency_key": str(task.id),
             "attempt": task.attempts,
             "attempts_max": task.request.get("attempts", 10),
             "steps": task.steps | task._notes,

@@ -105,6 +105,11 @@ pub(crate) fn restore(directory: &Path, log: &mut dyn Log) -> Result<Restored, O
         return Err(foreign(directory, format!("entry {index} of the log"), error));
     }
     read?;
+    // The log outlasts a snapshot if the queue has ended just after it. On a full disk, no further
+    // snapshot would fit to free that space.
+    if let Some(oldest) = snapshot::indices(&RealDisk, directory).map_err(LogError::Io)?.last() {
+        log.release(oldest + 1)?;
+    }
     Ok(Restored { table, applied })
 }
 

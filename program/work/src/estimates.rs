@@ -235,7 +235,7 @@ mod tests {
     fn lease(task: u64, payload: Value, labels: Value) -> Lease {
         let lease = json!({
             "task": task, "token": 1, "until": "2026-01-01T00:00:00Z", "queue": "default", "kind": "ocr", "payload": payload,
-            "priority": "normal", "attempt": 1, "attempts_max": 2, "labels": labels
+            "priority": "normal", "attempt": 1, "attempts_max": 2, "labels": labels, "idempotency_key": "1"
         });
         serde_json::from_str(&lease.to_string()).unwrap()
     }

@@ -11,8 +11,7 @@ use crate::code::Code;
 
 /// The variable that tells a program the version of the protocol.
 const VERSION: (&str, &str) = ("TRIPOD_WORK", "1");
-/// The variable that lists the fields of `ready` which were added after version 1. A program must
-/// check it, because earlier workers refuse those fields.
+/// The variable that lists optional fields of `ready`.
 const FIELDS: (&str, &str) = ("TRIPOD_WORK_FIELDS", "code,last_words,functions,crashes");
 pub(crate) const VARIABLES: [(&str, &str); 2] = [VERSION, FIELDS];
 /// The variable that asks a program to be the template of the other processes.

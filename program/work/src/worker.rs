@@ -186,9 +186,13 @@ impl Worker {
             );
             return false;
         }
+        if self.processes.is_empty() {
+            self.stop_template();
+        }
         // Wait for open lease requests too. If one were dropped after leasing a task, that task
         // would lose an attempt.
-        !self.processes.is_empty() || self.server.held() > 0 || self.leasing.is_asking()
+        let has_processes = !self.processes.is_empty() || self.template.is_some();
+        has_processes || self.server.held() > 0 || self.leasing.is_asking()
     }
 
     /// Stores the learned estimates, for later workers.

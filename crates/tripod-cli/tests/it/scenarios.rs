@@ -106,7 +106,10 @@ impl Scenario {
             |text: &str| text.replace("{task}", &id.to_string()).replace("{child}", &child);
         if self.error.is_empty() {
             let result = ended.result::<Value>().expect(name);
-            assert_eq!(result.to_string(), filled(&self.result.to_string()), "{name}");
+            // An idempotency key begins with the random number of its directory.
+            let seed = regex::Regex::new("[0-9a-f]{16}-").unwrap();
+            let result = seed.replace_all(&result.to_string(), "").into_owned();
+            assert_eq!(result, filled(&self.result.to_string()), "{name}");
         } else {
             let state = if self.loses_result { TaskState::Succeeded } else { TaskState::Dead };
             assert_eq!(ended.state, state, "{name}");

@@ -129,6 +129,23 @@ fn waiting_requests_end_when_their_event_occurs() {
 }
 
 #[test]
+fn a_task_keeps_its_key_through_a_crash_and_no_other_server_has_it() {
+    let first_key = |dir: &TestDir| {
+        let server = Server::start(dir, &[]);
+        server.add(&json!({}));
+        let lease = server.lease(&json!({}));
+        let claim = json!({ "task": 1, "token": lease["token"] });
+        assert_eq!(server.post("/v1/leases/release", &json!({ "claims": [claim] })).status, 200);
+        server.kill();
+        lease["idempotency_key"].as_str().unwrap().to_owned()
+    };
+    let (one, other) = (TestDir::new(), TestDir::new());
+    let key = first_key(&one);
+    assert_eq!(first_key(&one), key);
+    assert_ne!(first_key(&other), key);
+}
+
+#[test]
 fn the_same_idempotency_key_returns_the_same_task() {
     let dir = TestDir::new();
     let server = Server::start(&dir, &[]);

@@ -159,6 +159,25 @@ fn a_backlog_that_has_filled_the_disk_can_end_and_frees_it() {
 
 #[test]
 #[ignore = "slow"]
+fn after_a_restart_on_a_full_disk_a_backlog_drains_and_makes_room() {
+    let dir = TestDir::new();
+    fs::write(dir.path().join("payload"), json!("x".repeat(200_000)).to_string()).unwrap();
+    let fill = r#"mount -t tmpfs -o size=16M none tasks && {
+        "$0" serve tasks --listen 127.0.0.1:0 --socket socket &
+        export TRIPOD_URL=unix:socket; until "$0" queues; do sleep 0.1; done
+        while "$0" add --json-payload @payload; do :; done; kill $!; wait; } > /dev/null 2>&1"#;
+    let Some(mut command) = in_own_mounts(&dir, fill) else { return };
+    let server = Server::of(&mut command, &dir);
+    assert!(has_full_disk(&server));
+    while server.get("/v1/queues/default").body["counts"]["queued"] != 0 {
+        assert_eq!(server.post("/v1/leases/complete", &lease(&server, &json!({}))).status, 200);
+    }
+    wait_until(|| add(&server, &"x".repeat(200_000)).status == 201);
+    let incidents = || server.get("/v1/incidents").body.to_string();
+    wait_until(|| incidents().contains("deleted_early"));
+}
+
+#[test]
 fn a_backlog_drains_without_an_operator_although_its_results_are_larger_than_the_disk() {
     let dir = TestDir::new();
     let Some(mut command) = in_own_mounts(&dir, "mount -t tmpfs -o size=32m none tasks") else {

@@ -142,6 +142,7 @@ impl Table {
         let now = self.now;
         let may_begin = self.remarks.as_ref().is_some_and(|it| it.begins);
         let (has_level_7, is_overtime) = (self.has_level_7, self.is_overtime(held.task, now));
+        let is_still_stopping = is_overtime && self.level_8.is_some();
         let (task, _) = self.task_mut(held.task)?;
         if !task.is_held_by(held.token) {
             return Err(lost(held));
@@ -162,7 +163,11 @@ impl Table {
         if begins {
             (lease.started_at, lease.until) = (now, now);
         }
-        let wanted = task.lease_end(now, duration_ms, has_level_7);
+        let wanted = if is_still_stopping {
+            now.plus_ms(duration_ms)
+        } else {
+            task.lease_end(now, duration_ms, has_level_7)
+        };
         let lease = task.lease.as_mut().expect("it is held");
         lease.until = lease.until.max(wanted);
         let until = lease.until;

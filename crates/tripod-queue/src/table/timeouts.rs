@@ -6,6 +6,9 @@
 //!
 //! From level 8 on, an outage of the queue stops the timeout, since the task may have ended in time
 //! and its report be on the way. The worker's next renewal starts the timeout again.
+//!
+//! Also from level 8 on, a renewal that is refused for the timeout still extends the lease. It says
+//! that the attempt has not stopped yet, as when its thread is in a call that cannot be cut short.
 
 use std::sync::Arc;
 use std::time::Duration;

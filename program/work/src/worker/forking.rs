@@ -26,6 +26,7 @@ pub(super) struct TemplateProcess {
     since: Instant,
     /// Set once the program is ready.
     loaded: Option<Loaded>,
+    is_ending: bool,
 }
 
 #[derive(Debug)]
@@ -63,7 +64,18 @@ impl Worker {
         let start = (RESERVATION_BYTES_MIN, Priority::Normal);
         if let Some((number, channel)) = self.open_channel(ProcessOrigin::ProgramAsTemplate, start)
         {
-            self.template = Some(TemplateProcess { number, channel, since: now, loaded: None });
+            let (loaded, is_ending) = (None, false);
+            self.template =
+                Some(TemplateProcess { number, channel, since: now, loaded, is_ending });
+        }
+    }
+
+    /// Ends the template like an idle process, so that it removes what its imports have made.
+    pub(super) fn stop_template(&mut self) {
+        if let Some(template) = self.template.as_mut().filter(|it| !it.is_ending) {
+            template.is_ending = true;
+            template.channel.close();
+            self.runner.cancel(template.number);
         }
     }
 

@@ -94,3 +94,21 @@ fn the_hook_of_a_command_gets_the_names_of_its_variables_without_their_values() 
     let expected = json!({ "argv": ["dump"], "environment": { "PASSWORD": "" } });
     assert_eq!(payload["outcome"]["arguments"]["command"], expected);
 }
+
+#[test]
+fn the_retry_waits_while_the_worker_of_a_timed_out_attempt_renews() {
+    let mut fixture = upgraded();
+    fixture.add(task().timeout(SECOND));
+    let claim = fixture.lease().unwrap();
+    fixture.now_ms += 1_000;
+    for _ in 0..3 {
+        let renewal = Action::Heartbeat { held: vec![(claim, None)], duration_ms: 9_000 };
+        assert!(matches!(fixture.apply(renewal)[0], Effect::Refused(_)));
+        fixture.now_ms += 8_999;
+        fixture.apply(Action::Tick {});
+        assert_eq!(fixture.state(claim.task), TaskState::Running);
+    }
+    fixture.now_ms += 1;
+    fixture.apply(Action::Tick {});
+    assert_eq!(&*fixture.task(claim.task).end.unwrap().error, "took longer than its timeout of 1s");
+}
