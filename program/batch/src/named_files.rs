@@ -108,5 +108,7 @@ mod tests {
         assert_eq!(paths_in(command.as_ref(), "".as_ref()), expected.map(PathBuf::from));
         let named = NamedFiles::of("[ 'a.*' ] && cat 's?'_**.fq".as_ref(), "w[1]".as_ref());
         assert_eq!(named.patterns, ["w[[]1[]]/s[?]_*.fq"]);
+        let script = "case a in *7|*8) ls b*;; *) :;; esac; [[ a == *.gz ]] && : $((2 * 3)) c*; sql <<E\nselect *\nE";
+        assert_eq!(NamedFiles::of(script.as_ref(), "".as_ref()).patterns, ["b*", "c*"]);
     }
 }

@@ -348,7 +348,11 @@ impl Journal {
         let Some(log) = &self.log else { return };
         let mut ended = log.ended(attempt, &report.finished, true);
         let NamedFiles { paths, patterns } = files();
-        patterns.into_iter().for_each(|pattern| ended.files.add_pattern(pattern));
+        for pattern in patterns {
+            let is_own =
+                report.values.iter().flat_map(|it| it.to_str()).any(|it| pattern.contains(it));
+            ended.files.add_pattern(pattern, !is_own);
+        }
         for path in paths {
             let sharing = |file: &Metadata| log.sharing(&path, file, &report.values);
             ended.files.add(&path, sharing, (log.began, report.finished.started));

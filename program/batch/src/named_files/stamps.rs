@@ -37,6 +37,7 @@ pub struct FileStamps {
 struct PatternStamp {
     unix_us: u64,
     matches: usize,
+    is_shared: bool,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -83,10 +84,10 @@ impl FileStamps {
         }
     }
 
-    pub(crate) fn add_pattern(&mut self, pattern: String) {
+    pub(crate) fn add_pattern(&mut self, pattern: String, is_shared: bool) {
         let unix_us = since_epoch(SystemTime::now()).as_micros() as u64;
         let matches = matches_of(&pattern).count();
-        self.patterns.insert(pattern, PatternStamp { unix_us, matches });
+        self.patterns.insert(pattern, PatternStamp { unix_us, matches, is_shared });
     }
 
     /// Whether a resumed run will compare the times of files with those of this run.
@@ -180,7 +181,10 @@ impl TreeScanner {
             matches.retain(|path| counts(path));
             self.matched.insert(pattern.to_owned(), (count, self.scan(matches, counts)));
         }
-        let (count, TreeChanges { latest, .. }) = &self.matched[pattern];
+        let (count, TreeChanges { latest, is_written }) = &self.matched[pattern];
+        if then.is_shared && *is_written {
+            return None;
+        }
         let is_later = |time: SystemTime| since_epoch(time) > Duration::from_micros(then.unix_us);
         let changed = latest.clone().filter(|(time, _)| is_later(*time)).map(|(_, path)| path);
         changed.or_else(|| (*count < then.matches).then(|| pattern.into()))

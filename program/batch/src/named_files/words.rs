@@ -63,11 +63,43 @@ impl Word {
     }
 }
 
+/// The parts of a script in which `*` can mean something else than files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Command,
+    Case,
+    /// Between `((` and `))`, or `[[` and `]]`.
+    Expression,
+    /// After `<<`.
+    Text,
+}
+
+impl Place {
+    /// The place after a `word` that the byte `end` has ended, before the `rest`. The word loses its
+    /// wildcards unless they stand for files.
+    fn after(self, word: &mut Word, end: u8, rest: &[u8]) -> Self {
+        let text = word.text();
+        if self != Self::Command && (self != Self::Case || b")|".contains(&end)) {
+            word.0.iter_mut().for_each(|(_, is_active)| *is_active = false);
+        }
+        let doubled = rest.first().filter(|next| **next == end);
+        match (self, &text[..], doubled) {
+            (Self::Text, ..) | (_, _, Some(b'<')) => Self::Text,
+            (_, b"[[", _) | (_, _, Some(b'(')) => Self::Expression,
+            (Self::Expression, b"]]", _) | (Self::Expression, _, Some(b')')) => Self::Command,
+            (_, b"case", _) => Self::Case,
+            (_, b"esac", _) => Self::Command,
+            _ => self,
+        }
+    }
+}
+
 /// Splits at blanks and operators. Of the operators, only `>>` remains.
 pub(super) fn words_of(mut command: &[u8]) -> Vec<Word> {
     let mut words = Vec::new();
     let mut word = Word::default();
     let mut quote = None;
+    let mut place = Place::Command;
     while let Some(&byte) = command.split_off_first() {
         match (quote, byte) {
             (Some(open), _) if byte == open => quote = None,
@@ -89,10 +121,14 @@ pub(super) fn words_of(mut command: &[u8]) -> Vec<Word> {
                 words.extend([take(&mut word), Word(vec![(b'>', true); 2])]);
                 command = rest;
             }
-            (None, _) if b" \t\n;|&<>()`".contains(&byte) => words.push(take(&mut word)),
+            (None, _) if b" \t\n;|&<>()`".contains(&byte) => {
+                place = place.after(&mut word, byte, command);
+                words.push(take(&mut word));
+            }
             _ => word.0.push((byte, quote.is_none())),
         }
     }
+    place.after(&mut word, b'\n', &[]);
     words.push(word);
     words.into_iter().flat_map(Word::alternatives).filter(|word| !word.0.is_empty()).collect()
 }

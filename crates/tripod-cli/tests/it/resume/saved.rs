@@ -116,6 +116,7 @@ fn changes_by_the_run_itself_or_elsewhere_are_harmless() {
         ("map --resume -j1 'touch {}/new' ::: d d/sub", ":"),
         ("map --resume echo . / ::: d", ": >new"),
         ("map --resume -j1 'touch d/{}; ls d/*' ::: a b", ": >d/.hidden"),
+        ("map --resume 'case {} in *) ;; esac' ::: 1", ": >new"),
         ("map --resume \"echo 'c*f'\" ::: 1", "echo 22 >conf"),
     ] {
         assert_eq!(codes_after(line, change), "00", "{line}, {change}");
