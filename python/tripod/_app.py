@@ -6,16 +6,14 @@ import contextlib
 import copy
 import functools
 import inspect
-import logging
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, SupportsIndex, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, Protocol, SupportsIndex, TypeVar, overload
 
-from . import _annotations, _definitions, _once, _tracing
-from ._client import TOO_OLD_FOR_HOOKS, Client
-from ._errors import Error, ResultLost, Unreachable
-from ._handle import Backend, Handle
+from . import _adding, _annotations, _definitions, _django, _fitting, _items, _once, _tracing
+from ._client import Client
+from ._errors import Error, ResultLost
+from ._handle import Backend, Handle, Promised
 from ._json import Object
 from ._options import Cron, Duration, Options, fields_of, hint_labels, milliseconds
 from ._payloads import dump_payload, load_argument, split_payload
@@ -35,6 +33,7 @@ B_contra = TypeVar("B_contra", contravariant=True)
 C_contra = TypeVar("C_contra", contravariant=True)
 
 Hook = Callable[["Context"], contextlib.AbstractContextManager[object]]
+_Call = tuple[Sequence[object], Object]
 
 _HINTS = ("memory", "model", "expires", "on_end")
 
@@ -91,12 +90,6 @@ class App:
     def _source(self) -> _Source:
         return _Source(self, self._stand_in)
 
-    def _warn_if_hooks_are_ignored(self) -> None:
-        """For a worker, which cannot refuse as `add` does. Under `tripod work`, the app need not reach any server."""
-        with contextlib.suppress(Unreachable, ValueError):
-            if not self._stand_in and not self._client.knows_hooks(patience=0):
-                logging.getLogger("tripod").warning(TOO_OLD_FOR_HOOKS)
-
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
     @overload
@@ -144,8 +137,7 @@ class App:
         return Handle(int(task), False, source)
 
 
-@dataclass(frozen=True)
-class _Source:
+class _Source(NamedTuple):
     app: App
     stand_in: Backend | None
 
@@ -171,7 +163,7 @@ class _Definition:
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self.function = function
-        self.signature = inspect.signature(function)
+        self.signature = _annotations.signature(function)
         self.is_used = False
         self.is_replaced = False
         self._module = _definitions.running_module()
@@ -187,6 +179,10 @@ class _Definition:
     @property
     def result_type(self) -> Any:
         return self._annotations.get("return", Any)
+
+    @property
+    def has_annotated_parameters(self) -> bool:
+        return bool(self._annotations.keys() - {"return"})
 
     def type_of(self, argument: str) -> Any:
         parameters = self.signature.parameters
@@ -268,24 +264,48 @@ class Task(Generic[P, R]):
         return task
 
     def add(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
-        """Adds a task with these arguments, and returns once it is on disk."""
-        return self._add([self._request(args, kwargs)])[0]
+        """Adds a task with these arguments, and returns once it is on disk.
+
+        Within a transaction of Django, this returns at once, and the commit adds the task.
+        """
+        return self._add([(args, kwargs)], _adding.place())[0]
 
     async def add_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
-        return await in_thread(lambda: self.add(*args, **kwargs))
+        return (await in_thread(self._add, [(args, kwargs)], _adding.place()))[0]
 
     def add_all(self: TakesOne[A, R], items: Iterable[A]) -> list[Handle[R]]:
         """Adds a task for each of up to 10,000 items, with the item as its argument: either all or none."""
         assert isinstance(self, Task)
         if "unique" in self._fields:
             raise TypeError("several tasks cannot share one `unique` or `idempotency_key`")
-        tasks = [self._request([item], {}) for item in items]
-        return self._add(tasks) if tasks else []
+        calls: list[_Call] = [((item,), {}) for item in items]
+        return self._add(calls, _adding.place()) if calls else []
 
-    def _add(self, tasks: list[Object]) -> list[Handle[R]]:
+    def _add(self, calls: list[_Call], place: _adding.Place | None) -> list[Handle[R]]:
+        tasks = [self._request(*call) for call in calls]
+        self._check(tasks)
+        rows = [(*args, *kwargs.values()) for args, kwargs in calls] if place else []
+        digests = _items.digests_with_keys(rows, tasks) if place else []
+        if not (connections := self._fields.get("on_commit", True) and _django.uncommitted()):
+            return self._send(tasks, place, digests)
+        handles: list[Promised[R]] = [Promised(self.kind) for _ in tasks]
+
+        def add() -> None:
+            for promised, handle in zip(handles, self._send(tasks, place, digests), strict=True):
+                promised.become(handle)
+
+        _django.after_commits(connections, add)
+        return list(handles)
+
+    def _send(self, tasks: list[Object], place: _adding.Place | None, digests: list[str]) -> list[Handle[R]]:
         source = self.app._source
-        with _tracing.adding(tasks) if _tracing.is_used() else contextlib.nullcontext(tasks) as traced:
-            return [Handle(it["id"], it["is_new"], source, _kind=self.kind) for it in source.backend.add(traced)]
+
+        def send(tasks: list[Object]) -> list[Object]:
+            with _tracing.adding(tasks) if _tracing.is_used() else contextlib.nullcontext(tasks) as traced:
+                return source.backend.add(traced)
+
+        answers = place.adds.add(place, tasks, digests, send) if place else send(tasks)
+        return [Handle(it["id"], it["is_new"], source, _kind=self.kind) for it in answers]
 
     def _request(self, args: Sequence[object], kwargs: Object) -> Object:
         definition = self._definition
@@ -300,25 +320,41 @@ class Task(Generic[P, R]):
             hint = f"; write .options({min(options)}=...).add(...)" if options else ""
             raise TypeError(f"{self.kind}: {error}{hint}") from None
         arguments = dict(zip(parameters, args, strict=False)) | kwargs
-        payload = dump_payload(arguments, definition.signature, definition.type_of)
+        payload = dump_payload(arguments, definition.type_of)
         defaults = {name: it.default for name, it in parameters.items() if it.default is not it.empty}
         return self._options_for(defaults | arguments) | {"payload": payload}
 
     def _options_for(self, arguments: Object | None) -> Object:
         """The fields of a request without its payload. Without arguments, options that are functions are left out."""
         request: Object = {"queue": self.app.queue, "kind": self.kind} | self._fields
+        request.pop("on_commit", None)
         hints = {name: request.pop(name) for name in _HINTS if name in request}
         if hints := {name: hint for name, hint in hints.items() if arguments is not None or not callable(hint)}:
             request["labels"] = request.get("labels", {}) | hint_labels(self.kind, hints, arguments or {})
         return request
 
+    def _check(self, requests: list[Object]) -> None:
+        """Raises `Mismatch` if a worker would refuse the arguments."""
+        if self._definition.has_annotated_parameters:
+            for request in requests:
+                self._arguments(*split_payload(request["payload"]))
+
+    def _arguments(self, data: Object, types: Object) -> Object:
+        definition, arguments = self._definition, dict(data)
+        for name, item in data.items():
+            if (annotation := definition.type_of(name)) is Any and name not in types:
+                continue
+            parameter = definition.signature.parameters.get(name)
+            arguments[name] = load_argument(name, item, types, annotation, self.app._source)
+            _fitting.check(arguments[name], annotation, name, parameter.default if parameter else ...)
+        return arguments
+
     def _call(self, payload: object) -> Any:
         function: Callable[..., Any] = self.function
-        type_of, source = self._definition.type_of, self.app._source
         payload, types = split_payload(payload)
         if isinstance(payload, dict):
-            return function(**{name: load_argument(name, it, types, type_of(name), source) for name, it in payload.items()})
+            return function(**self._arguments(payload, types))
         if payload is None:
             return function()
         first = next(iter(self._definition.signature.parameters), "")
-        return function(load_argument(first, payload, types, type_of(first), source))
+        return function(*self._arguments({first: payload}, types).values())

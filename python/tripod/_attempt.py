@@ -17,7 +17,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
-from . import _floats, _once, _progress, _sentry, _tracing
+from . import _adding, _floats, _once, _progress, _sentry, _tracing
 from ._app import App, Task
 from ._django import open_transactions
 from ._errors import Cancelled, Error, Fatal, Mismatch, Refused, ResultLost, Suspended
@@ -25,9 +25,10 @@ from ._failures import log_attempt
 from ._handle import Source
 from ._json import Object, stored
 from ._outcome import is_hook, read_outcome
-from ._results import NO_LONGER_KEPT, dump_task_result, lost_result, raising_if_lost, read_result
+from ._results import NO_LONGER_KEPT, dump_result, lost_result, raising_if_lost, read_result
 from ._retry import Retry
 from ._sending import to_json
+from ._threads import prepare_new_threads
 
 Report = tuple[str, Object]
 """`complete`, `fail` or `release`, and the fields of its claim."""
@@ -42,7 +43,7 @@ _LOGGED_CHARS_MAX = 4000
 _BESIDE_WAIT_SECONDS, _AFTER_END_SECONDS = 30, 3
 _POLL_SECONDS = 0.02
 _START_SECONDS = 0.25
-_ATTEMPT: ContextVar[Attempt] = ContextVar("attempt")
+_ATTEMPT: ContextVar[Attempt | None] = ContextVar("attempt", default=None)
 # The names of the steps that are running, the outermost first.
 _STEPS: ContextVar[tuple[str, ...]] = ContextVar("steps", default=())
 
@@ -59,13 +60,16 @@ class Context:
     inputs: list[Any]
     """The results of the tasks in its option `after`."""
     idempotency_key: str
-    """For other services: its ID and the name of the step that is running, the same in every attempt."""
+    """For other services: it names this task and the step that is running, and is the same in every attempt."""
     kind: str = ""
     queue: str = ""
 
 
 def current() -> Context:
-    lease = running().lease
+    attempt = running()
+    lease = attempt.lease
+    if attempt.has_ended:
+        raise Error(f"this code has the context of task {lease['task']}, whose attempt has ended")
     return Context(
         id=lease["task"],
         attempt=lease["attempt"],
@@ -73,7 +77,7 @@ def current() -> Context:
         key=lease.get("key"),
         labels=lease.get("labels", {}),
         inputs=raising_if_lost([_input(outcome) for outcome in lease.get("inputs", [])]),
-        idempotency_key=":".join([str(lease["task"]), *_STEPS.get()[-1:]]),
+        idempotency_key=":".join([lease["idempotency_key"], *_STEPS.get()[-1:]]),
         kind=lease["kind"],
         queue=lease["queue"],
     )
@@ -91,7 +95,7 @@ def progress(value: object) -> None:
 
 
 def running() -> Attempt:
-    attempt = _ATTEMPT.get(None)
+    attempt = _ATTEMPT.get()
     if attempt is None or attempt.pid != os.getpid():
         raise Error(
             "no task is running here; use tripod.testing in a test, and contextvars.copy_context().run in a new thread"
@@ -99,9 +103,17 @@ def running() -> Attempt:
     return attempt
 
 
+def _forget_task() -> None:
+    """A thread of a pool goes on to work for other steps and tasks than the one that starts it."""
+    _ATTEMPT.set(None)
+    _once.GUARDS.set(())
+    _adding.PASSED.set(None)
+
+
 class Attempt:
-    def __init__(self, lease: Object, save: Save) -> None:
-        self.lease, self.pid = lease, os.getpid()
+    def __init__(self, lease: Object, save: Save, *, has_process: bool = False) -> None:
+        """`has_process` says that the process works on nothing but this attempt."""
+        self.lease, self.pid, self._has_process = lease, os.getpid(), has_process
         self.saved: Object = lease.get("steps", {})
         self.error: BaseException | None = None
         self.source: Source | None = None
@@ -111,6 +123,7 @@ class Attempt:
         self.sync_steps: set[str] = set()
         self._main: asyncio.Task[Any] | None = None
         self._save = save
+        self._adds = _adding.Adds(self.saved, _STEPS, self._is_in_step, self.refuse)
         self._apps: Sequence[App] = ()
         # As the server counts it: the attempt that saves a step becomes the first.
         self._number: int = lease["attempt"]
@@ -126,24 +139,30 @@ class Attempt:
         self._outer_transactions = open_transactions()
         self._lock = threading.Lock()
         self._is_over = False
+        # Unlike `_is_over`, this is false while the task cleans up, and in its hooks.
+        self.has_ended = False
         self._was_stopped = False
         # Once this is set, it counts, whatever the function returns or raises.
         self._report: Report | None = None
 
     def run(self, apps: Sequence[App], run_async: RunAsync) -> Report:
         queue, kind = self.lease["queue"], self.lease["kind"]
-        task = next((app.tasks[kind] for app in apps if app.queue == queue and kind in app.tasks), None)
-        if task is None:
+        for app in apps:
+            if app.queue == queue and (task := app.tasks.get(kind)):
+                break
+        else:
             # A worker asks for all its kinds in all its queues.
             warnings.warn(f"leaving the tasks {kind!r} of the queue {queue!r} to other workers", stacklevel=1)
             return "release", {"delay_ms": 1000}
         self.source, self._result_type = task.app._source, task._definition.result_type
         self._apps = apps
+        prepare_new_threads(_forget_task)
         before = _ATTEMPT.set(self), _STEPS.set(()), _once.GUARDS.set(())
         try:
             with _sentry.own_scope():
                 return self._run_in_hooks(task, run_async)
         finally:
+            self.has_ended = True
             _ATTEMPT.reset(before[0])
             _STEPS.reset(before[1])
             _once.GUARDS.reset(before[2])
@@ -173,9 +192,13 @@ class Attempt:
         return report or ("fail", {"error": "a hook has swallowed the error of another hook", "retry": "backoff"})
 
     def _run(self, task: Task[..., Any], run_async: RunAsync) -> Report:
+        before = _adding.PASSED.set((self._adds, 0))
+        if self._has_process:
+            _adding.SOLE.append(self._adds)
         try:
             result = self._call(task)
-            report = run_async(self._await(result)) if inspect.isawaitable(result) else self._completion(result)
+            is_async = result is not None and inspect.isawaitable(result)
+            report = run_async(self._await(result)) if is_async else self._completion(result)
         except Cancelled as stop:
             self._log_stop(stop)
             raise
@@ -187,9 +210,16 @@ class Attempt:
             # A thread that the task has left behind must not save into the next task.
             with self._lock:
                 self._is_over = True
+            self._adds.has_ended = True
+            _adding.PASSED.reset(before)
+            if self._has_process:
+                _adding.SOLE.remove(self._adds)
         if self.pid != os.getpid():
             os._exit(int(report[0] == "fail"))
-        return self._report or report
+        verb, fields = self._report or report
+        if verb == "release":
+            return verb, fields | {"steps": fields["steps"] | self._adds.notes_for_wait()}
+        return verb, fields
 
     def _call(self, task: Task[..., Any]) -> Any:
         if is_hook(self.lease):
@@ -212,8 +242,10 @@ class Attempt:
             self.log(logging.INFO, "was stopped here", stop, {"retry": "backoff"})
 
     def _completion(self, result: object) -> Report:
+        if result is None:
+            return "complete", {"result": None}
         try:
-            return "complete", {"result": stored(dump_task_result(result, self._result_type), "the result")}
+            return "complete", {"result": stored(dump_result(result, self._result_type, "the result"), "the result")}
         except Exception as error:  # noqa: BLE001
             is_explained = isinstance(error, Fatal) and not isinstance(error, Mismatch)
             return self.without_result(str(error) if is_explained else f"cannot save the result: {error}")
@@ -225,7 +257,7 @@ class Attempt:
         return "complete", {"result": lost_result(error)}
 
     async def _await(self, result: Awaitable[Any]) -> Report:
-        self._main = asyncio.current_task()
+        self._main = self._adds.main = asyncio.current_task()
         try:
             report = self._completion(await result)
         except (Cancelled, KeyboardInterrupt):
@@ -282,6 +314,9 @@ class Attempt:
                 _LOG.warning('task %s: cancelling step "%s" %s s after a wait or the end', self.lease["task"], name, seconds)
                 task.cancel()
 
+    def _is_in_step(self) -> bool:
+        return bool(self.sync_steps or self._async_steps)
+
     def begin(self, name: str) -> None:
         """Checks that a step with this name may begin."""
         if not isinstance(name, str):
@@ -293,6 +328,8 @@ class Attempt:
         if name in self._names:
             self.refuse(f'step "{name}" is used twice; in a loop, put a number or an ID into its name')
         self._names.add(name)
+        if name in self.saved or name in self.lease.get("children", ()):
+            self._adds.pass_by(name)
 
     @contextlib.contextmanager
     def within(self, name: str) -> Iterator[None]:
@@ -320,6 +357,7 @@ class Attempt:
         if name in self._left:
             raise Suspended
         self.send({"steps": steps})
+        self._adds.forget(name)
         self._has_gone_on = self._raised is not None
 
     def report_progress(self, value: object) -> None:
@@ -352,6 +390,7 @@ class Attempt:
                 'task %s: "%s" leaves the function, which rolls back the transaction around it; end the transaction first',
                 self.lease["task"], name,
             )
+        self._adds.wait(name)
         notes = _once.notes_for_wait() | _tracing.notes_for_wait(self.lease)
         self.end("release", fields | {"steps": fields["steps"] | notes})
 

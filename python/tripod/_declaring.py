@@ -29,10 +29,11 @@ def _describe(task: Task[..., Any]) -> Object:
     # These name other tasks and dates, which make sense only for a single call.
     options = {name: value for name, value in task._options_for(None).items() if name not in ("after", "run_at")}
     try:
-        schedules = {
+        schedules: Object = {
             name: {"cron": cron.expression, "zone": cron.zone, "task": task._request((), dict(cron.arguments))}
             for name, cron in task._schedules.items()
         }
+        task._check([schedule["task"] for schedule in schedules.values()])
     except (TypeError, ValueError) as error:
         raise Error(f"a schedule of {task.kind!r} has wrong arguments: {error}") from None
     code = getattr(inspect.unwrap(task.function), "__code__", None)
@@ -61,10 +62,9 @@ class Declarer:
         try:
             warnings = self._client.ask("/functions", {"functions": self._functions}, patience=1)["warnings"]
         except Refused as refusal:
-            why = "the server is too old" if refusal.status in (404, 405) else refusal
-            warnings = [f"cannot declare the options and schedules of the functions: {why}"]
+            warnings = [f"cannot declare the options and schedules of the functions: {refusal}"]
         except Unreachable as outage:
-            # A cluster that is being upgraded still hands out tasks.
+            # A server that cannot store the declaration may still hand out tasks.
             if not str(outage).startswith("no server can take"):
                 raise
             warnings = [f"cannot declare the options and schedules of the functions: {outage}"]

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import faulthandler
 import json
-import logging
 import os
 import select
 import signal
@@ -21,7 +20,7 @@ from ._django import close_old_connections
 from ._errors import Cancelled
 from ._forking import serve_as_template
 from ._json import Object, encode
-from ._signals import handling
+from ._signals import handling, ignore
 from ._threads import in_thread
 
 _STDERR = 2
@@ -32,22 +31,9 @@ _CLOSES_WITHIN_SECONDS = 0.2
 
 def work_supervised(apps: Sequence[App], wanted: Object) -> None:
     # Before any fork, since the files may change while the template lives.
-    ready = wanted | _further_fields(apps)
-    if not os.environ.pop("TRIPOD_WORK_FORK", None) or serve_as_template(wanted):
+    ready = wanted | {"last_words": True, "crashes": True, "code": _code.stamps(), "functions": functions_of(apps)}
+    if not os.environ.pop("TRIPOD_WORK_FORK", None) or serve_as_template(apps, wanted):
         _SupervisedWorker(apps).run(ready)
-
-
-def _further_fields(apps: Sequence[App]) -> Object:
-    """The fields of `ready` that this version of `tripod work` knows."""
-    known = os.environ.pop("TRIPOD_WORK_FIELDS", "").split(",")
-    fields: Object = {name: True for name in ("last_words", "crashes") if name in known}
-    if "code" in known:
-        fields["code"] = _code.stamps()
-    if "functions" in known:
-        fields["functions"] = functions_of(apps)
-    elif any(task._schedules for app in apps for task in app.tasks.values()):
-        logging.getLogger("tripod").warning("`tripod work` is too old to set up the schedules in the code")
-    return fields
 
 
 class _SupervisedWorker:
@@ -55,7 +41,8 @@ class _SupervisedWorker:
         self._apps = apps
         self._socket = socket.socket(fileno=os.dup(0))
         self._socket.settimeout(None)
-        self._lines = self._socket.makefile("rb")
+        # The file of `makefile` has a layer in Python.
+        self._lines = open(self._socket.fileno(), "rb", closefd=False)  # noqa: SIM115
         self._is_busy = False
         # One loop serves all tasks, since clients of databases belong to the loop that has opened them.
         self._loop = asyncio.new_event_loop()
@@ -66,11 +53,13 @@ class _SupervisedWorker:
     def run(self, ready: Object) -> None:
         if not faulthandler.is_enabled():
             # After a crash, `tripod work` puts the stack into the error of the task.
-            faulthandler.enable(self._socket.fileno() if "last_words" in ready else _STDERR)
+            faulthandler.enable(self._socket.fileno())
         with handling(signal.SIGTERM, self._terminate), self._socket, self._lines:
             with contextlib.suppress(Cancelled):
                 self._work(("ready", ready))
             self._is_busy = False
+            # The SIGTERM that comes with the end of the input must not cut the exit handlers short.
+            ignore(signal.SIGTERM)
             faulthandler.enable(_STDERR)
             with contextlib.closing(self._loop):
                 for task in (tasks := asyncio.all_tasks(self._loop)):
@@ -108,7 +97,7 @@ class _SupervisedWorker:
             # A call into a C library cannot be interrupted, so it would be killed without a trace.
             faulthandler.dump_traceback_later(timeout_ms / 1000 + _UNINTERRUPTED_SECONDS, file=_STDERR)
         try:
-            return Attempt(lease, self._save).run(self._apps, loop.run_until_complete)
+            return Attempt(lease, self._save, has_process=True).run(self._apps, loop.run_until_complete)
         finally:
             if timeout_ms:
                 faulthandler.cancel_dump_traceback_later()
@@ -120,7 +109,7 @@ class _SupervisedWorker:
         with contextlib.suppress(ConnectionError):
             self._socket.sendall(encode({verb: fields}) + b"\n")
             while (line := self._lines.readline()).endswith(b"\n"):
-                message = dict(json.loads(line.decode()))
+                message: Object = json.loads(line.decode())
                 if "crash" not in message:
                     return message
                 log_crash(message["crash"])

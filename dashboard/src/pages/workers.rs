@@ -2,20 +2,15 @@
 
 use tripod_api::{RunningTask, WorkerState};
 
-use super::parts::{figure, link, loading, problem, table, task_link, time, wide, worker_name};
+use super::parts::{figure, loading, problem, table, task_link, time, wide, worker_name};
 use super::queues::queue_link;
 use crate::app::App;
 use crate::format::{NONE, bytes, count, duration};
-use crate::place::Place;
 use crate::view::{Element, Node, block, element, text};
 
 pub(super) fn page(app: &App) -> Vec<Node> {
     let roster = &app.data.roster;
     let content = match roster.value().map(|all| &all.workers[..]) {
-        None if roster.is_missing() => block("p", "quiet")
-            .text("This server is too old to list all workers. The page of each ")
-            .with(link("queue", &Place::Queues))
-            .text(" names its own."),
         None => roster.problem().map_or_else(loading, problem),
         Some([]) => block("p", "quiet")
             .text("No worker has been here in the last minute. ")
