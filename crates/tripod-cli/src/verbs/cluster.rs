@@ -21,6 +21,8 @@ use tripod_text::units::plural;
 use super::output::print;
 use super::remote::{ServerArgs, print_as};
 
+pub(super) const PAUSED_AFTER_LOSS: &str = "all queues are paused, since some of their tasks may have run already; continue with `tripod resume QUEUE...`";
+
 const AFTER_HELP: &str = "\
 Three members go on when one fails, five when two do. Without a command, this lists the members.
 
@@ -207,7 +209,7 @@ fn recover(directory: &Path, recovery: Recovery, skips_question: bool) -> Result
         say(format_args!("the present files are kept in {}", one_line(&folder)));
     }
     announce(directory, &recovery.finish(directory).map_err(member_failure)?);
-    say(super::data::PAUSED_AFTER_LOSS);
+    say(PAUSED_AFTER_LOSS);
     Ok(())
 }
 

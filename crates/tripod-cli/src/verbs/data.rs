@@ -13,6 +13,7 @@ use tripod_text::console::{EXIT_USAGE, say};
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
+use super::cluster::PAUSED_AFTER_LOSS;
 use super::output::write_record;
 use tripod_batch::overwrite::ProtectedFiles;
 
@@ -102,8 +103,6 @@ fn check(directory: &Path, json: bool) -> Result<ExitCode, LogError> {
     let is_intact = report.damage.is_none() && problems.is_empty();
     Ok(ExitCode::from(if is_intact { 0 } else { EXIT_DAMAGED }))
 }
-
-pub(super) const PAUSED_AFTER_LOSS: &str = "all queues are paused, since some of their tasks may have run already; continue with `tripod resume QUEUE...`";
 
 fn repair(directory: &Path) -> Result<ExitCode, LogError> {
     if member::directory_of(directory).is_some() {

@@ -75,8 +75,8 @@ enum Place {
 }
 
 impl Place {
-    /// The place after a `word` that the byte `end` has ended, before the `rest`. The word loses its
-    /// wildcards unless they stand for files.
+    /// The place after a `word` that the byte `end` has ended, before the `rest`. The word loses
+    /// its wildcards unless they stand for files.
     fn after(self, word: &mut Word, end: u8, rest: &[u8]) -> Self {
         let text = word.text();
         if self != Self::Command && (self != Self::Case || b")|".contains(&end)) {
