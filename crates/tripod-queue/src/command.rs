@@ -313,23 +313,6 @@ impl Action {
         tasks.iter().chain(groups.iter().flat_map(|(_, tasks)| tasks))
     }
 
-    /// Removes the marks of the new tasks. They matter only to functions, which a table below level
-    /// 6 does not have.
-    #[cfg(feature = "cluster")]
-    fn remove_marks(&mut self) {
-        let remove = |task: &mut NewTask| task.extension.marks = Default::default();
-        match self {
-            Self::Enqueue { tasks } => tasks.iter_mut().for_each(remove),
-            Self::Schedule { schedule, .. } => remove(&mut schedule.task),
-            Self::Save { then, .. } => {
-                if let AfterSave::Release { children, .. } = &mut **then {
-                    children.iter_mut().flat_map(|(_, tasks)| tasks).for_each(remove);
-                }
-            }
-            _ => {}
-        }
-    }
-
     pub(crate) fn remarked(self, remarks: Remarks) -> Self {
         Self::Remarked { remarked: Box::new(Remarked { action: self, remarks }) }
     }
@@ -338,30 +321,10 @@ impl Action {
         Self::Raising { raised: Box::new(Raised(self)) }
     }
 
-    /// The same request at level 1, which every version can read. Actions above level 2 have no
-    /// such form, and are returned unchanged.
+    /// The same request as a stored log of level 1 has it. Actions above level 2 have no such form,
+    /// and are returned unchanged.
     pub(crate) fn lowered(self) -> Self {
         if self.level() == 2 { Self::Lowered(Box::new(self)) } else { self }
-    }
-
-    /// The closest equivalent of this action that a table of `level` supports. Returns the action
-    /// unchanged if there is none.
-    #[cfg(feature = "cluster")]
-    pub(crate) fn at_level(self, level: u8) -> Self {
-        match self {
-            known if known.level() <= level => known,
-            Self::Decline { held } => Self::Release { held }.at_level(level),
-            Self::Remarked { remarked } => remarked.action.at_level(level),
-            // An earlier level would take the hook for a mere label.
-            Self::Raising { raised } if raised.0.new_tasks().any(NewTask::has_hook) => {
-                Self::Raising { raised }
-            }
-            Self::Raising { raised } => raised.0.at_level(level),
-            mut newer => {
-                newer.remove_marks();
-                newer.lowered()
-            }
-        }
     }
 
     /// The queues and kinds that this action asks for, if it is a request for leases.

@@ -223,9 +223,7 @@ async fn lease(server: &Server) -> Result<Vec<Lease>, QueueError> {
     let room = tokio::select! {
         biased;
         room = server.commands.until_capacity() => room,
-        // Errors are ignored here: a cluster with old members refuses to lease by kind, but it has
-        // no notices either.
-        Ok(leases) = server.queue.lease(&notices) => return Ok(leases),
+        leases = server.queue.lease(&notices) => return leases,
     };
     server.queue.lease(&request.tasks_max(u32::try_from(room).unwrap_or(u32::MAX))).await
 }

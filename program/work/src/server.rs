@@ -165,7 +165,7 @@ impl Server {
     pub(crate) fn tell_status(&mut self, status: WorkerStatus) {
         let requests = self.requests.clone();
         self.pending.spawn(async move {
-            // The status is only for display, and older servers do not take it.
+            // The status is only for display.
             let _ = requests.tell_status(&status).await;
             ServerEvent::StatusTold
         });

@@ -25,7 +25,7 @@ from pathlib import Path
 from members import OPEN_FILES, TOKEN, Member, issue_certificate, until
 from shop import Client, Shop, report
 
-LAST_RELEASE = "a7b6829"
+LAST_RELEASE = "bc951f5"
 
 # How much each may grow after the first round. A server keeps up to 32 MiB of metrics, and a segment has 8 MiB here.
 GROWTH_MAX = {"memory in MiB": 32, "disk in MiB": 16, "descriptors": 24}

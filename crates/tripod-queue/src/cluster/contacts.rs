@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,8 +12,8 @@ use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use super::machine::LEVEL;
-use super::message::{Message, is_unknown};
+use super::machine::{LEVEL, LEVEL_MIN};
+use super::message::Message;
 use super::node::{Node, STALE};
 use super::progress::ReplicationProgress;
 use super::{Member, doubt, locked, rooms, roster};
@@ -214,20 +213,10 @@ pub(super) async fn probe(node: &Node) {
     let _ = node.store.confirmed.change(|promises| promises.level = promises.level.max(level));
 }
 
-async fn ask(node: &Node, member: &Member) -> io::Result<Health> {
-    match node.ask(member, Message::Health {}).await {
-        Err(error) if is_unknown(&error) => {
-            let report = node.ask(member, Message::Report {}).await?;
-            Ok(Health { report, levels: (1, 1), ..Health::default() })
-        }
-        answer => answer,
-    }
-}
-
 async fn probe_one(node: &Node, member: &Member) {
     let begin = Instant::now();
     let clock = node.replica.host.watch.read().wall;
-    let answer = ask(node, member).await;
+    let answer = node.ask::<Health>(member, Message::Health {}).await;
     let mut contacts = locked(&node.contacts.all);
     let contact = contacts.entry(member.id()).or_default();
     match answer {
@@ -262,7 +251,12 @@ impl Contact {
         if let Some((since, why)) = &self.silence {
             return Some(format!("no answer for {} ({why})", span(since.elapsed())));
         }
-        let Health { report, trouble, is_stale, .. } = &self.health;
+        let Health { report, levels, trouble, is_stale, .. } = &self.health;
+        if (1..LEVEL_MIN).contains(&levels.0) {
+            return Some(
+                "its version of tripod is too old for this cluster; upgrade it".to_owned(),
+            );
+        }
         let stall =
             |seconds| format!("it has saved no changes for {}", span(Duration::from_secs(seconds)));
         (trouble.as_deref().map(str::to_owned))
@@ -294,7 +288,7 @@ pub(super) fn status(node: &Node) -> Status {
     contacts.insert(node.own.id(), own);
     let stalled = stalled(node, &contacts);
     let is_led = contacts.values().any(|contact| {
-        contact.silence.is_none() && contact.health.levels.0 > 1 && !contact.health.is_stale
+        contact.silence.is_none() && contact.health.levels.0 > 0 && !contact.health.is_stale
     });
     let newest = contacts.values().map(|contact| contact.health.report.commands).max().unwrap_or(0);
     let members = all.nodes().map(|(id, member)| {

@@ -127,7 +127,6 @@ impl Front {
                 unreachable!("only the snapshots of a single queue ask for that")
             }
         };
-        let action = self.node.fit(action);
         if action.level() > self.node.level() {
             return drop(reply.send(Err(QueueError::NotUpgraded)));
         }

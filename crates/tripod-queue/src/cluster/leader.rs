@@ -139,7 +139,7 @@ impl Leadership {
         let ClockAdvance { now, adjusted_at, adjustments } =
             self.timekeeper.advance(reading, table);
         let mut actions = self.timekeeper.duties(now, reading.steady, table);
-        actions.retain(|it| !matches!(it, Action::Upgrade { .. }) || it.level() <= node.level());
+        actions.retain(|it| it.level() <= node.level());
         actions.extend(replica.engine.shed_action(table));
         // The other members learn the time only from rounds, so log one even if nothing else is to
         // be done.
@@ -150,7 +150,7 @@ impl Leadership {
         }
         let adjustments =
             adjustments.into_iter().map(|action| Command { now: adjusted_at, action });
-        let actions = actions.into_iter().map(|action| Command { now, action: node.fit(action) });
+        let actions = actions.into_iter().map(|action| Command { now, action });
         let duties = adjustments.chain(actions).collect();
         Round { level: node.level(), checksum, now, duties, proposals }
     }

@@ -21,6 +21,8 @@ use crate::time::Timestamp;
 /// earlier version does not know, or applies differently, needs a new level. Such a request is only
 /// proposed once all members have reported that they support its level.
 pub(super) const LEVEL: u8 = 8;
+/// The level of the release before this one. A member that knows less cannot take part.
+pub(super) const LEVEL_MIN: u8 = 7;
 
 /// The refusal of a removal that must be checked again, because another removal came first.
 pub(super) const OVERTAKEN: &str = "another member was removed meanwhile";
@@ -86,11 +88,11 @@ pub(super) enum Operation {
         secret: Arc<[u8]>,
         member: Member,
     },
+    /// Only in stored logs.
     Remove {
         member: u64,
     },
-    /// Removes a member, unless the number of removals so far has changed. Needs level 2 of the
-    /// rules.
+    /// Removes a member, unless the number of removals so far has changed.
     RemoveAfter {
         member: u64,
         removals: u64,

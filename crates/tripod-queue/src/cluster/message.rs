@@ -56,11 +56,9 @@ pub(super) enum Message {
     HandOver {
         to: u64,
     },
-    /// Asks for a member's health. Members of level 1 know neither this message nor the following
-    /// ones.
     Health {},
     LogReport {},
-    /// Asks for the room on a member's disk. Older members do not know this message.
+    /// Asks for the room on a member's disk.
     Room {},
 }
 
@@ -141,11 +139,6 @@ impl Message {
         let call = pace.transport.call(to, bytes);
         parse("the answer", &pace.wait(effort, || pace.since_flow([to]), call).await??)
     }
-}
-
-/// Whether a member has failed to answer because its version does not know the message.
-pub(super) fn is_unknown(error: &io::Error) -> bool {
-    error.to_string().ends_with(super::raft::NEWER_VERSION)
 }
 
 pub(super) async fn answer(node: &Node, key: &[u8], bytes: &[u8]) -> io::Result<Vec<u8>> {

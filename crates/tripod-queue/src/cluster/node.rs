@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::contacts::{self, Contacts};
 use super::election::{self, Elections};
 use super::host::Host;
-use super::machine::Operation;
+use super::machine::{LEVEL_MIN, Operation};
 use super::message::{self, Incoming, Message};
 use super::network::Network;
 use super::pace::ElectionTiming;
@@ -254,13 +254,7 @@ impl Node {
 
     /// The level of the rules that all members know.
     pub(super) fn level(&self) -> u8 {
-        self.store.confirmed.promises().level.max(1)
-    }
-
-    /// Converts an action to the level of the rules that all members know, if it has a form at that
-    /// level.
-    pub(super) fn fit(&self, action: Action) -> Action {
-        action.at_level(self.level())
+        self.store.confirmed.promises().level.max(LEVEL_MIN)
     }
 
     /// Finds a member. A member that is being removed counts until its removal is committed, since

@@ -92,12 +92,8 @@ pub(super) fn parse<T: Decode>(what: &str, bytes: &[u8]) -> std::io::Result<T> {
     T::decode_all(bytes).map_err(|error| foreign(what, error))
 }
 
-/// The end of the error for bytes that cannot be decoded. Members send errors as text, and
-/// recognize this one by its end, so these words are part of the protocol.
-pub(super) const NEWER_VERSION: &str = "newer version of tripod";
-
 pub(super) fn foreign(what: &str, error: DecodeError) -> std::io::Error {
-    std::io::Error::other(format!("{what} {error}; it may be of a {NEWER_VERSION}"))
+    std::io::Error::other(format!("{what} {error}; it may be of a newer version of tripod"))
 }
 
 /// An upper bound for the bytes that an entry takes in the log, not counting its round.

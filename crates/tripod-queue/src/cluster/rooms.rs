@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use openraft::LogIdOptionExt;
 use openraft::async_runtime::WatchReceiver;
 
-use super::message::{Message, is_unknown};
+use super::message::Message;
 use super::node::Node;
 use super::{Member, locked};
 use crate::codec::record;
@@ -75,10 +75,7 @@ pub(super) fn is_short(node: &Node, id: u64) -> bool {
 /// Asks the other members for their disk reports, once a second.
 pub(super) async fn run(node: Arc<Node>) {
     let ask = async |member: &Member| {
-        let report = match node.ask(member, Message::Room {}).await {
-            Err(error) if is_unknown(&error) => DiskReport::default(),
-            answer => answer.ok()?,
-        };
+        let report = node.ask(member, Message::Room {}).await.ok()?;
         Some((member.id(), report))
     };
     loop {

@@ -125,13 +125,8 @@ async fn remove_from_roster(node: &Node, leaving: &Member) -> Result<(), QueueEr
     if rest.spare().is_none() {
         return Err(refusal(format!("no majority would be left without {}", leaving.name)).into());
     }
-    let member = leaving.id();
     let removals = removed.len() as u64;
-    let operation = match node.level() {
-        1 => Operation::Remove { member },
-        _ => Operation::RemoveAfter { member, removals },
-    };
-    node.operate(operation).await
+    node.operate(Operation::RemoveAfter { member: leaving.id(), removals }).await
 }
 
 pub(super) async fn remove(node: &Node, leaving: &Member) -> Result<(), QueueError> {

@@ -256,8 +256,6 @@ fn members_agree_on_the_newest_rules_and_remember_them() {
 #[test]
 fn a_family_outlasts_its_leader_and_wakes_a_worker_of_another_member() {
     with_three(async |world| {
-        let level = |at| world.process(at).cluster.node.level();
-        until("all know steps", async || (0..3).all(|at| level(at) >= 3)).await;
         let request = |kind| LeaseRequest::new(["default"], "w", ms(600_000)).kinds([kind]);
         let [first, second] = [1, 2].map(|at| world.process(at).queue);
         add(world, 0).await.unwrap();
@@ -278,33 +276,13 @@ fn a_family_outlasts_its_leader_and_wakes_a_worker_of_another_member() {
 }
 
 #[test]
-fn new_requests_wait_until_all_members_are_known_to_read_them() {
-    with_three(async |world| {
-        let member = world.process(0);
-        let request = LeaseRequest::new(["default"], "w", ms(1_000));
-        member.cluster.node.store.confirmed.change(|promises| promises.level = 2).unwrap();
-        let request = request.kinds(["ocr"]);
-        let early = member.queue.try_lease(&request).await;
-        assert_matches!(early, Err(QueueError::NotUpgraded));
-        until("it has asked the others", async || member.queue.try_lease(&request).await.is_ok())
-            .await;
-    });
-}
-
-#[test]
 #[ignore = "slow"]
-fn a_policy_waits_for_all_members_and_its_turns_and_deaths_outlast_the_leader() {
+fn the_turns_and_deaths_of_a_policy_outlast_the_leader() {
     with_three(async |world| {
         let member = world.process(1);
         let queue = &member.queue;
         let policy = Policy::default().fair(true).on_dead(Recipient::new("default"));
-        member.cluster.node.store.confirmed.change(|promises| promises.level = 3).unwrap();
-        let early = queue.set_policy("default", policy.clone()).await;
-        assert_matches!(early, Err(QueueError::NotUpgraded));
-        until("all know policies", async || {
-            queue.set_policy("default", policy.clone()).await.is_ok()
-        })
-        .await;
+        queue.set_policy("default", policy).await.unwrap();
 
         let tasks = ["a", "a", "b", "c"].map(|key| NewTask::new("default", "").key(key));
         queue.enqueue_all(tasks.into()).await.unwrap();
@@ -336,24 +314,20 @@ fn a_policy_waits_for_all_members_and_its_turns_and_deaths_outlast_the_leader() 
 }
 
 #[test]
-fn a_declined_lease_gets_its_rate_back_once_all_members_know_how() {
+fn a_declined_lease_gets_its_rate_back() {
     with_three(async |world| {
         let member = world.process(1);
         let queue = &member.queue;
-        let node = &member.cluster.node;
         let key_rate = Some(crate::Rate::new(1, ms(3_600_000)));
         queue
             .configure("default", QueueSettings { key_rate, ..QueueSettings::default() })
             .await
             .unwrap();
         let request = LeaseRequest::new(["default"], "w", ms(600_000));
-        for (level, leases) in [(1, 0), (4, 0), (5, 1)] {
-            queue.enqueue(NewTask::new("default", "").key(level.to_string())).await.unwrap();
-            let claim = queue.lease(&request).await.unwrap()[0].claim;
-            node.store.confirmed.change(|promises| promises.level = level).unwrap();
-            assert_eq!(queue.decline(&[claim]).await.unwrap(), [Ok(crate::TaskState::Queued)]);
-            assert_eq!(queue.try_lease(&request).await.unwrap().len(), leases, "{level}");
-        }
+        queue.enqueue(NewTask::new("default", "").key("a")).await.unwrap();
+        let claim = queue.lease(&request).await.unwrap()[0].claim;
+        assert_eq!(queue.decline(&[claim]).await.unwrap(), [Ok(crate::TaskState::Queued)]);
+        assert_eq!(queue.try_lease(&request).await.unwrap().len(), 1);
     });
 }
 

@@ -206,16 +206,6 @@ fn an_entry_of_level_7_is_read_back_unless_it_is_nested() {
     assert!(decode(&lease.raising()).is_err());
 }
 
-#[cfg(feature = "cluster")]
-#[test]
-fn a_cluster_that_is_being_upgraded_takes_numbered_keys_but_no_hooks() {
-    let level = |task| {
-        let add = Action::Enqueue { tasks: vec![task] };
-        [add.clone(), add.remarked(Default::default())].map(|it| it.raising().at_level(6).level())
-    };
-    assert_eq!([level(numbered(0, 0, 0)), level(hooked())], [[1, 6], [7, 7]]);
-}
-
 /// Makes an action from random numbers. `claims` are all leases so far.
 fn random_action(choice: u8, number: u64, call: &mut u64, claims: &[Claim]) -> Action {
     let claim = claims.iter().rev().nth(number as usize % 3).copied();
