@@ -99,7 +99,6 @@ pub(crate) enum Verb {
     #[cfg(feature = "serve")]
     Cluster(cluster::ClusterArgs),
     #[cfg(feature = "serve")]
-    #[command(alias = "queue")]
     Data(data::DataArgs),
     #[cfg(feature = "serve")]
     #[command(flatten)]

@@ -259,6 +259,7 @@ impl Table {
             Action::Tick {} => self.tick(),
             Action::Resumed { after_ms } => {
                 self.move_leases(|started_at, until| (started_at, until.plus_ms(after_ms)));
+                self.stop_timeouts(self.now.minus_ms(after_ms));
                 vec![Effect::Set]
             }
             Action::RemoveQueue { queue } => answer(self.remove_queue(&queue)),
@@ -274,7 +275,7 @@ impl Table {
                 self.move_leases(|started_at, until| {
                     (started_at.plus_ms(forward_ms), until.plus_ms(forward_ms))
                 });
-                self.stop_timeouts();
+                self.stop_timeouts(self.now);
                 for turns in self.queues.iter_mut().filter_map(|queue| queue.turns.as_mut()) {
                     turns.usage.shift(|at| at.plus_ms(forward_ms));
                 }

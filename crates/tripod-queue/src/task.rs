@@ -522,6 +522,9 @@ pub struct LeaseInfo {
     pub until: Timestamp,
     /// The last reported progress; empty if none.
     pub progress: Arc<[u8]>,
+    /// If an outage has stopped the timeout: how long after the start the worker was back, once it
+    /// is. It is encoded after the task.
+    pub(crate) back_after_ms: Option<u64>,
 }
 
 /// The end of an attempt or of a task.
@@ -564,7 +567,8 @@ impl Decode for LeaseInfo {
         let (worker, owner) = holder::split(&Decode::decode(input)?);
         let started_at = Decode::decode(input)?;
         let until = Decode::decode(input)?;
-        Ok(Self { token, worker, owner, started_at, until, progress: Decode::decode(input)? })
+        let progress = Decode::decode(input)?;
+        Ok(Self { token, worker, owner, started_at, until, progress, back_after_ms: None })
     }
 }
 

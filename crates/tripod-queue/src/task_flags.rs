@@ -21,8 +21,8 @@ impl TaskFlags {
     pub(crate) const DELAYED: Self = Self(32);
     /// The worker has leased the task, and has yet to say that it begins.
     pub(crate) const TENTATIVE: Self = Self(64);
-    /// The worker has not been heard of since an outage of the queue. From level 8 on.
-    pub(crate) const CUT_OFF: Self = Self(128);
+    /// An outage of the queue has stopped the timeout of the present attempt. From level 8 on.
+    pub(crate) const OUTAGE: Self = Self(128);
 
     pub(crate) const fn has(self, mark: Self) -> bool {
         self.0 & mark.0 != 0

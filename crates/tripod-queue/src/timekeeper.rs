@@ -106,7 +106,8 @@ impl Timekeeper {
         // The time since the last entry is an outage, or a difference between the clocks of two
         // leaders. It counts against no lease, however short it is.
         if !has_looked && now > table.now() && table.has_leases() {
-            adjustments = vec![Action::ClockSet { forward_ms: whole_ms(now.since(table.now())) }];
+            let resumed = Action::Resumed { after_ms: whole_ms(now.since(table.now())) };
+            adjustments = table.upgrade_action().into_iter().chain([resumed]).collect();
         }
         ClockAdvance { now, adjusted_at, adjustments }
     }

@@ -85,7 +85,7 @@ fn a_backup_under_load_has_all_that_was_acknowledged() {
 
     let mut highest_id = acknowledged.into_inner();
     for (file, last) in [("running", before), ("stopped", highest_id), ("running", before)] {
-        sh(&dir, &format!("rm -r tasks; tripod data restore {file} tasks"));
+        sh(&dir, &format!("rm -r tasks; tripod data restore --running {file} tasks"));
         let server = Server::start(&dir, &["--require", "data"]);
         let count: u64 = sh(&dir, "tripod ls --json --limit 1000 | wc -l").parse().unwrap();
         assert!(count >= last, "{file} has {count} tasks of {last}");
@@ -117,8 +117,8 @@ fn a_backup_can_be_checked_and_restored_without_running_its_tasks() {
     --- stderr
     tripod: cannot use the backup -: it is damaged or incomplete from byte [N] on
     ");
-    let said = sh(&dir, "rm -r tasks; tripod data restore --paused saved tasks 2>&1");
-    assert!(said.ends_with("until `tripod resume QUEUE`: default, commands"), "{said}");
+    let said = sh(&dir, "rm -r tasks; tripod data restore saved tasks 2>&1");
+    assert!(said.ends_with("run `tripod resume default commands`"), "{said}");
     let _server = Server::start(&dir, &[]);
     assert!(sh(&dir, "tripod reschedule 1 >&2; tripod why --task 1").contains("paused"));
     sh(&dir, "test ! -e ran; tripod resume commands; tripod wait 1; test -e ran");

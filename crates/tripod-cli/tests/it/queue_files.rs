@@ -44,7 +44,7 @@ fn a_damaged_log_is_reported_and_repaired() {
     fill(&dir, &["first", "second", "third"]);
     assert_session!(terminal(&dir), @r"
     $ tripod data check tasks
-    5 entries from 1 to 5 in 1 files of [N] bytes
+    6 entries from 1 to 6 in 1 files of [N] bytes
     the log is intact
     $ tripod data check tsks
     exit code: 2
@@ -56,34 +56,27 @@ fn a_damaged_log_is_reported_and_repaired() {
     assert_session!(terminal(&dir), @r#"
     $ tripod data check tasks
     exit code: 1
-    3 entries from 1 to 3 in 1 files of [N] bytes
-    tasks/log-[N].tql is damaged at byte [N]: entry 4 is lost, although it was durable; 1 later entries are intact. Restore the directory from a copy; or inspect it with `tripod data check tasks`, and discard entry 4 and all later ones with `tripod data repair --truncate tasks`
+    4 entries from 1 to 4 in 1 files of [N] bytes
+    tasks/log-[N].tql is damaged at byte [N]: entry 5 is lost, although it was durable; 1 later entries are intact. Restore the directory from a copy; or inspect it with `tripod data check tasks`, and discard entry 5 and all later ones with `tripod data repair --truncate tasks`
     $ tripod data check tasks --json
     exit code: 1
-    {"v":1,"type":"log","segments":1,"bytes":[N],"first":1,"entries":3,"is_torn":false,"damage":{"file":"tasks/log-[N].tql","offset":[N],"entry":4,"intact_after":1}}
+    {"v":1,"type":"log","segments":1,"bytes":[N],"first":1,"entries":4,"is_torn":false,"damage":{"file":"tasks/log-[N].tql","offset":[N],"entry":5,"intact_after":1}}
     $ tripod serve tasks --listen 127.0.0.1:0 --socket socket
     exit code: 2
     --- stderr
-    tripod: tasks/log-[N].tql is damaged at byte [N]: entry 4 is lost, although it was durable; 1 later entries are intact. Restore the directory from a copy; or inspect it with `tripod data check tasks`, and discard entry 4 and all later ones with `tripod data repair --truncate tasks`
+    tripod: tasks/log-[N].tql is damaged at byte [N]: entry 5 is lost, although it was durable; 1 later entries are intact. Restore the directory from a copy; or inspect it with `tripod data check tasks`, and discard entry 5 and all later ones with `tripod data repair --truncate tasks`
     $ tripod data repair tasks 2> /dev/null
     exit code: 2
     $ tripod data repair --truncate tasks
-    discarded entry 4 and 1 intact entries after it; originals kept in
+    discarded entry 5 and 1 intact entries after it; originals kept in
       tasks/log-[N].tql.cut-1
+    --- stderr
+    tripod: all queues are paused, since some of their tasks may have run already; continue with `tripod resume QUEUE...`
     $ tripod data check tasks
-    3 entries from 1 to 3 in 2 files of [N] bytes
+    4 entries from 1 to 4 in 2 files of [N] bytes
     the log is intact
     "#);
     fill(&dir, &["fourth"]);
-}
-
-#[test]
-fn the_old_name_of_the_verb_works() {
-    let dir = TestDir::new();
-    fill(&dir, &[]);
-    let mut command = dir.tripod("queue");
-    command.args(["check", "tasks"]);
-    assert!(run_on(command, b"").status.success());
 }
 
 #[test]

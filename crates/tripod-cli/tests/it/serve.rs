@@ -133,7 +133,7 @@ fn a_task_keeps_its_key_through_a_crash_and_no_other_server_has_it() {
     let first_key = |dir: &TestDir| {
         let server = Server::start(dir, &[]);
         server.add(&json!({}));
-        let lease = server.lease(&json!({}));
+        let lease = server.post("/v1/leases", &json!({})).body["leases"][0].take();
         let claim = json!({ "task": 1, "token": lease["token"] });
         assert_eq!(server.post("/v1/leases/release", &json!({ "claims": [claim] })).status, 200);
         server.kill();

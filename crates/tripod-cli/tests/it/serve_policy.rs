@@ -90,7 +90,7 @@ fn turns_and_notices_outlast_a_kill_and_are_in_a_backup() {
     };
     check();
     std::fs::remove_dir_all(dir.path().join("tasks")).unwrap();
-    run(&dir, "data restore backup tasks");
+    run(&dir, "data restore --running backup tasks");
     check();
 }
 

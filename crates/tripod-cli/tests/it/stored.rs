@@ -55,7 +55,14 @@ fn check_served(archive: &str) {
         let (path, was) = line.split_once(' ').unwrap();
         let reply = server.ask_at_socket("GET", path);
         assert_eq!(reply.status, 200, "{path}: {reply:?}");
-        assert_keeps(&reply.body, &serde_json::from_str(was).unwrap(), path);
+        // The upgrade lifts the default limits on the number of ended tasks.
+        let was = ["100000", "10000"].iter().fold(was.to_owned(), |was, count| {
+            was.replace(
+                &format!(r#""tasks_max":{count},"#),
+                &format!(r#""tasks_max":{},"#, u32::MAX),
+            )
+        });
+        assert_keeps(&reply.body, &serde_json::from_str(&was).unwrap(), path);
     }
     let output = shell(&dir, "tripod log 7 --server unix:socket 2> errors; cat errors");
     assert_eq!(stdout(&output), "\u{fc} salve\nbad\n", "{}", stderr(&output));

@@ -139,7 +139,6 @@ impl Leadership {
         let ClockAdvance { now, adjusted_at, adjustments } =
             self.timekeeper.advance(reading, table);
         let mut actions = self.timekeeper.duties(now, reading.steady, table);
-        actions.retain(|it| it.level() <= node.level());
         actions.extend(replica.engine.shed_action(table));
         // The other members learn the time only from rounds, so log one even if nothing else is to
         // be done.
@@ -151,7 +150,8 @@ impl Leadership {
         let adjustments =
             adjustments.into_iter().map(|action| Command { now: adjusted_at, action });
         let actions = actions.into_iter().map(|action| Command { now, action });
-        let duties = adjustments.chain(actions).collect();
+        let duties = adjustments.chain(actions).filter(|it| it.action.level() <= node.level());
+        let duties = duties.collect();
         Round { level: node.level(), checksum, now, duties, proposals }
     }
 

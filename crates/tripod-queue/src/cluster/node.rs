@@ -24,7 +24,6 @@ use super::rooms::{self, Rooms};
 use super::store::Store;
 use super::{Member, Transport, doubt, front, leader, locked, roster, salvage};
 use crate::codec::Decode;
-use crate::command::Action;
 use crate::effect::Effect;
 use crate::shared::{PANICKED, ReplySender};
 use crate::telemetry::Telemetry;

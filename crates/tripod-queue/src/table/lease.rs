@@ -110,7 +110,15 @@ impl Table {
         Self::set_state(queue, task, TaskState::Running);
         task.attempts = task.attempts.saturating_add(1);
         let worker = Arc::clone(worker);
-        let lease = LeaseInfo { token, worker, owner, started_at: now, until: now, progress };
+        let lease = LeaseInfo {
+            token,
+            worker,
+            owner,
+            started_at: now,
+            until: now,
+            progress,
+            back_after_ms: None,
+        };
         task.lease = Some(Box::new(lease));
         let until = task.lease_end(now, duration_ms, has_level_7);
         task.lease.as_mut().expect("it was just leased").until = until;
@@ -153,12 +161,10 @@ impl Table {
         if begins {
             task.marks.set(TaskFlags::TENTATIVE, false);
         }
-        let is_back = task.marks.has(TaskFlags::CUT_OFF);
-        task.marks.set(TaskFlags::CUT_OFF, false);
         let lease = task.lease.as_mut().expect("it is held");
         let before = lease.until;
-        if is_back {
-            lease.started_at = now;
+        if task.marks.has(TaskFlags::OUTAGE) {
+            lease.back_after_ms.get_or_insert(whole_ms(now.since(lease.started_at)));
         }
         if begins {
             (lease.started_at, lease.until) = (now, now);
@@ -373,7 +379,7 @@ impl Table {
         let lease = task.lease.take().expect("a leased task has a lease");
         let state = task.state;
         task.marks.set(TaskFlags::TENTATIVE, false);
-        task.marks.set(TaskFlags::CUT_OFF, false);
+        task.marks.set(TaskFlags::OUTAGE, false);
         // Update the count of running tasks before the queue checks its limits.
         Self::set_state(queue, task, TaskState::Queued);
         queue.stopped(now, task.key());
@@ -410,8 +416,8 @@ impl Table {
             };
             let (task, _) = self.task_mut(id).expect("a leased task exists");
             let lease = task.lease.as_ref().expect("a leased task has a lease");
-            let error = match task.timeout_ms {
-                ms if ms > 0 && lease.until >= lease.started_at.plus_ms(ms) => task.timeout_error(),
+            let error = match task.times_out_at() {
+                Some(at) if lease.until >= at => task.timeout_error(),
                 _ => format!("worker {:?} was not heard of until its lease ended", lease.worker)
                     .into(),
             };

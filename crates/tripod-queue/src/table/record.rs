@@ -65,6 +65,9 @@ impl Encode for Task {
         let rest: [&dyn Encode; 10] =
             [attempts, rule, timeout_ms, added_at, due, kind, payload, lease, end, cold];
         rest.iter().for_each(|field| field.encode(out));
+        if let Some(lease) = lease.as_ref().filter(|_| self.marks.has(TaskFlags::OUTAGE)) {
+            lease.back_after_ms.encode(out);
+        }
     }
 }
 
@@ -88,6 +91,9 @@ impl Decode for Task {
             end: Decode::decode(input)?,
             cold: Decode::decode(input)?,
         };
+        if let Some(lease) = task.lease.as_mut().filter(|_| marks.has(TaskFlags::OUTAGE)) {
+            lease.back_after_ms = Decode::decode(input)?;
+        }
         if let Some(end) = &mut task.end {
             end.run = run;
         }

@@ -27,9 +27,10 @@ impl Task {
     /// When the present attempt times out. The time of a tentative lease runs only once the task
     /// begins.
     pub(super) fn times_out_at(&self) -> Option<Timestamp> {
-        let is_stopped = self.marks.has(TaskFlags::TENTATIVE) || self.marks.has(TaskFlags::CUT_OFF);
-        let has_limit = self.timeout_ms > 0 && !is_stopped;
-        self.lease.as_ref().filter(|_| has_limit).map(|it| it.started_at.plus_ms(self.timeout_ms))
+        let has_limit = self.timeout_ms > 0 && !self.marks.has(TaskFlags::TENTATIVE);
+        let lease = self.lease.as_ref().filter(|_| has_limit)?;
+        let uncounted_ms = if self.marks.has(TaskFlags::OUTAGE) { lease.back_after_ms? } else { 0 };
+        Some(lease.started_at.plus_ms(uncounted_ms).plus_ms(self.timeout_ms))
     }
 
     /// The end of the present lease, if it is renewed for `duration_ms` at `now`.
@@ -51,15 +52,16 @@ impl Task {
 }
 
 impl Table {
-    /// Stops the timeouts that have not run out, after an outage.
-    pub(super) fn stop_timeouts(&mut self) {
+    /// Stops the timeouts that had not run out at `since`, when an outage began.
+    pub(super) fn stop_timeouts(&mut self, since: Timestamp) {
         let leased = self.leases.iter().map(|(_, id)| *id).filter(|_| self.level_8.is_some());
         let is_in_time = |id: &TaskId| {
-            self.tasks.get(*id).and_then(Task::times_out_at).is_some_and(|at| at > self.now)
+            self.tasks.get(*id).and_then(Task::times_out_at).is_some_and(|at| at > since)
         };
         for id in Vec::from_iter(leased.filter(is_in_time)) {
             let task = self.tasks.get_mut(id).expect("a leased task exists");
-            task.marks.set(TaskFlags::CUT_OFF, true);
+            task.marks.set(TaskFlags::OUTAGE, true);
+            task.lease.as_mut().expect("a leased task has a lease").back_after_ms = None;
         }
     }
 

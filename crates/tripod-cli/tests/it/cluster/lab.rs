@@ -109,6 +109,7 @@ impl Lab {
         command
             .env("LD_PRELOAD", self.dir.path().join("shim.so"))
             .env("XDG_DATA_HOME", &home)
+            .env("XDG_STATE_HOME", self.dir.home())
             .env("MACHINE", name);
         let mut server = Server::of(command.args(arguments).current_dir(&home), &self.dir);
         server.socket = home.join("socket");

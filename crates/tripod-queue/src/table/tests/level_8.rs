@@ -66,8 +66,10 @@ fn after_an_outage_the_timeout_waits_for_the_worker() {
     fixture.add(task().timeout(SECOND));
     fixture.add(task().timeout(SECOND));
     let [finished, hung] = fixture.lease_all(2)[..] else { panic!() };
+    let started_at = |fixture: &Fixture| fixture.task(hung.task).lease.as_ref().unwrap().started_at;
+    let start = started_at(&fixture);
     fixture.now_ms += 60_000;
-    fixture.apply(Action::ClockSet { forward_ms: 60_000 });
+    fixture.apply(Action::Resumed { after_ms: 60_000 });
     through_a_snapshot(&mut fixture);
     // The workers need a moment to find the server again.
     fixture.now_ms += 3_000;
@@ -76,8 +78,12 @@ fn after_an_outage_the_timeout_waits_for_the_worker() {
     fixture.apply(renewal());
     fixture.complete(finished);
     assert_eq!(fixture.state(finished.task), TaskState::Succeeded);
-    fixture.now_ms += 1_000;
+    through_a_snapshot(&mut fixture);
+    fixture.now_ms += 999;
+    assert!(matches!(fixture.apply(renewal())[1], Effect::Done(..)));
+    fixture.now_ms += 1;
     assert!(matches!(fixture.apply(renewal())[1], Effect::Refused(_)));
+    assert_eq!(started_at(&fixture), start);
 }
 
 #[test]

@@ -602,7 +602,15 @@ impl Model {
             let (worker, owner) = holder::split(holder);
             let progress = [].into();
             let started_at = now;
-            info.lease = Some(LeaseInfo { token, worker, owner, started_at, until, progress });
+            info.lease = Some(LeaseInfo {
+                token,
+                worker,
+                owner,
+                started_at,
+                until,
+                progress,
+                back_after_ms: None,
+            });
             effects.push(Effect::Leased(id));
         }
         effects
