@@ -7,13 +7,12 @@ use tripod_text::failure::Failure;
 /// The verbs that need the feature `seal`.
 const OF_SEAL: [&str; 3] = ["seal", "open", "key"];
 /// The verbs that need the feature `serve`.
-const OF_SERVE: [&str; 21] = [
+const OF_SERVE: [&str; 20] = [
     "serve",
     "work",
     "token",
     "cluster",
     "data",
-    "queue",
     "add",
     "ls",
     "show",

@@ -1,6 +1,7 @@
 """Steady work for a cluster, and the books that show whether any was lost or doubled.
 
 An order saves the step `charged`, waits for two children, and is completed. A schedule adds a task each minute.
+A payout has a single attempt. The books count how often it begins, and keep its result.
 """
 
 import contextlib
@@ -8,7 +9,7 @@ import itertools
 import os
 import threading
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -16,6 +17,7 @@ from members import Member, exchange, until
 
 WORKERS = 3
 ORDERS_PER_SECOND = 10
+PAYOUTS_PER_SECOND = 2
 
 
 class Client:
@@ -52,10 +54,15 @@ class Shop:
         self.order_ids: dict[int, int] = {}
         self.charges: dict[int, str] = {}
         self.completions: dict[str, set[tuple[int, int]]] = defaultdict(set)
+        self.payouts: set[int] = set()
+        self.begins: Counter[int] = Counter()
+        self.results: dict[int, str] = {}
+        self._read_results: set[int] = set()
+        self._key_owners: dict[str, int] = {}
 
-    def open(self) -> None:
+    def open(self, only_pays: bool = False) -> None:
         self._is_open = True
-        jobs = [self._order, *[self._work] * WORKERS]
+        jobs = [self._pay] if only_pays else [self._order, self._add_payout, self._pay, *[self._work] * WORKERS]
         self._threads = [threading.Thread(target=self._repeat, args=it, daemon=True) for it in enumerate(jobs)]
         for thread in self._threads:
             thread.start()
@@ -73,8 +80,23 @@ class Shop:
     def has_finished(self) -> bool:
         return all(f"order {number}" in self.completions for number in list(self.order_ids))
 
+    def read_new_results(self, may_be_deleted: bool = False) -> None:
+        """Compares the results that were acknowledged since the last call with what the cluster has."""
+        with contextlib.closing(Client(self._members, 0)) as client:
+            for task in self.results.copy().keys() - self._read_results:
+                status, answer = client.ask(f"/v1/tasks/{task}")
+                is_kept = status == 200 and answer["end"]["result"] == self.results[task]
+                assert is_kept or (may_be_deleted and status == 404), f"the result of payout {task}: {answer}"
+                self._read_results.add(task)
+
     def audit(self) -> Iterator[str]:
         yield from self.faults
+        yield from (f"payout {task} began {times} times" for task, times in self.begins.items() if times > 1)
+        with contextlib.closing(Client(self._members, 0)) as client:
+            # One whose worker has lost its lease must wait for a person.
+            for task in self.payouts - self.results.keys():
+                if client.ask(f"/v1/tasks/{task}")[1].get("state") not in ("queued", "running", "dead"):
+                    yield f"payout {task} is lost"
         if len(set(self.order_ids.values())) < len(self.order_ids):
             yield "an ID was given twice"
         for number, task in self.order_ids.items():
@@ -101,6 +123,32 @@ class Shop:
             status, answer = client.ask("/v1/tasks", task)
             assert status == 201, answer
             self.order_ids[number] = answer["tasks"][0]["id"]
+
+    def add_payout(self, client: Client, delay_ms: int = 0) -> int:
+        unique = {"key": os.urandom(8).hex(), "window_ms": 120_000}
+        task = {"queue": "payouts", "attempts": 1, "delay_ms": delay_ms, "unique": unique}
+        status, answer = client.ask("/v1/tasks", task)
+        assert status == 201, answer
+        self.payouts.add(added := int(answer["tasks"][0]["id"]))
+        return added
+
+    def _add_payout(self, client: Client) -> None:
+        time.sleep(1 / PAYOUTS_PER_SECOND)
+        if self.takes_orders:
+            self.add_payout(client)
+
+    def _pay(self, client: Client) -> None:
+        request = {"queues": ["payouts"], "worker": "bank", "wait_ms": 500, "duration_ms": 10_000}
+        status, answer = client.ask("/v1/leases?tentative=1", request)
+        assert status == 200, answer
+        for lease in answer["leases"]:
+            task = lease["task"]
+            if key := lease.get("idempotency_key"):
+                assert self._key_owners.setdefault(key, task) == task, f"two payouts have the key {key}"
+            if report(client, "heartbeat?begins=1", lease):
+                self.begins[task] += 1
+                if report(client, "complete", lease, result=(receipt := os.urandom(8).hex())):
+                    self.results[task] = receipt
 
     def _work(self, client: Client) -> None:
         status, answer = client.ask("/v1/leases", {"worker": "shop", "wait_ms": 500, "duration_ms": 10_000})

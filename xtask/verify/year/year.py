@@ -5,7 +5,8 @@
 
 The cluster begins with the last release, is upgraded, and is restored from a backup. Each of ten rounds then has full
 disks, an old certificate, a flood of connections, a backup, and a member that is frozen and killed. Each trouble must be an
-incident, and each incident must end. No order may be lost or doubled. Memory, disk and descriptors must end where they
+incident, and each incident must end. No order may be lost or doubled, no payout may begin twice, and
+no result may change. Memory, disk and descriptors must end where they
 were after the first round. It needs `openssl`, and mounts small disks in a namespace of its own.
 """
 
@@ -74,6 +75,7 @@ class Year:
         self.start(older_program, self.members)
         self.set("/v1/queues/default", {"history": {"tasks_max": 1000, "age_ms": 3_600_000}})
         self.set("/v1/queues/bulk", {})
+        self.set("/v1/queues/payouts", {})
         self.set("/v1/schedules/minute", {"cron": "* * * * *", "task": {"kind": "minute"}})
         self.shop.open()
         self.shop.goes_on()
@@ -85,14 +87,28 @@ class Year:
             self.start(self.program, [member])
 
     def restore(self) -> None:
-        self.shop.close()
+        """The backup has a payout as waiting that is paid afterwards."""
+        shop = self.shop
+        shop.close()
+        with contextlib.closing(Client(self.members, 0)) as client:
+            paid = shop.add_payout(client)
         self.tripod("data", "backup", "old.backup")
+        results = set(shop.results)
+        shop.open(only_pays=True)
+        until("it is paid", lambda: paid in shop.results)
+        shop.close()
+        shop.read_new_results()
         lost_id = self.first.ask("/v1/tasks", {"queue": "bulk"})[1]["tasks"][0]["id"]
         for member in self.members:
             member.stop()
             shutil.rmtree(member.disk / "tasks")
         self.tripod("data", "restore", "old.backup", f"{self.first.name}/tasks")
         self.start(self.program, self.members)
+        shop.open(only_pays=True)
+        assert self.first.ask("/v1/leases", {"queues": ["payouts"], "wait_ms": 1000})[1]["leases"] == []
+        shop.close()
+        self.tripod("cancel", *map(str, shop.results.keys() - results))
+        self.tripod("resume", "default", "bulk", "payouts")
         self.shop.open()
         self.shop.goes_on()
         assert max(self.shop.order_ids.values()) > lost_id and lost_id not in self.shop.order_ids.values()
@@ -219,6 +235,7 @@ class Year:
             self.the_leader_freezes_and_dies,
         ):
             trouble()
+            self.shop.read_new_results(may_be_deleted=trouble == self.a_backlog_fills_all_disks)
 
     def audit(self, early: dict[str, dict[str, float]]) -> Iterator[str]:
         self.shop.takes_orders = False
@@ -233,6 +250,7 @@ class Year:
                 yield f"{member.name} still has {incidents}"
         self.shop.close()
         yield from self.shop.audit()
+        print(f"{len(self.shop.payouts)} payouts, {self.shop.begins.total()} begins, {len(self.shop.results)} results")
         print(f"{len(self.shop.order_ids)} orders; the slowest answer beside a lost leader took {self.longest_silence:.1f} s")
         if self.longest_silence >= SILENCE_MAX_SECONDS:
             yield "a member was silent for too long"

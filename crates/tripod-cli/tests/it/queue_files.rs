@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use crate::harness::server::Server;
-use crate::harness::{TestDir, assert_session, run_on, transcript_with};
+use crate::harness::{TestDir, assert_session, transcript_with};
 use crate::seal::shell;
 
 /// Runs the lines of a session, and hides the sizes, offsets and numbers of files.
