@@ -115,14 +115,15 @@ fn gate() -> (Sender<()>, Receiver<()>, impl FnMut(Step) -> Result<(), LogError>
 #[tokio::test]
 async fn a_full_disk_refuses_a_call_and_stops_nothing() {
     let directory = tempfile::tempdir().unwrap();
-    let mut appends = 0;
+    let has_room = Arc::new(AtomicBool::new(false));
+    let seen = Arc::clone(&has_room);
     let queue = start(directory.path(), move |step| {
-        appends += usize::from(step == Step::Append);
-        let is_full = step == Step::Append && appends == 1;
+        let is_full = step == Step::Append && !seen.load(SeqCst);
         if is_full { Err(LogError::Full(io::ErrorKind::StorageFull.into())) } else { Ok(()) }
     });
     let queue = queue.with(Durability::None);
     assert_matches!(queue.enqueue(task()).await, Err(QueueError::DiskFull(_)));
+    has_room.store(true, SeqCst);
     assert_eq!(queue.enqueue(task()).await.unwrap().id, TaskId::new(1));
 }
 
