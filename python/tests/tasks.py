@@ -63,6 +63,10 @@ async def thread_beside_wait():
     return await step
 
 
+async def is_new(adding):
+    return (await adding).is_new
+
+
 def fill(mib, byte=b"x"):
     return [byte * (1 << 20) for _ in range(mib)]
 

@@ -1,5 +1,6 @@
 """A task that is added in a transaction of Django waits for its commit."""
 
+import asyncio
 import contextlib
 import importlib.util
 import unittest
@@ -45,6 +46,48 @@ class Transactions(unittest.TestCase):
         self.assertEqual((handle.id, handle.result(), type(handle)), (2, ["first"], tripod.Handle))
         self.assertRaises(tripod.Error, getattr, undone, "id")
         self.assertNotIn("on_commit", self.queue.tasks[0].request)
+
+    def test_a_coroutine_is_in_the_transaction_of_the_code_that_waits_for_it(self):
+        from asgiref.sync import async_to_sync, sync_to_async
+
+        async def notify(to):
+            await self.mail.add_async(to)
+            self.mail.add(to)
+
+        def view(run):
+            before = self.added()
+            with contextlib.suppress(OSError), self.transaction.atomic():
+                run("undone")
+                raise OSError
+            with self.transaction.atomic():
+                run("kept")
+                self.assertEqual(self.added(), before)
+            run("at once")
+            self.assertEqual(self.added(), [*before, "kept", "kept", "at once", "at once"])
+
+        for run in (async_to_sync(notify), lambda to: asyncio.run(notify(to))):
+            view(run)
+        asyncio.run(sync_to_async(view)(async_to_sync(notify)))
+        asyncio.run(sync_to_async(view)(lambda to: asyncio.run(notify(to))))
+
+    def test_a_coroutine_may_outlive_the_code_that_has_waited_for_it(self):
+        from asgiref.sync import async_to_sync, sync_to_async
+
+        async def main():
+            async def later():
+                await has_left.wait()
+                await self.mail.add_async("late")
+
+            async def start():
+                return asyncio.create_task(later())
+
+            has_left = asyncio.Event()
+            task = await sync_to_async(lambda: async_to_sync(start)())()
+            has_left.set()
+            await task
+
+        asyncio.run(main())
+        self.assertEqual(self.added(), ["late"])
 
     def test_every_database_has_to_commit(self):
         with contextlib.suppress(OSError), self.transaction.atomic("other"):

@@ -2,6 +2,7 @@
 
 import importlib.util
 import os
+import random
 import signal
 import sys
 import unittest
@@ -25,7 +26,7 @@ class Forks(ServerCase):
         results = {tuple(handle.result(DEADLINE)) for handle in handles}
         self.assertEqual([mib for mib, _ in results], [150])
         worker.terminate()
-        self.assertEqual(worker.communicate(timeout=DEADLINE)[0], b"x")
+        self.assertEqual(worker.communicate(timeout=DEADLINE)[0], b"xx", "once for each load, and not for each fork")
         self.assertEqual(worker.returncode, 0)
 
     def test_pages_that_a_process_writes_to_count_for_that_process(self):
@@ -68,6 +69,45 @@ class LikeFreshProcesses(ServerCase):
         self.assertEqual(self.in_two_forks("table.read(1).decode(), log.write(b'x')"), [["b", 1]] * 2)
         self.assertEqual((self.folder / "log").read_text(), "xx")
 
+    def test_files_are_flushed_and_objects_finalized_as_at_the_end_of_any_process(self):
+        worker = self.forking("""
+import csv
+rows, packed = csv.writer(open('rows', 'a')), open('packed', 'ab')
+packed.write(b'<')
+rows.writerow(['header'])
+class Buffer(list):
+    def __del__(self, open=open):
+        with open('kept', 'a') as file:
+            file.writelines(self)
+kept = Buffer()
+""")
+        self.in_two_forks("rows.writerow([1]), packed.write(b'>'), kept.append('x')")
+        worker.terminate()
+        self.assert_ends(worker)
+        self.assertEqual((self.folder / "rows").read_text().split(), ["header", "1", "1"])
+        self.assertEqual((self.folder / "packed").read_bytes(), b"<><>")
+        self.assertEqual((self.folder / "kept").read_text(), "xx")
+
+    def test_a_script_may_set_seeds_and_its_folder_before_it_imports_the_package(self):
+        (self.folder / "app").mkdir()
+        (self.folder / "app/main.py").write_text("""
+import os, random, time
+os.chdir('app')
+random.seed(7)
+own = random.Random(int(time.time()))
+import tasks, tripod
+os.chdir('..')
+tasks.kept += [random, own]
+tripod.work(tasks.app)
+""")
+        self.work("--fork", "--jobs", "2", program=[sys.executable, "app/main.py"])
+        handles = [self.add("meet() or [it.random() for it in kept]") for _ in range(2)]
+        for door in [self.meet() for _ in handles]:
+            door.close()
+        first, second = (handle.result(DEADLINE) for handle in handles)
+        self.assertEqual([first[0], second[0]], [random.Random(7).random()] * 2)
+        self.assertNotEqual(first[1], second[1])
+
     def assert_draws(self, source, own, seeded):
         self.forking(source)
         first, second = self.in_two_forks(", ".join(own + seeded))
@@ -77,15 +117,34 @@ class LikeFreshProcesses(ServerCase):
         source = "own, seeded = random.Random(), random.Random(7)\nrandom.seed(7)"
         self.assert_draws(source, ["own.random()"], ["seeded.random()", "random.random()"])
 
+    def test_a_seed_that_differs_between_processes_differs_between_forks(self):
+        source = """
+import time
+random.seed(time.time())
+own = [random.Random(it) for it in (os.getpid(), int(time.time()), os.urandom(2) + os.urandom(2))]
+twins, long = [random.Random(os.getpid() + 0.5) for _ in 'ab'], random.Random(7 << 100)
+"""
+        own = [f"{it}.random()" for it in ("random", "own[0]", "own[1]", "own[2]")]
+        self.assert_draws(source, own, ["long.random()", "twins[0].random() - twins[1].random()"])
+
     @unittest.skipUnless(importlib.util.find_spec("numpy"), "the Python package `numpy`")
     def test_those_of_numpy_too(self):
         source = """
 import numpy.random as np
 new, old = list(map(np.default_rng, (None, 7))), list(map(np.RandomState, (None, 7, None)))
 old[2].seed()
+old[2].normal()
+np.seed(os.getpid())
+roots, long = [np.SeedSequence(), np.SeedSequence(7 << 100)], np.default_rng(7 << 100)
+new += [np.default_rng(os.getpid()), np.default_rng(), np.default_rng()]
+new[3].random()
 """
-        own = ["random", "np", "new[0]", "new[0].spawn(1)[0]", "old[0]", "old[2]"]
-        self.assert_draws(source, [f"{it}.random()" for it in own], ["new[1].random()", "old[1].random()"])
+        own = ["random", "np", "new[0]", "new[0].spawn(1)[0]", "new[2]", "new[3]", "old[0]"]
+        own, seeded = [*own, "np.default_rng(roots[0].spawn(1)[0])"], ["new[1]", "old[1]", "long"]
+        seeded.append("np.default_rng(roots[1].spawn(1)[0])")
+        own, seeded = ([f"{it}.random()" for it in names] for names in (own, seeded))
+        reproduced = "new[4].random() - np.default_rng(new[4].bit_generator.seed_seq.entropy).random()"
+        self.assert_draws(source, ["old[2].normal()", *own], [reproduced, *seeded])
 
     def test_what_forks_would_share_or_lack_is_refused_by_name(self):
         source = """
@@ -123,6 +182,12 @@ tripod.App().handle(1).state()
 import atexit, os, shutil, tempfile
 first, second = tempfile.TemporaryDirectory(), tempfile.mkdtemp()
 atexit.register(shutil.rmtree, second)
+class Scratch:
+    def __init__(self):
+        self.name, self.remove = tempfile.mkdtemp(), os.rmdir
+    def __del__(self):
+        self.remove(self.name)
+third = Scratch()
 atexit.register(lambda: os.mkdir(f'flushed {os.getpid()}'))
 """)
         self.environment["PYTHONPATH"] += f":{self.folder}/site-packages"
@@ -131,8 +196,8 @@ atexit.register(lambda: os.mkdir(f'flushed {os.getpid()}'))
         handle.cancel()
         until((self.folder / f"flushed {pid}").exists)
         self.error(handle)
-        self.assertEqual(self.result("list(map(os.path.isdir, [library.first.name, library.second]))"), [True, True])
-        folders = self.result("[library.first.name, library.second]")
+        folders = self.result("[library.first.name, library.second, library.third.name]")
+        self.assertEqual(list(filter(os.path.isdir, folders)), folders)
         worker.terminate()
         self.assert_ends(worker)
         self.assertEqual(list(filter(os.path.exists, folders)), [])

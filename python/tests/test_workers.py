@@ -139,6 +139,48 @@ class Rules:
         self.serve()
         self.assertEqual(handle.result(DEADLINE), 5)
 
+    def test_a_call_to_the_server_outlasts_an_outage_without_using_an_attempt(self):
+        add = "define(tripod.App(retry_for=0)).tasks['run'].options(delay='1h')"
+        worker = self.worker()
+        for code, kind in [
+            (f"meet() or {add}.add('1').is_new", "run"),
+            (f"meet() or {add}.add_all('12')[1].is_new", "run"),
+            (f"meet() or is_new({add}.add_async('1'))", "run_async"),
+            ("meet() or tripod.App(retry_for=0).handle(1).result()", "run"),
+        ]:
+            handle, task = self.add(code, kind), self.meet()
+            self.end(self.server)
+            task.close()
+            until_logged(worker, f"task {handle.id} waits for the server: no server answers")
+            self.serve()
+            self.assertTrue(handle.result(DEADLINE))
+
+    def test_a_cancel_or_the_timeout_of_result_ends_the_wait_for_a_server(self):
+        worker, lost = self.worker(), "tripod.App(url='unix:nothing', retry_for=0).handle(1)"
+        for code, kind in [(f"{lost}.result()", "run"), (f"{lost}.result_async()", "run_async")]:
+            handle = self.add(code, kind)
+            until_logged(worker, f"task {handle.id} waits for the server")
+            handle.cancel()
+        self.assertIn("Unreachable", self.error(self.add(f"{lost}.result(0.1)")))
+
+    def test_the_objects_of_a_module_are_finalized_at_the_end(self):
+        (self.folder / "program.py").write_text("""
+import tripod
+app = tripod.App()
+class Buffer(list):
+    def __del__(self, open=open):
+        with open('kept', 'a') as file:
+            file.writelines(self)
+kept = Buffer()
+@app.task
+def run(code): kept.append(code)
+""")
+        worker = self.worker([*PLAIN[:-1], "program"])
+        self.result("x")
+        worker.terminate()
+        self.assert_ends(worker)
+        self.assertEqual((self.folder / "kept").read_text(), "x")
+
     def test_it_leaves_other_kinds_alone_and_the_example_takes_those(self):
         other = self.app.handle(self.ask("/tasks", {"payload": [1, 2]})["tasks"][0]["id"])
         self.worker()

@@ -22,6 +22,7 @@ from typing import NamedTuple, NoReturn
 
 from ._errors import Cancelled
 from ._json import NOTE, Object
+from ._running import SOLE
 
 _NOTE = f"{NOTE}added "
 # With these, a note stays beneath the size limit of a step.
@@ -52,8 +53,6 @@ class Place(NamedTuple):
 
 # Each thread and coroutine of a task passes its own waits.
 PASSED: ContextVar[tuple[Adds, int] | None] = ContextVar("passed", default=None)
-# Those of the task that has this process to itself. In a test, one task can run within another.
-SOLE: list[Adds] = []
 
 
 def place() -> Place | None:
@@ -62,7 +61,7 @@ def place() -> Place | None:
         adds, passed = found
         return Place(adds, next(reversed(adds.steps.get()), None), passed, _flow() is adds.main)
     # The thread of a pool lacks the context, but there is only one task that it can work for.
-    adds_of_process = (it for it in SOLE[-1:] if it.is_open and not it.is_in_step())
+    adds_of_process = (it.adds for it in SOLE[-1:] if it.adds.is_open and not it.adds.is_in_step())
     return next((Place(it, None, it.passed_max, False, is_stray=True) for it in adds_of_process), None)
 
 

@@ -268,10 +268,10 @@ class Task(Generic[P, R]):
 
         Within a transaction of Django, this returns at once, and the commit adds the task.
         """
-        return self._add([(args, kwargs)], _adding.place())[0]
+        return self._add([(args, kwargs)], _adding.place(), _django.Caller())[0]
 
     async def add_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
-        return (await in_thread(self._add, [(args, kwargs)], _adding.place()))[0]
+        return (await in_thread(self._add, [(args, kwargs)], _adding.place(), _django.Caller()))[0]
 
     def add_all(self: TakesOne[A, R], items: Iterable[A]) -> list[Handle[R]]:
         """Adds a task for each of up to 10,000 items, with the item as its argument: either all or none."""
@@ -279,14 +279,14 @@ class Task(Generic[P, R]):
         if "unique" in self._fields:
             raise TypeError("several tasks cannot share one `unique` or `idempotency_key`")
         calls: list[_Call] = [((item,), {}) for item in items]
-        return self._add(calls, _adding.place()) if calls else []
+        return self._add(calls, _adding.place(), _django.Caller()) if calls else []
 
-    def _add(self, calls: list[_Call], place: _adding.Place | None) -> list[Handle[R]]:
+    def _add(self, calls: list[_Call], place: _adding.Place | None, caller: _django.Caller) -> list[Handle[R]]:
         tasks = [self._request(*call) for call in calls]
         self._check(tasks)
         rows = [(*args, *kwargs.values()) for args, kwargs in calls] if place else []
         digests = _items.digests_with_keys(rows, tasks) if place else []
-        if not (connections := self._fields.get("on_commit", True) and _django.uncommitted()):
+        if not (caller.has_databases and self._fields.get("on_commit", True)):
             return self._send(tasks, place, digests)
         handles: list[Promised[R]] = [Promised(self.kind) for _ in tasks]
 
@@ -294,8 +294,7 @@ class Task(Generic[P, R]):
             for promised, handle in zip(handles, self._send(tasks, place, digests), strict=True):
                 promised.become(handle)
 
-        _django.after_commits(connections, add)
-        return list(handles)
+        return list(handles) if caller.defer(add) else self._send(tasks, place, digests)
 
     def _send(self, tasks: list[Object], place: _adding.Place | None, digests: list[str]) -> list[Handle[R]]:
         source = self.app._source

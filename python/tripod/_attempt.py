@@ -27,6 +27,7 @@ from ._json import Object, stored
 from ._outcome import is_hook, read_outcome
 from ._results import NO_LONGER_KEPT, dump_result, lost_result, raising_if_lost, read_result
 from ._retry import Retry
+from ._running import ATTEMPT, SOLE
 from ._sending import to_json
 from ._threads import prepare_new_threads
 
@@ -43,7 +44,6 @@ _LOGGED_CHARS_MAX = 4000
 _BESIDE_WAIT_SECONDS, _AFTER_END_SECONDS = 30, 3
 _POLL_SECONDS = 0.02
 _START_SECONDS = 0.25
-_ATTEMPT: ContextVar[Attempt | None] = ContextVar("attempt", default=None)
 # The names of the steps that are running, the outermost first.
 _STEPS: ContextVar[tuple[str, ...]] = ContextVar("steps", default=())
 
@@ -95,7 +95,7 @@ def progress(value: object) -> None:
 
 
 def running() -> Attempt:
-    attempt = _ATTEMPT.get()
+    attempt = ATTEMPT.get()
     if attempt is None or attempt.pid != os.getpid():
         raise Error(
             "no task is running here; use tripod.testing in a test, and contextvars.copy_context().run in a new thread"
@@ -105,14 +105,18 @@ def running() -> Attempt:
 
 def _forget_task() -> None:
     """A thread of a pool goes on to work for other steps and tasks than the one that starts it."""
-    _ATTEMPT.set(None)
+    ATTEMPT.set(None)
     _once.GUARDS.set(())
     _adding.PASSED.set(None)
 
 
 class Attempt:
-    def __init__(self, lease: Object, save: Save, *, has_process: bool = False) -> None:
-        """`has_process` says that the process works on nothing but this attempt."""
+    def __init__(self, lease: Object, save: Save, is_patient: Callable[[], bool], *, has_process: bool = False) -> None:
+        """`is_patient` says whether the worker would now wait for a server to save a step.
+
+        `has_process` says that the process works on nothing but this attempt.
+        """
+        self._is_patient = is_patient
         self.lease, self.pid, self._has_process = lease, os.getpid(), has_process
         self.saved: Object = lease.get("steps", {})
         self.error: BaseException | None = None
@@ -123,7 +127,7 @@ class Attempt:
         self.sync_steps: set[str] = set()
         self._main: asyncio.Task[Any] | None = None
         self._save = save
-        self._adds = _adding.Adds(self.saved, _STEPS, self._is_in_step, self.refuse)
+        self.adds = _adding.Adds(self.saved, _STEPS, self._is_in_step, self.refuse)
         self._apps: Sequence[App] = ()
         # As the server counts it: the attempt that saves a step becomes the first.
         self._number: int = lease["attempt"]
@@ -157,13 +161,17 @@ class Attempt:
         self.source, self._result_type = task.app._source, task._definition.result_type
         self._apps = apps
         prepare_new_threads(_forget_task)
-        before = _ATTEMPT.set(self), _STEPS.set(()), _once.GUARDS.set(())
+        before = ATTEMPT.set(self), _STEPS.set(()), _once.GUARDS.set(())
+        if self._has_process:
+            SOLE.append(self)
         try:
             with _sentry.own_scope():
                 return self._run_in_hooks(task, run_async)
         finally:
             self.has_ended = True
-            _ATTEMPT.reset(before[0])
+            if self._has_process:
+                SOLE.remove(self)
+            ATTEMPT.reset(before[0])
             _STEPS.reset(before[1])
             _once.GUARDS.reset(before[2])
 
@@ -192,9 +200,7 @@ class Attempt:
         return report or ("fail", {"error": "a hook has swallowed the error of another hook", "retry": "backoff"})
 
     def _run(self, task: Task[..., Any], run_async: RunAsync) -> Report:
-        before = _adding.PASSED.set((self._adds, 0))
-        if self._has_process:
-            _adding.SOLE.append(self._adds)
+        before = _adding.PASSED.set((self.adds, 0))
         try:
             result = self._call(task)
             is_async = result is not None and inspect.isawaitable(result)
@@ -210,15 +216,13 @@ class Attempt:
             # A thread that the task has left behind must not save into the next task.
             with self._lock:
                 self._is_over = True
-            self._adds.has_ended = True
+            self.adds.has_ended = True
             _adding.PASSED.reset(before)
-            if self._has_process:
-                _adding.SOLE.remove(self._adds)
         if self.pid != os.getpid():
             os._exit(int(report[0] == "fail"))
         verb, fields = self._report or report
         if verb == "release":
-            return verb, fields | {"steps": fields["steps"] | self._adds.notes_for_wait()}
+            return verb, fields | {"steps": fields["steps"] | self.adds.notes_for_wait()}
         return verb, fields
 
     def _call(self, task: Task[..., Any]) -> Any:
@@ -257,7 +261,7 @@ class Attempt:
         return "complete", {"result": lost_result(error)}
 
     async def _await(self, result: Awaitable[Any]) -> Report:
-        self._main = self._adds.main = asyncio.current_task()
+        self._main = self.adds.main = asyncio.current_task()
         try:
             report = self._completion(await result)
         except (Cancelled, KeyboardInterrupt):
@@ -314,6 +318,9 @@ class Attempt:
                 _LOG.warning('task %s: cancelling step "%s" %s s after a wait or the end', self.lease["task"], name, seconds)
                 task.cancel()
 
+    def waits_for_server(self) -> bool:
+        return not self.has_ended and self.pid == os.getpid() and self._is_patient()
+
     def _is_in_step(self) -> bool:
         return bool(self.sync_steps or self._async_steps)
 
@@ -329,7 +336,7 @@ class Attempt:
             self.refuse(f'step "{name}" is used twice; in a loop, put a number or an ID into its name')
         self._names.add(name)
         if name in self.saved or name in self.lease.get("children", ()):
-            self._adds.pass_by(name)
+            self.adds.pass_by(name)
 
     @contextlib.contextmanager
     def within(self, name: str) -> Iterator[None]:
@@ -357,7 +364,7 @@ class Attempt:
         if name in self._left:
             raise Suspended
         self.send({"steps": steps})
-        self._adds.forget(name)
+        self.adds.forget(name)
         self._has_gone_on = self._raised is not None
 
     def report_progress(self, value: object) -> None:
@@ -390,7 +397,7 @@ class Attempt:
                 'task %s: "%s" leaves the function, which rolls back the transaction around it; end the transaction first',
                 self.lease["task"], name,
             )
-        self._adds.wait(name)
+        self.adds.wait(name)
         notes = _once.notes_for_wait() | _tracing.notes_for_wait(self.lease)
         self.end("release", fields | {"steps": fields["steps"] | notes})
 

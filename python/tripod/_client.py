@@ -3,13 +3,14 @@
 import contextlib
 import http.client
 import json
+import logging
 import os
 import random
 import re
 import ssl
 import time
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
 
 from . import _progress
 from ._endpoint import Endpoint, default_url
@@ -17,12 +18,22 @@ from ._errors import Refused, Unreachable
 from ._gathering import gatherer_of
 from ._json import Object, encode
 from ._numbering import NUMBERING
+from ._running import DEADLINE, waiting_for_server
 
+T = TypeVar("T")
+
+_LOG = logging.getLogger("tripod")
 _PADDING = "\ufeff, \t\r\n"
 _OUTDATED = "this call is outdated"
 _ANSWER_SECONDS = 10.0
 # A frozen member can carry out a request long after its client has gone on to another.
 _LATE_SECONDS = 600
+# The server has to recognize a repeated `add` for this long, so even a task cannot wait for ever.
+_IN_TASK_SECONDS = 7 * 24 * 3600
+
+
+class _Untrusted(Unreachable):
+    """No wait would help."""
 
 
 class Client:
@@ -47,13 +58,17 @@ class Client:
         return self._add_numbered(tasks)
 
     def _add_numbered(self, tasks: list[Object]) -> list[Object]:
-        window_ms = round((self._patience + _LATE_SECONDS) * 1000)
+        patience = max(self._patience, _IN_TASK_SECONDS if waiting_for_server() else 0)
+        window_ms = round((patience + _LATE_SECONDS) * 1000)
         with NUMBERING.call() as call:
             keyed = [{"unique": {"key": f"{call}{at:x}", "window_ms": window_ms}} | it for at, it in enumerate(tasks)]
-            return [gatherer_of(self).add(keyed[0], self._add_keyed)] if len(keyed) == 1 else self._add_keyed(keyed)
+            if len(keyed) > 1:
+                return self._repeat(lambda: self._add_keyed(keyed))
+            # Callers share single tries, since each has a patience of its own.
+            return [self._repeat(lambda: gatherer_of(self).add(keyed[0], self._add_keyed))]
 
     def _add_keyed(self, tasks: list[Object]) -> list[Object]:
-        return list(self.ask("/tasks", {"tasks": tasks})["tasks"])
+        return list(self._try_each("/tasks", encode({"tasks": tasks}), _answer_seconds(self._patience))["tasks"])
 
     def wait(self, task: int, seconds: float) -> Object:
         try:
@@ -87,32 +102,53 @@ class Client:
     def ask(self, path: str, body: Object | None = None, *, wait: float = 0, patience: float | None = None) -> Any:
         """Tries each server, and again for `patience` seconds. A server may `wait` before it answers."""
         text = None if body is None else encode(body)
-        patience = self._patience if patience is None else patience
-        seconds = wait + min(_ANSWER_SECONDS, max(patience, 1))
-        deadline, pause = time.monotonic() + patience, 0.0
+        seconds = wait + _answer_seconds(self._patience if patience is None else patience)
+        return self._repeat(lambda: self._try_each(path, text, seconds), patience)
+
+    def _repeat(self, request: Callable[[], T], patience: float | None = None) -> T:
+        """Without a `patience` of its own, a request within a task waits for as long as the attempt lasts."""
+        began, pause, has_told = time.monotonic(), 0.0, False
+        deadline = began + (self._patience if patience is None else patience)
         while True:
-            problems, first = [], self._current
-            summary = "no server answers"
-            for index in [*range(first, len(self._endpoints)), *range(first)]:
-                endpoint = self._endpoints[index]
-                try:
-                    answer = _read(*endpoint.send(path, text, self._headers, seconds))
-                except ssl.SSLCertVerificationError as error:
-                    problems.append(f"{endpoint.url}: {error}; set SSL_CERT_FILE to the certificates to trust")
-                    deadline = 0
-                except Unreachable as error:
-                    summary = "no server can take the request now"
-                    problems.append(f"{endpoint.url}: {error}")
-                except (OSError, http.client.HTTPException) as error:
-                    problems.append(f"{endpoint.url}: {error}")
-                else:
-                    self._current = index
-                    return answer
-            # The first round may only have found a connection that was closed.
-            if pause and time.monotonic() >= deadline:
-                raise Unreachable(f"{summary}: " + "; ".join(problems))
+            try:
+                return request()
+            except Unreachable as outage:
+                # The first round may only have found a connection that was closed.
+                if pause:
+                    now, is_lasting = time.monotonic(), isinstance(outage, _Untrusted)
+                    is_patient = patience is None and now < min(began + _IN_TASK_SECONDS, DEADLINE.get())
+                    attempt = waiting_for_server() if is_patient else None
+                    if is_lasting or (now >= deadline and not attempt):
+                        raise Unreachable(*outage.args) from None
+                    if attempt and not has_told:
+                        has_told = True
+                        _LOG.warning("task %d waits for the server: %s", attempt.lease["task"], outage)
             time.sleep(random.uniform(pause / 2, pause))
             pause = min(2 * pause + 0.05, 1)
+
+    def _try_each(self, path: str, text: bytes | None, seconds: float) -> Any:
+        problems, first = [], self._current
+        summary, kind = "no server answers", Unreachable
+        for index in [*range(first, len(self._endpoints)), *range(first)]:
+            endpoint = self._endpoints[index]
+            try:
+                answer = _read(*endpoint.send(path, text, self._headers, seconds))
+            except ssl.SSLCertVerificationError as error:
+                problems.append(f"{endpoint.url}: {error}; set SSL_CERT_FILE to the certificates to trust")
+                kind = _Untrusted
+            except Unreachable as error:
+                summary = "no server can take the request now"
+                problems.append(f"{endpoint.url}: {error}")
+            except (OSError, http.client.HTTPException) as error:
+                problems.append(f"{endpoint.url}: {error}")
+            else:
+                self._current = index
+                return answer
+        raise kind(f"{summary}: " + "; ".join(problems))
+
+
+def _answer_seconds(patience: float) -> float:
+    return min(_ANSWER_SECONDS, max(patience, 1))
 
 
 def _read(status: int, text: bytes) -> Any:

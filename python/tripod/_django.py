@@ -1,5 +1,6 @@
 """The set-up and the database connections of Django, if the program uses it."""
 
+import asyncio
 import contextlib
 import functools
 import importlib
@@ -8,6 +9,7 @@ import logging
 import os
 import sys
 from collections.abc import Callable
+from concurrent.futures import Executor, wait
 from types import ModuleType
 from typing import Any
 
@@ -15,6 +17,7 @@ from ._errors import Error
 
 # PQTRANS_INTRANS and PQTRANS_INERROR.
 _OPEN_IN_LIBPQ = (2, 3)
+_BLOCKING_SECONDS = 30
 
 
 def import_module(name: str) -> ModuleType:
@@ -115,29 +118,61 @@ def open_transactions() -> set[object]:
     return {block for connection in _connections() for block in getattr(connection, "atomic_blocks", [])}
 
 
-def uncommitted() -> list[Any]:
-    """This thread's connections that are in a transaction. A `TestCase` never commits its own."""
-    found = []
-    for connection in _connections():
-        if connection.in_atomic_block:
-            if not any(getattr(block, "_from_testcase", False) for block in getattr(connection, "atomic_blocks", [])):
-                found.append(connection)
-        elif connection.connection and not connection.autocommit and _is_in_transaction(connection.connection) is not False:
-            raise Error("without autocommit, Django does not tell of a commit; commit first, and add with on_commit=False")
-    return found
+class Caller:
+    """The code that adds a task, and the transactions that it is in.
+
+    Django's connections belong to threads, and hide from coroutines. But a coroutine is also within the
+    `atomic` blocks around its `asyncio.run`, and around the `async_to_sync` that waits in another thread.
+    """
+
+    def __init__(self) -> None:
+        self._connections = _connections()
+        self.has_databases = bool(self._connections)
+        self._waiting_thread: Executor | None = None
+        if self.has_databases and (loop := asyncio._get_running_loop()):
+            asyncio._set_running_loop(None)
+            try:
+                self._connections = list(dict.fromkeys(self._connections + _connections()))
+            finally:
+                asyncio._set_running_loop(loop)
+            bridge = importlib.import_module("asgiref.sync").AsyncToSync
+            self._waiting_thread = getattr(bridge.executors, "current", None) or bridge.loop_thread_executors.get(loop)
+
+    def defer(self, action: Callable[[], None]) -> bool:
+        """Has `action` called once all transactions have committed, and never if one rolls back. False without any."""
+        if not self._waiting_thread:
+            return _after_commits(self._connections, action)
+        try:
+            answer = self._waiting_thread.submit(lambda: _after_commits(self._connections + _connections(), action))
+        except RuntimeError:
+            # The coroutine has outlived that `async_to_sync`.
+            return _after_commits(self._connections, action)
+        # That thread may be waiting for the event loop that a plain `add` blocks.
+        if asyncio._get_running_loop() and wait([answer], _BLOCKING_SECONDS).not_done and answer.cancel():
+            raise Error("cannot ask the busy thread of async_to_sync for its transaction; use add_async in a coroutine")
+        return answer.result()
 
 
-def after_commits(connections: list[Any], action: Callable[[], None]) -> None:
-    """Calls `action` once all have committed, and never if one rolls back."""
-    left = set(connections)
+def _is_uncommitted(connection: Any) -> bool:
+    """A `TestCase` never commits its own transaction."""
+    if connection.in_atomic_block:
+        return not any(getattr(block, "_from_testcase", False) for block in getattr(connection, "atomic_blocks", []))
+    if connection.connection and not connection.autocommit and _is_in_transaction(connection.connection) is not False:
+        raise Error("without autocommit, Django does not tell of a commit; commit first, and add with on_commit=False")
+    return False
+
+
+def _after_commits(connections: list[Any], action: Callable[[], None]) -> bool:
+    left = set(filter(_is_uncommitted, connections))
 
     def on_commit(connection: Any) -> None:
         left.remove(connection)
         if not left:
             action()
 
-    for connection in connections:
+    for connection in (uncommitted := list(left)):
         connection.on_commit(functools.partial(on_commit, connection))
+    return bool(uncommitted)
 
 
 def _connections() -> list[Any]:

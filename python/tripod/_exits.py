@@ -63,12 +63,26 @@ class Exits:
         for finalizer, function in self._finalizers.items():
             if _removes(function):
                 finalizer.detach()
+        if paths := tuple(os.path.join(os.fsdecode(path), "") for path, _ in _TEMPORARY):
+            atexit.register(sys.addaudithook, _protecting(paths))
 
     def _is_own(self, module: str) -> bool:
         package = module.partition(".")[0]
         path = getattr(sys.modules.get(module), "__file__", None)
         is_library = not path or "-packages" in path or package in (*sys.stdlib_module_names, __package__)
         return package in self._packages or not is_library
+
+
+def _protecting(paths: tuple[str, ...]) -> Callable[[str, tuple[Any, ...]], None]:
+    """For the end of a fork, when a library's `__del__` would delete what the other forks still use."""
+    # The hook outlasts the globals of modules.
+    join, absolute, decode = os.path.join, os.path.abspath, os.fsdecode
+
+    def hook(event: str, arguments: tuple[Any, ...]) -> None:
+        if event in ("os.remove", "os.rmdir", "shutil.rmtree") and join(absolute(decode(arguments[0])), "") in paths:
+            raise PermissionError(f"tripod: other forks still use {arguments[0]}, so their template deletes it")
+
+    return hook
 
 
 def _registered() -> list[Any]:

@@ -3,6 +3,7 @@
 A fork has to give the same results as a fresh process. If it cannot, it says why, and ends.
 """
 
+import atexit
 import gc
 import json
 import os
@@ -11,7 +12,7 @@ import socket
 import sys
 from collections.abc import Sequence
 
-from . import _exits, _inheritance, _seeds
+from . import _exits, _inheritance, _reloading, _seeds
 from ._app import App
 from ._django import close_all_connections
 from ._endpoint import Endpoint
@@ -24,31 +25,41 @@ if os.environ.get("TRIPOD_WORK_FORK"):
     _exits.watch()
     _inheritance.watch()
     _seeds.watch()
+    _START = _reloading.Start()
 
 
 def serve_as_template(apps: Sequence[App], wanted: Object) -> bool:
     """Returns true in each fork, whose standard input is then its own socket. Returns false when the worker has ended."""
     # Two processes must not talk over one connection.
     close_all_connections()
+    # The collector does not list what the program has frozen.
+    gc.unfreeze()
     gc.collect()
     objects = gc.get_objects()
+    if (first_digests := _reloading.first_findings()) is None:
+        _START.repeat(_seeds.digests(objects))
     for endpoint in (it for it in objects if type(it) is Endpoint):
         endpoint.close()
     packages = {task.__module__.partition(".")[0] for app in apps for task in app.tasks.values()}
-    exits, generators = _exits.Exits(packages, objects), _seeds.generators_among(objects)
+    exits = _exits.Exits(packages, objects)
+    _seeds.plan(objects, first_digests)
+    _inheritance.flush_texts(objects)
     del objects
     inheritance = _inheritance.Inheritance()
     # The collector would write to every object, and so copy the pages into each fork.
     gc.freeze()
+    # Python's last collection closes the files of modules and calls each `__del__`, but passes over what is frozen.
+    atexit.register(gc.unfreeze)
     # The template outlasts its forks, even if systemd signals every process.
     with handling(signal.SIGTERM, lambda: None):
         if not _serve(wanted):
             ignore(signal.SIGTERM)
+            _seeds.finish()
+            inheritance.leave_files_to_forks()
             return False
-    if obstacles := exits.obstacles() + _take_over(inheritance):
+    if obstacles := exits.obstacles() + _seeds.finish() + _take_over(inheritance):
         _refuse(obstacles)
     exits.leave_removals_to_template()
-    _seeds.reseed(generators)
     return True
 
 

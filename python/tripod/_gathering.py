@@ -41,7 +41,7 @@ class Gatherer:
         if calls := self._take_turn(call):
             self._send(calls, send)
         if isinstance(call.answer, Unreachable):
-            raise Unreachable(*call.answer.args)
+            raise type(call.answer)(*call.answer.args)
         return send([task])[0] if call.answer is None else call.answer
 
     def _take_turn(self, call: _Call) -> list[_Call]:

@@ -12,6 +12,7 @@ from typing import Any, Generic, Protocol, TypeVar, cast
 from ._errors import Error, TaskFailed
 from ._json import Object
 from ._options import Duration, milliseconds
+from ._running import DEADLINE
 from ._threads import in_thread
 
 R = TypeVar("R")
@@ -122,6 +123,13 @@ class _Wait(Generic[R]):
         self._told: set[str] = set()
 
     def poll(self, seconds: float) -> tuple[R] | None:
+        before = DEADLINE.set(self.deadline)
+        try:
+            return self._poll(seconds)
+        finally:
+            DEADLINE.reset(before)
+
+    def _poll(self, seconds: float) -> tuple[R] | None:
         handle = self._handle
         task = self._source.backend.wait(handle.id, max(0, min(seconds, self.deadline - time.monotonic())))
         state = task["state"]

@@ -31,7 +31,7 @@ class Held:
         self._is_leaving = is_leaving
         self.claim = {"task": lease["task"], "token": lease["token"]}
         self._client, self._lease, self._lease_ms, self._loop = client, lease, lease_ms, loop
-        self._attempt = Attempt(lease, self._save)
+        self._attempt = Attempt(lease, self._save, lambda: not (self._is_stopped or is_leaving()))
         self._async_task: asyncio.Task[Any] | None = None
         self._is_stopped = False
         # The thread that runs a plain `def` task. `stop` holds the lock to interrupt it.
@@ -103,7 +103,7 @@ class Held:
     def _fetch_outcomes(self) -> None:
         cursor = 0 if self._lease.get("omits_outcomes") else None
         while cursor is not None:
-            page = self._client.ask(f"/tasks/{self.claim['task']}/outcomes?cursor={cursor}")
+            page = self._persist(f"/tasks/{self.claim['task']}/outcomes?cursor={cursor}")
             self._lease.setdefault("inputs", []).extend(page["inputs"])
             for name, outcomes in page["children"].items():
                 self._lease.setdefault("children", {}).setdefault(name, []).extend(outcomes)
@@ -118,7 +118,7 @@ class Held:
     def _save(self, fields: Object) -> Object:
         return self._tell("heartbeat", fields, duration_ms=self._lease_ms)
 
-    def _persist(self, path: str, body: Object) -> Any:
+    def _persist(self, path: str, body: Object | None = None) -> Any:
         """A lease can outlast an outage, so only a worker that is leaving gives up."""
         while not self._is_leaving():
             with contextlib.suppress(Unreachable):

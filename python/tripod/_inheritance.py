@@ -5,6 +5,7 @@ the functions of `os.register_at_fork`, so a program may replace its connections
 """
 
 import contextlib
+import io
 import os
 import re
 import socket
@@ -12,7 +13,7 @@ import stat
 import sys
 import threading
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 _STATELESS = ("/dev/null", "/dev/zero", "/dev/random", "/dev/urandom", "/dev/tty")
 # The threads of these libraries only tidy up, or start again when a fork needs them.
@@ -31,6 +32,24 @@ class _Descriptor(NamedTuple):
 def watch() -> None:
     """Python makes no descriptor inheritable, and no library of the program has run yet."""
     _GIVEN.update(target for number, target in _targets().items() if os.get_inheritable(number))
+
+
+def pass_on_only_the_given() -> None:
+    """A C library may have opened descriptors that would outlast an `exec`."""
+    for number, target in _targets().items():
+        if number > 2 and target not in _GIVEN:
+            os.set_inheritable(number, False)
+
+
+def flush_texts(objects: list[Any]) -> None:
+    """What the import has written to a text file, such as a header, is written once.
+
+    The bytes for a binary file stay in each fork, since they may begin its stream, as with gzip.
+    """
+    for file in (it for it in objects if type(it) is io.TextIOWrapper):
+        with contextlib.suppress(OSError, ValueError):
+            if type(getattr(file.buffer, "raw", None)) is io.FileIO and file.writable():
+                file.flush()
 
 
 def _targets() -> dict[int, str]:
@@ -61,6 +80,14 @@ class Inheritance:
                 if _is_file(number):
                     with contextlib.suppress(OSError):
                         os.set_blocking(number, False)
+
+    def leave_files_to_forks(self) -> None:
+        """Runs in the template at its end. Each fork has written its own copy of what is still in the buffers."""
+        targets = _targets()
+        with open(os.devnull, "r+b") as nothing:
+            for number, (target, flags) in self._descriptors.items():
+                if flags & os.O_APPEND and targets.get(number) == target:
+                    os.dup2(nothing.fileno(), number, inheritable=False)
 
     def take_over(self) -> list[str]:
         """Returns what this fork still shares with the others, or lacks."""

@@ -41,6 +41,7 @@ class PlainWorker:
 
     def run(self, jobs: int) -> None:
         threads = [threading.Thread(target=self._work, daemon=True) for _ in range(jobs if jobs > 1 else 0)]
+        looping, *helpers = (threading.Thread(target=it, daemon=True) for it in (self._run_loop, self._renew, self._declare))
         with contextlib.ExitStack() as stack:
             for number in (signal.SIGTERM, signal.SIGINT):
                 stack.enter_context(handling(number, self._stop))
@@ -48,15 +49,18 @@ class PlainWorker:
                 stack.enter_context(handling(INTERRUPT, self._interrupt))
             stack.callback(self._has_ended.set)
             stack.callback(self._loop.call_soon_threadsafe, self._loop.stop)
-            for target in (self._run_loop, self._renew, self._declare):
-                threading.Thread(target=target, daemon=True).start()
-            for thread in threads:
+            for thread in (looping, *helpers, *threads):
                 thread.start()
             for thread in threads:
                 while thread.is_alive():
                     thread.join(_WAIT_SECONDS)
             if not threads:
                 self._work(_state_of_process())
+        # Python does not flush or finalize what a running thread refers to, and these refer to the program's modules.
+        for thread in helpers:
+            thread.join()
+        # What a task has left in the background may block the loop for ever.
+        looping.join(_WAIT_SECONDS)
         if self._error:
             raise self._error
 

@@ -1,67 +1,129 @@
-"""Gives a fork the random numbers of a fresh process: its own, unless a seed was set."""
+"""Gives a fork the random numbers of a fresh process.
+
+Nothing in a generator tells where its seed has come from. So the program is loaded twice. A generator
+that has the same state both times keeps it, and any other gets a new one in each fork.
+"""
 
 import functools
+import gc
+import hashlib
 import os
 import random
 import sys
-import weakref
+from collections.abc import Callable, Iterator
 from typing import Any
 
-# The module `random` has one generator for its functions, and Python seeds that anew in a fork.
+# Takes the random bytes of a fork.
+_Renew = Callable[[bytes], object]
+
 _SHARED: Any = random.random.__self__  # type: ignore[attr-defined]
-_SEEDED: weakref.WeakSet[random.Random] = weakref.WeakSet()
-# False in a fork, whose own forks get new numbers as they do anywhere.
-_is_loading = True
+# Empty once a fork is set up, so that its own forks get their numbers as they do anywhere.
+_RENEWALS: list[tuple[Any, _Renew]] = []
+_OBSTACLES: list[str] = []
 
 
 def watch() -> None:
-    """From now on, notes which generators of `random` get a seed. They do not remember that."""
-    plain_seed = random.Random.seed
-
-    @functools.wraps(plain_seed)
-    def seed(generator: random.Random, a: Any = None, version: int = 2) -> None:
-        (_SEEDED.discard if a is None else _SEEDED.add)(generator)
-        plain_seed(generator, a, version)
-
-    random.Random.seed = seed  # type: ignore[assignment,method-assign]
-    random.seed = _SHARED.seed
-    states: list[Any] = []
     # This runs before the program's own functions for a fork, which may set another seed.
-    os.register_at_fork(
-        before=lambda: states.append(_SHARED.getstate()) if _is_loading and _SHARED in _SEEDED else None,
-        after_in_child=lambda: _SHARED.setstate(states.pop()) if states else None,
-        after_in_parent=states.clear,
-    )
+    os.register_at_fork(after_in_child=_renew)
 
 
-def generators_among(objects: list[Any]) -> list[Any]:
-    numpy = sys.modules.get("numpy.random")
-    kinds = (random.Random, numpy.BitGenerator) if numpy else random.Random
-    return [it for it in objects if issubclass(type(it), kinds) and type(it) is not random.SystemRandom]
+def digests(objects: list[Any]) -> set[str]:
+    return {_digest(state) for _, state, _ in _generators(objects)}
 
 
-def reseed(generators: list[Any]) -> None:
-    """Runs in a fork."""
-    global _is_loading
-    _is_loading = False
-    for generator in generators:
-        if isinstance(generator, random.Random):
-            if generator not in _SEEDED:
-                generator.seed()
-        elif _has_drawn_its_seed(generator):
-            # In place, since other objects point into it. This also renews the seed of `spawn`.
-            generator.__init__()
-    torch = getattr(sys.modules.get("torch"), "default_generator", None)
-    # It draws a seed of 64 bits, so a short one is the program's.
-    if torch and torch.initial_seed() >> 32:
-        torch.seed()
+def plan(objects: list[Any], first_digests: set[str]) -> None:
+    for generator, state, renew in _generators(objects):
+        if (digest := _digest(state)) not in first_digests:
+            _RENEWALS.append((generator, functools.partial(renew, generator, digest)))
+        elif generator is _SHARED:
+            # Python seeds this one anew in every fork.
+            _RENEWALS.append((generator, functools.partial(_keep_shared, state)))
 
 
-def _has_drawn_its_seed(generator: Any) -> bool:
-    """numpy draws a seed of 128 bits, so a short one is the program's."""
-    if generator._seed_seq is not None:
-        seed = getattr(generator._seed_seq, "entropy", None)
-        return isinstance(seed, int) and seed >> 64 > 0
-    # `numpy.random.seed` keeps no seed. It leaves this state only if it is called without one.
-    state = generator.state.get("state", {})
-    return "pos" in state and (state["pos"], state["key"][0]) == (623, 1 << 31)
+def finish() -> list[str]:
+    """Returns the generators that this fork could not renew."""
+    _RENEWALS.clear()
+    return list(dict.fromkeys(_OBSTACLES))
+
+
+def _renew() -> None:
+    salt = os.urandom(16)
+    for generator, renew in _RENEWALS:
+        try:
+            renew(salt)
+        except Exception as error:  # noqa: BLE001
+            _OBSTACLES.append(f"the generator {type(generator).__qualname__}, which takes no new seed ({error!r})")
+
+
+def _generators(objects: list[Any]) -> Iterator[tuple[Any, Any, Callable[[Any, str, bytes], object]]]:
+    """Each with its state and the function that renews it, in the order in which they depend on each other."""
+    kinds = set(map(type, objects))
+
+    def instances(base: type) -> list[Any]:
+        wanted = {it for it in kinds if issubclass(it, base) and not issubclass(it, random.SystemRandom)}
+        return [it for it in objects if type(it) in wanted]
+
+    yield from ((it, it.getstate(), _renew_plain) for it in instances(random.Random))
+    if numpy := sys.modules.get("numpy.random"):
+        yield from ((it, it.entropy, _renew_sequence) for it in instances(numpy.SeedSequence))
+        for it in instances(numpy.BitGenerator):
+            yield it, it.state, _renew_from_sequence if _is_unused(it) else _renew_bits
+        yield from ((it, it.get_state(legacy=False), _drop_spare_number) for it in instances(numpy.RandomState))
+    if default := getattr(sys.modules.get("torch"), "default_generator", None):
+        # The collector does not list these, but it knows what refers to them.
+        found = {id(it): it for holder in objects for it in gc.get_referents(holder) if type(it) is type(default)}
+        yield from ((it, it.get_state(), _renew_torch) for it in (found | {id(default): default}).values())
+
+
+def _digest(state: Any) -> str:
+    return hashlib.sha256(repr(_plain(state)).encode()).hexdigest()
+
+
+def _plain(state: Any) -> Any:
+    """The text of an array leaves items out."""
+    if isinstance(state, dict):
+        return {key: _plain(item) for key, item in state.items()}
+    return state.tolist() if hasattr(state, "tolist") else state
+
+
+def _seed(digest: str, salt: bytes, size: int = 16) -> int:
+    """Generators that had the same state get the same seed, as they would in a fresh process."""
+    return int.from_bytes(hashlib.sha256(salt + digest.encode()).digest()[:size], "big")
+
+
+def _keep_shared(state: Any, _: bytes) -> None:
+    _SHARED.setstate(state)
+
+
+def _renew_plain(generator: Any, digest: str, salt: bytes) -> None:
+    generator.seed(_seed(digest, salt))
+
+
+def _renew_sequence(sequence: Any, digest: str, salt: bytes) -> None:
+    # In place, since other objects refer to it.
+    sequence.__init__(**sequence.state | {"entropy": _seed(digest, salt)})
+
+
+def _is_unused(bits: Any) -> bool:
+    """If so, the entropy of its `SeedSequence` reproduces it, and must do so in a fork."""
+    try:
+        return bool(_plain(type(bits)(bits.seed_seq).state) == _plain(bits.state))
+    except (AttributeError, TypeError, ValueError, NotImplementedError):
+        return False
+
+
+def _renew_from_sequence(bits: Any, digest: str, salt: bytes) -> None:
+    bits.state = type(bits)(bits.seed_seq).state
+
+
+def _renew_bits(bits: Any, digest: str, salt: bytes) -> None:
+    bits.state = type(bits)(_seed(digest, salt)).state
+
+
+def _drop_spare_number(legacy: Any, digest: str, salt: bytes) -> None:
+    """It draws normal numbers in pairs, and keeps the second."""
+    legacy.set_state(legacy.get_state(legacy=False) | {"has_gauss": 0, "gauss": 0.0})
+
+
+def _renew_torch(generator: Any, digest: str, salt: bytes) -> None:
+    generator.manual_seed(_seed(digest, salt, 8))

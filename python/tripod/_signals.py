@@ -13,7 +13,9 @@ def handling(number: int, handler: Callable[[], None]) -> Iterator[None]:
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    before = signal.signal(number, lambda *_: handler()) or signal.SIG_DFL
+    # Python keeps the functions for forks to its very end. They must not keep the program's objects from being finalized.
+    handlers = [handler]
+    before = signal.signal(number, lambda *_: [it() for it in handlers]) or signal.SIG_DFL
     own = signal.getsignal(number)
 
     def restore() -> None:
@@ -32,6 +34,7 @@ def handling(number: int, handler: Callable[[], None]) -> Iterator[None]:
         yield
     finally:
         restore()
+        handlers.clear()
 
 
 def ignore(number: int) -> None:

@@ -97,7 +97,8 @@ class _SupervisedWorker:
             # A call into a C library cannot be interrupted, so it would be killed without a trace.
             faulthandler.dump_traceback_later(timeout_ms / 1000 + _UNINTERRUPTED_SECONDS, file=_STDERR)
         try:
-            return Attempt(lease, self._save, has_process=True).run(self._apps, loop.run_until_complete)
+            attempt = Attempt(lease, self._save, lambda: self._is_busy, has_process=True)
+            return attempt.run(self._apps, loop.run_until_complete)
         finally:
             if timeout_ms:
                 faulthandler.cancel_dump_traceback_later()

@@ -238,7 +238,7 @@ class Queue:
             "children": {name: [_outcome(child) for child in group] for name, group in task.children.items()},
             "inputs": [_outcome(earlier) for earlier in self._inputs(task)],
         }
-        attempt = Attempt(_copy(lease), save, has_process=True)
+        attempt = Attempt(_copy(lease), save, lambda: False, has_process=True)
         verb, fields = attempt.run(self._apps, self._run_async)
         # pytest fails and skips tests with exceptions that others should not catch.
         if verb == "fail" and not isinstance(attempt.error, Exception | SystemExit | Suspended | asyncio.CancelledError | None):
