@@ -25,13 +25,17 @@ const BELIEVE_AFTER: Duration = Duration::from_secs(3_600);
 /// in cron(8).
 const REPEATED_MAX: Duration = Duration::from_secs(3 * 3_600);
 
+/// While there are leases, the timekeeper wants a reading of the clocks this often. If one comes
+/// much later, the queue has stood still.
+pub(crate) const READ_EVERY: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub(crate) struct Timekeeper {
     clock: Clock,
     /// A copy of `clock` from before the last reading, so that the reading can be undone.
     before: Clock,
-    /// Whether the clock was read before.
-    has_looked: bool,
+    /// When the clock was last read, in monotonic time.
+    looked_at: Option<Duration>,
     /// Since when, in monotonic time, the wall clock has been behind without the table following
     /// it.
     behind_since: Option<Duration>,
@@ -62,7 +66,7 @@ impl Timekeeper {
         Self {
             before: clock.clone(),
             clock,
-            has_looked: false,
+            looked_at: None,
             behind_since: None,
             distrusted_until,
             last_jump: (table.now(), Duration::ZERO),
@@ -72,7 +76,7 @@ impl Timekeeper {
     pub(crate) fn advance(&mut self, reading: BothClocks, table: &Table) -> ClockAdvance {
         self.before = self.clock.clone();
         let ClockReading { now, jump } = self.tell(reading, table);
-        let has_looked = std::mem::replace(&mut self.has_looked, true);
+        let looked_at = self.looked_at.replace(reading.steady);
         let mut adjusted_at = now;
         let mut adjustments = Vec::new();
         match jump {
@@ -81,7 +85,7 @@ impl Timekeeper {
                 self.last_jump = (now.minus_ms(whole_ms(by)), by);
                 self.distrusted_until =
                     self.distrusted_until.max(reading.steady + by.min(DISTRUST_MAX));
-                if has_looked {
+                if looked_at.is_some() {
                     tracing::warn!(?by, "the clock was set forward");
                     let forward = Action::ClockSet { forward_ms: whole_ms(by) };
                     adjustments.extend(table.has_leases().then_some(forward));
@@ -103,11 +107,15 @@ impl Timekeeper {
                 adjusted_at = now + by;
             }
         }
-        // The time since the last entry is an outage, or a difference between the clocks of two
-        // leaders. It counts against no lease, however short it is.
-        if !has_looked && now > table.now() && table.has_leases() {
-            let resumed = Action::Resumed { after_ms: whole_ms(now.since(table.now())) };
-            adjustments = table.upgrade_action().into_iter().chain([resumed]).collect();
+        let outage = match looked_at {
+            // The time since the last entry is an outage, or a difference between the clocks of two
+            // leaders.
+            None => Some(now.since(table.now())).filter(|time| !time.is_zero()),
+            Some(at) => Some(reading.steady.saturating_sub(at)).filter(|time| *time >= JUMP_MIN),
+        };
+        if let Some(outage) = outage.filter(|_| table.has_leases()) {
+            let resumed = Action::Resumed { after_ms: whole_ms(outage) };
+            adjustments.splice(..0, table.upgrade_action().into_iter().chain([resumed]));
         }
         ClockAdvance { now, adjusted_at, adjustments }
     }

@@ -24,7 +24,7 @@ use crate::syncer::{PendingResponses, SyncInbox, give};
 use crate::task::whole_ms;
 use crate::telemetry::Telemetry;
 use crate::time::Timestamp;
-use crate::timekeeper::{ClockAdvance, Timekeeper};
+use crate::timekeeper::{ClockAdvance, READ_EVERY, Timekeeper};
 
 /// A write to the log that no caller waits for is synced after this time at the latest.
 const SYNC_AFTER: Duration = Duration::from_millis(50);
@@ -433,6 +433,7 @@ impl Writer {
         let steady = self.watch.read().steady;
         let next = ready.chain(self.timekeeper.next_duty(steady, &state.table)).min();
         let until_next = match next {
+            Some(at) if state.table.has_leases() => at.since(now).min(READ_EVERY),
             Some(at) => at.since(now).min(CLOCK_PATIENCE),
             None if self.timekeeper.is_distrusted(steady) => CLOCK_PATIENCE,
             None => PATIENCE_MAX,

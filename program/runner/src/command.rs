@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use tripod_machine::resources::Uses;
 use tripod_machine::tuning::CLEAN_UP_TIME;
-use tripod_os::process::lifeline::Lifeline;
 use tripod_os::process::template::Template;
 use tripod_os::process::terminal::Terminal;
 use tripod_os::signal::Signal;
@@ -97,9 +96,8 @@ pub trait Starter: std::fmt::Debug + Send + Sync {
     /// terminal.
     fn shares_process_group(&self) -> bool;
 
-    /// The program that forks the process, and the lifeline to pass on to the fork.
-    /// [`spawn`](Self::spawn) is then not called.
-    fn template(&self) -> Option<(&Template, &Lifeline)> {
+    /// The program that forks the process. [`spawn`](Self::spawn) is then not called.
+    fn template(&self) -> Option<&Template> {
         None
     }
 

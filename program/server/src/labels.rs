@@ -39,6 +39,19 @@ pub(crate) fn check(
     Ok(())
 }
 
+/// Checks that a command of this `kind` has no option of another kind, since it has no children.
+pub(crate) fn check_kind(kind: &str, labels: &BTreeMap<String, String>) -> Result<(), Problem> {
+    let is_of_another = |name: &&String| {
+        let options = [HOOK_LABEL, EXPIRES_LABEL, MEMORY_LABEL, MODEL_LABEL];
+        options.iter().any(|option| name.strip_prefix(option).is_some_and(|own| own != kind))
+    };
+    labels.keys().find(is_of_another).map_or(Ok(()), |name| {
+        Err(invalid(format!(
+            "the label {name:?} has no effect, since this command's kind is {kind:?}"
+        )))
+    })
+}
+
 fn unknown(name: &str) -> Problem {
     invalid(format!(
         "unknown label {name:?}; those of Tripod are tripod.trace, and {HOOK_LABEL}KIND, \

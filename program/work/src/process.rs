@@ -18,7 +18,6 @@ use tokio::net::unix::OwnedReadHalf;
 use tokio::sync::mpsc::{self, UnboundedSender};
 use tripod::Priority;
 use tripod_machine::resources::Uses;
-use tripod_os::process::lifeline::Lifeline;
 use tripod_os::process::template::Template;
 use tripod_os::signal::Signal;
 use tripod_runner::command::{FinishedCommand, Output, Program, Spec, Starter, Stream};
@@ -74,28 +73,17 @@ impl Output for Inherited {
     }
 }
 
-/// Starts a process that cannot outlive this worker, so that no attempt runs beside its retry.
-#[derive(Debug)]
-struct ProcessStarter {
-    origin: ProcessOrigin,
-    lifeline: Lifeline,
-}
-
-impl Starter for ProcessStarter {
+impl Starter for ProcessOrigin {
     fn spawn(&self, mut command: Command) -> io::Result<Child> {
-        command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
-        let child = self.lifeline.pass_on(|| command.spawn())?;
-        self.lifeline.tie_to(child.id().cast_signed());
-        Ok(child)
+        command.stdout(Stdio::inherit()).stderr(Stdio::inherit()).spawn()
     }
 
     fn shares_process_group(&self) -> bool {
         false
     }
 
-    fn template(&self) -> Option<(&Template, &Lifeline)> {
-        let ProcessOrigin::ForkOf(template) = &self.origin else { return None };
-        Some((template, &self.lifeline))
+    fn template(&self) -> Option<&Template> {
+        if let Self::ForkOf(template) = self { Some(template) } else { None }
     }
 
     fn stop_signals(&self) -> &[(Signal, Duration)] {
@@ -121,9 +109,8 @@ impl Channel {
         let mut need = CommandNeed::of_warm_start(bytes);
         // A template is never paused, is killed last, and does not count as a job.
         need.is_service = matches!(origin, ProcessOrigin::ProgramAsTemplate);
-        let starter = ProcessStarter { origin, lifeline: Lifeline::new()? };
         let ended = runner.submit(
-            spec(options, number, starter, priority, theirs.into()),
+            spec(options, number, origin, priority, theirs.into()),
             &need,
             Inherited,
             |_| {},
@@ -203,13 +190,13 @@ async fn read_lines(reader: OwnedReadHalf, tell: impl Fn(ProcessEvent)) -> io::R
 fn spec(
     options: &WorkOptions,
     number: u64,
-    starter: ProcessStarter,
+    origin: ProcessOrigin,
     priority: Priority,
     input: OwnedFd,
 ) -> Spec {
     let name = options.words[0].clone();
     let arguments = options.words[1..].to_vec();
-    let fork = matches!(starter.origin, ProcessOrigin::ProgramAsTemplate).then_some(FORK_VARIABLE);
+    let fork = matches!(origin, ProcessOrigin::ProgramAsTemplate).then_some(FORK_VARIABLE);
     let own = VARIABLES.into_iter().chain(fork).map(|(name, value)| (name.into(), value.into()));
     Spec {
         number,
@@ -228,6 +215,6 @@ fn spec(
         timeout: None,
         cancel_grace: Some(STOP_GRACE),
         ends_whole: true,
-        starter: Some(Arc::new(starter)),
+        starter: Some(Arc::new(origin)),
     }
 }

@@ -77,6 +77,8 @@ pub(crate) struct Server {
     heartbeat_every: Duration,
     /// When the next heartbeat is due; `None` while one is in flight.
     heartbeat_due: Option<Instant>,
+    /// The leases that the next heartbeat renews, however young they are.
+    overdue: BTreeSet<(u64, u64)>,
 }
 
 fn bytes_of(completion: &Completion) -> usize {
@@ -97,6 +99,7 @@ impl Server {
             returning: 0,
             heartbeat_every: HEARTBEAT_EVERY_MAX.min(lease / 5),
             heartbeat_due: Some(Instant::now()),
+            overdue: BTreeSet::new(),
         }
     }
 
@@ -268,6 +271,11 @@ impl Server {
         }
     }
 
+    /// Asks the server soon whether a task may go on.
+    pub(crate) fn ask_about(&mut self, claim: Claim) {
+        self.overdue.insert((claim.task, claim.token));
+    }
+
     /// Sends the next batch of waiting results to the server, unless a batch is already in flight.
     /// Also renews the leases if a heartbeat is due.
     pub(crate) fn flush(&mut self, now: Instant) {
@@ -286,9 +294,11 @@ impl Server {
             self.pending
                 .spawn(async move { ServerEvent::Completed(reports.complete(batch).await) });
         }
-        if self.heartbeat_due.take_if(|due| now >= *due).is_some() {
-            let old =
-                self.held.iter().filter(|(_, since)| now >= **since + self.heartbeat_every / 4);
+        if self.heartbeat_due.take_if(|due| now >= *due || !self.overdue.is_empty()).is_some() {
+            let overdue = std::mem::take(&mut self.overdue);
+            let old = self.held.iter().filter(|(claim, since)| {
+                now >= **since + self.heartbeat_every / 4 || overdue.contains(claim)
+            });
             let claims = old.map(|(&(task, token), _)| Claim { task, token }).collect();
             let reports = self.reports.clone();
             self.pending.spawn(async move { ServerEvent::Renewed(reports.renew(claims).await) });

@@ -12,6 +12,7 @@ use tokio::sync::mpsc::{self, UnboundedSender};
 use tokio::task::JoinSet;
 use tripod::MetricsCollector;
 use tripod_api::work::Lease;
+use tripod_os::process::lifeline::Lifelines;
 use tripod_os::process::table;
 use tripod_os::signal::SIGTSTP;
 use tripod_runner::signals::Signals;
@@ -55,6 +56,8 @@ struct Worker {
     processes: BTreeMap<u64, Process>,
     events: UnboundedSender<(u64, ProcessEvent)>,
     template: Option<TemplateProcess>,
+    /// Ends the processes if the worker is killed, so that no attempt runs beside its retry.
+    lifelines: Lifelines,
     /// The crashes that no process has been told of yet.
     crashes: Vec<Crash>,
     starts: Starts,
@@ -144,6 +147,7 @@ impl Worker {
             processes: BTreeMap::new(),
             events,
             template: None,
+            lifelines: Lifelines::default(),
             crashes: Vec::new(),
             starts: Starts::default(),
             name: format!("{}:{}", tripod_os::host::name(), std::process::id()),
@@ -161,6 +165,7 @@ impl Worker {
     fn advance(&mut self, now: Instant) -> bool {
         self.waits_for_machine = self.runner.waits_for_machine() || self.runner.is_turn_of_others();
         self.stop_overdue(now);
+        self.ask_about_timeouts(now);
         self.free_idle_memory(now);
         self.server.flush(now);
         let Some(drain) = &mut self.drain else {
@@ -205,7 +210,12 @@ impl Worker {
         });
     }
 
+    fn tie_processes(&mut self) {
+        self.lifelines.tie(&self.runner.monitor().pids());
+    }
+
     fn on_tick(&mut self) {
+        self.tie_processes();
         self.runner.watch_turn();
         self.watch_starts();
         self.tell_killed();

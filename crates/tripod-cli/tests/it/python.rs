@@ -106,6 +106,11 @@ fn the_package_works_on_free_threaded_python() {
 }
 
 #[test]
+fn an_outage_or_a_killed_worker_repeats_nothing() {
+    passes("test_interruptions");
+}
+
+#[test]
 fn the_client_adds_tasks() {
     passes("test_client");
     passes("test_gathering");

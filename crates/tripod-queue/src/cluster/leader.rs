@@ -19,12 +19,12 @@ use super::{election, locked, roster};
 use crate::clock::JUMP_MIN;
 use crate::codec::variants;
 use crate::command::{Action, Command};
-use crate::timekeeper::{ClockAdvance, Timekeeper};
+use crate::timekeeper::{ClockAdvance, READ_EVERY, Timekeeper};
 
 /// How often the time is logged while tasks are leased. The next leader extends leases by all the
 /// time since the last logged time. Also the longest time between two checks for actions that are
 /// due.
-const TIME_LOG_INTERVAL: Duration = Duration::from_secs(1);
+const TIME_LOG_INTERVAL: Duration = READ_EVERY;
 
 /// The timeout for committing a round, which is one log entry with a batch of proposals. A round
 /// that takes longer counts as an outage, during which no worker could renew its lease.

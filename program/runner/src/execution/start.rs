@@ -112,8 +112,8 @@ fn spawn(
     if starter.is_none() && terminal.is_none() {
         return child.spawn();
     }
-    if let Some((template, lifeline)) = starter.and_then(Starter::template) {
-        return template.fork(child, lifeline).inspect(|pid| lifeline.tie_to(*pid));
+    if let Some(template) = starter.and_then(Starter::template) {
+        return template.fork(child);
     }
     let mut command = child.into_command();
     if !starter.is_some_and(Starter::shares_process_group) {

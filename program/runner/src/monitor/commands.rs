@@ -14,7 +14,7 @@ use tripod_machine::rules::bankers_algorithm::{Bound, Verdict};
 use tripod_machine::tuning;
 use tripod_os::capacity;
 use tripod_os::process::locks::{CommandFiles, Locks};
-use tripod_os::process::table::Processes;
+use tripod_os::process::table::{self, Processes};
 use tripod_os::signal::{self, SIGCONT};
 
 use super::command::{
@@ -72,6 +72,8 @@ pub(super) struct Commands {
     pub(super) load: LoadMeter,
     locks: Locks,
     pacer: Pacer,
+    /// The ID that the kernel had last given out at the latest calm sample.
+    newest_id: Option<i32>,
     /// When the connections of tasks to servers were last compared.
     pub(super) servers_compared: Option<Instant>,
     /// How long the latest samples have taken, on average. A pause comes at least that late.
@@ -95,6 +97,7 @@ impl Commands {
             load: LoadMeter::default(),
             locks: Locks::default(),
             pacer: Pacer::default(),
+            newest_id: None,
             servers_compared: None,
             sample_time: Duration::ZERO,
             suspended: None,
@@ -286,6 +289,9 @@ impl Commands {
         let may_hold_locks = self.has_paused();
         let mut are_measured = vec![false; self.all.len()];
         let mut is_complete = true;
+        let has_new_process = pace.is_calm()
+            && self.all.iter().any(|command| command.is_warm)
+            && std::mem::replace(&mut self.newest_id, table::newest_id()) != self.newest_id;
         let mut measure = |index: usize, command: &mut MonitoredCommand| {
             if !are_measured[index] {
                 are_measured[index] = command.measure(may_hold_locks, now);
@@ -297,7 +303,8 @@ impl Commands {
                 SampleScope::Calm { all_measured } => {
                     // The machine's figure stands in for a measurement.
                     command.due = now + SAMPLE_INTERVAL_MAX;
-                    command.tree.lags_behind(all_measured)
+                    // The owner of a warm command wants to know its new processes.
+                    (command.is_warm && has_new_process) || command.tree.lags_behind(all_measured)
                 }
                 // Commands that are nearly due are measured too, so that all commands keep one
                 // rhythm.

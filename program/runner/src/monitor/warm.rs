@@ -38,6 +38,18 @@ impl MemoryMonitor {
         self.lock().commands.accounts.running()
     }
 
+    /// The processes of all commands, as of their last measurements.
+    pub fn pids(&self) -> Vec<i32> {
+        let shared = self.lock();
+        let commands = shared.commands.all.iter();
+        let pids = commands.flat_map(|command| {
+            let first =
+                if let CommandPhase::Running(pid) = command.phase() { Some(pid) } else { None };
+            command.tree.pids().iter().copied().chain(first)
+        });
+        pids.collect()
+    }
+
     /// Begins a task of a warm command with this estimate; false if the rule does not let it start,
     /// or if this command is ending.
     pub(crate) fn assign(&self, entry: Entry, estimate: Estimate, may_rerun: bool) -> bool {

@@ -328,25 +328,19 @@ impl Worker {
         let mut overdue = Vec::new();
         for (&number, process) in &self.processes {
             let age = now - process.since;
-            let timeout = process.task.as_ref().and_then(|task| task.timeout);
             let is_final = process.task.as_ref().is_some_and(|task| task.is_final);
-            let error = match (process.phase, timeout) {
-                (ProcessPhase::Busy, Some((leased, timeout))) if now - leased >= timeout => {
-                    Some(format!("took longer than its timeout of {timeout:?}"))
-                }
-                (ProcessPhase::Busy, _) if drained.is_some_and(|it| it.is_forced || !is_final) => {
-                    None
-                }
-                (ProcessPhase::Starting | ProcessPhase::Idle, _)
+            let error = match process.phase {
+                ProcessPhase::Busy if drained.is_some_and(|it| it.is_forced || !is_final) => None,
+                ProcessPhase::Starting | ProcessPhase::Idle
                     if self.drain.is_some() || process.is_outdated =>
                 {
                     None
                 }
-                (ProcessPhase::Idle, _) if age >= IDLE_LASTS && warmest != Some(number) => None,
-                (ProcessPhase::Starting, _) if age >= READY_WITHIN => {
+                ProcessPhase::Idle if age >= IDLE_LASTS && warmest != Some(number) => None,
+                ProcessPhase::Starting if age >= READY_WITHIN => {
                     Some(format!("it was not ready after {}", Elapsed(age)))
                 }
-                (ProcessPhase::Starting, _)
+                ProcessPhase::Starting
                     if age >= SLOW_START && number == 1 && !self.starts.has_warned =>
                 {
                     self.starts.has_warned = true;

@@ -34,8 +34,11 @@ pub(super) struct Task {
     pub(super) attempts: [u32; 2],
     pub(super) facts: TaskFacts,
     pub(super) memory: Assignment,
-    /// When the task was leased, and its time limit.
-    pub(super) timeout: Option<(Instant, Duration)>,
+    /// When the task's time began, and its time limit.
+    timeout: Option<(Instant, Duration)>,
+    /// Whether that time is over. The task stops only when the server says so, since time without a
+    /// server does not count.
+    is_overdue: bool,
     /// If set, the task ends with this failure, whatever its process reports.
     pub(super) failure: Option<TaskFailure>,
     /// Whether the task was killed for memory before.
@@ -182,6 +185,7 @@ impl Worker {
             attempts: [lease.attempt, lease.attempts_max],
             memory,
             timeout: timeout.map(|timeout| (leased, timeout)),
+            is_overdue: false,
             failure: None,
             is_rerun: self.estimates.need(&facts).is_rerun,
             facts,
@@ -212,6 +216,9 @@ impl Worker {
             self.processes.get_mut(&number)
         {
             (task.is_sent, task.is_final) = (true, lease.attempts_max == 1);
+            if let Some((began, _)) = task.timeout.as_mut().filter(|_| task.is_final) {
+                *began = Instant::now();
+            }
             channel.send(lease);
         }
     }
@@ -263,25 +270,38 @@ impl Worker {
         }
     }
 
-    /// Gives up a task that was cancelled or has lost its lease. If the task is running, its
-    /// process is terminated.
+    pub(super) fn ask_about_timeouts(&mut self, now: Instant) {
+        for task in self.processes.values_mut().filter_map(|process| process.task.as_mut()) {
+            if !task.is_overdue && task.timeout.is_some_and(|(began, limit)| now - began >= limit) {
+                task.is_overdue = true;
+                self.server.ask_about(task.claim);
+            }
+        }
+    }
+
+    /// Gives up a task that was cancelled, has timed out or has lost its lease. If the task is
+    /// running, its process is terminated.
     pub(super) fn cancel(&mut self, claim: Claim) {
         self.give_back(|waiting| waiting.lease.claim() == claim);
-        if let Some(number) =
-            self.number_of(claim).filter(|it| self.processes[it].phase == ProcessPhase::Busy)
-        {
-            tracing::info!(
-                task = claim.task,
-                "stopping, because it was cancelled or its lease has ended"
-            );
-            self.stop(number, None);
+        let is_busy = |number: &u64| self.processes[number].phase == ProcessPhase::Busy;
+        let Some(number) = self.number_of(claim).filter(is_busy) else { return };
+        let overdue = self.processes[&number].task.as_ref().filter(|task| task.is_overdue);
+        if let Some((_, limit)) = overdue.and_then(|task| task.timeout) {
+            let error = format!("took longer than its timeout of {limit:?}");
+            return self.stop(number, Some(TaskFailure::new(error)));
         }
+        tracing::info!(
+            task = claim.task,
+            "stopping, because it was cancelled or its lease has ended"
+        );
+        self.stop(number, None);
     }
 
     pub(super) fn on_message(&mut self, number: u64, message: ProcessMessage) {
         let Some(process) = self.processes.get_mut(&number) else { return };
         let report = match (message, &mut process.task) {
             (ProcessMessage::Ready(ready), _) if process.phase == ProcessPhase::Starting => {
+                self.tie_processes();
                 return self.on_ready(number, ready);
             }
             (message, Some(Task { later: Some(later), .. })) => return later.push(message),

@@ -1,52 +1,70 @@
-//! Lets the kernel kill a process group when this process ends, even by SIGKILL.
+//! Lets the kernel kill process groups when this process dies, even by SIGKILL.
 //!
-//! The group holds the reading end of a pipe, and only this process the writing end. When a pipe
-//! loses its last writer, the kernel signals the owner of a reading end that has `O_ASYNC`
-//! (fcntl(2)). Only Linux lets that signal be SIGKILL; elsewhere a lifeline does nothing.
+//! For each group, this process holds both ends of a pair of sockets. Whichever end the kernel
+//! closes first, it signals the owner of the other, since that has `O_ASYNC` (fcntl(2)). Only Linux
+//! lets that signal be SIGKILL; elsewhere a lifeline does nothing.
 #![allow(unsafe_code, reason = "no safe crate sets the owner and the signal of a descriptor")]
 
-use std::io::{self, PipeReader, PipeWriter};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
 
-use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::process::{Pid, getpgid, getpgrp};
 
-/// Dropping it kills the group too.
-#[derive(Debug)]
-pub struct Lifeline {
-    _writer: PipeWriter,
-    reader: PipeReader,
-}
+const F_SETSIG: i32 = 10;
 
-impl Lifeline {
-    pub fn new() -> io::Result<Self> {
-        io::pipe().map(|(reader, _writer)| Self { _writer, reader })
-    }
+/// The process groups that die with this process. Dropping it lets them live.
+#[derive(Debug, Default)]
+pub struct Lifelines(BTreeMap<i32, Lifeline>);
 
-    /// The end that a process of the group has to keep open.
-    pub fn end(&self) -> BorrowedFd<'_> {
-        self.reader.as_fd()
-    }
-
-    /// Calls `spawn`, whose child inherits the [end](Self::end).
-    pub fn pass_on<T>(&self, spawn: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        fcntl_setfd(&self.reader, FdFlags::empty())?;
-        let spawned = spawn();
-        // This fails only for a closed descriptor.
-        let _ = fcntl_setfd(&self.reader, FdFlags::CLOEXEC);
-        spawned
-    }
-
-    /// Names the process group to kill. A group that has ended already is ignored.
-    pub fn tie_to(&self, group: i32) {
-        const F_SETSIG: i32 = 10;
+impl Lifelines {
+    /// Ties the groups of `pids` to this process, instead of the earlier ones.
+    pub fn tie(&mut self, pids: &[i32]) {
         if crate::portable::is_selected() {
             return;
         }
-        let steps =
-            [(libc::F_SETOWN, -group), (F_SETSIG, libc::SIGKILL), (libc::F_SETFL, libc::O_ASYNC)];
-        let _ = steps.into_iter().all(|(command, value)| {
-            // SAFETY: the descriptor is open, and these commands take a plain number.
-            unsafe { libc::fcntl(self.reader.as_raw_fd(), command, value) == 0 }
-        });
+        let groups = pids.iter().filter_map(|pid| getpgid(Some(Pid::from_raw(*pid)?)).ok());
+        let own = getpgrp();
+        let groups = BTreeSet::from_iter(groups.filter(|it| *it != own).map(Pid::as_raw_pid));
+        self.0.retain(|group, _| groups.contains(group));
+        for group in groups {
+            // For lack of descriptors, the next call tries again.
+            if !self.0.contains_key(&group)
+                && let Ok(lifeline) = Lifeline::new(group)
+            {
+                self.0.insert(group, lifeline);
+            }
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Lifeline([UnixStream; 2]);
+
+impl Lifeline {
+    fn new(group: i32) -> io::Result<Self> {
+        let lifeline = Self(UnixStream::pair()?.into());
+        lifeline.set(libc::F_SETOWN, -group)?;
+        lifeline.set(F_SETSIG, libc::SIGKILL)?;
+        lifeline.set(libc::F_SETFL, libc::O_ASYNC)?;
+        Ok(lifeline)
+    }
+
+    fn set(&self, command: i32, value: i32) -> io::Result<()> {
+        self.0.iter().try_for_each(|end| {
+            // SAFETY: the descriptor is open, and each command of this file takes a plain number.
+            match unsafe { libc::fcntl(end.as_raw_fd(), command, value) } {
+                0 => Ok(()),
+                _ => Err(io::Error::last_os_error()),
+            }
+        })
+    }
+}
+
+impl Drop for Lifeline {
+    fn drop(&mut self) {
+        // This fails only for a closed descriptor.
+        let _ = self.set(libc::F_SETFL, 0);
     }
 }

@@ -1,11 +1,10 @@
 //! Starts a process by asking a *template* to fork: a program that has loaded what all its forks
 //! need.
 //!
-//! The request is a line on the template's socket, with three descriptors: the standard input of
-//! the fork, a socket for the answer, and the end of the fork's [`Lifeline`]. The template forks
-//! twice, and waits for the process in the middle. The fork is then a child of this process, which
-//! is a subreaper. The answer is the ID of the fork in decimal digits, and ends when the template
-//! closes that socket.
+//! The request is a line on the template's socket, with two descriptors: the standard input of the
+//! fork, and a socket for the answer. The template forks twice, and waits for the process in the
+//! middle. The fork is then a child of this process, which is a subreaper. The answer is the ID of
+//! the fork in decimal digits, and ends when the template closes that socket.
 
 use std::ffi::OsString;
 use std::io::{self, IoSlice, Read, Write};
@@ -18,7 +17,6 @@ use std::time::Duration;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 
 use super::launch::Redirected;
-use super::lifeline::Lifeline;
 
 /// A start fails if the template has not answered within this time. Forking 100 GiB takes about a
 /// second.
@@ -35,17 +33,13 @@ impl Template {
 
     /// Starts a fork with the standard input, the variables and the control group of `child`.
     /// Blocks until the fork exists, and returns its ID.
-    pub fn fork(&self, child: Redirected, lifeline: &Lifeline) -> io::Result<i32> {
+    pub fn fork(&self, child: Redirected) -> io::Result<i32> {
         let input = child.stdin.as_ref().ok_or(io::ErrorKind::InvalidInput)?;
         let (answer, theirs) = UnixStream::pair()?;
         answer.set_read_timeout(Some(ANSWER_WITHIN))?;
         // The template takes one request at a time.
         let socket = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        send(
-            &socket,
-            &request(&child.variables),
-            &[input.as_fd(), theirs.as_fd(), lifeline.end()],
-        )?;
+        send(&socket, &request(&child.variables), &[input.as_fd(), theirs.as_fd()])?;
         drop(theirs);
         let mut text = String::new();
         answer.take(1_000).read_to_string(&mut text)?;
@@ -79,7 +73,7 @@ fn request(variables: &[(OsString, OsString)]) -> String {
 }
 
 fn send(socket: &UnixStream, line: &str, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(descriptors));
     let parts = [IoSlice::new(line.as_bytes())];

@@ -93,4 +93,8 @@ fn a_misspelt_label_of_tripod_is_an_error() {
         let task = json!({ "kind": "k", "labels": { name: value } });
         assert_eq!(server.post("/v1/tasks", &task).status, status, "{name}={value}");
     }
+    for (name, status) in [("tripod.on_end.true", 201), ("tripod.on_end.command", 422)] {
+        let task = json!({ "command": { "argv": ["true"] }, "labels": { name: "default/hook" } });
+        assert_eq!(server.post_at_socket("/v1/tasks", &task).status, status, "{name}");
+    }
 }
