@@ -20,6 +20,7 @@ mod scheduled;
 mod shutdown;
 pub(crate) mod source;
 mod steps;
+mod timeout;
 mod vacancies;
 
 use std::collections::BTreeMap;

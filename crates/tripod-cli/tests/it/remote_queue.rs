@@ -125,6 +125,30 @@ async fn nothing_happens_twice_if_answers_are_lost() {
 }
 
 #[tokio::test]
+async fn a_timeout_stands_still_while_a_step_waits_for_the_server() {
+    let dir = TestDir::new();
+    let server = Server::start(&dir, &[]);
+    let (queue, handler) = open(owner(&server));
+    let hangs_afterwards = async |attempt: Attempt, ()| {
+        patient(attempt.clone(), ()).await?;
+        meet(&attempt).await;
+        std::future::pending::<Result<(), Failure>>().await
+    };
+    queue.register("default", hangs_afterwards).await.unwrap();
+    let timeout = Duration::from_secs(4);
+    let id = queue.enqueue(once("default").timeout(timeout)).await.unwrap().id;
+    soon(handler.wait()).await;
+    server.kill();
+    soon(handler.wait()).await;
+    tokio::time::sleep(timeout).await;
+    let server = Server::start(&dir, &[]);
+    soon(handler.wait()).await;
+    soon(queue.wait(id)).await.unwrap();
+    let error = shown(&server, id)["end"]["error"].to_string();
+    assert!(error.contains("time"), "{error}");
+}
+
+#[tokio::test]
 async fn an_attempt_outlives_its_server_and_reports_to_the_next_address() {
     let dir = TestDir::new();
     let server = Server::start(&dir, &[]);

@@ -1,7 +1,7 @@
 //! What a handler can access while it processes a task.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -13,6 +13,7 @@ use super::lease_worker::Handler;
 use super::leased::{AttemptEnding, Leased};
 use super::run::HandlerRun;
 use super::source::TaskSource;
+use super::timeout::{AttemptTimeout, Wait};
 use crate::command::Claim;
 use crate::error::QueueError;
 use crate::queue::{DurableQueue, Enqueued};
@@ -60,6 +61,7 @@ pub struct Attempt {
 #[derive(Debug)]
 pub(super) struct AttemptShared {
     source: TaskSource,
+    timeout: Option<AttemptTimeout>,
     lease_thread: Handle,
     pub(super) lease: Leased,
     pub(super) duration: Duration,
@@ -69,6 +71,10 @@ pub(super) struct AttemptShared {
 }
 
 impl AttemptShared {
+    fn wait_for_source(&self) -> Option<Wait<'_>> {
+        self.timeout.as_ref().map(AttemptTimeout::wait)
+    }
+
     /// Runs a change of the queue on the lease thread. Memory is charged to the task that allocates
     /// it until it is freed. If the handler's task made the change, the data that the queue keeps
     /// would fill the budget long after the task has ended.
@@ -80,6 +86,7 @@ impl AttemptShared {
         T: Send + 'static,
         W: Future<Output = Result<T, QueueError>> + Send + 'static,
     {
+        let _wait = self.wait_for_source();
         self.lease_thread
             .spawn(change(self.source.clone()))
             .await
@@ -93,10 +100,13 @@ impl Attempt {
         context: TaskContext,
         source: TaskSource,
         lease_thread: Handle,
-        mut lease: Leased,
+        (mut lease, deadline): (Leased, Option<Instant>),
         handler: &Handler,
     ) -> AttemptEnding {
+        let timeout = deadline.map(|deadline| AttemptTimeout::start(context.clone(), deadline));
+        let timeout = timeout.filter(|_| source.local().is_none());
         if lease.omits_outcomes {
+            let _wait = timeout.as_ref().map(AttemptTimeout::wait);
             // Boxed, since few tasks need this large future.
             match Box::pin(source.outcomes(&lease.task)).await {
                 Ok(outcomes) => lease.outcomes = outcomes,
@@ -108,6 +118,7 @@ impl Attempt {
         let has_kind = handler.kind.is_some();
         let held = Arc::new(AttemptShared {
             source,
+            timeout,
             lease_thread,
             lease,
             duration,
@@ -180,6 +191,7 @@ impl Attempt {
     /// [`QueueError::Json`], [`QueueError::TooLarge`], and the errors of every call.
     pub async fn progress<P: Serialize + ?Sized>(&self, progress: &P) -> Result<(), QueueError> {
         let progress = to_json("progress", progress)?;
+        let _wait = self.held.wait_for_source();
         self.held.source.progress(self.claim(), &progress, self.held.duration).await.map(drop)
     }
 

@@ -48,8 +48,8 @@ pub trait Transport: Send + Sync + 'static {
 /// The tasks of a server, run in this process by the same handlers as those of a
 /// [`TaskQueue`](crate::TaskQueue).
 ///
-/// - Calls, steps and results are sent again for a minute while the server is unreachable. Requests
-///   for tasks never give up.
+/// - While the server is unreachable, a call is sent again for a minute. Handlers wait until it is
+///   back, and that time does not count towards their timeouts.
 /// - Leases are renewed at least once a second. A handler is cancelled when the server answers that
 ///   its task is cancelled or its lease has ended.
 /// - After a crash of this process, its tasks run again once their [leases](Registration::lease)

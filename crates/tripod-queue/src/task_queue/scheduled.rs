@@ -137,14 +137,11 @@ impl SchedulerPlace {
                 }
                 start.make_final();
             }
-            if let Some(deadline) = deadline {
-                context.set_timeout(deadline.saturating_duration_since(Instant::now()));
-            }
             let ending = Attempt::run(
                 context.clone(),
                 own_site.source.clone(),
                 lease_thread,
-                lease,
+                (lease, deadline),
                 &own_handler,
             )
             .await;

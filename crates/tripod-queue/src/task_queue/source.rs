@@ -52,7 +52,7 @@ impl TaskSource {
         match self {
             Self::Local(queue) => queue.enqueue(reallocated(task)).await,
             #[cfg(feature = "remote")]
-            Self::Remote(server) => server.enqueue(task).await,
+            Self::Remote(server) => server.enqueue_for_attempt(task).await,
         }
     }
 

@@ -102,7 +102,7 @@ pub(crate) fn accept(caller: &Caller, mut task: NewTask) -> Result<NewTask, Prob
     let stored = StoredCommand { command, timeout_ms: task.timeout_ms.take(), notice: Map::new() };
     task.payload = tripod_api::to_raw(&stored).map_err(invalid)?;
 
-    crate::labels::check_kind(task.kind.get_or_insert(name), &task.labels)?;
+    task.kind.get_or_insert(name);
     task.attempts.get_or_insert(1);
     Ok(task)
 }

@@ -150,8 +150,11 @@ async fn add(call: AuthorizedCall, submission: GivenSubmission) -> ApiResult<Add
 /// Checks a new task. A command that names no member goes to this member's queue.
 pub(crate) fn accept(call: &AuthorizedCall, mut given: GivenTask) -> Result<GivenTask, Problem> {
     given.task = command_queue::accept(&call.caller, given.task)?;
-    let NewTask { queue, labels, .. } = &mut given.task;
+    let NewTask { queue, kind, labels, .. } = &mut given.task;
     labels::check(call, queue, labels)?;
+    if let Some(kind) = kind.as_ref().filter(|_| tripod_api::is_command_queue(queue)) {
+        labels::check_kind(kind, labels)?;
+    }
     call.server.resolve_queue(queue);
     Ok(given)
 }

@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tripod_api as api;
 
-use super::requests::body;
+use super::requests::{Requests, body, unexpected};
 use super::server::Server;
 use crate::error::QueueError;
 
@@ -47,16 +47,16 @@ impl Gatherer {
     /// Adds a task that has a unique key.
     pub(super) async fn add(
         &self,
-        server: &Server,
+        requests: &Requests,
         task: &api::NewTask,
     ) -> Result<api::Added, QueueError> {
         let json = body(task)?;
         // A task that names its dependencies by their index in the request must be sent alone, too.
         if json.len() > TASK_BYTES_MAX || !task.after_earlier.is_empty() {
-            return server.add(&json).await;
+            return add_alone(requests, &json).await;
         }
         if let Ok(_turn) = self.turn.try_acquire() {
-            return server.add(&json).await;
+            return add_alone(requests, &json).await;
         }
         let json = Arc::from(json);
         let (reply, answer) = oneshot::channel();
@@ -64,9 +64,14 @@ impl Gatherer {
         let _ = self.calls.send((Arc::clone(&json), reply));
         match answer.await {
             Ok(added) => Ok(added),
-            Err(_) => server.add(&json).await,
+            Err(_) => add_alone(requests, &json).await,
         }
     }
+}
+
+async fn add_alone(requests: &Requests, task: &[u8]) -> Result<api::Added, QueueError> {
+    let added: api::AddedTasks = requests.send("POST", "/v1/tasks", task).await?;
+    added.tasks.first().copied().ok_or_else(|| unexpected("it names no task"))
 }
 
 pub(super) async fn send_gathered(

@@ -157,6 +157,11 @@ impl Requests {
         Ok(answer.answers)
     }
 
+    /// The same requests, which never give up during an outage.
+    pub(super) fn patient(&self) -> Self {
+        Self { patience: None, ..self.clone() }
+    }
+
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, QueueError> {
         self.send("GET", path, b"").await
     }

@@ -43,6 +43,8 @@ const READ_SETTINGS_EVERY: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(in crate::task_queue) struct Server {
     requests: Requests,
+    /// Those of attempts. If they gave up, an outage would cost a task its attempt.
+    of_attempts: Requests,
     gatherer: Gatherer,
     numbering: Numbering,
     worker: String,
@@ -55,8 +57,10 @@ pub(in crate::task_queue) struct Server {
 
 impl Server {
     pub(super) fn new(transport: impl Transport, gatherer: Gatherer) -> Self {
+        let requests = Requests::new(transport, Some(OUTAGE_MAX));
         Self {
-            requests: Requests::new(transport, Some(OUTAGE_MAX)),
+            of_attempts: requests.patient(),
+            requests,
             gatherer,
             numbering: Numbering::new(),
             worker: format!("{}:{}", tripod_os::host::name(), std::process::id()),
@@ -86,34 +90,47 @@ impl Server {
         &self,
         task: NewTask,
     ) -> Result<Enqueued, QueueError> {
+        self.enqueue_with(&self.requests, task).await
+    }
+
+    pub(in crate::task_queue) async fn enqueue_for_attempt(
+        &self,
+        task: NewTask,
+    ) -> Result<Enqueued, QueueError> {
+        self.enqueue_with(&self.of_attempts, task).await
+    }
+
+    async fn enqueue_with(
+        &self,
+        requests: &Requests,
+        task: NewTask,
+    ) -> Result<Enqueued, QueueError> {
         let mut task = convert::new_task(task)?;
         if task.unique.is_some() {
-            let added = self.gatherer.add(self, &task).await?;
+            let added = self.gatherer.add(requests, &task).await?;
             return Ok(Enqueued { id: TaskId::new(added.id), is_new: added.is_new });
         }
-        let added = match self.add_numbered(&mut task).await {
+        let added = match self.add_numbered(requests, &mut task).await {
             Err(QueueError::Server { detail, .. })
                 if detail == Refusal::OutdatedCall.to_string() =>
             {
                 self.numbering.rename();
-                self.add_numbered(&mut task).await?
+                self.add_numbered(requests, &mut task).await?
             }
             added => added?,
         };
         Ok(Enqueued { id: TaskId::new(added.id), is_new: true })
     }
 
-    async fn add_numbered(&self, task: &mut api::NewTask) -> Result<api::Added, QueueError> {
+    async fn add_numbered(
+        &self,
+        requests: &Requests,
+        task: &mut api::NewTask,
+    ) -> Result<api::Added, QueueError> {
         let call = self.numbering.begin();
         let window_ms = whole_ms(IDEMPOTENCY_WINDOW);
         task.unique = Some(api::Unique { key: call.key.to_string(), window_ms });
-        self.gatherer.add(self, task).await
-    }
-
-    /// Adds a task that has a unique key, given as JSON.
-    pub(super) async fn add(&self, task: &[u8]) -> Result<api::Added, QueueError> {
-        let added: api::AddedTasks = self.requests.send("POST", "/v1/tasks", task).await?;
-        added.tasks.first().copied().ok_or_else(|| unexpected("it names no task"))
+        self.gatherer.add(requests, task).await
     }
 
     /// Adds all tasks or none. The request is not repeated.
@@ -205,7 +222,7 @@ impl Server {
         &self,
         task: TaskId,
     ) -> Result<Outcomes, QueueError> {
-        self.requests
+        self.of_attempts
             .outcomes(task.get())
             .await
             .map(|all| convert::outcomes(all.inputs, all.children))
@@ -225,7 +242,9 @@ impl Server {
         claim: Claim,
         lease: Duration,
     ) -> Result<bool, QueueError> {
-        self.requests.begin(api::Claim { task: claim.task.get(), token: claim.token }, lease).await
+        self.of_attempts
+            .begin(api::Claim { task: claim.task.get(), token: claim.token }, lease)
+            .await
     }
 
     pub(in crate::task_queue) async fn progress(
@@ -255,7 +274,7 @@ impl Server {
         lease: Duration,
     ) -> Result<TaskState, QueueError> {
         let lost = Refusal::LeaseLost { task: TaskId::new(claim.task), token: claim.token };
-        match self.requests.report("heartbeat", &[claim], Some(lease)).await {
+        match self.of_attempts.report("heartbeat", &[claim], Some(lease)).await {
             Ok(answers) => {
                 let state = answers.first().and_then(|answer| answer.state);
                 state.map(convert::state).ok_or_else(|| unexpected("it has no state"))
@@ -289,7 +308,7 @@ impl Server {
         let claims = [convert::suspension(ended, wait)?];
         // Statuses 404 and 409 are not ignored here, because they can also be about the queue of a
         // child.
-        self.requests.report("release", &claims, None).await.map(drop)
+        self.of_attempts.report("release", &claims, None).await.map(drop)
     }
 
     pub(in crate::task_queue) async fn release(
@@ -306,7 +325,7 @@ impl Server {
 
     /// Ends leases, unless they have ended before.
     async fn end(&self, route: &str, claims: &[impl Serialize + Sync]) -> Result<(), QueueError> {
-        match self.requests.report(route, claims, None).await {
+        match self.of_attempts.report(route, claims, None).await {
             Err(error) if !Requests::is_lost(&error) => Err(error),
             _ => Ok(()),
         }
