@@ -78,13 +78,13 @@ class Timeouts(ServerCase):
 
 class NumberedCalls(ServerCase):
     def test_a_request_that_arrives_again_adds_nothing_however_late(self):
-        with mock.patch.object(_client.Client, "ask", autospec=True, side_effect=_client.Client.ask) as ask:
+        with mock.patch.object(_client.Client, "_add_keyed", autospec=True, side_effect=_client.Client._add_keyed) as send:
             first = self.app.tasks["run"].add_all(["1", "2"])
-        again = self.app._client.ask(*ask.call_args.args[1:])["tasks"]
+        again = self.app._client._add_keyed(*send.call_args.args[1:])
         self.assertEqual([(it["id"], it["is_new"]) for it in again], [(it.id, False) for it in first])
         self.add("3")
         with self.assertRaisesRegex(tripod.Refused, "outdated"):
-            self.app._client.ask(*ask.call_args.args[1:])
+            self.app._client._add_keyed(*send.call_args.args[1:])
         self.assertEqual(len(self.ask("/tasks")["tasks"]), 3)
 
     def test_a_copy_of_the_process_adds_tasks_of_its_own(self):

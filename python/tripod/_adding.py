@@ -18,11 +18,14 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import NamedTuple, NoReturn
+from typing import TYPE_CHECKING, NamedTuple
 
 from ._errors import Cancelled
 from ._json import NOTE, Object
 from ._running import SOLE
+
+if TYPE_CHECKING:
+    from ._attempt import Attempt
 
 _NOTE = f"{NOTE}added "
 # With these, a note stays beneath the size limit of a step.
@@ -61,7 +64,7 @@ def place() -> Place | None:
         adds, passed = found
         return Place(adds, next(reversed(adds.steps.get()), None), passed, _flow() is adds.main)
     # The thread of a pool lacks the context, but there is only one task that it can work for.
-    adds_of_process = (it.adds for it in SOLE[-1:] if it.adds.is_open and not it.adds.is_in_step())
+    adds_of_process = (it.adds for it in SOLE[-1:] if it.adds.is_open and not it.is_in_step())
     return next((Place(it, None, it.passed_max, False, is_stray=True) for it in adds_of_process), None)
 
 
@@ -75,29 +78,25 @@ def _flow() -> object:
 class Adds:
     """What one run of a task adds, and what its earlier runs have added."""
 
-    def __init__(
-        self,
-        saved: Object,
-        steps: ContextVar[tuple[str, ...]],
-        is_in_step: Callable[[], bool],
-        refuse: Callable[[str], NoReturn],
-    ) -> None:
-        self.steps, self.is_in_step, self._refuse, self._pid = steps, is_in_step, refuse, os.getpid()
-        self.passed_max = 0
+    passed_max = 0
+    has_ended = False
+    # The wait that ends this run, and the steps around it.
+    _wait: tuple[str, ...] = ()
+    _notes = 0
+
+    def __init__(self, saved: Object, steps: ContextVar[tuple[str, ...]], attempt: Attempt, pid: int) -> None:
+        self.steps, self._pid = steps, pid
+        self.attempt: Attempt | None = attempt
         self.main: object = threading.current_thread()
-        self.has_ended = False
         self._lock = threading.Lock()
         # Each `add` that is under way holds one of these.
         self._under_way: set[threading.Lock] = set()
-        # The wait that ends this run, and the steps around it.
-        self._wait: tuple[str, ...] = ()
         # By step and function, and then by the digest of the arguments.
         self._earlier: dict[tuple[str | None, str], dict[str, deque[_Earlier]]] = {}
         # By step, and then by function, by whether they came before the wait, and by `is_in_order`.
         self._new: dict[str | None, dict[tuple[str, bool, bool], list[list[object]]]] = {}
         self._last_note_of: dict[str, int] = {}
-        self._notes = 0
-        while note := saved.get(f"{_NOTE}{self._notes + 1}"):
+        while saved and (note := saved.get(f"{_NOTE}{self._notes + 1}")):
             self._notes += 1
             self._read(note, self._notes)
 
@@ -127,7 +126,9 @@ class Adds:
                 new = [index for index, answer in enumerate(answers) if not answer]
                 # A unique key says by itself which tasks are the same.
                 if new and "unique" not in tasks[0] and _is_in_place_of_another(earlier, at):
-                    self._refuse(
+                    if not (attempt := self.attempt):
+                        raise Cancelled
+                    attempt.refuse(
                         f"{tasks[0]['kind']}.add has other arguments than before the task waited; get them from a"
                         " step, or put the add into a step"
                     )

@@ -176,6 +176,10 @@ class _Definition:
         """They are resolved late, since they may name classes that follow the function."""
         return _annotations.of_function(self.function)
 
+    @functools.cached_property
+    def quick_tests(self) -> dict[str, Callable[[Any], bool]]:
+        return {name: _fitting.quick_test(self.type_of(name)) for name in self.signature.parameters}
+
     @property
     def result_type(self) -> Any:
         return self._annotations.get("return", Any)
@@ -350,6 +354,14 @@ class Task(Generic[P, R]):
 
     def _call(self, payload: object) -> Any:
         function: Callable[..., Any] = self.function
+        if type(payload) is dict:
+            # The wrappers of `_payloads` have keys that are no parameters.
+            tests = self._definition.quick_tests
+            for name, item in payload.items():
+                if name not in tests or not tests[name](item):
+                    break
+            else:
+                return function(**payload)
         payload, types = split_payload(payload)
         if isinstance(payload, dict):
             return function(**self._arguments(payload, types))

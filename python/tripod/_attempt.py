@@ -111,43 +111,47 @@ def _forget_task() -> None:
 
 
 class Attempt:
+    # Most attempts never change these, and a short one would spend much of its time on setting them.
+    error: BaseException | None = None
+    _task: Task[..., Any]
+    _apps: Sequence[App] = ()
+    _main: asyncio.Task[Any] | None = None
+    _progress: Sequence[object] = ()
+    # The first step that has raised, and whether another was saved after it.
+    _raised: str | None = None
+    _has_gone_on = False
+    _is_over = False
+    # Unlike `_is_over`, this is false while the task cleans up, and in its hooks.
+    has_ended = False
+    _was_stopped = False
+    # Once this is set, it counts, whatever the function returns or raises.
+    _report: Report | None = None
+
     def __init__(self, lease: Object, save: Save, is_patient: Callable[[], bool], *, has_process: bool = False) -> None:
         """`is_patient` says whether the worker would now wait for a server to save a step.
 
         `has_process` says that the process works on nothing but this attempt.
         """
-        self._is_patient = is_patient
-        self.lease, self.pid, self._has_process = lease, os.getpid(), has_process
+        self.lease, self._save, self._is_patient = lease, save, is_patient
+        self.pid, self._has_process = os.getpid(), has_process
         self.saved: Object = lease.get("steps", {})
-        self.error: BaseException | None = None
-        self.source: Source | None = None
-        self._result_type: Any = Any
         self._async_steps: dict[str, tuple[asyncio.Task[Any] | None, asyncio.Event]] = {}
         # Those that are running; in an async task, they are in other threads.
         self.sync_steps: set[str] = set()
-        self._main: asyncio.Task[Any] | None = None
-        self._save = save
-        self.adds = _adding.Adds(self.saved, _STEPS, self._is_in_step, self.refuse)
-        self._apps: Sequence[App] = ()
+        self.adds = _adding.Adds(self.saved, _STEPS, self, self.pid)
         # As the server counts it: the attempt that saves a step becomes the first.
         self._number: int = lease["attempt"]
-        self._progress: list[object] = []
         self._began = time.monotonic()
         self._names: set[str] = set()
         # The steps that `Suspended` has cut short. If they catch it, their results are incomplete.
         self._left: set[str] = set()
-        # The first step that has raised, and whether another was saved after it.
-        self._raised: str | None = None
-        self._has_gone_on = False
         # A test may run the whole task in a transaction.
         self._outer_transactions = open_transactions()
         self._lock = threading.Lock()
-        self._is_over = False
-        # Unlike `_is_over`, this is false while the task cleans up, and in its hooks.
-        self.has_ended = False
-        self._was_stopped = False
-        # Once this is set, it counts, whatever the function returns or raises.
-        self._report: Report | None = None
+
+    @property
+    def source(self) -> Source:
+        return self._task.app._source
 
     def run(self, apps: Sequence[App], run_async: RunAsync) -> Report:
         queue, kind = self.lease["queue"], self.lease["kind"]
@@ -158,37 +162,45 @@ class Attempt:
             # A worker asks for all its kinds in all its queues.
             warnings.warn(f"leaving the tasks {kind!r} of the queue {queue!r} to other workers", stacklevel=1)
             return "release", {"delay_ms": 1000}
-        self.source, self._result_type = task.app._source, task._definition.result_type
-        self._apps = apps
+        self._task, self._apps = task, apps
         prepare_new_threads(_forget_task)
-        before = ATTEMPT.set(self), _STEPS.set(()), _once.GUARDS.set(())
+        before = ATTEMPT.set(self)
+        # In a test, a task can run within the step of another.
+        outer = (_STEPS.set(()), _once.GUARDS.set(())) if _STEPS.get() or _once.GUARDS.get() else None
         if self._has_process:
             SOLE.append(self)
         try:
-            with _sentry.own_scope():
-                return self._run_in_hooks(task, run_async)
+            if scope := _sentry.own_scope_if_used():
+                with scope:
+                    return self._run_in_hooks(task, run_async)
+            return self._run_in_hooks(task, run_async)
         finally:
             self.has_ended = True
+            # Without this cycle, the attempt is freed at once, and gives the collector no work.
+            self.adds.attempt = None
             if self._has_process:
                 SOLE.remove(self)
-            ATTEMPT.reset(before[0])
-            _STEPS.reset(before[1])
-            _once.GUARDS.reset(before[2])
+            ATTEMPT.reset(before)
+            if outer:
+                _STEPS.reset(outer[0])
+                _once.GUARDS.reset(outer[1])
 
     def _run_in_hooks(self, task: Task[..., Any], run_async: RunAsync) -> Report:
         report: Report | None = None
         failure: BaseException | None = None
         try:
+            if not (task.app._hooks or _tracing.is_used()):
+                report = self._run(task, run_async)
+                if report[0] == "fail":
+                    self._log_failure(report[1])
+                return report
             with contextlib.ExitStack() as hooks:
                 if _tracing.is_used():
                     hooks.enter_context(_tracing.attempt(self.lease))
                 for hook in task.app._hooks:
                     hooks.enter_context(hook(current()))
                 report = self._run(task, run_async)
-                if report[0] == "fail" and not self._was_stopped:
-                    is_raised = self.error is not None and not isinstance(self.error, Suspended)
-                    failure = self.error if self.error and is_raised else Fatal(report[1]["error"])
-                    self.log(logging.ERROR, "has failed", failure, report[1])
+                if report[0] == "fail" and (failure := self._log_failure(report[1])) is not None:
                     raise failure
         except (Cancelled, KeyboardInterrupt):
             raise
@@ -199,10 +211,19 @@ class Attempt:
             report = report or _failure(error)
         return report or ("fail", {"error": "a hook has swallowed the error of another hook", "retry": "backoff"})
 
+    def _log_failure(self, fields: Object) -> BaseException | None:
+        """Returns the exception that hooks get to see."""
+        if self._was_stopped:
+            return None
+        is_raised = self.error is not None and not isinstance(self.error, Suspended)
+        failure = self.error if self.error and is_raised else Fatal(fields["error"])
+        self.log(logging.ERROR, "has failed", failure, fields)
+        return failure
+
     def _run(self, task: Task[..., Any], run_async: RunAsync) -> Report:
         before = _adding.PASSED.set((self.adds, 0))
         try:
-            result = self._call(task)
+            result = self._call_hook(task) if is_hook(self.lease) else task._call(self.lease["payload"])
             is_async = result is not None and inspect.isawaitable(result)
             report = run_async(self._await(result)) if is_async else self._completion(result)
         except Cancelled as stop:
@@ -225,10 +246,8 @@ class Attempt:
             return verb, fields | {"steps": fields["steps"] | self.adds.notes_for_wait()}
         return verb, fields
 
-    def _call(self, task: Task[..., Any]) -> Any:
-        if is_hook(self.lease):
-            return task.function(outcome=read_outcome(self.lease["payload"]["outcome"], task, self._apps))
-        return task._call(self.lease["payload"])
+    def _call_hook(self, task: Task[..., Any]) -> Any:
+        return task.function(outcome=read_outcome(self.lease["payload"]["outcome"], task, self._apps))
 
     def log(self, level: int, what: str, error: BaseException | None = None, failure: Object | None = None) -> None:
         """`failure` has the fields with which the attempt fails because of this."""
@@ -249,7 +268,8 @@ class Attempt:
         if result is None:
             return "complete", {"result": None}
         try:
-            return "complete", {"result": stored(dump_result(result, self._result_type, "the result"), "the result")}
+            annotation = self._task._definition.result_type
+            return "complete", {"result": stored(dump_result(result, annotation, "the result"), "the result")}
         except Exception as error:  # noqa: BLE001
             is_explained = isinstance(error, Fatal) and not isinstance(error, Mismatch)
             return self.without_result(str(error) if is_explained else f"cannot save the result: {error}")
@@ -321,7 +341,7 @@ class Attempt:
     def waits_for_server(self) -> bool:
         return not self.has_ended and self.pid == os.getpid() and self._is_patient()
 
-    def _is_in_step(self) -> bool:
+    def is_in_step(self) -> bool:
         return bool(self.sync_steps or self._async_steps)
 
     def begin(self, name: str) -> None:

@@ -1,5 +1,6 @@
 """Logs the attempts whose processes have died. `tripod work` tells another process of them."""
 
+import contextlib
 import logging
 
 from . import _sentry
@@ -14,5 +15,5 @@ class Crashed(Error):
 
 def log_crash(crash: Object) -> None:
     is_final = crash["attempt"] >= crash["attempts_max"]
-    with _sentry.own_scope():
+    with _sentry.own_scope_if_used() or contextlib.nullcontext():
         log_attempt(logging.ERROR, "has crashed", crash, Crashed(crash["error"]), is_final=is_final)

@@ -47,9 +47,10 @@ def _set_up() -> None:
 
 def close_old_connections() -> None:
     """Treats a task as Django treats a request, so that a broken connection does not outlast it."""
-    database, configuration = sys.modules.get("django.db"), sys.modules.get("django.conf")
+    if not (database := sys.modules.get("django.db")):
+        return
     try:
-        if database and configuration and configuration.settings.configured:
+        if (configuration := sys.modules.get("django.conf")) and configuration.settings.configured:
             database.reset_queries()
             _close_unfit(database)
             # Async queries use the connections of this thread.
@@ -95,12 +96,12 @@ def _is_in_transaction(driver: Any) -> bool | None:
     return None
 
 
-def active_locale() -> Callable[[], None]:
+def active_locale() -> Callable[[], None] | None:
     """Returns a function that makes the present time zone and language of Django the active ones again."""
     modules = [sys.modules.get(f"django.utils.{name}") for name in ("timezone", "translation")]
     configuration = sys.modules.get("django.conf")
     if not (configuration and configuration.settings.configured and modules[0] and modules[1]):
-        return lambda: None
+        return None
     zones, languages = modules[0], modules[1]
     zone, language = zones.get_current_timezone(), languages.get_language()
 
@@ -115,6 +116,8 @@ def active_locale() -> Callable[[], None]:
 
 def open_transactions() -> set[object]:
     """The `atomic` blocks that this thread is in."""
+    if "django.db" not in sys.modules:
+        return set()
     return {block for connection in _connections() for block in getattr(connection, "atomic_blocks", [])}
 
 

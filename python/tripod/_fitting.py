@@ -49,6 +49,20 @@ def check(value: Any, annotation: Any, path: str, default: object = ...) -> None
         raise Mismatch(f"{path} is no {name}: {value!r:.80}")
 
 
+def quick_test(annotation: Any) -> abc.Callable[[Any], bool]:
+    """The test is true only for JSON that fits the annotation as it is. Other JSON may fit too."""
+    if annotation is Any:
+        return lambda _: True
+    if type(annotation) is type and annotation in _PLAIN:
+        classes = _PLAIN[annotation]
+        return lambda data: type(data) in classes
+    parts = get_args(annotation)
+    if get_origin(annotation) is list and len(parts) == 1 and type(parts[0]) is type and parts[0] in _PLAIN:
+        has_all = frozenset(_PLAIN[parts[0]]).issuperset
+        return lambda data: type(data) is list and has_all(map(type, data))
+    return lambda _: False
+
+
 def _analyse(annotation: Any) -> tuple[Any, Any, tuple[Any, ...], Any]:
     """The unwrapped annotation, its origin, its arguments, and the classes of its values."""
     annotation = unwrap(annotation)

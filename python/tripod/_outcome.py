@@ -32,7 +32,7 @@ class Outcome:
 
 def is_hook(lease: Object) -> bool:
     payload = lease["payload"]
-    is_outcome = isinstance(payload, dict) and payload.keys() == {"outcome"}
+    is_outcome = isinstance(payload, dict) and "outcome" in payload and len(payload) == 1
     return is_outcome and f"{END_LABEL}{lease['kind']}" in lease.get("labels", ())
 
 

@@ -7,11 +7,12 @@ from collections.abc import Iterator
 from ._json import Object
 
 
-def own_scope() -> contextlib.AbstractContextManager[object]:
+def own_scope_if_used() -> contextlib.AbstractContextManager[object] | None:
     """Keeps the user, tags and breadcrumbs of one task out of the events of the next."""
-    isolate = getattr(sys.modules.get("sentry_sdk"), "isolation_scope", contextlib.nullcontext)
-    scope: contextlib.AbstractContextManager[object] = isolate()
-    return scope
+    if (sentry := sys.modules.get("sentry_sdk")) and (isolate := getattr(sentry, "isolation_scope", None)):
+        scope: contextlib.AbstractContextManager[object] = isolate()
+        return scope
+    return None
 
 
 @contextlib.contextmanager

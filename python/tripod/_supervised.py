@@ -27,6 +27,20 @@ _STDERR = 2
 _UNINTERRUPTED_SECONDS = 1.0
 # When `tripod work` kills a process for memory, it closes the socket within this time after the signal.
 _CLOSES_WITHIN_SECONDS = 0.2
+# Before Python 3.14, `all_tasks` takes a tenth of the time of a short task to go through this set, even if it is empty.
+_TASKS_OF_ALL_LOOPS: object = True
+if sys.version_info < (3, 14):
+    _TASKS_OF_ALL_LOOPS = vars(asyncio.tasks)["_all_tasks" if sys.version_info < (3, 12) else "_scheduled_tasks"].data
+
+_decode = json.JSONDecoder().raw_decode
+
+
+def _line(report: Report) -> bytes:
+    return encode({report[0]: report[1]}) + b"\n"
+
+
+_NO_RESULT: Report = "complete", {"result": None}
+_NO_RESULT_LINE = _line(_NO_RESULT)
 
 
 def work_supervised(apps: Sequence[App], wanted: Object) -> None:
@@ -71,49 +85,49 @@ class _SupervisedWorker:
         # Windows lacks some of its modules.
         from ._leftovers import ProcessState
 
-        state = ProcessState()
+        state, save, is_busy = ProcessState(), self._save, lambda: self._is_busy
         while True:
             if self._loop.is_closed():
                 self._loop = asyncio.new_event_loop()
-            asyncio.set_event_loop(self._loop)
+            asyncio.set_event_loop(loop := self._loop)
             # What a task has left running in the background goes on between tasks.
-            if asyncio.all_tasks(self._loop):
-                lease = self._loop.run_until_complete(in_thread(self._exchange, *report))
+            if _TASKS_OF_ALL_LOOPS and asyncio.all_tasks(loop):
+                lease = loop.run_until_complete(in_thread(self._exchange, report))
             else:
-                lease = self._exchange(*report)
+                lease = self._exchange(report)
             close_old_connections()
             self._is_busy = True
-            report = self._run(lease, self._loop)
+            if timeout_ms := lease.get("timeout_ms"):
+                # A call into a C library cannot be interrupted, so it would be killed without a trace.
+                faulthandler.dump_traceback_later(timeout_ms / 1000 + _UNINTERRUPTED_SECONDS, file=_STDERR)
+            try:
+                report = Attempt(lease, save, is_busy, has_process=True).run(self._apps, loop.run_until_complete)
+            finally:
+                if timeout_ms:
+                    faulthandler.cancel_dump_traceback_later()
             self._is_busy = False
-            with contextlib.suppress(OSError, ValueError, AttributeError):
+            try:
                 sys.stdout.flush()
-            if not state.restore(has_failed=report[0] == "fail"):
+            except (OSError, ValueError, AttributeError):
+                pass
+            if not state.restore(report[0] == "fail"):
                 with contextlib.suppress(ConnectionError):
-                    self._socket.sendall(encode({"retire": {}}) + b"\n")
+                    self._socket.sendall(_line(("retire", {})))
             close_old_connections()
 
-    def _run(self, lease: Object, loop: asyncio.AbstractEventLoop) -> Report:
-        if timeout_ms := lease.get("timeout_ms"):
-            # A call into a C library cannot be interrupted, so it would be killed without a trace.
-            faulthandler.dump_traceback_later(timeout_ms / 1000 + _UNINTERRUPTED_SECONDS, file=_STDERR)
-        try:
-            attempt = Attempt(lease, self._save, lambda: self._is_busy, has_process=True)
-            return attempt.run(self._apps, loop.run_until_complete)
-        finally:
-            if timeout_ms:
-                faulthandler.cancel_dump_traceback_later()
-
     def _save(self, fields: Object) -> Object:
-        return self._exchange("heartbeat", fields)
+        return self._exchange(("heartbeat", fields))
 
-    def _exchange(self, verb: str, fields: Object) -> Object:
-        with contextlib.suppress(ConnectionError):
-            self._socket.sendall(encode({verb: fields}) + b"\n")
+    def _exchange(self, report: Report) -> Object:
+        try:
+            self._socket.sendall(_NO_RESULT_LINE if report == _NO_RESULT else _line(report))
             while (line := self._lines.readline()).endswith(b"\n"):
-                message: Object = json.loads(line.decode())
+                message: Object = _decode(line.decode())[0]
                 if "crash" not in message:
                     return message
                 log_crash(message["crash"])
+        except ConnectionError:
+            pass
         raise Cancelled
 
     def _terminate(self) -> None:
