@@ -10,7 +10,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 
-use rustix::process::{Pid, getpgid, getpgrp};
+use super::groups::{group_of, own_group};
 
 const F_SETSIG: i32 = 10;
 
@@ -24,9 +24,9 @@ impl Lifelines {
         if crate::portable::is_selected() {
             return;
         }
-        let groups = pids.iter().filter_map(|pid| getpgid(Some(Pid::from_raw(*pid)?)).ok());
-        let own = getpgrp();
-        let groups = BTreeSet::from_iter(groups.filter(|it| *it != own).map(Pid::as_raw_pid));
+        let own = own_group();
+        let groups = pids.iter().filter_map(|pid| group_of(*pid));
+        let groups = BTreeSet::from_iter(groups.filter(|group| Some(*group) != own));
         self.0.retain(|group, _| groups.contains(group));
         for group in groups {
             // For lack of descriptors, the next call tries again.
