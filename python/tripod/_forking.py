@@ -87,7 +87,7 @@ def _serve(wanted: Object) -> bool:
         worker.settimeout(None)
         worker.sendall(encode({"ready": wanted | {"forks": True}}) + b"\n")
         while request := _receive(worker):
-            variables, (own_input, answer, *kept) = request
+            variables, (own_input, answer) = request
             if is_fork := _fork_twice(answer):
                 os.dup2(own_input, 0)
                 os.environ.update(variables)
@@ -95,14 +95,12 @@ def _serve(wanted: Object) -> bool:
             os.close(answer)
             if is_fork:
                 return True
-            for descriptor in kept:
-                os.close(descriptor)
     return False
 
 
 def _receive(worker: socket.socket) -> tuple[dict[str, str], list[int]] | None:
-    """A fork's variables and descriptors: its input, the socket for its ID, and one to keep."""
-    line, descriptors, _, _ = socket.recv_fds(worker, _REQUEST_BYTES, 3)
+    """A fork's variables and descriptors: its input, and the socket for its ID."""
+    line, descriptors, _, _ = socket.recv_fds(worker, _REQUEST_BYTES, 2)
     while line and not line.endswith(b"\n") and (more := worker.recv(_REQUEST_BYTES)):
         line += more
     if not line:
