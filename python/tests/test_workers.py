@@ -167,11 +167,10 @@ class Rules:
         (self.folder / "program.py").write_text("""
 import tripod
 app = tripod.App()
-class Buffer(list):
-    def __del__(self, open=open):
-        with open('kept', 'a') as file:
-            file.writelines(self)
-kept = Buffer()
+def save(lines, open=open):
+    with open('kept', 'a') as file:
+        file.writelines(lines)
+kept = type('Buffer', (list,), {'__del__': save})()
 @app.task
 def run(code): kept.append(code)
 """)

@@ -285,7 +285,13 @@ impl ProcessPool<'_> {
         counts: impl Fn(&ProcessSnapshot<'_>) -> bool,
         promised_bytes: u64,
     ) -> bool {
-        let others = self.processes.iter().filter(|it| counts(it)).map(|it| it.command);
+        // A task that rests may do so for ever, so its guessed claim holds back no start. The new
+        // task is paused if it grows into that claim.
+        let others = self.processes.iter().filter(|it| counts(it)).map(|it| {
+            let has_guessed_claim =
+                it.command.has_guessed_claim && it.command.activity != EndOutlook::Idle;
+            CommandFacts { has_guessed_claim, ..it.command }
+        });
         let running = Vec::from_iter(others.chain([command_of(promised_bytes)]));
         let estimate = Estimate { expected_bytes: bytes, claim_bytes: bytes + need.spread_bytes };
         let budget_bytes = self.limits.budget_bytes;

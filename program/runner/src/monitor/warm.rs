@@ -60,7 +60,12 @@ impl MemoryMonitor {
         let is_well = matches!(command.phase(), CommandPhase::Running(_))
             && command.entry.state == EntryState::Running;
         command.tree.expect_growth(now);
-        let task = CommandFacts { priority: entry.priority, estimate, ..CommandFacts::default() };
+        let task = CommandFacts {
+            priority: entry.priority,
+            estimate,
+            may_be_killed: true,
+            ..CommandFacts::default()
+        };
         if !is_well
             || !commands.within_limits(|accounts, it| accounts.may_begin(entry.number, task, it))
         {
