@@ -458,7 +458,9 @@ impl Worker {
                 self.on_outgrown(&task, killed, is_evicted, reason)
             }
             (Some(task), _) if has_run && was_stopped && task.is_final => {
-                let failure = TaskFailure::new(format!("{STOPPED}, and has only one attempt"));
+                let is_with_worker = self.drain.is_some() || has_reached_both(SIGTERM);
+                let what = if is_with_worker { STOPPED } else { "it was stopped" };
+                let failure = TaskFailure::new(format!("{what}, and has only one attempt"));
                 self.server.report(task.claim, AttemptReport::Fail(failure), peak_bytes);
             }
             (Some(task), _) if has_run && was_stopped => {
