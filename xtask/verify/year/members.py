@@ -153,9 +153,15 @@ class Member:
         return self.ask("/readyz")[0] == 200
 
     def incidents(self) -> list[str] | None:
-        """Each as `TYPE: DETAIL`; `None` if the member cannot tell now."""
+        """Each as `TYPE: DETAIL`, without an early deletion, which is shown for an hour; `None` if it cannot tell."""
         status, answer = self.ask("/v1/incidents")
-        return [f"{it['type']}: {it['detail']}" for it in answer["incidents"]] if status == 200 else None
+        if status != 200:
+            return None
+        return [f"{it['type']}: {it['detail']}" for it in answer["incidents"] if it["type"] != "deleted_early"]
+
+    def has_deleted_early(self) -> bool:
+        status, answer = self.ask("/v1/incidents")
+        return status == 200 and any(it["type"] == "deleted_early" for it in answer["incidents"])
 
     def fill_disk(self) -> None:
         subprocess.run(f"cat /dev/zero >> {self.name}/filler", shell=True, check=False, capture_output=True)

@@ -85,8 +85,10 @@ class Shop:
         with contextlib.closing(Client(self._members, 0)) as client:
             for task in self.results.copy().keys() - self._read_results:
                 status, answer = client.ask(f"/v1/tasks/{task}")
-                is_kept = status == 200 and answer["end"]["result"] == self.results[task]
-                assert is_kept or (may_be_deleted and status == 404), f"the result of payout {task}: {answer}"
+                # A task with a unique key outlasts its result.
+                result = answer["end"].get("result") if status == 200 else None
+                is_right = result == self.results[task] or (may_be_deleted and result is None)
+                assert is_right, f"the result of payout {task}: {answer}"
                 self._read_results.add(task)
 
     def audit(self) -> Iterator[str]:

@@ -235,7 +235,8 @@ class Year:
             self.the_leader_freezes_and_dies,
         ):
             trouble()
-            self.shop.read_new_results(may_be_deleted=trouble == self.a_backlog_fills_all_disks)
+            was_short = trouble == self.a_backlog_fills_all_disks and self.first.has_deleted_early()
+            self.shop.read_new_results(may_be_deleted=was_short)
 
     def audit(self, early: dict[str, dict[str, float]]) -> Iterator[str]:
         self.shop.takes_orders = False
