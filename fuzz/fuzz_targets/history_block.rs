@@ -12,17 +12,11 @@ use tripod_history::codec::{check_block, decode_column, encode_column};
 fuzz_target!(|bytes: &[u8]| {
     let Some((choice, bytes)) = bytes.split_first() else { return };
     match choice % 3 {
-        0 => block(bytes),
+        0 => _ = check_block(bytes),
         1 => column(bytes),
         _ => values(bytes),
     }
 });
-
-fn block(bytes: &[u8]) {
-    if let Ok(summary) = check_block(bytes) {
-        assert!(summary.points <= summary.columns as u64 * summary.rows as u64);
-    }
-}
 
 /// The first two bytes say how many values are expected.
 fn column(bytes: &[u8]) {

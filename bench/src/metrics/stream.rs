@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use fastrand::Rng;
-use tripod_metrics::stream::{Decoder, Feed, Frame};
+use tripod_metrics::stream::{Decoder, Encoder, FamilyInfo, Frame, Kind, Number};
 use tripod_metrics::{Counter, Gauge, MetricsCollector};
 
 use super::workload::{PAGE_LABELS, PAGE_NAME_TOTAL, page_labels};
@@ -28,16 +28,15 @@ const TICKS: usize = 30;
 /// If the decoded stream differs from the content of the collector.
 pub(crate) fn measure() -> Result<(String, Vec<Target>), BenchError> {
     let mut process = Process::new();
-    let mut feed = Feed::new(1);
     let mut decoder = Decoder::new();
-    feed.tick(&process.metrics.snapshot());
-    apply(&mut decoder, &feed.key_frame())?;
+    process.tick();
+    apply(&mut decoder, &process.encoder.key_frame())?;
     let mut frames = Vec::new();
     let mut pages = Vec::new();
     let mut texts = Vec::new();
     for _ in 0..TICKS {
         let changes = process.change();
-        let frame = feed.tick(&process.metrics.snapshot());
+        let frame = process.tick();
         apply(&mut decoder, &frame)?;
         check(&decoder, &process)?;
         frames.push(frame.bytes.len() as f64);
@@ -55,7 +54,7 @@ pub(crate) fn measure() -> Result<(String, Vec<Target>), BenchError> {
         thousands((COUNTERS + GAUGES) as u64),
         thousands(CHANGED as u64),
         table(&rows),
-        thousands(feed.key_frame().bytes.len() as u64),
+        thousands(process.encoder.key_frame().bytes.len() as u64),
     );
     let target = Target::at_most("live stream: bytes per tick", rows[0].1.median(), TICK_BYTES_MAX);
     Ok((text, vec![target]))
@@ -74,6 +73,10 @@ struct Process {
     metrics: MetricsCollector,
     counters: Vec<Counter>,
     gauges: Vec<Gauge>,
+    encoder: Encoder,
+    /// The IDs in the stream of the counters, and then of the gauges.
+    ids: Vec<u32>,
+    time_ms: i64,
     random: Rng,
 }
 
@@ -86,6 +89,18 @@ impl Process {
         let gauges = metrics.gauge("load_ratio", "Load.").labels(PAGE_LABELS);
         let gauges = gauges.max_series(GAUGES).register().expect(GOOD);
         let random = Rng::with_seed(20_261_124);
+        let mut encoder = Encoder::new(1);
+        let mut ids = Vec::new();
+        for (name, help, kind, count, zero) in [
+            (PAGE_NAME_TOTAL, "Requests.", Kind::Counter, COUNTERS, Number::Whole(0)),
+            ("load_ratio", "Load.", Kind::Gauge, GAUGES, Number::Float(0.0)),
+        ] {
+            for values in (0..count).map(page_labels) {
+                let family = FamilyInfo { name, help, unit: None, kind };
+                let labels = PAGE_LABELS.into_iter().zip(values.iter().map(String::as_str));
+                ids.push(encoder.add(family, labels, zero).expect("room for the series"));
+            }
+        }
         Self {
             metrics,
             counters: (0..COUNTERS)
@@ -96,8 +111,20 @@ impl Process {
                 .map(|number| gauges.with(&page_labels(number).each_ref().map(|v| v.as_str())))
                 .collect::<Result<_, _>>()
                 .expect("two values for two labels"),
+            encoder,
+            ids,
+            time_ms: 0,
             random,
         }
+    }
+
+    /// Gives all values to the encoder, as a sampler does every second.
+    fn tick(&mut self) -> Frame {
+        let counts = self.counters.iter().map(|counter| Number::Whole(counter.get()));
+        let levels = self.gauges.iter().map(|gauge| Number::Float(gauge.get()));
+        let values: Vec<_> = self.ids.iter().copied().zip(counts.chain(levels)).collect();
+        self.time_ms += 1000;
+        self.encoder.tick(self.time_ms, &values)
     }
 
     /// Changes a tenth of the series; returns the changes as JSON.
@@ -171,16 +198,15 @@ mod tests {
     #[test]
     fn a_lost_frame_is_found_out() {
         let mut process = Process::new();
-        let mut feed = Feed::new(1);
         let mut decoder = Decoder::new();
-        feed.tick(&process.metrics.snapshot());
-        apply(&mut decoder, &feed.key_frame()).expect("a key frame");
+        process.tick();
+        apply(&mut decoder, &process.encoder.key_frame()).expect("a key frame");
         check(&decoder, &process).expect("the same state");
         process.change();
         check(&decoder, &process).expect_err("a tick behind");
-        feed.tick(&process.metrics.snapshot());
+        process.tick();
         process.change();
-        let second = feed.tick(&process.metrics.snapshot());
+        let second = process.tick();
         apply(&mut decoder, &second).expect_err("the first was lost");
     }
 }

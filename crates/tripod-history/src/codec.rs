@@ -2,14 +2,14 @@
 //!
 //! Decoding returns exactly the encoded values. Other input is refused. Damage that only a checksum
 //! could reveal decodes to wrong values within the given sizes. No input causes a panic or a larger
-//! allocation. The functions for columns are public for benchmarks.
+//! allocation. The functions are public for benchmarks and fuzzing.
 
 pub(crate) mod block;
 mod column;
 mod rows;
 mod varint;
 
-pub use block::{BlockError, BlockSummary, check_block};
+pub use block::{BlockError, check_block};
 pub(crate) use column::ColumnEncoder;
 pub use column::{decode_column, encode_column};
 pub(crate) use rows::Presence;

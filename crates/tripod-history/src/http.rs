@@ -19,10 +19,37 @@
 //! There is no authentication. Anyone who can connect can query everything in the source, so bind
 //! it to a loopback address or add a layer that authenticates.
 //!
+//! # PromQL
+//! For float series, the results are the same as in Prometheus 2.42, up to rounding in the last
+//! digits. The same queries fail, too. A test compares the two engines on thousands of generated
+//! queries. The result of a query depends only on its text, the source and the given times. No
+//! query, however long or nested, overflows a stack of 2 MiB. A query that would exceed the
+//! [`Limits`] fails with an error.
+//!
+//! # Differences from Prometheus
+//! Native histograms, and syntax and functions newer than 2.42, are not supported. Regular
+//! expressions use the syntax of the crate `regex`: `\d`, `\w` and `\s` match Unicode, and `.`
+//! matches a line feed, as in Prometheus 3. Date functions return NaN for NaN and for times beyond
+//! 290 million years.
+//!
+//! In four cases Prometheus 2.42 departs from its documentation, and this engine does not:
+//! 1. For `predict_linear(x[5m] @ t, s)` in a range query, Prometheus moves the window.
+//! 2. For `timestamp(x offset 1m @ t)`, Prometheus ignores the offset.
+//! 3. In the parameter of an aggregation, such as `k` in `topk(k, x)`, Prometheus overlooks `@`. If
+//!    `x` is the same at every step, Prometheus also computes `k` only once, even if `k` varies.
+//! 4. For `x @ t` in a subquery that starts exactly when the query does, Prometheus computes the
+//!    wrong moment.
+//!
+//! # Limits
+//! A query has at most 64 KiB, 64 brackets open at once and 128 operators. Syntax errors that the
+//! parser finds do not say where in the query they are. No query takes priority over another, and a
+//! call to a source that blocks is not interrupted. Listing series or labels also reads their
+//! points if the source has no index.
+//!
 //! # Examples
 //! ```
 //! use std::sync::Arc;
-//! use tripod_history::http::{Api, router};
+//! use tripod_history::http::{Api, Limits, router};
 //! # use tripod_history::{Matcher, SelectError, SeriesPoints, Source};
 //! # struct History;
 //! # impl Source for History {
@@ -34,7 +61,7 @@
 //!     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
 //!     now.map_or(0, |now| now.as_millis() as i64)
 //! };
-//! let api = Api::new(Arc::new(History), clock);
+//! let api = Api::new(Arc::new(History), clock, Limits::default());
 //! let app: axum::Router = router(api);
 //! # async fn serve(app: axum::Router) -> std::io::Result<()> {
 //! let listener = tokio::net::TcpListener::bind("127.0.0.1:9090").await?;
@@ -47,6 +74,10 @@ mod json;
 mod lookup;
 mod parameters;
 mod query;
+#[cfg(test)]
+mod tests;
+
+pub use crate::promql::Limits;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,12 +92,6 @@ use crate::source::Source;
 
 /// The maximum size of a request body. A larger body is refused.
 const BODY_BYTES_MAX: usize = 1 << 20;
-
-/// The default number of concurrent queries. Further queries wait.
-const QUERIES_MAX: usize = 4;
-
-/// The default time limit of a query.
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The metadata of a metric.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,19 +149,23 @@ impl std::fmt::Debug for Api {
 }
 
 impl Api {
-    /// Creates an API without metadata, with the default limits, a timeout of 2 minutes and at most
-    /// 4 concurrent queries.
+    /// Creates an API without metadata or exemplars.
     ///
     /// `now` returns the time in milliseconds since 1970-01-01 UTC, for queries without a time.
-    pub fn new(source: Arc<dyn Source>, now: impl Fn() -> i64 + Send + Sync + 'static) -> Self {
+    pub fn new(
+        source: Arc<dyn Source>,
+        now: impl Fn() -> i64 + Send + Sync + 'static,
+        limits: Limits,
+    ) -> Self {
+        let queries_max = limits.queries_max.clamp(1, Semaphore::MAX_PERMITS);
         Self {
             source,
             metadata: Arc::new(Vec::new),
             exemplars: Arc::new(Vec::new),
             now: Arc::new(now),
-            engine: Engine::default(),
-            timeout: TIMEOUT,
-            running: Arc::new(Semaphore::new(QUERIES_MAX)),
+            timeout: limits.timeout,
+            engine: Engine::new(limits),
+            running: Arc::new(Semaphore::new(queries_max)),
         }
     }
 
@@ -157,28 +186,6 @@ impl Api {
         exemplars: impl Fn() -> Vec<SeriesExemplars> + Send + Sync + 'static,
     ) -> Self {
         self.exemplars = Arc::new(exemplars);
-        self
-    }
-
-    /// Sets the engine, including its limits on queries.
-    #[must_use]
-    pub fn with_engine(mut self, engine: Engine) -> Self {
-        self.engine = engine;
-        self
-    }
-
-    /// Sets the time limit of a query, including the time in the queue. A request may set a shorter
-    /// one.
-    #[must_use]
-    pub fn with_timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
-        self
-    }
-
-    /// Sets the maximum number of concurrent queries, at least 1; others wait.
-    #[must_use]
-    pub fn with_queries_max(mut self, queries_max: usize) -> Self {
-        self.running = Arc::new(Semaphore::new(queries_max.clamp(1, Semaphore::MAX_PERMITS)));
         self
     }
 }

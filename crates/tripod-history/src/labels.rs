@@ -40,7 +40,7 @@ impl Labels {
 
     /// Returns the name of the metric. Computed series may have none.
     #[must_use]
-    pub fn name(&self) -> Option<&str> {
+    pub(crate) fn name(&self) -> Option<&str> {
         self.get(NAME_LABEL)
     }
 
@@ -51,7 +51,7 @@ impl Labels {
 
     /// Whether there are no labels at all.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

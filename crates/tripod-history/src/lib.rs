@@ -31,39 +31,35 @@
 //! | [`Source`] | read series, as [`SeriesPoints`] |
 //! | [`Matcher`] | choose series by a label |
 //!
-//! The [modules](#modules) have the rest, by topic.
+//! A store keeps each series at several resolutions, one for each [`Tier`]. By default it keeps a
+//! point per second for 15 minutes, a point per 15 seconds for a day, and a point per 5 minutes for
+//! 30 days. Call [`Store::maintain`] regularly with the current time. A damaged file is ignored,
+//! and reported as a [`Finding`].
 //!
 //! # Guarantees
 //! - a series is identified by all its labels, which are compared in full;
 //! - points are returned exactly as they were appended, including special NaN values such as
-//!   [`STALE_NAN`];
+//!   the one that [ends a series](is_stale);
 //! - damaged data is detected and reported, never returned as values.
 //!
 //! # Features
-//! Both are off by default:
-//! - `promql`: queries in the language of Prometheus; see `promql`.
-//! - `http`: the HTTP API through which Grafana sends such queries; see `http`.
+//! - `http`, off by default: queries in the language of Prometheus, by the HTTP API through which
+//!   Grafana sends them; see `http`.
 
 pub mod codec;
 #[cfg(feature = "http")]
 pub mod http;
 mod labels;
 mod matcher;
-#[cfg(feature = "promql")]
-pub mod promql;
+#[cfg(feature = "http")]
+mod promql;
 mod source;
 mod store;
-mod topics;
 
-pub use labels::Labels;
-pub use matcher::Matcher;
-pub use source::{Point, SeriesPoints, Source};
-pub use store::{ColumnId, ColumnKind, Store, StoreConfig};
-
-#[doc(inline)]
-pub use topics::*;
-
-// Every item of a topic can also be imported from the root. A glob keeps the items off the first
-// page.
-#[doc(no_inline)]
-pub use topics::{maintenance::*, series_selection::*};
+pub use labels::{Labels, NAME_LABEL};
+pub use matcher::{MatchOp, Matcher, MatcherError};
+pub use source::{Point, SelectError, SeriesPoints, Source, is_stale};
+pub use store::{
+    AppendError, ColumnId, ColumnKind, ConfigError, Finding, FlushError, MaintenanceStats,
+    OpenError, Store, StoreConfig, StoreStats, Tier,
+};

@@ -1,73 +1,12 @@
 //! PromQL, the query language of Prometheus, over any [`Source`].
 //!
-//! For float series, the results are the same as in Prometheus 2.42, up to rounding in the last
-//! digits. The same queries fail, too. A test compares the two engines on thousands of generated
-//! queries. The result of a query depends only on its text, the source and the given times. No
-//! query, however long or nested, overflows a stack of 2 MiB. A query that would exceed the
-//! [`Limits`] fails with an error.
-//!
 //! The evaluator is our own, because each existing evaluator in Rust depends on the storage of its
 //! own database.
 //!
-//! # Differences from Prometheus
-//! Native histograms, and syntax and functions newer than 2.42, are not supported. Regular
-//! expressions use the syntax of the crate `regex`: `\d`, `\w` and `\s` match Unicode, and `.`
-//! matches a line feed, as in Prometheus 3. Date functions return NaN for NaN and for times beyond
-//! 290 million years.
-//!
-//! In four cases Prometheus 2.42 departs from its documentation, and this engine does not:
-//! 1. For `predict_linear(x[5m] @ t, s)` in a range query, Prometheus moves the window.
-//! 2. For `timestamp(x offset 1m @ t)`, Prometheus ignores the offset.
-//! 3. In the parameter of an aggregation, such as `k` in `topk(k, x)`, Prometheus overlooks `@`. If
-//!    `x` is the same at every step, Prometheus also computes `k` only once, even if `k` varies.
-//! 4. For `x @ t` in a subquery that starts exactly when the query does, Prometheus computes the
-//!    wrong moment.
-//!
-//! # Limits
-//! A query has at most 64 KiB, 64 brackets open at once and 128 operators. Syntax errors that the
-//! parser finds do not say where in the query they are. No query takes priority over another, and a
-//! call to a source that blocks is not interrupted. Listing series or labels also reads their
-//! points if the source has no index.
-//!
-//! # Examples
-//! ```
-//! use tripod_history::promql::{Engine, QueryValue};
-//! use tripod_history::{Labels, Matcher, Point, SelectError, SeriesPoints, Source};
-//!
-//! /// A counter that grows by 2 per second.
-//! struct Counter;
-//!
-//! impl Source for Counter {
-//!     fn select(
-//!         &self,
-//!         matchers: &[Matcher],
-//!         start_ms: i64,
-//!         end_ms: i64,
-//!         _step_ms: i64,
-//!     ) -> Result<Vec<SeriesPoints>, SelectError> {
-//!         let labels = Labels::new([("__name__", "requests_total"), ("zone", "a")]);
-//!         if !matchers.iter().all(|matcher| matcher.matches(&labels)) {
-//!             return Ok(Vec::new());
-//!         }
-//!         let times = (0..600).map(|second| second * 1000);
-//!         let points = times.filter(|time| (start_ms..=end_ms).contains(time));
-//!         let points = points.map(|time_ms| Point { time_ms, value: time_ms as f64 / 500.0 });
-//!         Ok(vec![SeriesPoints { labels, points: points.collect() }])
-//!     }
-//! }
-//!
-//! let engine = Engine::default();
-//! let value = engine.instant(&Counter, "sum by (zone) (rate(requests_total[1m]))", 300_000)?;
-//! let QueryValue::Vector(samples) = value else { panic!("a sum is a vector") };
-//! assert_eq!(samples[0].labels, Labels::new([("zone", "a")]));
-//! assert_eq!(samples[0].point.value, 2.0);
-//!
-//! let value = engine.range(&Counter, "requests_total > 500", 240_000, 300_000, 30_000)?;
-//! let QueryValue::Matrix(series) = value else { panic!("a range query has a matrix") };
-//! assert_eq!(series[0].points.len(), 2);
-//! # Ok::<(), tripod_history::promql::QueryError>(())
-//! ```
+//! [`http`](crate::http) lists the limits, and the differences from Prometheus.
 
+#[cfg(test)]
+pub(crate) mod comparison;
 mod date;
 mod error;
 mod eval;
@@ -84,14 +23,12 @@ mod value;
 
 use std::rc::Rc;
 
-#[cfg(feature = "http")]
 pub(crate) use date::day_number;
-pub use error::{ErrorKind, QueryError};
+pub(crate) use error::{ErrorKind, QueryError};
 pub use limits::Limits;
-#[cfg(feature = "http")]
 pub(crate) use lower::{selectors, series_selector};
-pub use stop::Stop;
-pub use value::{QueryValue, Sample};
+pub(crate) use stop::Stop;
+pub(crate) use value::{QueryValue, Sample};
 
 use self::eval::{Evaluation, Grid};
 use self::lower::TIME_MAX_MS;
@@ -101,7 +38,7 @@ use crate::source::{SeriesPoints, Source};
 
 /// Evaluates queries; cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Engine {
+pub(crate) struct Engine {
     limits: Limits,
     stop: Option<Stop>,
 }
@@ -109,19 +46,13 @@ pub struct Engine {
 impl Engine {
     /// Creates an engine with these limits.
     #[must_use]
-    pub fn new(limits: Limits) -> Self {
+    pub(crate) fn new(limits: Limits) -> Self {
         Self { limits, stop: None }
-    }
-
-    /// The limits of this engine.
-    #[must_use]
-    pub fn limits(&self) -> &Limits {
-        &self.limits
     }
 
     /// Returns the engine with a flag that stops its queries.
     #[must_use]
-    pub fn stopped_by(mut self, stop: Stop) -> Self {
+    pub(crate) fn stopped_by(mut self, stop: Stop) -> Self {
         self.stop = Some(stop);
         self
     }
@@ -130,7 +61,7 @@ impl Engine {
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub fn instant(
+    pub(crate) fn instant(
         &self,
         source: &dyn Source,
         query: &str,
@@ -152,7 +83,7 @@ impl Engine {
     ///
     /// # Errors
     /// See [`QueryError`]; queries that return a range vector or a string are not allowed.
-    pub fn range(
+    pub(crate) fn range(
         &self,
         source: &dyn Source,
         query: &str,

@@ -6,9 +6,9 @@ use crate::matcher::Matcher;
 /// The value that marks the end of a series: the NaN that Prometheus uses for it.
 ///
 /// Its bits distinguish it from other NaN values; see [`is_stale`].
-pub const STALE_NAN: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
+pub(crate) const STALE_NAN: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 
-/// Whether a value is [`STALE_NAN`].
+/// Whether a value is the NaN that marks the end of a series, as in Prometheus.
 #[must_use]
 pub fn is_stale(value: f64) -> bool {
     value.to_bits() == STALE_NAN.to_bits()

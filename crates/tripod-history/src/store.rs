@@ -54,8 +54,6 @@ use column::Catalog;
 pub use column::{ColumnId, ColumnKind};
 pub use config::{ConfigError, StoreConfig, Tier};
 use disk::{Disk, RealDisk};
-#[allow(deprecated, reason = "the previous name of `MaintenanceStats`")]
-pub use maintain::Maintained;
 use maintain::Pipeline;
 pub use maintain::{FlushError, MaintenanceStats};
 pub use open::{Finding, OpenError};

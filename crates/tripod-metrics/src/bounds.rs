@@ -114,7 +114,8 @@ mod tests {
         let many: Vec<f64> = (1..500).map(f64::from).collect();
         let near = [1.0, 1.0_f64.next_up(), 1e300];
         let signed = [-1.0, 0.0, 1.0];
-        let lists: [&[f64]; 5] = [&crate::DEFAULT_BUCKETS, &many, &near, &signed, &[f64::MAX]];
+        let lists: [&[f64]; 5] =
+            [&crate::histogram::DEFAULT_BUCKETS, &many, &near, &signed, &[f64::MAX]];
         for list in lists {
             let ends = [f64::NEG_INFINITY, -5.0, -0.0, 0.0, f64::MIN_POSITIVE, f64::INFINITY];
             let about = list.iter().flat_map(|b| [b.next_down(), *b, b.next_up(), b * 1.5]);
@@ -125,7 +126,7 @@ mod tests {
     #[test]
     fn usual_bounds_have_a_small_table_and_odd_ones_have_none() {
         let length = |bounds: &[f64]| Slices::new(bounds).map(|slices| slices.addends.len());
-        assert!(length(&crate::DEFAULT_BUCKETS).is_some_and(|length| length < 100));
+        assert!(length(&crate::histogram::DEFAULT_BUCKETS).is_some_and(|length| length < 100));
         assert_eq!(length(&[1.0, 1.0_f64.next_up()]), Some(3));
         assert_eq!(length(&[1.0, 1.0_f64.next_up(), 1e300]), None);
         assert_eq!(length(&[-1.0, 1.0]), None);

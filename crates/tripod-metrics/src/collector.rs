@@ -23,8 +23,10 @@ use crate::labels::write_pair;
 use crate::metric::Metric;
 use crate::page::{self, Format, OpenMetrics, Text004};
 use crate::resume::{self, PersistentCells, ResumeError, Resumed};
+#[cfg(any(feature = "history", feature = "http"))]
 use crate::sampler::SamplerBuilder;
-use crate::scan::{FamilyScan, Scan, ScanExtent};
+#[cfg(any(feature = "history", feature = "http"))]
+use crate::scan::{FamilyScan, Scan};
 use crate::series::SeriesSet;
 use crate::shared::CollectorState;
 use crate::snapshot::{self, Snapshot};
@@ -329,8 +331,13 @@ impl MetricsCollector {
         self.write_pieces::<Text004>(out)
     }
 
-    /// Returns all series in the OpenMetrics format; see
-    /// [`write_openmetrics`](Self::write_openmetrics).
+    /// Returns all series in the OpenMetrics text format 1.0.0, with units, creation times,
+    /// exemplars and the closing `# EOF`.
+    ///
+    /// OpenMetrics does not allow sums and quantiles below 0, nor a sum and count for histograms
+    /// with a bound below 0, so they are omitted here; the other formats include them. For the rest
+    /// see [`write_text`](Self::write_text). Serve the page as
+    /// [`OPENMETRICS_CONTENT_TYPE`](crate::OPENMETRICS_CONTENT_TYPE).
     ///
     /// # Panics
     /// If an observer panics.
@@ -341,20 +348,9 @@ impl MetricsCollector {
         page
     }
 
-    /// Writes all series in the OpenMetrics text format 1.0.0, with units, creation times,
-    /// exemplars and the closing `# EOF`.
-    ///
-    /// OpenMetrics does not allow sums and quantiles below 0, nor a sum and count for histograms
-    /// with a bound below 0, so they are omitted here; the other formats include them. For the rest
-    /// see [`write_text`](Self::write_text). Serve the page as
-    /// [`OPENMETRICS_CONTENT_TYPE`](crate::OPENMETRICS_CONTENT_TYPE).
-    ///
-    /// # Errors
-    /// If `out` returns an error.
-    ///
-    /// # Panics
-    /// If an observer panics.
-    pub fn write_openmetrics(&self, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+    /// Writes the page of [`encode_openmetrics`](Self::encode_openmetrics) in pieces.
+    #[cfg(feature = "http")]
+    pub(crate) fn write_openmetrics(&self, out: &mut impl std::fmt::Write) -> std::fmt::Result {
         self.write_pieces::<OpenMetrics>(out)?;
         out.write_str(page::OPENMETRICS_END)
     }
@@ -386,14 +382,15 @@ impl MetricsCollector {
     }
 
     /// Reads the numbers of all series, without their names.
-    pub(crate) fn scan(&self, extent: ScanExtent) -> Scan {
+    #[cfg(any(feature = "history", feature = "http"))]
+    pub(crate) fn scan(&self) -> Scan {
         let time = self.inner.shared.now();
-        let families = self.sets().into_iter().map(|set| FamilyScan::new(set, extent));
+        let families = self.sets().into_iter().map(FamilyScan::new);
         Scan { time, families: families.collect() }
     }
 
     /// Returns a builder of a thread that samples the collector, by default every second. It
-    /// computes rates, feeds subscribers and calls [`maintain`](Self::maintain).
+    /// feeds the history and the live stream, and calls [`maintain`](Self::maintain).
     ///
     /// # Examples
     /// ```
@@ -403,6 +400,7 @@ impl MetricsCollector {
     /// # drop(sampler);
     /// # Ok::<(), std::io::Error>(())
     /// ```
+    #[cfg(any(feature = "history", feature = "http"))]
     pub fn sampler(&self) -> SamplerBuilder {
         SamplerBuilder::new(self.clone())
     }
@@ -434,8 +432,7 @@ impl MetricsCollector {
 
     /// The history that a sampler writes to, if any.
     #[cfg(feature = "history")]
-    #[must_use]
-    pub fn history(&self) -> Option<Arc<tripod_history::Store>> {
+    pub(crate) fn history(&self) -> Option<Arc<tripod_history::Store>> {
         read(&self.inner.history).clone()
     }
 
@@ -450,6 +447,7 @@ impl MetricsCollector {
     }
 
     /// The time by the collector's clock.
+    #[cfg(feature = "history")]
     pub(crate) fn now(&self) -> SystemTime {
         self.inner.shared.now()
     }

@@ -16,10 +16,10 @@ use crate::snapshot::Kind;
 use crate::sync::Arc;
 
 /// The maximum number of histogram bounds: all cells of a histogram are in one chunk.
-pub const BUCKETS_MAX: usize = CHUNK_CELLS - BLOCK_HEAD - 1;
+pub(crate) const BUCKETS_MAX: usize = CHUNK_CELLS - BLOCK_HEAD - 1;
 
 /// The label of the overflow series of a family; the name is OpenTelemetry's.
-pub const OVERFLOW_LABEL: &str = "otel_metric_overflow";
+pub(crate) const OVERFLOW_LABEL: &str = "otel_metric_overflow";
 
 /// The type of the series of a family, with its parameters.
 #[derive(Debug, Clone, PartialEq)]

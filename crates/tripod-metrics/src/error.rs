@@ -161,10 +161,6 @@ pub enum ConflictKind {
     Lines,
 }
 
-/// The previous name of [`ConflictKind`].
-#[deprecated = "renamed to `ConflictKind`"]
-pub type Clash = ConflictKind;
-
 impl fmt::Display for ConflictKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -17,7 +17,7 @@
 //! | a description, if it comes before the first series of its name | help text and unit |
 //!
 //! If the name ends in the unit, the unit is exported as such, otherwise in the help text. A metric
-//! without a description has [`DEFAULT_HELP`].
+//! without a description gets a help text that says so.
 //!
 //! Guarantees:
 //! - two facade metrics never share a series. If two metric or label names map to the same one, or
@@ -75,7 +75,7 @@ use crate::summary::{DEFAULT_QUANTILES, DEFAULT_WINDOWS};
 use crate::sync::{Mutex, lock};
 
 /// The help text of a metric without a description.
-pub const DEFAULT_HELP: &str = "Recorded through the metrics facade, without a description.";
+const DEFAULT_HELP: &str = "Recorded through the metrics facade, without a description.";
 
 /// The type of metric that a facade name refers to. Each name has one type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -127,14 +127,7 @@ struct Options {
 }
 
 impl FacadeRecorderBuilder {
-    /// Creates exponential histograms of this schema; default: 3. See
-    /// [`exponential`](crate::FamilyBuilder::exponential).
-    pub fn exponential(mut self, schema: u8) -> Self {
-        self.options.distribution = SeriesType::Exponential(schema);
-        self
-    }
-
-    /// Creates summaries with the default quantiles and windows instead of histograms.
+    /// Creates summaries with the default quantiles and windows instead of exponential histograms.
     pub fn summaries(mut self) -> Self {
         let quantiles = DEFAULT_QUANTILES.to_vec();
         let windows = DEFAULT_WINDOWS.to_vec();
@@ -177,7 +170,7 @@ impl FacadeRecorderBuilder {
     /// [`FamilyBuilder::idle_timeout`](crate::FamilyBuilder::idle_timeout).
     ///
     /// A series stays while a handle to it exists. Threads also cache handles. A thread drops
-    /// handles that it has not used between two scrapes or ticks of a [`Sampler`](crate::Sampler),
+    /// handles that it has not used between two scrapes or ticks of a sampler,
     /// but only when it next records something: a sleeping thread keeps the series that it used
     /// last.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
@@ -188,7 +181,7 @@ impl FacadeRecorderBuilder {
     /// Builds the recorder.
     ///
     /// # Errors
-    /// [`RegisterError`] if buckets or the schema are invalid, or the collector has another family
+    /// [`RegisterError`] if buckets are invalid, or the collector has another family
     /// called `tripod_metrics_facade_refused_total`.
     pub fn build(self) -> Result<FacadeRecorder, RegisterError> {
         let Self { collector, mut options } = self;
@@ -270,16 +263,6 @@ impl FacadeRecorder {
         if has_previous && has_current { Ok(()) } else { Err(InstallError) }
     }
 
-    /// Installs this as the recorder of the process, permanently, for version 0.24 of the facade.
-    /// Version 0.25 stays free for another recorder.
-    ///
-    /// # Errors
-    /// [`InstallError`] if version 0.24 has a recorder already.
-    #[deprecated(note = "use `install_global`, which also records version 0.25 of `metrics`")]
-    pub fn install(self) -> Result<(), InstallError> {
-        metrics_0_24::set_global_recorder(self).map_err(|_| InstallError)
-    }
-
     /// Finds or creates the handle of a key.
     #[inline]
     fn handle(&self, kind: Kind, key: &impl Key) -> Handle {
@@ -331,7 +314,6 @@ impl std::fmt::Debug for FacadeRecorder {
 impl Options {
     /// Validates the bucket shapes.
     fn check(&mut self) -> Result<(), RegisterError> {
-        self.distribution = self.checked(&self.distribution)?;
         let buckets = self.buckets.iter();
         let checked = buckets.map(|(pattern, shape)| Ok((pattern.clone(), self.checked(shape)?)));
         self.buckets = checked.collect::<Result<_, RegisterError>>()?;

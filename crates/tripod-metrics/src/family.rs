@@ -9,7 +9,7 @@ use crate::definition::{Definition, SeriesType, SummaryShape};
 use crate::error::{LabelError, RegisterError};
 use crate::gauge::{self, Gauge};
 use crate::histogram::{Histogram, observe_classic, observe_exponential};
-use crate::metric::{Access, Metric};
+use crate::metric::Metric;
 use crate::reading::ObserverReading;
 use crate::series::{Observer, OwnedCell, SeriesSet};
 use crate::summary::Summary;
@@ -19,7 +19,7 @@ use crate::typed::{LabelSet, TypedFamily};
 
 /// The default limit on the number of series in a family. Further label values share one overflow
 /// series.
-pub const DEFAULT_SERIES_MAX: usize = 2000;
+pub(crate) const DEFAULT_SERIES_MAX: usize = 2000;
 
 /// Declares a family before it is registered.
 ///
@@ -75,7 +75,7 @@ impl<M: Metric> FamilyBuilder<M> {
         self
     }
 
-    /// Sets the maximum number of series; default: [`DEFAULT_SERIES_MAX`].
+    /// Sets the maximum number of series; default: 2,000.
     ///
     /// All further label values share one more series, whose only label is
     /// `otel_metric_overflow="true"`, so totals stay right.
@@ -133,7 +133,7 @@ impl FamilyBuilder<Histogram> {
     /// Sets the upper bounds of the buckets; default:
     /// [`DEFAULT_BUCKETS`](crate::DEFAULT_BUCKETS).
     ///
-    /// Bounds are inclusive, finite and strictly ascending, at most 508. The bucket up to +Inf is
+    /// Bounds are inclusive, finite and strictly ascending, at most 507. The bucket up to +Inf is
     /// implied and may be omitted.
     pub fn buckets(mut self, upper_bounds: impl Into<Vec<f64>>) -> Self {
         self.definition.shape = SeriesType::classic(upper_bounds.into());
@@ -180,14 +180,14 @@ impl FamilyBuilder<Timer> {
 
 impl FamilyBuilder<Summary> {
     /// Sets the quantiles that are exported, 0 to 1, ascending; default:
-    /// [`DEFAULT_QUANTILES`](crate::DEFAULT_QUANTILES).
+    /// 0.5, 0.9, 0.99 and 0.999.
     pub fn quantiles(mut self, quantiles: impl Into<Vec<f64>>) -> Self {
         self.summary_mut().quantiles = quantiles.into();
         self
     }
 
     /// Sets the sliding windows, ascending and at least 1 s each; default:
-    /// [`DEFAULT_WINDOWS`](crate::DEFAULT_WINDOWS). The longest is exported.
+    /// 10 s, 1 min and 5 min. The longest is exported.
     pub fn windows(mut self, windows: impl Into<Vec<Duration>>) -> Self {
         self.summary_mut().windows = windows.into();
         self
@@ -257,7 +257,7 @@ impl<M: Metric> Family<M> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn with(&self, values: &[&str]) -> Result<M, LabelError> {
-        M::find(Access(&self.set), values)
+        M::find(&self.set, values)
     }
 
     /// Removes the series with these label values if it is observed; returns whether it was.

@@ -14,7 +14,7 @@ use std::ops::RangeInclusive;
 
 use crate::exponential::{Distribution, EXPONENT_MAX};
 use crate::histogram::by_powers_of_two;
-use crate::snapshot::{ExponentialSnapshot, HistogramSnapshot};
+use crate::snapshot::HistogramSnapshot;
 
 /// The exponents of the bounds that every series of the family `name` has.
 fn fixed_exponents(name: &str) -> RangeInclusive<i32> {
@@ -29,7 +29,11 @@ fn fixed_exponents(name: &str) -> RangeInclusive<i32> {
 }
 
 /// The classic buckets of a series of the family `name`.
-pub(crate) fn of_snapshot(name: &str, histogram: &ExponentialSnapshot) -> HistogramSnapshot {
+#[cfg(any(test, feature = "history", feature = "http", feature = "remote-write"))]
+pub(crate) fn of_snapshot(
+    name: &str,
+    histogram: &crate::snapshot::ExponentialSnapshot,
+) -> HistogramSnapshot {
     let distribution = Distribution {
         zero: histogram.zero_count,
         positive: histogram.positive.clone(),

@@ -75,25 +75,6 @@ impl Gauge {
         self.add(-amount);
     }
 
-    /// Sets the number to `value` if that is larger: a high-water mark.
-    ///
-    /// NaN counts as less than any number: setting it has no effect, and any number replaces it.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_metrics::MetricsCollector;
-    /// let metrics = MetricsCollector::new();
-    /// let peak = metrics.gauge("queue_peak", "Longest queue so far.").register()?.plain();
-    /// for length in [3.0, 8.0, 5.0] {
-    ///     peak.set_max(length);
-    /// }
-    /// assert_eq!(peak.get(), 8.0);
-    /// # Ok::<(), tripod_metrics::RegisterError>(())
-    /// ```
-    pub fn set_max(&self, value: f64) {
-        update(&self.bits, |current| current.max(value));
-    }
-
     /// Returns the current number.
     #[must_use]
     pub fn get(&self) -> f64 {
@@ -144,30 +125,5 @@ mod tests {
             }
         });
         assert_eq!(gauge.get(), 80_000.0);
-    }
-
-    #[test]
-    fn keeps_the_largest_of_racing_marks() {
-        let gauge = gauge();
-        std::thread::scope(|scope| {
-            for thread in 0..4_u32 {
-                let gauge = &gauge;
-                scope.spawn(move || {
-                    (0..10_000).for_each(|i| gauge.set_max(f64::from(i * 4 + thread)));
-                });
-            }
-        });
-        assert_eq!(gauge.get(), 39_999.0);
-    }
-
-    #[test]
-    fn a_mark_takes_nan_for_smaller_than_anything() {
-        let gauge = gauge();
-        gauge.set(-5.0);
-        gauge.set_max(f64::NAN);
-        assert_eq!(gauge.get(), -5.0);
-        gauge.set(f64::NAN);
-        gauge.set_max(-7.0);
-        assert_eq!(gauge.get(), -7.0);
     }
 }

@@ -16,7 +16,7 @@ use crate::sync::Arc;
 /// The default upper bounds of a histogram: 5 ms to 10 s, for values in seconds.
 ///
 /// They are the usual defaults of Prometheus clients, so existing dashboards work.
-pub const DEFAULT_BUCKETS: [f64; 11] =
+pub(crate) const DEFAULT_BUCKETS: [f64; 11] =
     [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
 /// Counts observed values in buckets, and their sum.
@@ -117,8 +117,8 @@ impl Histogram {
 
     /// Returns a consistent snapshot of buckets, count and sum.
     ///
-    /// Exponential buckets are merged to powers of two; see
-    /// [`exponential_snapshot`](Self::exponential_snapshot) for all of them.
+    /// Exponential buckets are merged to powers of two. A
+    /// [snapshot of the collector](crate::MetricsCollector::snapshot) has all of them.
     #[must_use]
     pub fn snapshot(&self) -> HistogramSnapshot {
         match &self.buckets {
@@ -130,8 +130,8 @@ impl Histogram {
     }
 
     /// Returns the exponential buckets, or `None` if the histogram has classic ones.
-    #[must_use]
-    pub fn exponential_snapshot(&self) -> Option<ExponentialSnapshot> {
+    #[cfg(all(test, not(loom)))]
+    pub(crate) fn exponential_snapshot(&self) -> Option<ExponentialSnapshot> {
         match &self.buckets {
             Buckets::Classic { .. } => None,
             Buckets::Exponential(series) => Some(exponential_snapshot(series)),

@@ -322,7 +322,6 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
-    use crate::scan::ScanExtent;
 
     /// A collector with a clock that only the test advances.
     fn with_clock() -> (MetricsCollector, Arc<AtomicU64>) {
@@ -346,7 +345,7 @@ mod tests {
         for _ in 0..100 {
             family.add(&["a"], 3).unwrap();
             sizes.observe(0.5);
-            recorder.tick(&metrics.scan(ScanExtent::All));
+            recorder.tick(&metrics.scan());
             seconds.fetch_add(1, Ordering::SeqCst);
         }
         recorder.end(metrics.now());
@@ -384,7 +383,7 @@ mod tests {
         let mut recorder = Recorder::new(&metrics, store);
         for value in [5, 0, 7] {
             level.store(value, Ordering::SeqCst);
-            recorder.tick(&metrics.scan(ScanExtent::All));
+            recorder.tick(&metrics.scan());
             seconds.fetch_add(1, Ordering::SeqCst);
         }
         let series = metrics.query("level", &[], start..=metrics.now()).unwrap();
@@ -418,7 +417,7 @@ mod tests {
         std::fs::remove_dir_all(dir.path()).unwrap();
         for _ in 0..130 {
             jobs.inc();
-            recorder.tick(&metrics.scan(ScanExtent::All));
+            recorder.tick(&metrics.scan());
             seconds.fetch_add(1, Ordering::SeqCst);
         }
         let page = metrics.encode_text();

@@ -1,6 +1,6 @@
 //! The metrics page over HTTP, as an axum router or as a response for any other server.
 //!
-//! The format follows the request's `Accept` header ([`negotiate`](crate::negotiate)): Prometheus
+//! The format follows the request's `Accept` header: Prometheus
 //! text, OpenMetrics, or protobuf with native histograms, each with gzip if accepted. The page is
 //! encoded on a blocking thread, since 100,000 series take milliseconds. It is complete before the
 //! first byte is sent, so a slow client holds memory but neither a thread nor a lock.
@@ -14,7 +14,7 @@ mod query;
 
 pub use live::{SUBSCRIBERS_MAX, follow, live_router};
 #[cfg(feature = "promql")]
-pub use query::{Api, Engine, Limits, query_router, query_router_with};
+pub use query::{Limits, query_router, query_router_with};
 
 use std::fmt;
 use std::io::{self, Write};

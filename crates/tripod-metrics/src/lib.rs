@@ -41,7 +41,7 @@
 //! | [`Summary`] | get quantiles of recent values |
 //! | [`Family`] | split a metric by labels, such as the status of a response |
 //!
-//! The [modules](#modules) have the rest, by topic. The crate knows nothing of tasks and memory.
+//! The crate knows nothing of tasks and memory.
 //!
 //! # Guarantees
 //! - counters are exact, and no update is lost under any number of threads;
@@ -51,8 +51,15 @@
 //! - every page is valid, whatever help texts and label values contain;
 //! - no lock is held while user code runs.
 //!
-//! A page is not one moment: each counter and each histogram is consistent, but not all of them
-//! together. [`recording`] lists the other limits.
+//! # Limits
+//! - A page is not one moment: each counter and each histogram is consistent, but not all of them
+//!   together.
+//! - Recording in a signal handler or a global allocator may lose the value or deadlock.
+//! - Each thread takes 4 KiB for each group of 512 cells that it writes to. It frees the cells of a
+//!   dropped collector when it next needs new ones, or ends.
+//! - The first value in a page of 32 exponential buckets takes a short lock, and an exemplar takes
+//!   a lock of its family.
+//! - The sum of a histogram is a sum of `f64` values, with its rounding.
 //!
 //! # Features
 //! All are off by default:
@@ -61,10 +68,9 @@
 //! - `http`: serves the page in all formats, with an axum router or any server that uses the `http`
 //!   types; see `http`.
 //! - `https`: pushes go to `https://` addresses too, with rustls; see `push`.
-//! - `otlp`, `remote-write`: pushes to other systems; see `otlp`, `remote_write`. Both need `push`.
+//! - `otlp`, `remote-write`: pushes to other systems; see `otlp`, `remote_write`.
 //! - `process`: the `process_*` metrics of this process; see `process`.
 //! - `tokio`: metrics of a tokio runtime; see `runtime`.
-//! - `tracing`: a layer that measures the duration of spans; see `spans`.
 
 mod bounds;
 mod cells;
@@ -87,9 +93,11 @@ pub mod history;
 #[cfg(feature = "http")]
 pub mod http;
 mod labels;
+#[cfg(feature = "http")]
 mod live;
 mod metric;
-pub mod negotiate;
+#[cfg(feature = "http")]
+mod negotiate;
 mod number;
 #[cfg(test)]
 mod oracle;
@@ -98,53 +106,51 @@ pub mod otlp;
 mod page;
 #[cfg(feature = "process")]
 pub mod process;
-pub mod protobuf;
-#[cfg(feature = "push")]
+#[cfg(feature = "http")]
+mod protobuf;
+#[cfg(any(feature = "otlp", feature = "remote-write"))]
 pub mod push;
-mod rates;
 mod reading;
 #[cfg(feature = "remote-write")]
 pub mod remote_write;
 mod resume;
 #[cfg(feature = "tokio")]
 pub mod runtime;
+#[cfg(any(feature = "history", feature = "http"))]
 mod sampler;
+#[cfg(any(feature = "history", feature = "http", feature = "remote-write"))]
 mod samples;
+#[cfg(any(feature = "history", feature = "http"))]
 mod scan;
 mod series;
 mod shared;
 pub mod snapshot;
-#[cfg(feature = "tracing")]
-pub mod spans;
+#[cfg(feature = "http")]
 pub mod stream;
 mod summary;
 mod sync;
 mod timer;
-mod topics;
 mod typed;
+#[cfg(any(feature = "http", feature = "otlp", feature = "remote-write"))]
 mod wire;
 
-pub use collector::MetricsCollector;
 #[doc(hidden)]
 pub use collector::PartMetrics;
-pub use counter::Counter;
-pub use error::{LabelError, RegisterError};
-pub use family::{Family, FamilyBuilder};
+pub use collector::{MetricsCollector, MetricsCollectorBuilder};
+pub use counter::{Counter, FloatCounter};
+pub use error::{ConflictKind, LabelError, RegisterError};
+pub use exemplars::ExemplarError;
+pub use family::{Family, FamilyBuilder, TypedFamilyBuilder};
 pub use gauge::Gauge;
 pub use histogram::Histogram;
+pub use metric::Metric;
 pub use page::{OPENMETRICS_CONTENT_TYPE, TEXT_CONTENT_TYPE};
+pub use resume::{ResumeError, Resumed, Start};
+#[cfg(any(feature = "history", feature = "http"))]
+pub use sampler::{Sampler, SamplerBuilder};
 pub use summary::Summary;
-pub use timer::Timer;
-#[doc(hidden)]
-pub use typed::Interner;
-
-#[doc(inline)]
-pub use topics::*;
-
-// Every item of a topic can also be imported from the root. A glob keeps the items off the first
-// page.
-#[doc(no_inline)]
-pub use topics::{recording::*, registration::*, sampling::*, typed_labels::*};
+pub use timer::{Timed, Timer, TimerGuard};
+pub use typed::{LabelSet, LabelValue, TypedFamily};
 
 #[cfg(test)]
 #[cfg(not(loom))]

@@ -4,19 +4,15 @@
 //! place of the frames that it missed. See [`stream`](crate::stream) for the frames.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Poll, Waker};
-use std::time::Duration;
 
 use crate::definition::Definition;
 use crate::samples::Sample;
 use crate::scan::{ColumnReader, Columns, Scan};
-use crate::stream::{Encoder, FamilyInfo, Frame, Number, Subscription, Take};
+use crate::snapshot::Kind;
+use crate::stream::{self, Encoder, FamilyInfo, Frame, Number, Subscription, Take};
 use crate::wire::unix_ms;
-
-/// How long a new subscriber waits for the sampler to make the first frame. After this time,
-/// subscribing returns anyway, and the frame arrives later.
-const READY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The feed and its subscribers.
 #[derive(Debug)]
@@ -48,11 +44,7 @@ struct Subscribers {
     has_ended: bool,
 }
 
-#[derive(Debug)]
-struct Mailbox {
-    state: Mutex<State>,
-    arrived: Condvar,
-}
+type Mailbox = Mutex<State>;
 
 #[derive(Debug)]
 struct State {
@@ -66,9 +58,9 @@ struct State {
 
 /// Receives the frames of a collector's live stream; dropping it ends the subscription.
 ///
-/// Created by [`Sampler::subscribe`](crate::Sampler::subscribe). The first frame is a key frame.
+/// The first frame is a key frame.
 #[derive(Debug)]
-pub struct Subscriber {
+pub(crate) struct Subscriber {
     live: Arc<Live>,
     mailbox: Arc<Mailbox>,
 }
@@ -114,11 +106,10 @@ impl Live {
         };
         for mailbox in mailboxes {
             let waker = {
-                let mut state = locked(&mailbox.state);
+                let mut state = locked(&mailbox);
                 change(&mut state);
                 state.waker.take()
             };
-            mailbox.arrived.notify_all();
             // Outside of the lock: a waker is user code.
             if let Some(waker) = waker {
                 waker.wake();
@@ -131,11 +122,11 @@ impl Live {
     pub(crate) fn subscribe(self: &Arc<Self>) -> (Subscriber, bool) {
         let mut subscribers = locked(&self.subscribers);
         let others: Vec<_> = subscribers.mailboxes.iter().filter_map(Weak::upgrade).collect();
-        let is_ready = others.iter().any(|other| locked(&other.state).is_ready);
+        let is_ready = others.iter().any(|other| locked(other).is_ready);
         let subscription = Subscription::new();
         let is_over = subscribers.has_ended;
         let state = State { subscription, is_ready, waker: None, is_over };
-        let mailbox = Arc::new(Mailbox { state: Mutex::new(state), arrived: Condvar::new() });
+        let mailbox = Arc::new(Mutex::new(state));
         subscribers.mailboxes.push(Arc::downgrade(&mailbox));
         // Release the lock before `others` is dropped. Dropping the last reference to a mailbox
         // drops its waker, which is user code.
@@ -172,7 +163,13 @@ impl ColumnReader for NextFrame {
         let mut text = String::new();
         let help = &family.help;
         let unit = family.unit.as_deref();
-        let info = FamilyInfo { name: &name, help, unit, kind: family.kind() };
+        let kind = match family.kind() {
+            Kind::Counter => stream::Kind::Counter,
+            Kind::Gauge => stream::Kind::Gauge,
+            Kind::Histogram => stream::Kind::Histogram,
+            Kind::Summary => stream::Kind::Summary,
+        };
+        let info = FamilyInfo { name: &name, help, unit, kind };
         let labels = labels.iter().map(|(name, value)| (&**name, &**value));
         self.encoder.add(info, labels.chain(part.label_text(&mut text)), number).ok()
     }
@@ -193,27 +190,12 @@ impl State {
 }
 
 impl Subscriber {
-    /// Waits until the first frame is ready. The wait has a short timeout, because an observer may
-    /// need a lock that the caller holds.
-    pub(crate) fn wait_until_ready(&self) {
-        let state = locked(&self.mailbox.state);
-        let is_early = |state: &mut State| !state.is_ready && !state.is_over;
-        drop(self.mailbox.arrived.wait_timeout_while(state, READY_TIMEOUT, is_early));
-    }
-
-    /// Returns the next frame if it is available.
-    #[must_use]
-    pub fn try_next(&self) -> Option<Arc<[u8]>> {
-        let take = locked(&self.mailbox.state).take();
-        self.frame(take)
-    }
-
     /// Waits for the next frame; `None` once the sampler has stopped.
     ///
     /// Cancel-safe: a frame is taken only when it is returned.
-    pub async fn next(&self) -> Option<Arc<[u8]>> {
+    pub(crate) async fn next(&self) -> Option<Arc<[u8]>> {
         let take = poll_fn(|context| {
-            let mut state = locked(&self.mailbox.state);
+            let mut state = locked(&self.mailbox);
             match state.take() {
                 Take::Nothing if state.is_over => Poll::Ready(Take::Nothing),
                 Take::Nothing => {
@@ -224,20 +206,6 @@ impl Subscriber {
             }
         });
         self.frame(take.await)
-    }
-
-    /// As [`next`](Self::next), but blocks the thread; also returns `None` after `timeout`.
-    #[must_use]
-    pub fn next_within(&self, timeout: Duration) -> Option<Arc<[u8]>> {
-        let state = locked(&self.mailbox.state);
-        let mut taken = Take::Nothing;
-        let waits = |state: &mut State| {
-            taken = state.take();
-            taken == Take::Nothing && !state.is_over
-        };
-        let waited = self.mailbox.arrived.wait_timeout_while(state, timeout, waits);
-        drop(waited);
-        self.frame(taken)
     }
 
     fn frame(&self, take: Take<Arc<[u8]>>) -> Option<Arc<[u8]>> {

@@ -13,6 +13,7 @@ use crate::timer::{OUTCOMES, Timer};
 /// Marks the types that a [`Family`](crate::Family) can hold.
 ///
 /// It is sealed: the exposition formats support no other types.
+#[expect(private_bounds, reason = "the private half seals the trait")]
 pub trait Metric: Sealed {}
 
 impl Metric for Counter {}
@@ -22,18 +23,13 @@ impl Metric for Histogram {}
 impl Metric for Summary {}
 impl Metric for Timer {}
 
-/// The family in which a metric is looked up. This wrapper keeps the private type `SeriesSet` out
-/// of the trait's signature.
-#[derive(Debug, Clone, Copy)]
-pub struct Access<'a>(pub(crate) &'a Arc<SeriesSet>);
-
 /// The private half of [`Metric`].
-pub trait Sealed: Clone + Send + Sync + 'static {
+pub(crate) trait Sealed: Clone + Send + Sync + 'static {
     /// Whether the metric has one series per outcome.
     const HAS_OUTCOME: bool = false;
 
     /// Finds or creates the metric with these label values.
-    fn find(family: Access<'_>, values: &[&str]) -> Result<Self, LabelError>
+    fn find(family: &Arc<SeriesSet>, values: &[&str]) -> Result<Self, LabelError>
     where
         Self: Sized;
 }
@@ -41,18 +37,18 @@ pub trait Sealed: Clone + Send + Sync + 'static {
 /// Finds or creates a metric that consists of one series. `make` wraps the series in a handle, or
 /// returns `None` if the series has the wrong type.
 fn find_one<M>(
-    family: Access<'_>,
+    family: &Arc<SeriesSet>,
     values: &[&str],
     make: impl FnOnce(SeriesRef, OwnedCell) -> Option<M>,
 ) -> Result<M, LabelError> {
-    let (held, cell) = family.0.hold(values)?;
+    let (held, cell) = family.hold(values)?;
     Ok(make(held, cell).expect("the type of a family matches its metric"))
 }
 
 macro_rules! sealed {
     ($metric:ident, $pattern:pat => $argument:expr) => {
         impl Sealed for $metric {
-            fn find(family: Access<'_>, values: &[&str]) -> Result<Self, LabelError> {
+            fn find(family: &Arc<SeriesSet>, values: &[&str]) -> Result<Self, LabelError> {
                 find_one(family, values, |held, cell| match cell {
                     $pattern => Some(Self::new($argument, held)),
                     _ => None,
@@ -68,7 +64,7 @@ sealed!(Gauge, OwnedCell::Gauge(bits) => bits);
 sealed!(Summary, OwnedCell::Summary(series) => series);
 
 impl Sealed for Histogram {
-    fn find(family: Access<'_>, values: &[&str]) -> Result<Self, LabelError> {
+    fn find(family: &Arc<SeriesSet>, values: &[&str]) -> Result<Self, LabelError> {
         find_one(family, values, |held, cell| match (cell, &held.set.definition.shape) {
             (OwnedCell::Slot(slot), SeriesType::Classic(bounds)) => {
                 Some(Self::classic(Arc::clone(bounds), slot, held))
@@ -82,8 +78,8 @@ impl Sealed for Histogram {
 impl Sealed for Timer {
     const HAS_OUTCOME: bool = true;
 
-    fn find(family: Access<'_>, values: &[&str]) -> Result<Self, LabelError> {
-        let definition = &family.0.definition;
+    fn find(family: &Arc<SeriesSet>, values: &[&str]) -> Result<Self, LabelError> {
+        let definition = &family.definition;
         let expected = definition.label_names.len() - 1;
         if values.len() != expected {
             let family = definition.name.clone();

@@ -9,8 +9,7 @@ use crate::protobuf::PROTOBUF_CONTENT_TYPE;
 
 /// The formats of the metrics page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Format {
+pub(crate) enum Format {
     /// Prometheus text, version 0.0.4.
     Text,
     /// OpenMetrics text, version 1.0.0.
@@ -26,7 +25,7 @@ impl Format {
 
     /// The `Content-Type` of the response.
     #[must_use]
-    pub fn content_type(self) -> &'static str {
+    pub(crate) fn content_type(self) -> &'static str {
         match self {
             Self::Text => TEXT_CONTENT_TYPE,
             Self::OpenMetrics => OPENMETRICS_CONTENT_TYPE,
@@ -62,18 +61,8 @@ impl Format {
 /// The highest quality wins, then protobuf before OpenMetrics before text. A media range with a
 /// parameter that we cannot satisfy, such as a later version, is ignored; unknown parameters, such
 /// as `escaping`, are not considered. A wildcard selects the text format.
-///
-/// # Examples
-/// ```
-/// use tripod_metrics::negotiate::{Format, negotiate};
-///
-/// let accept = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.3";
-/// assert_eq!(negotiate(Some(accept)), Format::OpenMetrics);
-/// assert_eq!(negotiate(Some("text/html, */*;q=0.8")), Format::Text);
-/// assert_eq!(negotiate(None), Format::Text);
-/// ```
 #[must_use]
-pub fn negotiate(accept: Option<&str>) -> Format {
+pub(crate) fn negotiate(accept: Option<&str>) -> Format {
     let ranges: Vec<Element<'_>> = elements(accept.unwrap_or_default()).collect();
     let mut best = (0, Format::Text);
     for format in Format::BY_PREFERENCE {
@@ -88,17 +77,8 @@ pub fn negotiate(accept: Option<&str>) -> Format {
 /// Whether the response to a request with this `Accept-Encoding` header may use gzip.
 ///
 /// Without the header it may not, because such clients usually cannot decode gzip.
-///
-/// # Examples
-/// ```
-/// use tripod_metrics::negotiate::accepts_gzip;
-///
-/// assert!(accepts_gzip(Some("deflate, gzip;q=0.5")));
-/// assert!(!accepts_gzip(Some("gzip;q=0, *")));
-/// assert!(!accepts_gzip(None));
-/// ```
 #[must_use]
-pub fn accepts_gzip(accept_encoding: Option<&str>) -> bool {
+pub(crate) fn accepts_gzip(accept_encoding: Option<&str>) -> bool {
     let codings: Vec<Element<'_>> = elements(accept_encoding.unwrap_or_default()).collect();
     let quality = quality_of(&codings, |coding| {
         let is = |name: &str| coding.name.eq_ignore_ascii_case(name);

@@ -3,7 +3,7 @@
 /// Writes an integer.
 #[inline]
 pub(crate) fn write_whole(out: &mut String, number: u64) {
-    out.push_str(itoa::Buffer::new().format(number));
+    out.push_str(number.format_into(&mut core::fmt::NumBuffer::new()));
 }
 
 /// Writes milliseconds as seconds.

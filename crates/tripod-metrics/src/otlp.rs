@@ -33,19 +33,19 @@ mod tests;
 
 use std::time::Instant;
 
-use crate::push::{Pusher, QueueLimits, RetryQueue, Step, Transport};
+use crate::push::{Pusher, QueueLimits, Step, Transport};
 use crate::snapshot::{FamilySnapshot, SeriesSnapshot, Snapshot, Value};
 use crate::wire::{self, MessageWriter, unix_nanos};
 
 /// The maximum number of series per request.
-pub const SERIES_PER_REQUEST_MAX: usize = 2000;
+const SERIES_PER_REQUEST_MAX: usize = 2000;
 
 /// The maximum number of buckets per sign in an exponential histogram, including empty ones between
 /// others. A histogram with more is sent at a lower resolution.
-pub const EXPONENTIAL_BUCKETS_MAX: i32 = 160;
+const EXPONENTIAL_BUCKETS_MAX: i32 = 160;
 
 /// The headers required in each request.
-pub const HEADERS: [(&str, &str); 1] = [("Content-Type", "application/x-protobuf")];
+const HEADERS: [(&str, &str); 1] = [("Content-Type", "application/x-protobuf")];
 
 /// The OTLP code for values that count from the start of the series, not from the last report.
 const TEMPORALITY_CUMULATIVE: u64 = 2;
@@ -81,14 +81,16 @@ impl<T: Transport> OtlpPusher<T> {
         }
     }
 
-    /// Authenticates all requests with a token; see [`Pusher::set_bearer_token`].
+    /// Authenticates all requests with a token. Blanks and line ends around it are removed, so it
+    /// may be the contents of a file.
     #[must_use]
     pub fn bearer_token(mut self, token: &str) -> Self {
         self.pusher.set_bearer_token(token);
         self
     }
 
-    /// Authenticates all requests with a user name and a password; see [`Pusher::set_basic_auth`].
+    /// Authenticates all requests with a user name and a password, trimmed like a token. Grafana
+    /// Cloud expects its token as the password.
     #[must_use]
     pub fn basic_auth(mut self, user: &str, password: &str) -> Self {
         self.pusher.set_basic_auth(user, password);
@@ -102,28 +104,21 @@ impl<T: Transport> OtlpPusher<T> {
         self
     }
 
-    /// Queues the requests for a snapshot; if the queue is full, the oldest are dropped.
-    pub fn push(&mut self, snapshot: &Snapshot) {
-        let bodies = encode(snapshot, &self.resource);
-        bodies.into_iter().for_each(|body| self.pusher.push(body));
+    /// Queues the requests for a snapshot. If the queue is full, the oldest are dropped; returns
+    /// their number.
+    pub fn push(&mut self, snapshot: &Snapshot) -> usize {
+        self.pusher.push(encode(snapshot, &self.resource))
     }
 
-    /// Sends at most one request and waits for the response; see [`Pusher::step`].
+    /// Sends at most one request and waits for the response.
     pub fn step(&mut self, now: Instant) -> Step {
         self.pusher.step(now)
-    }
-
-    /// The queue, with its counters.
-    #[must_use]
-    pub fn queue(&self) -> &RetryQueue {
-        self.pusher.queue()
     }
 }
 
 /// Encodes a snapshot as `ExportMetricsServiceRequest`s of at most [`SERIES_PER_REQUEST_MAX`]
 /// series each. `resource` lists the names and values of the resource attributes.
-#[must_use]
-pub fn encode(snapshot: &Snapshot, resource: &[(String, String)]) -> Vec<Vec<u8>> {
+fn encode(snapshot: &Snapshot, resource: &[(String, String)]) -> Vec<Vec<u8>> {
     let time_nanos = unix_nanos(snapshot.time) as u64;
     let encode_request = |metrics: Vec<Metric<'_>>| {
         let mut body = Vec::new();

@@ -15,7 +15,7 @@
 //! | `process_threads` | gauge | threads |
 //! | `process_minor_page_faults_total`, `process_major_page_faults_total` | counter | page faults without and with disk reads |
 //!
-//! An export asks the system once and reuses the values for [`AGE_MAX`]. Values that cannot be read
+//! An export asks the system once and reuses the values for 100 ms. Values that cannot be read
 //! are omitted.
 //!
 //! Only Linux has `process_threads`. Windows also lacks the limits and the page faults; there,
@@ -36,7 +36,7 @@ use crate::sync::{Mutex, lock};
 
 /// How long a reading is reused: longer than an export takes, but shorter than the time between two
 /// exports.
-pub const AGE_MAX: Duration = Duration::from_millis(100);
+const AGE_MAX: Duration = Duration::from_millis(100);
 
 /// Why the process metrics could not be registered.
 #[derive(Debug)]

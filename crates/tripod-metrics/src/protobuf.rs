@@ -8,36 +8,21 @@
 //! empty native histogram for a classic one.
 
 use crate::fixed_bounds;
-use crate::snapshot::spans;
 use crate::snapshot::{
     Exemplar, ExponentialSnapshot, FamilySnapshot, HistogramSnapshot, Kind, SeriesSnapshot,
     Snapshot, SummarySnapshot, Value,
 };
+use crate::snapshot::{NATIVE_BUCKETS_MAX, spans};
 use crate::wire::{MessageWriter, put_delimited};
 
 /// The `Content-Type` of [`encode`]d bytes.
-pub const PROTOBUF_CONTENT_TYPE: &str = "application/vnd.google.protobuf; \
+pub(crate) const PROTOBUF_CONTENT_TYPE: &str = "application/vnd.google.protobuf; \
                                          proto=io.prometheus.client.MetricFamily; \
                                          encoding=delimited";
 
-/// The maximum number of buckets of a native histogram. A histogram with more buckets is written at
-/// a lower resolution.
-pub const NATIVE_BUCKETS_MAX: usize = 160;
-
 /// Writes all families of a snapshot.
-///
-/// # Examples
-/// ```
-/// use tripod_metrics::MetricsCollector;
-/// use tripod_metrics::protobuf::{PROTOBUF_CONTENT_TYPE, encode};
-///
-/// let metrics = MetricsCollector::new();
-/// let content_type = PROTOBUF_CONTENT_TYPE;
-/// let body = encode(&metrics.snapshot());
-/// assert!(!body.is_empty());
-/// ```
 #[must_use]
-pub fn encode(snapshot: &Snapshot) -> Vec<u8> {
+pub(crate) fn encode(snapshot: &Snapshot) -> Vec<u8> {
     let mut out = Vec::new();
     for family in &snapshot.families {
         put_delimited(&mut out, |message| write_family(message, family));
@@ -55,8 +40,6 @@ fn write_family(message: &mut MessageWriter<'_>, family: &FamilySnapshot) {
             Kind::Gauge => 1,
             Kind::Summary => 2,
             Kind::Histogram => 4,
-            // A kind that this function does not know yet is written as `UNTYPED`.
-            _ => 3,
         },
     );
     for series in &family.series {

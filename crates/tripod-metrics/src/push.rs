@@ -1,7 +1,7 @@
 //! The parts that OTLP and remote-write share: a bounded queue of request bodies with retries, and
 //! a transport.
 //!
-//! Snapshots are encoded and queued, so a push does not wait for the network. [`Pusher::step`]
+//! Snapshots are encoded and queued, so a push does not wait for the network. A *step*
 //! sends one body, on any thread. Undelivered bodies stay in the queue; when it is full, the oldest
 //! are dropped and counted. Little is lost, since newer values of cumulative series include the
 //! older ones. Time and randomness come from the caller.
@@ -25,8 +25,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 pub use http::HttpTransport;
-pub use queue::{Due, Outcome, QueueLimits, RetryQueue};
-pub use sender::{PushError, Pusher, Step};
+pub use queue::QueueLimits;
+pub(crate) use sender::Pusher;
+pub use sender::{PushError, Step};
 #[cfg(feature = "https")]
 pub use tls::CertificateError;
 

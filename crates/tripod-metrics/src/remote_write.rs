@@ -25,18 +25,17 @@
 use std::collections::HashMap;
 use std::time::{Instant, SystemTime};
 
-use crate::protobuf::NATIVE_BUCKETS_MAX;
-use crate::push::{PushError, Pusher, QueueLimits, RetryQueue, Step, Transport};
+use crate::push::{PushError, Pusher, QueueLimits, Step, Transport};
 use crate::samples::{self, Sample};
-use crate::snapshot::spans;
 use crate::snapshot::{Exemplar, ExponentialSnapshot, SeriesSnapshot, Snapshot, Value};
+use crate::snapshot::{NATIVE_BUCKETS_MAX, spans};
 use crate::wire::{self, MessageWriter, unix_ms};
 
 /// The maximum number of series per request, as in Prometheus itself.
-pub const SERIES_PER_REQUEST_MAX: usize = 2000;
+const SERIES_PER_REQUEST_MAX: usize = 2000;
 
 /// The headers required in each request.
-pub const HEADERS: [(&str, &str); 3] = [
+const HEADERS: [(&str, &str); 3] = [
     ("Content-Type", "application/x-protobuf"),
     ("Content-Encoding", "snappy"),
     ("X-Prometheus-Remote-Write-Version", "0.1.0"),
@@ -118,14 +117,16 @@ impl<T: Transport> RemoteWriter<T> {
         self
     }
 
-    /// Authenticates all requests with a token; see [`Pusher::set_bearer_token`].
+    /// Authenticates all requests with a token. Blanks and line ends around it are removed, so it
+    /// may be the contents of a file.
     #[must_use]
     pub fn bearer_token(mut self, token: &str) -> Self {
         self.pusher.set_bearer_token(token);
         self
     }
 
-    /// Authenticates all requests with a user name and a password; see [`Pusher::set_basic_auth`].
+    /// Authenticates all requests with a user name and a password, trimmed like a token. Grafana
+    /// Cloud expects its token as the password.
     #[must_use]
     pub fn basic_auth(mut self, user: &str, password: &str) -> Self {
         self.pusher.set_basic_auth(user, password);
@@ -139,21 +140,23 @@ impl<T: Transport> RemoteWriter<T> {
         self
     }
 
-    /// Queues the requests for a snapshot; if the queue is full, the oldest are dropped.
+    /// Queues the requests for a snapshot. If the queue is full, the oldest are dropped; returns
+    /// their number.
     ///
     /// Keeps the labels of all sent series, which take about as many bytes as in the text format,
     /// to mark series that disappear.
-    pub fn push(&mut self, snapshot: &Snapshot) {
+    pub fn push(&mut self, snapshot: &Snapshot) -> usize {
         let mut batches = Batches::new(snapshot.time, std::mem::take(&mut self.sent));
         batches.shared_labels.clone_from(&self.labels);
         batches.add_all(snapshot, self.histograms);
-        self.queue_requests(batches);
+        let dropped = self.queue_requests(batches);
         let mut series = snapshot.families.iter().flat_map(|family| &family.series);
         if self.histograms == Histograms::Untried
             && series.any(|it| matches!(it.value, Value::Exponential(_)))
         {
             self.untried = Some(snapshot.clone());
         }
+        dropped
     }
 
     /// Queues stale markers for all series sent so far. Call it before the process ends.
@@ -162,14 +165,14 @@ impl<T: Transport> RemoteWriter<T> {
         self.queue_requests(batches);
     }
 
-    fn queue_requests(&mut self, mut batches: Batches) {
+    fn queue_requests(&mut self, mut batches: Batches) -> usize {
         batches.mark_ended();
         let (bodies, sent) = batches.finish();
         self.sent = sent;
-        bodies.into_iter().for_each(|body| self.pusher.push(body));
+        self.pusher.push(bodies)
     }
 
-    /// Sends at most one request and waits for the response; see [`Pusher::step`].
+    /// Sends at most one request and waits for the response.
     pub fn step(&mut self, now: Instant) -> Step {
         match self.pusher.step(now) {
             Step::Failed { error } | Step::Rejected { error } if is_native_refusal(&error) => {
@@ -188,20 +191,12 @@ impl<T: Transport> RemoteWriter<T> {
                 }
                 Step::Rejected { error: PushError::Status { url, status, message } }
             }
-            Step::Delivered
-                if self.queue().waiting_count() == 0 && self.untried.take().is_some() =>
-            {
+            Step::Delivered if self.pusher.is_idle() && self.untried.take().is_some() => {
                 self.histograms = Histograms::Native;
                 Step::Delivered
             }
             step => step,
         }
-    }
-
-    /// The queue, with its counters.
-    #[must_use]
-    pub fn queue(&self) -> &RetryQueue {
-        self.pusher.queue()
     }
 }
 
@@ -210,8 +205,8 @@ fn is_native_refusal(error: &PushError) -> bool {
 }
 
 /// Encodes a snapshot as request bodies of at most [`SERIES_PER_REQUEST_MAX`] series each.
-#[must_use]
-pub fn encode(snapshot: &Snapshot) -> Vec<Vec<u8>> {
+#[cfg(test)]
+fn encode(snapshot: &Snapshot) -> Vec<Vec<u8>> {
     let mut batches = Batches::new(snapshot.time, Sent::default());
     batches.add_all(snapshot, Histograms::Native);
     batches.finish().0

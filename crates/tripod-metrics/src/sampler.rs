@@ -1,14 +1,15 @@
 //! The thread that samples a collector.
 //!
-//! Each tick, it maintains the collector, reads its numbers and passes them on: to the rates and,
-//! if enabled, the history. Subscribers of the live stream get frames, which need a snapshot. This
-//! thread is the only part that waits; everything that it calls receives the time as an argument.
+//! Each tick, it maintains the collector, reads its numbers and passes them on: to the history and
+//! the live stream. This thread
+//! is the only part that waits; everything that it calls receives the time as an argument.
 
+use std::cell::LazyCell;
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 #[cfg(feature = "history")]
 use tripod_history::Store;
@@ -16,9 +17,10 @@ use tripod_history::Store;
 use crate::collector::MetricsCollector;
 #[cfg(feature = "history")]
 use crate::history::Recorder;
+#[cfg(feature = "http")]
 use crate::live::{Live, Subscriber};
-use crate::rates::{RateMeter, Rates};
-use crate::scan::ScanExtent;
+#[cfg(feature = "history")]
+use crate::sync::{Mutex, lock};
 
 /// Builds a [`Sampler`].
 #[derive(Debug)]
@@ -32,27 +34,11 @@ pub struct SamplerBuilder {
 
 /// A thread that samples a collector at a fixed interval, until it is dropped.
 ///
-/// # Examples
-/// ```
-/// use std::time::Duration;
-/// use tripod_metrics::MetricsCollector;
-/// use tripod_metrics::stream::Decoder;
-///
-/// let metrics = MetricsCollector::new();
-/// metrics.counter("jobs_total", "Jobs.").register()?.plain().add(7);
-/// let sampler = metrics.sampler().interval(Duration::from_millis(10)).start()?;
-///
-/// let subscriber = sampler.subscribe();
-/// let mut decoder = Decoder::new();
-/// while decoder.series().count() == 0 {
-///     let frame = subscriber.next_within(Duration::from_secs(5)).expect("it ticks");
-///     decoder.apply(&frame)?;
-/// }
-/// assert!(decoder.series().any(|series| series.family.name == "jobs_total"));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
+/// Each sample goes to the history, if there is one, and to the clients of the live stream. Created
+/// by [`MetricsCollector::sampler`].
 #[derive(Debug)]
 pub struct Sampler {
+    #[cfg(feature = "http")]
     followers: Arc<TickConsumers>,
     /// A message on this channel asks the thread to make a frame at once. Dropping the sender ends
     /// the thread.
@@ -60,12 +46,12 @@ pub struct Sampler {
     thread: Option<JoinHandle<()>>,
 }
 
-/// The consumers of each tick's numbers: the live stream, the rates and the history.
+/// The consumers of each tick's numbers: the live stream and the history.
 #[derive(Debug)]
 struct TickConsumers {
     collector: MetricsCollector,
+    #[cfg(feature = "http")]
     live: Arc<Live>,
-    rates: Mutex<RateMeter>,
     #[cfg(feature = "history")]
     recorder: Option<Mutex<Recorder>>,
 }
@@ -133,7 +119,12 @@ impl SamplerBuilder {
             }
         };
         let thread = std::thread::Builder::new().name("metrics-sampler".to_owned()).spawn(run)?;
-        Ok(Sampler { followers, orders: Some(orders), thread: Some(thread) })
+        Ok(Sampler {
+            #[cfg(feature = "http")]
+            followers,
+            orders: Some(orders),
+            thread: Some(thread),
+        })
     }
 }
 
@@ -146,31 +137,16 @@ fn next_due(due: Instant, now: Instant, interval: Duration) -> (Instant, Duratio
     (next, next.saturating_duration_since(now))
 }
 
+#[cfg(feature = "http")]
 impl Sampler {
-    /// Returns the increase of every cumulative value during the last tick.
-    #[must_use]
-    pub fn rates(&self) -> Arc<Rates> {
-        let mut meter = self.followers.rates.lock().unwrap_or_else(PoisonError::into_inner);
-        meter.rates(self.followers.collector.constant_labels())
-    }
-
     /// Subscribes to changes, in binary frames; see [`stream`](crate::stream).
-    #[must_use]
-    pub fn subscribe(&self) -> Subscriber {
-        let (subscriber, needs_tick) = self.subscribe_soon();
-        if needs_tick {
-            subscriber.wait_until_ready();
+    pub(crate) fn subscribe(&self) -> Subscriber {
+        let (subscriber, needs_frame) = self.followers.live.subscribe();
+        if needs_frame && let Some(orders) = &self.orders {
+            // If the thread has ended, the subscription is over, too.
+            let _ = orders.send(());
         }
         subscriber
-    }
-
-    /// Subscribes without waiting for the first frame. The returned flag is true if the sampler's
-    /// thread has yet to make that frame.
-    pub(crate) fn subscribe_soon(&self) -> (Subscriber, bool) {
-        let (subscriber, needs_tick) = self.followers.live.subscribe();
-        let orders = self.orders.as_ref().filter(|_| needs_tick);
-        // If the thread has ended, the subscription is over, too.
-        (subscriber, orders.is_some_and(|orders| orders.send(()).is_ok()))
     }
 
     /// The number of current subscribers.
@@ -188,13 +164,10 @@ impl TickConsumers {
             collector.attach_history(Arc::clone(&store));
             Mutex::new(Recorder::new(&collector, store))
         });
-        let now = collector.now();
-        let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let epoch = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
         Self {
-            live: Arc::new(Live::new(epoch, collector.constant_labels())),
+            #[cfg(feature = "http")]
+            live: Arc::new(Live::new(collector.shared().now_ms(), collector.constant_labels())),
             collector,
-            rates: Mutex::default(),
             #[cfg(feature = "history")]
             recorder,
         }
@@ -202,28 +175,20 @@ impl TickConsumers {
 
     fn tick(&self) {
         self.collector.maintain();
-        let is_followed = self.live.subscriber_count() > 0;
-        let scan = self.collector.scan(if is_followed { ScanExtent::All } else { self.extent() });
+        let scan = LazyCell::new(|| self.collector.scan());
         #[cfg(feature = "history")]
         if let Some(recorder) = &self.recorder {
-            recorder.lock().unwrap_or_else(PoisonError::into_inner).tick(&scan);
+            lock(recorder).tick(&scan);
         }
-        if is_followed {
+        #[cfg(feature = "http")]
+        if self.live.subscriber_count() > 0 {
             self.live.tick(&scan);
         }
-        self.rates.lock().unwrap_or_else(PoisonError::into_inner).tick(scan);
     }
 
     fn send_frame(&self) {
-        self.live.tick(&self.collector.scan(ScanExtent::All));
-    }
-
-    fn extent(&self) -> ScanExtent {
-        #[cfg(feature = "history")]
-        if self.recorder.is_some() {
-            return ScanExtent::All;
-        }
-        ScanExtent::Cumulative
+        #[cfg(feature = "http")]
+        self.live.tick(&self.collector.scan());
     }
 
     /// Ends all series in the history, if there is one, and ends the subscriptions of the live
@@ -232,8 +197,9 @@ impl TickConsumers {
         #[cfg(feature = "history")]
         if let Some(recorder) = &self.recorder {
             let now = self.collector.now();
-            recorder.lock().unwrap_or_else(PoisonError::into_inner).end(now);
+            lock(recorder).end(now);
         }
+        #[cfg(feature = "http")]
         self.live.end();
     }
 }

@@ -4,10 +4,11 @@
 //! The live stream and remote-write use it. Remote-write also has messages for exponential
 //! histograms.
 
+use tripod_frames::Number;
+
 use crate::fixed_bounds;
 use crate::number::write_float;
-use crate::snapshot::{FamilySnapshot, HistogramSnapshot, SeriesSnapshot, SummarySnapshot, Value};
-use crate::stream::Number;
+use crate::snapshot::{HistogramSnapshot, SummarySnapshot, Value};
 
 /// One number of a series.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -74,16 +75,6 @@ pub(crate) fn for_each(name: &str, value: &Value, mut each: impl FnMut(Sample)) 
     }
 }
 
-/// Calls `each` for every number of every series in a family.
-pub(crate) fn for_each_of_family<'a>(
-    family: &'a FamilySnapshot,
-    mut each: impl FnMut(&'a SeriesSnapshot, Sample),
-) {
-    for series in &family.series {
-        for_each(&family.name, &series.value, |sample| each(series, sample));
-    }
-}
-
 fn for_each_bucket(histogram: &HistogramSnapshot, mut each: impl FnMut(Sample)) {
     for (bound, count) in &histogram.buckets {
         each(Sample { part: SamplePart::Bucket(*bound), number: Number::Whole(*count) });
@@ -99,7 +90,7 @@ fn for_each_quantile(summary: &SummarySnapshot, mut each: impl FnMut(Sample)) {
 }
 
 /// Calls `each` with the sum of all values, and then with their count.
-pub(crate) fn each_total(sum: f64, count: u64, mut each: impl FnMut(Sample)) {
+fn each_total(sum: f64, count: u64, mut each: impl FnMut(Sample)) {
     each(Sample { part: SamplePart::Sum, number: Number::Float(sum) });
     each(Sample { part: SamplePart::Count, number: Number::Whole(count) });
 }

@@ -106,6 +106,7 @@ impl SeriesSet {
     }
 
     /// An ID that no other family in the process has.
+    #[cfg(any(feature = "history", feature = "http"))]
     pub(crate) fn id(&self) -> u64 {
         self.id
     }
@@ -333,6 +334,7 @@ impl SeriesSet {
     }
 
     /// The labels of a series, without constant ones; `None` once it was removed.
+    #[cfg(any(feature = "history", feature = "http"))]
     pub(crate) fn labels(&self, id: SeriesId) -> Option<Vec<(String, String)>> {
         let table = read(&self.table);
         let row = table.row(id.position).filter(|row| row.birth == id.birth)?;

@@ -3,15 +3,48 @@
 //! The text formats are written directly from the cells. Everything that is not on a hot path reads
 //! a [`Snapshot`]: the protobuf format, the pushes, and programs that inspect their own metrics.
 
+#[cfg(any(feature = "http", feature = "otlp", feature = "remote-write"))]
 mod reduce;
 mod take;
 
+#[cfg(any(feature = "http", feature = "remote-write"))]
 pub(crate) use reduce::spans;
-pub(crate) use take::{family, value};
+pub(crate) use take::family;
+#[cfg(any(feature = "history", feature = "http"))]
+pub(crate) use take::value;
 
 use std::time::{Duration, SystemTime};
 
-pub use tripod_frames::Kind;
+/// The maximum number of buckets of a native histogram. A histogram with more buckets is written at
+/// a lower resolution.
+#[cfg(any(feature = "http", feature = "remote-write"))]
+pub(crate) const NATIVE_BUCKETS_MAX: usize = 160;
+
+/// The type of a family.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Kind {
+    /// Only increases; an integer or a float.
+    Counter,
+    /// Goes up and down.
+    Gauge,
+    /// Counts in buckets, classic or exponential.
+    Histogram,
+    /// Quantiles over a sliding window, with the sum and count since creation.
+    Summary,
+}
+
+impl Kind {
+    /// The name of the type in `# TYPE` lines.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Counter => "counter",
+            Self::Gauge => "gauge",
+            Self::Histogram => "histogram",
+            Self::Summary => "summary",
+        }
+    }
+}
 
 /// All families at one moment.
 ///

@@ -3,8 +3,7 @@
 //! An [`Encoder`] holds the last encoded state. [`tick`](Encoder::tick) creates a *delta frame*
 //! with the changes since then. [`key_frame`](Encoder::key_frame) creates a frame with everything,
 //! for a subscriber that is new or has missed a frame. A [`Decoder`] applies frames and then has
-//! exactly the same state. A [`Subscription`] decides which frames a slow subscriber gets. [`Feed`]
-//! drives an encoder from [`Snapshot`](crate::snapshot::Snapshot)s.
+//! exactly the same state. A [`Subscription`] decides which frames a slow subscriber gets.
 //!
 //! After applying a frame, the decoder's table equals the encoder's at that frame. A lost frame is
 //! detected by its sequence number before any value changes. Arbitrary bytes neither cause a panic
@@ -39,8 +38,7 @@
 //!
 //! # Examples
 //! ```
-//! use tripod_metrics::snapshot::Kind;
-//! use tripod_metrics::stream::{Decoder, Encoder, FamilyInfo, Number};
+//! use tripod_metrics::stream::{Decoder, Encoder, FamilyInfo, Kind, Number};
 //!
 //! let mut encoder = Encoder::new(1);
 //! let family = FamilyInfo { name: "jobs_total", help: "Jobs.", unit: None, kind: Kind::Counter };
@@ -58,13 +56,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod feed;
-#[cfg(test)]
-mod tests;
-
-pub use feed::Feed;
 pub use tripod_frames::{
-    AddError, DecodeError, Decoder, Encoder, FAMILIES_MAX, FamilyInfo, Frame, FrameKind,
+    AddError, DecodeError, Decoder, Encoder, FAMILIES_MAX, FamilyInfo, Frame, FrameKind, Kind,
     LABELS_MAX, Number, Offered, QUEUED_FRAMES_MAX, SERIES_MAX, SYMBOL_BYTES_MAX, SeriesView,
     Subscription, Take,
 };

@@ -10,10 +10,10 @@ use crate::snapshot::SummarySnapshot;
 use crate::sync::Arc;
 
 /// The default quantiles of a summary.
-pub const DEFAULT_QUANTILES: [f64; 4] = [0.5, 0.9, 0.99, 0.999];
+pub(crate) const DEFAULT_QUANTILES: [f64; 4] = [0.5, 0.9, 0.99, 0.999];
 
 /// The default windows of a summary: 10 s, 1 min and 5 min.
-pub const DEFAULT_WINDOWS: [Duration; 3] =
+pub(crate) const DEFAULT_WINDOWS: [Duration; 3] =
     [Duration::from_secs(10), Duration::from_secs(60), Duration::from_secs(300)];
 
 /// Computes quantiles of the values within sliding windows, and the sum and count since creation.

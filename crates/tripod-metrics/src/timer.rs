@@ -119,11 +119,6 @@ impl TimerGuard<'_> {
         self.timer.completed.observe(seconds(nanoseconds));
         Duration::from_nanos(nanoseconds)
     }
-
-    /// Stops the measurement without recording it.
-    pub fn discard(mut self) {
-        self.is_recorded = true;
-    }
 }
 
 impl Drop for TimerGuard<'_> {

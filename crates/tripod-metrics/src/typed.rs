@@ -9,10 +9,9 @@ use crate::metric::Metric;
 use crate::sync::Arc;
 
 /// The maximum number of label sets of a type, because each has a preallocated place.
-pub const LABEL_SETS_MAX: usize = 1 << 16;
+const LABEL_SETS_MAX: usize = 1 << 16;
 
-/// A type with a fixed number of values, each with a text; see [`label_enum!`](crate::label_enum)
-/// and [`label_strings!`](crate::label_strings).
+/// A type with a fixed number of values, each with a text; see [`label_enum!`](crate::label_enum).
 pub trait LabelValue: Copy {
     /// The number of values.
     const CARDINALITY: usize;
@@ -38,7 +37,7 @@ impl LabelValue for bool {
 pub trait LabelSet {
     /// The names, in the order of the fields.
     const NAMES: &'static [&'static str];
-    /// The number of label sets: the product over the fields, at most [`LABEL_SETS_MAX`].
+    /// The number of label sets: the product over the fields, at most 65,536.
     const CARDINALITY: usize;
     /// The index of this label set, less than [`CARDINALITY`](Self::CARDINALITY).
     fn index(&self) -> usize;
@@ -94,7 +93,7 @@ macro_rules! label_enum {
 /// Declares a struct whose fields are the labels of a family.
 ///
 /// Each field is a [`LabelValue`]. The number of label sets, the product over the fields, must not
-/// exceed [`LABEL_SETS_MAX`]; that is checked at compile time.
+/// exceed 65,536; that is checked at compile time.
 ///
 /// # Examples
 /// ```
@@ -145,109 +144,6 @@ macro_rules! label_set {
             }
         }
     };
-}
-
-/// Declares a label whose values are strings known only at run time, up to a maximum number.
-///
-/// A string is *interned* once, under a lock, and represented by a number from then on. When all
-/// places are taken, further strings become the value `OTHER`, with the text `other`, so memory is
-/// bounded. The texts live as long as the process.
-///
-/// # Examples
-/// ```
-/// use tripod_metrics::{LabelValue, label_strings};
-///
-/// label_strings! {
-///     /// The routes of a server.
-///     pub struct Route(at most 3);
-/// }
-///
-/// let users = Route::intern("/users");
-/// assert_eq!(users, Route::intern("/users"));
-/// assert_eq!(users.text(), "/users");
-/// Route::intern("/groups");
-/// assert_eq!(Route::intern("/too/many"), Route::OTHER);
-/// ```
-#[macro_export]
-macro_rules! label_strings {
-    ($(#[$attribute:meta])* $visibility:vis struct $name:ident(at most $most:literal);) => {
-        $(#[$attribute])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-        $visibility struct $name(u16);
-
-        impl $name {
-            /// The value that stands for every string that was interned after all places were
-            /// taken.
-            $visibility const OTHER: Self = Self(0);
-
-            /// Returns the value of this text, or [`OTHER`](Self::OTHER) if all places are taken.
-            $visibility fn intern(text: &str) -> Self {
-                Self(Self::interner().intern(text))
-            }
-
-            fn interner() -> &'static $crate::Interner {
-                static INTERNER: $crate::Interner = $crate::Interner::new($most);
-                &INTERNER
-            }
-        }
-
-        impl $crate::LabelValue for $name {
-            const CARDINALITY: usize = $most;
-
-            #[inline]
-            fn index(self) -> usize {
-                usize::from(self.0)
-            }
-
-            fn text(self) -> &'static str {
-                Self::interner().text(self.0)
-            }
-        }
-    };
-}
-
-/// The strings of one [`label_strings!`](crate::label_strings) type.
-#[derive(Debug)]
-#[doc(hidden)]
-pub struct Interner {
-    most: u16,
-    texts: std::sync::RwLock<Vec<&'static str>>,
-}
-
-const OTHER: &str = "other";
-
-impl Interner {
-    /// Creates an empty interner with `most` places, including the one for all other strings.
-    ///
-    /// # Panics
-    /// At compile time, if `most` is 0.
-    #[must_use]
-    pub const fn new(most: u16) -> Self {
-        assert!(most > 0, "one place is reserved for all other strings");
-        Self { most, texts: std::sync::RwLock::new(Vec::new()) }
-    }
-
-    /// The number of `text`; 0 if no place is left.
-    pub fn intern(&self, text: &str) -> u16 {
-        let find = |texts: &[&str]| texts.iter().position(|own| *own == text);
-        let known = find(&self.texts.read().unwrap_or_else(std::sync::PoisonError::into_inner));
-        let place = known.or_else(|| {
-            let mut texts = self.texts.write().unwrap_or_else(std::sync::PoisonError::into_inner);
-            find(&texts).or_else(|| {
-                let is_room = texts.len() + 1 < usize::from(self.most);
-                is_room.then(|| texts.push(String::from(text).leak()))?;
-                Some(texts.len() - 1)
-            })
-        });
-        place.map_or(0, |place| place as u16 + 1)
-    }
-
-    /// The text of a number returned by [`intern`](Self::intern).
-    pub fn text(&self, index: u16) -> &'static str {
-        let texts = self.texts.read().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let place = usize::from(index).checked_sub(1);
-        place.and_then(|place| texts.get(place)).copied().unwrap_or(OTHER)
-    }
 }
 
 /// All series of one name, found by the index of a [`LabelSet`].

@@ -3,6 +3,10 @@
 //!
 //! Numbers are written even if they have the default value, so that parsers of both syntax versions
 //! see them as present. Repeated numbers are packed, which every parser accepts.
+#![cfg_attr(
+    not(all(feature = "http", feature = "otlp", feature = "remote-write")),
+    allow(dead_code, reason = "each protocol needs only some types of fields")
+)]
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

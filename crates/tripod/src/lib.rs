@@ -63,8 +63,8 @@
 //! - `sealed`: adds `sealed` to [`memory`], for buffers that are encrypted while not in use, such
 //!   as tokens and keys.
 //! - `rayon` and `tower`: see [`scheduler`]; compute-bound tasks, and requests as tasks.
-//! - `facade`, `history`, `http`, `https`, `otlp`, `process`, `promql`, `remote-write`, `tokio`
-//!   and `tracing`: see [`metrics`].
+//! - `facade`, `history`, `http`, `https`, `otlp`, `process`, `promql`, `remote-write` and
+//!   `tokio`: see [`metrics`].
 
 #[cfg(feature = "dashboard")]
 pub mod dashboard;

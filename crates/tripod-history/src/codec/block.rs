@@ -421,19 +421,7 @@ fn read_labels(reader: &mut ByteReader<'_>, symbols: &[&str]) -> Result<Labels, 
     }
 }
 
-/// Statistics about a block.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct BlockSummary {
-    /// The number of series.
-    pub columns: usize,
-    /// The number of different times.
-    pub rows: usize,
-    /// The number of points.
-    pub points: u64,
-}
-
-/// Verifies a block file, decodes all its values and counts them.
+/// Verifies a block file, decodes all its values and returns their number.
 ///
 /// # Errors
 /// [`BlockError`] if the file is invalid.
@@ -443,7 +431,7 @@ pub struct BlockSummary {
 /// # use tripod_history::codec::{BlockError, check_block};
 /// assert_eq!(check_block(b"something else"), Err(BlockError::NoBlock));
 /// ```
-pub fn check_block(bytes: &[u8]) -> Result<BlockSummary, BlockError> {
+pub fn check_block(bytes: &[u8]) -> Result<u64, BlockError> {
     let parsed = Parsed::new(bytes)?;
     let mut points = 0;
     for extent in &parsed.extents {
@@ -451,7 +439,8 @@ pub fn check_block(bytes: &[u8]) -> Result<BlockSummary, BlockError> {
         let column = &bytes[range.start as usize..range.end as usize];
         points += extent.decode(column, parsed.times.len())?.1.len() as u64;
     }
-    Ok(BlockSummary { columns: parsed.extents.len(), rows: parsed.times.len(), points })
+    debug_assert!(points <= parsed.extents.len() as u64 * parsed.times.len() as u64);
+    Ok(points)
 }
 
 #[cfg(test)]

@@ -127,6 +127,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::http::Limits;
     use crate::matcher::Matcher;
     use crate::source::{SelectError, SeriesPoints, Source};
 
@@ -161,7 +162,8 @@ mod tests {
         };
         runtime().block_on(async {
             let waiting = tokio::spawn(
-                Api::new(Arc::new(Nothing), || 0).run(Duration::from_secs(3600), work),
+                Api::new(Arc::new(Nothing), || 0, Limits::default())
+                    .run(Duration::from_secs(3600), work),
             );
             let begun = tokio::task::spawn_blocking(move || has_started.recv());
             begun.await.expect("no panic").expect("the work begins");
@@ -174,7 +176,8 @@ mod tests {
 
     #[test]
     fn a_panic_is_an_internal_error_and_gives_the_turn_back() {
-        let api = Api::new(Arc::new(Nothing), || 0).with_queries_max(1);
+        let limits = Limits { queries_max: 1, ..Limits::default() };
+        let api = Api::new(Arc::new(Nothing), || 0, limits);
         runtime().block_on(async {
             let panics = api.clone().run(Duration::from_secs(3600), |_| panic!("a fault"));
             let failure = panics.await.err().expect("a failure");

@@ -4,23 +4,8 @@ use crate::labels::Labels;
 use crate::source::SelectError;
 
 /// Why a query failed.
-///
-/// # Examples
-/// ```
-/// # use tripod_history::promql::{ErrorKind, Engine, QueryError};
-/// # use tripod_history::{Labels, Matcher, SelectError, SeriesPoints, Source};
-/// # struct Nothing;
-/// # impl Source for Nothing {
-/// #     fn select(&self, _: &[Matcher], _: i64, _: i64, _: i64) -> Result<Vec<SeriesPoints>, SelectError> {
-/// #         Ok(Vec::new())
-/// #     }
-/// # }
-/// let error = Engine::default().instant(&Nothing, "up[", 0).unwrap_err();
-/// assert_eq!(error.kind(), ErrorKind::BadQuery);
-/// ```
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-#[non_exhaustive]
-pub enum QueryError {
+pub(crate) enum QueryError {
     /// The text is not a valid query, or uses an unsupported feature.
     #[error("parse error: {}{message}", place(*position))]
     Parse {
@@ -102,8 +87,7 @@ pub enum QueryError {
 
 /// The categories of errors in the HTTP API of Prometheus.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum ErrorKind {
+pub(crate) enum ErrorKind {
     /// The query or its parameters are invalid: `bad_data`.
     BadQuery,
     /// The query is valid, but fails on the data or on a limit: `execution`.
@@ -119,7 +103,7 @@ pub enum ErrorKind {
 impl QueryError {
     /// The category of the error.
     #[must_use]
-    pub fn kind(&self) -> ErrorKind {
+    pub(crate) fn kind(&self) -> ErrorKind {
         match self {
             Self::Parse { .. }
             | Self::TooComplex { .. }

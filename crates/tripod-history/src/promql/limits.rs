@@ -1,5 +1,7 @@
 //! The limits of queries.
 
+use std::time::Duration;
+
 /// The limits of a query, and the settings that a Prometheus server would define.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
@@ -12,6 +14,11 @@ pub struct Limits {
     pub steps_max: usize,
     /// The default step of subqueries, in milliseconds. Default: 60,000.
     pub subquery_step_ms: i64,
+    /// The time limit of a query, including its wait for others. A request may set a shorter one.
+    /// Default: 2 minutes.
+    pub timeout: Duration,
+    /// The maximum number of concurrent queries, at least 1; others wait. Default: 4.
+    pub queries_max: usize,
 }
 
 impl Default for Limits {
@@ -21,6 +28,8 @@ impl Default for Limits {
             samples_max: 50_000_000,
             steps_max: 11_000,
             subquery_step_ms: 60_000,
+            timeout: Duration::from_secs(120),
+            queries_max: 4,
         }
     }
 }

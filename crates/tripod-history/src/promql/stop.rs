@@ -14,33 +14,17 @@ const CANCELED: u8 = 2;
 /// Clones share the flag. It is checked for each operation, series and window, so a query stops
 /// soon, but not immediately. It is not checked while a source is reading. If a query is both timed
 /// out and cancelled, the first of the two decides its error.
-///
-/// # Examples
-/// ```
-/// # use tripod_history::promql::{Engine, QueryError, Stop};
-/// # use tripod_history::{Matcher, SelectError, SeriesPoints, Source};
-/// # struct Nothing;
-/// # impl Source for Nothing {
-/// #     fn select(&self, _: &[Matcher], _: i64, _: i64, _: i64) -> Result<Vec<SeriesPoints>, SelectError> {
-/// #         Ok(Vec::new())
-/// #     }
-/// # }
-/// let stop = Stop::default();
-/// let engine = Engine::default().stopped_by(stop.clone());
-/// stop.time_out();
-/// assert_eq!(engine.instant(&Nothing, "1 + 1", 0), Err(QueryError::TimedOut));
-/// ```
 #[derive(Debug, Clone, Default)]
-pub struct Stop(Arc<AtomicU8>);
+pub(crate) struct Stop(Arc<AtomicU8>);
 
 impl Stop {
     /// Stops the queries with [`QueryError::TimedOut`].
-    pub fn time_out(&self) {
+    pub(crate) fn time_out(&self) {
         self.set(TIMED_OUT);
     }
 
     /// Stops the queries with [`QueryError::Canceled`].
-    pub fn cancel(&self) {
+    pub(crate) fn cancel(&self) {
         self.set(CANCELED);
     }
 

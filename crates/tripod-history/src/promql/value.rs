@@ -5,18 +5,17 @@ use crate::source::{Point, SeriesPoints};
 
 /// A series in the result of an instant query.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// The labels of the series.
-    pub labels: Labels,
+    pub(crate) labels: Labels,
     /// The value of the series. The point has the time of the query, not the time at which the
     /// value was recorded.
-    pub point: Point,
+    pub(crate) point: Point,
 }
 
 /// The result of a query.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
-pub enum QueryValue {
+pub(crate) enum QueryValue {
     /// A number, at the time of the query.
     Scalar(Point),
     /// A string, at the time of the query.
@@ -35,7 +34,7 @@ pub enum QueryValue {
 impl QueryValue {
     /// The Prometheus name of the type: `scalar`, `string`, `vector` or `matrix`.
     #[must_use]
-    pub fn kind(&self) -> &'static str {
+    pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Scalar(_) => "scalar",
             Self::String { .. } => "string",

@@ -73,7 +73,7 @@ impl State {
                     keep(time_ms, last);
                 }
                 if let Some(marker_ms) = marker_ms {
-                    keep(marker_ms, crate::STALE_NAN);
+                    keep(marker_ms, crate::source::STALE_NAN);
                 }
                 keep(time_ms, value);
                 kept = true;
@@ -92,7 +92,7 @@ impl State {
             keep(time_ms, value);
         }
         if let Some(marker_ms) = self.marker_ms.take() {
-            keep(marker_ms, crate::STALE_NAN);
+            keep(marker_ms, crate::source::STALE_NAN);
         }
         self.last_kept = true;
     }

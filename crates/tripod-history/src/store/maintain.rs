@@ -51,10 +51,6 @@ pub struct MaintenanceStats {
     pub findings: Vec<Finding>,
 }
 
-/// The previous name of [`MaintenanceStats`].
-#[deprecated = "renamed to `MaintenanceStats`"]
-pub type Maintained = MaintenanceStats;
-
 /// Why [`Store::maintain`] could not write files. No data is lost yet: points stay in memory, and
 /// the next call retries. Beyond `memory_bytes_max` the oldest are dropped.
 #[derive(Debug, thiserror::Error)]

@@ -2,7 +2,3 @@
 
 mod compression;
 mod directory;
-#[cfg(feature = "http")]
-mod http;
-#[cfg(feature = "promql")]
-mod promql;

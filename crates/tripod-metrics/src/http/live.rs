@@ -60,7 +60,7 @@ pub fn follow(sampler: &Sampler) -> Response {
         let retry = [(RETRY_AFTER, HeaderValue::from_static("5"))];
         return (StatusCode::SERVICE_UNAVAILABLE, retry, text).into_response();
     }
-    let (subscriber, _) = sampler.subscribe_soon();
+    let subscriber = sampler.subscribe();
     let frames = stream::unfold(subscriber, async |subscriber: Subscriber| {
         let frame = subscriber.next().await?;
         Some((Ok::<_, std::convert::Infallible>(with_length(&frame)), subscriber))

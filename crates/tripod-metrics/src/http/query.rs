@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use axum::Router;
-pub use tripod_history::http::Api;
-use tripod_history::http::{Exemplar, Metadata, SeriesExemplars};
-pub use tripod_history::promql::{Engine, Limits};
+pub use tripod_history::http::Limits;
+use tripod_history::http::{Api, Exemplar, Metadata, SeriesExemplars};
 use tripod_history::{Labels, NAME_LABEL};
 
 use self::target::Target;
@@ -45,10 +44,10 @@ use crate::wire::unix_ms;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub fn query_router(collector: MetricsCollector) -> Router {
-    query_router_with(collector, |api| api)
+    query_router_with(collector, Limits::default())
 }
 
-/// As [`query_router`], with other limits: `set` changes the [`Api`] before it is used.
+/// As [`query_router`], with other limits.
 ///
 /// # Examples
 /// ```
@@ -56,11 +55,11 @@ pub fn query_router(collector: MetricsCollector) -> Router {
 /// use tripod_metrics::{MetricsCollector, http};
 ///
 /// let metrics = MetricsCollector::new();
-/// let timeout = Duration::from_secs(10);
-/// let router: axum::Router = http::query_router_with(metrics, |api| api.with_timeout(timeout));
+/// let limits = http::Limits { timeout: Duration::from_secs(10), ..Default::default() };
+/// let router: axum::Router = http::query_router_with(metrics, limits);
 /// # drop(router);
 /// ```
-pub fn query_router_with(collector: MetricsCollector, set: impl FnOnce(Api) -> Api) -> Router {
+pub fn query_router_with(collector: MetricsCollector, limits: Limits) -> Router {
     let clock = collector.clone();
     let now = move || {
         let since = clock.now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -70,10 +69,10 @@ pub fn query_router_with(collector: MetricsCollector, set: impl FnOnce(Api) -> A
     let observed = collector.clone();
     let target = Arc::new(Target::new(collector));
     let as_scraped = Arc::clone(&target);
-    let api = Api::new(target, now)
+    let api = Api::new(target, now, limits)
         .with_metadata(move || metadata(&described))
         .with_exemplars(move || exemplars(&observed, &as_scraped));
-    tripod_history::http::router(set(api))
+    tripod_history::http::router(api)
 }
 
 /// The exemplars that the collector holds now.

@@ -39,7 +39,7 @@ fn seed_of_process() -> u64 {
 
 /// What to do next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Due<'a> {
+pub(crate) enum Due<'a> {
     /// The queue is empty.
     Nothing,
     /// Wait until this moment: the last attempt failed.
@@ -50,7 +50,7 @@ pub enum Due<'a> {
 
 /// The outcome of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The receiver accepted the body.
     Delivered,
     /// The receiver refused the body permanently.
@@ -63,40 +63,20 @@ pub enum Outcome {
 }
 
 /// Request bodies, first in, first out.
-///
-/// # Examples
-/// ```
-/// use std::time::{Duration, Instant};
-/// use tripod_metrics::push::{Due, Outcome, QueueLimits, RetryQueue};
-///
-/// let mut queue = RetryQueue::new(QueueLimits::default());
-/// let now = Instant::now();
-/// queue.push(b"body".to_vec());
-/// assert_eq!(queue.due(now), Due::Now(b"body"));
-/// queue.report(now, Outcome::Failed { retry_after: None });
-/// assert!(matches!(queue.due(now), Due::At(later) if later > now));
-/// assert_eq!(queue.due(now + Duration::from_secs(1)), Due::Now(b"body"));
-/// queue.report(now, Outcome::Delivered);
-/// assert_eq!(queue.due(now), Due::Nothing);
-/// ```
 #[derive(Debug, Clone)]
-pub struct RetryQueue {
+pub(crate) struct RetryQueue {
     limits: QueueLimits,
     waiting: VecDeque<Vec<u8>>,
     waiting_bytes: usize,
     failures_in_a_row: u32,
     retry_at: Option<Instant>,
     random: fastrand::Rng,
-    delivered_count: u64,
-    rejected_count: u64,
-    dropped_count: u64,
-    failed_count: u64,
 }
 
 impl RetryQueue {
     /// Creates an empty queue.
     #[must_use]
-    pub fn new(limits: QueueLimits) -> Self {
+    pub(crate) fn new(limits: QueueLimits) -> Self {
         Self {
             random: fastrand::Rng::with_seed(limits.seed),
             limits,
@@ -104,31 +84,28 @@ impl RetryQueue {
             waiting_bytes: 0,
             failures_in_a_row: 0,
             retry_at: None,
-            delivered_count: 0,
-            rejected_count: 0,
-            dropped_count: 0,
-            failed_count: 0,
         }
     }
 
     /// Appends a body. If the queue is full, the oldest bodies are dropped. A body that is larger
-    /// than the whole queue is dropped itself.
-    pub fn push(&mut self, body: Vec<u8>) {
+    /// than the whole queue is dropped itself. Returns the number of dropped bodies.
+    pub(crate) fn push(&mut self, body: Vec<u8>) -> usize {
         if body.len() > self.limits.bytes_max {
-            self.dropped_count += 1;
-            return;
+            return 1;
         }
+        let mut dropped = 0;
         while self.waiting_bytes + body.len() > self.limits.bytes_max {
             self.pop();
-            self.dropped_count += 1;
+            dropped += 1;
         }
         self.waiting_bytes += body.len();
         self.waiting.push_back(body);
+        dropped
     }
 
     /// Returns what to do at this moment.
     #[must_use]
-    pub fn due(&self, now: Instant) -> Due<'_> {
+    pub(crate) fn due(&self, now: Instant) -> Due<'_> {
         match (self.waiting.front(), self.retry_at) {
             (None, _) => Due::Nothing,
             (Some(_), Some(retry_at)) if now < retry_at => Due::At(retry_at),
@@ -137,57 +114,21 @@ impl RetryQueue {
     }
 
     /// Reports the outcome of sending the first body.
-    pub fn report(&mut self, now: Instant, outcome: Outcome) {
-        match outcome {
-            Outcome::Delivered => self.delivered_count += 1,
-            Outcome::Rejected => self.rejected_count += 1,
-            Outcome::Failed { retry_after } => {
-                self.failed_count += 1;
-                let wait = self.backoff().max(retry_after.unwrap_or_default());
-                self.retry_at = now.checked_add(wait);
-                self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
-                return;
-            }
+    pub(crate) fn report(&mut self, now: Instant, outcome: Outcome) {
+        if let Outcome::Failed { retry_after } = outcome {
+            let wait = self.backoff().max(retry_after.unwrap_or_default());
+            self.retry_at = now.checked_add(wait);
+            self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
+            return;
         }
         self.pop();
         self.failures_in_a_row = 0;
         self.retry_at = None;
     }
 
-    /// The number of queued bodies.
-    #[must_use]
-    pub fn waiting_count(&self) -> usize {
-        self.waiting.len()
-    }
-
-    /// The number of queued bytes.
-    #[must_use]
-    pub fn waiting_bytes(&self) -> usize {
-        self.waiting_bytes
-    }
-
-    /// The number of delivered bodies.
-    #[must_use]
-    pub fn delivered_count(&self) -> u64 {
-        self.delivered_count
-    }
-
-    /// The number of bodies that the receiver refused permanently.
-    #[must_use]
-    pub fn rejected_count(&self) -> u64 {
-        self.rejected_count
-    }
-
-    /// The number of bodies dropped because the queue was full.
-    #[must_use]
-    pub fn dropped_count(&self) -> u64 {
-        self.dropped_count
-    }
-
-    /// The number of failed attempts that are retried.
-    #[must_use]
-    pub fn failed_count(&self) -> u64 {
-        self.failed_count
+    #[cfg(feature = "remote-write")]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
     }
 
     fn pop(&mut self) {
@@ -216,15 +157,13 @@ mod tests {
     fn a_full_queue_drops_the_oldest_and_counts_them() {
         let now = Instant::now();
         let mut queue = queue(10);
-        for body in [vec![1; 4], vec![2; 4], vec![3; 4], vec![4; 11]] {
-            queue.push(body);
-        }
-        assert_eq!((queue.waiting_count(), queue.waiting_bytes()), (2, 8));
-        assert_eq!(queue.dropped_count(), 2);
+        let dropped =
+            [vec![1; 4], vec![2; 4], vec![3; 4], vec![4; 11]].map(|body| queue.push(body));
+        assert_eq!((dropped, queue.waiting_bytes), ([0, 0, 1, 1], 8));
         assert_eq!(queue.due(now), Due::Now(&[2; 4]));
-        queue.push(vec![5; 10]);
+        assert_eq!(queue.push(vec![5; 10]), 2);
         assert_eq!(queue.due(now), Due::Now(&[5; 10]));
-        assert_eq!((queue.dropped_count(), queue.waiting_bytes()), (4, 10));
+        assert_eq!(queue.waiting_bytes, 10);
     }
 
     #[test]
@@ -252,7 +191,6 @@ mod tests {
         assert_ne!(waits[0], waits[8], "the random part differs");
         assert_eq!(QueueLimits::default(), QueueLimits::default());
         assert_ne!(QueueLimits::default().seed, 0);
-        assert_eq!((queue.failed_count(), queue.delivered_count()), (9, 2));
     }
 
     #[test]
@@ -273,6 +211,5 @@ mod tests {
         queue.push(vec![2]);
         queue.report(now, Outcome::Rejected);
         assert_eq!(queue.due(now), Due::Now(&[2]));
-        assert_eq!(queue.rejected_count(), 1);
     }
 }

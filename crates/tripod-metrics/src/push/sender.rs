@@ -7,7 +7,9 @@ use std::time::Instant;
 use super::queue::{Due, Outcome, QueueLimits, RetryQueue};
 use super::{Response, Transport, TransportError, basic_authorization, without_password};
 
-/// The result of a [`step`](Pusher::step).
+/// The result of an attempt to send one queued request.
+///
+/// After `Delivered` or `Rejected`, take the next step at once; otherwise later.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
@@ -69,7 +71,7 @@ impl From<TransportError> for PushError {
 }
 
 /// A queue with a transport and a destination.
-pub struct Pusher<T> {
+pub(crate) struct Pusher<T> {
     url: String,
     headers: Vec<(String, String)>,
     is_retryable: fn(u16) -> bool,
@@ -93,7 +95,7 @@ impl<T: Transport> Pusher<T> {
     /// Creates a pusher that posts every body to `url` with `headers`. It retries if `is_retryable`
     /// returns true for the response status.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         url: impl Into<String>,
         headers: Vec<(String, String)>,
         is_retryable: fn(u16) -> bool,
@@ -106,13 +108,13 @@ impl<T: Transport> Pusher<T> {
 
     /// Authenticates all requests with a token. Blanks and line ends around the token are removed,
     /// as is a byte-order mark, so it may be the contents of a file.
-    pub fn set_bearer_token(&mut self, token: &str) {
+    pub(crate) fn set_bearer_token(&mut self, token: &str) {
         self.set_authorization(format!("Bearer {}", trimmed(token)));
     }
 
     /// Authenticates all requests with a user name and a password. Grafana Cloud expects its token
     /// as the password. Both are trimmed like [a token](Self::set_bearer_token).
-    pub fn set_basic_auth(&mut self, user: &str, password: &str) {
+    pub(crate) fn set_basic_auth(&mut self, user: &str, password: &str) {
         let credentials = format!("{}:{}", trimmed(user), trimmed(password));
         self.set_authorization(basic_authorization(credentials));
     }
@@ -123,20 +125,20 @@ impl<T: Transport> Pusher<T> {
     }
 
     /// Adds a header to all requests, such as `X-Scope-OrgID`.
-    pub fn add_header(&mut self, name: impl Into<String>, value: impl Into<String>) {
+    pub(crate) fn add_header(&mut self, name: impl Into<String>, value: impl Into<String>) {
         self.headers.push((name.into(), value.into()));
     }
 
-    /// Queues a body.
-    pub fn push(&mut self, body: Vec<u8>) {
-        self.queue.push(body);
+    /// Queues bodies; returns how many were dropped because the queue was full.
+    pub(crate) fn push(&mut self, bodies: Vec<Vec<u8>>) -> usize {
+        bodies.into_iter().map(|body| self.queue.push(body)).sum()
     }
 
     /// Sends at most one body, and waits for the response.
     ///
     /// After [`Step::Delivered`] or [`Step::Rejected`], call it again immediately with a new `now`;
     /// otherwise later.
-    pub fn step(&mut self, now: Instant) -> Step {
+    pub(crate) fn step(&mut self, now: Instant) -> Step {
         let body = match self.queue.due(now) {
             Due::Nothing => return Step::Idle,
             Due::At(until) => return Step::Waiting { until },
@@ -155,15 +157,15 @@ impl<T: Transport> Pusher<T> {
     /// Drops all queued bodies, because the receiver would refuse them.
     #[cfg(feature = "remote-write")]
     pub(crate) fn reject_all(&mut self, now: Instant) {
-        while self.queue.waiting_count() > 0 {
+        while !self.is_idle() {
             self.queue.report(now, Outcome::Rejected);
         }
     }
 
-    /// The queue, with its counters.
-    #[must_use]
-    pub fn queue(&self) -> &RetryQueue {
-        &self.queue
+    /// Whether no body is queued.
+    #[cfg(feature = "remote-write")]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.queue.is_empty()
     }
 
     fn judge(&self, response: Response) -> (Outcome, Step) {
@@ -218,7 +220,7 @@ mod tests {
         let url = "https://me:hush@example.org/a@b?token=hush";
         let mut pusher = Pusher::new(url, vec![], |_| false, QueueLimits::default(), transport);
         pusher.add_header("A", "b");
-        pusher.push(vec![1]);
+        pusher.push(vec![vec![1]]);
         let Step::Rejected { error } = pusher.step(Instant::now()) else { panic!() };
         assert_eq!(
             error.to_string(),
@@ -236,7 +238,7 @@ mod tests {
         let limits = QueueLimits::default();
         let mut pusher = Pusher::new("u", vec![], |status| status >= 500, limits, transport);
         pusher.add_header("A", "b");
-        (1..=3).for_each(|body| pusher.push(vec![body]));
+        pusher.push(vec![vec![1], vec![2], vec![3]]);
 
         let mut now = Instant::now();
         let status =
@@ -251,7 +253,5 @@ mod tests {
         assert_eq!(pusher.step(now), Step::Delivered);
         assert_eq!(pusher.step(now), Step::Idle);
         assert_eq!(pusher.transport.sent, [[1], [1], [1], [2], [3]]);
-        let queue = pusher.queue();
-        assert_eq!((queue.delivered_count(), queue.rejected_count()), (2, 1));
     }
 }

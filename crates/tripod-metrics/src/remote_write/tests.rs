@@ -228,12 +228,12 @@ fn what_was_sent_while_the_receiver_was_away_arrives_later_and_in_order() {
     let writer = RemoteWriter::new(url, QueueLimits::default(), HttpTransport::default());
     let mut writer = writer.header("Authorization", "Bearer x");
     let times = [1, 2, 3].map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
-    times.iter().for_each(|time| writer.push(&fixtures::everything(*time)));
+    times.iter().for_each(|time| _ = writer.push(&fixtures::everything(*time)));
 
     let now = Instant::now();
     assert_matches!(writer.step(now), Step::Failed { .. });
     let Step::Waiting { until } = writer.step(now) else {
-        panic!("{:?}", writer.queue());
+        panic!("the request was not rejected");
     };
     assert_eq!(writer.step(until), Step::Delivered);
     assert_matches!(writer.step(until), Step::Rejected { .. });

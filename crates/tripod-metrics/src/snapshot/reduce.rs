@@ -1,4 +1,8 @@
 //! Converts exponential histograms to a lower resolution, and to the bucket encoding of Prometheus.
+#![cfg_attr(
+    not(any(feature = "http", feature = "remote-write")),
+    allow(dead_code, reason = "OTLP needs only `reduce_to_width`")
+)]
 
 use crate::snapshot::ExponentialSnapshot;
 
@@ -11,16 +15,8 @@ impl ExponentialSnapshot {
     ///
     /// Count, sum, zero bucket and exemplars do not change. Each halving merges pairs of adjacent
     /// buckets, so only resolution is lost.
-    ///
-    /// # Examples
-    /// ```
-    /// use tripod_metrics::snapshot::ExponentialSnapshot;
-    ///
-    /// let empty = ExponentialSnapshot::default();
-    /// assert_eq!(empty.clone().reduce_to(160), empty);
-    /// ```
     #[must_use]
-    pub fn reduce_to(mut self, buckets_max: usize) -> Self {
+    pub(crate) fn reduce_to(mut self, buckets_max: usize) -> Self {
         while self.positive.len() + self.negative.len() > buckets_max && self.schema > SCHEMA_MIN {
             self.halve();
         }

@@ -64,7 +64,7 @@ fn handles_allocate_nothing_after_the_first_touch() {
     let float = metrics.float_counter("b_total", "B.").register().unwrap().plain();
     check("a counter of fractions", || float.add(0.5));
     let gauge = metrics.gauge("c", "C.").register().unwrap().plain();
-    check("a gauge", || gauge.set_max(1.0));
+    check("a gauge", || gauge.add(1.0));
     let classic = metrics.histogram("d", "D.").register().unwrap().plain();
     check("a histogram", || classic.observe(0.3));
     let exponential = metrics.histogram("e", "E.").exponential(3).register().unwrap().plain();

@@ -5,7 +5,7 @@
 use std::assert_matches;
 use std::time::Duration;
 
-use tripod_metrics::{BUCKETS_MAX, ConflictKind, ExemplarError, MetricsCollector, RegisterError};
+use tripod_metrics::{ConflictKind, ExemplarError, MetricsCollector, RegisterError};
 
 use crate::checker;
 
@@ -129,8 +129,8 @@ fn units_are_checked() {
 fn buckets_schemas_quantiles_and_windows_are_checked() {
     let metrics = MetricsCollector::new();
     let bounds = |count: usize| (0..count).map(|n| n as f64).collect::<Vec<_>>();
-    metrics.histogram("most", "Most.").buckets(bounds(BUCKETS_MAX)).register().unwrap();
-    let error = metrics.histogram("more", "More.").buckets(bounds(BUCKETS_MAX + 1)).register();
+    metrics.histogram("most", "Most.").buckets(bounds(507)).register().unwrap();
+    let error = metrics.histogram("more", "More.").buckets(bounds(508)).register();
     assert_matches!(error.unwrap_err(), RegisterError::InvalidBuckets { .. });
     let error = metrics.histogram("fine", "Fine.").exponential(6).register().unwrap_err();
     assert_eq!(error, RegisterError::InvalidSchema { name: "fine".to_owned(), schema: 6 });

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use proptest::prelude::*;
-use tripod_metrics::{Counter, DEFAULT_SERIES_MAX, Family, MetricsCollector};
+use tripod_metrics::{Counter, Family, MetricsCollector};
 
 use crate::checker;
 use crate::clock::{Clock, remove};
@@ -129,11 +129,11 @@ fn a_million_label_sets_are_two_thousand_series_and_the_total_is_kept() {
     let families = checker::check(&page).unwrap();
     let jobs = families.iter().find(|family| family.name == "jobs_total").unwrap();
     let values = jobs.values("jobs_total");
-    assert_eq!(values.len(), DEFAULT_SERIES_MAX + 1);
+    assert_eq!(values.len(), 2001);
     let total: u64 = values.iter().map(|(_, value)| value.parse::<u64>().unwrap()).sum();
     assert_eq!(total, SETS);
     let overflow = jobs.samples.iter().find(|sample| sample.labels[0].0 == "otel_metric_overflow");
-    let beyond = (SETS - DEFAULT_SERIES_MAX as u64).to_string();
+    let beyond = (SETS - 2000).to_string();
     assert_eq!(overflow.map(|sample| &sample.value), Some(&beyond));
     let tells = "tripod_metrics_label_sets_overflowed_total{family=\"jobs_total\"}";
     assert!(page.contains(&format!("{tells} {beyond}\n")), "{tells} must say {beyond}");

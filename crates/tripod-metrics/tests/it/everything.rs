@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tripod_metrics::{DEFAULT_QUANTILES, MetricsCollector};
+use tripod_metrics::MetricsCollector;
 
 use crate::checker;
 use crate::clock::Clock;
@@ -37,7 +37,7 @@ fn fill(metrics: &MetricsCollector) {
     open.observe(&["gone"], || None).unwrap();
     fill_histograms(metrics);
     let summaries = metrics.summary("wait_seconds", NASTY).labels(["x"]).unit("seconds");
-    let summaries = summaries.quantiles([&[0.0][..], &DEFAULT_QUANTILES, &[1.0]].concat());
+    let summaries = summaries.quantiles([0.0, 0.5, 0.9, 0.99, 0.999, 1.0]);
     let summaries = summaries.register().unwrap();
     drop(summaries.with(&["empty"]).unwrap());
     for (label, values) in [

@@ -59,16 +59,12 @@ fn a_held_handle_is_never_orphaned() {
 
 #[test]
 fn every_way_of_reading_removes_idle_series_without_a_sampler() {
-    let ways: [fn(&MetricsCollector) -> String; 5] = [
+    let ways: [fn(&MetricsCollector) -> String; 4] = [
         MetricsCollector::encode_text,
         MetricsCollector::encode_openmetrics,
         |metrics| {
             let mut page = String::new();
             metrics.write_text(&mut page).map(|()| page).unwrap()
-        },
-        |metrics| {
-            let mut page = String::new();
-            metrics.write_openmetrics(&mut page).map(|()| page).unwrap()
         },
         |metrics| format!("{:?}", metrics.snapshot()),
     ];

@@ -11,10 +11,12 @@ use metrics::{
 };
 use proptest::prelude::*;
 use tripod_metrics::MetricsCollector;
-use tripod_metrics::facade::{DEFAULT_HELP, FacadeRecorder};
+use tripod_metrics::facade::FacadeRecorder;
 use tripod_testing::has_run_alone;
 
 use crate::checker;
+
+const DEFAULT_HELP: &str = "Recorded through the metrics facade, without a description.";
 
 const REFUSED: &str = "tripod_metrics_facade_refused_total";
 
@@ -104,24 +106,6 @@ fn a_recorder_that_was_installed_before_stays_and_is_reported() {
     metrics_0_24::counter!("jobs").increment(10);
     assert_eq!(lines(&own_collector.encode_text(), "jobs"), ["jobs_total 1"]);
     assert_eq!(lines(&collector.encode_text(), "jobs"), ["jobs_total 10"]);
-}
-
-/// Programs that were written for 0.1.4 may install a recorder of their own for version 0.25.
-#[test]
-#[expect(deprecated, reason = "the released form must keep working")]
-fn the_released_install_leaves_the_current_facade_to_the_program() {
-    if has_run_alone() {
-        return;
-    }
-    let (collector, recorder) = facade();
-    recorder.install().unwrap();
-    let (own_collector, own) = facade();
-    metrics::set_global_recorder(own).unwrap();
-    counter!("jobs").increment(1);
-    metrics_0_24::counter!("jobs").increment(10);
-    assert_eq!(lines(&own_collector.encode_text(), "jobs"), ["jobs_total 1"]);
-    assert_eq!(lines(&collector.encode_text(), "jobs"), ["jobs_total 10"]);
-    assert!(facade().1.install().is_err());
 }
 
 #[test]
@@ -230,8 +214,6 @@ fn distributions_are_what_was_asked_for() {
 
     let refused = FacadeRecorder::builder(&collector).buckets("*", [2.0, 1.0]).build();
     assert!(refused.unwrap_err().to_string().contains("[2.0, 1.0]"));
-    let refused = FacadeRecorder::builder(&collector).exponential(9).build();
-    assert!(refused.unwrap_err().to_string().contains("got 9"));
 }
 
 #[test]

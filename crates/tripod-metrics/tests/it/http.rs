@@ -7,9 +7,7 @@ use axum::http::header::{ACCEPT, ACCEPT_ENCODING, ALLOW, CONTENT_ENCODING, CONTE
 use axum::http::{HeaderMap, Request, Response, StatusCode};
 use flate2::read::GzDecoder;
 use tower_service::Service;
-use tripod_metrics::{
-    MetricsCollector, OPENMETRICS_CONTENT_TYPE, TEXT_CONTENT_TYPE, http, protobuf,
-};
+use tripod_metrics::{MetricsCollector, OPENMETRICS_CONTENT_TYPE, TEXT_CONTENT_TYPE, http};
 
 use crate::checker;
 
@@ -59,8 +57,13 @@ async fn each_format_is_served_to_whom_asks_for_it() {
     assert_eq!(page, collector.encode_openmetrics().into_bytes());
 
     let (response, page) = ask(&collector, "GET", "/metrics", &[(ACCEPT, PROTOBUF)]).await;
-    assert_eq!(response.headers()[CONTENT_TYPE], protobuf::PROTOBUF_CONTENT_TYPE);
-    assert_eq!(page, protobuf::encode(&collector.snapshot()));
+    let content_type = response.headers()[CONTENT_TYPE].to_str().unwrap();
+    assert!(content_type.starts_with("application/vnd.google.protobuf; "), "{content_type}");
+    // After its length, a family begins with its name: field 1, a text.
+    let name = &collector.snapshot().families[0].name;
+    let field = [&[0x0a, name.len() as u8], name.as_bytes()].concat();
+    let length_end = page.iter().position(|byte| *byte < 0x80).unwrap();
+    assert!(page[length_end + 1..].starts_with(&field));
 
     // Two headers are treated as one list.
     let accept = [(ACCEPT, "text/plain;q=0.1"), (ACCEPT, OPENMETRICS)];

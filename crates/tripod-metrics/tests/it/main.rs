@@ -35,8 +35,6 @@ mod resume_scraped;
 #[cfg(feature = "tokio")]
 mod runtime;
 mod short_threads;
-#[cfg(feature = "tracing")]
-mod spans;
 mod strict_parser;
 mod torn;
 mod typed;

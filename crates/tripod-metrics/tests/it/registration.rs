@@ -1,6 +1,6 @@
 //! Registration: which definitions are the same family, which conflict, and which are refused.
 
-use tripod_metrics::{ConflictKind, DEFAULT_BUCKETS, LabelError, MetricsCollector, RegisterError};
+use tripod_metrics::{ConflictKind, LabelError, MetricsCollector, RegisterError};
 
 use crate::checker;
 
@@ -47,7 +47,7 @@ fn the_same_name_with_another_description_conflicts() {
         (describe().labels(["y", "x"]).register().err(), ConflictKind::Labels),
         (describe().labels(["x"]).register().err(), ConflictKind::Labels),
         (describe().buckets([1.0, 2.0]).register().err(), ConflictKind::Buckets),
-        (describe().buckets(DEFAULT_BUCKETS).register().err(), ConflictKind::Buckets),
+        (describe().buckets([7.0]).register().err(), ConflictKind::Buckets),
         (
             metrics.histogram("size", "Length.").labels(["x", "y"]).buckets([1.0]).register().err(),
             ConflictKind::Help,
@@ -154,7 +154,7 @@ fn buckets_are_checked() {
     assert!(error.to_string().contains("got [1.0, NaN]"), "{error}");
     let histogram = metrics.histogram("size", "Size.").register().unwrap().plain();
     let bounds: Vec<_> = histogram.snapshot().buckets.iter().map(|bucket| bucket.0).collect();
-    assert_eq!(bounds[..11], DEFAULT_BUCKETS);
+    assert_eq!(bounds[..11], [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0]);
     assert_eq!(bounds[11..], [infinity]);
 }
 

@@ -103,7 +103,7 @@ impl Metrics {
     /// Each number that grows by 1 in every round of a thread, with its name.
     fn numbers(&self) -> Vec<(&'static str, u64)> {
         let classic = self.classic.snapshot();
-        let native = self.native.exponential_snapshot().unwrap();
+        let native = self.native.snapshot();
         let summary = self.summary.snapshot();
         for (name, count, sum) in [
             ("classic", classic.count, classic.sum),
@@ -113,7 +113,7 @@ impl Metrics {
             assert_eq!(count as f64, sum, "count and sum of {name} agree");
         }
         let own = |thread: u64| self.own.with(&[&thread.to_string()]).unwrap().get();
-        let spread = self.spread.exponential_snapshot().unwrap();
+        let spread = self.spread.snapshot();
         vec![
             ("own", (0..THREADS).map(own).sum()),
             ("hits", self.hits.get()),

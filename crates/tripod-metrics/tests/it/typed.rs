@@ -9,14 +9,12 @@ use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
-use tripod_metrics::{
-    LabelSet, LabelValue, MetricsCollector, label_enum, label_set, label_strings,
-};
+use tripod_metrics::{LabelSet, MetricsCollector, label_enum, label_set};
 
 use crate::checker;
 
 label_enum! { enum Method { Get => "GET", Post => "POST", Put => "PUT \"it\"" } }
-label_strings! { struct Route(at most 4); }
+label_enum! { enum Route { Root => "/", A => "/a", B => "/b" } }
 label_set! { struct Request { method: Method, route: Route, is_cached: bool } }
 
 const METHODS: [Method; 3] = [Method::Get, Method::Post, Method::Put];
@@ -24,7 +22,7 @@ const METHODS: [Method; 3] = [Method::Get, Method::Post, Method::Put];
 #[test]
 fn every_label_set_has_a_series_of_its_own_whichever_thread_comes_first() {
     const THREADS: u64 = 8;
-    let routes = ["/", "/a", "/b", "/one too many", "/and another"].map(Route::intern);
+    let routes = [Route::Root, Route::A, Route::B];
     let metrics = MetricsCollector::new();
     let family = metrics.counter("requests_total", "Requests.").labelled_by::<Request>();
     let family = family.register().unwrap();
@@ -49,9 +47,7 @@ fn every_label_set_has_a_series_of_its_own_whichever_thread_comes_first() {
         assert!(set.index() < Request::CARDINALITY);
         *expected.entry(set.texts()).or_insert(0_u64) += THREADS * amount;
     }
-    // Two routes share the value for all others.
-    assert_eq!(expected.len(), 3 * 4 * 2);
-    assert_eq!(routes[3].text(), "other");
+    assert_eq!(expected.len(), 3 * 3 * 2);
     let page = checker::read(&metrics.encode_text());
     let found: BTreeMap<Vec<&str>, u64> = page[0]
         .values("requests_total")
@@ -67,7 +63,7 @@ fn typed_and_dynamic_families_of_one_description_share_their_series() {
     let typed = metrics.counter("runs_total", "Runs.").labelled_by::<Request>().register().unwrap();
     let labels = ["method", "route", "is_cached"];
     let dynamic = metrics.counter("runs_total", "Runs.").labels(labels).register().unwrap();
-    let request = Request { method: Method::Put, route: Route::intern("/"), is_cached: true };
+    let request = Request { method: Method::Put, route: Route::Root, is_cached: true };
     typed.get(&request).add(2);
     dynamic.inc(&["PUT \"it\"", "/", "true"]).unwrap();
     assert_eq!(typed.get(&request).get(), 3);
@@ -90,7 +86,6 @@ fn a_timer_tells_what_ended_from_what_was_given_up() {
     timer.record(Duration::from_millis(3));
     assert_eq!(poll(timer.timed(ready(8))), Poll::Ready(8));
     assert_eq!(counts(), (5, 0));
-    timer.start().discard();
     drop(timer.timed(ready(())));
     assert_eq!(counts(), (5, 0), "discarded, and never polled");
     assert_eq!(poll(timer.timed(pending::<()>())), Poll::Pending);

@@ -15,7 +15,7 @@ use axum::response::Response;
 use tripod::MetricsCollector;
 use tripod::metrics::Sampler;
 use tripod::metrics::history::{Store, StoreConfig};
-use tripod::metrics::http::{self, Engine, Limits};
+use tripod::metrics::http::{self, Limits};
 use tripod_api::{Problem, ProblemKind};
 
 use crate::access::tokens::Role;
@@ -59,11 +59,13 @@ pub(crate) fn router(server: &Arc<Server>, listener_kind: ListenerKind) -> Route
             answered.unwrap_or_else(|problem| refuse(&problem))
         }
     };
-    let limits = Limits { samples_max: SAMPLES_MAX, ..Limits::default() };
-    http::query_router_with(metrics, |api| {
-        api.with_engine(Engine::new(limits)).with_timeout(QUERY_TIMEOUT).with_queries_max(1)
-    })
-    .layer(middleware::from_fn(admit))
+    let limits = Limits {
+        samples_max: SAMPLES_MAX,
+        timeout: QUERY_TIMEOUT,
+        queries_max: 1,
+        ..Limits::default()
+    };
+    http::query_router_with(metrics, limits).layer(middleware::from_fn(admit))
 }
 
 /// Checks the caller, and reads the whole form first, so that a slow client does not keep the

@@ -13,7 +13,7 @@ fn sample() -> (Vec<u8>, Vec<Vec<(usize, f64)>>) {
         |row| Some((row * 1000 + row * row % 37) as f64),
         |_| Some(5.0),
         |row| (row % 7 != 0).then(|| (row as f64).sqrt()),
-        |row| Some(if row == 39 { crate::STALE_NAN } else { row as f64 }),
+        |row| Some(if row == 39 { crate::source::STALE_NAN } else { row as f64 }),
         |row| (row == 3).then_some(-0.0),
     ];
     let mut writer = BlockWriter::new();
@@ -55,8 +55,7 @@ fn a_block_gives_back_series_times_and_values() {
             expected.iter().map(|(row, value)| (*row, value.to_bits())).collect();
         assert_eq!(points, expected);
     }
-    let summary = check_block(&bytes).expect("own bytes");
-    assert_eq!((summary.columns, summary.rows, summary.points), (5, 40, 40 * 3 + 34 + 1));
+    assert_eq!(check_block(&bytes), Ok(40 * 3 + 34 + 1));
 }
 
 #[test]

@@ -18,7 +18,7 @@ fn value() -> impl Strategy<Value = f64> {
         2 => any::<f64>(),
         1 => any::<u64>().prop_map(f64::from_bits),
         1 => prop::sample::select(vec![
-            crate::STALE_NAN, f64::NAN, -f64::NAN, f64::INFINITY, f64::NEG_INFINITY, -0.0, 0.0,
+            crate::source::STALE_NAN, f64::NAN, -f64::NAN, f64::INFINITY, f64::NEG_INFINITY, -0.0, 0.0,
             f64::MIN_POSITIVE, f64::from_bits(1), f64::MAX, f64::MIN,
         ]),
     ]
@@ -71,7 +71,7 @@ fn a_stale_marker_does_not_turn_a_counter_into_floats() {
     let mut values: Vec<f64> =
         (0..240).map(|tick| f64::from(tick * 1000 + tick * tick % 97)).collect();
     let plain = encode_column(&values).len();
-    values[239] = crate::STALE_NAN;
+    values[239] = crate::source::STALE_NAN;
     let with_marker = encode_column(&values).len();
     // Ten bytes for the marker, and one unusual delta.
     assert!(with_marker < plain + 24, "{plain} {with_marker}");

@@ -57,7 +57,7 @@ impl Pair {
                     self.now_ms += 1;
                     self.store.retire(column, self.now_ms);
                     self.store.append(self.now_ms, &[]).expect("time goes on");
-                    self.model[*number].insert(self.now_ms, crate::STALE_NAN.to_bits());
+                    self.model[*number].insert(self.now_ms, crate::source::STALE_NAN.to_bits());
                 }
             }
             Action::Maintain(all) => {
@@ -75,7 +75,7 @@ impl Pair {
                 self.now_ms += 1;
                 for (column, points) in self.columns.iter_mut().zip(&mut self.model) {
                     if column.take().is_some() {
-                        points.insert(self.now_ms, crate::STALE_NAN.to_bits());
+                        points.insert(self.now_ms, crate::source::STALE_NAN.to_bits());
                     }
                 }
                 let (store, findings) = open(&self.disk, config(), self.now_ms);

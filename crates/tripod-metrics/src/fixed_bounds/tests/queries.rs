@@ -174,19 +174,21 @@ fn push_rounds(
         let writer = RemoteWriter::new(&url, QueueLimits::default(), transport);
         let mut writer = configure(writer.label("way", way).label("process", name));
         let mut process = Process::of(name, MetricsCollector::new());
+        let mut delivered = 0;
         for round in 0..ROUNDS {
             let mut snapshot = process.next_round().snapshot();
             snapshot.time = begun + Duration::from_secs(round as u64);
             writer.push(&snapshot);
-            while writer.queue().waiting_count() > 0 {
+            loop {
                 match writer.step(Instant::now()) {
-                    Step::Delivered => {}
+                    Step::Idle => break,
+                    Step::Delivered => delivered += 1,
                     Step::Rejected { .. } => refusals += 1,
                     step => panic!("{step:?}"),
                 }
             }
         }
-        assert_eq!(writer.queue().delivered_count(), ROUNDS as u64);
+        assert_eq!(delivered, ROUNDS);
     }
     refusals
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::promql::{ErrorKind, QueryError, QueryValue};
+use crate::{Labels, Point};
 use serde_json::Value;
-use tripod_history::promql::{ErrorKind, QueryError, QueryValue};
-use tripod_history::{Labels, Point};
 
 use super::grammar::Query;
 
@@ -77,7 +77,6 @@ impl Answer {
             QueryValue::Matrix(matrix) => {
                 series.extend(matrix.into_iter().map(|series| (series.labels, series.points)));
             }
-            other => panic!("an unknown kind of value: {other:?}"),
         }
         Self { kind, series, text }
     }

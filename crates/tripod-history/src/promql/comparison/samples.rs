@@ -3,8 +3,9 @@
 //! Values are small multiples of 1/8, so sums are exact in any order: Prometheus adds the series of
 //! a range query in the order of a hash map.
 
+use crate::source::STALE_NAN;
+use crate::{Labels, Point, SeriesPoints};
 use fastrand::Rng;
-use tripod_history::{Labels, Point, STALE_NAN, SeriesPoints};
 
 use super::random::Choices;
 

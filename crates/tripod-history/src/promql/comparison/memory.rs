@@ -1,6 +1,6 @@
 //! A simple source with all points in memory.
 
-use tripod_history::{Matcher, SelectError, SeriesPoints, Source};
+use crate::{Matcher, SelectError, SeriesPoints, Source};
 
 pub(crate) struct Memory(Vec<SeriesPoints>);
 

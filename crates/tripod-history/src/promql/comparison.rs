@@ -8,8 +8,8 @@ pub(crate) mod prometheus;
 pub(crate) mod random;
 pub(crate) mod samples;
 
+use crate::promql::{Engine, QueryError, QueryValue};
 use fastrand::Rng;
-use tripod_history::promql::{Engine, QueryError, QueryValue};
 
 use self::compare::{Tolerance, difference};
 use self::grammar::{Grammar, Query};

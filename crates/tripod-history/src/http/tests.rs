@@ -3,17 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::http::{Api, Exemplar, Limits, Metadata, SeriesExemplars, router};
+use crate::{Labels, Matcher, SelectError, SeriesPoints, Source};
 use fastrand::Rng;
 use serde_json::{Value, json};
-use tripod_history::http::{Api, Exemplar, Metadata, SeriesExemplars, router};
-use tripod_history::promql::{Engine, Limits};
-use tripod_history::{Labels, Matcher, SelectError, SeriesPoints, Source};
 
-use crate::promql::client::{Client, Reply, encoded};
-use crate::promql::memory::Memory;
-use crate::promql::prometheus::Prometheus;
-use crate::promql::random::seed_from_environment;
-use crate::promql::samples;
+use crate::promql::comparison::client::{Client, Reply, encoded};
+use crate::promql::comparison::memory::Memory;
+use crate::promql::comparison::prometheus::Prometheus;
+use crate::promql::comparison::random::seed_from_environment;
+use crate::promql::comparison::samples;
 
 /// The API on a free port, until it is dropped.
 struct Server {
@@ -87,7 +86,8 @@ fn answers_have_the_form_of_prometheus() {
     let Some(prometheus) = Prometheus::start() else { return };
     let series = samples::generate(&mut Rng::with_seed(seed_from_environment()));
     prometheus.write(&series);
-    let server = Server::start(Api::new(Arc::new(Memory::new(series)), || NOW_MS));
+    let server =
+        Server::start(Api::new(Arc::new(Memory::new(series)), || NOW_MS, Limits::default()));
     let check = |path: &str, fields: &[(&str, &str)]| {
         compare(&server.client, &prometheus.client, path, fields);
     };
@@ -172,7 +172,8 @@ impl Source for Waiting {
 fn a_query_that_takes_too_long_is_answered_as_timed_out() {
     let (sender, receiver) = std::sync::mpsc::channel();
     let source = Arc::new(Waiting(receiver.into()));
-    let api = Api::new(source, || 0).with_timeout(Duration::from_millis(20)).with_queries_max(1);
+    let limits = Limits { timeout: Duration::from_millis(20), queries_max: 1, ..Limits::default() };
+    let api = Api::new(source, || 0, limits);
     let server = Server::start(api);
     // The second query has to wait until it times out.
     for _ in 0..2 {
@@ -186,8 +187,8 @@ fn a_query_that_takes_too_long_is_answered_as_timed_out() {
 fn the_limits_of_the_engine_hold() {
     let series = samples::generate(&mut Rng::with_seed(1));
     let limits = Limits { samples_max: 50, ..Limits::default() };
-    let api = Api::new(Arc::new(Memory::new(series)), || NOW_MS);
-    let server = Server::start(api.with_engine(Engine::new(limits)));
+    let api = Api::new(Arc::new(Memory::new(series)), || NOW_MS, limits);
+    let server = Server::start(api);
     let reply = get(&server.client, "/api/v1/query", &[("query", "requests_total")]);
     assert_eq!((reply.status, &json_of(&reply)["errorType"]), (422, &json!("execution")));
 }
@@ -203,7 +204,8 @@ fn metadata_is_asked_for_by_name_and_number() {
         };
         vec![family("b", "counter"), family("a", "gauge")]
     };
-    let api = Api::new(Arc::new(Memory::new(Vec::new())), || 0).with_metadata(metadata);
+    let api = Api::new(Arc::new(Memory::new(Vec::new())), || 0, Limits::default())
+        .with_metadata(metadata);
     let server = Server::start(api);
     let data = |fields: &[(&str, &str)]| {
         json_of(&get(&server.client, "/api/v1/metadata", fields))["data"].clone()
@@ -234,7 +236,8 @@ fn exemplars_are_found_by_the_series_of_a_query_and_by_time() {
             series("b_total", vec![exemplar("z", 1000)]),
         ]
     };
-    let api = Api::new(Arc::new(Memory::new(Vec::new())), || 0).with_exemplars(exemplars);
+    let api = Api::new(Arc::new(Memory::new(Vec::new())), || 0, Limits::default())
+        .with_exemplars(exemplars);
     let server = Server::start(api);
     let ask = |query: &str, end: &str| {
         let fields = [("query", query), ("start", "0"), ("end", end)];
@@ -258,7 +261,8 @@ fn exemplars_are_found_by_the_series_of_a_query_and_by_time() {
 
 #[test]
 fn grafana_learns_the_version() {
-    let server = Server::start(Api::new(Arc::new(Memory::new(Vec::new())), || 0));
+    let server =
+        Server::start(Api::new(Arc::new(Memory::new(Vec::new())), || 0, Limits::default()));
     let reply = get(&server.client, "/api/v1/status/buildinfo", &[]);
     assert_eq!(json_of(&reply)["data"]["version"], "2.42.0");
     assert_eq!(server.client.request("DELETE", "/api/v1/series", "", &[]).status, 405);
@@ -266,7 +270,8 @@ fn grafana_learns_the_version() {
 
 #[test]
 fn a_body_that_is_too_large_is_refused() {
-    let server = Server::start(Api::new(Arc::new(Memory::new(Vec::new())), || 0));
+    let server =
+        Server::start(Api::new(Arc::new(Memory::new(Vec::new())), || 0, Limits::default()));
     let long = "x".repeat(2 << 20);
     let reply = server.client.form("/api/v1/query", &[("query", &long)]);
     assert_eq!(reply.status, 400, "{}", reply.body);

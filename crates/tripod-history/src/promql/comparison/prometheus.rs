@@ -8,8 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use crate::SeriesPoints;
 use serde_json::Value;
-use tripod_history::SeriesPoints;
 use tripod_testing::skip;
 
 use super::client::Client;
