@@ -95,6 +95,7 @@ fn family(metrics: &MetricsCollector, input: &mut Input<'_>, expected: &mut Coun
         0 => {
             let Ok(family) = metrics.counter(&name, &help).labels(["x"]).register() else { return };
             family.add(&[&label], count).expect("one label");
+            let name = format!("{}_total", name.trim_suffix("_total"));
             let total = &mut expected.entry((name, label)).or_insert((help, 0)).1;
             *total = total.wrapping_add(count);
         }

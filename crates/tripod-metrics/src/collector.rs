@@ -18,7 +18,7 @@ use crate::definition::{Definition, SeriesType, SummaryShape, check_labels};
 use crate::error::{ConflictKind, RegisterError};
 use crate::family::{DEFAULT_SERIES_MAX, Family, FamilyBuilder, with_outcome};
 use crate::gauge::Gauge;
-use crate::histogram::{DEFAULT_BUCKETS, Histogram};
+use crate::histogram::{DEFAULT_BUCKETS, Histogram, default_bounds};
 use crate::labels::write_pair;
 use crate::metric::Metric;
 use crate::page::{self, Format, OpenMetrics, Text004};
@@ -77,7 +77,7 @@ struct Inner {
 /// ```
 /// # use tripod_metrics::MetricsCollector;
 /// let metrics = MetricsCollector::builder().constant_label("zone", "b").build()?;
-/// metrics.counter("jobs_total", "Jobs taken.").register()?.plain().inc();
+/// metrics.register_counter("jobs_total", "Jobs taken.")?.inc();
 /// assert!(metrics.encode_text().contains("jobs_total{zone=\"b\"} 1\n"));
 /// # Ok::<(), tripod_metrics::RegisterError>(())
 /// ```
@@ -174,13 +174,13 @@ impl MetricsCollectorBuilder {
     /// # let directory = place.path().join("my-service");
     /// let (metrics, resumed) = MetricsCollector::builder().build_resumed(&directory)?;
     /// assert_eq!(resumed.start, Start::First);
-    /// metrics.counter("jobs_total", "Jobs taken.").register()?.plain().add(3);
+    /// metrics.register_counter("jobs_total", "Jobs taken.")?.add(3);
     /// # drop(metrics);
     ///
     /// // In the next process:
     /// let (metrics, resumed) = MetricsCollector::builder().build_resumed(&directory)?;
     /// assert_eq!((resumed.start, resumed.series), (Start::Continued, 1));
-    /// let jobs = metrics.counter("jobs_total", "Jobs taken.").register()?.plain();
+    /// let jobs = metrics.register_counter("jobs_total", "Jobs taken.")?;
     /// assert_eq!(jobs.get(), 3);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -222,7 +222,88 @@ impl MetricsCollector {
         MetricsCollectorBuilder::default()
     }
 
-    /// Declares a family of counters, whose name ends in `_total`.
+    /// Registers a counter without labels, or returns the existing one.
+    ///
+    /// See [`counter`](Self::counter) for the name, labels and options.
+    ///
+    /// # Errors
+    /// As for [`FamilyBuilder::register`].
+    ///
+    /// # Panics
+    /// If the series has [an observer](Family::set_observer).
+    #[track_caller]
+    pub fn register_counter(
+        &self,
+        name: impl Into<String>,
+        help: impl Into<String>,
+    ) -> Result<Counter, RegisterError> {
+        Ok(self.counter(name, help).register()?.plain())
+    }
+
+    /// Registers a gauge without labels, or returns the existing one.
+    ///
+    /// See [`gauge`](Self::gauge) for the name, labels and options.
+    ///
+    /// # Errors
+    /// As for [`FamilyBuilder::register`].
+    ///
+    /// # Panics
+    /// If the series has [an observer](Family::set_observer).
+    #[track_caller]
+    pub fn register_gauge(
+        &self,
+        name: impl Into<String>,
+        help: impl Into<String>,
+    ) -> Result<Gauge, RegisterError> {
+        Ok(self.gauge(name, help).register()?.plain())
+    }
+
+    /// Registers a histogram without labels, or returns the existing one.
+    ///
+    /// See [`histogram`](Self::histogram) for the name, labels and options.
+    ///
+    /// # Errors
+    /// As for [`FamilyBuilder::register`].
+    #[track_caller]
+    pub fn register_histogram(
+        &self,
+        name: impl Into<String>,
+        help: impl Into<String>,
+    ) -> Result<Histogram, RegisterError> {
+        Ok(self.histogram(name, help).register()?.plain())
+    }
+
+    /// Registers a summary without labels, or returns the existing one.
+    ///
+    /// See [`summary`](Self::summary) for the name, labels and options.
+    ///
+    /// # Errors
+    /// As for [`FamilyBuilder::register`].
+    #[track_caller]
+    pub fn register_summary(
+        &self,
+        name: impl Into<String>,
+        help: impl Into<String>,
+    ) -> Result<Summary, RegisterError> {
+        Ok(self.summary(name, help).register()?.plain())
+    }
+
+    /// Registers a timer without labels, or returns the existing one.
+    ///
+    /// See [`timer`](Self::timer) for the name, labels and options.
+    ///
+    /// # Errors
+    /// As for [`FamilyBuilder::register`].
+    #[track_caller]
+    pub fn register_timer(
+        &self,
+        name: impl Into<String>,
+        help: impl Into<String>,
+    ) -> Result<Timer, RegisterError> {
+        Ok(self.timer(name, help).register()?.plain())
+    }
+
+    /// Declares a family of counters. The name gets the suffix `_total` unless it has it.
     ///
     /// Names match `[a-zA-Z_][a-zA-Z0-9_]*`; the help text is any UTF-8 that is not blank. Both are
     /// checked by [`register`](FamilyBuilder::register).
@@ -246,8 +327,8 @@ impl MetricsCollector {
         self.describe(name.into(), help.into(), SeriesType::FloatCounter, Location::caller())
     }
 
-    /// Declares a family of gauges; rules as for [`counter`](Self::counter), but the name must not
-    /// end in `_total`.
+    /// Declares a family of gauges; rules as for [`counter`](Self::counter), but the name gets no
+    /// suffix, and must not end in `_total`.
     #[track_caller]
     pub fn gauge(&self, name: impl Into<String>, help: impl Into<String>) -> FamilyBuilder<Gauge> {
         self.describe(name.into(), help.into(), SeriesType::Gauge, Location::caller())
@@ -255,8 +336,17 @@ impl MetricsCollector {
 
     /// Declares a family of histograms; rules as for [`gauge`](Self::gauge).
     ///
-    /// Its buckets are [`DEFAULT_BUCKETS`] unless [`buckets`](FamilyBuilder::buckets) or
-    /// [`exponential`](FamilyBuilder::exponential) chooses others.
+    /// Unless [`buckets`](FamilyBuilder::buckets) or [`exponential`](FamilyBuilder::exponential)
+    /// chooses others, the end of the name decides the buckets:
+    ///
+    /// | the name ends in | upper bounds |
+    /// |---|---|
+    /// | `_seconds` | 0.005, 0.01, 0.025, 0.05, 0.1 and so on, up to 10 |
+    /// | `_bytes` | the powers of two from 64 bytes to 16 GiB |
+    /// | anything else | as for seconds, but up to 10^9 |
+    ///
+    /// A [resumed](MetricsCollectorBuilder::build_resumed) histogram that was stored with the bounds
+    /// for seconds keeps them, and so its counts.
     #[track_caller]
     pub fn histogram(
         &self,
@@ -282,7 +372,8 @@ impl MetricsCollector {
 
     /// Declares a family of timers: histograms in seconds with an additional label `outcome`.
     ///
-    /// Rules as for [`gauge`](Self::gauge), but the name must end in `_seconds`.
+    /// Rules as for [`gauge`](Self::gauge), but the name gets the suffix `_seconds` unless it has
+    /// it.
     #[track_caller]
     pub fn timer(&self, name: impl Into<String>, help: impl Into<String>) -> FamilyBuilder<Timer> {
         let shape = SeriesType::classic(DEFAULT_BUCKETS.to_vec());
@@ -316,7 +407,7 @@ impl MetricsCollector {
     /// ```
     /// # use tripod_metrics::MetricsCollector;
     /// let metrics = MetricsCollector::new();
-    /// metrics.gauge("temperature_celsius", "Of the room.").register()?.plain().set(21.5);
+    /// metrics.register_gauge("temperature_celsius", "Of the room.")?.set(21.5);
     /// let mut page = String::new();
     /// metrics.write_text(&mut page)?;
     /// let lines: Vec<&str> = page.lines().take(3).collect();
@@ -366,7 +457,7 @@ impl MetricsCollector {
     /// ```
     /// # use tripod_metrics::{MetricsCollector, snapshot::Value};
     /// let metrics = MetricsCollector::new();
-    /// metrics.counter("jobs_total", "Jobs taken.").register()?.plain().add(3);
+    /// metrics.register_counter("jobs_total", "Jobs taken.")?.add(3);
     /// let snapshot = metrics.snapshot();
     /// let jobs = snapshot.families.iter().find(|family| family.name == "jobs_total");
     /// assert_eq!(jobs.map(|jobs| &jobs.series[0].value), Some(&Value::Counter(3)));
@@ -510,7 +601,7 @@ impl MetricsCollector {
         let cells = Arc::clone(&shared.cells);
         let dropped = shared.dropped;
         let family = self.counter(name, help).register()?;
-        family.observe(&[], move || Some(cells.sum(dropped)))?;
+        family.set_observer(&[], move || Some(cells.sum(dropped)))?;
         let name = "tripod_metrics_label_sets_overflowed_total";
         let help = "Look-ups of label sets beyond the series limit of their family.";
         let builder = self.counter(name, help).labels(["family"]).max_series(usize::MAX);
@@ -521,7 +612,7 @@ impl MetricsCollector {
                 "Failures to store values for the next process, which then starts from zero.";
             self.counter(name, help)
                 .register()?
-                .observe(&[], move || Some(persistent.failures()))?;
+                .set_observer(&[], move || Some(persistent.failures()))?;
         }
         Ok(())
     }
@@ -545,6 +636,16 @@ impl MetricsCollector {
             place,
         };
         FamilyBuilder::new(self.clone(), definition)
+    }
+
+    /// The buckets of the histogram `name`, for which the user has chosen none.
+    pub(crate) fn default_buckets(&self, name: &str) -> SeriesType {
+        // Stored counts cannot be divided among other buckets.
+        let for_seconds = SeriesType::classic(DEFAULT_BUCKETS.to_vec());
+        match &self.shared().persistent {
+            Some(persistent) if persistent.has_family(name, &for_seconds) => for_seconds,
+            _ => SeriesType::classic(default_bounds(name)),
+        }
     }
 
     pub(crate) fn register<M: Metric>(
@@ -571,7 +672,7 @@ impl MetricsCollector {
         }
         let watched = Arc::downgrade(set);
         let observer = move || Some(watched.upgrade()?.overflowed()).filter(|count| *count > 0);
-        let observed = overflowed.observe(&[&set.definition.name], observer);
+        let observed = overflowed.set_observer(&[&set.definition.name], observer);
         debug_assert!(observed.is_ok(), "{observed:?}");
     }
 }

@@ -22,7 +22,7 @@ use crate::snapshot::Exemplar;
 /// ```
 /// # use tripod_metrics::MetricsCollector;
 /// let metrics = MetricsCollector::new();
-/// let jobs = metrics.counter("jobs_total", "Jobs taken.").register()?.plain();
+/// let jobs = metrics.register_counter("jobs_total", "Jobs taken.")?;
 /// jobs.inc();
 /// jobs.add(2);
 /// assert_eq!(jobs.get(), 3);

@@ -96,6 +96,20 @@ impl Definition {
         }
     }
 
+    /// Appends the unit, and the `_total` of a counter, where the name lacks them. An invalid name
+    /// or unit stays as it is, so that its error quotes what the user wrote.
+    pub(crate) fn with_suffixes(mut self) -> Self {
+        if !is_name(&self.name) {
+            return self;
+        }
+        let total = if self.kind() == Kind::Counter { "_total" } else { "" };
+        let unit = self.unit.as_ref().filter(|unit| is_name(unit));
+        let unit = unit.map(|unit| format!("_{unit}")).unwrap_or_default();
+        let subject = self.name.trim_suffix(total).trim_suffix(&unit);
+        self.name = format!("{subject}{unit}{total}");
+        self
+    }
+
     /// Returns the validated definition, or the first rule that it breaks.
     pub(crate) fn check(
         mut self,
@@ -113,25 +127,18 @@ impl Definition {
 
     fn check_name(&self) -> Result<(), RegisterError> {
         let name = || self.name.clone();
-        if !is_name(&self.name) {
+        if !is_name(self.family_name()) {
             return Err(RegisterError::InvalidName { name: name() });
         }
-        let is_counter = self.kind() == Kind::Counter;
-        if is_counter && !is_counter_name(&self.name) {
-            return Err(RegisterError::CounterName { name: name() });
-        }
-        if !is_counter && self.name.ends_with("_total") {
+        if self.kind() != Kind::Counter && self.name.ends_with("_total") {
             return Err(RegisterError::TotalName { name: name() });
         }
-        let Some(unit) = &self.unit else {
-            return Ok(());
-        };
-        let subject = self.family_name().strip_suffix(unit.as_str());
-        let has_unit = subject.is_some_and(|subject| subject.len() > 1 && subject.ends_with('_'));
-        if is_name(unit) && has_unit {
-            return Ok(());
+        match &self.unit {
+            Some(unit) if !is_name(unit) => {
+                Err(RegisterError::InvalidUnit { name: name(), unit: unit.clone() })
+            }
+            _ => Ok(()),
         }
-        Err(RegisterError::UnitName { name: name(), unit: unit.clone() })
     }
 
     /// Returns how `self` conflicts with `other`, a family of the same name.
@@ -232,10 +239,6 @@ pub(crate) fn is_name(name: &str) -> bool {
     let mut bytes = name.bytes();
     bytes.next().is_some_and(|first| first == b'_' || first.is_ascii_alphabetic())
         && bytes.all(|byte| byte == b'_' || byte.is_ascii_alphanumeric())
-}
-
-fn is_counter_name(name: &str) -> bool {
-    name.strip_suffix("_total").is_some_and(|subject| !subject.is_empty())
 }
 
 /// Returns the finite bounds, without the implied +Inf at the end. Returns `None` if the bounds are

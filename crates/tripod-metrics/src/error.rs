@@ -14,13 +14,8 @@ use crate::definition::BUCKETS_MAX;
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum RegisterError {
-    /// The name of a family contains an invalid character.
+    /// The name of a family contains an invalid character, or is only the suffix `_total`.
     InvalidName {
-        /// The name as given.
-        name: String,
-    },
-    /// The name of a counter does not end in `_total`.
-    CounterName {
         /// The name as given.
         name: String,
     },
@@ -29,8 +24,8 @@ pub enum RegisterError {
         /// The name as given.
         name: String,
     },
-    /// The name does not end in the declared unit.
-    UnitName {
+    /// The unit contains an invalid character.
+    InvalidUnit {
         /// The name as given.
         name: String,
         /// The unit as given.
@@ -95,17 +90,12 @@ impl fmt::Display for RegisterError {
             Self::InvalidName { name } => {
                 write!(f, "metric name {name:?} must match [a-zA-Z_][a-zA-Z0-9_]*")
             }
-            Self::CounterName { name } => {
-                write!(f, "counter name {name:?} must end in `_total`, with something before it")
-            }
             Self::TotalName { name } => {
                 write!(f, "metric name {name:?} ends in `_total`, which is for counters only")
             }
-            Self::UnitName { name, unit } => write!(
-                f,
-                "metric name {name:?} must end in `_{unit}` (a counter in `_{unit}_total`), \
-                 since that is its unit"
-            ),
+            Self::InvalidUnit { name, unit } => {
+                write!(f, "unit {unit:?} of metric {name:?} must match [a-zA-Z_][a-zA-Z0-9_]*")
+            }
             Self::EmptyHelp { name } => write!(f, "metric {name:?} needs a help text"),
             Self::InvalidLabelName { label } => write!(
                 f,

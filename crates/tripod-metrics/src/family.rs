@@ -14,7 +14,7 @@ use crate::reading::ObserverReading;
 use crate::series::{Observer, OwnedCell, SeriesSet};
 use crate::summary::Summary;
 use crate::sync::{Arc, Ordering};
-use crate::timer::{OUTCOME_LABEL, Timer};
+use crate::timer::{OUTCOME_LABEL, Timer, TimerGuard};
 use crate::typed::{LabelSet, TypedFamily};
 
 /// The default limit on the number of series in a family. Further label values share one overflow
@@ -41,12 +41,14 @@ pub(crate) const DEFAULT_SERIES_MAX: usize = 2000;
 pub struct FamilyBuilder<M> {
     collector: MetricsCollector,
     definition: Definition,
+    /// Whether the user has chosen the bounds of a histogram.
+    has_buckets: bool,
     metric: PhantomData<fn() -> M>,
 }
 
 impl<M: Metric> FamilyBuilder<M> {
     pub(crate) fn new(collector: MetricsCollector, definition: Definition) -> Self {
-        Self { collector, definition, metric: PhantomData }
+        Self { collector, definition, has_buckets: false, metric: PhantomData }
     }
 
     /// Declares the label names, in the order in which values will be given; default: none.
@@ -69,7 +71,8 @@ impl<M: Metric> FamilyBuilder<M> {
 
     /// Declares the unit, such as `seconds` or `bytes`; default: none.
     ///
-    /// OpenMetrics requires the name to end in it, before the `_total` of a counter.
+    /// The name gets the unit as a suffix unless it has it already, before the `_total` of a
+    /// counter. OpenMetrics and OTLP also export the unit itself.
     pub fn unit(mut self, unit: impl Into<String>) -> Self {
         self.definition.unit = Some(unit.into());
         self
@@ -124,19 +127,24 @@ impl<M: Metric> FamilyBuilder<M> {
     /// # Ok::<(), tripod_metrics::RegisterError>(())
     /// ```
     pub fn register(self) -> Result<Family<M>, RegisterError> {
-        let set = self.collector.register::<M>(self.definition)?;
+        let mut definition = self.definition.with_suffixes();
+        if matches!(definition.shape, SeriesType::Classic(_)) && !self.has_buckets {
+            definition.shape = self.collector.default_buckets(&definition.name);
+        }
+        let set = self.collector.register::<M>(definition)?;
         Ok(Family { set, metric: PhantomData })
     }
 }
 
 impl FamilyBuilder<Histogram> {
-    /// Sets the upper bounds of the buckets; default:
-    /// [`DEFAULT_BUCKETS`](crate::DEFAULT_BUCKETS).
+    /// Sets the upper bounds of the buckets; the [default](MetricsCollector::histogram) depends on
+    /// the name.
     ///
     /// Bounds are inclusive, finite and strictly ascending, at most 507. The bucket up to +Inf is
     /// implied and may be omitted.
     pub fn buckets(mut self, upper_bounds: impl Into<Vec<f64>>) -> Self {
         self.definition.shape = SeriesType::classic(upper_bounds.into());
+        self.has_buckets = true;
         self
     }
 
@@ -163,11 +171,11 @@ impl FamilyBuilder<Histogram> {
 }
 
 impl FamilyBuilder<Timer> {
-    /// Sets the upper bounds of the buckets in seconds; default:
-    /// [`DEFAULT_BUCKETS`](crate::DEFAULT_BUCKETS). The bounds follow the same rules as the bounds
-    /// of a histogram.
+    /// Sets the upper bounds of the buckets in seconds; default: 5 ms to 10 s. The bounds follow
+    /// the same rules as the bounds of a histogram.
     pub fn buckets(mut self, upper_bounds: impl Into<Vec<f64>>) -> Self {
         self.definition.shape = SeriesType::classic(upper_bounds.into());
+        self.has_buckets = true;
         self
     }
 
@@ -271,7 +279,7 @@ impl<M: Metric> Family<M> {
     /// # use tripod_metrics::MetricsCollector;
     /// let metrics = MetricsCollector::new();
     /// let lag = metrics.gauge("lag_seconds", "Lag.").labels(["peer"]).register()?;
-    /// lag.observe(&["a"], || Some(0.5))?;
+    /// lag.set_observer(&["a"], || Some(0.5))?;
     /// assert!(metrics.encode_text().contains("lag_seconds{peer=\"a\"} 0.5"));
     /// assert!(lag.remove_observed(&["a"]) && !lag.remove_observed(&["a"]));
     /// assert!(!metrics.encode_text().contains("peer"));
@@ -281,7 +289,8 @@ impl<M: Metric> Family<M> {
         self.set.remove_observed(values)
     }
 
-    /// Returns the only series of a family without labels.
+    /// Returns the only series of a family without labels. If the family needs no options,
+    /// [`MetricsCollector::register_counter`] and the like are shorter.
     ///
     /// # Panics
     /// If the family declared labels, or if its series is observed: both are programming errors.
@@ -322,11 +331,11 @@ impl Family<Counter> {
     /// for its value.
     ///
     /// The value must never decrease. For the rest see
-    /// [`Family<Gauge>::observe`](Family::<Gauge>::observe).
+    /// [`Family<Gauge>::set_observer`](Family::<Gauge>::set_observer).
     ///
     /// # Errors
     /// The same errors as for observing a gauge.
-    pub fn observe(
+    pub fn set_observer(
         &self,
         values: &[&str],
         observer: impl Fn() -> Option<u64> + Send + Sync + 'static,
@@ -352,12 +361,12 @@ impl Family<FloatCounter> {
     }
 
     /// Turns the series with these label values into an observed one; see
-    /// [`Family<Counter>::observe`](Family::<Counter>::observe). A negative value or NaN omits it
+    /// [`Family<Counter>::set_observer`](Family::<Counter>::set_observer). A negative value or NaN omits it
     /// from that export.
     ///
     /// # Errors
     /// The same errors as for observing a counter.
-    pub fn observe(
+    pub fn set_observer(
         &self,
         values: &[&str],
         observer: impl Fn() -> Option<f64> + Send + Sync + 'static,
@@ -398,6 +407,19 @@ impl Family<Summary> {
                 observe_exponential(shared, &series.distribution, value);
             }
         })
+    }
+}
+
+impl Family<Timer> {
+    /// Starts a measurement in the timer with these label values, creating it if necessary. It is
+    /// recorded when the returned guard is dropped.
+    ///
+    /// The look-up takes a short lock. On a hot path, keep the timer from [`with`](Self::with).
+    ///
+    /// # Errors
+    /// As [`with`](Self::with).
+    pub fn start(&self, values: &[&str]) -> Result<TimerGuard<'static>, LabelError> {
+        self.with(values).map(TimerGuard::owning)
     }
 }
 
@@ -474,14 +496,14 @@ impl Family<Gauge> {
     /// metrics
     ///     .gauge("queue_length", "Entries in the queue.")
     ///     .register()?
-    ///     .observe(&[], move || Some(watched.upgrade()?.lock().ok()?.len() as f64))?;
+    ///     .set_observer(&[], move || Some(watched.upgrade()?.lock().ok()?.len() as f64))?;
     ///
     /// assert!(metrics.encode_text().contains("queue_length 2\n"));
     /// drop(queue);
     /// assert!(!metrics.encode_text().contains("queue_length"));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    pub fn observe(
+    pub fn set_observer(
         &self,
         values: &[&str],
         observer: impl Fn() -> Option<f64> + Send + Sync + 'static,

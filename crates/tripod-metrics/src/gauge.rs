@@ -12,13 +12,14 @@ use crate::sync::{Arc, AtomicU64, Ordering};
 /// and the infinities. [`set`](Self::set) is one atomic store. The other updates retry if another
 /// thread interferes, and lose nothing.
 ///
-/// To export a value that is stored elsewhere, use [`Family::observe`](crate::Family::observe).
+/// To export a value that is stored elsewhere, use
+/// [`Family::set_observer`](crate::Family::set_observer).
 ///
 /// # Examples
 /// ```
 /// # use tripod_metrics::MetricsCollector;
 /// let metrics = MetricsCollector::new();
-/// let open = metrics.gauge("connections_open", "Connections open now.").register()?.plain();
+/// let open = metrics.register_gauge("connections_open", "Connections open now.")?;
 /// open.set(10.0);
 /// open.sub(3.0);
 /// assert_eq!(open.get(), 7.0);
@@ -48,7 +49,7 @@ impl Gauge {
     /// ```
     /// # use tripod_metrics::MetricsCollector;
     /// let metrics = MetricsCollector::new();
-    /// let connections = metrics.gauge("connections", "Open connections.").register()?.plain();
+    /// let connections = metrics.register_gauge("connections", "Open connections.")?;
     /// connections.inc();
     /// connections.inc();
     /// connections.dec();

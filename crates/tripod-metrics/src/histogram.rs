@@ -13,11 +13,25 @@ use crate::shared::CollectorState;
 use crate::snapshot::{ExponentialSnapshot, HistogramSnapshot};
 use crate::sync::Arc;
 
-/// The default upper bounds of a histogram: 5 ms to 10 s, for values in seconds.
+/// The default upper bounds for seconds: 5 ms to 10 s.
 ///
 /// They are the usual defaults of Prometheus clients, so existing dashboards work.
 pub(crate) const DEFAULT_BUCKETS: [f64; 11] =
     [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+
+/// The default upper bounds of the histogram `name`, by the unit at the end of that name.
+pub(crate) fn default_bounds(name: &str) -> Vec<f64> {
+    match name.rsplit('_').next() {
+        Some("seconds") => DEFAULT_BUCKETS.to_vec(),
+        Some("bytes") => (6..=34).map(|exponent| (1_u64 << exponent) as f64).collect(),
+        // Without a unit, the values may be seconds as well as counts.
+        _ => {
+            let decades = (0..8).map(|exponent| f64::from(10_u32.pow(exponent)));
+            let larger = decades.flat_map(|decade| [25.0, 50.0, 100.0].map(|step| step * decade));
+            DEFAULT_BUCKETS.into_iter().chain(larger).collect()
+        }
+    }
+}
 
 /// Counts observed values in buckets, and their sum.
 ///

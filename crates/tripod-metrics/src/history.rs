@@ -292,7 +292,7 @@ fn show_stats(
     for (name, help, count) in counts {
         let store = Arc::downgrade(store);
         let family = collector.counter(name, help).register()?;
-        family.observe(&[], move || Some(count(store.upgrade()?.stats())))?;
+        family.set_observer(&[], move || Some(count(store.upgrade()?.stats())))?;
     }
     let name = "tripod_metrics_history_bytes";
     let help = "Size of the history, by where it is.";
@@ -301,7 +301,7 @@ fn show_stats(
         [("disk", (|s| s.disk_bytes) as Count), ("memory", |s| s.memory_bytes as u64)]
     {
         let store = Arc::downgrade(store);
-        bytes.observe(&[place], move || Some(size(store.upgrade()?.stats()) as f64))?;
+        bytes.set_observer(&[place], move || Some(size(store.upgrade()?.stats()) as f64))?;
     }
     Ok(())
 }
@@ -374,7 +374,7 @@ mod tests {
         let read = Arc::clone(&level);
         let gauge = metrics.gauge("level", "Level.").register().unwrap();
         gauge
-            .observe(&[], move || {
+            .set_observer(&[], move || {
                 Some(read.load(Ordering::SeqCst) as f64).filter(|level| *level > 0.0)
             })
             .unwrap();

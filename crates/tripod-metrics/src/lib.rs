@@ -15,11 +15,7 @@
 //!     .labels(["status"])
 //!     .register()?;
 //! let answered = requests.with(&["200"])?;
-//! let seconds = metrics
-//!     .histogram("request_seconds", "Time to answer a request.")
-//!     .buckets([0.01, 0.1, 1.0])
-//!     .register()?
-//!     .plain();
+//! let seconds = metrics.register_histogram("request_seconds", "Time to answer a request.")?;
 //!
 //! answered.inc();
 //! seconds.observe(0.03);

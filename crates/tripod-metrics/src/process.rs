@@ -171,7 +171,7 @@ fn register_from(collector: &MetricsCollector, process: &Arc<Process>) -> Result
             None => builder,
         };
         let source = Arc::clone(process);
-        builder.register()?.observe(&[], move || of(&source, &source.read(Instant::now())))?;
+        builder.register()?.set_observer(&[], move || of(&source, &source.read(Instant::now())))?;
     }
     let name = "process_cpu_seconds_total";
     let help = "User and system time, of all threads.";
@@ -180,11 +180,11 @@ fn register_from(collector: &MetricsCollector, process: &Arc<Process>) -> Result
         .float_counter(name, help)
         .unit("seconds")
         .register()?
-        .observe(&[], move || source.read(Instant::now()).processor_seconds)?;
+        .set_observer(&[], move || source.read(Instant::now()).processor_seconds)?;
     for (name, help, of) in FAULTS {
         let source = Arc::clone(process);
         let family = collector.counter(name, help).register()?;
-        family.observe(&[], move || of(source.read(Instant::now())))?;
+        family.set_observer(&[], move || of(source.read(Instant::now())))?;
     }
     Ok(())
 }

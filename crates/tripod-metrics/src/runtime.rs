@@ -119,7 +119,7 @@ impl RuntimeMetrics {
         for (name, help, read) in GAUGES {
             let weak = Weak::clone(&weak);
             let family = collector.gauge(name, help).labels(["runtime"]).register()?;
-            family.observe(&[runtime], move || Some(read(&*weak.upgrade()?) as f64))?;
+            family.set_observer(&[runtime], move || Some(read(&*weak.upgrade()?) as f64))?;
         }
         #[cfg(target_has_atomic = "64")]
         register_workers(collector, runtime, &source)?;
@@ -143,11 +143,11 @@ fn register_workers(
     for worker in 0..source.num_workers() {
         let number = worker.to_string();
         let weak = Arc::downgrade(source);
-        busy.observe(&[runtime, &number], move || {
+        busy.set_observer(&[runtime, &number], move || {
             Some(weak.upgrade()?.worker_total_busy_duration(worker).as_secs_f64())
         })?;
         let weak = Arc::downgrade(source);
-        parks.observe(&[runtime, &number], move || {
+        parks.set_observer(&[runtime, &number], move || {
             Some(weak.upgrade()?.worker_park_count(worker))
         })?;
     }

@@ -34,7 +34,7 @@ pub(crate) const DEFAULT_WINDOWS: [Duration; 3] =
 /// # use std::time::Duration;
 /// # use tripod_metrics::MetricsCollector;
 /// let metrics = MetricsCollector::new();
-/// let seconds = metrics.summary("run_seconds", "Runs.").register()?.plain();
+/// let seconds = metrics.register_summary("run_seconds", "Runs.")?;
 /// for value in 1..=1000 {
 ///     seconds.observe(f64::from(value));
 /// }

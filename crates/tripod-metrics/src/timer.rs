@@ -1,5 +1,6 @@
 //! Timers: durations, including those of cancelled work.
 
+use std::borrow::Cow;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -25,7 +26,7 @@ pub(crate) const OUTCOMES: [&str; 2] = ["completed", "cancelled"];
 /// ```
 /// # use tripod_metrics::MetricsCollector;
 /// let metrics = MetricsCollector::new();
-/// let timer = metrics.timer("run_seconds", "Runs.").register()?.plain();
+/// let timer = metrics.register_timer("run_seconds", "Runs.")?;
 /// let answer = timer.time(|| 6 * 7);
 /// {
 ///     let _running = timer.start(); // Stops when it goes out of scope.
@@ -48,7 +49,7 @@ impl Timer {
     /// Starts a measurement, which is recorded when the returned guard is dropped.
     #[inline]
     pub fn start(&self) -> TimerGuard<'_> {
-        TimerGuard { timer: self, started: now_ns(), is_recorded: false }
+        TimerGuard { timer: Cow::Borrowed(self), started: now_ns(), is_recorded: false }
     }
 
     /// Runs `work` and records its duration, as cancelled if it panics.
@@ -72,7 +73,7 @@ impl Timer {
     /// #     let _ = future.poll(&mut context);
     /// # };
     /// let metrics = MetricsCollector::new();
-    /// let timer = metrics.timer("run_seconds", "Runs.").register()?.plain();
+    /// let timer = metrics.register_timer("run_seconds", "Runs.")?;
     /// poll(Box::pin(timer.timed(async {})).as_mut());
     /// poll(Box::pin(timer.timed(std::future::pending())).as_mut()); // And is dropped.
     /// assert_eq!(timer.completed().snapshot().count, 1);
@@ -101,16 +102,21 @@ impl Timer {
     }
 }
 
-/// Measures until it is dropped. Created by [`Timer::start`].
+/// Measures until it is dropped. Created by [`Timer::start`] and
+/// [`Family::start`](crate::Family::start).
 #[derive(Debug)]
 #[must_use = "a guard measures until it is dropped, so one that is not kept measures nothing"]
 pub struct TimerGuard<'a> {
-    timer: &'a Timer,
+    timer: Cow<'a, Timer>,
     started: u64,
     is_recorded: bool,
 }
 
 impl TimerGuard<'_> {
+    pub(crate) fn owning(timer: Timer) -> Self {
+        Self { timer: Cow::Owned(timer), started: now_ns(), is_recorded: false }
+    }
+
     /// Stops the measurement, records it and returns the duration.
     #[inline]
     pub fn stop(mut self) -> Duration {

@@ -98,7 +98,7 @@ impl Telemetry {
         let memory = "Approximate memory of all tasks.";
         let memory = metrics.gauge("tripod_queue_memory_bytes", memory).register()?;
         let seen = Arc::downgrade(engine);
-        memory.observe(&[], move || Some(seen.upgrade()?.memory.bytes() as f64))?;
+        memory.set_observer(&[], move || Some(seen.upgrade()?.memory.bytes() as f64))?;
         let names: Vec<_> = engine.state().table.queues().map(|queue| queue.name).collect();
         names.iter().try_for_each(|name| telemetry.show(name))?;
         Ok(telemetry)
@@ -142,15 +142,15 @@ impl Telemetry {
         outcomes().try_for_each(|state| self.finished.add(&[name, state.as_str()], 0))?;
         for state in TaskState::ALL {
             let read = self.reading(name, move |queue, _| queue.count(state).into());
-            self.tasks.observe(&[name, state.as_str()], read)?;
+            self.tasks.set_observer(&[name, state.as_str()], read)?;
         }
-        self.paused.observe(&[name], self.reading(name, |queue, _| queue.paused.into()))?;
+        self.paused.set_observer(&[name], self.reading(name, |queue, _| queue.paused.into()))?;
         let read = self.reading(name, |queue, table| {
             // The table's own time does not advance without commands.
             let now = Timestamp::from(SystemTime::now()).max(table.now());
             queue.ready_at.map_or(0.0, |at| now.since(at).as_secs_f64())
         });
-        self.oldest_ready_seconds.observe(&[name], read)
+        self.oldest_ready_seconds.set_observer(&[name], read)
     }
 
     fn reading(

@@ -11,7 +11,7 @@ pub(crate) fn register(server: &Arc<Server>) {
         let observed = Arc::downgrade(server);
         let read = move || read(&*observed.upgrade()?);
         let gauge = server.metrics.gauge(name, help).register();
-        if !gauge.is_ok_and(|gauge| gauge.observe(&[], read).is_ok()) {
+        if !gauge.is_ok_and(|gauge| gauge.set_observer(&[], read).is_ok()) {
             tracing::warn!("cannot report {name}");
         }
     };

@@ -66,7 +66,7 @@ impl Peaks {
         let read =
             move || Some(lock(&recent).kinds.get(&name)?.highest(minutes_since(since))? as f64);
         self.gauge
-            .observe(&[kind], read)
+            .set_observer(&[kind], read)
             .expect("the gauge has one label, and is never set by hand");
     }
 }

@@ -168,17 +168,17 @@ impl EngineMetrics {
         let count = |result: &str, read: fn(EngineTotals) -> u64| {
             let engine = Arc::downgrade(engine);
             let read = monotonic(move || Some(read(engine.upgrade()?.sums())));
-            self.acquires.observe(&[result], read)
+            self.acquires.set_observer(&[result], read)
         };
         count("hit", |sums| sums.acquires.saturating_sub(sums.misses))?;
         count("miss", |sums| sums.misses)?;
         let weak = Arc::downgrade(engine);
         let refusals = move || Some(weak.upgrade()?.meter.refusals());
-        self.acquires.observe(&["refused"], refusals)?;
+        self.acquires.set_observer(&["refused"], refusals)?;
         self.watch_housekeeping(engine)?;
         let observe = |family: &Family<Gauge>, labels: &[&str], read: fn(EngineTotals) -> u64| {
             let engine = Arc::downgrade(engine);
-            family.observe(labels, move || Some(read(engine.upgrade()?.sums()) as f64))
+            family.set_observer(labels, move || Some(read(engine.upgrade()?.sums()) as f64))
         };
         observe(&self.bytes, &["reserved"], |sums| sums.reserved)?;
         observe(&self.bytes, &["used"], |sums| sums.used)?;
@@ -190,7 +190,7 @@ impl EngineMetrics {
     fn watch_housekeeping(&self, engine: &Arc<Engine>) -> Result<(), LabelError> {
         let observe = |family: &Family<Gauge>, read: fn(&Housekeeping) -> f64| {
             let engine = Arc::downgrade(engine);
-            family.observe(&[], move || Some(read(&engine.upgrade()?.housekeeping)))
+            family.set_observer(&[], move || Some(read(&engine.upgrade()?.housekeeping)))
         };
         observe(&self.housekeeping.pressure, |housekeeping| {
             f64::from(housekeeping.pressure.latest().level as u8)
@@ -200,7 +200,9 @@ impl EngineMetrics {
             housekeeping.accounts.uncharged_bytes() as f64
         })?;
         let engine = Arc::downgrade(engine);
-        self.housekeeping.panics.observe(&[], move || Some(engine.upgrade()?.housekeeping.panics()))
+        self.housekeeping
+            .panics
+            .set_observer(&[], move || Some(engine.upgrade()?.housekeeping.panics()))
     }
 
     /// Exports a size class on its first use. Unused classes have no series.
@@ -226,7 +228,7 @@ impl EngineMetrics {
         let count = |family: &Family<Counter>, labels: &[&str], read: fn(ClassSums) -> u64| {
             let engine = engine.clone();
             let read = monotonic(move || Some(read(engine.upgrade()?.class_sums_at(class))));
-            family.observe(labels, read)
+            family.set_observer(labels, read)
         };
         let hits = |sums: ClassSums| sums.counts.acquires.saturating_sub(sums.misses);
         count(&self.classes.acquires, &[&size, "hit"], hits)?;
@@ -236,7 +238,7 @@ impl EngineMetrics {
         let show = |state: &str, read: fn(ClassSums) -> u64| {
             let engine = engine.clone();
             let read = move || Some(read(engine.upgrade()?.class_sums_at(class)) as f64);
-            self.classes.bytes.observe(&[&size, state], read)
+            self.classes.bytes.set_observer(&[&size, state], read)
         };
         show("used", |sums| sums.used)?;
         show("committed", |sums| sums.committed)
@@ -279,7 +281,7 @@ impl EngineMetrics {
         let watch = |family: &Family<Gauge>, read: fn(&Engine, NodeId) -> u64| {
             let engine = engine.clone();
             let budget = budget.clone();
-            family.observe(&[&record.path], move || {
+            family.set_observer(&[&record.path], move || {
                 let engine = engine.upgrade()?;
                 // Report nothing for a removed budget, because another budget may have reused its
                 // node.
@@ -288,7 +290,7 @@ impl EngineMetrics {
         };
         watch(&self.budgets.peak_bytes, |engine, node| engine.node_bytes(node).1)?;
         watch(&self.budgets.used_bytes, |engine, node| engine.node_bytes(node).0)?;
-        self.budgets.limit_bytes.observe(&[&record.path], move || {
+        self.budgets.limit_bytes.set_observer(&[&record.path], move || {
             let limit_bytes = limit_status.limit_bytes();
             (budget.strong_count() > 0 && limit_bytes < u64::MAX).then_some(limit_bytes as f64)
         })

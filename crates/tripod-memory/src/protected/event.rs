@@ -228,5 +228,5 @@ pub(super) fn watch(
         .gauge("tripod_memory_protected_open_windows", "Open write windows of protected pools.")
         .labels(["pool"])
         .register()?;
-    Ok(windows.observe(&[&pool.name], move || Some(weak.upgrade()?.open_windows() as f64))?)
+    Ok(windows.set_observer(&[&pool.name], move || Some(weak.upgrade()?.open_windows() as f64))?)
 }

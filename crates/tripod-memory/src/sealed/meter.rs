@@ -67,7 +67,7 @@ impl VaultMetrics {
         let keys = keys.labels(["vault", "state"]).register()?;
         let show = |state: &str, read: fn(&VaultState) -> u64| -> Result<(), LabelError> {
             let inner: Weak<VaultState> = inner.clone();
-            keys.observe(&[&name, state], move || Some(read(&*inner.upgrade()?) as f64))
+            keys.set_observer(&[&name, state], move || Some(read(&*inner.upgrade()?) as f64))
         };
         show("own", |inner| inner.table.used().0)?;
         show("shared", |inner| inner.table.used().1)?;
@@ -79,7 +79,7 @@ impl VaultMetrics {
         let open = open.labels(["vault", "state"]).register()?;
         let show = |state: &str, read: fn((u64, u64)) -> u64| -> Result<(), LabelError> {
             let inner: Weak<VaultState> = inner.clone();
-            open.observe(&[&name, state], move || {
+            open.set_observer(&[&name, state], move || {
                 Some(read(inner.upgrade()?.windows.bytes()) as f64)
             })
         };

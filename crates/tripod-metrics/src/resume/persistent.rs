@@ -20,9 +20,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::cells_file::CellsFile;
 use super::inventory::Inventory;
+use super::layout;
 use super::record::{ResumeRecord, ValuesAt};
 use super::series_file::SeriesFile;
 use crate::cells::{Backing, ChunkRef, Slot};
+use crate::definition::SeriesType;
 use crate::sync::{Mutex, MutexGuard, lock};
 
 /// The minimum size of the records before they are compacted.
@@ -147,6 +149,11 @@ impl PersistentCells {
     /// is the one in use.
     pub(super) fn making(&self) -> MutexGuard<'_, ()> {
         lock(&self.making)
+    }
+
+    /// Whether a family of this name and shape is stored.
+    pub(crate) fn has_family(&self, name: &str, shape: &SeriesType) -> bool {
+        lock(&self.journal).families.get(name).is_some_and(|own| own.layout == layout::of(shape))
     }
 
     /// Takes the recovered values of a series. The caller stores them in the cells and then calls

@@ -245,7 +245,7 @@ fn a_name_that_stood_for_something_else_meanwhile_starts_from_zero() {
     drop(metrics);
     let (metrics, _) = open(place.path());
     metrics.gauge("size", "Size.").register().unwrap().plain().set(3.0);
-    counters(&metrics).observe(&["a"], || Some(7)).unwrap();
+    counters(&metrics).set_observer(&["a"], || Some(7)).unwrap();
     drop(metrics);
     let (metrics, _) = open(place.path());
     assert_eq!(classic(&metrics, &[1.0]).snapshot().count, 0);

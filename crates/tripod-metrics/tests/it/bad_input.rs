@@ -91,9 +91,9 @@ fn counters_of_fractions_do_not_fall() {
 fn an_observed_counter_that_says_no_count_is_left_out() {
     let metrics = MetricsCollector::new();
     let work = metrics.float_counter("work_total", "Work.").labels(["x"]).register().unwrap();
-    work.observe(&["nan"], || Some(f64::NAN)).unwrap();
-    work.observe(&["negative"], || Some(-0.5)).unwrap();
-    work.observe(&["right"], || Some(0.5)).unwrap();
+    work.set_observer(&["nan"], || Some(f64::NAN)).unwrap();
+    work.set_observer(&["negative"], || Some(-0.5)).unwrap();
+    work.set_observer(&["right"], || Some(0.5)).unwrap();
     let page = checker::read_openmetrics(&metrics.encode_openmetrics());
     assert_eq!(page[0].values("work_total"), [(vec!["right"], "0.5")]);
     assert_eq!(checker::read(&metrics.encode_text())[0].samples.len(), 1);
@@ -102,27 +102,14 @@ fn an_observed_counter_that_says_no_count_is_left_out() {
 #[test]
 fn units_are_checked() {
     let metrics = MetricsCollector::new();
-    for (name, unit) in [
-        ("run", "seconds"),
-        ("run_seconds", "second"),
-        ("runseconds", "seconds"),
-        ("_seconds", "seconds"),
-        ("run_", ""),
-        ("run_a-b", "a-b"),
-    ] {
-        let error = metrics.gauge(name, "Run.").unit(unit).register().unwrap_err();
-        let is_named =
-            matches!(&error, RegisterError::UnitName { .. } | RegisterError::InvalidName { .. });
-        assert!(is_named, "{name} {unit}: {error}");
+    for unit in ["", "a-b", "0"] {
+        let error = metrics.gauge("run", "Run.").unit(unit).register().unwrap_err();
+        assert_eq!(error, RegisterError::InvalidUnit { name: "run".into(), unit: unit.into() });
     }
-    let error = metrics.counter("run_total_seconds", "Run.").unit("seconds").register();
-    assert_matches!(error.unwrap_err(), RegisterError::CounterName { .. });
     metrics.counter("run_seconds_total", "Run.").unit("seconds").register().unwrap();
     metrics.gauge("size_bytes", "Size.").unit("bytes").register().unwrap();
     let conflict = metrics.gauge("size_bytes", "Size.").register().unwrap_err();
     assert_matches!(conflict, RegisterError::Conflict { clash: ConflictKind::Unit, .. });
-    let error = metrics.timer("step", "Steps.").register().unwrap_err();
-    assert_matches!(error, RegisterError::UnitName { .. });
 }
 
 #[test]

@@ -33,8 +33,8 @@ fn fill(metrics: &MetricsCollector) {
     ] {
         open.set(&[label], value).unwrap();
     }
-    open.observe(&["observed"], || Some(f64::NAN)).unwrap();
-    open.observe(&["gone"], || None).unwrap();
+    open.set_observer(&["observed"], || Some(f64::NAN)).unwrap();
+    open.set_observer(&["gone"], || None).unwrap();
     fill_histograms(metrics);
     let summaries = metrics.summary("wait_seconds", NASTY).labels(["x"]).unit("seconds");
     let summaries = summaries.quantiles([0.0, 0.5, 0.9, 0.99, 0.999, 1.0]);
@@ -58,7 +58,7 @@ fn fill_counters(metrics: &MetricsCollector) {
     let jobs = metrics.counter("jobs_total", NASTY).labels(["x", "y"]).register().unwrap();
     jobs.with(&["ab", "c"]).unwrap().add(u64::MAX);
     jobs.with(&["a", "bc"]).unwrap().add((1 << 53) + 1);
-    jobs.observe(&["observed", ""], || Some(u64::MAX - 1)).unwrap();
+    jobs.set_observer(&["observed", ""], || Some(u64::MAX - 1)).unwrap();
     VALUES.iter().for_each(|value| jobs.inc(&[value, NASTY]).unwrap());
     let exemplified = jobs.with(&["exemplar", ""]).unwrap();
     exemplified.add_with_exemplar(2, &[("trace", "\"\\\n}"), ("é", "")]).unwrap_err();
@@ -71,9 +71,9 @@ fn fill_counters(metrics: &MetricsCollector) {
         busy.add(&[label], amount).unwrap();
         busy.add(&[label], -1.0).unwrap();
     }
-    busy.observe(&["observed"], || Some(0.1)).unwrap();
-    busy.observe(&["observed nan"], || Some(f64::NAN)).unwrap();
-    busy.observe(&["observed negative"], || Some(-1.0)).unwrap();
+    busy.set_observer(&["observed"], || Some(0.1)).unwrap();
+    busy.set_observer(&["observed nan"], || Some(f64::NAN)).unwrap();
+    busy.set_observer(&["observed negative"], || Some(-1.0)).unwrap();
 }
 
 fn fill_histograms(metrics: &MetricsCollector) {

@@ -90,7 +90,7 @@ async fn gzip_holds_the_same_page() {
 async fn a_head_has_the_headers_of_a_get_and_makes_no_page() {
     let collector = collector();
     let observed = collector.gauge("observed", "Must not be asked.").register().unwrap();
-    observed.observe(&[], || panic!("a HEAD made a page")).unwrap();
+    observed.set_observer(&[], || panic!("a HEAD made a page")).unwrap();
     let headers = [(ACCEPT, OPENMETRICS), (ACCEPT_ENCODING, "gzip")];
     let (response, page) = ask(&collector, "HEAD", "/metrics", &headers).await;
     assert_eq!(response.status(), StatusCode::OK);
@@ -114,7 +114,7 @@ async fn an_observer_that_panics_is_an_error_of_that_page_only() {
         assert!(!is_first.swap(false, std::sync::atomic::Ordering::Relaxed), "as the test wants");
         Some(1.0)
     };
-    observed.observe(&[], fail_once).unwrap();
+    observed.set_observer(&[], fail_once).unwrap();
     let (response, _) = ask(&collector, "GET", "/metrics", &[]).await;
     assert_eq!(response.status(), StatusCode::INTERNAL_SERVER_ERROR);
     let (response, page) = ask(&collector, "GET", "/metrics", &[]).await;
@@ -139,7 +139,7 @@ async fn a_page_holds_up_nothing_else_of_the_runtime() {
     let (release, released) = std::sync::mpsc::channel::<()>();
     let released = std::sync::Mutex::new(released);
     let wait = move || released.lock().ok()?.recv().ok().map(|()| 1.0);
-    observed.observe(&[], wait).unwrap();
+    observed.set_observer(&[], wait).unwrap();
     let headers = HeaderMap::new();
     let other = async { release.send(()).unwrap() };
     let (response, ()) = tokio::join!(http::answer(&collector, &headers), other);

@@ -16,7 +16,7 @@ fn an_observer_is_read_anew_on_every_export_and_only_then() {
     let counted = Arc::clone(&reads);
     let family = metrics.gauge("reads", "Reads.").register().unwrap();
     family
-        .observe(&[], move || Some(f64::from(counted.fetch_add(1, Ordering::SeqCst) + 1)))
+        .set_observer(&[], move || Some(f64::from(counted.fetch_add(1, Ordering::SeqCst) + 1)))
         .unwrap();
     assert_eq!(reads.load(Ordering::SeqCst), 0);
     for expected in ["1", "2"] {
@@ -28,9 +28,9 @@ fn an_observer_is_read_anew_on_every_export_and_only_then() {
 fn an_observer_without_a_value_leaves_its_series_out() {
     let metrics = MetricsCollector::new();
     let family = metrics.gauge("level", "Level.").labels(["tank"]).register().unwrap();
-    family.observe(&["empty"], || None).unwrap();
+    family.set_observer(&["empty"], || None).unwrap();
     assert_eq!(checker::read(&metrics.encode_text()), []);
-    family.observe(&["full"], || Some(f64::INFINITY)).unwrap();
+    family.set_observer(&["full"], || Some(f64::INFINITY)).unwrap();
     family.with(&["set"]).unwrap().set(2.0);
     let page = checker::read(&metrics.encode_text());
     assert_eq!(page[0].values("level"), [(vec!["full"], "+Inf"), (vec!["set"], "2")]);
@@ -40,14 +40,14 @@ fn an_observer_without_a_value_leaves_its_series_out() {
 fn a_series_is_either_observed_or_set_by_hand() {
     let metrics = MetricsCollector::new();
     let family = metrics.gauge("level", "Level.").labels(["tank"]).register().unwrap();
-    family.observe(&["a"], || Some(1.0)).unwrap();
+    family.set_observer(&["a"], || Some(1.0)).unwrap();
     let refused = family.with(&["a"]).unwrap_err();
     let name = "level".to_owned();
     let values = vec!["a".to_owned()];
     assert_eq!(refused, LabelError::Observed { family: name, values });
 
     let held = family.with(&["b"]).unwrap();
-    let refused = family.observe(&["b"], || Some(7.0)).unwrap_err();
+    let refused = family.set_observer(&["b"], || Some(7.0)).unwrap_err();
     let name = "level".to_owned();
     let values = vec!["b".to_owned()];
     assert_eq!(refused, LabelError::SetByHand { family: name, values });
@@ -55,7 +55,7 @@ fn a_series_is_either_observed_or_set_by_hand() {
     let page = checker::read(&metrics.encode_text());
     assert_eq!(page[0].values("level"), [(vec!["a"], "1"), (vec!["b"], "2")]);
 
-    let refused = family.observe(&[], || None).unwrap_err();
+    let refused = family.set_observer(&[], || None).unwrap_err();
     assert_eq!(refused, LabelError::Count { family: "level".to_owned(), expected: 1, got: 0 });
 }
 
@@ -66,7 +66,7 @@ fn an_observer_may_use_the_collector_and_its_own_family() {
     let inner_metrics = metrics.clone();
     let inner_family = family.clone();
     family
-        .observe(&["a"], move || {
+        .set_observer(&["a"], move || {
             inner_family.with(&["b"]).unwrap().add(1.0);
             let calls = inner_metrics.counter("calls_total", "Calls.").register().unwrap().plain();
             calls.inc();
@@ -102,26 +102,26 @@ fn a_replaced_or_refused_observer_is_dropped_outside_of_any_lock() {
     let family = metrics.gauge("drops", "Drops.").labels(["why"]).register().unwrap();
     let observe = |value: &'static str| {
         let state = CountsOnDrop(metrics.clone());
-        family.observe(&[value], move || {
+        family.set_observer(&[value], move || {
             let _held = &state;
             Some(5.0)
         })
     };
     observe("observed").unwrap();
-    family.observe(&["observed"], || Some(6.0)).unwrap();
+    family.set_observer(&["observed"], || Some(6.0)).unwrap();
     observe("dropped").unwrap_err();
     let page = checker::read(&metrics.encode_text());
     assert_eq!(page[0].values("drops"), [(vec!["observed"], "6"), (vec!["dropped"], "2")]);
-    family.observe(&["observed"], || None).unwrap();
+    family.set_observer(&["observed"], || None).unwrap();
 }
 
 #[test]
 fn a_panic_in_an_observer_leaves_the_collector_usable() {
     let metrics = MetricsCollector::new();
     let family = metrics.gauge("level", "Level.").register().unwrap();
-    family.observe(&[], || panic!("no level")).unwrap();
+    family.set_observer(&[], || panic!("no level")).unwrap();
     catch_unwind(AssertUnwindSafe(|| metrics.encode_text())).unwrap_err();
-    family.observe(&[], || Some(1.0)).unwrap();
+    family.set_observer(&[], || Some(1.0)).unwrap();
     assert_eq!(checker::read(&metrics.encode_text())[0].values("level")[0].1, "1");
 }
 
@@ -189,7 +189,7 @@ fn a_clock_may_use_the_collector() {
     std::thread::spawn(move || {
         asked.inc(&["new"]).unwrap();
         took.observe(&["new"], 1.0).unwrap();
-        asked.observe(&["observed"], || Some(1)).unwrap();
+        asked.set_observer(&["observed"], || Some(1)).unwrap();
         metrics.maintain();
         done.send(metrics.encode_openmetrics()).unwrap();
     });

@@ -53,7 +53,7 @@ fn promtool_finds_nothing_to_say_about_a_page_with_everything() {
         seconds.with(&[value]).unwrap().observe(f64::INFINITY);
         seconds.with(&[value]).unwrap().observe(0.005);
     }
-    open.observe(&["observed"], || Some(f64::NAN)).unwrap();
+    open.set_observer(&["observed"], || Some(f64::NAN)).unwrap();
     open.with(&["large"]).unwrap().set(-1e300);
 
     assert_clean(&metrics.encode_text());

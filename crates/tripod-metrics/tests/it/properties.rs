@@ -107,6 +107,10 @@ proptest! {
                     family.with(&values).unwrap().observe(1.0);
                 }),
             };
+            let name = &match metric_type {
+                0 => format!("{}_total", name.trim_suffix("_total")),
+                _ => name.clone(),
+            };
             match refused {
                 Ok(()) => drop(accepted.insert(name.clone(), help.clone())),
                 Err(RegisterError::Conflict { existing_name, clash, .. }) => {

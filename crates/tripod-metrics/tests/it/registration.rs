@@ -92,10 +92,7 @@ fn names_are_checked() {
     for name in ["", "0a", "a-b", "a b", "é", "a:b", "a\n", "a\""] {
         let error = metrics.gauge(name, "Any.").register().unwrap_err();
         assert_eq!(error, RegisterError::InvalidName { name: name.to_owned() });
-    }
-    for name in ["jobs", "_total", "jobs_total_", "jobs_Total"] {
-        let error = metrics.counter(name, "Any.").register().unwrap_err();
-        assert_eq!(error, RegisterError::CounterName { name: name.to_owned() });
+        assert_eq!(metrics.register_counter(name, "Any.").unwrap_err(), error);
     }
     for name in ["jobs_total", "_total"] {
         let error = metrics.gauge(name, "Any.").register().unwrap_err();
@@ -152,7 +149,7 @@ fn buckets_are_checked() {
     }
     let error = metrics.histogram("size", "Size.").buckets([1.0, f64::NAN]).register().unwrap_err();
     assert!(error.to_string().contains("got [1.0, NaN]"), "{error}");
-    let histogram = metrics.histogram("size", "Size.").register().unwrap().plain();
+    let histogram = metrics.register_histogram("run_seconds", "Runs.").unwrap();
     let bounds: Vec<_> = histogram.snapshot().buckets.iter().map(|bucket| bucket.0).collect();
     assert_eq!(bounds[..11], [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0]);
     assert_eq!(bounds[11..], [infinity]);
@@ -185,4 +182,67 @@ fn a_family_with_labels_has_no_plain_series() {
     let metrics = MetricsCollector::new();
     let family = metrics.counter("jobs_total", "Jobs.").labels(["x"]).register().unwrap();
     drop(family.plain());
+}
+
+#[test]
+fn a_metric_without_labels_takes_one_call_and_gets_its_suffix() -> Result<(), RegisterError> {
+    let metrics = MetricsCollector::new();
+    metrics.register_counter("jobs", "Jobs.")?.inc();
+    metrics.register_counter("jobs_total", "Jobs.")?.inc();
+    metrics.register_gauge("open", "Open.")?.set(3.0);
+    metrics.register_histogram("rows", "Rows.")?.observe(4.0);
+    metrics.register_summary("price", "Prices.")?.observe(5.0);
+    metrics.register_timer("job_duration", "Jobs.")?.time(|| ());
+    metrics.register_timer("job_duration_seconds", "Jobs.")?.time(|| ());
+    let page = metrics.encode_text();
+    let timed = r#"job_duration_seconds_count{outcome="completed"} 2"#;
+    for expected in ["jobs_total 2", "open 3", "rows_sum 4", "price_sum 5", timed] {
+        assert!(page.lines().any(|line| line == expected), "no {expected} in {page}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_unit_comes_before_the_suffix_of_a_counter() {
+    let metrics = MetricsCollector::new();
+    for name in ["sent", "sent_total", "sent_bytes", "sent_bytes_total"] {
+        metrics.counter(name, "Sent.").unit("bytes").register().unwrap().plain().inc();
+    }
+    assert!(metrics.encode_text().contains("\nsent_bytes_total 4\n"));
+}
+
+#[test]
+fn a_conflict_names_the_callers_of_the_short_form() {
+    let metrics = MetricsCollector::new();
+    metrics.register_gauge("open", "Open.").unwrap();
+    let error = metrics.register_summary("open", "Open.").unwrap_err().to_string();
+    assert_eq!(error.matches(file!()).count(), 2, "{error}");
+}
+
+#[test]
+fn default_buckets_fit_the_unit_of_the_name() {
+    let metrics = MetricsCollector::new();
+    for (name, value, bound) in [
+        ("run_seconds", 0.3, 0.5),
+        ("page_bytes", 3000.0, 4096.0),
+        ("file_bytes", 5e9, 8_589_934_592.0),
+        ("latency", 0.3, 0.5),
+        ("rows", 70_000.0, 100_000.0),
+        ("events", 1e9, 1e9),
+    ] {
+        let histogram = metrics.register_histogram(name, "Any.").unwrap();
+        histogram.observe(value);
+        let first = histogram.snapshot().buckets.into_iter().find(|(_, count)| *count > 0);
+        assert_eq!(first, Some((bound, 1)), "{name}");
+    }
+}
+
+#[test]
+fn a_family_of_timers_starts_a_measurement() {
+    let metrics = MetricsCollector::new();
+    let runs = metrics.timer("run", "Runs.").labels(["kind"]).register().unwrap();
+    let running = runs.start(&["mail"]).unwrap();
+    std::thread::spawn(move || drop(running)).join().unwrap();
+    assert_eq!(runs.with(&["mail"]).unwrap().completed().snapshot().count, 1);
+    assert!(runs.start(&[]).is_err());
 }

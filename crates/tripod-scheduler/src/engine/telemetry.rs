@@ -138,8 +138,9 @@ impl Telemetry {
         let total = Arc::downgrade(total);
         // This fails only for a wrong number of labels, which cannot happen here or in
         // `observe_limit`.
-        let _ =
-            self.kind_heap_bytes.observe(&[kind], move || Some(total.upgrade()?.bytes() as f64));
+        let _ = self
+            .kind_heap_bytes
+            .set_observer(&[kind], move || Some(total.upgrade()?.bytes() as f64));
     }
 
     pub(crate) fn forget_heap(&self, kind: &str) {
@@ -152,7 +153,7 @@ impl Telemetry {
         kind: &str,
         read: impl Fn() -> Option<f64> + Send + Sync + 'static,
     ) {
-        let _ = self.kind_limits.observe(&[kind], read);
+        let _ = self.kind_limits.set_observer(&[kind], read);
     }
 
     /// Returns the metrics of a kind. Beyond the collector's limit of series, kinds share one

@@ -104,7 +104,7 @@ fn a_manager_does_not_keep_alive_the_collector_whose_observer_holds_it() {
     let held = (memory(Some(&metrics)), Arc::clone(&witness));
     let gauge = metrics.gauge("idle_bytes", "Idle.").register().unwrap();
     let idle_bytes = |held: &(MemoryManager, Arc<()>)| held.0.stats().idle_bytes as f64;
-    gauge.observe(&[], move || Some(idle_bytes(&held))).unwrap();
+    gauge.set_observer(&[], move || Some(idle_bytes(&held))).unwrap();
     drop((gauge, metrics));
     assert_eq!(Arc::strong_count(&witness), 1);
 }

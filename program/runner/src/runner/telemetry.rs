@@ -50,7 +50,7 @@ impl Telemetry {
         );
         let monitor = Arc::downgrade(monitor);
         let used = used.register()?;
-        used.observe(&[], move || Some(monitor.upgrade()?.totals().used_bytes as f64))?;
+        used.set_observer(&[], move || Some(monitor.upgrade()?.totals().used_bytes as f64))?;
         let attempts = metrics
             .counter(full("attempts_total"), "Commands that have ended, by how they ended.")
             .labels(["outcome"])

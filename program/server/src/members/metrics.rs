@@ -15,7 +15,7 @@ pub(crate) fn register(metrics: &MetricsCollector, cluster: &Cluster) {
         let gauge = metrics.gauge(name, help).register();
         let cluster = cluster.clone();
         if !gauge.is_ok_and(|gauge| {
-            gauge.observe(&[], move || Some(read(&cluster).unwrap_or(f64::NAN))).is_ok()
+            gauge.set_observer(&[], move || Some(read(&cluster).unwrap_or(f64::NAN))).is_ok()
         }) {
             tracing::warn!("cannot report {name}");
         }
@@ -66,7 +66,7 @@ async fn report_members(metrics: MetricsCollector, cluster: Cluster) {
                     cluster.status().members.into_iter().find(|status| status.member.name == wanted)
                 };
                 // The error can be ignored: the collector counts the series that it refuses.
-                let _ = family.observe(&[&name], move || find().map(read));
+                let _ = family.set_observer(&[&name], move || find().map(read));
             }
         }
         tokio::time::sleep(Duration::from_millis(250)).await;

@@ -19,18 +19,18 @@ fn set_heap(metrics: &MetricsCollector) -> impl Fn() + use<> {
         gauge.labels(labels.iter().copied()).register().unwrap()
     };
     let size = |mib: u64| move || Some((mib * MIB) as f64);
-    gauge("heap_bytes", "Heap.", &[]).observe(&[], size(90)).unwrap();
-    gauge("paused", "Paused.", &[]).observe(&[], || Some(2.0)).unwrap();
+    gauge("heap_bytes", "Heap.", &[]).set_observer(&[], size(90)).unwrap();
+    gauge("paused", "Paused.", &[]).set_observer(&[], || Some(2.0)).unwrap();
     let kinds = gauge("kind_heap_bytes", "As heap_bytes.", &["kind"]);
-    (0..10).for_each(|kind| kinds.observe(&[&format!("small-{kind}")], size(1)).unwrap());
-    kinds.observe(&[HOSTILE], size(20)).unwrap();
-    kinds.observe(&["parse"], size(53)).unwrap();
+    (0..10).for_each(|kind| kinds.set_observer(&[&format!("small-{kind}")], size(1)).unwrap());
+    kinds.set_observer(&[HOSTILE], size(20)).unwrap();
+    kinds.set_observer(&["parse"], size(53)).unwrap();
     let help = "The heap of the largest running tasks.";
     let tasks = gauge("task_heap_bytes", help, &["task", "kind", "location"]);
     let largest = ["72", "parse", "src/routes/upload.rs:41:9"];
-    tasks.observe(&["70", "", "src/main.rs:7:5"], size(6)).unwrap();
-    tasks.observe(&["71", HOSTILE, &"folder/".repeat(20)], size(20)).unwrap();
-    tasks.observe(&largest, size(50)).unwrap();
+    tasks.set_observer(&["70", "", "src/main.rs:7:5"], size(6)).unwrap();
+    tasks.set_observer(&["71", HOSTILE, &"folder/".repeat(20)], size(20)).unwrap();
+    tasks.set_observer(&largest, size(50)).unwrap();
     move || assert!(tasks.remove_observed(&largest))
 }
 

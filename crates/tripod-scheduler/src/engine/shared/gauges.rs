@@ -48,12 +48,12 @@ impl SchedulerCore {
             let family = metrics.gauge(name, help).labels(["priority"]).register()?;
             for priority in Priority::ALL {
                 let read = self.reading(move |shared| Some(read(shared, priority)));
-                family.observe(&[priority.as_str()], read)?;
+                family.set_observer(&[priority.as_str()], read)?;
             }
             Ok::<(), TelemetryError>(())
         };
         let plain = |name: &str, help: &str, read: fn(&Self) -> Option<f64>| {
-            metrics.gauge(name, help).register()?.observe(&[], self.reading(read))?;
+            metrics.gauge(name, help).register()?.set_observer(&[], self.reading(read))?;
             Ok::<(), TelemetryError>(())
         };
         by_priority(
@@ -136,7 +136,7 @@ impl SchedulerCore {
                 let kind = kind.as_deref().unwrap_or_default().to_owned();
                 let labels = [id.to_string(), kind, location.to_string()];
                 let read = self.reading(move |shared| read(shared, id));
-                let _ = family.observe(&labels.each_ref().map(String::as_str), read);
+                let _ = family.set_observer(&labels.each_ref().map(String::as_str), read);
                 labels
             });
             known.insert(id, labels);
