@@ -178,6 +178,13 @@ pub enum LabelError {
         /// The number of given values.
         got: usize,
     },
+    /// A family of gauges has reached its [limit of series](crate::FamilyBuilder::max_series).
+    TooManySeries {
+        /// The name of the family.
+        family: String,
+        /// The limit.
+        series_max: usize,
+    },
     /// An observer provides the value of the series, so it cannot be updated.
     Observed {
         /// The name of the family.
@@ -200,6 +207,11 @@ impl fmt::Display for LabelError {
             Self::Count { family, expected, got } => {
                 write!(f, "metric {family:?} has {expected} labels, got {got} values")
             }
+            Self::TooManySeries { family, series_max } => write!(
+                f,
+                "gauge {family:?} has reached its limit of {series_max} series; raise \
+                 `max_series`, or remove unused series with `idle_timeout` or `remove`"
+            ),
             Self::Observed { family, values } => {
                 write!(f, "series {values:?} of {family:?} is observed, so it has no handle")
             }

@@ -22,7 +22,8 @@
 //! Guarantees:
 //! - two facade metrics never share a series. If two metric or label names map to the same one, or
 //!   a name is used with two types, the second is refused: its handle does nothing, and
-//!   `tripod_metrics_facade_refused_total` counts it with the reason;
+//!   `tripod_metrics_facade_refused_total` counts it with the reason. So is a gauge beyond the
+//!   limit of series;
 //! - a handle stays valid: values recorded through the handle are exported, however long it was
 //!   idle;
 //! - `counter!("x", "a" => "b").increment(1)` takes no lock and allocates nothing once the calling
@@ -160,7 +161,8 @@ impl FacadeRecorderBuilder {
     }
 
     /// Sets the maximum number of series per name; default: 2000. Further label values share an
-    /// overflow series; see [`FamilyBuilder::max_series`](crate::FamilyBuilder::max_series).
+    /// overflow series, or are refused for a gauge; see
+    /// [`FamilyBuilder::max_series`](crate::FamilyBuilder::max_series).
     pub fn max_series(mut self, series_max: usize) -> Self {
         self.options.series_max = series_max;
         self
@@ -272,23 +274,26 @@ impl FacadeRecorder {
             None => 0,
         };
         let asked = cache::LookUp { recorder: self.id, kind, key, moment };
-        cache::find(&asked).unwrap_or_else(|| {
-            let handle = self.make(kind, key);
-            cache::remember(&asked, handle.clone());
-            handle
-        })
+        cache::find(&asked).unwrap_or_else(|| self.make(&asked))
     }
 
     #[cold]
-    fn make(&self, kind: Kind, key: &impl Key) -> Handle {
+    fn make(&self, asked: &cache::LookUp<'_, impl Key>) -> Handle {
+        let cache::LookUp { kind, key, .. } = *asked;
         let found = lock(&self.registry).find(&self.collector, &self.options, kind, key);
-        match found {
+        let is_full = matches!(found, Err(FacadeRefusal::Series));
+        let handle = match found {
             Ok((held, cell)) => Handle::new(held, cell, &self.raising),
             Err(refusal) => {
                 self.count(refusal, 1);
                 Handle::Refused(kind)
             }
+        };
+        // A full family may have room again later.
+        if !is_full {
+            cache::remember(asked, handle.clone());
         }
+        handle
     }
 
     fn describe(&self, kind: Kind, name: &str, unit: Option<&'static str>, text: &str) {

@@ -17,8 +17,7 @@ use crate::sync::{Arc, Ordering};
 use crate::timer::{OUTCOME_LABEL, Timer, TimerGuard};
 use crate::typed::{LabelSet, TypedFamily};
 
-/// The default limit on the number of series in a family. Further label values share one overflow
-/// series.
+/// The default limit on the number of series in a family.
 pub(crate) const DEFAULT_SERIES_MAX: usize = 2000;
 
 /// Declares a family before it is registered.
@@ -80,9 +79,10 @@ impl<M: Metric> FamilyBuilder<M> {
 
     /// Sets the maximum number of series; default: 2,000.
     ///
-    /// All further label values share one more series, whose only label is
+    /// Beyond it, a gauge with new label values is refused with [`LabelError::TooManySeries`]. In
+    /// the other types, all further label values share one more series, whose only label is
     /// `otel_metric_overflow="true"`, so totals stay right.
-    /// `tripod_metrics_label_sets_overflowed_total` counts the look-ups that return it. The limit
+    /// `tripod_metrics_label_sets_overflowed_total` counts the look-ups beyond the limit. The limit
     /// is not part of a family's identity: the first registration sets it.
     pub fn max_series(mut self, series_max: usize) -> Self {
         self.definition.series_max = series_max;
@@ -246,12 +246,13 @@ impl<M: Metric> Family<M> {
     ///
     /// Creates the series if it does not exist; it is exported from then on. Values may be any
     /// UTF-8, including the empty string. Threads that request the same new series concurrently get
-    /// the same one. Past the family's limit it is the overflow series; see
+    /// the same one. Past the family's limit it is the overflow series, except for gauges; see
     /// [`FamilyBuilder::max_series`].
     ///
     /// # Errors
     /// [`LabelError::Count`] if the number of values differs from the number of names,
-    /// [`LabelError::Observed`] if an observer provides the value.
+    /// [`LabelError::Observed`] if an observer provides the value,
+    /// [`LabelError::TooManySeries`] for a gauge beyond the limit.
     ///
     /// # Examples
     /// ```

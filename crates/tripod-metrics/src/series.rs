@@ -47,7 +47,7 @@ pub(crate) struct SeriesSet {
     id: u64,
     /// Increases when cached look-ups may have become invalid; see [`cache`].
     generation: AtomicU64,
-    /// The number of look-ups that returned the overflow series.
+    /// The number of look-ups beyond the limit of series.
     overflowed: AtomicU64,
     /// Whether a gauge of this family was ever counted up or down, rather than only set. The flag
     /// is set a whole idle timeout before it matters, so `Relaxed` is enough.
@@ -194,7 +194,11 @@ impl SeriesSet {
 
     /// Finds or creates the series with the labels `text`, and runs `action` on it under the lock.
     /// If the series was marked for removal, the mark is cleared first.
-    fn with_series<R>(&self, text: &str, action: impl FnOnce(&SeriesTable, u32, bool) -> R) -> R {
+    fn with_series<R>(
+        &self,
+        text: &str,
+        action: impl FnOnce(&SeriesTable, u32, bool) -> Result<R, LabelError>,
+    ) -> Result<R, LabelError> {
         {
             let table = read(&self.table);
             let found = table.find(text).filter(|position| !is_retiring(&table, *position));
@@ -205,24 +209,35 @@ impl SeriesSet {
         // Read the clock before taking the lock, since the clock is user code.
         let now_ms = self.shared.now_ms();
         let mut table = write(&self.table);
-        let (position, is_overflow) = self.find_or_insert(&mut table, text, now_ms);
+        let (position, is_overflow) = self.find_or_insert(&mut table, text, now_ms)?;
         keep(&mut table, position);
         action(&table, position, is_overflow)
     }
 
-    fn find_or_insert(&self, table: &mut SeriesTable, text: &str, now_ms: u64) -> (u32, bool) {
+    /// Returns the position of the series, and whether that is the overflow series.
+    fn find_or_insert(
+        &self,
+        table: &mut SeriesTable,
+        text: &str,
+        now_ms: u64,
+    ) -> Result<(u32, bool), LabelError> {
         if let Some(position) = table.find(text) {
-            return (position, false);
+            return Ok((position, false));
         }
+        let Definition { shape, series_max, .. } = &self.definition;
         let mut overflow = String::new();
         write_pair(&mut overflow, OVERFLOW_LABEL, "true");
         let overflow_at = table.find(&overflow);
         // The overflow series does not count towards the limit.
-        if table.len() - usize::from(overflow_at.is_some()) < self.definition.series_max {
-            return (table.insert(text, now_ms), false);
+        if text.is_empty() || table.len() - usize::from(overflow_at.is_some()) < *series_max {
+            return Ok((table.insert(text, now_ms), false));
         }
         self.overflowed.fetch_add(1, Ordering::Relaxed);
-        (overflow_at.unwrap_or_else(|| table.insert(&overflow, now_ms)), true)
+        // Counts add up in a shared series, but gauges would overwrite each other.
+        if *shape == SeriesType::Gauge {
+            return Err(LabelError::TooManySeries { family: self.name(), series_max: *series_max });
+        }
+        Ok((overflow_at.unwrap_or_else(|| table.insert(&overflow, now_ms)), true))
     }
 
     /// Turns a series into an observed one.

@@ -169,8 +169,8 @@ impl<M: Metric, L: LabelSet> TypedFamily<M, L> {
     /// Returns the series with these labels.
     ///
     /// # Panics
-    /// If the series is observed through an untyped family of the same definition, which is a
-    /// programming error.
+    /// If an untyped family of the same definition observes the series, or was registered first
+    /// with too low a limit of gauges. Both are programming errors.
     #[inline]
     pub fn get(&self, labels: &L) -> &M {
         let place = &self.places[labels.index()];

@@ -11,6 +11,7 @@ use super::{DEFAULT_HELP, Kind, Options, name};
 use crate::collector::MetricsCollector;
 use crate::counter::Counter;
 use crate::definition::SeriesType;
+use crate::error::LabelError;
 use crate::gauge::Gauge;
 use crate::histogram::Histogram;
 use crate::metric::Metric;
@@ -36,11 +37,13 @@ pub(super) enum FacadeRefusal {
     Labels,
     /// The description came after the first series was created.
     Description,
+    /// A family of gauges has reached its limit of series.
+    Series,
 }
 
 impl FacadeRefusal {
-    pub(super) const ALL: [Self; 5] =
-        [Self::Name, Self::Kind, Self::Taken, Self::Labels, Self::Description];
+    pub(super) const ALL: [Self; 6] =
+        [Self::Name, Self::Kind, Self::Taken, Self::Labels, Self::Description, Self::Series];
 
     pub(super) fn as_str(self) -> &'static str {
         match self {
@@ -49,6 +52,7 @@ impl FacadeRefusal {
             Self::Taken => "taken",
             Self::Labels => "labels",
             Self::Description => "description",
+            Self::Series => "series",
         }
     }
 }
@@ -125,7 +129,10 @@ impl Registry {
         }
         let pairs: Vec<(&str, &str)> =
             pairs.iter().map(|(name, value)| (&**name, *value)).collect();
-        family.set.hold_pairs(&pairs).map_err(|_| FacadeRefusal::Taken)
+        family.set.hold_pairs(&pairs).map_err(|error| match error {
+            LabelError::TooManySeries { .. } => FacadeRefusal::Series,
+            _ => FacadeRefusal::Taken,
+        })
     }
 
     fn family(

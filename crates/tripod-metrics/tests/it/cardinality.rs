@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use proptest::prelude::*;
-use tripod_metrics::{Counter, Family, MetricsCollector};
+use tripod_metrics::{Counter, Family, LabelError, MetricsCollector};
 
 use crate::checker;
 use crate::clock::{Clock, remove};
@@ -258,4 +258,23 @@ fn recorders_go_on_while_a_hundred_thousand_series_are_removed() {
         assert_eq!(held.get(), 2 * steps);
     });
     assert_eq!(checker::read(&metrics.encode_text())[0].samples.len(), 1);
+}
+
+#[test]
+fn a_gauge_beyond_the_limit_is_refused_and_gets_no_other_value() {
+    let metrics = MetricsCollector::new();
+    let lag = metrics.gauge("lag", "Lag.").labels(["partition"]).register().unwrap();
+    (0..2000).for_each(|partition| lag.set(&[&partition.to_string()], 1.0).unwrap());
+    let full = Some(LabelError::TooManySeries { family: "lag".to_owned(), series_max: 2000 });
+    assert_eq!(lag.set(&["late"], 1e6).err(), full);
+    assert_eq!(lag.add(&["late"], 1e6).err(), full);
+    assert_eq!(lag.with(&["late"]).err(), full);
+    let page = metrics.encode_text();
+    let shown: Vec<_> = page.lines().filter(|line| line.starts_with("lag{")).collect();
+    assert!(shown.len() == 2000 && shown.iter().all(|line| line.ends_with("} 1")));
+    assert!(page.contains("tripod_metrics_label_sets_overflowed_total{family=\"lag\"} 3\n"));
+
+    assert!(lag.remove(&["0"]));
+    lag.set(&["late"], 1e6).unwrap();
+    assert_eq!(lag.with(&["late"]).unwrap().get(), 1e6);
 }

@@ -66,7 +66,7 @@ fn every_macro_lands_in_the_collector() {
     assert_eq!(lines(&page, "rpc_seconds_sum"), ["rpc_seconds_sum 6.75"]);
     assert!(collector.encode_openmetrics().contains("# UNIT rpc_seconds seconds\n"));
     let refused = lines(&page, REFUSED);
-    assert!(refused.len() == 5 && refused.iter().all(|line| line.ends_with(" 0")), "{page}");
+    assert!(refused.len() == 6 && refused.iter().all(|line| line.ends_with(" 0")), "{page}");
 }
 
 #[test]
@@ -165,6 +165,7 @@ fn what_would_be_one_metric_here_is_refused_and_counted() {
         count("description", 1),
         count("labels", 3),
         count("name", 1),
+        count("series", 0),
         count("taken", 1),
         count("type", 3),
     ];
@@ -416,4 +417,17 @@ proptest! {
         let refused: usize = counts.map(|(_, count)| count.parse::<usize>().expect("a count")).sum();
         prop_assert_eq!(found.len() + refused, bits.len(), "{}", page);
     }
+}
+
+#[test]
+fn a_gauge_beyond_the_limit_is_counted_as_refused() {
+    let collector = MetricsCollector::new();
+    let recorder = FacadeRecorder::builder(&collector).max_series(1).build().unwrap();
+    let page = page_of(&recorder, &collector, || {
+        for (by, value) in [("a", 1.0), ("b", 2.0), ("c", 3.0)] {
+            gauge!("lag", "by" => by).set(value);
+        }
+    });
+    assert_eq!(lines(&page, "lag"), ["lag{by=\"a\"} 1"]);
+    assert!(page.contains("tripod_metrics_facade_refused_total{reason=\"series\"} 2\n"), "{page}");
 }
