@@ -168,7 +168,7 @@ impl FacadeRecorderBuilder {
         self
     }
 
-    /// Removes series that have not changed for this long; default: never. See
+    /// Removes series that have not been used for this long; default: never. See
     /// [`FamilyBuilder::idle_timeout`](crate::FamilyBuilder::idle_timeout).
     ///
     /// A series stays while a handle to it exists. Threads also cache handles. A thread drops

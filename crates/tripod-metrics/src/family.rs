@@ -89,15 +89,15 @@ impl<M: Metric> FamilyBuilder<M> {
         self
     }
 
-    /// Removes series that have not changed for this long; default: never.
+    /// Removes series that have not been used for this long; default: never.
     ///
-    /// A series is not removed while a handle to it exists, nor if it is observed. If gauges of the
-    /// family are counted up and down, they are removed only at 0. A removed series that is used
-    /// again starts at 0, with a new creation time. Each page, snapshot, tick of a
-    /// [`Sampler`](crate::Sampler) and [`MetricsCollector::maintain`] removes idle series; the time
-    /// counts from the first of these events that saw the last change. Look-ups by values take a
-    /// few nanoseconds longer in such a family. The timeout is not part of a family's identity: the
-    /// first registration sets it.
+    /// Every update is a use, even if it leaves the value as it was. A series is not removed while
+    /// a handle to it exists, nor if it is observed. If gauges of the family are counted up and
+    /// down, they are removed only at 0. A removed series that is used again starts at 0, with a
+    /// new creation time. Each page, snapshot, tick of a sampler and [`MetricsCollector::maintain`]
+    /// removes idle series; the time counts from the first of these events after the last use.
+    /// Look-ups by values take a few nanoseconds longer in such a family. The timeout is not part
+    /// of a family's identity: the first registration sets it.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
         self.definition.idle_timeout = Some(timeout);
         self

@@ -130,8 +130,7 @@ impl SeriesSet {
         values: &[&str],
         write: impl FnOnce(&OwnedCell),
     ) -> Result<(), LabelError> {
-        let removes = self.definition.idle_timeout.is_some();
-        let family = cache::FamilyGeneration { id: self.id, generation: &self.generation, removes };
+        let family = cache::FamilyGeneration { id: self.id, generation: &self.generation };
         match cache::with_remembered(family, values, write) {
             Ok(()) => Ok(()),
             Err(write) => self.record_slowly(values, write),
@@ -152,7 +151,8 @@ impl SeriesSet {
             write(&cell);
             if !is_overflow {
                 let generation = self.generation.load(Ordering::Acquire);
-                cache::remember(self.id, generation, values, cell);
+                let used = table.use_mark(position).cloned();
+                cache::remember(self.id, generation, values, cell, used);
             }
             Ok(())
         })
@@ -193,7 +193,6 @@ impl SeriesSet {
     }
 
     /// Finds or creates the series with the labels `text`, and runs `action` on it under the lock.
-    /// If the series was marked for removal, the mark is cleared first.
     fn with_series<R>(
         &self,
         text: &str,
@@ -201,8 +200,8 @@ impl SeriesSet {
     ) -> Result<R, LabelError> {
         {
             let table = read(&self.table);
-            let found = table.find(text).filter(|position| !is_retiring(&table, *position));
-            if let Some(position) = found {
+            if let Some(position) = table.find(text) {
+                table.note_used(position);
                 return action(&table, position, false);
             }
         }
@@ -210,7 +209,7 @@ impl SeriesSet {
         let now_ms = self.shared.now_ms();
         let mut table = write(&self.table);
         let (position, is_overflow) = self.find_or_insert(&mut table, text, now_ms)?;
-        keep(&mut table, position);
+        table.note_used(position);
         action(&table, position, is_overflow)
     }
 
@@ -408,17 +407,6 @@ impl SeriesSet {
 
     fn name(&self) -> String {
         self.definition.name.clone()
-    }
-}
-
-fn is_retiring(table: &SeriesTable, position: u32) -> bool {
-    table.idle(position).is_some_and(|idle| idle.is_retiring)
-}
-
-/// Keeps an idle series from being removed, by clearing its mark for removal.
-fn keep(table: &mut SeriesTable, position: u32) {
-    if let Some(idle) = table.idle(position) {
-        table.set_idle(position, table::Idle { is_retiring: false, ..idle });
     }
 }
 

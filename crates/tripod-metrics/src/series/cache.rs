@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use self::key::{LabelKey, Remembered};
+use super::expiry::UseMark;
 use super::values::OwnedCell;
 
 /// The number of sets in a cache. The hash of the label values selects the set.
@@ -40,8 +41,6 @@ fn flags() -> MutexGuard<'static, Vec<Weak<Busy>>> {
 pub(super) struct FamilyGeneration<'a> {
     pub(super) id: u64,
     pub(super) generation: &'a AtomicU64,
-    /// Whether idle series are removed.
-    pub(super) removes: bool,
 }
 
 /// The cache of one thread.
@@ -63,6 +62,8 @@ struct CachedSeries {
     generation: u64,
     values: Remembered,
     cell: OwnedCell,
+    /// The mark of the series, if its family removes idle series.
+    used: Option<UseMark>,
 }
 
 /// Runs `write` on the cell of these values if this thread has cached it.
@@ -78,22 +79,23 @@ pub(super) fn with_remembered<F: FnOnce(&OwnedCell)>(
     thread::with_cache(|cache| {
         let key = LabelKey::new(cache.seed ^ family.id, values);
         let Some(entry) = cache.find(family.id, &key, values) else { return };
-        if family.removes {
+        if let Some(used) = &entry.used {
             cache.busy.0.store(true, Ordering::Relaxed);
             fence(Ordering::SeqCst);
+            used.set();
         }
         let is_right = family.generation.load(Ordering::Acquire) == entry.generation;
         // The series must not be removed at this point. Yielding here makes it likely that tests
         // notice such a removal.
         #[cfg(all(test, not(loom)))]
-        if family.removes {
+        if entry.used.is_some() {
             std::thread::yield_now();
         }
         // `write` is present, since only this line takes it.
         if is_right && let Some(write) = write.take() {
             write(&entry.cell);
         }
-        if family.removes {
+        if entry.used.is_some() {
             cache.busy.0.store(false, Ordering::Release);
         }
     });
@@ -101,7 +103,13 @@ pub(super) fn with_remembered<F: FnOnce(&OwnedCell)>(
 }
 
 /// Caches a cell that was found while the family had `generation`.
-pub(super) fn remember(family: u64, generation: u64, values: &[&str], cell: OwnedCell) {
+pub(super) fn remember(
+    family: u64,
+    generation: u64,
+    values: &[&str],
+    cell: OwnedCell,
+    used: Option<UseMark>,
+) {
     // The replaced entry is dropped after the borrow of the cache ends.
     let _forgotten = thread::with_own_cache(|cache| {
         let key = LabelKey::new(cache.seed ^ family, values);
@@ -110,7 +118,7 @@ pub(super) fn remember(family: u64, generation: u64, values: &[&str], cell: Owne
         let place = set.iter().position(|place| place.entry.is_none() || is_same(place));
         // The newest entry is first, so the last one is the oldest.
         set[..=place.unwrap_or(WAYS - 1)].rotate_right(1);
-        let entry = CachedSeries { family, generation, values: key.remember(values), cell };
+        let entry = CachedSeries { family, generation, values: key.remember(values), cell, used };
         std::mem::replace(&mut set[0], Bucket { hash: key.hash(), entry: Some(Box::new(entry)) })
     });
 }

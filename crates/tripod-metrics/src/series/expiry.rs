@@ -1,22 +1,49 @@
 //! Removes idle series.
 //!
-//! A series with a handle is never removed. Others may still be written to by threads that have
-//! cached them, so removal takes two steps. First the series is marked and the family starts a new
-//! generation; from then on, a look-up removes the mark. Once no thread is writing, the series is
-//! removed, unless its value has changed or its mark is gone. No recorded value is lost.
+//! A series is idle if it has no handle and is not looked up. Its value says nothing about that: a
+//! gauge may be set to the same number for ever. So each look-up sets the [`UseMark`] of its series,
+//! and each search for idle series clears it.
+//!
+//! Threads that have cached an idle series may write to it at any time, so removal takes two steps.
+//! First the family starts a new generation, which invalidates the caches. Once no thread is
+//! writing, the series is removed, unless its mark is set again. No recorded value is lost.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::table::{Idle, SeriesTable};
+use super::table::SeriesTable;
 use super::values::Cell;
 use super::{SeriesSet, cache};
-use crate::cells::Cells;
-use crate::definition::SeriesType;
-use crate::sync::{AtomicU64, lock, write};
+use crate::sync::{Arc, lock, write};
 
 /// The number of series checked before the lock is briefly released, to limit how long a look-up
 /// waits.
 const SERIES_PER_LOCK: usize = 128;
+
+/// Whether a series was used since the last search for idle series.
+///
+/// `Relaxed` is enough: a thread sets the mark under the lock of the table, or while its busy flag
+/// is set, and a removal waits for both.
+#[derive(Debug, Clone, Default)]
+pub(super) struct UseMark(Arc<AtomicBool>);
+
+impl UseMark {
+    #[inline]
+    pub(super) fn set(&self) {
+        // Most calls only read, so that threads share the cache line.
+        if !self.is_set() {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    #[inline]
+    fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn take(&self) -> bool {
+        self.0.swap(false, Ordering::Relaxed)
+    }
+}
 
 impl SeriesSet {
     /// Removes the series that have been idle for the family's timeout; returns how many.
@@ -26,67 +53,54 @@ impl SeriesSet {
         removed
     }
 
-    /// Removes the idle series, as [`expire`](Self::expire) does. For each, calls `removed` with
-    /// its last fingerprint, a number that changes whenever a value is recorded.
-    fn expire_each(&self, now_ms: u64, removed: impl FnMut(u64)) {
+    /// Removes the idle series, and calls `removing` with the cell of each.
+    fn expire_each(&self, now_ms: u64, removing: impl FnMut(Cell<'_>)) {
         let Some(timeout) = self.definition.idle_timeout else { return };
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        // Only one thread removes series at a time. Otherwise another thread could mark a series
-        // after our check of the busy flags, and we could remove that series while it is still
-        // being written to.
+        // Only one thread removes series at a time. Otherwise another thread could clear a mark
+        // between our two steps, and we could remove a series that is being written to.
         let _alone = lock(&self.expiring);
-        if self.mark_idle(now_ms, timeout_ms) && cache::no_thread_is_writing() {
-            self.remove_marked(now_ms, removed);
+        let idle = self.find_idle(now_ms, timeout_ms);
+        if !idle.is_empty() && cache::no_thread_is_writing() {
+            self.remove_unused(&idle, removing);
         }
     }
 
-    /// Marks idle series; returns whether there are any.
-    fn mark_idle(&self, now_ms: u64, timeout_ms: u64) -> bool {
-        let mut is_any_marked = false;
-        let mut buckets = Vec::new();
+    /// Returns the positions of the idle series, and invalidates the caches if there are any.
+    fn find_idle(&self, now_ms: u64, timeout_ms: u64) -> Vec<u32> {
+        let mut found = Vec::new();
         self.for_each_position(|table, position| {
-            let Some((idle, fingerprint)) = self.state(table, position, &mut buckets) else {
-                return;
-            };
-            let is_changed = fingerprint != idle.fingerprint;
+            let may_go = self.may_go(table, position);
+            let Some(idle) = table.idle_mut(position) else { return };
+            let is_used = idle.used.take() || !may_go;
             // If the clock went back, the wait restarts, since the idle time is unknown.
-            let since_ms = if is_changed { now_ms } else { idle.since_ms.min(now_ms) };
-            let is_over = now_ms - since_ms >= timeout_ms;
-            // A gauge that is counted up and down is kept unless it is 0. If it were removed, its
-            // next change would start from 0 again.
-            let is_open_sum =
-                self.is_summed.load(Ordering::Relaxed) && f64::from_bits(fingerprint) != 0.0;
-            let is_retiring = is_over && !is_open_sum && !is_changed && !table.is_held(position);
-            is_any_marked |= is_retiring;
-            table.set_idle(position, Idle { fingerprint, since_ms, is_retiring });
+            idle.since_ms = if is_used { now_ms } else { idle.since_ms.min(now_ms) };
+            if !is_used && now_ms - idle.since_ms >= timeout_ms {
+                found.push(position);
+            }
         });
-        if is_any_marked {
-            // Invalidate the caches. This may come after the marks: a thread that finds a marked
-            // series removes the mark, and may cache it in either generation. Pairs with the load
-            // in `with_remembered`.
+        if !found.is_empty() {
+            // Pairs with the load in `with_remembered`.
             self.generation.fetch_add(1, Ordering::AcqRel);
         }
-        is_any_marked
+        found
     }
 
-    fn remove_marked(&self, now_ms: u64, mut removed: impl FnMut(u64)) {
-        let mut buckets = Vec::new();
-        self.for_each_position(|table, position| {
-            let Some((idle, fingerprint)) = self.state(table, position, &mut buckets) else {
-                return;
-            };
-            if !idle.is_retiring {
-                return;
+    fn remove_unused(&self, idle: &[u32], mut removing: impl FnMut(Cell<'_>)) {
+        for some in idle.chunks(SERIES_PER_LOCK) {
+            let mut table = write(&self.table);
+            for &position in some {
+                // A new series that has taken the position meanwhile has its mark set, too.
+                if self.may_go(&table, position)
+                    && !table.use_mark(position).is_some_and(UseMark::is_set)
+                    && let Some(cell) = table.cell(position)
+                {
+                    removing(cell);
+                    table.remove(position);
+                    self.exemplars.forget(position);
+                }
             }
-            if fingerprint == idle.fingerprint && !table.is_held(position) {
-                table.remove(position);
-                self.exemplars.forget(position);
-                removed(fingerprint);
-            } else {
-                let kept = Idle { fingerprint, since_ms: now_ms, is_retiring: false };
-                table.set_idle(position, kept);
-            }
-        });
+        }
     }
 
     /// Runs `action` on all positions, releasing the lock after every few.
@@ -103,35 +117,14 @@ impl SeriesSet {
         }
     }
 
-    /// The idle state and current fingerprint of a series; `None` if it cannot be removed.
-    fn state(
-        &self,
-        table: &SeriesTable,
-        position: u32,
-        buckets: &mut Vec<u64>,
-    ) -> Option<(Idle, u64)> {
-        let cell = table.row(position)?.cell?;
-        let fingerprint = fingerprint(&self.shared.cells, &self.definition.shape, cell, buckets);
-        Some((table.idle(position)?, fingerprint))
-    }
-}
-
-/// A number that changes when something is recorded: the value, or the number of values.
-/// `buckets` is scratch space, so that a scrape does not allocate for each series.
-fn fingerprint(cells: &Cells, shape: &SeriesType, cell: Cell<'_>, buckets: &mut Vec<u64>) -> u64 {
-    let bits: fn(&AtomicU64) -> u64 = |bits| bits.load(Ordering::Relaxed);
-    match (cell, shape) {
-        (Cell::Slot(slot), SeriesType::Classic(bounds)) => {
-            buckets.clear();
-            buckets.resize(bounds.buckets(), 0);
-            cells.read_block(slot, buckets);
-            buckets.iter().copied().fold(0, u64::wrapping_add)
-        }
-        (Cell::Slot(slot), SeriesType::FloatCounter) => cells.sum_float(slot).to_bits(),
-        (Cell::Slot(slot), _) => cells.sum(slot),
-        (Cell::Gauge(gauge), _) => bits(gauge),
-        (Cell::Exponential(series), _) => series.read().count(),
-        (Cell::Summary(series), _) => series.distribution.read().count(),
+    /// Whether there is a series at `position` that may be removed once it is idle.
+    fn may_go(&self, table: &SeriesTable, position: u32) -> bool {
+        let Some(cell) = table.row(position).and_then(|row| row.cell) else { return false };
+        // A gauge that is counted up and down is kept unless it is 0. If it were removed, its next
+        // change would start from 0 again.
+        let is_open_sum = self.is_summed.load(Ordering::Relaxed)
+            && matches!(cell, Cell::Gauge(bits) if f64::from_bits(bits.load(Ordering::Relaxed)) != 0.0);
+        !is_open_sum && !table.is_held(position)
     }
 }
 
@@ -175,8 +168,9 @@ mod tests {
         let removals = AtomicU64::new(0);
         let remove = || {
             while !is_done.load(Ordering::SeqCst) {
-                set.expire_each(set.shared.now_ms(), |count| {
-                    removed.fetch_add(count, Ordering::SeqCst);
+                set.expire_each(set.shared.now_ms(), |cell| {
+                    let super::Cell::Slot(slot) = cell else { panic!("{cell:?}") };
+                    removed.fetch_add(set.shared.cells.sum(slot), Ordering::SeqCst);
                     removals.fetch_add(1, Ordering::SeqCst);
                 });
             }
@@ -249,21 +243,20 @@ mod tests {
     }
 
     #[test]
-    fn a_series_that_is_looked_up_after_it_was_marked_stays() {
+    fn a_series_that_is_looked_up_between_the_two_steps_stays() {
         let (metrics, family) = hasty();
         let set = metrics.sets().into_iter().find(|set| set.definition.name == "jobs_total");
         let set: Arc<super::SeriesSet> = set.unwrap();
         family.inc(&["a"]).unwrap();
-        assert!(!set.mark_idle(1_000, 10), "it changed");
-        assert!(set.mark_idle(1_010, 10));
-        // The thread has cached the series, but must not use the entry.
+        assert!(set.find_idle(1_000, 10).is_empty(), "it was used");
+        assert_eq!(set.find_idle(1_010, 10), [0]);
         family.add(&["a"], 0).unwrap();
-        set.remove_marked(1_010, |_| panic!("a look-up removed the mark"));
+        set.remove_unused(&[0], |_| panic!("it was looked up"));
         family.inc(&["a"]).unwrap();
-        assert!(!set.mark_idle(1_020, 10), "it changed again");
-        assert!(set.mark_idle(1_030, 10));
+        assert!(set.find_idle(1_020, 10).is_empty(), "it was used again");
+        assert_eq!(set.find_idle(1_030, 10), [0]);
         let held = family.with(&["a"]).unwrap();
-        set.remove_marked(1_030, |_| panic!("it is held"));
+        set.remove_unused(&[0], |_| panic!("it is held"));
         assert_eq!(held.get(), 2);
     }
 
@@ -275,8 +268,8 @@ mod tests {
         let set = sets.iter().find(|set| set.definition.name == "jobs_total").unwrap();
         for round in 0..ROUNDS {
             (0..20).for_each(|n| family.inc(&[&format!("{round} {n}")]).unwrap());
-            // There are no scrapes. The first call notes the values, the second finds them
-            // unchanged.
+            // There are no scrapes. The first call clears the marks, the second finds them
+            // still cleared.
             let mut removed = 0;
             // It may take more calls if another test is doing a look-up.
             wait_until(|| {

@@ -10,18 +10,16 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use hashbrown::HashTable;
 
 use super::Observer;
+use super::expiry::UseMark;
 use super::text::{TextRef, Texts};
 use super::values::{Cell, Column};
 
-/// The idle state of a series; see [`super::expiry`].
-#[derive(Debug, Clone, Copy)]
+/// When a series was last used; see [`super::expiry`].
+#[derive(Debug, Clone)]
 pub(super) struct Idle {
-    /// The fingerprint at the last change.
-    pub(super) fingerprint: u64,
-    /// The time of the last change, in milliseconds since 1970.
+    pub(super) used: UseMark,
+    /// When the mark was last found set, in milliseconds since 1970.
     pub(super) since_ms: u64,
-    /// Whether the series is marked for removal.
-    pub(super) is_retiring: bool,
 }
 
 #[derive(Debug)]
@@ -105,7 +103,6 @@ impl SeriesTable {
             birth: self.births,
             created_ms: now_ms,
         };
-        let idle = Idle { fingerprint: 0, since_ms: now_ms, is_retiring: false };
         let position = match self.free.pop() {
             Some(position) => {
                 *self.records.get_mut(position) = record;
@@ -121,9 +118,11 @@ impl SeriesTable {
         let created_ms = self.cells.enrol(position, text, now_ms);
         self.records.get_mut(position).created_ms = created_ms;
         if !self.keeps_idle {
-            let length = self.records.len;
-            self.idle.resize(length, idle);
-            self.idle[position as usize] = idle;
+            let idle = Idle { used: UseMark::default(), since_ms: now_ms };
+            match self.idle.get_mut(position as usize) {
+                Some(earlier) => *earlier = idle,
+                None => self.idle.push(idle),
+            }
         }
         let Self { hasher, index, records, texts, .. } = self;
         let hash_of = |position: &u32| hasher.hash_one(texts.get(records.get(*position).text));
@@ -191,6 +190,7 @@ impl SeriesTable {
     /// Counts one handle less. The `Release` pairs with the load in [`is_held`](Self::is_held), so
     /// a thread that finds no handles also sees everything that was written through them.
     pub(super) fn release_hold(&self, position: u32) {
+        self.note_used(position);
         self.holders(position).fetch_sub(1, Ordering::Release);
     }
 
@@ -198,14 +198,19 @@ impl SeriesTable {
         self.holders(position).load(Ordering::Acquire) > 0
     }
 
-    pub(super) fn idle(&self, position: u32) -> Option<Idle> {
-        self.idle.get(position as usize).copied()
+    /// The mark of a series; `None` if the family keeps idle series.
+    pub(super) fn use_mark(&self, position: u32) -> Option<&UseMark> {
+        self.idle.get(position as usize).map(|idle| &idle.used)
     }
 
-    pub(super) fn set_idle(&mut self, position: u32, idle: Idle) {
-        if let Some(own) = self.idle.get_mut(position as usize) {
-            *own = idle;
+    pub(super) fn note_used(&self, position: u32) {
+        if let Some(used) = self.use_mark(position) {
+            used.set();
         }
+    }
+
+    pub(super) fn idle_mut(&mut self, position: u32) -> Option<&mut Idle> {
+        self.idle.get_mut(position as usize)
     }
 
     fn holders(&self, position: u32) -> &AtomicU32 {

@@ -152,3 +152,39 @@ fn a_series_in_the_place_of_a_removed_one_is_not_shown_with_its_value() {
     let wrong: Vec<_> = new.filter(|(_, value)| *value != "0").collect();
     assert!(wrong.is_empty(), "{wrong:?}");
 }
+
+#[test]
+fn a_series_that_is_used_stays_although_its_value_does_not_change() {
+    let (clock, metrics) = Clock::with_collector();
+    let jobs = expiring(&metrics);
+    let gauges =
+        |name| metrics.gauge(name, "Any.").labels(["by"]).idle_timeout(TIMEOUT).register().unwrap();
+    let (level, open) = (gauges("level"), gauges("open"));
+    jobs.add(&["zero"], 5).unwrap();
+    for round in 0..10 {
+        jobs.add(&["zero"], 0).unwrap();
+        level.set(&["family"], 1.0).unwrap();
+        level.with(&["handle"]).unwrap().set(1.0);
+        open.add(&["pair"], 1.0).unwrap();
+        open.add(&["pair"], -1.0).unwrap();
+        clock.advance(TIMEOUT / 2);
+        assert_eq!(metrics.maintain(), 0, "round {round}");
+    }
+    assert_eq!(counters(&metrics.snapshot(), "jobs_total"), [("zero".to_owned(), 5)].into());
+    clock.advance(TIMEOUT);
+    remove(&metrics, 4);
+}
+
+#[test]
+fn the_idle_time_of_a_held_series_begins_when_its_handle_is_dropped() {
+    let (clock, metrics) = Clock::with_collector();
+    let levels = metrics.gauge("level", "Level.").labels(["by"]).idle_timeout(TIMEOUT);
+    let held = levels.register().unwrap().with(&["a"]).unwrap();
+    metrics.maintain();
+    clock.advance(10 * TIMEOUT);
+    held.set(0.0);
+    drop(held);
+    assert_eq!(metrics.maintain(), 0);
+    clock.advance(TIMEOUT);
+    remove(&metrics, 1);
+}
