@@ -28,7 +28,7 @@ use crate::sampler::SamplerBuilder;
 #[cfg(any(feature = "history", feature = "http"))]
 use crate::scan::{FamilyScan, Scan};
 use crate::series::SeriesSet;
-use crate::shared::CollectorState;
+use crate::shared::{Clock, CollectorState};
 use crate::snapshot::{self, Snapshot};
 use crate::summary::{DEFAULT_QUANTILES, DEFAULT_WINDOWS, Summary};
 use crate::sync::{Arc, Ordering, RwLock, read, write};
@@ -82,17 +82,11 @@ struct Inner {
 /// # Ok::<(), tripod_metrics::RegisterError>(())
 /// ```
 #[must_use = "a builder does nothing until it is built"]
+#[derive(Default)]
 pub struct MetricsCollectorBuilder {
     constant_labels: Vec<(String, String)>,
-    clock: Box<dyn Fn() -> SystemTime + Send + Sync>,
+    clock: Option<Clock>,
     shows_created: bool,
-}
-
-impl Default for MetricsCollectorBuilder {
-    fn default() -> Self {
-        let clock = Box::new(SystemTime::now);
-        Self { constant_labels: Vec::new(), clock, shows_created: false }
-    }
 }
 
 impl std::fmt::Debug for MetricsCollectorBuilder {
@@ -112,10 +106,12 @@ impl MetricsCollectorBuilder {
         self
     }
 
-    /// Sets the clock for creation times and idle times of series; default: the system clock.
-    /// Timers have a clock of their own.
+    /// Sets the clock for creation times, idle times and the windows of summaries; default: the
+    /// system clock. Timers have a clock of their own.
+    ///
+    /// With such a clock, each observation of a summary reads it and takes a short lock.
     pub fn clock(mut self, clock: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
-        self.clock = Box::new(clock);
+        self.clock = Some(Box::new(clock));
         self
     }
 
@@ -496,15 +492,11 @@ impl MetricsCollector {
         SamplerBuilder::new(self.clone())
     }
 
-    /// Advances the windows of summaries to the current time and removes idle series. Returns the
-    /// number of series removed.
+    /// Removes [idle series](FamilyBuilder::idle_timeout), and returns their number.
     ///
-    /// A [`Sampler`](crate::Sampler) does this at every tick, and so does each page or snapshot.
+    /// Each page, snapshot and tick of a sampler does this too.
     pub fn maintain(&self) -> usize {
-        let now_ms = self.inner.shared.now_ms();
-        let sets = self.sets();
-        sets.iter().for_each(|set| set.advance(now_ms));
-        self.expire(&sets, now_ms)
+        self.expire(&self.sets(), self.inner.shared.now_ms())
     }
 
     /// The families, sorted by name, after their idle series are removed.

@@ -403,8 +403,13 @@ impl Family<Summary> {
     #[inline]
     pub fn observe(&self, values: &[&str], value: f64) -> Result<(), LabelError> {
         let shared = &self.set.shared;
+        // The clock is user code, so it is read before the look-up, which may take a lock.
+        let now_ms = shared.ticker.is_off().then(|| shared.now_ms());
         self.set.record(values, |cell| {
             if let OwnedCell::Summary(series) = cell {
+                if let Some(now_ms) = now_ms {
+                    series.advance(now_ms);
+                }
                 observe_exponential(shared, &series.distribution, value);
             }
         })

@@ -100,6 +100,7 @@ mod oracle;
 #[cfg(feature = "otlp")]
 pub mod otlp;
 mod page;
+mod periodic;
 #[cfg(feature = "process")]
 pub mod process;
 #[cfg(feature = "http")]
@@ -125,6 +126,7 @@ pub mod snapshot;
 pub mod stream;
 mod summary;
 mod sync;
+mod ticker;
 mod timer;
 mod typed;
 #[cfg(any(feature = "http", feature = "otlp", feature = "remote-write"))]

@@ -90,6 +90,9 @@ pub(crate) enum ValueView<'a> {
 
 impl SeriesSet {
     pub(crate) fn new(definition: Definition, shared: Arc<CollectorState>) -> Self {
+        if let SeriesType::Summary(summary) = &definition.shape {
+            shared.ticker.serve(summary.windows[0]);
+        }
         let column = Column::new(Arc::clone(&shared), &definition);
         let table = SeriesTable::new(column, definition.idle_timeout.is_none());
         Self {
@@ -367,21 +370,6 @@ impl SeriesSet {
             if let Some(labels) = labels {
                 show(labels, exemplars);
             }
-        }
-    }
-
-    /// Advances the windows of summaries.
-    pub(crate) fn advance(&self, now_ms: u64) {
-        if !matches!(self.definition.shape, SeriesType::Summary(_)) {
-            return;
-        }
-        let mut from = Some(0);
-        while let Some(start) = from {
-            from = self.visit(start, 256, &[], |view| {
-                if let ValueView::Cell(Cell::Summary(summary)) = view.value {
-                    summary.advance(now_ms);
-                }
-            });
         }
     }
 

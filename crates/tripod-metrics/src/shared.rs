@@ -6,6 +6,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use crate::cells::{Cells, Slot};
 use crate::resume::PersistentCells;
 use crate::sync::Arc;
+use crate::ticker::Ticker;
+
+/// A clock that the user has set.
+pub(crate) type Clock = Box<dyn Fn() -> SystemTime + Send + Sync>;
 
 /// The cells, the clock and the counters of the collector itself.
 pub(crate) struct CollectorState {
@@ -19,14 +23,13 @@ pub(crate) struct CollectorState {
     pub(crate) persistent: Option<Arc<PersistentCells>>,
     /// Whether OpenMetrics pages contain creation times.
     pub(crate) shows_created: bool,
-    clock: Box<dyn Fn() -> SystemTime + Send + Sync>,
+    pub(crate) ticker: Ticker,
+    /// `None` for the system's clock.
+    clock: Option<Clock>,
 }
 
 impl CollectorState {
-    pub(crate) fn new(
-        clock: Box<dyn Fn() -> SystemTime + Send + Sync>,
-        persistent: Option<Arc<PersistentCells>>,
-    ) -> Self {
+    pub(crate) fn new(clock: Option<Clock>, persistent: Option<Arc<PersistentCells>>) -> Self {
         let cells = Arc::new(match &persistent {
             Some(persistent) => Cells::backed_by(Arc::<PersistentCells>::clone(persistent)),
             None => Cells::default(),
@@ -38,18 +41,17 @@ impl CollectorState {
             maintenances: AtomicU64::new(0),
             persistent,
             shows_created: false,
+            ticker: Ticker::new(clock.is_none()),
             clock,
         }
     }
 
     pub(crate) fn now(&self) -> SystemTime {
-        (self.clock)()
+        self.clock.as_ref().map_or_else(SystemTime::now, |clock| clock())
     }
 
-    /// Milliseconds since 1970; 0 for earlier times.
     pub(crate) fn now_ms(&self) -> u64 {
-        let since = self.now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+        ms_since_1970(self.now())
     }
 
     #[cold]
@@ -70,4 +72,10 @@ impl std::fmt::Debug for CollectorState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Shared").finish_non_exhaustive()
     }
+}
+
+/// Milliseconds since 1970; 0 for earlier times.
+pub(crate) fn ms_since_1970(time: SystemTime) -> u64 {
+    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -21,9 +21,7 @@ pub(crate) const DEFAULT_WINDOWS: [Duration; 3] =
 /// A quantile is the value of nearest rank, with an error of at most 1.93 %, for absolute values
 /// from 2^-64 to 2^64 (5e-20 to 1.8e19); smaller ones count as 0, larger ones as 2^64. Each value
 /// is recorded once for all windows. Windows advance in steps, so they cover up to two fifths more
-/// than their length. They advance when they are read, and at every tick of a
-/// [`Sampler`](crate::Sampler); without a sampler, everything recorded since the last reading
-/// counts as recent.
+/// than their length. The first summary of a collector starts a thread that advances them.
 ///
 /// An observation costs as much as an observation of a [`Histogram`](crate::Histogram). NaN is
 /// dropped and counted in `tripod_metrics_observations_dropped_total`. An infinite value is left
@@ -56,7 +54,11 @@ impl Summary {
     /// Records one value; NaN is dropped.
     #[inline]
     pub fn observe(&self, value: f64) {
-        observe_exponential(&self.held.set.shared, &self.series.distribution, value);
+        let shared = &self.held.set.shared;
+        if shared.ticker.is_off() {
+            self.series.advance(shared.now_ms());
+        }
+        observe_exponential(shared, &self.series.distribution, value);
     }
 
     /// Returns a quantile (0 to 1) of the values within the shortest declared window that is at
@@ -138,7 +140,6 @@ mod tests {
         (0..10).for_each(|_| summary.observe(1.0));
         for _ in 0..30 {
             seconds.fetch_add(1, Ordering::SeqCst);
-            metrics.maintain();
         }
         (0..9).for_each(|_| summary.observe(100.0));
         let snapshot = summary.snapshot();

@@ -6,8 +6,8 @@
 //! next one. A window therefore covers its own length plus at most two fifths: the span being
 //! filled, and the remainder if lengths do not divide evenly.
 //!
-//! The caller passes the time and the state of the series. After a long gap between calls,
-//! everything recorded since counts as recorded at the time of the call.
+//! The caller passes the time and the state of the series. Everything recorded between two calls
+//! belongs to the span that was open at the first of them; see [`crate::ticker`].
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -89,8 +89,8 @@ impl Windows {
         let state = read();
         let newest = state.since(&self.last.unpack());
         self.last = state.pack();
-        self.pass(0, spans - 1);
         self.push(0, newest);
+        self.pass(0, spans - 1);
     }
 
     /// Adds a span to the level at this index, and passes the span that drops out of this level, if

@@ -65,6 +65,7 @@ impl WindowedSummary {
     }
 
     /// Advances the windows to `now_ms`.
+    #[cold]
     pub(crate) fn advance(&self, now_ms: u64) {
         lock(&self.windows).advance(now_ms, || self.distribution.read());
     }
@@ -255,7 +256,9 @@ fn new_exponential(shared: &CollectorState, shape: &SeriesType) -> Arc<Exponenti
 fn new_summary(shared: &CollectorState, shape: &SeriesType, now_ms: u64) -> Arc<WindowedSummary> {
     let windows = if let SeriesType::Summary(summary) = shape { &summary.windows[..] } else { &[] };
     let cells = Arc::clone(&shared.cells);
-    Arc::new(WindowedSummary::new(cells, windows, now_ms))
+    let summary = Arc::new(WindowedSummary::new(cells, windows, now_ms));
+    shared.ticker.follow(&summary);
+    summary
 }
 
 #[cfg(test)]
@@ -279,7 +282,7 @@ mod tests {
             quantiles: DEFAULT_QUANTILES.to_vec(),
             windows: DEFAULT_WINDOWS.to_vec(),
         }));
-        let shared = CollectorState::new(Box::new(std::time::SystemTime::now), None);
+        let shared = CollectorState::new(None, None);
         let start_ms = shared.now_ms();
         let summary = new_summary(&shared, &shape, start_ms);
         let mut seed = 0x5eed;
@@ -296,5 +299,18 @@ mod tests {
         let bytes = summary.heap_bytes();
         assert!(bytes <= 8192, "{bytes} bytes");
         assert!(bytes > 2048, "{bytes} bytes are too few to be all");
+    }
+
+    #[test]
+    fn values_leave_their_window_although_nobody_reads_them() {
+        let windows = vec![Duration::from_secs(1)];
+        let shape = SeriesType::Summary(Arc::new(SummaryShape { quantiles: vec![], windows }));
+        let shared = CollectorState::new(None, None);
+        // The second call has to speed up the thread.
+        [3600, 1].into_iter().for_each(|seconds| shared.ticker.serve(Duration::from_secs(seconds)));
+        let summary = new_summary(&shared, &shape, shared.now_ms());
+        summary.distribution.observe(9.0, 9.0);
+        let state = summary.distribution.read();
+        tripod_testing::wait_until(|| lock(&summary.windows).within(0, &state).count() == 0);
     }
 }

@@ -119,7 +119,6 @@ fn a_jump_moves_the_median_within_one_window_and_lifetime_values_stay() {
     let second = |value: f64| {
         (0..100).for_each(|_| summary.observe(value));
         clock.advance(Duration::from_secs(1));
-        metrics.maintain();
     };
     (0..600).for_each(|_| second(0.010));
     check(&summary, window, &[0.010]);
@@ -152,13 +151,31 @@ fn values_after_a_quiet_window_are_not_mixed_with_those_before() {
         // The worst case: after each window, all values jump to the other extreme.
         let value = if round % 2 == 0 { 1e-9 } else { 1e9 };
         (0..1000).for_each(|_| summary.observe(value));
-        metrics.maintain();
         check(&summary, window, &[value]);
         for _ in 0..15 {
             clock.advance(Duration::from_secs(1));
-            metrics.maintain();
         }
         assert_eq!(summary.quantile(0.5, window), None, "nothing came within it");
     }
     assert_eq!(summary.snapshot().count, 20_000);
+}
+
+#[test]
+fn old_values_are_not_recent_although_nobody_has_read_them() {
+    let (clock, metrics) = Clock::with_collector();
+    let family = metrics.summary("wait", "Waits.").labels(["by"]).register().unwrap();
+    let held = family.with(&["handle"]).unwrap();
+    for (value, times) in [(9.0, 1000), (0.01, 10)] {
+        clock.advance(10 * MINUTE);
+        for _ in 0..times {
+            held.observe(value);
+            family.observe(&["family"], value).unwrap();
+        }
+    }
+    let both = [held, family.with(&["family"]).unwrap()];
+    both.iter().for_each(|summary| check(summary, 5 * MINUTE, &[0.01]));
+
+    both.iter().for_each(|summary| summary.observe(9.0));
+    clock.advance(10 * MINUTE);
+    both.iter().for_each(|summary| assert_eq!(summary.quantile(0.5, 5 * MINUTE), None));
 }
