@@ -139,9 +139,10 @@ impl MetricsCollectorBuilder {
     ///
     /// The values are stored in files in `directory`, which is created if missing. Nothing counted
     /// is lost if the process is killed: the next process that uses the directory continues from
-    /// the exact values. A series continues when it is registered again with the same name, type,
-    /// buckets and labels; it also keeps its creation time. A series that two successive processes
-    /// did not register is deleted. After a reboot, and whenever the files may be damaged,
+    /// the exact values. All series of a family continue, with their creation times, when the family
+    /// is registered again with the same name, type, buckets and labels. Until then they stay in the
+    /// files. Only an [`idle_timeout`](FamilyBuilder::idle_timeout), or another type or other
+    /// buckets for their name, delete them. After a reboot, and whenever the files may be damaged,
     /// everything starts from zero. A counter never continues from a value lower than one already
     /// exported, because Prometheus would take that for a restart and count twice.
     ///
@@ -647,7 +648,14 @@ impl MetricsCollector {
         let definition = if M::HAS_OUTCOME { with_outcome(definition) } else { definition };
         let definition = definition.check(&self.inner.constant_labels)?;
         let set = Arc::new(SeriesSet::new(definition, Arc::clone(self.shared())));
-        let (set, is_new) = write(&self.inner.registry).find_or_insert(set)?;
+        // The clock is user code, so it is read before the lock is taken.
+        let resumed_ms = self.shared().persistent.as_ref().map(|_| self.shared().now_ms());
+        let mut registry = write(&self.inner.registry);
+        let (set, is_new) = registry.find_or_insert(set)?;
+        if is_new && let Some(now_ms) = resumed_ms {
+            set.resume(now_ms);
+        }
+        drop(registry);
         if is_new {
             self.watch_overflow(&set);
         }

@@ -96,6 +96,9 @@ impl<M: Metric> FamilyBuilder<M> {
     /// down, they are removed only at 0. A removed series that is used again starts at 0, with a
     /// new creation time. Each page, snapshot, tick of a sampler and [`MetricsCollector::maintain`]
     /// removes idle series; the time counts from the first of these events after the last use.
+    /// After a [restart](crate::MetricsCollectorBuilder::build_resumed), it counts from the start
+    /// of the first process that did not use the series.
+    ///
     /// Look-ups by values take a few nanoseconds longer in such a family. The timeout is not part
     /// of a family's identity: the first registration sets it.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {

@@ -3,7 +3,7 @@
 //! The cells of a collector are in a file that is mapped into memory. So counted values are in the
 //! file without a system call, and stay there when the process is killed. A second file contains
 //! records that assign cells to series. The next process reads both ([`directory`]), and each
-//! series continues when it is registered again ([`persistent`]).
+//! series continues when its family is registered again ([`persistent`]).
 //!
 //! A series starts either with its exact last value or from zero. It starts from zero after a
 //! reboot, and whenever the files may be incomplete or outdated.
@@ -50,7 +50,7 @@ use crate::error::RegisterError;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Resumed {
-    /// The number of series that continue once they are registered again.
+    /// The number of series that continue once their families are registered again.
     pub series: usize,
     /// The number of this process among those that used the directory, starting with 1.
     pub generation: u64,

@@ -108,6 +108,17 @@ impl SeriesSet {
         }
     }
 
+    /// Adds the series that earlier processes have left, whatever the limit. Those with other label
+    /// names stay in the files. The family must not be visible to other threads yet.
+    pub(crate) fn resume(&self, now_ms: u64) {
+        let Definition { label_names, has_free_labels, .. } = &self.definition;
+        write(&self.table).resume(now_ms, |text| {
+            let names: Vec<String> = parse_pairs(text).into_iter().map(|(name, _)| name).collect();
+            let is_overflow = names == [OVERFLOW_LABEL] && !label_names.is_empty();
+            *has_free_labels || names == *label_names || is_overflow
+        });
+    }
+
     /// An ID that no other family in the process has.
     #[cfg(any(feature = "history", feature = "http"))]
     pub(crate) fn id(&self) -> u64 {
@@ -203,7 +214,7 @@ impl SeriesSet {
     ) -> Result<R, LabelError> {
         {
             let table = read(&self.table);
-            if let Some(position) = table.find(text) {
+            if let Some(position) = table.find(text).filter(|found| !table.is_dormant(*found)) {
                 table.note_used(position);
                 return action(&table, position, false);
             }
@@ -212,6 +223,7 @@ impl SeriesSet {
         let now_ms = self.shared.now_ms();
         let mut table = write(&self.table);
         let (position, is_overflow) = self.find_or_insert(&mut table, text, now_ms)?;
+        table.wake(position);
         table.note_used(position);
         action(&table, position, is_overflow)
     }
@@ -253,7 +265,9 @@ impl SeriesSet {
             let mut table = write(&self.table);
             let found = table.find(&text);
             match found {
-                Some(position) if table.cell(position).is_some() => Err(observer),
+                Some(position) if table.cell(position).is_some() && !table.is_dormant(position) => {
+                    Err(observer)
+                }
                 found => {
                     let position = found.unwrap_or_else(|| table.insert(&text, now_ms));
                     Ok(table.observe(position, observer))

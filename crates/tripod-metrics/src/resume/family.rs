@@ -31,6 +31,23 @@ impl KeptFamily {
         Self { persistent: Arc::clone(persistent), name: name.to_owned(), layout, ids: Vec::new() }
     }
 
+    /// The labels of the series that earlier processes have left.
+    pub(crate) fn recovered(&self) -> Vec<String> {
+        self.persistent.recovered(&self.name, &self.layout)
+    }
+
+    /// Records that the recovered series at `position` is unused, and returns since when.
+    pub(crate) fn unused(&self, position: u32, now_ms: u64) -> u64 {
+        self.id(position).map_or(now_ms, |id| self.persistent.unused(id, now_ms))
+    }
+
+    /// Records that the recovered series at `position` is in use again.
+    pub(crate) fn used(&self, position: u32) {
+        if let Some(id) = self.id(position) {
+            self.persistent.used(id);
+        }
+    }
+
     /// Records a new series in the files, before other threads can use it. The callback `place`
     /// receives the values that the previous process left, if any. It stores them in the cells, and
     /// returns the positions of all blocks.
@@ -72,8 +89,11 @@ impl KeptFamily {
     /// Returns the handle through which the series at `position` records further blocks in the
     /// files; `None` if that series is not stored in them.
     pub(crate) fn series(&self, position: u32) -> Option<KeptSeries> {
-        let id = self.ids.get(position as usize).copied().flatten()?;
-        Some(KeptSeries { persistent: Arc::clone(&self.persistent), id })
+        Some(KeptSeries { persistent: Arc::clone(&self.persistent), id: self.id(position)? })
+    }
+
+    fn id(&self, position: u32) -> Option<u64> {
+        self.ids.get(position as usize).copied().flatten()
     }
 }
 

@@ -28,7 +28,9 @@ pub(super) const COMMITTED: usize = 8;
 pub(super) const VOID: usize = 9;
 
 const MAGIC: [u8; 8] = *b"TRPDCTRS";
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
+/// The oldest version that is read. It has the same layout, with fewer kinds of records.
+const VERSION_MIN: u32 = 1;
 const CHECKSUMMED_BYTES: usize = 60;
 const CHECKSUM_BITS: u32 = 24;
 
@@ -103,7 +105,7 @@ impl HeaderPage {
             return Err(NoHeader::Damaged);
         }
         let version = half(8);
-        if version != VERSION || half(12) != PAGE_BYTES as u32 {
+        if !(VERSION_MIN..=VERSION).contains(&version) || half(12) != PAGE_BYTES as u32 {
             return Err(NoHeader::Version(version));
         }
         let header = ResumeHeader {
@@ -183,10 +185,10 @@ mod tests {
     #[test]
     fn another_version_is_known_as_one() {
         let mut page = PAGE.write();
-        page[8] = 2;
+        page[8] = 3;
         let checksum = crc32c::crc32c(&page[..CHECKSUMMED_BYTES]);
         page[CHECKSUMMED_BYTES..64].copy_from_slice(&checksum.to_le_bytes());
-        assert_eq!(HeaderPage::read(&page), Err(NoHeader::Version(2)));
+        assert_eq!(HeaderPage::read(&page), Err(NoHeader::Version(3)));
     }
 
     #[test]

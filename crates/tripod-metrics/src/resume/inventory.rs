@@ -9,9 +9,6 @@ use super::layout::{self, Numbers};
 use super::record::{ResumeRecord, Torn, ValuesAt};
 use crate::cells::{BLOCK_HEAD, Block, CHUNK_CELLS, FloatTotal, RecoveredBlock, Slot};
 
-/// The number of successive processes that may leave a series unregistered before it is deleted.
-const ABSENT_MAX: u8 = 2;
-
 /// All families and series that the files of a directory describe.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Inventory {
@@ -31,8 +28,9 @@ pub(super) struct StoredFamily {
 #[derive(Debug, PartialEq)]
 pub(super) struct Series {
     pub(super) family: u32,
-    absent: u8,
     pub(super) created_ms: u64,
+    /// When the first of the latest processes that did not use the series found it.
+    pub(super) unused_since_ms: Option<u64>,
     pub(super) text: String,
     /// Where the values of each block are, by block key.
     pub(super) blocks: BTreeMap<u32, ValuesAt>,
@@ -100,10 +98,11 @@ impl Inventory {
                 }
                 self.families.insert(id, StoredFamily { name, layout });
             }
-            ResumeRecord::Series { id, family, absent, created_ms, text } => {
+            ResumeRecord::Series { id, family, created_ms, text } => {
                 if self.families.contains_key(&family) {
                     let blocks = BTreeMap::new();
-                    self.series.insert(id, Series { family, absent, created_ms, text, blocks });
+                    let series = Series { family, created_ms, unused_since_ms: None, text, blocks };
+                    self.series.insert(id, series);
                 }
             }
             // A block of a series that was removed is ignored.
@@ -114,6 +113,14 @@ impl Inventory {
             }
             ResumeRecord::Page { page, group } => self.pages.entry(group).or_default().push(page),
             ResumeRecord::Gone { series } => drop(self.series.remove(&series)),
+            ResumeRecord::Unused { series, since_ms } => self.set_unused(series, Some(since_ms)),
+            ResumeRecord::Used { series } => self.set_unused(series, None),
+        }
+    }
+
+    fn set_unused(&mut self, series: u64, since_ms: Option<u64>) {
+        if let Some(series) = self.series.get_mut(&series) {
+            series.unused_since_ms = since_ms;
         }
     }
 
@@ -132,16 +139,13 @@ impl Inventory {
                 .for_each(|page| ResumeRecord::Page { page: *page, group: *group }.write(&mut out));
         }
         for (id, series) in &self.series {
-            let Series { family, absent, created_ms, text, blocks } = series;
+            let Series { family, created_ms, unused_since_ms, text, blocks } = series;
             let text = text.clone();
-            ResumeRecord::Series {
-                id: *id,
-                family: *family,
-                absent: *absent,
-                created_ms: *created_ms,
-                text,
+            ResumeRecord::Series { id: *id, family: *family, created_ms: *created_ms, text }
+                .write(&mut out);
+            if let Some(since_ms) = *unused_since_ms {
+                ResumeRecord::Unused { series: *id, since_ms }.write(&mut out);
             }
-            .write(&mut out);
             for (key, place) in blocks {
                 ResumeRecord::Block { series: *id, key: *key, place: place.clone() }
                     .write(&mut out);
@@ -151,8 +155,7 @@ impl Inventory {
     }
 
     /// Copies all values from the cells file into the inventory, so that the inventory no longer
-    /// refers to cells. `page` reads one page of that file. Also deletes the series that several
-    /// processes in a row have not registered.
+    /// refers to cells. `page` reads one page of that file.
     pub(super) fn settle(
         &mut self,
         mut page: impl FnMut(u32) -> io::Result<[u64; CHUNK_CELLS]>,
@@ -171,8 +174,6 @@ impl Inventory {
                 }
             }
         }
-        self.count_absent(&located);
-        self.series.retain(|_, series| series.absent < ABSENT_MAX);
         let Self { families, series, .. } = self;
         families.retain(|id, _| series.values().any(|series| series.family == *id));
         Ok(())
@@ -208,21 +209,6 @@ impl Inventory {
             return Ok(located);
         }
         Err(Unusable::Contradiction("two series share a cell"))
-    }
-
-    /// Counts one more absence for each series that the previous process did not register, and
-    /// resets the count of the others. A process that registered nothing is ignored, since it ended
-    /// during startup.
-    fn count_absent(&mut self, located: &[Located]) {
-        if located.is_empty() {
-            return;
-        }
-        self.series.values_mut().for_each(|series| series.absent = series.absent.saturating_add(1));
-        for Located { series, .. } in located {
-            if let Some(series) = self.series.get_mut(series) {
-                series.absent = 0;
-            }
-        }
     }
 }
 
@@ -280,7 +266,7 @@ mod tests {
     }
 
     fn series(id: u64, family: u32, text: &str) -> ResumeRecord {
-        ResumeRecord::Series { id, family, absent: 0, created_ms: id, text: text.to_owned() }
+        ResumeRecord::Series { id, family, created_ms: id, text: text.to_owned() }
     }
 
     fn block(series: u64, slot: u32) -> ResumeRecord {
@@ -320,6 +306,7 @@ mod tests {
             series(2, 4, "q=\"1\""),
             block(1, 5 * CHUNK_CELLS as u32),
             ResumeRecord::Block { series: 2, key: 0, place: ValuesAt::Here(vec![7]) },
+            ResumeRecord::Unused { series: 2, since_ms: 5 },
             series(3, 3, "gone"),
             ResumeRecord::Gone { series: 3 },
             block(3, 0),
@@ -373,29 +360,6 @@ mod tests {
             series(3, 0, "late"),
         ];
         assert_eq!(inventory(records).series.into_keys().collect::<Vec<_>>(), [2]);
-    }
-
-    #[test]
-    fn a_series_that_two_processes_did_not_register_is_forgotten() {
-        let mut inventory = inventory([
-            family(0, "x_total", COUNTER),
-            family(1, "y_total", COUNTER),
-            series(1, 0, ""),
-            series(2, 1, ""),
-            block(1, 0),
-        ]);
-        // The blocks that each following process registers. The first process ends during startup.
-        let registered = [vec![], vec![block(2, 0)], vec![block(1, 0)]];
-        let mut left = Vec::new();
-        for records in registered.into_iter().chain(vec![vec![block(1, 0)]; 2]) {
-            inventory.settle(page).unwrap();
-            left.push((inventory.series.contains_key(&1), inventory.series.contains_key(&2)));
-            records.into_iter().for_each(|record| inventory.apply(record));
-        }
-        let both = (true, true);
-        let one = (true, false);
-        assert_eq!(left, [both, both, both, both, one]);
-        assert_eq!(inventory.families.len(), 1, "a family without series is dropped");
     }
 
     #[test]

@@ -51,6 +51,8 @@ struct Journal {
     next_series: u64,
     /// Recovered series that have not been registered yet, by family and labels.
     recovered: HashMap<u32, HashMap<String, RecoveredSeries>>,
+    /// Since when recovered series are unused, if an earlier process has recorded that; by ID.
+    unused_since_ms: HashMap<u64, u64>,
     /// The lock of the directory; released when the collector is dropped.
     lock: Option<File>,
 }
@@ -103,7 +105,9 @@ impl PersistentCells {
         for (id, family) in inventory.families {
             families.insert(family.name, Family { id, layout: family.layout });
         }
+        let mut unused_since_ms = HashMap::new();
         for (id, series) in inventory.series {
+            unused_since_ms.extend(series.unused_since_ms.map(|since_ms| (id, since_ms)));
             let numbers = |(key, place)| match place {
                 ValuesAt::Here(cells) => Some((key, cells)),
                 ValuesAt::Slot(_) => None,
@@ -115,7 +119,8 @@ impl PersistentCells {
         let rewrite_at = rewrite_at(series.length());
         let files = Some(Files { series, cells, rewrite_at });
         let lock = Some(lock);
-        let journal = Journal { files, families, next_family, next_series, recovered, lock };
+        let journal =
+            Journal { files, families, next_family, next_series, recovered, unused_since_ms, lock };
         Self {
             directory,
             failures: AtomicU64::new(0),
@@ -154,6 +159,16 @@ impl PersistentCells {
     /// Whether a family of this name and shape is stored.
     pub(crate) fn has_family(&self, name: &str, shape: &SeriesType) -> bool {
         lock(&self.journal).families.get(name).is_some_and(|own| own.layout == layout::of(shape))
+    }
+
+    /// The labels of the recovered series of a family, in order of their creation.
+    pub(super) fn recovered(&self, name: &str, layout: &[u8]) -> Vec<String> {
+        let journal = lock(&self.journal);
+        let family = journal.families.get(name).filter(|own| own.layout == layout);
+        let series = family.and_then(|family| journal.recovered.get(&family.id));
+        let mut series: Vec<_> = series.into_iter().flatten().collect();
+        series.sort_unstable_by_key(|(_, series)| series.id);
+        series.into_iter().map(|(text, _)| text.clone()).collect()
     }
 
     /// Takes the recovered values of a series. The caller stores them in the cells and then calls
@@ -199,7 +214,7 @@ impl PersistentCells {
             journal.next_series += 1;
             let family = taken.family;
             let text = text.to_owned();
-            records.push(ResumeRecord::Series { id, family, absent: 0, created_ms, text });
+            records.push(ResumeRecord::Series { id, family, created_ms, text });
             id
         };
         records.extend(places.into_iter().map(|(key, slot)| block(id, key, slot)));
@@ -210,6 +225,20 @@ impl PersistentCells {
     /// Records the position of another block of a series.
     pub(super) fn add_block(&self, series: u64, key: u32, slot: Slot) {
         self.append(&mut lock(&self.journal), &[block(series, key, slot)]);
+    }
+
+    /// Records that a recovered series is unused, and returns since when.
+    pub(super) fn unused(&self, series: u64, now_ms: u64) -> u64 {
+        let mut journal = lock(&self.journal);
+        journal.unused_since_ms.remove(&series).unwrap_or_else(|| {
+            self.append(&mut journal, &[ResumeRecord::Unused { series, since_ms: now_ms }]);
+            now_ms
+        })
+    }
+
+    /// Records that a recovered series is in use again.
+    pub(super) fn used(&self, series: u64) {
+        self.append(&mut lock(&self.journal), &[ResumeRecord::Used { series }]);
     }
 
     /// Records that a series was removed.

@@ -19,8 +19,6 @@ pub(super) enum ResumeRecord {
     Series {
         id: u64,
         family: u32,
-        /// The number of successive processes that did not register the series.
-        absent: u8,
         created_ms: u64,
         /// The labels in exposition format.
         text: String,
@@ -31,6 +29,10 @@ pub(super) enum ResumeRecord {
     Page { page: u32, group: u32 },
     /// A removed series.
     Gone { series: u64 },
+    /// No process has used a series since this time, until a [`Used`](Self::Used) record follows.
+    Unused { series: u64, since_ms: u64 },
+    /// A series is in use again.
+    Used { series: u64 },
 }
 
 /// Where the values of a block are.
@@ -71,11 +73,11 @@ impl ResumeRecord {
                 out.extend(name.as_bytes());
                 out.extend(layout);
             }
-            Self::Series { id, family, absent, created_ms, text } => {
+            Self::Series { id, family, created_ms, text } => {
                 out.push(3);
                 out.extend(id.to_le_bytes());
                 out.extend(family.to_le_bytes());
-                out.push(*absent);
+                out.push(0); // Reserved.
                 out.extend(created_ms.to_le_bytes());
                 out.extend(text.as_bytes());
             }
@@ -97,6 +99,15 @@ impl ResumeRecord {
             }
             Self::Gone { series } => {
                 out.push(7);
+                out.extend(series.to_le_bytes());
+            }
+            Self::Unused { series, since_ms } => {
+                out.push(8);
+                out.extend(series.to_le_bytes());
+                out.extend(since_ms.to_le_bytes());
+            }
+            Self::Used { series } => {
+                out.push(9);
                 out.extend(series.to_le_bytes());
             }
         }
@@ -128,13 +139,10 @@ impl ResumeRecord {
                 let name = Fields(body.take(length as usize)?).rest_as_text()?;
                 Self::Family { id, name, layout: body.rest().to_vec() }
             }
-            3 => Self::Series {
-                id: body.u64()?,
-                family: body.u32()?,
-                absent: body.u8()?,
-                created_ms: body.u64()?,
-                text: body.rest_as_text()?,
-            },
+            3 => {
+                let (id, family, _reserved) = (body.u64()?, body.u32()?, body.u8()?);
+                Self::Series { id, family, created_ms: body.u64()?, text: body.rest_as_text()? }
+            }
             4 => {
                 let series = body.u64()?;
                 let key = body.u32()?;
@@ -153,6 +161,8 @@ impl ResumeRecord {
             }
             6 => Self::Page { page: body.u32()?, group: body.u32()? },
             7 => Self::Gone { series: body.u64()? },
+            8 => Self::Unused { series: body.u64()?, since_ms: body.u64()? },
+            9 => Self::Used { series: body.u64()? },
             _ => return Err(Torn),
         };
         if body.0.is_empty() { Ok(record) } else { Err(Torn) }
@@ -211,7 +221,6 @@ mod tests {
             ResumeRecord::Series {
                 id: 1 << 40,
                 family: 7,
-                absent: 1,
                 created_ms: 99,
                 text: "x=\"\\n\"".to_owned(),
             },
@@ -219,6 +228,8 @@ mod tests {
             ResumeRecord::Block { series: 2, key: 0, place: ValuesAt::Here(vec![0, u64::MAX, 3]) },
             ResumeRecord::Page { page: 3, group: 4 },
             ResumeRecord::Gone { series: 1 << 40 },
+            ResumeRecord::Unused { series: 2, since_ms: 1 << 41 },
+            ResumeRecord::Used { series: 2 },
         ]
     }
 

@@ -41,6 +41,7 @@ fn classic(metrics: &MetricsCollector, bounds: &[f64]) -> Histogram {
 
 /// Registers every type that can be resumed, and records `values`.
 fn record(metrics: &MetricsCollector, values: &[f64]) {
+    counters(metrics);
     let float = metrics.float_counter("busy_total", "Busy.").register().unwrap().plain();
     let native = metrics.histogram("native", "N.").exponential(3).register().unwrap().plain();
     let summary = metrics.summary("summary", "S.").labels(["x"]).register().unwrap();
@@ -90,9 +91,6 @@ fn every_kind_goes_on_where_it_stopped() {
     let (metrics, resumed) = open(place.path());
     assert_eq!(resumed.start, Start::Continued);
     record(&metrics, &[]);
-    counters(&metrics).add(&["a"], 0).unwrap();
-    counters(&metrics).add(&["b"], 0).unwrap();
-    metrics.summary("summary", "S.").labels(["x"]).register().unwrap().with(&["y"]).unwrap();
     let own = |(name, _): &(String, Value)| !name.starts_with("tripod_metrics_resume");
     let found: Vec<_> = values(&metrics).into_iter().filter(own).collect();
     assert_eq!(found, values(&expected));
@@ -252,23 +250,117 @@ fn a_name_that_stood_for_something_else_meanwhile_starts_from_zero() {
     assert_eq!(count(&metrics, "a"), 0);
 }
 
+/// The lines of the page that begin with `prefix`, without it and without the constant label.
+fn shown(metrics: &MetricsCollector, prefix: &str) -> Vec<String> {
+    let page = metrics.encode_text().replace("zone=\"a\",", "").replace("{zone=\"a\"}", "");
+    page.lines().filter_map(|line| line.strip_prefix(prefix)).map(str::to_owned).collect()
+}
+
 #[test]
-fn a_series_may_be_left_out_once() {
+fn a_rare_label_is_kept_and_shown_through_any_number_of_restarts() {
     let place = tempfile::tempdir().unwrap();
-    let (metrics, _) = open(place.path());
-    counters(&metrics).add(&["a"], 5).unwrap();
-    counters(&metrics).add(&["b"], 5).unwrap();
-    drop(metrics);
-    for (a, b) in [(None, Some(5)), (Some(5), None), (None, None), (Some(5), Some(0))] {
-        let (metrics, resumed) = open(place.path());
-        assert_eq!(resumed.start, Start::Continued);
-        assert_eq!(count(&metrics, "other"), 0);
-        for (kind, expected) in [("a", a), ("b", b)] {
-            if let Some(expected) = expected {
-                assert_eq!(count(&metrics, kind), expected, "{kind}");
-            }
-        }
+    for (process, (rare, total)) in [(7, 7), (0, 7), (0, 7), (0, 7), (1, 8)].into_iter().enumerate()
+    {
+        let (metrics, _) = open(place.path());
+        counters(&metrics).inc(&["paid"]).unwrap();
+        (0..rare).for_each(|_| counters(&metrics).inc(&["refused"]).unwrap());
+        let paid = format!("\"paid\"}} {}", process + 1);
+        assert_eq!(shown(&metrics, "jobs_total{kind="), [paid, format!("\"refused\"}} {total}")]);
     }
+}
+
+#[test]
+fn a_family_is_kept_while_processes_leave_it_out_or_give_it_other_labels() {
+    let place = tempfile::tempdir().unwrap();
+    counters(&open(place.path()).0).add(&["a"], 5).unwrap();
+    for _ in 0..4 {
+        open(place.path()).0.register_counter("other", "Other.").unwrap().inc();
+    }
+    let (metrics, _) = open(place.path());
+    metrics.counter("jobs", "Jobs.").labels(["by"]).register().unwrap().inc(&["b"]).unwrap();
+    assert_eq!(shown(&metrics, "jobs_total"), ["{by=\"b\"} 1"]);
+    drop(metrics);
+    let (metrics, _) = open(place.path());
+    counters(&metrics);
+    assert_eq!(shown(&metrics, "jobs_total"), ["{kind=\"a\"} 5"]);
+}
+
+#[test]
+fn a_lower_limit_loses_no_stored_series() {
+    let place = tempfile::tempdir().unwrap();
+    let limited = |metrics: &MetricsCollector, series_max| {
+        let jobs = metrics.counter("jobs", "Jobs.").labels(["kind"]);
+        jobs.max_series(series_max).register().unwrap()
+    };
+    let jobs = limited(&open(place.path()).0, 2);
+    ["a", "b", "c", "d"].iter().for_each(|kind| jobs.inc(&[kind]).unwrap());
+    drop(jobs);
+    let (metrics, _) = open(place.path());
+    limited(&metrics, 1).inc(&["b"]).unwrap();
+    let expected = ["{kind=\"a\"} 1", "{kind=\"b\"} 2", "{otel_metric_overflow=\"true\"} 2"];
+    assert_eq!(shown(&metrics, "jobs_total"), expected);
+}
+
+#[test]
+fn idle_time_adds_up_over_processes_that_are_shorter_than_the_timeout() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let place = tempfile::tempdir().unwrap();
+    let start = |hour: u32, kinds: &[&str]| {
+        let builder = MetricsCollector::builder().clock(move || UNIX_EPOCH + HOUR * hour);
+        let (metrics, _) = builder.build_with(|own| open_in(place.path(), BOOT, own)).unwrap();
+        let jobs = metrics.counter("jobs", "Jobs.").labels(["kind"]).idle_timeout(HOUR * 24);
+        let jobs = jobs.register().unwrap();
+        kinds.iter().for_each(|kind| jobs.inc(&[kind]).unwrap());
+        metrics
+    };
+    for (hour, kinds) in [(0, &["once", "twice"][..]), (10, &[]), (20, &["twice"]), (30, &[])] {
+        assert_eq!(start(hour, kinds).maintain(), 0, "at {hour} h");
+    }
+    remove(&start(40, &[]), 1);
+    assert_eq!(shown(&start(50, &[]), "jobs_total"), ["{kind=\"twice\"} 2"]);
+}
+
+/// Puts the files that two processes of release 0.1.5 have left into `directory`, as if they had
+/// been written there during this boot.
+fn install_version_1(directory: &Path) {
+    let [series, cells] = ["tripod-metrics.series", "tripod-metrics.cells.2"].map(|name| {
+        let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/version-1");
+        fs::write(directory.join(name), fs::read(stored.join(name)).unwrap()).unwrap();
+        fs::File::options().read(true).write(true).open(directory.join(name)).unwrap()
+    });
+    let mut header = [0; 64];
+    disk::read_exact_at(&series, &mut header, 0).unwrap();
+    assert_eq!(header[8], 1, "the version");
+    header[16..32].copy_from_slice(&BOOT.0);
+    header[40..48].copy_from_slice(&disk::inode(&series).unwrap().to_le_bytes());
+    header[48..56].copy_from_slice(&disk::inode(&cells).unwrap().to_le_bytes());
+    let checksum = crc32c::crc32c(&header[..60]);
+    header[60..].copy_from_slice(&checksum.to_le_bytes());
+    disk::write_all_at(&series, &header, 0).unwrap();
+}
+
+#[track_caller]
+fn assert_has_all_of_version_1((metrics, resumed): (MetricsCollector, Resumed)) {
+    assert_eq!((resumed.start, resumed.series), (Start::Continued, 8));
+    counters(&metrics);
+    assert_eq!(shown(&metrics, "jobs_total"), ["{kind=\"a\"} 10", "{kind=\"rare\"} 7"]);
+    assert_eq!(metrics.float_counter("busy", "Busy.").register().unwrap().plain().get(), 0.5);
+    let pages = metrics.register_histogram("page_bytes", "Pages.").unwrap();
+    let native = metrics.histogram("native", "N.").exponential(3).register().unwrap().plain();
+    let runs = metrics.register_timer("run", "Runs.").unwrap();
+    let totals = [&pages, &native, runs.completed()].map(Histogram::snapshot);
+    assert_eq!(totals.map(|own| (own.count, own.sum)), [(2, 8192.0), (2, 6.0), (2, 1.0)]);
+    let summary = metrics.register_summary("summary", "S.").unwrap().snapshot();
+    assert_eq!((summary.count, summary.sum), (2, 4.0));
+}
+
+#[test]
+#[cfg_attr(target_endian = "big", ignore = "the stored cells are little-endian")]
+fn files_stored_in_version_1_open_whole() {
+    let place = tempfile::tempdir().unwrap();
+    install_version_1(place.path());
+    // The second process reads what the first has converted.
+    (0..2).for_each(|_| assert_has_all_of_version_1(open(place.path())));
 }
 
 #[test]
@@ -437,8 +529,7 @@ fn a_byte_that_changed_never_changes_a_number() {
     record(&metrics, &[0.5, -3.0, 0.0]);
     drop(metrics);
     let (metrics, _) = open(place.path());
-    // Register only some series, so that there are records of every type.
-    record(&metrics, &[]);
+    // Register only one family, so that there are records of every type.
     counters(&metrics).inc(&["a"]).unwrap();
     drop(metrics);
 

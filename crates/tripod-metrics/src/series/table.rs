@@ -3,7 +3,7 @@
 //! The owner protects the table with a lock. Only the numbers of handles change under a shared
 //! lock. A series never changes its position; positions of removed series are reused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -13,6 +13,7 @@ use super::Observer;
 use super::expiry::UseMark;
 use super::text::{TextRef, Texts};
 use super::values::{Cell, Column};
+use crate::resume::KeptFamily;
 
 /// When a series was last used; see [`super::expiry`].
 #[derive(Debug, Clone)]
@@ -46,6 +47,8 @@ pub(super) struct SeriesTable {
     /// The idle state of each series, indexed like `records`. Empty if the family never removes
     /// idle series.
     idle: Vec<Idle>,
+    /// The series of earlier processes that this one has not used yet.
+    dormant: BTreeSet<u32>,
     free: Vec<u32>,
     /// The number of series ever added, modulo 2^32.
     births: u32,
@@ -73,6 +76,7 @@ impl SeriesTable {
             cells,
             observers: BTreeMap::new(),
             idle: Vec::new(),
+            dormant: BTreeSet::new(),
             free: Vec::new(),
             births: 0,
             keeps_idle,
@@ -130,6 +134,33 @@ impl SeriesTable {
         position
     }
 
+    /// Adds the series that earlier processes have left, if their labels `fit`. They are dormant,
+    /// and their idle time goes on.
+    pub(super) fn resume(&mut self, now_ms: u64, fit: impl Fn(&str) -> bool) {
+        let texts = self.cells.kept().map(KeptFamily::recovered).unwrap_or_default();
+        for text in texts.iter().filter(|text| fit(text)) {
+            let position = self.insert(text, now_ms);
+            self.dormant.insert(position);
+            let since_ms = self.cells.kept().map_or(now_ms, |kept| kept.unused(position, now_ms));
+            if let Some(idle) = self.idle_mut(position) {
+                idle.since_ms = since_ms;
+            }
+        }
+    }
+
+    pub(super) fn is_dormant(&self, position: u32) -> bool {
+        self.dormant.contains(&position)
+    }
+
+    /// Records the first use of a series, if it is dormant.
+    pub(super) fn wake(&mut self, position: u32) {
+        if self.dormant.remove(&position)
+            && let Some(kept) = self.cells.kept()
+        {
+            kept.used(position);
+        }
+    }
+
     /// Removes an observed series, and returns its observer. No handle or cache can refer to an
     /// observed series.
     pub(super) fn remove_observed(&mut self, text: &str) -> Option<Observer> {
@@ -148,6 +179,7 @@ impl SeriesTable {
         let text = std::mem::replace(&mut self.records.get_mut(position).text, TextRef::NONE);
         self.texts.remove(text);
         self.cells.clear(position);
+        self.dormant.remove(&position);
         self.free.push(position);
     }
 
@@ -164,6 +196,7 @@ impl SeriesTable {
     /// Turns a series into an observed one; returns the previous observer.
     pub(super) fn observe(&mut self, position: u32, observer: Observer) -> Option<Observer> {
         self.cells.disown(position);
+        self.dormant.remove(&position);
         self.observers.insert(position, observer)
     }
 

@@ -194,6 +194,10 @@ impl Column {
         created_ms
     }
 
+    pub(super) fn kept(&self) -> Option<&KeptFamily> {
+        self.kept.as_ref()
+    }
+
     fn exponential(&self, position: u32) -> Option<&Exponential> {
         match &self.stored {
             Stored::Slots(_) | Stored::Gauges(_) => None,
