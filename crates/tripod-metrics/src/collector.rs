@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::panic::Location;
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use self::parts::IncludedFamilies;
 pub use self::parts::PartMetrics;
@@ -22,7 +22,7 @@ use crate::histogram::{DEFAULT_BUCKETS, Histogram, default_bounds};
 use crate::labels::write_pair;
 use crate::metric::Metric;
 use crate::page::{self, Format, OpenMetrics, Text004};
-use crate::resume::{self, PersistentCells, ResumeError, Resumed};
+use crate::resume::{self, Flusher, PersistentCells, ResumeError, Resumed, Survival};
 #[cfg(any(feature = "history", feature = "http"))]
 use crate::sampler::SamplerBuilder;
 #[cfg(any(feature = "history", feature = "http"))]
@@ -142,8 +142,9 @@ impl MetricsCollectorBuilder {
     /// the exact values. All series of a family continue, with their creation times, when the family
     /// is registered again with the same name, type, buckets and labels. Until then they stay in the
     /// files. Only an [`idle_timeout`](FamilyBuilder::idle_timeout), or another type or other
-    /// buckets for their name, delete them. After a reboot, and whenever the files may be damaged,
-    /// everything starts from zero. A counter never continues from a value lower than one already
+    /// buckets for their name, delete them. Whenever the files may be damaged, everything starts from
+    /// zero, and so it does after a reboot; see [`build_durable`](Self::build_durable).
+    /// A counter never continues from a value lower than one already
     /// exported, because Prometheus would take that for a restart and count twice.
     ///
     /// Counters, histograms, and the sum and count of summaries continue. Gauges, observed series,
@@ -185,7 +186,49 @@ impl MetricsCollectorBuilder {
         self,
         directory: impl AsRef<Path>,
     ) -> Result<(MetricsCollector, Resumed), ResumeError> {
-        self.build_with(|constant| resume::open(directory.as_ref(), constant))
+        self.build_with(|constant| resume::open(directory.as_ref(), constant, Survival::Crash))
+    }
+
+    /// Builds a collector whose counters survive a reboot, in `directory` on a disk.
+    ///
+    /// The same values continue as with [`build_resumed`](Self::build_resumed), and either method
+    /// opens the directories of the other. But this collector counts in memory, so no update waits
+    /// for the disk. It *flushes* all values to the disk:
+    /// - on a thread of its own, every `flush_interval`, but at most every 10 ms;
+    /// - before it returns a page or a snapshot, so that no counter continues below an exported
+    ///   value. An export therefore waits for the disk;
+    /// - when you call [`flush`](MetricsCollector::flush);
+    /// - when the collector and all its handles have been dropped.
+    ///
+    /// A crash or a power failure loses what was counted since the last flush, and the next process
+    /// gets [`Start::LastFlush`](crate::Start::LastFlush). A flush replaces one file of about 100
+    /// bytes per series, unless nothing has changed. If it fails, the previous file stays, and
+    /// `tripod_metrics_resume_failures_total` grows. The directory may be copied or moved.
+    ///
+    /// # Errors
+    /// As for [`build_resumed`](Self::build_resumed).
+    ///
+    /// # Examples
+    /// ```
+    /// # use std::time::Duration;
+    /// # use tripod_metrics::MetricsCollector;
+    /// # let place = tempfile::tempdir()?;
+    /// # let directory = place.path().join("my-service");
+    /// let builder = MetricsCollector::builder();
+    /// let (metrics, _) = builder.build_durable(&directory, Duration::from_secs(10))?;
+    /// metrics.register_counter("orders", "Orders taken.")?.inc();
+    /// metrics.flush()?; // Before `std::process::exit`, which drops nothing.
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn build_durable(
+        self,
+        directory: impl AsRef<Path>,
+        flush_interval: Duration,
+    ) -> Result<(MetricsCollector, Resumed), ResumeError> {
+        let open = |constant: &str| resume::open(directory.as_ref(), constant, Survival::Reboot);
+        let (collector, resumed) = self.build_with(open)?;
+        collector.start_flushing(resumed.generation, flush_interval)?;
+        Ok((collector, resumed))
     }
 
     pub(crate) fn build_with(
@@ -390,7 +433,8 @@ impl MetricsCollector {
     ///
     /// Families are sorted by name, and their series are in order of creation; families without
     /// series are omitted. Series are read one after the other, each histogram as a whole.
-    /// Observers run during this call. Serve the page as
+    /// Observers run during this call, and a [durable](MetricsCollectorBuilder::build_durable)
+    /// collector waits for its disk at the end. Serve the page as
     /// [`TEXT_CONTENT_TYPE`](crate::TEXT_CONTENT_TYPE). No lock is held while writing to `out`. The
     /// cost is one pass over the series, without an allocation for each.
     ///
@@ -466,7 +510,36 @@ impl MetricsCollector {
         let constant = &self.inner.constant_labels;
         let families =
             self.live_sets().iter().filter_map(|set| snapshot::family(set, constant)).collect();
+        self.flush_exported();
         Snapshot { time, families }
+    }
+
+    /// Writes all values of a [durable](MetricsCollectorBuilder::build_durable) collector to its
+    /// directory, and waits for the disk. Does nothing for other collectors.
+    ///
+    /// # Errors
+    /// [`ResumeError::Io`] if the file cannot be written. The previous one stays.
+    pub fn flush(&self) -> Result<(), ResumeError> {
+        self.shared().flusher.get().map_or(Ok(()), Flusher::flush)
+    }
+
+    /// Flushes after the values of an export were read, so that the disk has none that are lower. A
+    /// failure is counted in a metric, and must not keep that metric from being exported.
+    fn flush_exported(&self) {
+        let _ = self.flush();
+    }
+
+    pub(crate) fn start_flushing(
+        &self,
+        generation: u64,
+        interval: Duration,
+    ) -> Result<(), ResumeError> {
+        let CollectorState { persistent, cells, flusher, .. } = &**self.shared();
+        if let Some(persistent) = persistent.clone() {
+            let _first =
+                flusher.set(Flusher::start(persistent, Arc::clone(cells), generation, interval)?);
+        }
+        Ok(())
     }
 
     /// Reads the numbers of all series, without their names.
@@ -546,6 +619,7 @@ impl MetricsCollector {
         for set in self.live_sets() {
             let Ok(()) = page::write_family::<F, _>(&mut page, &set, &self.inner.constant, keep);
         }
+        self.flush_exported();
         page
     }
 
@@ -559,6 +633,7 @@ impl MetricsCollector {
         for set in self.live_sets() {
             page::write_family::<F, _>(&mut piece, &set, &self.inner.constant, &mut flush)?;
         }
+        self.flush_exported();
         Ok(())
     }
 
@@ -601,8 +676,7 @@ impl MetricsCollector {
         let _first = self.inner.overflowed.set(builder.register()?);
         if let Some(persistent) = self.shared().persistent.clone() {
             let name = "tripod_metrics_resume_failures_total";
-            let help =
-                "Failures to store values for the next process, which then starts from zero.";
+            let help = "Failures to store values for the next process.";
             self.counter(name, help)
                 .register()?
                 .set_observer(&[], move || Some(persistent.failures()))?;

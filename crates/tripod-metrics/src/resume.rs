@@ -1,5 +1,6 @@
-//! Counters that continue after a crash.
+//! Counters that continue after a crash, or after a reboot.
 //!
+//! # Mapped cells
 //! The cells of a collector are in a file that is mapped into memory. So counted values are in the
 //! file without a system call, and stay there when the process is killed. A second file contains
 //! records that assign cells to series. The next process reads both ([`directory`]), and each
@@ -11,8 +12,14 @@
 //! Values survive the process but not the operating system, so nothing waits for a disk. The files
 //! are valid for one boot of one machine, and only one process can use them at a time.
 //!
-//! Saving at intervals or at exit would not do: if a counter continues from an older value,
-//! Prometheus takes the drop for a reset and adds the whole value again.
+//! # Flushed values
+//! To survive a reboot, the cells stay on the heap, and the [`flusher`] writes their values into the
+//! records. Doing so only at intervals would not be enough: if a counter continues from an older
+//! value, Prometheus takes the drop for a reset and adds the whole value again. So each export
+//! flushes too.
+//!
+//! # Files
+//! Either kind of collector opens the files of the other.
 //!
 //! The files are `tripod-metrics.series`, `tripod-metrics.cells.GENERATION`, and
 //! `tripod-metrics.lock` with the ID of the process. Cells and the two changing words of the header
@@ -22,6 +29,7 @@
 mod cells_file;
 mod directory;
 mod family;
+mod flusher;
 mod header;
 mod inventory;
 mod layout;
@@ -39,14 +47,22 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub(crate) use self::family::{KeptFamily, KeptSeries};
-pub(crate) use self::header::Boot;
+pub(crate) use self::flusher::Flusher;
 pub(crate) use self::layout::{KEY_ONLY, KEY_ZERO, page_key};
 pub(crate) use self::persistent::PersistentCells;
 
 use crate::error::RegisterError;
 
+/// What the values of a collector have to survive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Survival {
+    Crash,
+    Reboot,
+}
+
 /// What a collector found in its directory; returned by
-/// [`build_resumed`](crate::MetricsCollectorBuilder::build_resumed).
+/// [`build_resumed`](crate::MetricsCollectorBuilder::build_resumed) and
+/// [`build_durable`](crate::MetricsCollectorBuilder::build_durable).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Resumed {
@@ -64,9 +80,12 @@ pub struct Resumed {
 pub enum Start {
     /// All values of the previous process were found.
     Continued,
+    /// The values of the previous process were found as of its last flush. It did not drop its
+    /// collector, so whatever it counted after that flush is missing.
+    LastFlush,
     /// From zero: the directory was empty.
     First,
-    /// From zero: the machine was rebooted.
+    /// From zero: the machine was rebooted, and the previous collector was not durable.
     Rebooted,
     /// From zero: the previous process could not store everything, for example because the file
     /// system was full; it counted that in `tripod_metrics_resume_failures_total`.
@@ -94,6 +113,7 @@ impl std::fmt::Display for Start {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Continued => f.write_str("counting goes on"),
+            Self::LastFlush => f.write_str("counting goes on from the last flush"),
             Self::First => f.write_str("from zero: nothing was counted here before"),
             Self::Rebooted => f.write_str("from zero: the machine was started anew"),
             Self::GivenUp => {
@@ -115,7 +135,7 @@ impl std::fmt::Display for Start {
     }
 }
 
-/// Why a resumed collector could not be built.
+/// Why a resumed collector could not be built, or flushed.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ResumeError {
@@ -188,15 +208,7 @@ impl From<RegisterError> for ResumeError {
 pub(crate) fn open(
     directory: &Path,
     constant: &str,
+    survival: Survival,
 ) -> Result<(PersistentCells, Resumed), ResumeError> {
-    open_in(directory, directory::current_boot()?, constant)
-}
-
-/// As [`open`], but with a given boot ID.
-pub(crate) fn open_in(
-    directory: &Path,
-    boot: Boot,
-    constant: &str,
-) -> Result<(PersistentCells, Resumed), ResumeError> {
-    directory::open(directory, boot, constant)
+    directory::open(directory, directory::current_boot()?, constant, survival)
 }

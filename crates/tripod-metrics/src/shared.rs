@@ -1,10 +1,11 @@
 //! What all families of one collector share.
 
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::cells::{Cells, Slot};
-use crate::resume::PersistentCells;
+use crate::resume::{Flusher, PersistentCells};
 use crate::sync::Arc;
 use crate::ticker::Ticker;
 
@@ -21,6 +22,8 @@ pub(crate) struct CollectorState {
     pub(crate) maintenances: AtomicU64,
     /// Stores the cells for the next process, if the collector resumes.
     pub(crate) persistent: Option<Arc<PersistentCells>>,
+    /// Writes the cells to a disk, if the collector is durable.
+    pub(crate) flusher: OnceLock<Flusher>,
     /// Whether OpenMetrics pages contain creation times.
     pub(crate) shows_created: bool,
     pub(crate) ticker: Ticker,
@@ -30,7 +33,7 @@ pub(crate) struct CollectorState {
 
 impl CollectorState {
     pub(crate) fn new(clock: Option<Clock>, persistent: Option<Arc<PersistentCells>>) -> Self {
-        let cells = Arc::new(match &persistent {
+        let cells = Arc::new(match persistent.as_ref().filter(|own| !own.is_flushed()) {
             Some(persistent) => Cells::backed_by(Arc::<PersistentCells>::clone(persistent)),
             None => Cells::default(),
         });
@@ -40,6 +43,7 @@ impl CollectorState {
             dropped,
             maintenances: AtomicU64::new(0),
             persistent,
+            flusher: OnceLock::new(),
             shows_created: false,
             ticker: Ticker::new(clock.is_none()),
             clock,
@@ -62,6 +66,8 @@ impl CollectorState {
 
 impl Drop for CollectorState {
     fn drop(&mut self) {
+        // The last flush needs the lock of the directory.
+        drop(self.flusher.take());
         if let Some(persistent) = &self.persistent {
             persistent.end();
         }

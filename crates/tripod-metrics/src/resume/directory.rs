@@ -4,7 +4,7 @@
 //! here changes nothing.
 //!
 //! Counting starts from zero if the file is void, or if the boot, the version, an inode or the
-//! constant labels differ. If a checksum is wrong, a file is too short or missing, or cells overlap
+//! constant labels differ. A flushed file needs neither its boot nor its inode. If a checksum is wrong, a file is too short or missing, or cells overlap
 //! or contradict each other, the files are also set aside, as `tripod-metrics.series.damaged` and
 //! `tripod-metrics.damaged-cells`.
 
@@ -17,11 +17,11 @@ use std::time::Duration;
 use tripod_os::{disk, host};
 
 use super::cells_file::{self, CellsFile};
-use super::header::{Boot, HeaderPage, NoHeader, ResumeHeader};
+use super::header::{Boot, HeaderPage, NoHeader, ResumeHeader, Values};
 use super::inventory::{Inventory, Unusable};
-use super::persistent::PersistentCells;
+use super::persistent::{Files, PersistentCells, Storage};
 use super::series_file::{self, SeriesFile};
-use super::{ResumeError, Resumed, Start};
+use super::{ResumeError, Resumed, Start, Survival};
 use crate::cells::PAGE_BYTES;
 
 const LOCK_NAME: &str = "tripod-metrics.lock";
@@ -32,11 +32,13 @@ const DAMAGED_CELLS_NAME: &str = "tripod-metrics.damaged-cells";
 pub(super) struct Found {
     pub(super) inventory: Inventory,
     pub(super) start: Start,
+    /// The generation of the previous process, if its data is used; otherwise 0.
+    generation: u64,
 }
 
 impl Found {
     fn nothing(start: Start) -> Self {
-        Self { inventory: Inventory::default(), start }
+        Self { inventory: Inventory::default(), start, generation: 0 }
     }
 }
 
@@ -52,33 +54,31 @@ pub(super) fn open(
     directory: &Path,
     boot: Boot,
     constant: &str,
+    survival: Survival,
 ) -> Result<(PersistentCells, Resumed), ResumeError> {
-    disk::private_directory()
-        .recursive(true)
-        .create(directory)
-        .map_err(failed("create", directory))?;
-    if disk::is_writable_by_all(&fs::metadata(directory).map_err(failed("read", directory))?) {
-        return Err(ResumeError::Exposed { directory: directory.to_owned() });
-    }
+    // The process may change its working directory later.
+    let directory = &std::path::absolute(directory).map_err(failed("find", directory))?;
+    create(directory, survival)?;
     let lock = take_lock(directory)?;
     super::replacing::finish(
         &directory.join(series_file::NEW_NAME),
         &directory.join(series_file::NAME),
     );
-    let found = find(directory, boot, constant)?;
-    let Found { mut inventory, start } = found;
+    let Found { mut inventory, start, generation } = find(directory, boot, constant)?;
     inventory.constant = constant.to_owned();
     let old = cells_of(directory)?;
-    let generation = old.last().map_or(0, |(generation, _)| *generation) + 1;
+    let generation = old.last().map_or(0, |(generation, _)| *generation).max(generation) + 1;
     if let Start::Damaged { .. } = start {
         set_aside(directory, old.last().map(|(_, path)| path))?;
     }
-    let path = cells_path(directory, generation);
-    let cells = CellsFile::create(&path).map_err(failed("create", &path))?;
-    let cells_inode = cells.inode().map_err(failed("read", &path))?;
-    let header = ResumeHeader { boot, generation, own_inode: 0, cells_inode };
-    let series = SeriesFile::create(directory, header, &inventory.write())
-        .map_err(failed("write", &directory.join(series_file::NAME)))?;
+    let storage = match survival {
+        Survival::Crash => Storage::Files(create_files(directory, boot, generation, &inventory)?),
+        Survival::Reboot => {
+            series_file::write_flushed(directory, generation, Values::Flushed, &inventory.write())
+                .map_err(failed("write", &directory.join(series_file::NAME)))?;
+            Storage::Memory(inventory.clone())
+        }
+    };
     for (_, path) in old.iter().filter(|(_, path)| path.exists()) {
         match fs::remove_file(path) {
             // A thread of this process may still have the file mapped. The next start tries again.
@@ -87,7 +87,40 @@ pub(super) fn open(
         }
     }
     let resumed = Resumed { series: inventory.series.len(), generation, start };
-    Ok((PersistentCells::new(directory.to_owned(), inventory, series, cells, lock), resumed))
+    Ok((PersistentCells::new(directory.to_owned(), inventory, storage, lock), resumed))
+}
+
+/// Creates the directory if it is missing, and checks that it is not open to every user.
+fn create(directory: &Path, survival: Survival) -> Result<(), ResumeError> {
+    let missing = directory.ancestors().take_while(|path| !path.exists()).count();
+    let created = disk::private_directory().recursive(true).create(directory);
+    created.map_err(failed("create", directory))?;
+    if survival == Survival::Reboot {
+        for parent in directory.ancestors().skip(1).take(missing) {
+            disk::sync_directory(parent).map_err(failed("sync", parent))?;
+        }
+    }
+    if disk::is_writable_by_all(&fs::metadata(directory).map_err(failed("read", directory))?) {
+        return Err(ResumeError::Exposed { directory: directory.to_owned() });
+    }
+    Ok(())
+}
+
+/// Creates an empty cells file, and a series file that refers to it.
+fn create_files(
+    directory: &Path,
+    boot: Boot,
+    generation: u64,
+    inventory: &Inventory,
+) -> Result<Files, ResumeError> {
+    let path = cells_path(directory, generation);
+    let cells = CellsFile::create(&path).map_err(failed("create", &path))?;
+    let cells_inode = cells.inode().map_err(failed("read", &path))?;
+    let header =
+        ResumeHeader { boot, generation, own_inode: 0, cells_inode, values: Values::Mapped };
+    let series = SeriesFile::create(directory, header, &inventory.write())
+        .map_err(failed("write", &directory.join(series_file::NAME)))?;
+    Ok(Files::new(series, cells))
 }
 
 /// Locks the directory for this process.
@@ -137,13 +170,14 @@ pub(super) fn find(directory: &Path, boot: Boot, constant: &str) -> Result<Found
         Err(NoHeader::Damaged) => return Ok(damaged(directory, "its header is damaged")),
     };
     let HeaderPage { header, end, is_void } = page;
-    if header.boot != boot {
+    let is_mapped = header.values == Values::Mapped;
+    if is_mapped && header.boot != boot {
         return Ok(Found::nothing(Start::Rebooted));
     }
     if is_void {
         return Ok(Found::nothing(Start::GivenUp));
     }
-    if header.own_inode != inode {
+    if is_mapped && header.own_inode != inode {
         return Ok(Found::nothing(Start::Copied));
     }
     let Some(records) = usize::try_from(end).ok().and_then(|end| bytes.get(PAGE_BYTES..end)) else {
@@ -160,23 +194,28 @@ fn settle(
     constant: &str,
 ) -> Result<Found, ResumeError> {
     let path = cells_path(directory, header.generation);
-    let cells = match File::open(&path) {
+    let cells = match (header.values == Values::Mapped).then(|| File::open(&path)).transpose() {
         Ok(cells) => cells,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Ok(damaged(directory, "its cells file is missing"));
         }
         Err(error) => return Err(failed("open", &path)(error)),
     };
-    if disk::inode(&cells).map_err(failed("read", &path))? != header.cells_inode {
+    if let Some(cells) = &cells
+        && disk::inode(cells).map_err(failed("read", &path))? != header.cells_inode
+    {
         return Ok(Found::nothing(Start::Copied));
     }
     let settled = Inventory::read(records).and_then(|mut inventory| {
         let is_same = inventory.constant == constant;
-        inventory.settle(|page| cells_file::read_page(&cells, page))?;
+        inventory.settle(|page| {
+            cells_file::read_page(cells.as_ref().ok_or(io::ErrorKind::UnexpectedEof)?, page)
+        })?;
         Ok((inventory, is_same))
     });
+    let start = if header.values == Values::Flushed { Start::LastFlush } else { Start::Continued };
     match settled {
-        Ok((inventory, true)) => Ok(Found { inventory, start: Start::Continued }),
+        Ok((inventory, true)) => Ok(Found { inventory, start, generation: header.generation }),
         Ok((_, false)) => Ok(Found::nothing(Start::OtherLabels)),
         Err(Unusable::Io(error)) if error.kind() != io::ErrorKind::UnexpectedEof => {
             Err(failed("read", &path)(error))
@@ -217,7 +256,7 @@ fn cells_of(directory: &Path) -> Result<Vec<(u64, PathBuf)>, ResumeError> {
 }
 
 /// Creates the error for a failed file operation.
-fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ResumeError {
+pub(super) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ResumeError {
     let path = path.to_owned();
     move |source| ResumeError::Io { action, path, source }
 }

@@ -13,6 +13,7 @@
 //! 32  u64   generation: 1 for the first process in the directory, then one more for each
 //! 40  u64   inode of this file
 //! 48  u64   inode of the cells file
+//! 56  u32   where the values are: see `Values`
 //! 60  u32   checksum of the bytes 0 to 59
 //! 64  u64   COMMITTED: the end of the records (upper 40 bits), and 24 bits of its checksum
 //! 72  u64   VOID
@@ -49,6 +50,17 @@ impl Boot {
     }
 }
 
+/// Where the values of the series are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Values {
+    /// In a cells file, which is valid only for one boot.
+    Mapped = 0,
+    /// In the records, as of a flush. The boot and the inodes are 0.
+    Flushed = 1,
+    /// As `Flushed`, and the collector has ended, so nothing was counted afterwards.
+    Final = 2,
+}
+
 /// The first part of the page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ResumeHeader {
@@ -58,6 +70,7 @@ pub(super) struct ResumeHeader {
     pub(super) own_inode: u64,
     /// The inode of the cells file.
     pub(super) cells_inode: u64,
+    pub(super) values: Values,
 }
 
 /// Why a page is not a valid header.
@@ -79,7 +92,7 @@ pub(super) struct HeaderPage {
 
 impl HeaderPage {
     pub(super) fn write(&self) -> [u8; PAGE_BYTES] {
-        let ResumeHeader { boot, generation, own_inode, cells_inode } = self.header;
+        let ResumeHeader { boot, generation, own_inode, cells_inode, values } = self.header;
         let mut page = [0; PAGE_BYTES];
         page[..8].copy_from_slice(&MAGIC);
         page[8..12].copy_from_slice(&VERSION.to_le_bytes());
@@ -88,6 +101,7 @@ impl HeaderPage {
         page[32..40].copy_from_slice(&generation.to_le_bytes());
         page[40..48].copy_from_slice(&own_inode.to_le_bytes());
         page[48..56].copy_from_slice(&cells_inode.to_le_bytes());
+        page[56..60].copy_from_slice(&(values as u32).to_le_bytes());
         let checksum = crc32c::crc32c(&page[..CHECKSUMMED_BYTES]);
         page[CHECKSUMMED_BYTES..64].copy_from_slice(&checksum.to_le_bytes());
         page[COMMITTED * 8..][..8].copy_from_slice(&committed(self.end).to_ne_bytes());
@@ -113,6 +127,12 @@ impl HeaderPage {
             generation: u64::from_le_bytes(word(32)),
             own_inode: u64::from_le_bytes(word(40)),
             cells_inode: u64::from_le_bytes(word(48)),
+            values: match half(56) {
+                0 => Values::Mapped,
+                1 => Values::Flushed,
+                2 => Values::Final,
+                _ => return Err(NoHeader::Damaged),
+            },
         };
         let end = end_of(u64::from_ne_bytes(word(COMMITTED * 8))).ok_or(NoHeader::Damaged)?;
         Ok(Self { header, end, is_void: word(VOID * 8) != [0; 8] })
@@ -147,6 +167,7 @@ mod tests {
             generation: 3,
             own_inode: 1 << 40,
             cells_inode: 9,
+            values: Values::Final,
         },
         end: 5000,
         is_void: false,

@@ -7,10 +7,10 @@ use std::io;
 
 use super::layout::{self, Numbers};
 use super::record::{ResumeRecord, Torn, ValuesAt};
-use crate::cells::{BLOCK_HEAD, Block, CHUNK_CELLS, FloatTotal, RecoveredBlock, Slot};
+use crate::cells::{BLOCK_HEAD, Block, CHUNK_CELLS, Cells, FloatTotal, RecoveredBlock, Slot};
 
 /// All families and series that the files of a directory describe.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Inventory {
     pub(super) constant: String,
     pub(super) families: BTreeMap<u32, StoredFamily>,
@@ -19,13 +19,13 @@ pub(super) struct Inventory {
     pages: BTreeMap<u32, Vec<u32>>,
 }
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct StoredFamily {
     pub(super) name: String,
     pub(super) layout: Vec<u8>,
 }
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct Series {
     pub(super) family: u32,
     pub(super) created_ms: u64,
@@ -86,7 +86,7 @@ impl Inventory {
         Ok(inventory)
     }
 
-    fn apply(&mut self, record: ResumeRecord) {
+    pub(super) fn apply(&mut self, record: ResumeRecord) {
         match record {
             ResumeRecord::Constant(text) => self.constant = text,
             ResumeRecord::Family { id, name, layout } => {
@@ -179,6 +179,22 @@ impl Inventory {
         Ok(())
     }
 
+    /// Returns a copy that contains the current values of `cells`, instead of referring to them.
+    pub(super) fn with_values(&self, cells: &Cells) -> Self {
+        let mut copy = self.clone();
+        for series in copy.series.values_mut() {
+            let layout = &self.families[&series.family].layout;
+            for (key, place) in &mut series.blocks {
+                if let (ValuesAt::Slot(raw), Some(numbers)) =
+                    (&*place, layout::numbers(layout, *key))
+                {
+                    *place = ValuesAt::Here(read_live(cells, Slot::from_raw(*raw), numbers));
+                }
+            }
+        }
+        copy
+    }
+
     /// The blocks in the cells, by slot. Checks that each fits its family and that none overlap.
     fn located(&self) -> Result<Vec<Located>, Unusable> {
         let mut located = Vec::new();
@@ -234,17 +250,33 @@ fn total(
                 .collect();
             let blocks =
                 blocks.ok_or(Unusable::Contradiction("the counts of a block are inconsistent"))?;
-            let mut cells = vec![0; BLOCK_HEAD + counts];
-            for (at, sum) in cells[BLOCK_HEAD..].iter_mut().enumerate() {
-                *sum = blocks.iter().map(|block| block.counts[at]).fold(0, u64::wrapping_add);
-            }
-            let count = cells[BLOCK_HEAD..].iter().copied().fold(0, u64::wrapping_add);
-            cells[0] = count.wrapping_mul(2);
-            let sum = total_of(blocks.iter().flat_map(|block| block.sums));
-            cells[Block::SUMS.start] = sum.to_bits();
-            Ok(cells)
+            let count_at =
+                |at| blocks.iter().map(|block| block.counts[at]).fold(0, u64::wrapping_add);
+            let counts: Vec<u64> = (0..counts).map(count_at).collect();
+            Ok(block_cells(&counts, total_of(blocks.iter().flat_map(|block| block.sums))))
         }
     }
+}
+
+/// As [`total`], from the cells of this process.
+fn read_live(cells: &Cells, slot: Slot, numbers: Numbers) -> Vec<u64> {
+    match numbers {
+        Numbers::Whole => vec![cells.sum(slot)],
+        Numbers::Fraction => vec![cells.sum_float(slot).to_bits()],
+        Numbers::Block { counts } => {
+            let mut counts = vec![0; counts];
+            let sum = cells.read_block(slot, &mut counts);
+            block_cells(&counts, sum)
+        }
+    }
+}
+
+/// The cells of a block that has these counts and this sum.
+fn block_cells(counts: &[u64], sum: f64) -> Vec<u64> {
+    let mut head = [0; BLOCK_HEAD];
+    head[0] = counts.iter().copied().fold(0, u64::wrapping_add).wrapping_mul(2);
+    head[Block::SUMS.start] = sum.to_bits();
+    [&head, counts].concat()
 }
 
 /// Adds up floats in the same way as a reader of the live cells does.

@@ -10,12 +10,16 @@
 //! If a record cannot be written, one store marks the file as void, because it would be wrong from
 //! then on. The mapped pages stay in use as memory, and nothing more is written.
 //!
-//! Lock order: the table of a family, then its group, then the lock in here.
+//! A collector that is [flushed](super::flusher) applies the same records to an inventory in memory,
+//! and has its cells on the heap. So only a flush touches the disk.
+//!
+//! Lock order: the table of a family, then its group, then the lock in here. Cells on the heap never
+//! take the lock in here, so a flush may read them under it.
 
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::cells_file::CellsFile;
@@ -23,7 +27,7 @@ use super::inventory::Inventory;
 use super::layout;
 use super::record::{ResumeRecord, ValuesAt};
 use super::series_file::SeriesFile;
-use crate::cells::{Backing, ChunkRef, Slot};
+use crate::cells::{Backing, Cells, ChunkRef, Slot};
 use crate::definition::SeriesType;
 use crate::sync::{Mutex, MutexGuard, lock};
 
@@ -34,7 +38,7 @@ const REWRITE_BYTES_MIN: u64 = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct PersistentCells {
     directory: PathBuf,
-    /// How often a write to the journal or the allocation of a page has failed.
+    /// How often a write to the journal, a flush or the allocation of a page has failed.
     failures: AtomicU64,
     /// Held while a page of an exponential series is created.
     making: Mutex<()>,
@@ -43,9 +47,7 @@ pub(crate) struct PersistentCells {
 
 #[derive(Debug)]
 struct Journal {
-    /// The open files. `None` after a failed write has made them void, so that nothing more is
-    /// recorded.
-    files: Option<Files>,
+    storage: Storage,
     families: HashMap<String, Family>,
     next_family: u32,
     next_series: u64,
@@ -57,8 +59,17 @@ struct Journal {
     lock: Option<File>,
 }
 
+/// Where the records go.
 #[derive(Debug)]
-struct Files {
+pub(super) enum Storage {
+    Files(Files),
+    Memory(Inventory),
+    /// Nowhere, after a failed write has made the files void.
+    Void,
+}
+
+#[derive(Debug)]
+pub(super) struct Files {
     series: SeriesFile,
     cells: CellsFile,
     /// The size at which the records are next compacted.
@@ -89,13 +100,11 @@ pub(super) struct Taken {
 }
 
 impl PersistentCells {
-    /// Creates the persistent cells from open files. `inventory` describes the content of the
-    /// series file, and must not refer to cells.
+    /// `inventory` describes what `storage` contains, and must not refer to cells.
     pub(super) fn new(
         directory: PathBuf,
         inventory: Inventory,
-        series: SeriesFile,
-        cells: CellsFile,
+        storage: Storage,
         lock: File,
     ) -> Self {
         let mut families = HashMap::new();
@@ -116,11 +125,16 @@ impl PersistentCells {
             let left = RecoveredSeries { id, created_ms: series.created_ms, blocks };
             recovered.entry(series.family).or_default().insert(series.text, left);
         }
-        let rewrite_at = rewrite_at(series.length());
-        let files = Some(Files { series, cells, rewrite_at });
         let lock = Some(lock);
-        let journal =
-            Journal { files, families, next_family, next_series, recovered, unused_since_ms, lock };
+        let journal = Journal {
+            storage,
+            families,
+            next_family,
+            next_series,
+            recovered,
+            unused_since_ms,
+            lock,
+        };
         Self {
             directory,
             failures: AtomicU64::new(0),
@@ -139,15 +153,37 @@ impl PersistentCells {
     #[cfg(test)]
     #[cfg(not(any(loom, miri)))]
     pub(super) fn fill_up(&self) {
-        if let Some(Files { series, cells, .. }) = &mut lock(&self.journal).files {
+        if let Storage::Files(Files { series, cells, .. }) = &mut lock(&self.journal).storage {
             series.fill_up();
             cells.fill_up();
         }
     }
 
-    /// How often a write to the journal or the allocation of a page has failed.
+    /// How often a write to the journal, a flush or the allocation of a page has failed.
     pub(crate) fn failures(&self) -> u64 {
         self.failures.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count_failure(&self) {
+        self.failures.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Whether the cells belong on the heap, from where they are flushed.
+    pub(crate) fn is_flushed(&self) -> bool {
+        matches!(lock(&self.journal).storage, Storage::Memory(_))
+    }
+
+    /// All series with their current values, if they are flushed. The lock keeps a series from being
+    /// removed, and its cells from being reused, while they are read.
+    pub(super) fn with_values(&self, cells: &Cells) -> Option<Inventory> {
+        match &lock(&self.journal).storage {
+            Storage::Memory(inventory) => Some(inventory.with_values(cells)),
+            Storage::Files(_) | Storage::Void => None,
+        }
     }
 
     /// The lock to hold while a page of a series is created and recorded, so that the recorded page
@@ -250,26 +286,39 @@ impl PersistentCells {
         if records.is_empty() {
             return;
         }
-        let mut bytes = Vec::new();
-        records.iter().for_each(|record| record.write(&mut bytes));
-        let appended = journal.files.as_mut().map(|files| files.append(&self.directory, &bytes));
-        if !matches!(appended, Some(Ok(()))) {
-            self.give_up(journal);
+        match &mut journal.storage {
+            Storage::Memory(inventory) => {
+                records.iter().for_each(|own| inventory.apply(own.clone()))
+            }
+            Storage::Files(files) => {
+                let mut bytes = Vec::new();
+                records.iter().for_each(|record| record.write(&mut bytes));
+                if files.append(&self.directory, &bytes).is_err() {
+                    self.give_up(journal);
+                }
+            }
+            Storage::Void => self.count_failure(),
         }
     }
 
     /// Stops recording after a failure, and counts that failure. The file is marked as void, so
     /// that the next process starts from zero.
     fn give_up(&self, journal: &mut Journal) {
-        if let Some(Files { series, .. }) = journal.files.take() {
+        if let Storage::Files(Files { series, .. }) =
+            std::mem::replace(&mut journal.storage, Storage::Void)
+        {
             series.make_void();
         }
-        self.failures.fetch_add(1, Ordering::Relaxed);
+        self.count_failure();
     }
 }
 
 impl Files {
-    fn append(&mut self, directory: &std::path::Path, records: &[u8]) -> io::Result<()> {
+    pub(super) fn new(series: SeriesFile, cells: CellsFile) -> Self {
+        Self { rewrite_at: rewrite_at(series.length()), series, cells }
+    }
+
+    fn append(&mut self, directory: &Path, records: &[u8]) -> io::Result<()> {
         self.series.append(records)?;
         if self.series.length() >= self.rewrite_at {
             // If there is no space for the rewritten file, records are still appended to the old
@@ -281,7 +330,7 @@ impl Files {
     }
 
     /// Writes a new file without obsolete records.
-    fn rewrite(&mut self, directory: &std::path::Path) -> io::Result<()> {
+    fn rewrite(&mut self, directory: &Path) -> io::Result<()> {
         let inventory = Inventory::read(&self.series.records()?).map_err(io::Error::other)?;
         self.series.replace(directory, &inventory.write())
     }
@@ -290,7 +339,10 @@ impl Files {
 impl Backing for PersistentCells {
     fn chunk(&self, group: u32) -> Option<ChunkRef> {
         let mut journal = lock(&self.journal);
-        let page = journal.files.as_mut().map(|files| files.cells.page());
+        let page = match &mut journal.storage {
+            Storage::Files(files) => Some(files.cells.page()),
+            Storage::Memory(_) | Storage::Void => None,
+        };
         let Some(Ok((page, chunk))) = page else {
             self.give_up(&mut journal);
             return None;

@@ -5,13 +5,13 @@
 //! rewritten once it is 1 MiB longer than twice the valid records.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 use tripod_os::disk;
 use tripod_os::replace::{Durability, Written, replace_on};
 
-use super::header::{COMMITTED, HeaderPage, ResumeHeader, VOID, committed, void};
+use super::header::{Boot, COMMITTED, HeaderPage, ResumeHeader, VOID, Values, committed, void};
 use super::replacing::MappedFiles;
 use crate::cells::{Extent, PAGE_BYTES};
 use crate::sync::Ordering;
@@ -96,6 +96,27 @@ impl SeriesFile {
         *self = Self::create(directory, self.header, records)?;
         Ok(())
     }
+}
+
+/// Replaces the file by one whose records contain all values, and waits for the disk. A power
+/// failure leaves the old file or the new one.
+pub(super) fn write_flushed(
+    directory: &Path,
+    generation: u64,
+    values: Values,
+    records: &[u8],
+) -> io::Result<()> {
+    let header =
+        ResumeHeader { boot: Boot([0; 16]), generation, own_inode: 0, cells_inode: 0, values };
+    let page = HeaderPage { header, end: (PAGE_BYTES + records.len()) as u64, is_void: false };
+    let new = directory.join(NEW_NAME);
+    let write = || {
+        let mut file = create_file(&new)?;
+        file.write_all(&page.write())?;
+        file.write_all(records)?;
+        Ok(file)
+    };
+    replace_on(&MappedFiles, &new, &directory.join(NAME), Durability::Durable, write).map(drop)
 }
 
 /// Creates an empty file that only its owner may read and write, or truncates an existing one.

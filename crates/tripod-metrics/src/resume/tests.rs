@@ -1,5 +1,7 @@
 //! What a collector resumes, and what it must not.
 
+mod durable;
+
 use std::assert_matches;
 use std::fs;
 use std::path::Path;
@@ -10,6 +12,7 @@ use tripod_os::disk;
 use tripod_testing::wait_until;
 
 use super::directory::find;
+use super::header::Boot;
 use super::inventory::Inventory;
 use super::*;
 use crate::snapshot::Value;
@@ -17,6 +20,14 @@ use crate::sync::Arc;
 use crate::{Counter, Family, Histogram, MetricsCollector};
 
 const BOOT: Boot = Boot([1; 16]);
+
+fn open_in(
+    directory: &Path,
+    boot: Boot,
+    constant: &str,
+) -> Result<(PersistentCells, Resumed), ResumeError> {
+    directory::open(directory, boot, constant, Survival::Crash)
+}
 
 fn open_as(directory: &Path, boot: Boot, zone: &str) -> (MetricsCollector, Resumed) {
     let builder = MetricsCollector::builder().constant_label("zone", zone);
