@@ -29,7 +29,7 @@ fn fixed_exponents(name: &str) -> RangeInclusive<i32> {
 }
 
 /// The classic buckets of a series of the family `name`.
-#[cfg(any(test, feature = "history", feature = "http", feature = "remote-write"))]
+#[cfg(any(all(test, not(loom)), feature = "history", feature = "http", feature = "remote-write"))]
 pub(crate) fn of_snapshot(
     name: &str,
     histogram: &crate::snapshot::ExponentialSnapshot,

@@ -81,6 +81,10 @@ pub mod facade;
 mod family;
 mod fixed_bounds;
 #[cfg(test)]
+#[cfg_attr(
+    not(all(feature = "http", feature = "otlp", feature = "remote-write")),
+    allow(dead_code, reason = "it serves the tests of these features")
+)]
 mod fixtures;
 mod gauge;
 mod histogram;
@@ -96,6 +100,10 @@ mod metric;
 mod negotiate;
 mod number;
 #[cfg(test)]
+#[cfg_attr(
+    not(all(feature = "http", feature = "otlp", feature = "remote-write")),
+    allow(dead_code, reason = "it serves the tests of these features")
+)]
 mod oracle;
 #[cfg(feature = "otlp")]
 pub mod otlp;
