@@ -139,13 +139,13 @@ impl MetricsCollectorBuilder {
     ///
     /// The values are stored in files in `directory`, which is created if missing. Nothing counted
     /// is lost if the process is killed: the next process that uses the directory continues from
-    /// the exact values. All series of a family continue, with their creation times, when the family
-    /// is registered again with the same name, type, buckets and labels. Until then they stay in the
-    /// files. Only an [`idle_timeout`](FamilyBuilder::idle_timeout), or another type or other
-    /// buckets for their name, delete them. Whenever the files may be damaged, everything starts from
-    /// zero, and so it does after a reboot; see [`build_durable`](Self::build_durable).
-    /// A counter never continues from a value lower than one already
-    /// exported, because Prometheus would take that for a restart and count twice.
+    /// the exact values. All series of a family continue, with their creation times, when the
+    /// family is registered again with the same name, type, buckets and labels. Until then they
+    /// stay in the files. Only an [`idle_timeout`](FamilyBuilder::idle_timeout), or another type or
+    /// other buckets for their name, delete them. Whenever the files may be damaged, everything
+    /// starts from zero, and so it does after a reboot; see [`build_durable`](Self::build_durable).
+    /// A counter never continues from a value lower than one already exported, because Prometheus
+    /// would take that for a restart and count twice.
     ///
     /// Counters, histograms, and the sum and count of summaries continue. Gauges, observed series,
     /// exemplars and windows do not. Updates are as fast as without files. Creating a series takes
@@ -385,8 +385,8 @@ impl MetricsCollector {
     /// | `_bytes` | the powers of two from 64 bytes to 16 GiB |
     /// | anything else | as for seconds, but up to 10^9 |
     ///
-    /// A [resumed](MetricsCollectorBuilder::build_resumed) histogram that was stored with the bounds
-    /// for seconds keeps them, and so its counts.
+    /// A [resumed](MetricsCollectorBuilder::build_resumed) histogram that was stored with the
+    /// bounds for seconds keeps them, and so its counts.
     #[track_caller]
     pub fn histogram(
         &self,

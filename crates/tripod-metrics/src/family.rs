@@ -365,8 +365,8 @@ impl Family<FloatCounter> {
     }
 
     /// Turns the series with these label values into an observed one; see
-    /// [`Family<Counter>::set_observer`](Family::<Counter>::set_observer). A negative value or NaN omits it
-    /// from that export.
+    /// [`Family<Counter>::set_observer`](Family::<Counter>::set_observer). A negative value or NaN
+    /// omits it from that export.
     ///
     /// # Errors
     /// The same errors as for observing a counter.

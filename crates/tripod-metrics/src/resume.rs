@@ -13,10 +13,10 @@
 //! are valid for one boot of one machine, and only one process can use them at a time.
 //!
 //! # Flushed values
-//! To survive a reboot, the cells stay on the heap, and the [`flusher`] writes their values into the
-//! records. Doing so only at intervals would not be enough: if a counter continues from an older
-//! value, Prometheus takes the drop for a reset and adds the whole value again. So each export
-//! flushes too.
+//! To survive a reboot, the cells stay on the heap, and the [`flusher`] writes their values into
+//! the records. Doing so only at intervals would not be enough: if a counter continues from an
+//! older value, Prometheus takes the drop for a reset and adds the whole value again. So each
+//! export flushes too.
 //!
 //! # Files
 //! Either kind of collector opens the files of the other.

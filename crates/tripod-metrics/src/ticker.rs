@@ -1,8 +1,8 @@
 //! Advances the windows of a collector's summaries as time passes.
 //!
 //! A value has no time of its own: it belongs to the span that was open when it was recorded. So
-//! spans must end on time even if nobody reads them. Reading the clock would cost more than the rest
-//! of an observation, so a thread ends the spans instead. It starts with the first summary.
+//! spans must end on time even if nobody reads them. Reading the clock would cost more than the
+//! rest of an observation, so a thread ends the spans instead. It starts with the first summary.
 //!
 //! No thread can follow a clock that the user has set, since that may jump at any time, and some
 //! systems have no threads. Each observation then advances the windows itself.

@@ -4,9 +4,9 @@
 //! here changes nothing.
 //!
 //! Counting starts from zero if the file is void, or if the boot, the version, an inode or the
-//! constant labels differ. A flushed file needs neither its boot nor its inode. If a checksum is wrong, a file is too short or missing, or cells overlap
-//! or contradict each other, the files are also set aside, as `tripod-metrics.series.damaged` and
-//! `tripod-metrics.damaged-cells`.
+//! constant labels differ. A flushed file needs neither its boot nor its inode. If a checksum is
+//! wrong, a file is too short or missing, or cells overlap or contradict each other, the files are
+//! also set aside, as `tripod-metrics.series.damaged` and `tripod-metrics.damaged-cells`.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};

@@ -27,8 +27,8 @@ struct Writer {
     persistent: Arc<PersistentCells>,
     cells: Arc<Cells>,
     generation: u64,
-    /// The records that the last successful flush wrote. The lock is held for a whole flush, so that
-    /// older values never replace newer ones.
+    /// The records that the last successful flush wrote. The lock is held for a whole flush, so
+    /// that older values never replace newer ones.
     written: Mutex<Vec<u8>>,
 }
 

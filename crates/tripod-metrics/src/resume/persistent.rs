@@ -10,11 +10,11 @@
 //! If a record cannot be written, one store marks the file as void, because it would be wrong from
 //! then on. The mapped pages stay in use as memory, and nothing more is written.
 //!
-//! A collector that is [flushed](super::flusher) applies the same records to an inventory in memory,
-//! and has its cells on the heap. So only a flush touches the disk.
+//! A collector that is [flushed](super::flusher) applies the same records to an inventory in
+//! memory, and has its cells on the heap. So only a flush touches the disk.
 //!
-//! Lock order: the table of a family, then its group, then the lock in here. Cells on the heap never
-//! take the lock in here, so a flush may read them under it.
+//! Lock order: the table of a family, then its group, then the lock in here. Cells on the heap
+//! never take the lock in here, so a flush may read them under it.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -177,8 +177,8 @@ impl PersistentCells {
         matches!(lock(&self.journal).storage, Storage::Memory(_))
     }
 
-    /// All series with their current values, if they are flushed. The lock keeps a series from being
-    /// removed, and its cells from being reused, while they are read.
+    /// All series with their current values, if they are flushed. The lock keeps a series from
+    /// being removed, and its cells from being reused, while they are read.
     pub(super) fn with_values(&self, cells: &Cells) -> Option<Inventory> {
         match &lock(&self.journal).storage {
             Storage::Memory(inventory) => Some(inventory.with_values(cells)),

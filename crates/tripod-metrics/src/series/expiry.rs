@@ -1,8 +1,8 @@
 //! Removes idle series.
 //!
 //! A series is idle if it has no handle and is not looked up. Its value says nothing about that: a
-//! gauge may be set to the same number for ever. So each look-up sets the [`UseMark`] of its series,
-//! and each search for idle series clears it.
+//! gauge may be set to the same number for ever. So each look-up sets the [`UseMark`] of its
+//! series, and each search for idle series clears it.
 //!
 //! Threads that have cached an idle series may write to it at any time, so removal takes two steps.
 //! First the family starts a new generation, which invalidates the caches. Once no thread is
@@ -122,8 +122,12 @@ impl SeriesSet {
         let Some(cell) = table.row(position).and_then(|row| row.cell) else { return false };
         // A gauge that is counted up and down is kept unless it is 0. If it were removed, its next
         // change would start from 0 again.
-        let is_open_sum = self.is_summed.load(Ordering::Relaxed)
-            && matches!(cell, Cell::Gauge(bits) if f64::from_bits(bits.load(Ordering::Relaxed)) != 0.0);
+        let is_open_sum = match cell {
+            Cell::Gauge(bits) if self.is_summed.load(Ordering::Relaxed) => {
+                f64::from_bits(bits.load(Ordering::Relaxed)) != 0.0
+            }
+            _ => false,
+        };
         !is_open_sum && !table.is_held(position)
     }
 }
