@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
 use tripod_memory::MemoryManager;
-use tripod_memory::sealed::{Identity, Keyring, Opener, Password, Sealer, Signer};
+use tripod_memory::sealed::{Identity, Keyring, Opener, Password, Sealer};
 
 /// A short envelope with a signature, a long one without, and who opens both.
 struct Known {
@@ -28,7 +28,8 @@ static KNOWN: LazyLock<Known> = LazyLock::new(|| {
     };
     let sealer = Sealer::new([identity.recipient()]).unwrap();
     let long = seal(&sealer, vec![1; (2 << 16) + 9]);
-    let short = seal(&sealer.signed_by(&Signer::generate().unwrap()), vec![2; 100]);
+    let keyring = Keyring::generate(0).unwrap();
+    let short = seal(&sealer.signed_by(&keyring.newest().signer), vec![2; 100]);
     Known { opener: Opener::new([identity]), envelopes: [long, short], memory }
 });
 
@@ -56,7 +57,7 @@ fn open(envelope: &[u8]) -> Option<Vec<u8>> {
         reader.read_to_end(&mut streamed).is_ok() && reader.into_inner().is_empty()
     });
     assert_eq!(is_read, imported.is_some());
-    imported.inspect(|imported| assert!(*imported.buffer == streamed[..]))?;
+    imported.inspect(|imported| assert!(imported[..] == streamed[..]))?;
     Some(streamed)
 }
 

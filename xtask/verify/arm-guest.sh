@@ -13,7 +13,7 @@ main() {
     check "pages have 16 KiB" grep -q '^KernelPageSize: *16 kB' /proc/self/smaps
     # Those that hold for pages of any size; others count pages of 4 KiB.
     check "tests of memory" tests_pass memory-tests \
-        page_sizes::buffers page_sizes::files page_sizes::protected zeroed:: residency::managers \
+        page_sizes::buffers page_sizes::protected zeroed:: residency::managers \
         residency::a_burst
     check "unit tests of memory" tests_pass memory-units \
         engine::housekeeping:: protected::store sealed::secret:: sys::

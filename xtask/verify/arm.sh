@@ -98,7 +98,7 @@ emulate_tests() {
     emulate "$@"
 }
 emulate_tests "$units" buffer:: heap:: protected:: sealed::cipher::tests::known sys::
-emulate_tests "$tests" file:: page_sizes::files page_sizes::protected reserve:: spill:: zeroed::
+emulate_tests "$tests" page_sizes::protected reserve:: spill:: zeroed::
 seq 200 | emulate "$tripod" map -k --mem 200M 'seq {} 2000 | md5sum' >"$folder/map"
 cmp "$folder/map" <(for first in $(seq 200); do seq "$first" 2000 | md5sum; done)
 echo "ok memory and \`tripod map\`"

@@ -1,4 +1,6 @@
 //! The crate `tripod-memory`, which must meet the targets: all uses of it in the comparison.
+//!
+//! No competitor zeroes its buffers, so these are acquired unwiped.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -65,7 +67,7 @@ impl Heap for MemoryManager {
     type Held<'a> = Buffer;
 
     fn allocate(&self, bytes: usize) -> Buffer {
-        self.acquire(bytes).expect("no trace comes near the budget")
+        self.acquire_unwiped(bytes).expect("no trace comes near the budget")
     }
 
     fn collect(&self, now: Instant) {
@@ -90,7 +92,7 @@ impl Source for Pool {
 
     #[inline(always)]
     fn acquire(&self) -> Buffer {
-        self.memory.acquire(self.len).expect("no row comes near its budget")
+        self.memory.acquire_unwiped(self.len).expect("no row comes near its budget")
     }
 }
 
@@ -121,7 +123,7 @@ fn length_known<const LEN: usize>(memory: &MemoryManager) -> Contender {
     let memory = memory.clone();
     let prepare = move || {
         let memory = memory.clone();
-        move |_| drop(taken(black_box(&memory).acquire(LEN)))
+        move |_| drop(taken(black_box(&memory).acquire_unwiped(LEN)))
     };
     Contender::new("(tripod, length known)", Side::Beside, prepare)
 }
@@ -132,7 +134,9 @@ fn in_turn(memory: &MemoryManager, len: usize) -> Contender {
     let other = manager();
     let prepare = move || {
         let managers = [memory.clone(), other.clone()];
-        move |number: usize| drop(taken(black_box(&managers)[number % 2].acquire(black_box(len))))
+        move |number: usize| {
+            drop(taken(black_box(&managers)[number % 2].acquire_unwiped(black_box(len))))
+        }
     };
     Contender::new("(tripod, two in turn)", Side::Beside, prepare)
 }
@@ -142,7 +146,7 @@ fn of_a_child(memory: &MemoryManager, len: usize) -> Contender {
     let child = memory.budget("row").limit_bytes(BUDGET_BYTES / 8).create().expect(GOOD);
     let prepare = move || {
         let child = child.clone();
-        move |_| drop(taken(black_box(&child).acquire(black_box(len))))
+        move |_| drop(taken(black_box(&child).acquire_unwiped(black_box(len))))
     };
     Contender::new("(tripod, of a child)", Side::Beside, prepare)
 }
@@ -162,7 +166,8 @@ pub(crate) fn hand_off(memory: &MemoryManager, len: usize) -> Contender {
     let prepare = move || {
         let memory = memory.clone();
         move |_| {
-            let buffer = black_box(&memory).acquire(len).expect("no row comes near its budget");
+            let buffer =
+                black_box(&memory).acquire_unwiped(len).expect("no row comes near its budget");
             let bytes = into_bytes(buffer);
             let clone = black_box(&bytes).clone();
             drop(bytes);
@@ -170,7 +175,7 @@ pub(crate) fn hand_off(memory: &MemoryManager, len: usize) -> Contender {
         }
     };
     Contender::new(NAME, Side::Tripod, prepare).checked_by(move || {
-        let mut buffer = checked.acquire(len).map_err(|error| error.to_string())?;
+        let mut buffer = checked.acquire_unwiped(len).map_err(|error| error.to_string())?;
         buffer.fill(7);
         let start = buffer.as_ptr();
         let bytes = into_bytes(buffer);

@@ -1,4 +1,4 @@
-//! Protected blocks compared with the checksums and the parity that they use.
+//! Protected blocks compared with the checksums that they use.
 
 use std::hint::black_box;
 use std::io::Write;
@@ -6,9 +6,7 @@ use std::time::{Duration, Instant};
 
 use crc_fast::{CrcAlgorithm, checksum};
 use tripod_memory::MemoryManager;
-use tripod_memory::protected::{
-    BLOCK_BYTES, ProtectedBlock, ProtectedPool, WriteWindow, bench_encode,
-};
+use tripod_memory::protected::{BLOCK_BYTES, ProtectedBlock, ProtectedPool};
 
 use super::SealedArgs;
 use crate::contender::{Contender, Side};
@@ -24,41 +22,7 @@ const DATA: usize = 16;
 /// # Errors
 /// As [`super::run`].
 pub(super) fn run(args: &SealedArgs, out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
-    super::measure([commit(), read(), scrub()], args, out)
-}
-
-/// Both sides write bytes that change each time; Tripod's are stored, first in a buffer and then in
-/// the pool.
-fn commit() -> Row {
-    let tripod = Contender::new("tripod", Side::Tripod, || {
-        let mut blocks = stripe();
-        move |number| {
-            let windows = blocks.iter_mut().map(|block| {
-                let mut window = block.replace().expect("there is no limit");
-                window[0] = number as u8;
-                window
-            });
-            WriteWindow::commit_all(windows);
-        }
-    });
-    let bare = Contender::new("bare P + Q and CRC-64", Side::Competitor, || {
-        let mut data = vec![[7; BLOCK_BYTES]; DATA];
-        let mut p = Box::new([0; BLOCK_BYTES]);
-        let mut q = Box::new([0; BLOCK_BYTES]);
-        move |number| {
-            data.iter_mut().for_each(|block| block[0] = number as u8);
-            bench_encode(&data.iter().collect::<Vec<_>>(), &mut p, &mut q);
-            data.iter().for_each(|block| _ = black_box(sum(block)));
-            black_box((&p, &q));
-        }
-    });
-    Row {
-        title: "64 KiB committed, 16 + 2",
-        threads: &[1],
-        contenders: vec![tripod, bare],
-        unit: Unit::CPU_NANOS,
-        of_best_max: 1.0 / 0.35,
-    }
+    super::measure([read(), scrub()], args, out)
 }
 
 fn read() -> Row {

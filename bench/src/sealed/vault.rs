@@ -75,7 +75,7 @@ fn seal(title: &'static str, suite: Suite, (len, share): (usize, f64)) -> Row {
         let memory = memory.clone();
         let pool = pool.clone();
         move |_| {
-            let buffer = memory.acquire(len).expect("the budget is large");
+            let buffer = memory.acquire_unwiped(len).expect("the budget is large");
             black_box(pool.seal(buffer).expect("there are keys")).shred();
         }
     });
@@ -219,7 +219,7 @@ fn shred() -> Row {
             cpu::pin(0);
             let mut taken = Duration::ZERO;
             for _ in 0..burst.operations {
-                let buffer = memory.acquire(len).expect("there is memory");
+                let buffer = memory.acquire_unwiped(len).expect("there is memory");
                 let sealed = pool.seal(buffer).expect("there are keys");
                 let begin = Instant::now();
                 black_box(sealed.shred());

@@ -32,8 +32,7 @@ impl Built {
         let metrics = MetricsCollector::new();
         let mut memory = MemoryManager::builder().metrics(&metrics).budget_bytes(PROCESS_BYTES);
         if by == By::Paged {
-            memory =
-                memory.size_classes((4096..=BYTES_MAX as usize).step_by(4096)).map_err(refused)?;
+            memory = memory.size_classes((4096..=BYTES_MAX as usize).step_by(4096));
         }
         let tripod = Tripod::builder()
             .metrics(metrics)

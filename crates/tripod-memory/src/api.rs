@@ -7,8 +7,6 @@ mod block_on;
 pub(crate) mod budget;
 pub(crate) mod buffer;
 pub(crate) mod counting;
-pub(crate) mod file;
-pub(crate) mod lease;
 pub(crate) mod manager;
 pub(crate) mod object_pool;
 pub(crate) mod reserve;

@@ -34,7 +34,6 @@ use crate::cache::depot::{BATCH_MAX, Batch, Depot};
 use crate::cache::guard::MAGAZINES;
 use crate::cache::{Cache, ClassCounters};
 use crate::engine::header::RegionHeader;
-use crate::engine::leaks::{Leaks, OnLeak};
 use crate::engine::meter::EngineMetrics;
 use crate::engine::record::BudgetRecord;
 use crate::pressure::SystemMemory;
@@ -47,7 +46,6 @@ pub(crate) mod collector;
 pub(crate) mod header;
 pub(crate) mod housekeeping;
 pub(crate) mod large;
-pub(crate) mod leaks;
 pub(crate) mod limits;
 pub(crate) mod local;
 pub(crate) mod mapping;
@@ -92,8 +90,6 @@ pub(crate) struct Engine {
     pub(crate) meter: EngineMetrics,
     pub(crate) ttl: collect::Ttl,
     pub(crate) housekeeping: housekeeping::Housekeeping,
-    pub(crate) leaks: Leaks,
-    on_leak: Option<OnLeak>,
     wait_flags: waiters::WaitFlags,
 }
 
@@ -103,6 +99,14 @@ pub(crate) struct BufferSize {
     /// The buffer's size class, or [`NO_CLASS`].
     pub(crate) class: usize,
     pub(crate) capacity_bytes: u64,
+}
+
+/// A slot that a slow path hands out.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FoundSlot {
+    pub(crate) slot: NonNull<u8>,
+    /// Whether the slot is known to have pages that are fresh from the system, and so zero.
+    pub(crate) is_fresh: bool,
 }
 
 #[derive(Debug)]
@@ -145,16 +149,6 @@ struct State {
     kept: Option<Arc<Engine>>,
 }
 
-/// Which memory a request may reclaim if there is no room.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReclaimMode {
-    /// Reclaim nothing, so that the result is immediate.
-    Nothing,
-    /// All cached and idle memory; the caller also waits for memory that is being returned to the
-    /// system.
-    Everything,
-}
-
 /// Why there is no memory for a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shortage {
@@ -183,7 +177,7 @@ impl Engine {
         layouts: Box<[ClassLayout]>,
         ttl: collect::Ttl,
         meter: EngineMetrics,
-        (system, on_leak): (SystemMemory, Option<OnLeak>),
+        system: SystemMemory,
     ) -> Arc<Self> {
         let count = classes.count();
         Arc::new_cyclic(|own| {
@@ -227,8 +221,6 @@ impl Engine {
                 meter,
                 ttl,
                 housekeeping: housekeeping::Housekeeping::new(system, budget_bytes),
-                leaks: Leaks::default(),
-                on_leak,
                 wait_flags: waiters::WaitFlags::default(),
             }
         })
@@ -346,24 +338,23 @@ impl Engine {
         node: NodeId,
         class: usize,
         len: usize,
-        reclaim: ReclaimMode,
-    ) -> Result<NonNull<u8>, Denied> {
+    ) -> Result<FoundSlot, Denied> {
         let size = self.classes.size(class) as u64;
         let cache = self.own_cache();
         let cache = cache.as_deref();
         if node != ROOT {
-            self.charge_buffer(node, size, reclaim)?;
+            self.charge_buffer(node, size)?;
         }
-        self.find_slot(cache, class, len, reclaim).inspect_err(|_| {
+        self.find_slot(cache, class, len).inspect_err(|_| {
             if node != ROOT {
                 self.discharge(Charge::Used, node, size);
             }
         })
     }
 
-    fn charge_buffer(&self, node: NodeId, size: u64, reclaim: ReclaimMode) -> Result<(), Denied> {
+    fn charge_buffer(&self, node: NodeId, size: u64) -> Result<(), Denied> {
         let charge = |state: &mut State| state.ledger.take(Charge::Used, node, size);
-        match self.retry_after_reclaim(self.lock(), size, reclaim, charge) {
+        match self.retry_after_reclaim(self.lock(), size, charge) {
             (state, Ok(())) => {
                 self.finish(state);
                 Ok(())
@@ -382,19 +373,18 @@ impl Engine {
         cache: Option<&Cache>,
         class: usize,
         len: usize,
-        reclaim: ReclaimMode,
-    ) -> Result<NonNull<u8>, Denied> {
+    ) -> Result<FoundSlot, Denied> {
         if let Some(slot) = cache.and_then(|cache| self.cached_slot(cache, class, len)) {
-            return Ok(slot);
+            return Ok(FoundSlot { slot, is_fresh: false });
         }
         let cached = cache.filter(|cache| cache.guard.revoked() & MAGAZINES == 0);
         let wanted = cached.map_or(1, |cache| cache.batch(class).max(1));
-        let slot = self.obtain(cache, class, wanted, reclaim)?;
+        let found = self.obtain(cache, class, wanted)?;
         match cache {
             Some(cache) => cache.count(class, len),
             None => self.count_uncached(class, len),
         }
-        Ok(slot)
+        Ok(found)
     }
 
     /// Takes a slot from the magazine or the depot.
@@ -436,10 +426,9 @@ impl Engine {
         cache: Option<&Cache>,
         class: usize,
         wanted: usize,
-        reclaim: ReclaimMode,
-    ) -> Result<NonNull<u8>, Denied> {
+    ) -> Result<FoundSlot, Denied> {
         let needed = self.layouts[class].span_bytes as u64;
-        let mut is_miss = false;
+        let (mut is_miss, mut is_fresh) = (false, false);
         let mut state = self.lock();
         loop {
             let mut batch =
@@ -453,14 +442,16 @@ impl Engine {
                 if is_miss {
                     self.meter.watch_class(&self.own, class);
                 }
-                return Ok(slot);
+                return Ok(FoundSlot { slot, is_fresh });
             }
+            // The lock may be released from here on.
+            is_fresh = false;
             let commit = |state: &mut State| match state.has_slot(class) {
                 false => state.ledger.commit(needed).map(|()| true),
                 // A slot was returned while room was made.
                 true => Ok(false),
             };
-            let (insisted, outcome) = self.retry_after_reclaim(state, needed, reclaim, commit);
+            let (insisted, outcome) = self.retry_after_reclaim(state, needed, commit);
             state = insisted;
             match outcome {
                 Ok(false) => continue,
@@ -473,6 +464,7 @@ impl Engine {
             state = match self.commit_charged(state, class) {
                 Ok(state) => {
                     is_miss = true;
+                    is_fresh = self.has_only_new_span(&state, class);
                     state
                 }
                 Err(state) => {
@@ -514,6 +506,13 @@ impl Engine {
             self.wake_collector();
         }
         Ok(state)
+    }
+
+    /// Whether all free slots of `class` are in the span that was just committed, under this lock.
+    /// A used slot may have come back while [`commit_charged`](Self::commit_charged) was waiting
+    /// for the system.
+    fn has_only_new_span(&self, state: &State, class: usize) -> bool {
+        state.arenas[class].sums().free_slots == self.layouts[class].slots_per_span as u64
     }
 
     /// Releases a buffer that the thread's cache did not take. The caller must keep the engine

@@ -31,8 +31,22 @@
 //! | [`Budget`] | give a part of the program a limit of its own |
 //! | [`ObjectPool`] | reuse objects that are expensive to create |
 //! | [`MemoryStats`] | see how much memory is in use |
+//! | [`PoolAllocator`] | put a `Vec` or a `Box` in a budget |
+//! | [`CountingAllocator`] | let a scheduler count the heap of each task |
+//! | [`Spill`], [`PressureSubscription`] | shrink a cache when memory is short |
 //!
-//! The [modules](#modules) have the rest, by topic. [`budgets`] explains what is counted.
+//! # What is counted
+//! The budgets of a manager form a tree, and a request must fit every limit on its path to the
+//! root. A manager counts three kinds of memory against its limit:
+//!
+//! | kind | meaning |
+//! |---|---|
+//! | reserved | bytes of a [`Reservation`], which the caller allocates elsewhere |
+//! | used | bytes of the [`Buffer`]s that are handed out |
+//! | idle | bytes in pools, ready for the next request |
+//!
+//! Their sum exceeds the limit only by an [overdraft](Reservation::grow). Idle memory blocks no
+//! request: it is returned to the system before a request is refused or has to wait.
 //!
 //! # Features
 //! `allocator-api2` (off by default) makes [`Budget::allocator`] work with collections that take an
@@ -46,14 +60,22 @@
 //!
 //! # Limits
 //! - A manager counts the memory that is requested from it. It counts other allocations of the
-//!   process only if you [ask for that](allocations).
+//!   process only with a [`CountingAllocator`] and a scheduler.
 //! - Metadata is not counted: a page for each region, and some tens of KiB for each thread and
 //!   manager.
 //! - Managers beyond the first 254 of a process are slower.
-//! - If the heap is exhausted, `acquire` returns an error, but a wait, a lease, a new budget or an
-//!   object pool ends the process.
-//!
-//! [`budgets`] and [`buffers`] list their own limits.
+//! - If the heap is exhausted, `acquire` returns an error, but a wait, a new budget or an object
+//!   pool ends the process.
+//! - A manager has at most 4095 budgets below the root and 127 size classes, and a buffer has less
+//!   than 128 GiB.
+//! - A refusal empties all caches of the manager. While a request waits for the root, or the root
+//!   is overdrawn, every acquire and release takes a lock.
+//! - A steady stream of requests of a higher priority can starve requests of a lower priority. So
+//!   can a steady stream of calls that do not queue: `acquire`, `try_grow` and `grow`, and the
+//!   pools and allocators that use them.
+//! - A small buffer holds its page until its neighbours are free, so a request can be refused
+//!   although few bytes are in use. Even with pages of 16 or 64 KiB,
+//!   no buffer in use shares a page with memory that is returned.
 
 // - `accounting` decides which request may have how many bytes, and which pages and slots are free.
 //   It is pure.
@@ -77,29 +99,25 @@ pub mod protected;
 pub mod sealed;
 mod sync;
 mod sys;
-mod topics;
 
 /// The crate whose `Allocator` trait [`PoolAllocator`] implements, and whose `Vec` and `Box` take
 /// it.
 #[cfg(feature = "allocator-api2")]
 pub use allocator_api2;
-pub use api::budget::Budget;
+pub use api::acquire_when_free::AcquireWhenFree;
+pub use api::allocator::PoolAllocator;
+pub use api::budget::{Budget, BudgetBuilder, BudgetError};
 pub use api::buffer::{AcquireError, Buffer};
+pub use api::counting::CountingAllocator;
 #[doc(hidden)]
 pub use api::counting::heap;
 pub use api::manager::{BuildError, MemoryManager, MemoryManagerBuilder};
-pub use api::object_pool::ObjectPool;
-pub use api::reserve::{Reservation, ReserveError};
+pub use api::object_pool::{ObjectPool, ObjectPoolBuilder, ObjectPoolStats, Pooled};
+pub use api::reserve::{Reservation, Reserve, ReserveError};
 pub use api::stats::MemoryStats;
 #[doc(hidden)]
 pub use api::watch;
-
-#[doc(inline)]
-pub use topics::*;
-
-// Every item of a topic can also be imported from the root. A glob keeps the items off the first
-// page.
-#[doc(no_inline)]
-pub use topics::{
-    allocations::*, budgets::*, buffers::*, object_pools::*, shortage::*, usage_reports::*,
-};
+pub use engine::CollectStats;
+pub use engine::housekeeping::spillers::{Spill, SpillRegistration};
+pub use engine::meter::MeterError;
+pub use pressure::{Pressure, PressureLevel, PressureSubscription, SystemMemory};

@@ -12,11 +12,14 @@ mod classifier;
 mod monitor;
 mod subscription;
 mod system;
+#[cfg(test)]
+#[cfg(not(any(loom, miri)))]
+mod tests;
 
 use std::fmt;
 
 pub(crate) use self::monitor::{BudgetUse, PressureMonitor};
-pub use self::subscription::{Changed, PressureError, PressureSubscription};
+pub use self::subscription::PressureSubscription;
 pub use self::system::SystemMemory;
 
 /// How short memory is.
@@ -55,30 +58,17 @@ pub enum PressureLevel {
     Critical,
 }
 
-impl PressureLevel {
-    /// Returns the level's name: `none`, `moderate` or `critical`.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::PressureLevel;
-    /// assert_eq!(PressureLevel::Moderate.as_str(), "moderate");
-    /// ```
-    pub fn as_str(self) -> &'static str {
-        match self {
+impl fmt::Display for PressureLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
             Self::None => "none",
             Self::Moderate => "moderate",
             Self::Critical => "critical",
-        }
+        })
     }
 }
 
-impl fmt::Display for PressureLevel {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
-    }
-}
-
-/// The current memory pressure, and the values behind it.
+/// The current memory pressure, and the state of the budget.
 ///
 /// # Examples
 /// ```
@@ -105,43 +95,26 @@ pub struct Pressure {
     /// How many requests wait for memory, plus one for each scheduler whose tasks wait for room for
     /// their heap.
     pub waiting: usize,
-    /// The highest [overdraft](crate::Budget::overdraft_bytes) of any budget, in bytes.
+    /// The highest [overdraft](crate::Reservation::grow) of any budget, in bytes.
     pub overdraft_bytes: u64,
-    /// The values from the system.
-    pub readings: Readings,
 }
 
 /// The system's memory values; comes from [`SystemMemory::read`]. A value is `None` if the kernel
 /// does not provide it or its format is unknown.
-///
-/// # Examples
-/// ```
-/// # use tripod_memory::SystemMemory;
-/// let root = tempfile::tempdir()?;
-/// std::fs::create_dir_all(root.path().join("proc/pressure"))?;
-/// std::fs::write(
-///     root.path().join("proc/pressure/memory"),
-///     "some avg10=12.50 avg60=3.00 avg300=0.50 total=77\n",
-/// )?;
-/// let readings = SystemMemory::at(root.path()).read();
-/// assert_eq!((readings.psi_some_avg10, readings.psi_full_avg10), (Some(12.5), None));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-#[non_exhaustive]
-pub struct Readings {
+pub(crate) struct Readings {
     /// In per cent, the share of the last 10 seconds in which at least one task stalled for memory.
-    pub psi_some_avg10: Option<f64>,
+    pub(crate) psi_some_avg10: Option<f64>,
     /// In per cent, the share of the last 10 seconds in which all tasks stalled for memory at the
     /// same time.
-    pub psi_full_avg10: Option<f64>,
+    pub(crate) psi_full_avg10: Option<f64>,
     /// The limit in bytes of the process's cgroup, or of the ancestor group that is closest to its
     /// limit; `None` if there is no limit.
-    pub cgroup_limit_bytes: Option<u64>,
+    pub(crate) cgroup_limit_bytes: Option<u64>,
     /// Used bytes of the cgroup to which `cgroup_limit_bytes` belongs, or of the process's own
     /// cgroup if there is no limit. Cached files are not included, because the kernel drops them on
     /// demand.
-    pub cgroup_used_bytes: Option<u64>,
+    pub(crate) cgroup_used_bytes: Option<u64>,
     /// Whether the stalls are those of other programs, so that they do not raise the level.
     are_stalls_foreign: bool,
 }

@@ -1,9 +1,9 @@
 //! Memory that detects and repairs changed bits.
 //!
 //! A [`ProtectedPool`] hands out blocks of 4 KiB, whose bytes are checked on every read, and
-//! periodically by a scrubber. Damage is repaired from parity, from a mirror or from a copy that
-//! the user provides. If that is not possible, it is reported: a read returns either the committed
-//! bytes or an error that names the block.
+//! periodically by a scrubber. Damage is repaired from parity or from a mirror. If that is not
+//! possible, it is reported: a read returns either the committed bytes or an error that names the
+//! block.
 //!
 //! ```
 //! use tripod_memory::MemoryManager;
@@ -33,13 +33,12 @@
 //! | a checksum, or two of its three copies | yes | yes |
 //! | a block that is back in an older state, with its checksums | yes | if it is the only one of its stripe |
 //! | swapped blocks, with their checksums | yes | no |
-//! | three or more whole blocks of a stripe | yes | from a replica or by the owner |
+//! | three or more whole blocks of a stripe | yes | no |
 //! | a page lost by the hardware (SIGBUS) | with `survive_poison` | yes |
 //!
-//! A repair tries the parity, then a single flipped bit that the checksum locates, then a replica,
-//! then the owner. A page that is repaired three times within 24 hours is replaced, up to a tenth
-//! of the pool. The old page stays locked and unused, although the kernel may in rare cases still
-//! move its contents.
+//! A repair tries the parity, then a single flipped bit that the checksum locates. A page that is
+//! repaired three times within 24 hours is replaced, up to a tenth of the pool. The old page stays
+//! locked and unused, although the kernel may in rare cases still move its contents.
 //!
 //! # Limits
 //! - A bit that flips before the [commit](WriteWindow::commit) is stored as correct data, and so
@@ -49,8 +48,7 @@
 //! - Pointers, locks and this crate's metadata are in ordinary memory.
 //! - A block that has fallen back to its state of exactly 2,097,152 commits earlier is not
 //!   detected.
-//! - Writing single blocks costs several times as much per block as writing whole stripes, and
-//!   commits to one stripe wait for each other.
+//! - Commits to one stripe wait for each other.
 //! - A block that stays lost counts as zeros in the parity. If one of three lost blocks is written
 //!   again, parity cannot restore the other two.
 //!
@@ -75,30 +73,11 @@ mod scrubber;
 mod store;
 
 pub use block::{ProtectedBlock, ReadError, Verified, WriteError, WriteWindow};
-pub use event::{BlockId, Event, ProtectedStats, Source};
+pub use event::{BlockId, Event, ProtectedStats};
 pub use lanes::BLOCK_BYTES;
 pub use pool::{PoolFull, ProtectedPool, ProtectedPoolBuilder, ProtectedPoolError};
 
 type Block = [u8; BLOCK_BYTES];
-
-/// Runs only the parity encoder, as a baseline for benchmarks of a commit.
-///
-/// # Examples
-/// ```
-/// use tripod_memory::protected::{BLOCK_BYTES, bench_encode};
-/// let mut p = [0; BLOCK_BYTES];
-/// let mut q = [0; BLOCK_BYTES];
-/// bench_encode(&[&[1; BLOCK_BYTES], &[2; BLOCK_BYTES]], &mut p, &mut q);
-/// assert_eq!((p[0], q[0]), (1 ^ 2, 1 ^ (2 * 2)));
-/// ```
-#[doc(hidden)]
-pub fn bench_encode(
-    data: &[&[u8; BLOCK_BYTES]],
-    p: &mut [u8; BLOCK_BYTES],
-    q: &mut [u8; BLOCK_BYTES],
-) {
-    parity::encode(data, p, q);
-}
 
 /// How a pool stores its blocks, which determines what it can repair.
 ///
@@ -119,7 +98,6 @@ pub fn bench_encode(
 ///     .protection(Protection::Mirror3)
 ///     .blocks(4)
 ///     .build()?;
-/// assert_eq!(roots.free_blocks(), 4);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,10 +17,8 @@
 //! let vault = Vault::builder(memory.root()).build()?;
 //! let tokens = vault.pool(memory.root());
 //!
-//! let mut token = tokens.write(32, |bytes| bytes.copy_from_slice(b"a bearer token of 32 characters."))?;
+//! let token = tokens.write(32, |bytes| bytes.copy_from_slice(b"a bearer token of 32 characters."))?;
 //! assert!(token.open()?.starts_with(b"a bearer"));
-//! token.open_mut()?[0] = b'A';
-//! assert!(token.open()?.starts_with(b"A bearer"));
 //! token.shred();
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
@@ -28,10 +26,10 @@
 //! # Guarantees
 //! - Each buffer has a random key of 256 bits, which resists quantum computers. No keys are
 //!   exchanged within a process, so a post-quantum key exchange would add nothing.
-//! - A nonce is never used twice with the same key: not by another thread, not by a forked child,
-//!   not after a rotation.
-//! - A ciphertext is valid only where it was written: not in another buffer or pool, with another
-//!   length, or after the buffer has changed.
+//! - A nonce is never used twice with the same key: not by another thread, and not by a forked
+//!   child.
+//! - A ciphertext is valid only where it was written: not in another buffer or pool, and not with
+//!   another length.
 //! - [`Vault::posture`] reports how the pages are protected, and everything that the system
 //!   refused.
 //!
@@ -65,28 +63,17 @@
 //! | virtual machine snapshot resumed twice | no | no | both have the same keys and nonces |
 //! | debugger, injected code, code in the process, hostile kernel | no | no | none |
 
-pub use self::buffer::{AccessError, Opened, OpenedMut, SealedBuffer, Shredded};
+pub use self::buffer::{AccessError, Opened, SealedBuffer, Shredded};
 pub use self::cipher::Suite;
-pub use self::envelope::{
-    EnvelopeReader, EnvelopeWriter, Imported, OpenError, Opener, SealError, Sealer,
-    envelope_data_bytes, is_empty_envelope,
-};
+pub use self::envelope::{EnvelopeReader, EnvelopeWriter, OpenError, Opener, SealError, Sealer};
 pub use self::keys::{
     CryptoError, Identity, KdfParams, Key, KeyFileError, KeyId, Keyring, Password, PasswordError,
     Recipient, Signer, TextError, Verifier,
 };
 pub use self::pool::{SealedPool, SealedPoolError};
-pub use self::secret::{Denied, PageProtection, SecretError};
+pub use self::secret::{PageProtection, SecretError};
 pub use self::vault::{Posture, Vault, VaultBuilder, VaultError, VaultStats};
 pub use self::windows::RoomError;
-
-/// The former name of [`PageProtection`].
-#[deprecated(note = "renamed to `PageProtection`")]
-pub type Shelter = PageProtection;
-
-/// The former name of [`KdfParams`].
-#[deprecated(note = "renamed to `KdfParams`")]
-pub type Stretching = KdfParams;
 
 mod buffer;
 mod cipher;

@@ -230,7 +230,7 @@ fn encrypt(
         Err(SealError::Io(error)) => return Err(cannot_write(error)),
         writer => writer?,
     };
-    let mut chunk = memory.acquire(CHUNK_BYTES)?;
+    let mut chunk = memory.acquire_unwiped(CHUNK_BYTES)?;
     let mut progress = input.progress();
     let mut is_empty = true;
     while let len @ 1.. = input.read(&mut chunk)? {

@@ -299,12 +299,6 @@ impl SizeClassArena {
         self.region(region).base
     }
 
-    /// Returns the number and address of the first region whose number is at least `from`.
-    pub(crate) fn region_from(&self, from: usize) -> Option<(usize, Base)> {
-        let later = self.regions.iter().enumerate().skip(from);
-        later.filter_map(|(number, region)| Some((number, region.as_ref()?.base))).next()
-    }
-
     /// Returns a fully committed region that can be collapsed into huge pages, and how many of its
     /// bytes fill whole huge pages.
     ///

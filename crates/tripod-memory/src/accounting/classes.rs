@@ -29,22 +29,9 @@ impl SureClasses {
     }
 }
 
-/// Why [`MemoryManagerBuilder::size_classes`](crate::MemoryManagerBuilder::size_classes) refused a
-/// list of sizes.
-///
-/// # Examples
-/// ```
-/// # use tripod_memory::{MemoryManager, SizeClassError};
-/// let refused = MemoryManager::builder().size_classes([4096, 1024]).unwrap_err();
-/// assert!(matches!(refused, SizeClassError::NotAscending { index: 1, .. }));
-/// assert_eq!(
-///     refused.to_string(),
-///     "size class 1 has 1024 bytes, not more than the previous one with 4096"
-/// );
-/// ```
+/// Why a list of sizes is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum SizeClassError {
+pub(crate) enum SizeClassError {
     /// The list has no entry.
     #[error("the list of size classes is empty")]
     Empty,

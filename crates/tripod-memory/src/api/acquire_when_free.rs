@@ -10,8 +10,7 @@ use crate::api::buffer::{AcquireError, Buffer};
 use crate::api::wait::{BudgetWait, WaitStage};
 use crate::engine::waiters::WaitFailure;
 
-/// A future that waits for a [`Buffer`]; comes from [`Budget::acquire_when_free`] and
-/// [`MemoryManager::acquire_when_free`](crate::MemoryManager::acquire_when_free).
+/// A future that waits for a [`Buffer`]; comes from [`Budget::acquire_when_free`].
 ///
 /// # Order
 /// The buffers of one budget are served by priority, then in the order of their first poll.

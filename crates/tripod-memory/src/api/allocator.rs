@@ -28,7 +28,7 @@ use std::ptr::NonNull;
 
 use crate::accounting::layout::ClassLayout;
 use crate::api::budget::Budget;
-use crate::api::buffer::Buffer;
+use crate::api::buffer::{AcquireError, Buffer};
 use crate::engine::mapping;
 use crate::sys::{PAGE_BYTES_MIN, page_bytes};
 
@@ -97,26 +97,6 @@ impl Budget {
 }
 
 impl PoolAllocator {
-    /// Returns the budget that the memory is charged to.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().build()?;
-    /// let index = memory.budget("index").create()?;
-    /// assert_eq!(index.allocator().budget().path(), "index");
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn budget(&self) -> &Budget {
-        &self.budget
-    }
-
-    /// A buffer with room for a block of this layout.
-    fn acquire(&self, layout: Layout) -> Result<Buffer, AllocError> {
-        let len = self.aligned_len(layout).ok_or(AllocError)?;
-        without_unwinding(|| self.budget.acquire(len).ok()).flatten().ok_or(AllocError)
-    }
-
     /// The length to acquire, so that the buffer is long enough and aligned.
     fn aligned_len(&self, layout: Layout) -> Option<usize> {
         let size = layout.size();
@@ -177,18 +157,18 @@ unsafe impl Allocator for PoolAllocator {
         if layout.size() == 0 {
             return Ok(no_block(layout));
         }
-        Ok(into_exposed_block(self.acquire(layout)?))
+        let len = self.aligned_len(layout).ok_or(AllocError)?;
+        // The caller has to treat the block as uninitialised, so it cannot read earlier bytes.
+        block_of(|| self.budget.acquire_unwiped(len))
     }
 
     fn allocate_zeroed(&self, layout: Layout) -> Result<NonNull<[u8]>, AllocError> {
         if layout.size() == 0 {
             return Ok(no_block(layout));
         }
-        let mut buffer = self.acquire(layout)?;
-        let spare_bytes = buffer.spare_capacity().len();
-        buffer.resize(buffer.len() + spare_bytes).map_err(|_| AllocError)?;
-        buffer.zero();
-        Ok(into_exposed_block(buffer))
+        let len = self.aligned_len(layout).ok_or(AllocError)?;
+        // The caller may use the whole block, not only the bytes of the layout.
+        block_of(|| self.budget.acquire(self.budget.capacity_of(len)?))
     }
 
     unsafe fn deallocate(&self, block: NonNull<u8>, layout: Layout) {
@@ -266,11 +246,13 @@ fn whole(block: NonNull<u8>, layout: Layout) -> Option<NonNull<[u8]>> {
     Some(NonNull::slice_from_raw_parts(block, mapping::header(block).capacity))
 }
 
-/// Converts a buffer into a block.
-fn into_exposed_block(buffer: Buffer) -> NonNull<[u8]> {
-    let block = buffer.into_block();
+/// Converts the buffer that `acquire` returns into a block, and exposes its provenance.
+fn block_of(
+    acquire: impl FnOnce() -> Result<Buffer, AcquireError>,
+) -> Result<NonNull<[u8]>, AllocError> {
+    let block = without_unwinding(|| acquire().ok()).flatten().ok_or(AllocError)?.into_block();
     block.expose_provenance();
-    block
+    Ok(block)
 }
 
 /// The pointer to a block with its original provenance.

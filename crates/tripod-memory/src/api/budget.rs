@@ -7,20 +7,19 @@ use std::sync::Arc;
 use crate::accounting::handle::{self, LEN_MAX, NO_CLASS};
 use crate::accounting::ledger::{NodeId, ROOT};
 use crate::api::acquire_when_free::AcquireWhenFree;
-use crate::api::buffer::{AcquireError, Buffer};
+use crate::api::block_on::block_on;
+use crate::api::buffer::{AcquireError, Buffer, Contents};
 use crate::api::reserve::{Reservation, Reserve, ReserveError};
-use crate::api::stats::BudgetStats;
-use crate::engine::leaks;
 use crate::engine::local;
 use crate::engine::record::{BudgetRecord, ROOT_NAME};
-use crate::engine::{Engine, ReclaimMode, large};
+use crate::engine::{Engine, large};
 
 /// A hard limit in bytes on the memory that is reserved and handed out through it and the budgets
 /// below.
 ///
 /// A request succeeds only if this budget and all above it have room. A limit is not a guarantee:
 /// the limits of children may add up to more than their parent's. Only an
-/// [overdraft](Self::overdraft_bytes) exceeds a limit.
+/// [overdraft](Reservation::grow) exceeds a limit.
 ///
 /// Handles are cheap to clone, and all clones refer to the same budget. A budget exists as long as
 /// its manager's memory, even without handles, unless it is [removed](Self::remove).
@@ -79,24 +78,6 @@ impl Budget {
         Self { handle, tag: record.tag, record }
     }
 
-    pub(crate) fn tag(&self) -> u64 {
-        self.tag
-    }
-
-    /// Returns the budget's own name; the root is called `root`.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().build()?;
-    /// let parse = memory.budget("ingest").create()?.budget("parse").create()?;
-    /// assert_eq!((parse.name(), memory.root().name()), ("parse", "root"));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn name(&self) -> &str {
-        &self.record.name
-    }
-
     /// Returns the names on the path from below the root to this budget, joined by `/`.
     ///
     /// Errors use this path, as does the label `budget` of metrics. The root's path is `root`.
@@ -140,8 +121,8 @@ impl Budget {
     ///
     /// A lower limit of a budget above still applies, and budgets below that have no limit of their
     /// own follow this one. No memory is taken from its holder: use beyond the new limit is an
-    /// [overdraft](Self::overdraft_bytes). Waiting requests that now fit are served, and requests
-    /// above the new limit end with `Unsatisfiable`.
+    /// [overdraft](Reservation::grow). Waiting requests that now fit are served, and requests above
+    /// the new limit end with `Unsatisfiable`.
     ///
     /// # Examples
     /// ```
@@ -151,40 +132,12 @@ impl Budget {
     /// tenant.set_limit_bytes(800);
     /// let reservation = tenant.try_reserve(700)?;
     /// memory.root().set_limit_bytes(500);
-    /// assert_eq!((tenant.limit_bytes(), tenant.overdraft_bytes()), (500, 200));
+    /// assert_eq!((tenant.limit_bytes(), tenant.used_bytes()), (500, 700));
     /// # drop(reservation);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn set_limit_bytes(&self, bytes: u64) {
         self.engine().set_limit(self.node(), bytes);
-    }
-
-    /// Returns the largest excess over a limit, in bytes, among this budget and the budgets above
-    /// it; usually 0. Idle memory does not count.
-    ///
-    /// [`Reservation::grow`] and [`set_limit_bytes`](Self::set_limit_bytes) cause overdrafts. Until
-    /// an overdraft ends, all requests that need the overdrawn budget wait or are refused, idle
-    /// memory is returned, [spillers](crate::Spill) are called, and the [pressure](crate::Pressure)
-    /// shows it. The heap that a scheduler counts shows here too, but holds back only tasks.
-    /// Without such a heap, this takes no lock.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
-    /// let a = memory.budget("a").create()?;
-    /// let b = memory.budget("b").create()?;
-    /// let reservation = a.try_reserve(1000)?;
-    /// reservation.grow(200);
-    /// assert_eq!(b.overdraft_bytes(), 200);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[inline]
-    pub fn overdraft_bytes(&self) -> u64 {
-        self.record
-            .limit_status
-            .overdraft_bytes()
-            .max(self.engine().heap_overdraft_bytes(self.node()))
     }
 
     /// Returns the bytes that are currently reserved and handed out through this budget and those
@@ -223,26 +176,6 @@ impl Budget {
     /// ```
     pub fn peak_bytes(&self) -> u64 {
         self.engine().node_bytes(self.record.node).1
-    }
-
-    /// Returns the budget's current bytes, and how long requests have waited for it.
-    ///
-    /// # Examples
-    /// ```
-    /// # use std::time::Duration;
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
-    /// let ingest = memory.budget("ingest").limit_bytes(400).create()?;
-    /// drop(ingest.try_reserve(300)?);
-    /// let stats = ingest.stats();
-    /// assert_eq!((stats.used_bytes, stats.peak_bytes, stats.limit_bytes), (0, 300, 400));
-    /// assert_eq!((stats.waits, stats.waited), (0, Duration::ZERO));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn stats(&self) -> BudgetStats {
-        let (used_bytes, peak_bytes) = self.engine().node_bytes(self.record.node);
-        let (waits, waited) = self.record.waited();
-        BudgetStats { used_bytes, peak_bytes, limit_bytes: self.limit_bytes(), waits, waited }
     }
 
     /// Starts the configuration of a budget below this one.
@@ -314,15 +247,13 @@ impl Budget {
     /// # Ok(())
     /// # }
     /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
     pub fn reserve(&self, bytes: u64) -> Reserve {
         Reserve::new(self.clone(), bytes)
     }
 
     /// Reserves `bytes`, and blocks the thread until they are free. It needs no async runtime.
     ///
-    /// The request waits in the same line as those of [`reserve`](Self::reserve). For a priority,
-    /// use [`Reserve::wait`].
+    /// The request waits in the same line as those of [`reserve`](Self::reserve).
     ///
     /// # Deadlocks
     /// Do not call this in async code: the task that holds the memory may need the blocked thread.
@@ -352,9 +283,8 @@ impl Budget {
     /// })?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
     pub fn reserve_blocking(&self, bytes: u64) -> Result<Reservation, ReserveError> {
-        self.reserve(bytes).wait()
+        block_on(self.reserve(bytes))
     }
 
     /// Reserves `bytes` if [`reserve`](Self::reserve) would not have to wait.
@@ -380,13 +310,11 @@ impl Budget {
     /// assert_eq!(ingest.try_reserve(300)?.bytes(), 300);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn try_reserve(&self, bytes: u64) -> Result<Reservation, ReserveError> {
         self.try_reserve_with(bytes, false)
     }
 
-    #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub(super) fn try_reserve_with(
         &self,
@@ -401,7 +329,7 @@ impl Budget {
         if last != Some(true) {
             self.reserve_older(bytes, can_wait)?;
         }
-        Ok(Reservation::granted(&self.record, bytes, leaks::site()))
+        Ok(Reservation::granted(&self.record, bytes))
     }
 
     #[cold]
@@ -420,34 +348,46 @@ impl Budget {
         }
     }
 
-    /// Hands out a buffer of `len` bytes, charged to this budget and those above.
+    /// Hands out a buffer of `len` zeroes, charged to this budget and those above.
     ///
-    /// Works like [`MemoryManager::acquire`](crate::MemoryManager::acquire). The buffer comes from
-    /// the pools that the whole manager shares.
+    /// The buffer comes from the manager's pool of the smallest size class that holds `len`; from
+    /// 64 bytes on, the default classes leave at most a fifth unused. A length above the largest
+    /// class is mapped and unmapped individually. A length of 0 gives an empty buffer, which has no
+    /// memory and is not counted.
+    ///
+    /// Zeroing reused memory costs far more than the buffer itself, so prefer
+    /// [`acquire_empty`](Self::acquire_empty) if you append. A buffer whose pages are fresh from
+    /// the system is not touched.
+    ///
+    /// This method never waits for room: it uses free memory even while reservations wait (see
+    /// [`Reserve`]), and returns idle buffers of other classes to the system before it fails. It
+    /// does not call [spillers](crate::Spill).
     ///
     /// # Errors
-    /// See [`AcquireError`].
+    /// See [`AcquireError`]. Nothing is charged then.
     ///
     /// # Examples
     /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().build()?;
-    /// let ingest = memory.budget("ingest").limit_bytes(8192).create()?;
-    /// let page = ingest.acquire(4096)?;
-    /// assert_eq!((page.len(), ingest.used_bytes()), (4096, 4096));
-    /// assert!(ingest.acquire(5000).is_err());
+    /// # use tripod_memory::{AcquireError, MemoryManager};
+    /// let memory = MemoryManager::builder().budget_bytes(5000).build()?;
+    /// let page = memory.acquire(4096)?;
+    /// let refused = memory.acquire(1024).unwrap_err();
+    /// assert!(matches!(refused, AcquireError::OverBudget { free_bytes: 904, .. }));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn acquire(&self, len: usize) -> Result<Buffer, AcquireError> {
-        self.acquire_with(len, ReclaimMode::Everything)
+        match self.acquire_newest(len) {
+            Some(buffer) => Ok(buffer.zeroed()),
+            None => self.acquire_older(len, Contents::Zeroes),
+        }
     }
 
     /// Hands out a buffer with room for `capacity` bytes, none of which are visible yet.
     ///
-    /// Write, read or extend into it. [`acquire`](Self::acquire) gives a buffer with `len` visible
-    /// bytes, which may still hold the data of the memory's previous owner.
+    /// Write, read or extend into it. Only what you append becomes visible, so nothing has to be
+    /// zeroed: this is the fastest way to get a buffer. Otherwise it works like
+    /// [`acquire`](Self::acquire).
     ///
     /// # Errors
     /// See [`AcquireError`].
@@ -464,10 +404,9 @@ impl Budget {
     /// assert_eq!(&answer[..], b"4096 bytes are free");
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn acquire_empty(&self, capacity: usize) -> Result<Buffer, AcquireError> {
-        let mut buffer = self.acquire(capacity)?;
+        let mut buffer = self.acquire_unwiped(capacity)?;
         buffer.clear();
         Ok(buffer)
     }
@@ -493,38 +432,11 @@ impl Budget {
         AcquireWhenFree::new(self.clone(), len)
     }
 
-    /// Like [`acquire`](Self::acquire), but returns at once: it reclaims no memory from other
-    /// threads or pools, and waits for nothing.
+    /// Like [`acquire`](Self::acquire), but the bytes are not zeroed: **they may be data of an
+    /// earlier user,** from any budget of the manager that does not
+    /// [wipe](BudgetBuilder::wipe_on_release).
     ///
-    /// So it may fail where `acquire` succeeds. If the calling thread has no buffer of this size
-    /// cached, it takes the manager's lock for a few microseconds at most.
-    ///
-    /// # Errors
-    /// See [`AcquireError`].
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().budget_bytes(8192).build()?;
-    /// let ingest = memory.budget("ingest").create()?;
-    /// drop([ingest.acquire(4096)?, ingest.acquire(4096)?]);
-    /// // The two idle pages fill the budget. `acquire` returns them to the system.
-    /// assert!(ingest.try_acquire(8192).is_err());
-    /// assert_eq!(ingest.acquire(8192)?.len(), 8192);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
-    #[inline]
-    pub fn try_acquire(&self, len: usize) -> Result<Buffer, AcquireError> {
-        self.acquire_with(len, ReclaimMode::Nothing)
-    }
-
-    /// Like [`acquire`](Self::acquire), with all visible bytes zero. Bytes beyond the length are
-    /// unspecified.
-    ///
-    /// Buffers above the largest size class are fresh from the system, so they are already zero and
-    /// stay untouched. Otherwise the zeroes are written, which costs far more than the buffer
-    /// itself.
+    /// This is for code that needs a slice to fill, and overwrites or cuts off every byte.
     ///
     /// # Errors
     /// See [`AcquireError`].
@@ -532,58 +444,21 @@ impl Budget {
     /// # Examples
     /// ```
     /// # use tripod_memory::MemoryManager;
+    /// use std::io::Read;
+    ///
     /// let memory = MemoryManager::builder().build()?;
-    /// memory.acquire(100)?.fill(7);
-    /// assert!(memory.acquire_zeroed(100)?.iter().all(|&byte| byte == 0));
+    /// let mut buffer = memory.acquire_unwiped(64 << 10)?;
+    /// let len = std::fs::File::open("Cargo.toml")?.read(&mut buffer)?;
+    /// buffer.truncate(len);
+    /// assert!(buffer.starts_with(b"[package]"));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
-    pub fn acquire_zeroed(&self, len: usize) -> Result<Buffer, AcquireError> {
-        let mut buffer = self.acquire(len)?;
-        buffer.zero();
-        Ok(buffer)
-    }
-
-    /// Hands out `count` buffers of `len` bytes, or none at all.
-    ///
-    /// The buffers are acquired one by one. Two callers that want most of a budget at the same time
-    /// may therefore both fail.
-    ///
-    /// # Errors
-    /// See [`AcquireError`], whose byte counts cover all buffers together. No buffer is kept then.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::{AcquireError, MemoryManager};
-    /// let memory = MemoryManager::builder().budget_bytes(64 << 10).build()?;
-    /// let ring = memory.acquire_many(4096, 8)?;
-    /// let refused = memory.acquire_many(4096, 9).unwrap_err();
-    /// assert!(matches!(
-    ///     refused,
-    ///     AcquireError::OverBudget { needed_bytes: 36_864, free_bytes: 32_768, .. }
-    /// ));
-    /// assert_eq!(memory.stats().used_bytes, 8 * 4096);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
-    pub fn acquire_many(&self, len: usize, count: usize) -> Result<Vec<Buffer>, AcquireError> {
-        let each_bytes = self.capacity_of(len)? as u64;
-        let needed_bytes = each_bytes.saturating_mul(count as u64);
-        if needed_bytes > self.limit_bytes() {
-            self.engine().meter.refused();
-            return Err(self.record.unsatisfiable(needed_bytes));
+    #[inline]
+    pub fn acquire_unwiped(&self, len: usize) -> Result<Buffer, AcquireError> {
+        match self.acquire_newest(len) {
+            Some(buffer) => Ok(buffer),
+            None => self.acquire_older(len, Contents::Any),
         }
-        let mut buffers = Vec::new();
-        buffers.try_reserve_exact(count).map_err(|_| {
-            let needed_bytes = (count as u64).saturating_mul(size_of::<Buffer>() as u64);
-            AcquireError::OutOfMemory { needed_bytes }
-        })?;
-        while buffers.len() < count {
-            let taken_bytes = each_bytes * buffers.len() as u64;
-            let buffer = self.acquire(len);
-            buffers.push(buffer.map_err(|error| error.of_many(needed_bytes, taken_bytes))?);
-        }
-        Ok(buffers)
     }
 
     /// The capacity that is charged for a buffer of `len` bytes.
@@ -591,20 +466,14 @@ impl Budget {
         self.engine().buffer_size(len).map(|size| size.capacity_bytes as usize)
     }
 
-    #[cfg_attr(debug_assertions, track_caller)]
+    /// The fast path: takes a buffer of the root budget from the thread's cache.
     #[inline(always)]
-    pub(crate) fn acquire_with(
-        &self,
-        len: usize,
-        reclaim: ReclaimMode,
-    ) -> Result<Buffer, AcquireError> {
+    fn acquire_newest(&self, len: usize) -> Option<Buffer> {
         let newest = local::with_cache(handle::entry(self.tag), |cache| {
             cache.acquire_newest(len, |place| self.engine().is_taken(cache, place))
         });
-        match newest.and_then(|newest| newest.or_else(|| self.acquire_in_burst(len))) {
-            Some((slot, class)) => Ok(Buffer::new(slot, len, class, self.tag)),
-            None => self.acquire_older(len, reclaim),
-        }
+        let (slot, class) = newest?.or_else(|| self.acquire_in_burst(len))?;
+        Some(Buffer::new(slot, len, class, self.tag))
     }
 
     /// Takes a buffer of the root budget, with its class, from the thread's cache when the newest
@@ -627,10 +496,9 @@ impl Budget {
 
     /// Acquires a buffer of any budget and length: first from the thread's cache, then from the
     /// engine.
-    #[cfg_attr(debug_assertions, track_caller)]
     #[cold]
     #[inline(never)]
-    fn acquire_older(&self, len: usize, reclaim: ReclaimMode) -> Result<Buffer, AcquireError> {
+    fn acquire_older(&self, len: usize, contents: Contents) -> Result<Buffer, AcquireError> {
         let record = &*self.record;
         let class = record.engine.classes.class_of(len).unwrap_or(NO_CLASS);
         let older = local::with_cache(record.entry, |cache| {
@@ -639,36 +507,31 @@ impl Budget {
             attempt.outcome
         });
         match older {
-            Some(Some(slot)) => Ok(Buffer::new(slot, len, class, self.tag)),
-            _ => self.acquire_slowly(len, reclaim),
+            Some(Some(slot)) => Ok(Buffer::new(slot, len, class, self.tag).with(contents)),
+            _ => self.acquire_slowly(len, contents),
         }
     }
 
-    #[cfg_attr(debug_assertions, track_caller)]
     #[cold]
-    fn acquire_slowly(&self, len: usize, reclaim: ReclaimMode) -> Result<Buffer, AcquireError> {
+    fn acquire_slowly(&self, len: usize, contents: Contents) -> Result<Buffer, AcquireError> {
         if len == 0 {
             return Ok(Buffer::empty());
         }
-        self.find(len, reclaim).inspect_err(|_| self.engine().meter.refused())
+        self.find(len, contents).inspect_err(|_| self.engine().meter.refused())
     }
 
-    #[cfg_attr(debug_assertions, track_caller)]
-    fn find(&self, len: usize, reclaim: ReclaimMode) -> Result<Buffer, AcquireError> {
+    fn find(&self, len: usize, contents: Contents) -> Result<Buffer, AcquireError> {
         let class = self.engine().classes.class_of(len);
         let found = match class {
-            Some(class) => self.engine().acquire_slowly(self.node(), class, len, reclaim),
+            Some(class) => self.engine().acquire_slowly(self.node(), class, len),
             None => {
                 let capacity = large::capacity(len);
                 let capacity = capacity.ok_or(AcquireError::TooLong { len, max_bytes: LEN_MAX })?;
-                self.engine().acquire_large(self.node(), capacity, len, reclaim)
+                self.engine().acquire_large(self.node(), capacity, len)
             }
         };
-        let slot = found.map_err(|denied| self.record.acquire_error(denied))?;
-        Ok(match class {
-            Some(class) => Buffer::new(slot, len, class, self.tag),
-            None => Buffer::of_mapping(slot, len, self.tag),
-        })
+        let found = found.map_err(|denied| self.record.acquire_error(denied))?;
+        Ok(Buffer::of_found(found, len, class.unwrap_or(NO_CLASS), self.tag, contents))
     }
 
     pub(crate) fn engine(&self) -> &Engine {
@@ -688,8 +551,7 @@ impl Budget {
     }
 }
 
-/// Configures a budget before it is created; comes from [`Budget::budget`] and
-/// [`MemoryManager::budget`](crate::MemoryManager::budget).
+/// Configures a budget before it is created; comes from [`Budget::budget`].
 ///
 /// # Examples
 /// ```
@@ -725,13 +587,14 @@ impl BudgetBuilder {
         self
     }
 
-    /// Sets whether buffers are zeroed when they are released, so that no later user can read them.
-    /// Default: no, unless a budget above wipes; then this one always does.
+    /// Sets whether buffers are zeroed when they are released, so that their bytes neither stay in
+    /// idle memory nor reach a caller of [`acquire_unwiped`](Budget::acquire_unwiped). Default: no,
+    /// unless a budget above wipes; then this one always does.
     ///
     /// Wiping covers the whole capacity of all pooled memory of the budget: buffers (including
-    /// those that reservations pay for), leases, and collections in its allocator. Each release
-    /// then writes that capacity; other budgets pay nothing. A pool of objects or protected blocks
-    /// still reuses its own items as they are, so give each tenant its own.
+    /// those that reservations pay for) and collections in its allocator. Each release then writes
+    /// that capacity; other budgets pay nothing. A pool of objects reuses its objects as its
+    /// `reset` leaves them.
     ///
     /// # Examples
     /// ```
@@ -739,7 +602,7 @@ impl BudgetBuilder {
     /// let memory = MemoryManager::builder().build()?;
     /// let tenant = memory.budget("tenant").wipe_on_release(true).create()?;
     /// tenant.acquire(6)?.copy_from_slice(b"secret");
-    /// assert_eq!(&memory.acquire(6)?[..], [0; 6]);
+    /// assert_eq!(&memory.acquire_unwiped(6)?[..], [0; 6]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn wipe_on_release(mut self, is_wanted: bool) -> Self {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::accounting::handle::{self, LEN_MAX, NO_CLASS};
 use crate::accounting::ledger::{NodeId, ROOT};
+use crate::engine::FoundSlot;
 use crate::engine::local;
 use crate::engine::mapping;
 use crate::engine::record::BudgetRecord;
@@ -18,22 +19,20 @@ mod io;
 
 /// A buffer from a pool.
 ///
-/// A buffer derefs to its *visible* bytes, at first exactly as many as were requested. They are
-/// initialised but unspecified: zeroes, or data of an earlier owner whose budget does not
-/// [wipe](crate::BudgetBuilder::wipe_on_release). Dropping the buffer returns its memory to the
-/// pool, on any thread. It may outlive the manager.
+/// A buffer derefs to its *visible* bytes: at first as many zeroes as were
+/// [requested](crate::Budget::acquire), or [none](crate::Budget::acquire_empty). Only
+/// [`acquire_unwiped`](crate::Budget::acquire_unwiped) can show the bytes of an earlier user.
+/// Dropping the buffer returns its memory to the pool, on any thread. It may outlive the manager.
 ///
 /// # Filling it
-/// Appending ([`Write`](std::io::Write), [`BufMut`](::bytes::BufMut),
-/// [`read_from`](Self::read_from)) starts after the visible bytes and ends at the
-/// [`capacity`](Self::capacity), which never grows. All requested bytes of a new buffer are
-/// visible, so call [`clear`](Self::clear) before you append. To read with a position, wrap the
-/// buffer in a [`Cursor`](std::io::Cursor), which implements `Read`, `BufRead`, `Seek` and
-/// [`Buf`](::bytes::Buf).
+/// Appending ([`Write`](std::io::Write), [`BufMut`](::bytes::BufMut), and so tokio's `read_buf`)
+/// starts after the visible bytes and ends at the [`capacity`](Self::capacity), which never grows.
+/// To read with a position, wrap the buffer in a [`Cursor`](std::io::Cursor), which implements
+/// `Read`, `BufRead`, `Seek` and [`Buf`](::bytes::Buf).
 ///
 /// # Sharing it
 /// [`Bytes::from`](::bytes::Bytes) takes the buffer without a copy, and the last clone returns it
-/// to the pool. For a small part of a buffer see [`slice_or_copy`](Self::slice_or_copy).
+/// to the pool.
 ///
 /// # Examples
 /// ```
@@ -63,6 +62,13 @@ pub struct Buffer {
 
 const _: () = assert!(size_of::<Option<Buffer>>() == 16);
 
+/// What the visible bytes of a new buffer have to be.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Contents {
+    Zeroes,
+    Any,
+}
+
 /// The address of a buffer without memory.
 const NOWHERE: NonNull<u8> = NonNull::dangling();
 
@@ -74,23 +80,31 @@ unsafe impl Sync for Buffer {}
 impl Buffer {
     /// Takes ownership of a slot that is already charged to the budget with this
     /// [`tag`](Self::tag).
-    #[cfg_attr(debug_assertions, track_caller)]
     #[inline(always)]
     pub(crate) fn new(slot: NonNull<u8>, len: usize, class: usize, tag: u64) -> Self {
-        #[cfg(debug_assertions)]
-        mapping::header(slot).engine().leaks.note_buffer(
-            slot.addr().get(),
-            mapping::header(slot).capacity as u64,
-            crate::engine::leaks::site(),
-        );
         Self { slot, packed: handle::pack(tag, class, len) }
     }
 
     /// Like [`new`](Self::new), for a buffer with its own mapping.
-    #[cfg_attr(debug_assertions, track_caller)]
-    pub(crate) fn of_mapping(slot: NonNull<u8>, len: usize, tag: u64) -> Self {
+    fn of_mapping(slot: NonNull<u8>, len: usize, tag: u64) -> Self {
         // Such a buffer needs no wiping, because its pages go back to the system.
         Self::new(slot, len, NO_CLASS, handle::tag(local::NO_ENTRY, handle::node(tag)))
+    }
+
+    /// Like [`new`](Self::new), for a slot of any class that the engine has found. Fresh pages are
+    /// not touched, so that they take no memory until they are used.
+    pub(crate) fn of_found(
+        found: FoundSlot,
+        len: usize,
+        class: usize,
+        tag: u64,
+        contents: Contents,
+    ) -> Self {
+        let buffer = match class {
+            NO_CLASS => Self::of_mapping(found.slot, len, tag),
+            class => Self::new(found.slot, len, class, tag),
+        };
+        if found.is_fresh { buffer } else { buffer.with(contents) }
     }
 
     /// The packed bits that all buffers of a budget have in common.
@@ -107,41 +121,9 @@ impl Buffer {
         Self { slot: NOWHERE, packed: handle::tag(local::NO_ENTRY, ROOT) }
     }
 
-    /// Returns the number of visible bytes: the requested length, unless it was changed.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().build()?;
-    /// let mut buffer = memory.acquire(1500)?;
-    /// assert_eq!(buffer.len(), 1500);
-    /// buffer.truncate(100);
-    /// assert_eq!(buffer.len(), 100);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[inline(always)]
-    pub fn len(&self) -> usize {
-        handle::len(self.packed)
-    }
-
-    /// Returns whether no bytes are visible.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().build()?;
-    /// assert!(memory.acquire(0)?.is_empty());
-    /// assert!(!memory.acquire(1)?.is_empty());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[inline(always)]
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     /// Returns how many bytes the buffer occupies and is charged for: its size class, or whole
-    /// pages for a mapped file or a buffer above the largest class. A buffer that was acquired with
-    /// a length of 0 has a capacity of 0.
+    /// pages for a buffer above the largest class. A buffer that was acquired with a length of 0
+    /// has a capacity of 0.
     ///
     /// # Examples
     /// ```
@@ -175,6 +157,7 @@ impl Buffer {
     /// assert_eq!((buffer.len(), buffer.capacity()), (10, 1536));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[inline]
     pub fn truncate(&mut self, len: usize) {
         if len < self.len() {
             self.set_len(len);
@@ -194,52 +177,14 @@ impl Buffer {
     /// assert_eq!(&buffer[..], b"first");
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[inline]
     pub fn clear(&mut self) {
-        self.truncate(0);
+        self.set_len(0);
     }
 
-    /// Makes the first `len` bytes visible, more or fewer than before.
-    ///
-    /// This writes nothing: bytes that become visible keep their value, which may be data of an
-    /// earlier owner.
-    ///
-    /// # Errors
-    /// [`ResizeError`] if `len` is above the capacity; the buffer is then unchanged.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::{MemoryManager, ResizeError};
-    /// let mut buffer = MemoryManager::builder().build()?.acquire(1500)?;
-    /// buffer.resize(1536)?;
-    /// buffer[1500..].fill(0);
-    /// let refused = buffer.resize(1537).unwrap_err();
-    /// assert!(matches!(refused, ResizeError::BeyondCapacity { capacity: 1536, .. }));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn resize(&mut self, len: usize) -> Result<(), ResizeError> {
-        let capacity = self.room();
-        if len > capacity {
-            return Err(ResizeError::BeyondCapacity { len, capacity });
-        }
-        self.set_len(len);
-        Ok(())
-    }
-
-    /// Returns the initialised but unspecified bytes between the visible ones and the capacity.
-    /// [`resize`](Self::resize) makes them visible.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().build()?;
-    /// let mut buffer = memory.acquire(1500)?;
-    /// assert_eq!(buffer.spare_capacity().len(), 36);
-    /// buffer.spare_capacity()[..4].copy_from_slice(b"tail");
-    /// buffer.resize(1504)?;
-    /// assert_eq!(&buffer[1500..], b"tail");
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn spare_capacity(&mut self) -> &mut [u8] {
+    /// The bytes between the visible ones and the capacity. They may be those of an earlier user,
+    /// so no code outside this crate gets to read them.
+    pub(crate) fn spare_capacity(&mut self) -> &mut [u8] {
         let len = self.len();
         let room = self.room();
         // SAFETY: the visible bytes are part of the slot.
@@ -248,20 +193,19 @@ impl Buffer {
         unsafe { std::slice::from_raw_parts_mut(spare.as_ptr(), room - len) }
     }
 
-    /// Zeroes the visible bytes of a new buffer.
-    pub(crate) fn zero(&mut self) {
-        // A buffer without a class has its own mapping, which is already zero. Buffers of a class
-        // do not record whether their span is fresh. Writing zeroes to a fresh span only makes its
-        // page faults happen earlier. Usually the span is not fresh, and zeroing 64 KiB takes 0.6
-        // us.
-        if self.own_mapping().is_none() {
-            self.fill(0);
-        }
+    #[inline]
+    pub(crate) fn zeroed(mut self) -> Self {
+        self.fill(0);
+        self
     }
 
-    /// The address of the buffer's memory, if the buffer has its own mapping.
-    pub(crate) fn own_mapping(&self) -> Option<NonNull<u8>> {
-        (self.class() == NO_CLASS).then_some(self.slot)
+    /// Prepares a buffer whose memory may have been used before.
+    #[inline]
+    pub(crate) fn with(self, contents: Contents) -> Self {
+        match contents {
+            Contents::Zeroes => self.zeroed(),
+            Contents::Any => self,
+        }
     }
 
     /// The highest possible number of visible bytes.
@@ -298,11 +242,12 @@ impl Deref for Buffer {
 
     #[inline(always)]
     fn deref(&self) -> &[u8] {
+        let len = handle::len(self.packed);
         // SAFETY: the slot has room for `len` bytes (proof `length_is_within_its_step`), and `len`
         // is as it was stored (proof `handle_keeps_its_fields`). The bytes belong only to this
         // buffer. All are initialised: a mapping begins with zeroes, owners write bytes, and the
         // allocator initialises what it takes back.
-        unsafe { std::slice::from_raw_parts(self.slot.as_ptr(), self.len()) }
+        unsafe { std::slice::from_raw_parts(self.slot.as_ptr(), len) }
     }
 }
 
@@ -310,7 +255,7 @@ impl DerefMut for Buffer {
     #[inline(always)]
     fn deref_mut(&mut self) -> &mut [u8] {
         // SAFETY: as above.
-        unsafe { std::slice::from_raw_parts_mut(self.slot.as_ptr(), self.len()) }
+        unsafe { std::slice::from_raw_parts_mut(self.slot.as_ptr(), handle::len(self.packed)) }
     }
 }
 
@@ -327,7 +272,7 @@ impl AsMut<[u8]> for Buffer {
 }
 
 impl fmt::Debug for Buffer {
-    /// Does not print the contents, which may be large or data of an earlier owner.
+    /// Does not print the contents, which may be large or secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Buffer")
             .field("len", &self.len())
@@ -341,10 +286,6 @@ impl Drop for Buffer {
     /// place is free.
     #[inline]
     fn drop(&mut self) {
-        #[cfg(debug_assertions)]
-        if self.slot != NOWHERE {
-            mapping::header(self.slot).engine().leaks.forget_slot(self.slot.addr().get());
-        }
         let is_back = local::with_cache(handle::entry(self.packed), |cache| {
             cache.release_newest(self.class(), self.slot)
         });
@@ -422,33 +363,7 @@ fn release_to_cache(entry: u8, class: usize, slot: NonNull<u8>, node: NodeId) ->
     attempt.is_some_and(|attempt| attempt.outcome)
 }
 
-/// Why [`Buffer::resize`] failed.
-///
-/// # Examples
-/// ```
-/// # use tripod_memory::MemoryManager;
-/// let memory = MemoryManager::builder().build()?;
-/// let refused = memory.acquire(1500)?.resize(2000).unwrap_err();
-/// assert_eq!(
-///     refused.to_string(),
-///     "cannot resize the buffer to 2000 bytes: its capacity is 1536"
-/// );
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum ResizeError {
-    /// A buffer never grows beyond its size class.
-    #[error("cannot resize the buffer to {len} bytes: its capacity is {capacity}")]
-    BeyondCapacity {
-        /// The requested length in bytes.
-        len: usize,
-        /// The buffer's capacity in bytes.
-        capacity: usize,
-    },
-}
-
-/// Why [`MemoryManager::acquire`](crate::MemoryManager::acquire) failed.
+/// Why [`Budget::acquire`](crate::Budget::acquire) failed.
 ///
 /// # Examples
 /// ```
@@ -466,13 +381,12 @@ pub enum ResizeError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AcquireError {
-    /// The budget has no room. Except in `try_acquire`, idle memory was reclaimed first.
+    /// The budget has no room, even after idle memory was reclaimed.
     #[error(
         "cannot acquire a buffer of {needed_bytes} bytes: budget `{budget}` has {free_bytes} free"
     )]
     OverBudget {
-        /// The bytes that were needed: the buffer's capacity, the new pages to hold it, or the sum
-        /// for several buffers.
+        /// The bytes that were needed: the buffer's capacity, or the new pages to hold it.
         needed_bytes: u64,
         /// How many bytes the budget has left.
         free_bytes: u64,
@@ -484,8 +398,7 @@ pub enum AcquireError {
         "the buffer needs {needed_bytes} bytes, more than the whole budget `{budget}` of {budget_bytes}"
     )]
     Unsatisfiable {
-        /// The bytes that were needed: the buffer's capacity, the new pages to hold it, or the sum
-        /// for several buffers.
+        /// The bytes that were needed: the buffer's capacity, or the new pages to hold it.
         needed_bytes: u64,
         /// The budget's limit in bytes.
         budget_bytes: u64,
@@ -524,22 +437,6 @@ pub enum AcquireError {
         /// A human-readable list of the holders of memory, and how much each holds.
         holders: Arc<str>,
     },
-}
-
-impl AcquireError {
-    /// Converts the error for one buffer into the error for a whole request for several buffers.
-    /// The `taken_bytes` of the buffers that were already acquired count as free, because they are
-    /// released.
-    pub(crate) fn of_many(self, all_bytes: u64, taken_bytes: u64) -> Self {
-        match self {
-            Self::OverBudget { free_bytes, budget, .. } => Self::OverBudget {
-                needed_bytes: all_bytes,
-                free_bytes: free_bytes.saturating_add(taken_bytes),
-                budget,
-            },
-            other => other,
-        }
-    }
 }
 
 #[cfg(test)]

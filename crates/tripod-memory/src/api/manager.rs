@@ -1,25 +1,23 @@
 //! The memory manager and its builder.
 
-use std::sync::Arc;
+use std::ops::Deref;
 use std::time::{Duration, Instant};
 
 use tripod_metrics::MetricsCollector;
 
 use crate::accounting::classes::{SizeClassError, SizeClasses};
 use crate::accounting::layout::ClassLayout;
-use crate::api::acquire_when_free::AcquireWhenFree;
-use crate::api::budget::{Budget, BudgetBuilder};
-use crate::api::buffer::{AcquireError, Buffer};
-use crate::api::reserve::{Reservation, Reserve, ReserveError};
-use crate::api::stats::{ClassStats, MemoryStats};
+use crate::api::budget::Budget;
+use crate::api::stats::MemoryStats;
 use crate::engine::collector;
-use crate::engine::leaks::{LeakReport, OnLeak};
 use crate::engine::meter::{EngineMetrics, MeterError};
-use crate::engine::{ClassSums, CollectStats, Engine, ReclaimMode, Ttl};
+use crate::engine::{CollectStats, Engine, Ttl};
 use crate::pressure::{Pressure, PressureSubscription, SystemMemory};
 use crate::sys::page_bytes;
 
 /// Pooled buffers and reservations under one hard budget.
+///
+/// A manager derefs to its root [`Budget`], whose methods hand out buffers and reservations.
 ///
 /// Handles are cheap to clone, and all clones refer to the same manager. Reservations, buffers and
 /// budgets keep its memory alive; nothing has to be closed.
@@ -59,13 +57,12 @@ impl MemoryManager {
     pub fn builder() -> MemoryManagerBuilder {
         MemoryManagerBuilder {
             budget_bytes: u64::MAX,
-            classes: SizeClasses::default(),
+            classes: Ok(SizeClasses::default()),
             ttl: TTL_DEFAULT,
             class_ttls: Vec::new(),
             metrics: None,
             is_collected_in_background: true,
             system: SystemMemory::new(),
-            on_leak: None,
             stall_timeout: None,
             wipes: false,
         }
@@ -84,203 +81,6 @@ impl MemoryManager {
     /// ```
     pub fn own_metrics(&self) -> Option<&MetricsCollector> {
         self.own_metrics.as_ref()
-    }
-
-    /// Hands out a buffer of `len` bytes, charged to the root.
-    ///
-    /// The buffer comes from the pool of the smallest size class that holds `len`; from 64 bytes
-    /// on, the default classes leave at most a fifth unused. A length above the largest class is
-    /// mapped and unmapped individually. A length of 0 gives an empty buffer, which has no memory
-    /// and is not counted.
-    ///
-    /// This method never waits for room: it uses free memory even while reservations wait (see
-    /// [`Reserve`]), and returns idle buffers of other classes to the system before it fails. It
-    /// does not call [spillers](crate::Spill).
-    ///
-    /// # Errors
-    /// See [`AcquireError`]. Nothing is charged then.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::{AcquireError, MemoryManager};
-    /// let memory = MemoryManager::builder().budget_bytes(5000).build()?;
-    /// let page = memory.acquire(4096)?;
-    /// let refused = memory.acquire(1024).unwrap_err();
-    /// assert!(matches!(refused, AcquireError::OverBudget { free_bytes: 904, .. }));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
-    #[inline]
-    pub fn acquire(&self, len: usize) -> Result<Buffer, AcquireError> {
-        self.root.acquire_with(len, ReclaimMode::Everything)
-    }
-
-    /// Hands out a buffer with room for `capacity` bytes, none of which are visible yet; see
-    /// [`Budget::acquire_empty`].
-    ///
-    /// # Errors
-    /// See [`AcquireError`].
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().build()?;
-    /// let mut file = std::fs::File::open("Cargo.toml")?;
-    /// let mut buffer = memory.acquire_empty(64 << 10)?;
-    /// while buffer.read_from(&mut file)? > 0 {}
-    /// assert!(buffer.starts_with(b"[package]"));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
-    #[inline]
-    pub fn acquire_empty(&self, capacity: usize) -> Result<Buffer, AcquireError> {
-        self.root.acquire_empty(capacity)
-    }
-
-    /// Waits until there is room for a buffer of `len` bytes; see [`Budget::acquire_when_free`].
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let memory = MemoryManager::builder().budget_bytes(1 << 20).build()?;
-    /// assert_eq!(memory.acquire_when_free(4096).await?.len(), 4096);
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn acquire_when_free(&self, len: usize) -> AcquireWhenFree {
-        self.root.acquire_when_free(len)
-    }
-
-    /// Hands out a buffer of `len` bytes if that is possible at once; see [`Budget::try_acquire`].
-    ///
-    /// # Errors
-    /// See [`AcquireError`].
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().build()?;
-    /// let buffer = memory.try_acquire(1500)?;
-    /// assert_eq!((buffer.len(), buffer.capacity()), (1500, 1536));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
-    #[inline]
-    pub fn try_acquire(&self, len: usize) -> Result<Buffer, AcquireError> {
-        self.root.acquire_with(len, ReclaimMode::Nothing)
-    }
-
-    /// Hands out a buffer of `len` zeroed bytes; see [`Budget::acquire_zeroed`].
-    ///
-    /// # Errors
-    /// See [`AcquireError`].
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().build()?;
-    /// memory.acquire(1500)?.fill(7);
-    /// assert!(memory.acquire_zeroed(1500)?.iter().all(|&byte| byte == 0));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
-    pub fn acquire_zeroed(&self, len: usize) -> Result<Buffer, AcquireError> {
-        self.root.acquire_zeroed(len)
-    }
-
-    /// Hands out `count` buffers of `len` bytes, or none at all; see [`Budget::acquire_many`].
-    ///
-    /// # Errors
-    /// See [`AcquireError`].
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().build()?;
-    /// let ring = memory.acquire_many(4096, 8)?;
-    /// assert_eq!((ring.len(), memory.stats().used_bytes), (8, 32_768));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
-    pub fn acquire_many(&self, len: usize, count: usize) -> Result<Vec<Buffer>, AcquireError> {
-        self.root.acquire_many(len, count)
-    }
-
-    /// Reserves `bytes` of the root budget, and waits until they are free; see [`Reserve`].
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
-    /// let reservation = memory.reserve(600).await?;
-    /// assert_eq!(memory.stats().reserved_bytes, 600);
-    /// # drop(reservation);
-    /// # Ok(())
-    /// # }
-    /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
-    pub fn reserve(&self, bytes: u64) -> Reserve {
-        self.root.reserve(bytes)
-    }
-
-    /// Reserves `bytes` of the root budget, and blocks the thread until they are free.
-    /// [`Budget::reserve_blocking`] says how to avoid deadlocks with rayon and async code.
-    ///
-    /// # Errors
-    /// The same as for [`Reserve`](Reserve#output).
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
-    /// let first = memory.reserve_blocking(800)?;
-    /// std::thread::spawn(move || drop(first));
-    /// assert_eq!(memory.reserve_blocking(600)?.bytes(), 600);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
-    pub fn reserve_blocking(&self, bytes: u64) -> Result<Reservation, ReserveError> {
-        self.reserve(bytes).wait()
-    }
-
-    /// Reserves `bytes` of the root budget if [`reserve`](Self::reserve) would not have to wait.
-    ///
-    /// # Errors
-    /// The same as for [`Budget::try_reserve`].
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
-    /// let reservation = memory.try_reserve(600)?;
-    /// assert!(memory.try_reserve(600).is_err());
-    /// drop(reservation);
-    /// assert!(memory.try_reserve(600).is_ok());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
-    #[inline]
-    pub fn try_reserve(&self, bytes: u64) -> Result<Reservation, ReserveError> {
-        self.root.try_reserve(bytes)
-    }
-
-    /// Starts the configuration of a budget below the root; see [`Budget::budget`].
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().build()?;
-    /// let cache = memory.budget("cache").limit_bytes(1 << 20).create()?;
-    /// assert!(cache.acquire(2 << 20).is_err());
-    /// assert!(memory.acquire(2 << 20).is_ok());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn budget(&self, name: &str) -> BudgetBuilder {
-        self.root.budget(name)
     }
 
     /// Returns the topmost budget.
@@ -318,12 +118,11 @@ impl MemoryManager {
     }
 
     /// Does the work that is due at `now`, for about as long as `budget`: returns memory to the
-    /// system that has been idle for too long, ends [leases](Self::lease), and drops objects of
-    /// [pools](Self::object_pool).
+    /// system that has been idle for too long, and drops objects of [pools](Self::object_pool).
     ///
-    /// Then it updates [followed accounts](Budget::follow), and samples the [memory
-    /// pressure](Self::pressure) if that is in use. If a request waits or a budget is overdrawn, it
-    /// calls [spillers](Self::register_spiller), for as long as they take.
+    /// Then it samples the [memory pressure](Self::subscribe) if that is in use. If a request waits
+    /// or a budget is overdrawn, it calls [spillers](Budget::register_spiller), for as long as they
+    /// take.
     ///
     /// This runs in the background unless [`background_collection`] is turned off. In that case,
     /// call this method at least once per eighth of the shortest time to live; otherwise memory is
@@ -389,36 +188,12 @@ impl MemoryManager {
     /// ```
     /// # use tripod_memory::MemoryManager;
     /// let memory = MemoryManager::builder().build()?;
-    /// let pressure = memory.subscribe();
-    /// assert_eq!(pressure.current().limit_bytes, u64::MAX);
+    /// let mut pressure = memory.subscribe();
+    /// let next_level = async move { Some(pressure.changed().await?.level) };
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn subscribe(&self) -> PressureSubscription {
         self.root.engine().housekeeping.pressure.subscribe()
-    }
-
-    /// Returns how many bytes of the pools are in physical memory; `None` if the system does not
-    /// report it.
-    ///
-    /// This queries every page (`mincore(2)`), which takes some microseconds per region of 2 MiB;
-    /// the manager's lock is held for one region at a time. The result may be lower than the
-    /// committed bytes, if memory has not been touched yet, or slightly higher, because each region
-    /// has a page for metadata. Buffers above the largest size class are not included.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().background_collection(false).build()?;
-    /// let mut buffer = memory.acquire(1 << 20)?;
-    /// let untouched = memory.resident_bytes();
-    /// buffer.fill(1);
-    /// if let (Some(before), Some(after)) = (untouched, memory.resident_bytes()) {
-    ///     assert!(after >= before + (1 << 19));
-    /// }
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn resident_bytes(&self) -> Option<u64> {
-        self.root.engine().resident_bytes()
     }
 
     /// Returns the current counters and bytes. This takes a lock and reads every thread's counters.
@@ -452,60 +227,18 @@ impl MemoryManager {
             waits: engine.meter.waits.get(),
             waiting: sums.waiting,
             waited: engine.meter.total_waited(),
-            leases: engine.housekeeping.leases.count(),
-            expired_leases: engine.meter.expired_leases.get(),
             spilled_bytes: engine.meter.spilled_bytes.get(),
-            uncharged_bytes: engine.housekeeping.accounts.uncharged_bytes(),
             panics: engine.housekeeping.panics(),
         }
     }
+}
 
-    /// Returns the counters and bytes of each size class, in ascending order of size. The last
-    /// entry is for buffers above the largest class.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().size_classes([4096, 65_536])?.build()?;
-    /// let buffer = memory.acquire(5000)?;
-    /// let classes = memory.class_stats();
-    /// let sizes: Vec<_> = classes.iter().map(|class| class.size_bytes).collect();
-    /// assert_eq!(sizes, [4096, 65_536, 0]);
-    /// assert_eq!((classes[1].requested_bytes, classes[1].used_bytes), (5000, 65_536));
-    /// # drop(buffer);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn class_stats(&self) -> Vec<ClassStats> {
-        let stats = |class: ClassSums| ClassStats {
-            size_bytes: class.size,
-            hits: class.counts.acquires.saturating_sub(class.misses),
-            misses: class.misses,
-            requested_bytes: class.counts.requested_bytes,
-            handed_out_bytes: class.handed_out,
-            used_bytes: class.used,
-            committed_bytes: class.committed,
-        };
-        self.root.engine().class_sums().into_iter().map(stats).collect()
-    }
+impl Deref for MemoryManager {
+    type Target = Budget;
 
-    /// Reports the memory that is currently held: buffers, leases and reservations.
-    ///
-    /// In debug builds the report lists the lines that requested it; see [`LeakReport`], which has
-    /// an example. [`on_leak`](crate::MemoryManagerBuilder::on_leak) gets the same report when the
-    /// manager ends.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().build()?;
-    /// let reservation = memory.try_reserve(1000)?;
-    /// assert_eq!(memory.outstanding().reserved_bytes, 1000);
-    /// drop(reservation);
-    /// assert!(memory.outstanding().is_empty());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn outstanding(&self) -> LeakReport {
-        self.root().engine().outstanding()
+    #[inline(always)]
+    fn deref(&self) -> &Budget {
+        &self.root
     }
 }
 
@@ -530,13 +263,12 @@ const TTL_DEFAULT: Duration = Duration::from_secs(10);
 #[must_use = "a manager exists only once it is built"]
 pub struct MemoryManagerBuilder {
     budget_bytes: u64,
-    classes: SizeClasses,
+    classes: Result<SizeClasses, SizeClassError>,
     ttl: Duration,
     class_ttls: Vec<(usize, Duration)>,
     metrics: Option<MetricsCollector>,
     is_collected_in_background: bool,
     system: SystemMemory,
-    on_leak: Option<OnLeak>,
     stall_timeout: Option<Duration>,
     wipes: bool,
 }
@@ -560,24 +292,20 @@ impl MemoryManagerBuilder {
 
     /// Sets the sizes of pooled buffers in bytes. Default: four per doubling from 64 B to 64 MiB.
     ///
-    /// # Errors
-    /// [`SizeClassError`] if the list is empty, not strictly ascending, longer than 127, or has a
-    /// size of 0 or of 128 GiB and more.
+    /// [`build`](Self::build) refuses a list that is empty, not strictly ascending, longer than
+    /// 127, or has a size of 0 or of 128 GiB and more.
     ///
     /// # Examples
     /// ```
     /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().size_classes([4096, 65536])?.build()?;
+    /// let memory = MemoryManager::builder().size_classes([4096, 65536]).build()?;
     /// assert_eq!(memory.acquire(5000)?.capacity(), 65536);
-    /// assert!(MemoryManager::builder().size_classes([4096, 4096]).is_err());
+    /// assert!(MemoryManager::builder().size_classes([4096, 4096]).build().is_err());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    pub fn size_classes(
-        mut self,
-        sizes: impl IntoIterator<Item = usize>,
-    ) -> Result<Self, SizeClassError> {
-        self.classes = SizeClasses::new(sizes)?;
-        Ok(self)
+    pub fn size_classes(mut self, sizes: impl IntoIterator<Item = usize>) -> Self {
+        self.classes = SizeClasses::new(sizes);
+        self
     }
 
     /// Sets the collector for the manager's metrics. Default: [its
@@ -612,7 +340,7 @@ impl MemoryManagerBuilder {
     /// # use tripod_memory::MemoryManager;
     /// let memory = MemoryManager::builder().wipe_on_release(true).build()?;
     /// memory.acquire(6)?.copy_from_slice(b"secret");
-    /// assert_eq!(&memory.acquire(6)?[..], [0; 6]);
+    /// assert_eq!(&memory.acquire_unwiped(6)?[..], [0; 6]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn wipe_on_release(mut self, is_wanted: bool) -> Self {
@@ -672,7 +400,7 @@ impl MemoryManagerBuilder {
     /// # use tripod_memory::{BuildError, MemoryManager};
     /// let hour = Duration::from_secs(3600);
     /// MemoryManager::builder().class_ttl(1 << 20, hour).build()?;
-    /// let refused = MemoryManager::builder().size_classes([4096])?.class_ttl(8192, hour).build();
+    /// let refused = MemoryManager::builder().size_classes([4096]).class_ttl(8192, hour).build();
     /// assert!(matches!(refused, Err(BuildError::NoClass { size_bytes: 8192 })));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -724,32 +452,6 @@ impl MemoryManagerBuilder {
         self
     }
 
-    /// Sets a function that is called if buffers or reservations are still held when the manager
-    /// ends, that is, when the last handle to it or one of its budgets is dropped. Default: none.
-    ///
-    /// Such buffers and reservations stay usable and keep their memory: holding them is not an
-    /// error by itself. In debug builds the report lists the lines that requested them. The
-    /// function runs on the thread that drops the last handle; a panic in it is ignored.
-    ///
-    /// # Examples
-    /// ```
-    /// # use std::sync::mpsc;
-    /// # use tripod_memory::MemoryManager;
-    /// let (leaks, told) = mpsc::channel();
-    /// let memory = MemoryManager::builder()
-    ///     .on_leak(move |report| drop(leaks.send(report.to_string())))
-    ///     .build()?;
-    /// let buffer = memory.acquire(4096)?;
-    /// drop(memory);
-    /// assert!(told.recv()?.starts_with("1 buffers of 4096 bytes and 0 reserved bytes are still held"));
-    /// # drop(buffer);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn on_leak(mut self, notify: impl Fn(&LeakReport) + Send + Sync + 'static) -> Self {
-        self.on_leak = Some(OnLeak(Arc::new(notify)));
-        self
-    }
-
     /// Builds the manager.
     ///
     /// # Errors
@@ -765,20 +467,17 @@ impl MemoryManagerBuilder {
         if self.budget_bytes == 0 {
             return Err(BuildError::ZeroBudget);
         }
-        let ttl = Ttl::new(Instant::now(), &self.ttls()?);
+        let classes = self
+            .classes
+            .clone()
+            .map_err(|error| BuildError::SizeClasses { reason: error.to_string() })?;
+        let ttl = Ttl::new(Instant::now(), &self.ttls(&classes)?);
         let metrics = self.metrics.clone().unwrap_or_default();
         let meter = EngineMetrics::new(&metrics, self.metrics.is_some())?;
         let layouts =
-            self.classes.sizes().iter().map(|&size| ClassLayout::of(page_bytes(), size)).collect();
-        let housekeeping = (self.system, self.on_leak);
-        let engine = Engine::new(
-            (self.budget_bytes, self.wipes),
-            self.classes,
-            layouts,
-            ttl,
-            meter,
-            housekeeping,
-        );
+            classes.sizes().iter().map(|&size| ClassLayout::of(page_bytes(), size)).collect();
+        let engine =
+            Engine::new((self.budget_bytes, self.wipes), classes, layouts, ttl, meter, self.system);
         if let Some(timeout) = self.stall_timeout {
             engine.set_stall_timeout(timeout);
         }
@@ -794,10 +493,10 @@ impl MemoryManagerBuilder {
     }
 
     /// The time to live of each class.
-    fn ttls(&self) -> Result<Vec<Duration>, BuildError> {
-        let mut ttls = vec![self.ttl; self.classes.count()];
+    fn ttls(&self, classes: &SizeClasses) -> Result<Vec<Duration>, BuildError> {
+        let mut ttls = vec![self.ttl; classes.count()];
         for &(size_bytes, ttl) in &self.class_ttls {
-            let class = self.classes.class_of(size_bytes);
+            let class = classes.class_of(size_bytes);
             let class = class.ok_or(BuildError::NoClass { size_bytes })?;
             ttls[class] = ttl;
         }
@@ -808,7 +507,7 @@ impl MemoryManagerBuilder {
     }
 }
 
-/// Why [`MemoryManagerBuilder::build`] failed.
+/// Why a manager or an object pool could not be built.
 ///
 /// # Examples
 /// ```
@@ -823,9 +522,18 @@ pub enum BuildError {
     /// The budget is 0 bytes, so it could grant nothing.
     #[error("the memory budget is 0 bytes")]
     ZeroBudget,
-    /// The time to live is 0, so memory could not be pooled.
-    #[error("the time to live is 0; to keep nothing, call `trim`")]
+    /// The time to live is 0, so nothing could be pooled.
+    #[error("the time to live is 0, so the pool could keep nothing")]
     ZeroTtl,
+    /// The list of [size classes](MemoryManagerBuilder::size_classes) is invalid.
+    #[error("{reason}")]
+    SizeClasses {
+        /// What is wrong with the list.
+        reason: String,
+    },
+    /// An object pool may keep 0 idle objects, so it could reuse nothing.
+    #[error("the object pool may keep 0 idle objects; set `idle_max` to 1 or more")]
+    ZeroIdleMax,
     /// A time to live was set for a size above the largest class.
     #[error(
         "cannot set a time to live for {size_bytes} bytes, which are above the largest size class"

@@ -9,17 +9,16 @@
 //!   affects only its object.
 //! - There are never more than `idle_max` idle objects. A new object is created only if every shard
 //!   was found empty.
-//! - Taking and returning objects does not read a clock. [`ObjectPool::collect`] gets the time and
-//!   records the height of each stack. If a stack does not fall below a recorded height for one
-//!   TTL, the objects up to that height have been idle for that long ([`ages`]).
+//! - Taking and returning objects does not read a clock. A collection gets the time and records the
+//!   height of each stack. If a stack does not fall below a recorded height for one TTL, the
+//!   objects up to that height have been idle for that long ([`ages`]).
 //! - On one thread, taking and returning objects writes only to memory that other threads leave
 //!   alone: the shard, its counters, and a separate reference count ([`PoolRef`]).
 //!
 //! # Limits
-//! A pool does not know the size of its objects, so they are not charged to a budget. It has no
-//! thread of its own: objects expire only if `collect` is called, which a manager does for the
-//! pools that it has created. The locks come from the standard library even under loom: each guards
-//! one stack, and no order between two of them matters.
+//! A pool does not know the size of its objects, so they are not charged to a budget. Its objects
+//! expire only while its manager exists. The locks come from the standard library even under loom:
+//! each guards one stack, and no order between two of them matters.
 
 mod ages;
 mod inner;
@@ -32,7 +31,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use crate::api::manager::MemoryManager;
+use crate::api::manager::{BuildError, MemoryManager};
 use crate::engine::housekeeping::pools::Collect;
 
 #[cfg(feature = "sealed")]
@@ -54,8 +53,8 @@ const IDLE_MAX_DEFAULT: usize = 1024;
 ///
 /// # Examples
 /// ```
-/// # use tripod_memory::ObjectPool;
-/// let pool = ObjectPool::builder(|| String::with_capacity(4096)).reset(String::clear).build()?;
+/// # let memory = tripod_memory::MemoryManager::builder().build()?;
+/// let pool = memory.object_pool(|| String::with_capacity(4096)).reset(String::clear).build()?;
 ///
 /// let mut line = pool.take();
 /// line.push_str("a line");
@@ -71,33 +70,6 @@ pub struct ObjectPool<T: Send + 'static> {
 }
 
 impl<T: Send + 'static> ObjectPool<T> {
-    /// Starts the configuration of a pool whose objects `make` creates.
-    ///
-    /// `make` runs on the thread that takes an object while none is idle. If it panics, the panic
-    /// reaches the caller, and the pool is unchanged.
-    ///
-    /// # Examples
-    /// ```
-    /// # use std::time::Duration;
-    /// # use tripod_memory::ObjectPool;
-    /// let pool = ObjectPool::builder(|| vec![0_u8; 1 << 16])
-    ///     .reset(|bytes| bytes.truncate(1 << 16))
-    ///     .ttl(Duration::from_secs(5))
-    ///     .idle_max(64)
-    ///     .build()?;
-    /// assert_eq!(pool.take().len(), 1 << 16);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn builder(make: impl Fn() -> T + Send + Sync + 'static) -> ObjectPoolBuilder<T> {
-        ObjectPoolBuilder {
-            make: Box::new(make),
-            reset: None,
-            ttl: TTL_DEFAULT,
-            idle_max: IDLE_MAX_DEFAULT,
-            collected_by: None,
-        }
-    }
-
     /// Takes an idle object, preferably the one that this thread returned last, or creates one.
     ///
     /// # Panics
@@ -105,8 +77,8 @@ impl<T: Send + 'static> ObjectPool<T> {
     ///
     /// # Examples
     /// ```
-    /// # use tripod_memory::ObjectPool;
-    /// let pool = ObjectPool::builder(Vec::<u64>::new).reset(Vec::clear).build()?;
+    /// # let memory = tripod_memory::MemoryManager::builder().build()?;
+    /// let pool = memory.object_pool(Vec::<u64>::new).reset(Vec::clear).build()?;
     /// let mut numbers = pool.take();
     /// numbers.extend([1, 2, 3]);
     /// assert_eq!(numbers.iter().sum::<u64>(), 6);
@@ -118,40 +90,12 @@ impl<T: Send + 'static> ObjectPool<T> {
         Pooled { object: Some(inner.take(home)), pool_ref: pool_refs[home].clone() }
     }
 
-    /// Drops objects that have been idle for the TTL or longer, up to `max` of them; returns how
-    /// many.
-    ///
-    /// Idle time begins with the first call that finds the object idle, or up to a sixteenth of the
-    /// TTL later. So an object is never dropped early, and may be late by that sixteenth plus the
-    /// time between two calls. If the result is `max`, there may be more to drop. Other threads
-    /// wait only while a single object is removed; its destructor runs without a lock.
-    ///
-    /// # Panics
-    /// If the destructor of an object panics; the others are dropped by the next call.
-    ///
-    /// # Examples
-    /// ```
-    /// # use std::time::{Duration, Instant};
-    /// # use tripod_memory::ObjectPool;
-    /// let pool = ObjectPool::builder(String::new).ttl(Duration::from_secs(10)).build()?;
-    /// drop(pool.take());
-    ///
-    /// let start = Instant::now();
-    /// assert_eq!(pool.collect(start, usize::MAX), 0);
-    /// assert_eq!(pool.collect(start + Duration::from_secs(9), usize::MAX), 0);
-    /// assert_eq!(pool.collect(start + Duration::from_secs(10), usize::MAX), 1);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn collect(&self, now: Instant, max: usize) -> usize {
-        self.handle.inner.collect(now, max)
-    }
-
     /// Returns the pool's counters, which are exact when no object is being taken or returned.
     ///
     /// # Examples
     /// ```
-    /// # use tripod_memory::ObjectPool;
-    /// let pool = ObjectPool::builder(String::new).build()?;
+    /// # let memory = tripod_memory::MemoryManager::builder().build()?;
+    /// let pool = memory.object_pool(String::new).build()?;
     /// let first = pool.take();
     /// let second = pool.take();
     /// drop(first);
@@ -189,11 +133,13 @@ impl MemoryManager {
     /// Objects that are idle for too long are dropped like idle buffers, in the background or by
     /// [`collect`](Self::collect).
     ///
-    /// Otherwise it works like [`ObjectPool::builder`]; the objects are not charged to a budget.
-    /// But if a scheduler counts the heap, idle objects are dropped as soon as the budget is full.
-    /// Their destructors run on the collecting thread, where panics are caught and
-    /// [counted](crate::MemoryStats::panics). The pool may outlive the manager, and is no longer
-    /// collected then. Its time to live is accurate to an eighth.
+    /// `make` runs on the thread that takes an object while none is idle. If it panics, the panic
+    /// reaches the caller, and the pool is unchanged.
+    ///
+    /// The objects are not charged to a budget. But if a scheduler counts the heap, idle objects
+    /// are dropped as soon as the budget is full. Their destructors run on the collecting thread,
+    /// where panics are caught and [counted](crate::MemoryStats::panics). The pool may outlive the
+    /// manager, and is no longer collected then. Its time to live is accurate to an eighth.
     ///
     /// # Examples
     /// ```
@@ -213,7 +159,13 @@ impl MemoryManager {
         &self,
         make: impl Fn() -> T + Send + Sync + 'static,
     ) -> ObjectPoolBuilder<T> {
-        ObjectPoolBuilder { collected_by: Some(self.clone()), ..ObjectPool::builder(make) }
+        ObjectPoolBuilder {
+            make: Box::new(make),
+            reset: None,
+            ttl: TTL_DEFAULT,
+            idle_max: IDLE_MAX_DEFAULT,
+            collected_by: self.clone(),
+        }
     }
 }
 
@@ -233,13 +185,12 @@ impl<T: Send + 'static> fmt::Debug for ObjectPool<T> {
     }
 }
 
-/// Configures a pool before it is built; comes from [`ObjectPool::builder`] and
-/// [`MemoryManager::object_pool`].
+/// Configures a pool before it is built; comes from [`MemoryManager::object_pool`].
 ///
 /// # Examples
 /// ```
-/// # use tripod_memory::ObjectPool;
-/// let pool = ObjectPool::builder(Vec::<u8>::new).reset(Vec::clear).idle_max(2).build()?;
+/// # let memory = tripod_memory::MemoryManager::builder().build()?;
+/// let pool = memory.object_pool(Vec::<u8>::new).reset(Vec::clear).idle_max(2).build()?;
 /// pool.take().push(1);
 /// assert!(pool.take().is_empty());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -250,7 +201,7 @@ pub struct ObjectPoolBuilder<T> {
     reset: Option<Reset<T>>,
     ttl: Duration,
     idle_max: usize,
-    collected_by: Option<MemoryManager>,
+    collected_by: MemoryManager,
 }
 
 impl<T: Send + 'static> ObjectPoolBuilder<T> {
@@ -263,8 +214,8 @@ impl<T: Send + 'static> ObjectPoolBuilder<T> {
     /// # Examples
     /// ```
     /// # use std::collections::HashMap;
-    /// # use tripod_memory::ObjectPool;
-    /// let pool = ObjectPool::builder(HashMap::<u32, u32>::new).reset(HashMap::clear).build()?;
+    /// # let memory = tripod_memory::MemoryManager::builder().build()?;
+    /// let pool = memory.object_pool(HashMap::<u32, u32>::new).reset(HashMap::clear).build()?;
     /// pool.take().insert(1, 1);
     /// assert!(pool.take().is_empty());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -281,12 +232,13 @@ impl<T: Send + 'static> ObjectPoolBuilder<T> {
     /// # Examples
     /// ```
     /// # use std::time::{Duration, Instant};
-    /// # use tripod_memory::ObjectPool;
-    /// let pool = ObjectPool::builder(String::new).ttl(Duration::from_secs(5)).build()?;
+    /// # let memory = tripod_memory::MemoryManager::builder().build()?;
+    /// let pool = memory.object_pool(String::new).ttl(Duration::from_secs(5)).build()?;
     /// drop(pool.take());
     /// let start = Instant::now();
-    /// pool.collect(start, usize::MAX);
-    /// assert_eq!(pool.collect(start + Duration::from_secs(5), usize::MAX), 1);
+    /// memory.collect(start, Duration::MAX);
+    /// memory.collect(start + Duration::from_secs(10), Duration::MAX);
+    /// assert_eq!(pool.stats().idle, 0);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn ttl(mut self, ttl: Duration) -> Self {
@@ -298,8 +250,8 @@ impl<T: Send + 'static> ObjectPoolBuilder<T> {
     ///
     /// # Examples
     /// ```
-    /// # use tripod_memory::ObjectPool;
-    /// let pool = ObjectPool::builder(String::new).idle_max(2).build()?;
+    /// # let memory = tripod_memory::MemoryManager::builder().build()?;
+    /// let pool = memory.object_pool(String::new).idle_max(2).build()?;
     /// drop([pool.take(), pool.take(), pool.take()]);
     /// assert_eq!((pool.stats().idle, pool.stats().dropped), (2, 1));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -312,29 +264,28 @@ impl<T: Send + 'static> ObjectPoolBuilder<T> {
     /// Builds the pool. It creates no objects yet.
     ///
     /// # Errors
-    /// See [`ObjectPoolError`].
+    /// [`BuildError::ZeroTtl`] or [`BuildError::ZeroIdleMax`] if the pool could keep nothing.
     ///
     /// # Examples
     /// ```
     /// # use std::time::Duration;
-    /// # use tripod_memory::{ObjectPool, ObjectPoolError};
-    /// let refused = ObjectPool::builder(String::new).ttl(Duration::ZERO).build();
-    /// assert_eq!(refused.err(), Some(ObjectPoolError::ZeroTtl));
+    /// # use tripod_memory::{BuildError, MemoryManager};
+    /// # let memory = MemoryManager::builder().build().unwrap();
+    /// let refused = memory.object_pool(String::new).ttl(Duration::ZERO).build();
+    /// assert!(matches!(refused, Err(BuildError::ZeroTtl)));
     /// ```
-    pub fn build(self) -> Result<ObjectPool<T>, ObjectPoolError> {
+    pub fn build(self) -> Result<ObjectPool<T>, BuildError> {
         if self.ttl.is_zero() {
-            return Err(ObjectPoolError::ZeroTtl);
+            return Err(BuildError::ZeroTtl);
         }
         if self.idle_max == 0 {
-            return Err(ObjectPoolError::ZeroIdleMax);
+            return Err(BuildError::ZeroIdleMax);
         }
         let inner = Arc::new(PoolState::new(self.make, self.reset, self.ttl, self.idle_max));
         let pool_ref = || Arc::new(PoolRef { inner: inner.clone() });
         let pool_refs = std::iter::repeat_with(pool_ref).take(inner.homes()).collect();
         let pool = ObjectPool { handle: Arc::new(Handle { pool_refs, inner }) };
-        if let Some(memory) = self.collected_by {
-            memory.root().engine().housekeeping.pools.add(pool.collected());
-        }
+        self.collected_by.engine().housekeeping.pools.add(pool.collected());
         Ok(pool)
     }
 }
@@ -348,35 +299,12 @@ impl<T> fmt::Debug for ObjectPoolBuilder<T> {
     }
 }
 
-/// Why [`ObjectPoolBuilder::build`] failed.
-///
-/// # Examples
-/// ```
-/// # use tripod_memory::{ObjectPool, ObjectPoolError};
-/// let refused = ObjectPool::builder(String::new).idle_max(0).build().unwrap_err();
-/// assert_eq!(refused, ObjectPoolError::ZeroIdleMax);
-/// assert_eq!(
-///     refused.to_string(),
-///     "the object pool may keep 0 idle objects; set `idle_max` to 1 or more"
-/// );
-/// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum ObjectPoolError {
-    /// The time to live is 0, so no object could be idle.
-    #[error("the TTL of the object pool is 0, so it could keep nothing")]
-    ZeroTtl,
-    /// The limit of idle objects is 0, so the pool could keep nothing.
-    #[error("the object pool may keep 0 idle objects; set `idle_max` to 1 or more")]
-    ZeroIdleMax,
-}
-
 /// The counters of a pool; comes from [`ObjectPool::stats`].
 ///
 /// # Examples
 /// ```
-/// # use tripod_memory::ObjectPool;
-/// let pool = ObjectPool::builder(String::new).build()?;
+/// # let memory = tripod_memory::MemoryManager::builder().build()?;
+/// let pool = memory.object_pool(String::new).build()?;
 /// drop(pool.take());
 /// let taken = pool.take();
 /// let stats = pool.stats();
@@ -393,7 +321,7 @@ pub struct ObjectPoolStats {
     pub misses: u64,
     /// Idle objects in the pool.
     pub idle: u64,
-    /// Objects in use, neither returned nor detached.
+    /// Objects in use.
     pub out: u64,
     /// Returned objects that were not kept: above `idle_max`, from a panicking thread, after a
     /// failed reset, or after the end of the pool.
@@ -403,34 +331,13 @@ pub struct ObjectPoolStats {
     pub expired: u64,
 }
 
-impl ObjectPoolStats {
-    /// Returns the share of taken objects that were idle, 0.0 to 1.0; 0.0 if none was taken.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::ObjectPool;
-    /// let pool = ObjectPool::builder(String::new).build()?;
-    /// for _ in 0..4 {
-    ///     pool.take();
-    /// }
-    /// assert_eq!(pool.stats().hit_rate(), 0.75);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn hit_rate(&self) -> f64 {
-        match self.hits + self.misses {
-            0 => 0.0,
-            taken => self.hits as f64 / taken as f64,
-        }
-    }
-}
-
 /// An object from an [`ObjectPool`]. Dropping it resets it and returns it to the pool, on any
 /// thread.
 ///
 /// # Examples
 /// ```
-/// # use tripod_memory::ObjectPool;
-/// let pool = ObjectPool::builder(Vec::<u32>::new).build()?;
+/// # let memory = tripod_memory::MemoryManager::builder().build()?;
+/// let pool = memory.object_pool(Vec::<u32>::new).build()?;
 /// let mut numbers = pool.take();
 /// numbers.push(7);
 /// let sum = std::thread::spawn(move || numbers.iter().sum::<u32>()).join().unwrap();
@@ -438,31 +345,15 @@ impl ObjectPoolStats {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Pooled<T: Send + 'static> {
-    /// The object. It is present until it is detached or dropped.
+    /// The object. It is present until it is dropped.
     object: Option<T>,
     pool_ref: Arc<PoolRef<T>>,
 }
 
-impl<T: Send + 'static> Pooled<T> {
-    /// Removes the object from the pool permanently, without resetting it.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::ObjectPool;
-    /// let pool = ObjectPool::builder(|| String::from("mine")).build()?;
-    /// let mine: String = pool.take().detach();
-    /// assert_eq!((mine.as_str(), pool.stats().out), ("mine", 0));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn detach(mut self) -> T {
-        let Some(object) = self.object.take() else { unreachable!("{EMPTY}") };
-        self.pool_ref.inner.count_detached();
-        object
-    }
-}
+impl<T: Send + 'static> Pooled<T> {}
 
 /// The message for a [`Pooled`] without an object, which cannot happen.
-const EMPTY: &str = "an object is present until it is detached or dropped";
+const EMPTY: &str = "an object is present until it is dropped";
 
 impl<T: Send + 'static> Deref for Pooled<T> {
     type Target = T;

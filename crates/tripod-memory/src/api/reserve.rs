@@ -5,13 +5,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use crate::accounting::handle::NO_CLASS;
 use crate::accounting::queue::MemoryRequest;
-use crate::api::block_on::block_on;
 use crate::api::budget::Budget;
-use crate::api::buffer::{AcquireError, Buffer};
+use crate::api::buffer::{AcquireError, Buffer, Contents};
 use crate::api::wait::{BudgetWait, WaitStage};
-use crate::engine::leaks::{self, CallSite, LeakCheckId};
 use crate::engine::local;
 use crate::engine::pointers::RecordPtr;
 use crate::engine::record::BudgetRecord;
@@ -19,8 +16,7 @@ use crate::engine::reserved_buffers::Payer;
 use crate::engine::waiters::WaitFailure;
 use crate::sync::{AtomicU64, Ordering};
 
-/// A future that waits for a [`Reservation`]; comes from [`Budget::reserve`] and
-/// [`MemoryManager::reserve`](crate::MemoryManager::reserve).
+/// A future that waits for a [`Reservation`]; comes from [`Budget::reserve`].
 ///
 /// # Order
 /// The waiting reservations of a manager are served by priority, then in the order of their first
@@ -72,13 +68,11 @@ use crate::sync::{AtomicU64, Ordering};
 pub struct Reserve {
     wait: BudgetWait,
     bytes: u64,
-    site: CallSite,
 }
 
 impl Reserve {
-    #[cfg_attr(debug_assertions, track_caller)]
     pub(crate) fn new(budget: Budget, bytes: u64) -> Self {
-        Self { wait: BudgetWait::new(budget), bytes, site: leaks::site() }
+        Self { wait: BudgetWait::new(budget), bytes }
     }
 
     /// Sets the priority. Requests with a higher one are served first. Default: 0, the lowest.
@@ -111,27 +105,6 @@ impl Reserve {
         self.wait.priority = priority;
         self
     }
-
-    /// Blocks the thread until the bytes are reserved. This is [`Budget::reserve_blocking`] for a
-    /// request with a [priority](Self::priority), and needs the same care.
-    ///
-    /// # Errors
-    /// The same as [for the future](Self#output).
-    ///
-    /// # Panics
-    /// If the future has already completed.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
-    /// let urgent = memory.reserve(600).priority(9).wait()?;
-    /// assert_eq!(urgent.bytes(), 600);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn wait(self) -> Result<Reservation, ReserveError> {
-        block_on(self)
-    }
 }
 
 impl Future for Reserve {
@@ -142,7 +115,7 @@ impl Future for Reserve {
         let request = MemoryRequest::reservation(self.wait.budget.node(), self.bytes);
         ready!(self.wait.poll(request, cx)).map_err(error_of)?;
         self.wait.stage = WaitStage::Done;
-        Poll::Ready(Ok(Reservation::granted(self.wait.budget.record(), self.bytes, self.site)))
+        Poll::Ready(Ok(Reservation::granted(self.wait.budget.record(), self.bytes)))
     }
 }
 
@@ -193,27 +166,20 @@ pub struct Reservation {
     record: RecordPtr,
     /// The reserved bytes. They are written only under the engine's lock.
     bytes: AtomicU64,
-    note: LeakCheckId,
 }
 
 impl Reservation {
     /// Wraps `bytes` that are already charged to the budget.
     #[inline]
-    pub(crate) fn granted(record: &BudgetRecord, bytes: u64, site: CallSite) -> Self {
-        let note = record.engine.leaks.note_reservation(bytes, site);
-        Self { record: RecordPtr::new(record), bytes: AtomicU64::new(bytes), note }
+    pub(crate) fn granted(record: &BudgetRecord, bytes: u64) -> Self {
+        Self { record: RecordPtr::new(record), bytes: AtomicU64::new(bytes) }
     }
 
     /// Creates a reservation without bytes.
-    #[cfg_attr(debug_assertions, track_caller)]
+    #[cfg(feature = "sealed")]
     pub(crate) fn empty(budget: &Budget) -> Self {
         budget.engine().begin_empty(budget.node());
-        Self::granted(budget.record(), 0, leaks::site())
-    }
-
-    /// Records the new size for leak reports.
-    fn update_leaks(&self) {
-        self.record.engine.leaks.update_reservation(&self.note, self.bytes());
+        Self::granted(budget.record(), 0)
     }
 
     /// Returns the number of reserved bytes.
@@ -229,20 +195,6 @@ impl Reservation {
     /// ```
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
-    }
-
-    /// Returns the path of the budget to which the reservation is charged.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().build()?;
-    /// let ingest = memory.budget("ingest").create()?;
-    /// assert_eq!(ingest.try_reserve(600)?.budget_path(), "ingest");
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn budget_path(&self) -> &str {
-        &self.record.path
     }
 
     /// Adds `bytes` if they are free, even while other requests wait.
@@ -267,16 +219,16 @@ impl Reservation {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn try_grow(&self, bytes: u64) -> Result<(), ReserveError> {
-        let grown = self.record.engine.try_grow(self.record.node, &self.bytes, bytes);
-        self.update_leaks();
-        grown
+        self.record.engine.try_grow(self.record.node, &self.bytes, bytes)
     }
 
     /// Adds `bytes` even if they are not free, for memory that is already allocated.
     ///
-    /// This never fails, and never waits for room. Bytes beyond a limit are an
-    /// [overdraft](Budget::overdraft_bytes), which holds back all other requests. Sums stop at
-    /// `u64::MAX`.
+    /// This never fails, and never waits for room. Sums stop at `u64::MAX`.
+    ///
+    /// Bytes beyond a limit are an *overdraft*. Until it ends, all requests that need the overdrawn
+    /// budget wait or are refused, idle memory is returned, [spillers](crate::Spill) are called,
+    /// and the [pressure](crate::Pressure) shows it.
     ///
     /// # Examples
     /// ```
@@ -284,7 +236,7 @@ impl Reservation {
     /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
     /// let reservation = memory.try_reserve(600)?;
     /// reservation.grow(700);
-    /// assert_eq!((reservation.bytes(), memory.root().overdraft_bytes()), (1300, 300));
+    /// assert_eq!((reservation.bytes(), memory.pressure().overdraft_bytes), (1300, 300));
     /// assert!(memory.try_reserve(1).is_err());
     /// reservation.shrink(400);
     /// assert!(memory.try_reserve(100).is_ok());
@@ -292,10 +244,9 @@ impl Reservation {
     /// ```
     pub fn grow(&self, bytes: u64) {
         self.record.engine.grow(self.record.node, &self.bytes, bytes);
-        self.update_leaks();
     }
 
-    /// Hands out a buffer of `len` bytes, whose capacity is taken out of the reservation.
+    /// Hands out a buffer of `len` zeroes, whose capacity is taken out of the reservation.
     ///
     /// So a task that has reserved its memory is not charged twice. If the reservation is too
     /// small, the missing bytes are taken from the budget, provided that they are free. When the
@@ -315,7 +266,6 @@ impl Reservation {
     /// assert_eq!((buffer.len(), reservation.bytes()), (512 << 10, 512 << 10));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[cfg_attr(debug_assertions, track_caller)]
     pub fn acquire(&self, len: usize) -> Result<Buffer, AcquireError> {
         if len == 0 {
             return Ok(Buffer::empty());
@@ -323,42 +273,11 @@ impl Reservation {
         let record = &*self.record;
         let size = record.engine.buffer_size(len)?;
         let payer = Payer { node: record.node, held: &self.bytes };
-        let slot = record.engine.acquire_reserved(payer, size, len).map_err(|denied| {
+        let found = record.engine.acquire_reserved(payer, size, len).map_err(|denied| {
             record.engine.meter.refused();
             record.acquire_error(denied)
         })?;
-        self.update_leaks();
-        Ok(match size.class {
-            NO_CLASS => Buffer::of_mapping(slot, len, record.tag),
-            class => Buffer::new(slot, len, class, record.tag),
-        })
-    }
-
-    /// Moves up to `bytes` to `other`; returns how many were moved.
-    ///
-    /// The bytes stay reserved throughout, so a waiting request cannot take them. Nothing is moved
-    /// unless both reservations belong to the same budget.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
-    /// let ending = memory.try_reserve(600)?;
-    /// let growing = memory.try_reserve(400)?;
-    /// assert_eq!(ending.move_to(&growing, 100), 100);
-    /// assert_eq!((ending.bytes(), growing.bytes()), (500, 500));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn move_to(&self, other: &Self, bytes: u64) -> u64 {
-        // Moving bytes within one reservation has no effect.
-        if !std::ptr::eq(&*self.record, &*other.record) || std::ptr::eq(self, other) {
-            return 0;
-        }
-        let moved =
-            self.record.engine.move_between(self.record.node, &self.bytes, &other.bytes, bytes);
-        self.update_leaks();
-        other.update_leaks();
-        moved
+        Ok(Buffer::of_found(found, len, size.class, record.tag, Contents::Zeroes))
     }
 
     /// Releases up to `bytes`; returns how many were released.
@@ -374,17 +293,14 @@ impl Reservation {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn shrink(&self, bytes: u64) -> u64 {
-        let shrunk = self.record.engine.shrink(self.record.node, &self.bytes, bytes);
-        self.update_leaks();
-        shrunk
+        self.record.engine.shrink(self.record.node, &self.bytes, bytes)
     }
 }
 
 impl Drop for Reservation {
     #[inline]
     fn drop(&mut self) {
-        let (BudgetRecord { engine, entry, node, .. }, bytes) = (&*self.record, self.bytes());
-        engine.leaks.forget_reservation(&self.note);
+        let (BudgetRecord { entry, node, .. }, bytes) = (&*self.record, self.bytes());
         // Copy these fields first, because the budget may be removed as soon as its bytes are
         // released.
         let entry = *entry;
@@ -418,7 +334,7 @@ impl fmt::Debug for Reservation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reservation")
             .field("bytes", &self.bytes())
-            .field("budget", &self.budget_path())
+            .field("budget", &self.record.path)
             .finish()
     }
 }

@@ -30,7 +30,6 @@ impl QueueOf<'_> {
     ///
     /// # Errors
     /// The same as for [`Budget::try_reserve`].
-    #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn reserve_in_turn(self, bytes: u64) -> Result<Reservation, ReserveError> {
         self.0.try_reserve_with(bytes, true)

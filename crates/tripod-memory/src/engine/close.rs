@@ -1,15 +1,13 @@
 //! Closing an engine: its last handle is gone, but buffers may still be in use.
 //!
-//! First all leases and pressure subscriptions end, then leaks are reported. All caches are revoked
-//! for good, so everything that is released later takes the lock. While something is still charged,
-//! the engine holds an `Arc` of itself, which the last release drops.
+//! First all pressure subscriptions end. All caches are revoked for good, so everything that is
+//! released later takes the lock. While something is still charged, the engine holds an `Arc` of
+//! itself, which the last release drops.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::{Engine, State, mapping};
 use crate::accounting::ledger::ROOT;
-use crate::engine::leaks::OnLeak;
 
 impl Engine {
     pub(crate) fn is_closed(&self) -> bool {
@@ -20,21 +18,10 @@ impl Engine {
     pub(crate) fn close(&self) {
         let Some(own) = self.hold() else { return };
         self.close_housekeeping();
-        self.report_leaks();
         let mut state = self.lock();
         state.is_closed = true;
         state.kept = Some(own);
         self.finish(state);
-    }
-
-    /// Reports buffers and reservations that are still held, if the user has asked for that.
-    fn report_leaks(&self) {
-        let Some(OnLeak(notify)) = &self.on_leak else { return };
-        let report = self.outstanding();
-        if !report.is_empty() {
-            // This runs in a destructor: a second panic would abort the process.
-            drop(catch_unwind(AssertUnwindSafe(|| notify(&report))));
-        }
     }
 }
 

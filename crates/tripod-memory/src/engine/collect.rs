@@ -76,8 +76,6 @@ pub(super) struct CollectionState {
 pub struct CollectStats {
     /// Bytes that were returned to the system.
     pub bytes: u64,
-    /// Leases that had expired and were ended.
-    pub leases: u64,
     /// Pooled objects that had been idle for too long and were dropped, plus expired keys that a
     /// vault has wiped.
     pub objects: u64,
@@ -159,12 +157,13 @@ impl Engine {
         let started = Instant::now();
         let mut collected = CollectStats::default();
         let is_over = || started.elapsed() >= budget;
-        // Leases and object pools come first, because collecting them makes more memory idle.
-        let is_rest_done = self.collect_housekeeping(now, &is_over, &mut collected);
+        // Object pools come first, because collecting them makes more memory idle.
+        let (objects, are_pools_done) = self.housekeeping.pools.collect(now, &is_over);
+        collected.objects = objects;
         self.collect_idle(now, &is_over, &mut collected);
-        collected.is_finished &= is_rest_done;
+        collected.is_finished &= are_pools_done;
         self.meter.collected(started.elapsed(), collected.bytes);
-        collected.spilled_bytes = self.update_accounts_and_waiters(now);
+        collected.spilled_bytes = self.update_pressure_and_waiters(now);
         collected
     }
 

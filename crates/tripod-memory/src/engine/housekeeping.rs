@@ -1,41 +1,35 @@
-//! The collector's work apart from idle memory: leases, object pools, accounts, memory pressure and
-//! waiting requests.
+//! The collector's work apart from idle memory: object pools, memory pressure and waiting requests.
 //!
 //! Acquiring and releasing buffers touches none of this. No user code runs with a lock held:
 //! neither destructors of pooled objects nor spillers nor wakers.
 //!
 //! | task | when | implemented in |
 //! |---|---|---|
-//! | leases | when the next one ends | [`leases`] |
 //! | object pools | eight times per time to live, unless nothing is idle or in use | [`pools`] |
-//! | accounts, memory pressure | once a second, if there are accounts, subscriptions or recent queries | `api/counting/charge.rs`, `pressure/monitor.rs` |
+//! | memory pressure | once a second, if there are subscriptions or recent queries | `pressure/monitor.rs` |
 //! | a heap that fills the budget | when a task begins to wait for it, and once a second | [`heaps`] |
 //! | a queue that stands still | four times a second, while requests wait | `engine/reviews.rs` |
 //! | waiting requests, overdrafts | when one begins, then ten times a second while spillers are registered | [`spillers`] |
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use super::Engine;
-use super::collect::CollectStats;
 use crate::accounting::ledger::ROOT;
 use crate::engine::collector;
 use crate::pressure::{BudgetUse, Pressure, PressureMonitor, SystemMemory};
 
 pub(crate) mod heaps;
-pub(crate) mod leases;
 pub(crate) mod pools;
 pub(crate) mod spillers;
 
 use heaps::Heaps;
-use leases::Leases;
 use pools::Pools;
 use spillers::{SpillRequest, Spillers};
 
-/// How often the charges of allocation accounts are updated, and the heap that schedulers count is
-/// checked.
-const ACCOUNTS_EVERY: Duration = Duration::from_secs(1);
+/// How often the heap that schedulers count is checked.
+const HEAPS_EVERY: Duration = Duration::from_secs(1);
 
 /// How often spillers are called again while a budget lacks room or is overdrawn.
 const SPILL_EVERY: Duration = Duration::from_millis(100);
@@ -47,9 +41,7 @@ const ROUNDS_MAX: usize = 16;
 /// Everything that the collector looks after besides idle memory.
 #[derive(Debug)]
 pub(crate) struct Housekeeping {
-    pub(crate) leases: Leases,
     pub(crate) pools: Pools,
-    pub(crate) accounts: Accounts,
     pub(crate) heaps: Heaps,
     pub(crate) spillers: Spillers,
     pub(crate) pressure: PressureMonitor,
@@ -60,9 +52,7 @@ pub(crate) struct Housekeeping {
 impl Housekeeping {
     pub(crate) fn new(system: SystemMemory, limit_bytes: u64) -> Self {
         Self {
-            leases: Leases::new(),
             pools: Pools::default(),
-            accounts: Accounts::default(),
             heaps: Heaps::default(),
             spillers: Spillers::default(),
             pressure: PressureMonitor::new(system, limit_bytes, collector::wake),
@@ -77,72 +67,10 @@ impl Housekeeping {
     }
 }
 
-/// An allocation account whose bytes are charged to a budget.
-pub(crate) trait ChargedAccount: Send + Sync {
-    /// Adjusts the charge to the bytes of the account.
-    fn catch_up(&self);
-
-    /// Bytes of the account that the budget had no room for.
-    fn uncharged_bytes(&self) -> u64;
-}
-
-/// The accounts that are charged to budgets, for as long as their charges are held.
-#[derive(Debug, Default)]
-pub(crate) struct Accounts(Mutex<Vec<Weak<dyn ChargedAccount>>>);
-
-impl Accounts {
-    fn lock(&self) -> MutexGuard<'_, Vec<Weak<dyn ChargedAccount>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn add<A: ChargedAccount + 'static>(&self, account: &Arc<A>) {
-        let account = Arc::downgrade(account);
-        self.lock().push(account);
-    }
-
-    fn all(&self) -> Vec<Arc<dyn ChargedAccount>> {
-        let mut accounts = self.lock();
-        accounts.retain(|account| account.strong_count() > 0);
-        accounts.iter().filter_map(Weak::upgrade).collect()
-    }
-
-    fn is_empty(&self) -> bool {
-        self.lock().iter().all(|account| account.strong_count() == 0)
-    }
-
-    /// Bytes of all accounts for which the budgets had no room.
-    pub(crate) fn uncharged_bytes(&self) -> u64 {
-        self.all().iter().map(|account| account.uncharged_bytes()).sum()
-    }
-}
-
 impl Engine {
-    /// Ends expired leases and drops expired objects, until `is_over` returns true. Returns whether
-    /// all of them were handled.
-    pub(super) fn collect_housekeeping(
-        &self,
-        now: Instant,
-        is_over: &impl Fn() -> bool,
-        collected: &mut CollectStats,
-    ) -> bool {
-        let housekeeping = &self.housekeeping;
-        let (leases, all_leases) = housekeeping.leases.expire(now, is_over, |buffer| {
-            // Counted here, so that no lease disappears before it is counted.
-            self.meter.expired_leases.inc();
-            if let Some(buffer) = buffer {
-                self.leaks.forget_buffer(buffer);
-            }
-        });
-        let (objects, all_objects) = housekeeping.pools.collect(now, is_over);
-        collected.leases += leases;
-        collected.objects += objects;
-        all_leases && all_objects
-    }
-
-    /// Updates accounts and memory pressure, reviews the queue, and calls spillers, which may run
-    /// for any length of time. Returns the bytes that the spillers reported as freed.
-    pub(super) fn update_accounts_and_waiters(&self, now: Instant) -> u64 {
-        self.housekeeping.accounts.all().iter().for_each(|account| account.catch_up());
+    /// Updates memory pressure, reviews the queue, and calls spillers, which may run for any length
+    /// of time. Returns the bytes that the spillers reported as freed.
+    pub(super) fn update_pressure_and_waiters(&self, now: Instant) -> u64 {
         self.housekeeping.pressure.sample(now, || self.budget_use());
         self.collect_queue(now);
         self.drop_idle_for_heap();
@@ -239,23 +167,20 @@ impl Engine {
         let idle = (!is_idle).then(|| self.ttl.tick().min(sleep_max));
         let waiters = (!housekeeping.spillers.is_empty() && !self.waiters().1.is_empty())
             .then_some(SPILL_EVERY);
-        let accounts = (!housekeeping.accounts.is_empty() || housekeeping.heaps.is_any())
-            .then_some(ACCOUNTS_EVERY);
+        let heaps = housekeeping.heaps.is_any().then_some(HEAPS_EVERY);
         let others = [
             idle,
             waiters,
             queue,
-            accounts,
+            heaps,
             housekeeping.pools.interval(),
             housekeeping.pressure.interval(now),
         ];
-        let sleep = others.into_iter().flatten().min().map(|sleep| sleep.min(sleep_max));
-        housekeeping.leases.plan(now, sleep)
+        others.into_iter().flatten().min().map(|sleep| sleep.min(sleep_max))
     }
 
-    /// Ends leases, pools and subscriptions, after the last handle is gone.
+    /// Ends pools and subscriptions, after the last handle is gone.
     pub(super) fn close_housekeeping(&self) {
-        self.housekeeping.leases.clear();
         self.housekeeping.pools.clear();
         self.housekeeping.pressure.end();
     }

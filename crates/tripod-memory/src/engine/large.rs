@@ -3,15 +3,15 @@
 
 use std::ptr::NonNull;
 
-use super::{Denied, Engine, ReclaimMode, Shortage, State, mapping};
+use super::{Denied, Engine, FoundSlot, Shortage, State, mapping};
 use crate::accounting::handle::LEN_MAX;
 use crate::accounting::ledger::{Charge, NodeId, ROOT};
 use crate::engine::header::RegionHeader;
 use crate::engine::mapping::first_slot;
-use crate::sys::{Base, page_bytes};
+use crate::sys::page_bytes;
 
-/// The sums of the buffers in use that have their own mapping: those above the largest size class,
-/// and mapped files. Their bytes are counted in whole pages.
+/// The sums of the buffers in use that have their own mapping: those above the largest size class.
+/// Their bytes are counted in whole pages.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LargeSums {
     pub(super) bytes: u64,
@@ -34,13 +34,12 @@ impl Engine {
         node: NodeId,
         capacity: usize,
         len: usize,
-        reclaim: ReclaimMode,
-    ) -> Result<NonNull<u8>, Denied> {
+    ) -> Result<FoundSlot, Denied> {
         let bytes = capacity as u64;
         if node != ROOT {
-            self.charge_buffer(node, bytes, reclaim)?;
+            self.charge_buffer(node, bytes)?;
         }
-        let made = self.commit_large(bytes, reclaim).and_then(|()| {
+        let made = self.commit_large(bytes).and_then(|()| {
             self.map_large(capacity, len).ok_or_else(|| {
                 self.uncommit(bytes);
                 Denied { shortage: Shortage::System, needed_bytes: bytes }
@@ -54,7 +53,7 @@ impl Engine {
     }
 
     /// Maps a buffer that is already charged; `None` if the system has no memory.
-    pub(super) fn map_large(&self, capacity: usize, len: usize) -> Option<NonNull<u8>> {
+    pub(super) fn map_large(&self, capacity: usize, len: usize) -> Option<FoundSlot> {
         let base = self.map_or_trim(first_slot() + capacity)?;
         let slot = mapping::begin(base, RegionHeader::new(self, 0, capacity));
         let bytes = capacity as u64;
@@ -65,17 +64,12 @@ impl Engine {
         state.count_large(len);
         drop(state);
         self.meter.watch_class(&self.own, self.layouts.len());
-        Some(slot)
+        Some(FoundSlot { slot, is_fresh: true })
     }
 
-    /// Writes the header of a buffer whose mapping was replaced by a new one.
-    pub(crate) fn move_large(&self, slot: NonNull<u8>, capacity: usize) {
-        mapping::begin(Base::new(RegionHeader::base(slot)), RegionHeader::new(self, 0, capacity));
-    }
-
-    fn commit_large(&self, bytes: u64, reclaim: ReclaimMode) -> Result<(), Denied> {
+    fn commit_large(&self, bytes: u64) -> Result<(), Denied> {
         let commit = |state: &mut State| state.ledger.commit(bytes);
-        let (state, outcome) = self.retry_after_reclaim(self.lock(), bytes, reclaim, commit);
+        let (state, outcome) = self.retry_after_reclaim(self.lock(), bytes, commit);
         self.finish(state);
         outcome.map_err(|refusal| Denied { shortage: refusal.into(), needed_bytes: bytes })
     }

@@ -1,5 +1,5 @@
-//! Changing limits, and overdrafts. The ledger's limits and overdrafts are copied to atomics, which
-//! can be read without the lock.
+//! Changing limits, and overdrafts. The ledger's limits are copied to atomics, which can be read
+//! without the lock.
 
 use std::sync::Arc;
 
@@ -14,26 +14,18 @@ pub(crate) struct LimitStatus {
     limit_bytes: AtomicU64,
     /// By how much this budget itself exceeds its limit, without idle memory.
     excess_bytes: AtomicU64,
-    above: Option<Arc<LimitStatus>>,
 }
 
 impl LimitStatus {
-    pub(super) fn new(limit_bytes: u64, above: Option<Arc<Self>>) -> Arc<Self> {
+    pub(super) fn new(limit_bytes: u64) -> Arc<Self> {
         let limit_bytes = AtomicU64::new(limit_bytes);
         let excess_bytes = AtomicU64::new(0);
-        Arc::new(Self { limit_bytes, excess_bytes, above })
+        Arc::new(Self { limit_bytes, excess_bytes })
     }
 
     /// The lowest limit on the budget's path.
     pub(crate) fn limit_bytes(&self) -> u64 {
         self.limit_bytes.load(Ordering::Relaxed)
-    }
-
-    /// The highest excess on the budget's path.
-    #[inline]
-    pub(crate) fn overdraft_bytes(&self) -> u64 {
-        let path = std::iter::successors(Some(self), |step| step.above.as_deref());
-        path.fold(0, |most, step| most.max(step.excess_bytes.load(Ordering::Relaxed)))
     }
 }
 

@@ -68,11 +68,6 @@ pub(super) fn collapse(base: Base, len: usize) -> bool {
     unsafe { sys::collapse(base.get(), len) }
 }
 
-/// The resident bytes of a region; `None` if the system does not report them.
-pub(super) fn resident_bytes(base: Base, len: usize) -> Option<u64> {
-    sys::resident_bytes(base.get(), len)
-}
-
 /// The header of the region that `slot` is in.
 #[inline(always)]
 pub(crate) fn header(slot: NonNull<u8>) -> &'static RegionHeader {

@@ -28,7 +28,6 @@ pub(crate) struct EngineMetrics {
     refused: AtomicU64,
     waited_ns: AtomicU64,
     pub(crate) waits: Counter,
-    pub(crate) expired_leases: Counter,
     pub(crate) spilled_bytes: Counter,
     collections: Histogram,
     collected_bytes: Counter,
@@ -60,13 +59,11 @@ struct Classes {
     bytes: Family<Gauge>,
 }
 
-/// Metrics of leases, accounts, memory pressure and user code.
+/// Metrics of memory pressure and user code.
 #[derive(Debug)]
 struct HousekeepingMetrics {
     pressure: Family<Gauge>,
-    leases: Family<Gauge>,
     panics: Family<Counter>,
-    uncharged_bytes: Family<Gauge>,
 }
 
 /// Registers metric families in a collector.
@@ -109,10 +106,6 @@ impl EngineMetrics {
             waits: families.count(
                 "tripod_memory_reservation_waits_total",
                 "Requests for reservations and buffers that had to wait.",
-            )?,
-            expired_leases: families.count(
-                "tripod_memory_expired_leases_total",
-                "Expired leases that a collection has ended.",
             )?,
             spilled_bytes: families.count(
                 "tripod_memory_spilled_bytes_total",
@@ -195,10 +188,6 @@ impl EngineMetrics {
         observe(&self.housekeeping.pressure, |housekeeping| {
             f64::from(housekeeping.pressure.latest().level as u8)
         })?;
-        observe(&self.housekeeping.leases, |housekeeping| housekeeping.leases.count() as f64)?;
-        observe(&self.housekeeping.uncharged_bytes, |housekeeping| {
-            housekeeping.accounts.uncharged_bytes() as f64
-        })?;
         let engine = Arc::downgrade(engine);
         self.housekeeping
             .panics
@@ -248,8 +237,6 @@ impl EngineMetrics {
     pub(crate) fn waited(&self, waits: &WaitTimes, time: Duration) {
         let time_ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         self.waited_ns.fetch_add(time_ns, Ordering::Relaxed);
-        waits.count.fetch_add(1, Ordering::Relaxed);
-        waits.total_ns.fetch_add(time_ns, Ordering::Relaxed);
         if waits.histogram.get().is_none()
             && let Ok(histogram) = self.budgets.wait_seconds.with(&[&waits.budget])
         {
@@ -354,15 +341,10 @@ impl HousekeepingMetrics {
                 "tripod_memory_pressure",
                 "Memory pressure: 0 none, 1 moderate, 2 critical.",
             )?,
-            leases: gauge("tripod_memory_leases", "Current leases.")?,
             panics: families.counter(
                 "tripod_memory_panics_total",
                 "Caught panics of spillers, of wakers, and of destructors of pooled objects.",
                 &[],
-            )?,
-            uncharged_bytes: gauge(
-                "tripod_memory_uncharged_bytes",
-                "Bytes of followed accounts for which their budgets had no room.",
             )?,
         })
     }

@@ -55,7 +55,7 @@ fn model_of(preemptions: usize, run: impl Fn() + Sync + Send + 'static) {
 fn manager(budget_pages: usize) -> MemoryManager {
     let builder = MemoryManager::builder().budget_bytes((budget_pages * PAGE) as u64);
     let large = budget_pages.saturating_sub(1).max(2) * PAGE;
-    builder.size_classes([PAGE, large]).unwrap().ttl(TTL).build().unwrap()
+    builder.size_classes([PAGE, large]).ttl(TTL).build().unwrap()
 }
 
 const TTL: Duration = Duration::from_secs(8);
@@ -332,7 +332,8 @@ fn a_buffer_that_comes_back_to_a_cache_ends_an_overdraft() {
         });
         drop(buffer);
         let _grown = grower.join().unwrap();
-        assert_eq!((memory.root().overdraft_bytes(), memory.stats().idle_bytes), (0, 0));
+        assert!(memory.used_bytes() <= memory.limit_bytes());
+        assert_eq!(memory.stats().idle_bytes, 0);
     });
 }
 

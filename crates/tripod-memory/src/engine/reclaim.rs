@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 
 use super::waiters::Notice;
-use super::{Engine, ReclaimMode, State, mapping};
+use super::{Engine, State, mapping};
 use crate::accounting::arena::DiscardedSpans;
 use crate::accounting::handle::CLASSES_MAX;
 use crate::accounting::ledger::{Charge, ChargeRefusal, ROOT};
@@ -49,14 +49,10 @@ impl Engine {
         &'a self,
         mut state: MutexGuard<'a, State>,
         needed: u64,
-        reclaim: ReclaimMode,
         mut attempt: impl FnMut(&mut State) -> Result<T, ChargeRefusal>,
     ) -> (MutexGuard<'a, State>, Result<T, ChargeRefusal>) {
         let first = attempt(&mut state);
         let Err(ChargeRefusal::Short { node, free }) = first else { return (state, first) };
-        if reclaim == ReclaimMode::Nothing {
-            return (state, first);
-        }
         if node == ROOT {
             state = self.evict(state, needed.saturating_sub(free));
         }

@@ -1,7 +1,6 @@
 //! The properties of a budget that are read without the engine's lock.
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use tripod_metrics::Histogram;
 
@@ -12,7 +11,7 @@ use crate::api::buffer::Buffer;
 use crate::engine::limits::LimitStatus;
 use crate::engine::pointers::EnginePtr;
 use crate::engine::{Denied, Engine, Shortage, local};
-use crate::sync::{AtomicU64, Ordering};
+use crate::sync::AtomicU64;
 
 /// The name of the topmost budget.
 pub(crate) const ROOT_NAME: &str = "root";
@@ -40,21 +39,13 @@ pub(crate) struct BudgetRecord {
 #[derive(Debug)]
 pub(crate) struct WaitTimes {
     pub(crate) budget: Arc<str>,
-    /// The number of waits. It and `total_ns` are only statistics, so accesses are Relaxed.
-    pub(crate) count: AtomicU64,
-    pub(crate) total_ns: AtomicU64,
     /// The histogram of waiting times, which is created with the first wait.
     pub(crate) histogram: OnceLock<Histogram>,
 }
 
 impl WaitTimes {
     fn of(budget: &Arc<str>) -> Arc<Self> {
-        Arc::new(Self {
-            budget: budget.clone(),
-            count: AtomicU64::new(0),
-            total_ns: AtomicU64::new(0),
-            histogram: OnceLock::new(),
-        })
+        Arc::new(Self { budget: budget.clone(), histogram: OnceLock::new() })
     }
 }
 
@@ -70,7 +61,7 @@ impl BudgetRecord {
             waits: WaitTimes::of(&name),
             path: name.clone(),
             name,
-            limit_status: LimitStatus::new(limit_bytes, None),
+            limit_status: LimitStatus::new(limit_bytes),
             empties: AtomicU64::new(0),
         }
     }
@@ -94,19 +85,11 @@ impl BudgetRecord {
             name,
             waits: WaitTimes::of(&path),
             path,
-            limit_status: LimitStatus::new(limit_bytes, Some(parent.limit_status.clone())),
+            limit_status: LimitStatus::new(limit_bytes),
             empties: AtomicU64::new(0),
             engine: parent.engine,
             entry: parent.entry,
         }
-    }
-
-    /// How many requests to this budget were granted after a wait, and how long they waited in
-    /// total.
-    pub(crate) fn waited(&self) -> (u64, Duration) {
-        let [count, total_ns] =
-            [&self.waits.count, &self.waits.total_ns].map(|sum| sum.load(Ordering::Relaxed));
-        (count, Duration::from_nanos(total_ns))
     }
 
     /// The error for a buffer that is larger than the whole budget.

@@ -1,6 +1,6 @@
-//! Reservations: granting them at once, growing, shrinking, moving and releasing them.
+//! Reservations: granting them at once, growing, shrinking and releasing them.
 
-use super::{Engine, ReclaimMode, State};
+use super::{Engine, State};
 use crate::accounting::ledger::{Charge, ChargeRefusal, NodeId};
 use crate::accounting::queue::MemoryRequest;
 use crate::api::reserve::ReserveError;
@@ -17,8 +17,7 @@ impl Engine {
         let request = |state: &mut State| {
             state.try_request(MemoryRequest::reservation(node, bytes), can_wait)
         };
-        let insisted =
-            self.retry_after_reclaim(self.lock(), bytes, ReclaimMode::Everything, request);
+        let insisted = self.retry_after_reclaim(self.lock(), bytes, request);
         self.conclude(insisted, node, bytes)
     }
 
@@ -42,7 +41,7 @@ impl Engine {
             state.set_held(node, held, before, sum);
             Ok(())
         };
-        let insisted = self.retry_after_reclaim(self.lock(), more, ReclaimMode::Everything, grow);
+        let insisted = self.retry_after_reclaim(self.lock(), more, grow);
         self.conclude(insisted, node, needed)
     }
 
@@ -50,8 +49,7 @@ impl Engine {
     pub(crate) fn grow(&self, node: NodeId, held: &AtomicU64, more: u64) {
         // Reclaim cached and idle memory first, so that it causes no overdraft and no new peak.
         let take = |state: &mut State| state.ledger.take(Charge::Reserved, node, more);
-        let (mut state, taken) =
-            self.retry_after_reclaim(self.lock(), more, ReclaimMode::Everything, take);
+        let (mut state, taken) = self.retry_after_reclaim(self.lock(), more, take);
         let added = if taken.is_ok() { more } else { state.ledger.overdraw(node, more) };
         let before = held.load(Ordering::Relaxed);
         state.set_held(node, held, before, before + added);
@@ -80,24 +78,6 @@ impl Engine {
         given_back
     }
 
-    /// Moves up to `bytes` between two reservations of the same budget, without changing the sums,
-    /// so that no waiter can take them. Returns how many were moved.
-    pub(crate) fn move_between(
-        &self,
-        node: NodeId,
-        from: &AtomicU64,
-        to: &AtomicU64,
-        bytes: u64,
-    ) -> u64 {
-        let mut state = self.lock();
-        let left = from.load(Ordering::Relaxed);
-        let right = to.load(Ordering::Relaxed);
-        let moved = bytes.min(left);
-        state.set_held(node, from, left, left - moved);
-        state.set_held(node, to, right, right + moved);
-        moved
-    }
-
     /// Releases a whole reservation that the thread's cache did not take. The caller must keep the
     /// engine alive with [`hold`](Self::hold).
     #[cold]
@@ -112,6 +92,7 @@ impl Engine {
     }
 
     /// Counts a new reservation without bytes.
+    #[cfg(feature = "sealed")]
     pub(crate) fn begin_empty(&self, node: NodeId) {
         self.lock().begin_empty(node);
     }

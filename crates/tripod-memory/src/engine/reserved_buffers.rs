@@ -1,8 +1,6 @@
 //! Buffers that are paid for with reserved bytes, so that their holder is not charged twice.
 
-use std::ptr::NonNull;
-
-use super::{BufferSize, Denied, Engine, ReclaimMode, Shortage, State};
+use super::{BufferSize, Denied, Engine, FoundSlot, Shortage, State};
 use crate::accounting::handle::NO_CLASS;
 use crate::accounting::ledger::{Charge, ChargeRefusal, NodeId};
 use crate::sync::{AtomicU64, Ordering};
@@ -24,7 +22,7 @@ impl Engine {
         payer: Payer<'_>,
         size: BufferSize,
         len: usize,
-    ) -> Result<NonNull<u8>, Denied> {
+    ) -> Result<FoundSlot, Denied> {
         if size.class == NO_CLASS {
             return self.acquire_reserved_large(payer, size.capacity_bytes, len);
         }
@@ -36,8 +34,7 @@ impl Engine {
             state.pay(payer, bytes, if is_free { 0 } else { span_bytes })?;
             Ok(is_free)
         };
-        let (mut state, is_free) =
-            self.retry_after_reclaim(self.lock(), span_bytes, ReclaimMode::Everything, pay);
+        let (mut state, is_free) = self.retry_after_reclaim(self.lock(), span_bytes, pay);
         let denied = match is_free {
             Err(refusal) => Some(Denied { shortage: refusal.into(), needed_bytes: bytes }),
             Ok(true) => None,
@@ -53,6 +50,7 @@ impl Engine {
                 }
             },
         };
+        let is_fresh = is_free == Ok(false) && self.has_only_new_span(&state, class);
         // The slot is still free, because the lock was held ever since it was found or committed.
         let slot = if denied.is_none() { state.take(class, 1).pop() } else { None };
         self.finish(state);
@@ -60,7 +58,7 @@ impl Engine {
             (Some(slot), _) => {
                 self.count_uncached(class, len);
                 self.meter.watch_class(&self.own, class);
-                Ok(slot)
+                Ok(FoundSlot { slot, is_fresh })
             }
             (None, denied) => Err(denied.expect("there is a slot unless the request was denied")),
         }
@@ -71,10 +69,9 @@ impl Engine {
         payer: Payer<'_>,
         bytes: u64,
         len: usize,
-    ) -> Result<NonNull<u8>, Denied> {
+    ) -> Result<FoundSlot, Denied> {
         let pay = |state: &mut State| state.pay(payer, bytes, bytes);
-        let (state, paid) =
-            self.retry_after_reclaim(self.lock(), bytes, ReclaimMode::Everything, pay);
+        let (state, paid) = self.retry_after_reclaim(self.lock(), bytes, pay);
         self.finish(state);
         paid.map_err(|refusal| Denied { shortage: refusal.into(), needed_bytes: bytes })?;
         self.map_large(bytes as usize, len).ok_or_else(|| {

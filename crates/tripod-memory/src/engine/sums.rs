@@ -3,7 +3,7 @@
 //! Other threads continue while the sums are computed, so a buffer that moves from a cache to a
 //! depot may be missed or counted twice. Without concurrent operations the sums are exact.
 
-use super::{Engine, State, mapping};
+use super::{Engine, State};
 use crate::accounting::ledger::{NodeId, ROOT};
 use crate::cache::ClassCounters;
 
@@ -63,13 +63,6 @@ impl Engine {
         sums
     }
 
-    /// All classes in order, then buffers above the largest class, with size 0.
-    pub(crate) fn class_sums(&self) -> Vec<ClassSums> {
-        let state = self.lock();
-        let classes = (0..self.layouts.len()).map(|class| self.class_sums_of(&state, class));
-        classes.chain([self.large_sums_of(&state)]).collect()
-    }
-
     fn class_sums_of(&self, state: &State, class: usize) -> ClassSums {
         let arena = state.arenas[class].sums();
         let depot = self.depots[class].get().map_or(0, |depot| depot.held());
@@ -107,38 +100,6 @@ impl Engine {
         } else {
             self.large_sums_of(&state)
         }
-    }
-
-    /// The memory in use: buffers, their bytes, and reserved bytes.
-    #[cfg(not(debug_assertions))]
-    pub(crate) fn out(&self) -> (u64, u64, u64) {
-        let state = self.lock();
-        let mut buffers = state.large.count;
-        let mut bytes = state.large.bytes;
-        for class in 0..self.layouts.len() {
-            let sums = self.class_sums_of(&state, class);
-            buffers += sums.used / sums.size as u64;
-            bytes += sums.used;
-        }
-        (buffers, bytes, state.reserved())
-    }
-
-    /// The resident bytes of the pools' regions; `None` if the system does not report them.
-    ///
-    /// The lock is held for one region at a time.
-    pub(crate) fn resident_bytes(&self) -> Option<u64> {
-        let mut bytes = 0;
-        for class in 0..self.layouts.len() {
-            let mut next = 0;
-            loop {
-                let state = self.lock();
-                let Some((index, base)) = state.arenas[class].region_from(next) else { break };
-                bytes += mapping::resident_bytes(base, self.layouts[class].region_bytes)?;
-                drop(state);
-                next = index + 1;
-            }
-        }
-        Some(bytes)
     }
 
     /// The bytes in use at `node` and below, with the counted heap, and the highest value so far.

@@ -30,7 +30,7 @@ impl Wake for Grows {
 /// the right moment.
 fn try_with_a_thread_at_work() -> bool {
     let builder = MemoryManager::builder().budget_bytes(3 * SIZE as u64);
-    let builder = builder.size_classes([SIZE]).unwrap().background_collection(false);
+    let builder = builder.size_classes([SIZE]).background_collection(false);
     let memory = builder.build().unwrap();
     let grows = Arc::new(Grows(memory.try_reserve(SIZE as u64).unwrap()));
     let (ready, is_ready) = channel();

@@ -63,14 +63,7 @@ impl PressureClassifier {
         let group = share(readings.cgroup_used_bytes.unwrap_or(0), readings.cgroup_limit_bytes);
         let level_by = |bounds: &Thresholds| bounds.level(budget.max(group), is_short, readings);
         self.move_to(now, level_by(&ENTER), level_by(&STAY));
-        Pressure {
-            level: self.level,
-            used_bytes,
-            limit_bytes,
-            waiting,
-            overdraft_bytes,
-            readings: *readings,
-        }
+        Pressure { level: self.level, used_bytes, limit_bytes, waiting, overdraft_bytes }
     }
 
     /// Raises the level to `enter` at once. Lowers it to `stay` only after `stay` has been below

@@ -131,11 +131,10 @@ impl Board {
 ///     # .background_collection(false).system_memory(SystemMemory::at("/nothing/there"))
 ///     .build()?;
 /// let mut pressure = memory.subscribe();
-/// assert_eq!(pressure.current().level, PressureLevel::None);
 ///
 /// let mut cache = vec![memory.try_reserve(900)?];
 /// # memory.collect(Instant::now(), Duration::from_millis(1));
-/// if pressure.changed().await?.level >= PressureLevel::Moderate {
+/// if pressure.changed().await.ok_or("the manager is gone")?.level >= PressureLevel::Moderate {
 ///     cache.clear();
 /// }
 /// assert_eq!(memory.root().used_bytes(), 0);
@@ -181,8 +180,7 @@ impl PressureSubscription {
     /// one, so the level may even be the same as before. Dropping the future loses nothing. It
     /// works on any runtime.
     ///
-    /// # Errors
-    /// [`PressureError::Ended`] if the manager is gone and no change is left to report.
+    /// Returns `None` if the manager is gone and no change is left to report.
     ///
     /// # Examples
     /// ```
@@ -196,13 +194,13 @@ impl PressureSubscription {
     /// let mut pressure = memory.subscribe();
     /// let reservation = memory.try_reserve(990)?;
     /// # memory.collect(Instant::now(), Duration::from_millis(1));
-    /// assert_eq!(pressure.changed().await?.level, PressureLevel::Critical);
+    /// assert_eq!(pressure.changed().await.unwrap().level, PressureLevel::Critical);
     /// # drop(reservation);
     /// # Ok(())
     /// # }
     /// ```
-    pub fn changed(&mut self) -> Changed<'_> {
-        Changed { subscription: self }
+    pub async fn changed(&mut self) -> Option<Pressure> {
+        Changed { subscription: self }.await
     }
 }
 
@@ -219,27 +217,13 @@ impl fmt::Debug for PressureSubscription {
 }
 
 /// A future that waits for another level; comes from [`PressureSubscription::changed`].
-///
-/// # Examples
-/// ```
-/// # use tripod_memory::{MemoryManager, PressureError};
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let memory = MemoryManager::builder().build()?;
-/// let mut pressure = memory.subscribe();
-/// drop(memory);
-/// assert_eq!(pressure.changed().await, Err(PressureError::Ended));
-/// # Ok(())
-/// # }
-/// ```
 #[derive(Debug)]
-#[must_use = "futures do nothing unless polled"]
-pub struct Changed<'a> {
+struct Changed<'a> {
     subscription: &'a mut PressureSubscription,
 }
 
 impl Future for Changed<'_> {
-    type Output = Result<Pressure, PressureError>;
+    type Output = Option<Pressure>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let waker = context.waker().clone();
@@ -247,10 +231,10 @@ impl Future for Changed<'_> {
         let mut state = board.lock();
         if state.version != *seen {
             *seen = state.version;
-            return Poll::Ready(Ok(state.pressure));
+            return Poll::Ready(Some(state.pressure));
         }
         if state.has_ended {
-            return Poll::Ready(Err(PressureError::Ended));
+            return Poll::Ready(None);
         }
         let replaced = state.wakers.insert(*id, waker);
         drop(state);
@@ -264,24 +248,6 @@ impl Drop for Changed<'_> {
         let waker = self.subscription.board.lock().wakers.remove(&self.subscription.id);
         drop(waker);
     }
-}
-
-/// Why [`PressureSubscription::changed`] stopped waiting.
-///
-/// # Examples
-/// ```
-/// # use tripod_memory::PressureError;
-/// assert_eq!(
-///     PressureError::Ended.to_string(),
-///     "the memory manager is gone, so its pressure no longer changes"
-/// );
-/// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum PressureError {
-    /// The manager is gone, so the level will not change any more.
-    #[error("the memory manager is gone, so its pressure no longer changes")]
-    Ended,
 }
 
 #[cfg(test)]
@@ -312,11 +278,8 @@ mod tests {
         Pressure { level, used_bytes, ..Pressure::default() }
     }
 
-    fn poll(
-        subscription: &mut PressureSubscription,
-        waker: &Waker,
-    ) -> Poll<Result<Pressure, PressureError>> {
-        Pin::new(&mut subscription.changed()).poll(&mut Context::from_waker(waker))
+    fn poll(subscription: &mut PressureSubscription, waker: &Waker) -> Poll<Option<Pressure>> {
+        std::pin::pin!(subscription.changed()).poll(&mut Context::from_waker(waker))
     }
 
     #[test]
@@ -328,7 +291,7 @@ mod tests {
         let waker = Waker::from(wakes.clone());
         let mut context = Context::from_waker(&waker);
 
-        let mut changed = subscription.changed();
+        let mut changed = Box::pin(subscription.changed());
         assert!(Pin::new(&mut changed).poll(&mut context).is_pending());
         publisher.publish(at(PressureLevel::None, 5));
         assert_eq!(wakes.count.load(Ordering::SeqCst), 0);
@@ -337,7 +300,7 @@ mod tests {
         // The wait returns the latest pressure, not the value that caused the wake-up.
         publisher.publish(at(PressureLevel::Moderate, 7));
         let expected = at(PressureLevel::Moderate, 7);
-        assert_eq!(Pin::new(&mut changed).poll(&mut context), Poll::Ready(Ok(expected)));
+        assert_eq!(Pin::new(&mut changed).poll(&mut context), Poll::Ready(Some(expected)));
         drop(changed);
         assert!(poll(&mut subscription, &waker).is_pending());
         assert_eq!(subscription.current(), expected);
@@ -351,7 +314,7 @@ mod tests {
         publisher.publish(at(PressureLevel::Critical, 1));
         publisher.publish(at(PressureLevel::None, 2));
         let mut clone = subscription.clone();
-        let expected = Poll::Ready(Ok(at(PressureLevel::None, 2)));
+        let expected = Poll::Ready(Some(at(PressureLevel::None, 2)));
         assert_eq!(poll(&mut subscription, Waker::noop()), expected);
         assert!(poll(&mut subscription, Waker::noop()).is_pending());
         assert_eq!(poll(&mut clone, Waker::noop()), expected);
@@ -378,7 +341,7 @@ mod tests {
         let mut subscription = publisher.subscribe();
         let first = Arc::new(Wakes::default());
         let second = Arc::new(Wakes::default());
-        let mut changed = subscription.changed();
+        let mut changed = Box::pin(subscription.changed());
         for wakes in [&first, &second] {
             let waker = Waker::from(wakes.clone());
             assert!(Pin::new(&mut changed).poll(&mut Context::from_waker(&waker)).is_pending());
@@ -396,15 +359,15 @@ mod tests {
         let mut waiting = publisher.subscribe();
         let wakes = Arc::new(Wakes::default());
         let waker = Waker::from(wakes.clone());
-        let mut changed = waiting.changed();
+        let mut changed = Box::pin(waiting.changed());
         let mut context = Context::from_waker(&waker);
         assert!(Pin::new(&mut changed).poll(&mut context).is_pending());
         drop(publisher);
         assert_eq!(wakes.count.load(Ordering::SeqCst), 1);
-        let ended = Poll::Ready(Err(PressureError::Ended));
+        let ended = Poll::Ready(None);
         assert_eq!(Pin::new(&mut changed).poll(&mut context), ended);
         let last = at(PressureLevel::Critical, 9);
-        assert_eq!(poll(&mut behind, Waker::noop()), Poll::Ready(Ok(last)));
+        assert_eq!(poll(&mut behind, Waker::noop()), Poll::Ready(Some(last)));
         assert_eq!(poll(&mut behind, Waker::noop()), ended);
         assert_eq!(behind.current(), last);
     }
@@ -422,7 +385,7 @@ mod tests {
                     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
                     runtime.block_on(async {
                         let mut used_bytes = 0;
-                        while let Ok(pressure) = subscription.changed().await {
+                        while let Some(pressure) = subscription.changed().await {
                             assert!(
                                 pressure.used_bytes > used_bytes,
                                 "each level is newer than the previous one"

@@ -17,10 +17,7 @@ use super::Readings;
 /// # Examples
 /// ```
 /// # use tripod_memory::SystemMemory;
-/// let readings = SystemMemory::new().read();
-/// if let (Some(limit), Some(used)) = (readings.cgroup_limit_bytes, readings.cgroup_used_bytes) {
-///     println!("{} % of the container's memory", 100 * used / limit.max(1));
-/// }
+/// let budget_bytes = SystemMemory::new().budget_bytes().unwrap_or(1 << 30);
 /// ```
 #[derive(Clone, Debug)]
 pub struct SystemMemory {
@@ -50,8 +47,7 @@ impl SystemMemory {
     /// # Examples
     /// ```
     /// # use tripod_memory::SystemMemory;
-    /// let readings = SystemMemory::new().read();
-    /// assert!(readings.psi_some_avg10.is_none_or(|percent| (0.0..=100.0).contains(&percent)));
+    /// assert_ne!(SystemMemory::new().budget_bytes(), Some(0));
     /// ```
     pub fn new() -> Self {
         Self::at("/")
@@ -63,22 +59,15 @@ impl SystemMemory {
     ///
     /// # Examples
     /// ```
-    /// # use tripod_memory::{Readings, SystemMemory};
-    /// assert_eq!(SystemMemory::at("/nothing/there").read(), Readings::default());
+    /// # use tripod_memory::SystemMemory;
+    /// assert_eq!(SystemMemory::at("/nothing/there").budget_bytes(), None);
     /// ```
     pub fn at(root: impl Into<PathBuf>) -> Self {
         Self { root: root.into(), found: None }
     }
 
     /// Reads all values. Those that cannot be read are `None`; see [`Readings`].
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::{Readings, SystemMemory};
-    /// // If the kernel reports nothing, all values are `None`.
-    /// assert_eq!(SystemMemory::at("/nothing/there").read(), Readings::default());
-    /// ```
-    pub fn read(&mut self) -> Readings {
+    pub(crate) fn read(&mut self) -> Readings {
         let path = self.locate();
         let groups = Vec::from_iter(path.iter().flat_map(CgroupPath::levels));
         let of_group = groups.first().and_then(Psi::of_group);

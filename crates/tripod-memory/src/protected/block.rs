@@ -40,7 +40,13 @@ impl ProtectedBlock {
         Self { pool, slot }
     }
 
-    /// Returns the block's ID, which errors, events and replicas use.
+    /// Commits `bytes`, and reports the damage that was found meanwhile.
+    pub(super) fn store(&mut self, bytes: &Block) {
+        let outcome = self.pool.store.commit(&mut self.slot, bytes);
+        self.pool.note(self.slot.place().stripe, outcome);
+    }
+
+    /// Returns the block's ID, which errors and events name.
     ///
     /// # Examples
     /// ```
@@ -48,8 +54,7 @@ impl ProtectedBlock {
     /// # use tripod_memory::protected::ProtectedPool;
     /// # let memory = MemoryManager::builder().build()?;
     /// # let pool = ProtectedPool::builder("index", memory.root()).blocks(16).build()?;
-    /// let id = pool.acquire()?.id();
-    /// assert_eq!(id.to_string(), "block 0 of stripe 0 in pool `index`");
+    /// assert_eq!(pool.acquire()?.id().to_string(), "block 0 of stripe 0 in pool `index`");
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn id(&self) -> BlockId {
@@ -59,13 +64,10 @@ impl ProtectedBlock {
     /// Checks the bytes and returns them as they were last committed.
     ///
     /// Undamaged bytes are read in place, which costs little more than the checksum: about 80 ns.
-    /// Otherwise the block is repaired: by the pool, from a
-    /// [replica](super::ProtectedPoolBuilder::replica), or by the
-    /// [owner](super::ProtectedPoolBuilder::rebuild), in this order. That takes 10 µs, or as long
-    /// as the source needs.
+    /// Otherwise the block is repaired, which takes 10 µs.
     ///
     /// # Errors
-    /// [`ReadError::Uncorrectable`] if no source has the bytes. The block can still be
+    /// [`ReadError::Uncorrectable`] if the damage cannot be repaired. The block can still be
     /// [replaced](Self::replace).
     ///
     /// # Examples
@@ -105,7 +107,7 @@ impl ProtectedBlock {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn write(&mut self) -> Result<WriteWindow<'_>, WriteError> {
-        let mut staged = self.pool.budget.acquire(BLOCK_BYTES)?;
+        let mut staged = self.pool.budget.acquire_unwiped(BLOCK_BYTES)?;
         // The copy itself is checked, because bits may flip while it is made.
         match self.pool.store.read_copy(&self.slot) {
             Some(copy) => staged.copy_from_slice(&copy),
@@ -114,8 +116,7 @@ impl ProtectedBlock {
         Ok(WriteWindow::open(self, staged))
     }
 
-    /// Opens a window to write all of the bytes. Until they are overwritten, they are those of some
-    /// earlier buffer.
+    /// Opens a window to write all of the bytes. They begin as zeroes.
     ///
     /// # Errors
     /// If the budget has no room for another 4096 bytes.
@@ -225,63 +226,8 @@ impl<'a> WriteWindow<'a> {
     /// assert_eq!(pool.stats().open_windows, 0);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    pub fn commit(mut self) {
-        let (ProtectedBlock { pool, slot }, bytes) = self.parts();
-        let outcome = pool.store.commit(slot, bytes);
-        pool.note(slot.place().stripe, outcome, None);
-    }
-
-    /// Commits several windows. If they cover all blocks of a stripe, parity is computed only once,
-    /// which takes a sixth of the time.
-    ///
-    /// This is not atomic: each block or stripe is committed separately.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// # use tripod_memory::protected::{ProtectedPool, WriteWindow};
-    /// # let memory = MemoryManager::builder().build()?;
-    /// let pool = ProtectedPool::builder("weights", memory.root()).blocks(16).build()?;
-    /// let mut blocks = (0..16).map(|_| pool.acquire()).collect::<Result<Vec<_>, _>>()?;
-    /// let mut windows = Vec::new();
-    /// for (number, block) in blocks.iter_mut().enumerate() {
-    ///     let mut window = block.replace()?;
-    ///     window.fill(number as u8);
-    ///     windows.push(window);
-    /// }
-    /// WriteWindow::commit_all(windows);
-    /// assert!(blocks[7].read_verified()?.iter().all(|&byte| byte == 7));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn commit_all(windows: impl IntoIterator<Item = Self>) {
-        let mut windows: Vec<Self> = windows.into_iter().collect();
-        let home =
-            |window: &Self| (Arc::as_ptr(&window.block.pool), window.block.slot.place().stripe);
-        windows.sort_unstable_by_key(|window| (home(window), window.block.slot.place().lane));
-        while let Some(last) = windows.last() {
-            let home_of_last = home(last);
-            let first = windows.partition_point(|window| home(window) < home_of_last);
-            Self::commit_of_stripe(windows.split_off(first));
-        }
-    }
-
-    /// Commits windows that all belong to one stripe, sorted by position. If they cover the whole
-    /// stripe, parity is computed only once.
-    fn commit_of_stripe(mut windows: Vec<Self>) {
-        let pool = windows[0].block.pool.clone();
-        if windows.len() < pool.data_of_stripe() {
-            return windows.into_iter().for_each(Self::commit);
-        }
-        let parts = windows.iter_mut().map(|window| {
-            let (block, bytes) = window.parts();
-            (&mut block.slot, bytes)
-        });
-        pool.store.commit_stripe(&mut parts.collect::<Vec<_>>());
-    }
-
-    fn parts(&mut self) -> (&mut ProtectedBlock, &Block) {
-        let bytes = self.staged[..].try_into().expect("the buffer was acquired with this length");
-        (&mut *self.block, bytes)
+    pub fn commit(self) {
+        self.block.store(&self.staged.as_chunks().0[0]);
     }
 }
 
@@ -330,8 +276,8 @@ impl fmt::Debug for WriteWindow<'_> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// The stripe has more damage than parity can repair, and no other source has the bytes.
-    #[error("{block} is corrupted and cannot be restored from any source")]
+    /// The stripe has more damage than parity can repair.
+    #[error("{block} is corrupted and cannot be repaired")]
     Uncorrectable {
         /// The damaged block.
         block: BlockId,

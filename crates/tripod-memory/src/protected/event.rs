@@ -33,86 +33,12 @@ impl BlockId {
     pub(super) fn new(pool: &Arc<str>, place: BlockPosition) -> Self {
         Self { pool: pool.clone(), stripe: place.stripe, member: place.lane }
     }
-
-    /// Returns the name of the pool.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// # use tripod_memory::protected::ProtectedPool;
-    /// # let memory = MemoryManager::builder().build()?;
-    /// # let pool = ProtectedPool::builder("index", memory.root()).blocks(16).build()?;
-    /// assert_eq!(pool.acquire()?.id().pool(), "index");
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn pool(&self) -> &str {
-        &self.pool
-    }
-
-    /// Returns the stripe of the block, starting at 0.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// # use tripod_memory::protected::ProtectedPool;
-    /// # let memory = MemoryManager::builder().build()?;
-    /// # let pool = ProtectedPool::builder("index", memory.root()).blocks(16).build()?;
-    /// assert_eq!(pool.acquire()?.id().stripe(), 0);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn stripe(&self) -> usize {
-        self.stripe
-    }
-
-    /// Returns the position in the stripe. Parity blocks come last, and are never handed out.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// # use tripod_memory::protected::ProtectedPool;
-    /// # let memory = MemoryManager::builder().build()?;
-    /// # let pool = ProtectedPool::builder("index", memory.root()).blocks(16).build()?;
-    /// let blocks = [pool.acquire()?, pool.acquire()?];
-    /// assert_eq!(blocks[1].id().member(), 1);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn member(&self) -> usize {
-        self.member
-    }
 }
 
 impl fmt::Display for BlockId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "block {} of stripe {} in pool `{}`", self.member, self.stripe, self.pool)
     }
-}
-
-/// The source of repaired bytes.
-///
-/// # Examples
-/// ```
-/// # use tripod_memory::MemoryManager;
-/// # use tripod_memory::protected::{Event, ProtectedPool, Source};
-/// # let memory = MemoryManager::builder().build()?;
-/// let pool = ProtectedPool::builder("index", memory.root())
-///     .blocks(16)
-///     .on_event(|event| {
-///         if let Event::Repaired { block, source: Source::Owner } = event {
-///             println!("{block} was rebuilt");
-///         }
-///     })
-///     .build()?;
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Source {
-    /// The pool itself: parity, a mirror, or the checksum for a single bit.
-    Pool,
-    /// A [replica](super::ProtectedPoolBuilder::replica), whose bytes match the checksum.
-    Replica,
-    /// The owner, who has [rebuilt](super::ProtectedPoolBuilder::rebuild) the contents.
-    Owner,
 }
 
 /// Something that happened to a damaged block.
@@ -138,8 +64,6 @@ pub enum Event {
     Repaired {
         /// The repaired block.
         block: BlockId,
-        /// The source of the bytes.
-        source: Source,
     },
     /// The bytes are damaged, and the pool cannot repair them.
     Uncorrectable {

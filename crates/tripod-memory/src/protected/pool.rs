@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use tripod_metrics::MetricsCollector;
 
 use super::block::{ProtectedBlock, ReadError};
-use super::event::{self, BlockId, Event, ProtectedStats, RepairCounters, Source};
+use super::event::{self, BlockId, Event, ProtectedStats, RepairCounters};
 use super::lanes::STRIPES_MAX;
 use super::repair::RepairOutcome;
 use super::repair_history::RepairHistory;
 use super::scrubber::{self, ScrubSchedule};
-use super::store::{BlockPosition, Refill, Slot, Store};
+use super::store::{BlockPosition, Slot, Store};
 use super::{BLOCK_BYTES, Block, Protection, Shape};
 use crate::api::budget::Budget;
 use crate::api::reserve::{Reservation, ReserveError};
@@ -36,7 +36,7 @@ use crate::sys::{lost_pages, page_bytes};
 /// let memory = MemoryManager::builder().build()?;
 /// let pool = ProtectedPool::builder("weights", memory.root()).blocks(32).build()?;
 /// let blocks = [pool.acquire()?, pool.acquire()?];
-/// assert_eq!((pool.free_blocks(), blocks[0].read_verified()?.len()), (30, 4096));
+/// assert_eq!(blocks[0].read_verified()?.len(), 4096);
 /// // 32 blocks, 4 parity blocks, and checksums.
 /// assert!(memory.stats().reserved_bytes > 36 * 4096);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -56,7 +56,6 @@ impl ProtectedPool {
     /// # use tripod_memory::protected::ProtectedPool;
     /// # let memory = MemoryManager::builder().build()?;
     /// let pool = ProtectedPool::builder("index", memory.root()).build()?;
-    /// assert_eq!(pool.free_blocks(), 1024);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn builder(name: &str, budget: &Budget) -> ProtectedPoolBuilder {
@@ -65,18 +64,14 @@ impl ProtectedPool {
             budget: budget.clone(),
             protection: Protection::default(),
             blocks: 1024,
-            scrub_bytes_per_second: scrubber::BYTES_PER_SECOND,
             is_scrubbed_in_background: true,
             survives_poison: false,
             metrics: None,
-            sources: Sources::default(),
+            listener: None,
         }
     }
 
-    /// Hands out a block. It contains data of its previous owner, or zeroes.
-    ///
-    /// The lowest free blocks come first, so that blocks taken in a row share parity and can be
-    /// [committed together](super::WriteWindow::commit_all).
+    /// Hands out a block of zeroes.
     ///
     /// # Errors
     /// [`PoolFull`] if all blocks are in use.
@@ -95,31 +90,19 @@ impl ProtectedPool {
     /// ```
     pub fn acquire(&self) -> Result<ProtectedBlock, PoolFull> {
         let ProtectedPoolState { name, shape, blocks, .. } = &*self.inner;
-        let Some(Reverse(index)) = self.inner.free().pop() else {
+        let Some(Reverse(FreeBlock { index, is_used })) = self.inner.free().pop() else {
             return Err(PoolFull { pool: name.clone(), blocks: *blocks });
         };
         let place = BlockPosition { stripe: index / shape.data, lane: index % shape.data };
-        Ok(ProtectedBlock::new(self.inner.clone(), Slot::new(place)))
+        let mut block = ProtectedBlock::new(self.inner.clone(), Slot::new(place));
+        if is_used {
+            block.store(&[0; BLOCK_BYTES]);
+        }
+        Ok(block)
     }
 
-    /// Returns the number of free blocks.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// # use tripod_memory::protected::ProtectedPool;
-    /// # let memory = MemoryManager::builder().build()?;
-    /// # let pool = ProtectedPool::builder("index", memory.root()).blocks(16).build()?;
-    /// let block = pool.acquire()?;
-    /// assert_eq!(pool.free_blocks(), 15);
-    /// # drop(block);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn free_blocks(&self) -> usize {
-        self.inner.free().len()
-    }
-
-    /// Checks as much of the pool as is due at `now`, according to its rate, and repairs damage.
+    /// Checks as much of the pool as is due at `now`, and repairs damage. The scrubber checks 1 GiB
+    /// in 30 seconds, and a smaller pool once in that time.
     ///
     /// This runs in the background unless [that is turned
     /// off](ProtectedPoolBuilder::background_scrubbing). Other threads wait for at most one stripe,
@@ -195,19 +178,12 @@ impl ProtectedPool {
     }
 }
 
-type Fill = Box<dyn Fn(&BlockId, &mut [u8]) -> bool + Send + Sync>;
+/// The user's listener for events.
+struct Listener(Box<dyn Fn(Event) + Send + Sync>);
 
-/// The callbacks of the user.
-#[derive(Default)]
-struct Sources {
-    replica: Option<Fill>,
-    rebuild: Option<Fill>,
-    on_event: Option<Box<dyn Fn(Event) + Send + Sync>>,
-}
-
-impl fmt::Debug for Sources {
+impl fmt::Debug for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sources").finish_non_exhaustive()
+        f.debug_struct("Listener").finish_non_exhaustive()
     }
 }
 
@@ -222,7 +198,6 @@ impl fmt::Debug for Sources {
 ///     .protection(Protection::Parity { data: 8, parity: 2 })
 ///     .blocks(64)
 ///     .build()?;
-/// assert_eq!(pool.free_blocks(), 64);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug)]
@@ -232,11 +207,10 @@ pub struct ProtectedPoolBuilder {
     budget: Budget,
     protection: Protection,
     blocks: usize,
-    scrub_bytes_per_second: u64,
     is_scrubbed_in_background: bool,
     survives_poison: bool,
     metrics: Option<MetricsCollector>,
-    sources: Sources,
+    listener: Option<Listener>,
 }
 
 impl ProtectedPoolBuilder {
@@ -249,7 +223,6 @@ impl ProtectedPoolBuilder {
     /// # let memory = MemoryManager::builder().build()?;
     /// let builder = ProtectedPool::builder("names", memory.root()).blocks(3);
     /// let pool = builder.protection(Protection::Checksum).build()?;
-    /// assert_eq!(pool.free_blocks(), 3);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn protection(mut self, protection: Protection) -> Self {
@@ -265,32 +238,10 @@ impl ProtectedPoolBuilder {
     /// # use tripod_memory::protected::ProtectedPool;
     /// # let memory = MemoryManager::builder().build()?;
     /// let pool = ProtectedPool::builder("index", memory.root()).blocks(20).build()?;
-    /// assert_eq!(pool.free_blocks(), 32);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn blocks(mut self, blocks: usize) -> Self {
         self.blocks = blocks;
-        self
-    }
-
-    /// Sets how many bytes the scrubber checks per second, including parity. Default: 1 GiB in 30
-    /// seconds.
-    ///
-    /// If this rate would cover the pool in less than 30 seconds, the scrubber slows down so that
-    /// one pass takes 30 seconds.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// # use tripod_memory::protected::ProtectedPool;
-    /// # let memory = MemoryManager::builder().build()?;
-    /// let builder = ProtectedPool::builder("index", memory.root()).blocks(16);
-    /// let pool = builder.scrub_bytes_per_second(10 << 20).build()?;
-    /// # drop(pool);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn scrub_bytes_per_second(mut self, bytes: u64) -> Self {
-        self.scrub_bytes_per_second = bytes;
         self
     }
 
@@ -356,71 +307,6 @@ impl ProtectedPoolBuilder {
         self
     }
 
-    /// Sets a function that provides the bytes of a block that the pool cannot repair, for instance
-    /// from another machine or from a file. It gets 4096 zeroed bytes to fill, and returns whether
-    /// it could.
-    ///
-    /// Wrong data does no harm: bytes that do not match the checksum are not used. The function
-    /// runs on the thread that reads the block, without a lock.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// # use tripod_memory::protected::ProtectedPool;
-    /// # let memory = MemoryManager::builder().build()?;
-    /// let builder = ProtectedPool::builder("index", memory.root()).blocks(16);
-    /// let pool = builder
-    ///     .replica(|block, bytes| {
-    ///         let path = format!("/var/spool/index/{}.{}", block.stripe(), block.member());
-    ///         let copy = std::fs::read(path).unwrap_or_default();
-    ///         let is_whole = copy.len() == bytes.len();
-    ///         if is_whole {
-    ///             bytes.copy_from_slice(&copy);
-    ///         }
-    ///         is_whole
-    ///     })
-    ///     .build()?;
-    /// # drop(pool);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn replica(
-        mut self,
-        replica: impl Fn(&BlockId, &mut [u8]) -> bool + Send + Sync + 'static,
-    ) -> Self {
-        self.sources.replica = Some(Box::new(replica));
-        self
-    }
-
-    /// Sets a function that recreates the contents of a block if no source has its old contents; it
-    /// works like [`replica`](Self::replica). Its result is not checked and is committed, unless
-    /// the block has been restored in the meantime.
-    ///
-    /// While the old bytes are being read in place, they are kept, and the next reader calls the
-    /// function again.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// # use tripod_memory::protected::ProtectedPool;
-    /// # let memory = MemoryManager::builder().build()?;
-    /// let builder = ProtectedPool::builder("squares", memory.root()).blocks(16);
-    /// let pool = builder
-    ///     .rebuild(|block, bytes| {
-    ///         bytes.fill((block.member() * block.member()) as u8);
-    ///         true
-    ///     })
-    ///     .build()?;
-    /// # drop(pool);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn rebuild(
-        mut self,
-        rebuild: impl Fn(&BlockId, &mut [u8]) -> bool + Send + Sync + 'static,
-    ) -> Self {
-        self.sources.rebuild = Some(Box::new(rebuild));
-        self
-    }
-
     /// Sets a listener for damage and repairs. It is called without a lock, by the thread that
     /// found the damage: a reader, a writer or the scrubber.
     ///
@@ -435,7 +321,7 @@ impl ProtectedPoolBuilder {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn on_event(mut self, listener: impl Fn(Event) + Send + Sync + 'static) -> Self {
-        self.sources.on_event = Some(Box::new(listener));
+        self.listener = Some(Listener(Box::new(listener)));
         self
     }
 
@@ -480,16 +366,18 @@ impl ProtectedPoolBuilder {
             shape,
             blocks,
             store,
-            free: Mutex::new((0..blocks).map(Reverse).collect()),
+            free: Mutex::new(
+                (0..blocks).map(|index| Reverse(FreeBlock { index, is_used: false })).collect(),
+            ),
             repair_history: Mutex::new(RepairHistory::new(stripes * shape.members())),
             schedule: Mutex::new(ScrubSchedule::new(
                 now,
                 stripes,
                 stripe_bytes,
-                self.scrub_bytes_per_second,
+                scrubber::BYTES_PER_SECOND,
             )),
             windows: AtomicUsize::new(0),
-            sources: self.sources,
+            listener: self.listener,
             budget: self.budget,
             _reservation: reservation,
         });
@@ -523,18 +411,25 @@ fn map_or_trim(
     })
 }
 
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct FreeBlock {
+    index: usize,
+    /// Whether the block has had an owner, whose bytes it may still contain.
+    is_used: bool,
+}
+
 pub(super) struct ProtectedPoolState {
     pub(super) name: Arc<str>,
     shape: Shape,
     blocks: usize,
     pub(super) store: Store,
     /// The free blocks, the lowest first.
-    free: Mutex<BinaryHeap<Reverse<usize>>>,
+    free: Mutex<BinaryHeap<Reverse<FreeBlock>>>,
     repair_history: Mutex<RepairHistory>,
     schedule: Mutex<ScrubSchedule>,
     windows: AtomicUsize,
     tally: RepairCounters,
-    sources: Sources,
+    listener: Option<Listener>,
     /// The budget for the buffers of write windows, and for faulty pages that are taken out of use.
     pub(super) budget: Budget,
     _reservation: Reservation,
@@ -553,18 +448,15 @@ impl fmt::Debug for ProtectedPoolState {
 }
 
 impl ProtectedPoolState {
-    fn free(&self) -> MutexGuard<'_, BinaryHeap<Reverse<usize>>> {
+    fn free(&self) -> MutexGuard<'_, BinaryHeap<Reverse<FreeBlock>>> {
         self.free.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn release(&self, slot: &mut Slot) {
         self.store.release(slot);
         let place = slot.place();
-        self.free().push(Reverse(place.stripe * self.shape.data + place.lane));
-    }
-
-    pub(super) fn data_of_stripe(&self) -> usize {
-        self.shape.data
+        let index = place.stripe * self.shape.data + place.lane;
+        self.free().push(Reverse(FreeBlock { index, is_used: true }));
     }
 
     pub(super) fn id(&self, place: BlockPosition) -> BlockId {
@@ -594,47 +486,23 @@ impl ProtectedPoolState {
         for stripe in due {
             let (_, outcome) = self.store.repair(stripe);
             self.tally.scrubbed_bytes.add((self.shape.members() * BLOCK_BYTES) as u64);
-            self.note(stripe, outcome, None);
+            self.note(stripe, outcome);
         }
     }
 
-    /// Restores the bytes of a damaged block: by repair, from a replica, or from the owner.
+    /// Restores the bytes of a damaged block.
     #[cold]
     pub(super) fn recover(&self, place: BlockPosition) -> Result<Box<Block>, ReadError> {
         let (stripe, outcome) = self.store.repair(place.stripe);
-        self.note(place.stripe, outcome, Some(place.lane));
+        self.note(place.stripe, outcome);
         if !outcome.left.has(place.lane) {
             return Ok(Box::new(stripe.blocks[place.lane]));
         }
-        let id = self.id(place);
-        let Sources { replica, rebuild, .. } = &self.sources;
-        for (fill, source) in [(replica, Source::Replica), (rebuild, Source::Owner)] {
-            let mut block = Box::new([0; BLOCK_BYTES]);
-            if !fill.as_ref().is_some_and(|fill| fill(&id, &mut block[..])) {
-                continue;
-            }
-            match self.store.refill(place, &block, source == Source::Owner) {
-                Refill::Done(outcome) => {
-                    self.note(place.stripe, outcome, None);
-                    self.tally.repaired.inc();
-                    self.notify(|| Event::Repaired { block: id, source });
-                    return Ok(block);
-                }
-                Refill::Refused => {}
-                // The old bytes are being read in place, so they are kept, and the next reader
-                // tries again.
-                Refill::InUse => return Ok(block),
-                Refill::NotLost => return self.recover(place),
-            }
-        }
-        self.tally.uncorrectable.inc();
-        self.notify(|| Event::Uncorrectable { block: id.clone() });
-        Err(ReadError::Uncorrectable { block: id })
+        Err(ReadError::Uncorrectable { block: self.id(place) })
     }
 
-    /// Counts and reports the damage that was found in a stripe. If the member `except` could not
-    /// be repaired, it is not reported yet, because the caller has other sources.
-    pub(super) fn note(&self, stripe: usize, outcome: RepairOutcome, except: Option<usize>) {
+    /// Counts and reports the damage that was found in a stripe.
+    pub(super) fn note(&self, stripe: usize, outcome: RepairOutcome) {
         self.store.take_replaced().for_each(|place| self.retired(place));
         if outcome == RepairOutcome::default() {
             return;
@@ -643,10 +511,10 @@ impl ProtectedPoolState {
         for lane in outcome.repaired.iter() {
             let place = BlockPosition { stripe, lane };
             self.tally.repaired.inc();
-            self.notify(|| Event::Repaired { block: self.id(place), source: Source::Pool });
+            self.notify(|| Event::Repaired { block: self.id(place) });
             self.record_repair(place, Instant::now());
         }
-        for lane in outcome.left.iter().filter(|&lane| Some(lane) != except) {
+        for lane in outcome.left.iter() {
             self.tally.uncorrectable.inc();
             self.notify(|| Event::Uncorrectable { block: self.id(BlockPosition { stripe, lane }) });
         }
@@ -676,7 +544,7 @@ impl ProtectedPoolState {
     }
 
     fn notify(&self, event: impl FnOnce() -> Event) {
-        if let Some(listener) = &self.sources.on_event {
+        if let Some(Listener(listener)) = &self.listener {
             listener(event());
         }
     }

@@ -76,19 +76,6 @@ impl Slot {
     }
 }
 
-/// The result of offering bytes for a lost block.
-#[derive(Debug)]
-pub(super) enum Refill {
-    /// The bytes were stored. The outcome lists damage that was found meanwhile.
-    Done(RepairOutcome),
-    /// The bytes are not the committed ones.
-    Refused,
-    /// An earlier, still correct version is being read in place.
-    InUse,
-    /// Another thread has already restored the block.
-    NotLost,
-}
-
 impl Store {
     /// Maps memory for this number of zeroed stripes; `None` if the system refuses.
     pub(super) fn new(
@@ -237,31 +224,6 @@ impl Store {
         (old, parity, outcome)
     }
 
-    /// Commits all data of a stripe, in order, and computes parity only once.
-    pub(super) fn commit_stripe(&self, blocks: &mut [(&mut Slot, &Block)]) {
-        let stripe = blocks[0].0.place().stripe;
-        let places = blocks.iter().map(|(slot, _)| slot.place());
-        assert!(places.eq((0..self.shape.data).map(|lane| BlockPosition { stripe, lane })));
-        let (mut lost, _watch) = self.lock(stripe);
-        for (slot, block) in &mut *blocks {
-            self.release(slot);
-            self.put(slot.place(), block);
-        }
-        *lost = Members::default();
-        self.put_parity(stripe, &blocks.iter().map(|(_, block)| *block).collect::<Vec<_>>());
-    }
-
-    fn put_parity(&self, stripe: usize, data: &[&Block]) {
-        if self.shape.parity > 0 {
-            let mut p = [0; BLOCK_BYTES];
-            let mut q = [0; BLOCK_BYTES];
-            parity::encode(data, &mut p, &mut q);
-            for (index, sum) in [p, q].iter().enumerate().take(self.shape.parity) {
-                self.put(BlockPosition { stripe, lane: self.shape.data + index }, sum);
-            }
-        }
-    }
-
     /// Checks and repairs a whole stripe; returns a copy of the result, and the damage that was
     /// found.
     pub(super) fn repair(&self, stripe: usize) -> (Stripe, RepairOutcome) {
@@ -297,25 +259,6 @@ impl Store {
             }
         }
         (copy, outcome)
-    }
-
-    /// Stores bytes for a lost block. They must match the block's checksum, unless `are_believed`
-    /// is true.
-    pub(super) fn refill(&self, place: BlockPosition, block: &Block, are_believed: bool) -> Refill {
-        let (mut lost, _watch) = self.lock(place.stripe);
-        if !lost.has(place.lane) {
-            return Refill::NotLost;
-        }
-        if !are_believed && !self.checksums(place).accept(block) {
-            return Refill::Refused;
-        }
-        let hold = &self.member(place).hold;
-        if !hold.begin_change() {
-            return Refill::InUse;
-        }
-        let outcome = self.commit_locked(place, block, &mut lost);
-        hold.end_change();
-        Refill::Done(outcome)
     }
 
     /// Moves a block to other memory, and makes its old page inaccessible. False if the block is

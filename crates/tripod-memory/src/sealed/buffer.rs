@@ -1,8 +1,7 @@
-//! Sealed buffers, and the guards for their decrypted contents.
+//! Sealed buffers, and the guard for their decrypted contents.
 
 use std::fmt;
-use std::io;
-use std::ops::{Deref, DerefMut};
+use std::ops::Deref;
 use std::sync::Arc;
 
 use zeroize::Zeroize;
@@ -27,6 +26,7 @@ use crate::api::buffer::Buffer;
 /// let copy = sealed.clone();
 /// # }
 /// ```
+/// The contents never change: to change them, [write](super::SealedPool::write) a new buffer.
 /// Dropping it wipes its key, as [`shred`](Self::shred) does.
 #[must_use = "a sealed buffer loses its key when it is dropped"]
 pub struct SealedBuffer {
@@ -36,7 +36,7 @@ pub struct SealedBuffer {
     pool_ref: Arc<PoolRef>,
 }
 
-/// The key, with the parameters of the latest sealing.
+/// The key, with the parameters of its sealing.
 #[derive(Debug)]
 pub(super) struct Sealed {
     pub(super) lease: KeyHandle,
@@ -45,7 +45,7 @@ pub(super) struct Sealed {
     pub(super) due: u64,
 }
 
-/// The thing that [`SealedBuffer::shred`] or [`SealedBuffer::rekey`] has destroyed.
+/// The thing that [`SealedBuffer::shred`] has destroyed.
 ///
 /// # Examples
 /// ```
@@ -88,32 +88,8 @@ impl SealedBuffer {
     }
 
     /// Returns the length of the contents in bytes.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::{MemoryManager, sealed::Vault};
-    /// # let memory = MemoryManager::builder().build()?;
-    /// # let vault = Vault::builder(memory.root()).build()?;
-    /// let sealed = vault.pool(memory.root()).write(100, |_| ())?;
-    /// assert_eq!((sealed.len(), sealed.is_empty()), (100, false));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn len(&self) -> usize {
+    fn len(&self) -> usize {
         self.bytes.len()
-    }
-
-    /// Returns whether there are no contents.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::{MemoryManager, sealed::Vault};
-    /// # let memory = MemoryManager::builder().build()?;
-    /// # let vault = Vault::builder(memory.root()).build()?;
-    /// assert!(vault.pool(memory.root()).write(0, |_| ())?.is_empty());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
     }
 
     /// Decrypts the contents into secret pages, which are wiped when the guard is dropped.
@@ -135,29 +111,6 @@ impl SealedBuffer {
     /// ```
     pub fn open(&self) -> Result<Opened<'_>, AccessError> {
         Ok(Opened { window: Some(self.decrypt()?), buffer: self })
-    }
-
-    /// Like [`open`](Self::open), for writing. When the guard is dropped, its data is sealed in
-    /// place of the old contents.
-    ///
-    /// If the time to live has ended meanwhile, nothing is kept, and the next `open` fails. The
-    /// contents are sealed even during a panic.
-    ///
-    /// # Errors
-    /// See [`AccessError`].
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::{MemoryManager, sealed::Vault};
-    /// # let memory = MemoryManager::builder().build()?;
-    /// # let vault = Vault::builder(memory.root()).build()?;
-    /// let mut count = vault.pool(memory.root()).write(1, |_| ())?;
-    /// count.open_mut()?[0] += 1;
-    /// assert_eq!(count.open()?[0], 1);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn open_mut(&mut self) -> Result<OpenedMut<'_>, AccessError> {
-        Ok(OpenedMut { window: Some(self.decrypt()?), buffer: self })
     }
 
     fn decrypt(&self) -> Result<Box<Window>, AccessError> {
@@ -187,65 +140,6 @@ impl SealedBuffer {
         };
         vault.windows.release(window);
         Err(error)
-    }
-
-    /// Seals new contents. The buffer gets a new key first if its current key is old.
-    fn seal_again(&mut self, contents: &[u8]) {
-        let pool_ref = &self.pool_ref;
-        let vault = &self.pool_ref.vault;
-        let Some(sealed) = &mut self.sealed else { unreachable!("{ENDED}") };
-        // Expired contents must not return with a new key; the next `open` reports them as expired.
-        if pool_ref.is_over(sealed.due) || !vault.table.is_alive(&sealed.lease) {
-            return;
-        }
-        let due = pool_ref.due();
-        // If no new key is available, the buffer keeps its old key.
-        if !vault.table.is_current(&sealed.lease)
-            && vault.table.refresh(&mut sealed.lease, due).is_ok()
-        {
-            vault.meter.rekeys.inc();
-        }
-        if let Ok(sealing) = vault.seal(pool_ref, &mut sealed.lease, due, contents, &mut self.bytes)
-        {
-            (sealed.sealing, sealed.due) = (sealing, due);
-            vault.note_sealed(contents.len(), due);
-        }
-    }
-
-    /// Seals the contents with a new key that no other buffer has, and reports what happened to the
-    /// old key.
-    ///
-    /// Once the old key is wiped, copies of the old ciphertext can no longer be decrypted.
-    /// [`Vault::rotate`](super::Vault::rotate) gives all buffers a new key when they are written
-    /// next.
-    ///
-    /// # Errors
-    /// See [`AccessError`]. [`Key`](AccessError::Key) means that the buffer shares a key and no
-    /// other is free. The old key is then kept.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::{MemoryManager, sealed::{Shredded, Vault}};
-    /// # let memory = MemoryManager::builder().build()?;
-    /// let vault = Vault::builder(memory.root()).build()?;
-    /// let mut sealed = vault.pool(memory.root()).write(4, |bytes| bytes.fill(7))?;
-    /// assert_eq!(sealed.rekey()?, Shredded::Key);
-    /// assert_eq!((&sealed.open()?[..], vault.stats().rekeys), (&[7; 4][..], 1));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn rekey(&mut self) -> Result<Shredded, AccessError> {
-        // The contents are sealed again when `opened` is dropped.
-        let opened = self.open_mut()?;
-        Ok(opened.buffer.take_own_key()?)
-    }
-
-    fn take_own_key(&mut self) -> io::Result<Shredded> {
-        let pool_ref = &self.pool_ref;
-        let vault = &self.pool_ref.vault;
-        let Some(sealed) = &mut self.sealed else { unreachable!("{ENDED}") };
-        let sharing = vault.table.renew(&mut sealed.lease, pool_ref.due())?;
-        vault.meter.rekeys.inc();
-        Ok(Shredded::of(sharing))
     }
 
     /// Wipes the key, which destroys the contents in every copy of the ciphertext. The time does
@@ -314,20 +208,7 @@ impl SealedBuffer {
     }
 
     pub(super) fn key(&self) -> cipher::Key {
-        self.key_in(self.slot())
-    }
-
-    /// The key in the slot of any buffer of the vault.
-    pub(super) fn key_in(&self, slot: u64) -> cipher::Key {
-        self.pool_ref.vault.table.key_in(slot as usize)
-    }
-}
-
-#[cfg(test)]
-impl OpenedMut<'_> {
-    /// Makes the buffer expire at once.
-    pub(super) fn force_expiry(&mut self) {
-        self.buffer.sealed.as_mut().expect(ENDED).due = 0;
+        self.pool_ref.vault.table.key_in(self.slot() as usize)
     }
 }
 
@@ -364,26 +245,6 @@ pub struct Opened<'a> {
     buffer: &'a SealedBuffer,
 }
 
-/// Decrypted contents of a [`SealedBuffer`], for reading and writing. They are sealed when this is
-/// dropped.
-///
-/// # Examples
-/// ```
-/// # use tripod_memory::{MemoryManager, sealed::Vault};
-/// # let memory = MemoryManager::builder().build()?;
-/// # let vault = Vault::builder(memory.root()).build()?;
-/// let mut token = vault.pool(memory.root()).write(6, |_| ())?;
-/// let mut opened = token.open_mut()?;
-/// opened.copy_from_slice(b"123456");
-/// drop(opened);
-/// assert_eq!(&*token.open()?, b"123456");
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-pub struct OpenedMut<'a> {
-    window: Option<Box<Window>>,
-    buffer: &'a mut SealedBuffer,
-}
-
 const CLOSED: &str = "contents are there until the guard is dropped";
 
 impl Deref for Opened<'_> {
@@ -391,20 +252,6 @@ impl Deref for Opened<'_> {
 
     fn deref(&self) -> &[u8] {
         self.window.as_ref().expect(CLOSED).bytes()
-    }
-}
-
-impl Deref for OpenedMut<'_> {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        self.window.as_ref().expect(CLOSED).bytes()
-    }
-}
-
-impl DerefMut for OpenedMut<'_> {
-    fn deref_mut(&mut self) -> &mut [u8] {
-        self.window.as_mut().expect(CLOSED).bytes_mut()
     }
 }
 
@@ -416,26 +263,10 @@ impl Drop for Opened<'_> {
     }
 }
 
-impl Drop for OpenedMut<'_> {
-    fn drop(&mut self) {
-        if let Some(window) = self.window.take().filter(|window| window.is_here()) {
-            self.buffer.seal_again(window.bytes());
-            self.buffer.pool_ref.vault.windows.release(window);
-        }
-    }
-}
-
 impl fmt::Debug for Opened<'_> {
     /// Does not print the contents.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Opened").field("len", &self.buffer.len()).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for OpenedMut<'_> {
-    /// Does not print the contents.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OpenedMut").field("len", &self.buffer.len()).finish_non_exhaustive()
     }
 }
 
@@ -463,9 +294,6 @@ pub enum AccessError {
     /// The ciphertext was changed.
     #[error("the sealed buffer is corrupted")]
     Damaged,
-    /// The system has no random bytes, or all slots for keys are in use.
-    #[error("cannot create a new key: {0}")]
-    Key(#[from] io::Error),
     /// There are no secret pages for the contents.
     #[error(transparent)]
     Room(#[from] RoomError),

@@ -75,7 +75,7 @@
 //! };
 //! assert!(rows.spill(1) >= 100_000);
 //! let back = rows.opener.import(&fs::read(&rows.file)?, rows.memory.root())?;
-//! assert!(back.buffer.len() == 100_000 && back.buffer.iter().all(|&byte| byte == 7));
+//! assert!(back.len() == 100_000 && back.iter().all(|&byte| byte == 7));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
@@ -84,15 +84,13 @@ use std::io::{self, Read, Write};
 
 use zeroize::Zeroize;
 
-use self::chunks::{CHUNK_BYTES, Chunks, FRAME_BYTES, Frame};
+use self::chunks::{Chunks, FRAME_BYTES, Frame};
 use self::header::{EnvelopeHeader, HeaderTemplate};
 use self::transcript::Transcript;
-use super::buffer::{AccessError, SealedBuffer};
 use super::keys::{
     CryptoError, Identity, KeyId, Keyring, Recipient, SIGNATURE_BYTES, SIGNER_BYTES, Signer,
     Verifier,
 };
-use super::pool::{SealedPool, SealedPoolError};
 use crate::sealed::secret::SecretError;
 use crate::{AcquireError, Budget, Buffer};
 
@@ -120,7 +118,7 @@ pub use self::stream::{EnvelopeReader, EnvelopeWriter};
 /// let theirs = Identity::generate()?;
 /// let sealer = Sealer::new([ours.recipient(), theirs.recipient()])?;
 /// let envelope = sealer.export(b"a plan", memory.root())?;
-/// assert_eq!(&*Opener::new([theirs]).import(&envelope, memory.root())?.buffer, b"a plan");
+/// assert_eq!(&*Opener::new([theirs]).import(&envelope, memory.root())?, b"a plan");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Sealer {
@@ -130,14 +128,13 @@ pub struct Sealer {
 
 impl Sealer {
     /// The highest number of recipients.
-    pub const RECIPIENTS_MAX: usize = 64;
+    const RECIPIENTS_MAX: usize = 64;
 
     /// Creates a sealer for at least one recipient.
     ///
     /// # Errors
-    /// [`SealError::Recipients`] if there are none or more than
-    /// [`RECIPIENTS_MAX`](Self::RECIPIENTS_MAX); [`SealError::Crypto`] if one of them is not a
-    /// valid key.
+    /// [`SealError::Recipients`] if there are none or more than 64; [`SealError::Crypto`] if one of
+    /// them is not a valid key.
     ///
     /// # Examples
     /// ```
@@ -157,15 +154,15 @@ impl Sealer {
     /// # Examples
     /// ```
     /// # use tripod_memory::MemoryManager;
-    /// # use tripod_memory::sealed::{Identity, Opener, Sealer, Signer};
+    /// # use tripod_memory::sealed::{Identity, Opener, Sealer, Keyring};
     /// # let memory = MemoryManager::builder().build()?;
     /// # let identity = Identity::generate()?;
-    /// let signer = Signer::generate()?;
+    /// let signer = Keyring::generate(0)?.newest().signer.clone();
     /// let sealer = Sealer::new([identity.recipient()])?.signed_by(&signer);
     /// let envelope = sealer.export(b"a plan", memory.root())?;
     ///
     /// let opener = Opener::new([identity]).expecting(signer.verifier());
-    /// assert_eq!(opener.import(&envelope, memory.root())?.signer, Some(signer.verifier()));
+    /// assert!(opener.import(&envelope, memory.root()).is_ok());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[must_use]
@@ -196,7 +193,7 @@ impl Sealer {
         let header_len = self.contents.header_len(self.signer.as_ref());
         let body_len = plaintext.len() + chunks::count(plaintext.len()) * FRAME_BYTES;
         let signature_len = if self.signer.is_some() { SIGNATURE_BYTES } else { 0 };
-        let mut envelope = memory.acquire(header_len + body_len + signature_len)?;
+        let mut envelope = memory.acquire_unwiped(header_len + body_len + signature_len)?;
         let (header, body) = envelope.split_at_mut(header_len);
         let mut chunks = self.contents.write(self.signer.as_ref(), header)?;
         chunks.seal_all(plaintext, &mut body[..body_len])?;
@@ -291,11 +288,12 @@ impl Opener {
     /// # Examples
     /// ```
     /// # use tripod_memory::MemoryManager;
-    /// # use tripod_memory::sealed::{Identity, OpenError, Opener, Sealer, Signer};
+    /// # use tripod_memory::sealed::{Identity, OpenError, Opener, Sealer, Keyring};
     /// # let memory = MemoryManager::builder().build()?;
     /// # let identity = Identity::generate()?;
     /// let envelope = Sealer::new([identity.recipient()])?.export(b"a plan", memory.root())?;
-    /// let opener = Opener::new([identity]).expecting(Signer::generate()?.verifier());
+    /// let verifier = Keyring::generate(0)?.newest().signer.verifier();
+    /// let opener = Opener::new([identity]).expecting(verifier);
     /// let refused = opener.import(&envelope, memory.root()).unwrap_err();
     /// assert!(matches!(refused, OpenError::Signer { signer: None }));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -327,46 +325,11 @@ impl Opener {
     /// assert!(matches!(refused, OpenError::Damaged { chunk: 1 }));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    pub fn import(&self, envelope: &[u8], memory: &Budget) -> Result<Imported, OpenError> {
+    pub fn import(&self, envelope: &[u8], memory: &Budget) -> Result<Buffer, OpenError> {
         let body = self.body(envelope)?;
-        let mut buffer = memory.acquire(body.len())?;
-        let signer = body.open_into(&mut buffer)?;
-        Ok(Imported { buffer, signer })
-    }
-
-    /// Like [`import`](Self::import), into a sealed buffer: the contents are never in ordinary
-    /// memory.
-    ///
-    /// # Errors
-    /// [`OpenError`]; [`OpenError::Pool`] is an error of the pool.
-    ///
-    /// # Panics
-    /// The same as for [`import`](Self::import).
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// # use tripod_memory::sealed::{Identity, Opener, Sealer, Vault};
-    /// let memory = MemoryManager::builder().build()?;
-    /// let vault = Vault::builder(memory.root()).build()?;
-    /// let tokens = vault.pool(memory.root());
-    /// let token = tokens.write(8, |bytes| bytes.copy_from_slice(b"a secret"))?;
-    ///
-    /// let identity = Identity::generate()?;
-    /// let envelope = token.export(&Sealer::new([identity.recipient()])?, memory.root())?;
-    /// let back = Opener::new([identity]).import_sealed(&envelope, &tokens)?;
-    /// assert_eq!(&*back.open()?, b"a secret");
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn import_sealed(
-        &self,
-        envelope: &[u8],
-        pool: &SealedPool,
-    ) -> Result<SealedBuffer, OpenError> {
-        let body = self.body(envelope)?;
-        let mut opened = Ok(None);
-        let sealed = pool.write(body.len(), |bytes| opened = body.open_into(bytes))?;
-        opened.map(|_| sealed)
+        let mut buffer = memory.acquire_unwiped(body.len())?;
+        body.open_into(&mut buffer)?;
+        Ok(buffer)
     }
 
     fn body<'a>(&self, envelope: &'a [u8]) -> Result<Body<'a>, OpenError> {
@@ -431,14 +394,14 @@ impl Body<'_> {
         self.frames.iter().map(|frame| frame.ciphertext.len()).sum()
     }
 
-    /// Decrypts everything, and returns the signer. Wipes the output after an error.
-    fn open_into(mut self, plaintext: &mut [u8]) -> Result<Option<Verifier>, OpenError> {
+    /// Decrypts everything. Wipes the output after an error.
+    fn open_into(mut self, plaintext: &mut [u8]) -> Result<(), OpenError> {
         let opened =
             self.chunks.open_all(&self.frames, plaintext).and_then(|()| self.verify_rest());
         if opened.is_err() {
             plaintext.zeroize();
         }
-        opened.map(|()| self.signer.as_deref().map(Verifier::of))
+        opened
     }
 
     /// Verifies the bytes after the last chunk: a signature if there is a signer, and nothing else.
@@ -452,31 +415,6 @@ impl Body<'_> {
     }
 }
 
-impl SealedBuffer {
-    /// Seals the contents for other recipients into a new buffer of `memory`; see
-    /// [`Sealer::export`].
-    ///
-    /// The plaintext is in secret pages meanwhile.
-    ///
-    /// # Errors
-    /// [`SealError`]; [`SealError::Access`] means that this buffer cannot be opened.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::{MemoryManager, sealed::{Identity, Opener, Sealer, Vault}};
-    /// # let memory = MemoryManager::builder().build()?;
-    /// # let vault = Vault::builder(memory.root()).build()?;
-    /// # let identity = Identity::generate()?;
-    /// let token = vault.pool(memory.root()).write(8, |bytes| bytes.copy_from_slice(b"a secret"))?;
-    /// let envelope = token.export(&Sealer::new([identity.recipient()])?, memory.root())?;
-    /// assert_eq!(&*Opener::new([identity]).import(&envelope, memory.root())?.buffer, b"a secret");
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn export(&self, sealer: &Sealer, memory: &Budget) -> Result<Buffer, SealError> {
-        sealer.export(&self.open()?, memory)
-    }
-}
-
 impl IntoIterator for &Keyring {
     type Item = Identity;
     type IntoIter = std::vec::IntoIter<Identity>;
@@ -486,28 +424,6 @@ impl IntoIterator for &Keyring {
         let identities = self.keys().iter().rev().map(|key| key.identity.clone());
         identities.collect::<Vec<_>>().into_iter()
     }
-}
-
-/// The contents of an envelope.
-///
-/// # Examples
-/// ```
-/// # use tripod_memory::MemoryManager;
-/// # use tripod_memory::sealed::{Identity, Opener, Sealer};
-/// # let memory = MemoryManager::builder().build()?;
-/// # let identity = Identity::generate()?;
-/// let envelope = Sealer::new([identity.recipient()])?.export(b"", memory.root())?;
-/// let imported = Opener::new([identity]).import(&envelope, memory.root())?;
-/// assert!(imported.buffer.is_empty() && imported.signer.is_none());
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct Imported {
-    /// The plaintext.
-    pub buffer: Buffer,
-    /// The signer, if there is one; the signature is valid.
-    pub signer: Option<Verifier>,
 }
 
 /// Why an envelope could not be created.
@@ -536,9 +452,6 @@ pub enum SealError {
     /// The budget has no room.
     #[error(transparent)]
     Acquire(#[from] AcquireError),
-    /// The sealed buffer cannot be opened.
-    #[error(transparent)]
-    Access(#[from] AccessError),
     /// See [`CryptoError`].
     #[error(transparent)]
     Crypto(#[from] CryptoError),
@@ -616,9 +529,6 @@ pub enum OpenError {
     /// The budget has no room.
     #[error(transparent)]
     Acquire(#[from] AcquireError),
-    /// An error of the pool for sealed buffers.
-    #[error(transparent)]
-    Pool(#[from] SealedPoolError),
     /// See [`CryptoError`].
     #[error(transparent)]
     Crypto(#[from] CryptoError),
@@ -671,42 +581,6 @@ impl fmt::Display for Signed<'_> {
             None => f.write_str("the envelope is not signed"),
         }
     }
-}
-
-/// How many bytes of data an envelope of `envelope_bytes` holds. `start` is its beginning, of which
-/// 48 bytes are enough.
-///
-/// This needs no key, because the length of the data is not secret. Nothing is verified. Returns
-/// `None` if `start` is not the beginning of an envelope, or if the envelope is too short to be
-/// complete.
-///
-/// # Examples
-/// ```
-/// use tripod_memory::MemoryManager;
-/// use tripod_memory::sealed::{Identity, Sealer, envelope_data_bytes};
-///
-/// let memory = MemoryManager::builder().build()?;
-/// let sealer = Sealer::new([Identity::generate()?.recipient()])?;
-/// let envelope = sealer.export(b"a plan", memory.root())?;
-/// assert_eq!(envelope_data_bytes(&envelope[..48], envelope.len() as u64), Some(6));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-#[must_use]
-pub fn envelope_data_bytes(start: &[u8], envelope_bytes: u64) -> Option<u64> {
-    let body_bytes = envelope_bytes.checked_sub(header::len_with_signature(start)? as u64)?;
-    let chunks = body_bytes.div_ceil((CHUNK_BYTES + FRAME_BYTES) as u64).max(1);
-    body_bytes.checked_sub(chunks * FRAME_BYTES as u64)
-}
-
-/// Whether `envelope` holds no data, according to [`envelope_data_bytes`].
-///
-/// # Examples
-/// ```
-/// assert!(!tripod_memory::sealed::is_empty_envelope(b"not an envelope"));
-/// ```
-#[must_use]
-pub fn is_empty_envelope(envelope: &[u8]) -> bool {
-    envelope_data_bytes(envelope, envelope.len() as u64) == Some(0)
 }
 
 #[cfg(test)]

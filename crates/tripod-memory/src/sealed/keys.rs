@@ -3,9 +3,8 @@
 //! An [`Identity`] opens envelopes for its [`Recipient`], and a [`Verifier`] recognises signatures
 //! of its [`Signer`]. A [`Key`] consists of an identity and a signer, and a [`Keyring`] holds a
 //! user's current and earlier keys. The secret halves are seeds of 32 bytes, in the best protected
-//! pages that the system provides; [`Keyring::shelter`] returns their protection. A clone refers to
-//! the same seed. Seeds leave these pages only for the duration of a call, in memory that AWS-LC
-//! wipes, and through [`Keyring::write_to`].
+//! pages that the system provides. A clone refers to the same seed. Seeds leave these pages only
+//! for the duration of a call, in memory that AWS-LC wipes, and through [`Keyring::write_to`].
 
 use std::fmt;
 use std::str::FromStr;
@@ -213,8 +212,8 @@ impl fmt::Debug for Identity {
 ///
 /// # Examples
 /// ```
-/// # use tripod_memory::sealed::{Signer, Verifier};
-/// let verifier = Signer::generate()?.verifier();
+/// # use tripod_memory::sealed::{Keyring, Verifier};
+/// let verifier = Keyring::generate(0)?.newest().signer.verifier();
 /// let text = verifier.to_string();
 /// assert!(text.starts_with("tripod_verifier1_") && text.len() == 75);
 /// assert_eq!(text.parse::<Verifier>()?, verifier);
@@ -252,12 +251,13 @@ impl FromStr for Verifier {
     }
 }
 
-/// Signs envelopes, to prove their origin: the seed of an ML-DSA-65 key.
+/// Signs envelopes, to prove their origin: the seed of an ML-DSA-65 key. Each [`Key`] of a
+/// [`Keyring`] has one.
 ///
 /// # Examples
 /// ```
-/// # use tripod_memory::sealed::Signer;
-/// let signer = Signer::generate()?;
+/// # use tripod_memory::sealed::Keyring;
+/// let signer = Keyring::generate(0)?.newest().signer.clone();
 /// assert_eq!(signer.verifier(), signer.clone().verifier());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -272,14 +272,7 @@ impl Signer {
     ///
     /// # Errors
     /// [`CryptoError`] if there is no memory for secrets.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::sealed::Signer;
-    /// assert_ne!(Signer::generate()?.verifier(), Signer::generate()?.verifier());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn generate() -> Result<Self, CryptoError> {
+    pub(crate) fn generate() -> Result<Self, CryptoError> {
         Self::from_seed(random_seed()?)
     }
 
@@ -293,8 +286,8 @@ impl Signer {
     ///
     /// # Examples
     /// ```
-    /// # use tripod_memory::sealed::Signer;
-    /// println!("{}", Signer::generate()?.verifier());
+    /// # use tripod_memory::sealed::Keyring;
+    /// println!("{}", Keyring::generate(0)?.newest().signer.verifier());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn verifier(&self) -> Verifier {

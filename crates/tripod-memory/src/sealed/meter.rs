@@ -15,7 +15,6 @@ pub(super) struct VaultMetrics {
     sealed_bytes: Counter,
     opened_bytes: Counter,
     pub(super) failures: Counter,
-    pub(super) rekeys: Counter,
     pub(super) expired: Counter,
 }
 
@@ -24,7 +23,6 @@ pub(super) struct Events {
     pub(super) seals: u64,
     pub(super) opens: u64,
     pub(super) failures: u64,
-    pub(super) rekeys: u64,
     pub(super) expired: u64,
 }
 
@@ -45,7 +43,6 @@ impl VaultMetrics {
                 "tripod_memory_open_failures_total",
                 "Sealed buffers that could not be opened because they had been changed.",
             )?,
-            rekeys: count("tripod_memory_rekeys_total", "Sealed buffers that got a new key.")?,
             expired: count(
                 "tripod_memory_expired_keys_total",
                 "Keys that were wiped because they had expired.",
@@ -105,7 +102,6 @@ impl VaultMetrics {
             seals: self.seals.get(),
             opens: self.opens.get(),
             failures: self.failures.get(),
-            rekeys: self.rekeys.get(),
             expired: self.expired.get(),
         }
     }

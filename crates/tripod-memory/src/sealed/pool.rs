@@ -29,7 +29,7 @@ use crate::api::object_pool::this_thread;
 /// let sessions = memory.budget("sessions").limit_bytes(1 << 20).create()?;
 ///
 /// let session = vault.pool(&sessions).write(4096, |bytes| bytes.fill(7))?;
-/// assert_eq!((session.len(), sessions.used_bytes()), (4096, 4096));
+/// assert_eq!((session.open()?.len(), sessions.used_bytes()), (4096, 4096));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone)]
@@ -74,7 +74,7 @@ impl SealedPool {
     }
 
     /// Returns a handle to this pool whose buffers expire when `ttl` has passed since they were
-    /// last sealed.
+    /// sealed.
     ///
     /// The manager's collector then wipes the key, within an eighth of `ttl`, even if the buffer is
     /// never opened again. [`open`](SealedBuffer::open) returns
@@ -179,7 +179,7 @@ impl SealedPool {
     ) -> Result<SealedBuffer, SealedPoolError> {
         let pool_ref = self.pool_ref();
         pool_ref.vault.check_here().map_err(|_| SealedPoolError::Forked)?;
-        let mut bytes = pool_ref.budget.acquire(len)?;
+        let mut bytes = pool_ref.budget.acquire_unwiped(len)?;
         let mut window = pool_ref.vault.windows.take(len)?;
         fill(window.bytes_mut());
         let sealed = pool_ref.begin(len, |lease, due| {

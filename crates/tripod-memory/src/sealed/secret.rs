@@ -24,7 +24,7 @@ use std::ptr::NonNull;
 use zeroize::Zeroize;
 
 use self::pages::SecretPages;
-pub use self::pages::{Denied, PageProtection, SecretError};
+pub use self::pages::{PageProtection, SecretError};
 pub(crate) use self::residue::without_residue;
 
 pub(crate) mod pages;

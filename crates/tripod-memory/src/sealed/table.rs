@@ -21,12 +21,12 @@
 
 #![allow(unsafe_code, reason = "keys are used in place, in manually mapped pages")]
 
+use std::io;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{
     LazyLock, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
 };
-use std::{io, mem};
 
 use zeroize::Zeroize;
 
@@ -36,8 +36,8 @@ use crate::sealed::secret::pages::SecretPages;
 use crate::sealed::secret::{PageProtection, SecretError};
 use crate::sys::page_bytes;
 
-/// The number of slots for shared keys. After each rotation, the next shared key takes an unused
-/// one of these slots.
+/// The number of slots for shared keys. A slot whose key has expired stays in use until its buffers
+/// are dropped, so the next shared key takes another.
 const SHARED: usize = 8;
 
 /// The most shards, which are separate lists of free key slots. With more threads than this,
@@ -49,10 +49,6 @@ const KEY_BYTES: usize = size_of::<Key>();
 /// How many keys are generated at once. They fill a page, because a call to the generator costs
 /// more than its bytes.
 const KEYS_AT_ONCE: usize = 128;
-
-/// After this many sealings a buffer gets a new key. This is GCM's limit for random nonces. It is
-/// only a precaution here, because the nonces are counted.
-const SEALS_MAX: u64 = 1 << 32;
 
 /// The time of expiry of keys that do not expire.
 pub(super) const NEVER: u64 = u64::MAX;
@@ -66,8 +62,6 @@ pub(super) struct KeyTable {
     slots: Box<[Slot]>,
     shards: Box<[Shard]>,
     shared: Mutex<Shared>,
-    /// The number of rotations.
-    epoch: AtomicU64,
     /// Where the last scan for expired keys ended.
     scanned_to: AtomicU64,
 }
@@ -102,8 +96,8 @@ struct ShardState {
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// The shared slot for new buffers, and the rotation in which its key was made.
-    current: Option<(usize, u64)>,
+    /// The shared slot for new buffers.
+    current: Option<usize>,
     users: [u64; SHARED],
 }
 
@@ -114,8 +108,6 @@ pub(super) struct KeyHandle {
     is_own: bool,
     /// Whether the key can be wiped before the lease ends.
     is_watched: bool,
-    /// The rotation in which the key was made.
-    epoch: u64,
     /// A number that no other lease of the same slot will ever have.
     id: u64,
 }
@@ -155,7 +147,6 @@ impl KeyTable {
             slots: std::iter::repeat_with(Slot::new).take(keys + SHARED).collect(),
             shards: (0..shards).map(new_shard).collect(),
             shared: Mutex::default(),
-            epoch: AtomicU64::new(0),
             scanned_to: AtomicU64::new(0),
         })
     }
@@ -173,7 +164,7 @@ impl KeyTable {
     /// Takes a slot with a new key, or a shared one if none is free.
     ///
     /// # Errors
-    /// If there are no random bytes, or all shared keys are old and in use.
+    /// If there are no random bytes, or all shared slots are held by expired buffers.
     pub(super) fn take(&self, due: u64) -> io::Result<KeyHandle> {
         self.take_own(due)?.map_or_else(|| self.share(due), Ok)
     }
@@ -188,56 +179,22 @@ impl KeyTable {
                 self.begin((index, &mut shard), slot as usize, is_watched.then_some(due))?;
                 shard.free.pop();
                 drop(shard);
-                let epoch = self.epoch.load(Ordering::Relaxed);
-                return Ok(Some(self.lease(slot as usize, epoch, (true, is_watched))));
+                return Ok(Some(self.lease(slot as usize, (true, is_watched))));
             }
         }
         Ok(None)
     }
 
-    /// Gives a lease a new key of its own, and returns how many buffers still share the old one. A
-    /// lease that has its own slot keeps it.
-    ///
-    /// # Errors
-    /// If there are no random bytes, or no slot is free for a lease that shares a key. The old key
-    /// is then kept.
-    pub(super) fn renew(&self, lease: &mut KeyHandle, due: u64) -> io::Result<u64> {
-        if !lease.is_own {
-            let own = self.take_own(due)?.ok_or_else(used_up)?;
-            return Ok(self.release(mem::replace(lease, own)));
-        }
-        let slot = lease.slot as usize;
-        let home = self.home();
-        let due = lease.is_watched.then_some(due);
-        self.begin((home, &mut self.shards[home].lock()), slot, due)?;
-        let epoch = self.epoch.load(Ordering::Relaxed);
-        *lease = self.lease(slot, epoch, (true, lease.is_watched));
-        Ok(0)
-    }
-
-    /// Like [`renew`](Self::renew), but a lease that shares a key gets the current shared one if no
-    /// slot is free.
-    pub(super) fn refresh(&self, lease: &mut KeyHandle, due: u64) -> io::Result<u64> {
-        match self.renew(lease, due) {
-            Err(_) if !lease.is_own => Ok(self.release(mem::replace(lease, self.share(due)?))),
-            renewed => renewed,
-        }
-    }
-
-    fn lease(&self, slot: usize, epoch: u64, (is_own, is_watched): (bool, bool)) -> KeyHandle {
+    fn lease(&self, slot: usize, (is_own, is_watched): (bool, bool)) -> KeyHandle {
         // The lease's ID uses up one nonce of the slot, so that no two leases have the same ID.
         let id = self.slots[slot].next(is_own);
-        KeyHandle { slot: slot as u32, is_own, is_watched, epoch, id }
+        KeyHandle { slot: slot as u32, is_own, is_watched, id }
     }
 
     fn share(&self, due: u64) -> io::Result<KeyHandle> {
         let mut shared = lock(&self.shared);
         let own = self.slots.len() - SHARED;
-        let epoch = self.epoch.load(Ordering::Relaxed);
-        let prolong = |(index, of): &(usize, u64)| {
-            if *of != epoch {
-                return false;
-            }
+        let prolong = |index: &usize| {
             let slot = &self.slots[own + index];
             // The lock keeps the key from being wiped between this check and the new expiry.
             let is_alive = slot.read();
@@ -247,7 +204,7 @@ impl KeyTable {
             *is_alive
         };
         let index = match shared.current.filter(prolong) {
-            Some((current, _)) => current,
+            Some(current) => current,
             None => {
                 let unused = shared.users.iter().position(|&users| users == 0);
                 let unused = unused.ok_or_else(used_up)?;
@@ -256,9 +213,9 @@ impl KeyTable {
                 unused
             }
         };
-        shared.current = Some((index, epoch));
+        shared.current = Some(index);
         shared.users[index] += 1;
-        Ok(self.lease(own + index, epoch, (false, true)))
+        Ok(self.lease(own + index, (false, true)))
     }
 
     /// Gives a slot a new key from the random bytes of a shard. With `due`, the key can expire.
@@ -279,8 +236,8 @@ impl KeyTable {
         shard.ready -= 1;
         let from = self.pages.at(reservoir + shard.ready * KEY_BYTES).cast::<Key>();
         let watched = due.map(|due| (due, self.slots[slot].write()));
-        // SAFETY: both are within the pages and do not overlap. The slot is free, or the caller has
-        // its only lease, and the collector accesses its key only with the lock.
+        // SAFETY: both are within the pages and do not overlap. The slot is free, and the collector
+        // accesses its key only with the lock.
         unsafe { from.copy_to_nonoverlapping(self.key(slot), 1) };
         // SAFETY: as for the reservoir.
         unsafe { wipe(from) };
@@ -333,22 +290,6 @@ impl KeyTable {
         // SAFETY: nothing writes to it: the lock is held for reading, or the key lasts as long as
         // the lease.
         Ok(open(unsafe { self.key(slot).as_ref() }))
-    }
-
-    /// Whether a buffer may keep its key; if not, it gets a new one when it is sealed next.
-    pub(super) fn is_current(&self, lease: &KeyHandle) -> bool {
-        let seals = self.slots[lease.slot as usize].seals.load(Ordering::Relaxed) - lease.id;
-        lease.epoch == self.epoch.load(Ordering::Relaxed) && seals < SEALS_MAX
-    }
-
-    /// Whether the key still exists.
-    pub(super) fn is_alive(&self, lease: &KeyHandle) -> bool {
-        self.open(lease, |_| ()).is_ok()
-    }
-
-    /// Marks all current keys as old.
-    pub(super) fn rotate(&self) {
-        self.epoch.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Wipes the key unless other buffers share it; returns how many do.

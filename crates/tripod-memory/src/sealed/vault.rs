@@ -18,7 +18,7 @@ use crate::engine::housekeeping::pools::Collect;
 use crate::engine::housekeeping::spillers::{Spill, SpillRegistration};
 use crate::engine::meter::MeterError;
 use crate::sealed::secret::pages::lockable_bytes;
-use crate::sealed::secret::{Denied, PageProtection, SecretError};
+use crate::sealed::secret::{PageProtection, SecretError};
 
 /// The default number of slots for keys: 128 KiB. When all are in use, further buffers share a key.
 const KEY_SLOTS_DEFAULT: u32 = 4096;
@@ -92,13 +92,12 @@ impl Vault {
     /// ```
     /// # use tripod_memory::{MemoryManager, sealed::Vault};
     /// # let memory = MemoryManager::builder().build()?;
-    /// let vault = Vault::builder(memory.root()).name("tokens").build()?;
+    /// let vault = Vault::builder(memory.root()).build()?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn builder(budget: &Budget) -> VaultBuilder {
         VaultBuilder {
             budget: budget.clone(),
-            name: "main".to_owned(),
             suite: Suite::default(),
             required: PageProtection::Locked,
             key_slots: KEY_SLOTS_DEFAULT,
@@ -141,32 +140,10 @@ impl Vault {
             Some((shelter, denied)) => (Some(shelter), denied),
             None => (None, Vec::new()),
         };
-        let new = pages.denied().iter().filter(|one| !denied.contains(one)).copied();
-        let new: Vec<Denied> = new.collect();
+        let new = pages.denied().iter().filter(|one| !denied.contains(one)).cloned();
+        let new: Vec<String> = new.collect();
         denied.extend(new);
         Posture { keys: pages.shelter(), opened, denied, lockable_bytes: lockable_bytes() }
-    }
-
-    /// Marks all current keys as old. Each buffer gets a new key when it is sealed next, that is,
-    /// when a guard of [`open_mut`](super::SealedBuffer::open_mut) is dropped. Until then it can be
-    /// opened as before.
-    ///
-    /// Shared keys of up to eight rotations are kept. While all of them are in use, a buffer that
-    /// needs a new shared key is refused or keeps its old key.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::{MemoryManager, sealed::Vault};
-    /// # let memory = MemoryManager::builder().build()?;
-    /// let vault = Vault::builder(memory.root()).build()?;
-    /// let mut sealed = vault.pool(memory.root()).write(1, |_| ())?;
-    /// vault.rotate();
-    /// sealed.open_mut()?[0] = 1;
-    /// assert_eq!((sealed.open()?[0], vault.stats().rekeys), (1, 1));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn rotate(&self) {
-        self.inner.table.rotate();
     }
 
     /// Returns the vault's counters and current contents; exact while no thread is using it.
@@ -191,13 +168,19 @@ impl Vault {
             seals: events.seals,
             opens: events.opens,
             failures: events.failures,
-            rekeys: events.rekeys,
             expired: events.expired,
             own_keys,
             sharing,
             open_bytes: bytes.saturating_sub(idle_bytes),
             idle_bytes,
         }
+    }
+}
+
+#[cfg(test)]
+impl Vault {
+    pub(super) fn key_in(&self, slot: u64) -> cipher::Key {
+        self.inner.table.key_in(slot as usize)
     }
 }
 
@@ -319,7 +302,7 @@ pub struct Posture {
     /// The weakest protection of any opened contents so far; `None` if nothing was opened.
     pub opened: Option<PageProtection>,
     /// The system calls that failed, and that better protection would have needed.
-    pub denied: Vec<Denied>,
+    pub denied: Vec<String>,
     /// How many bytes an unprivileged process may lock (`RLIMIT_MEMLOCK`); `None` means unlimited.
     pub lockable_bytes: Option<u64>,
 }
@@ -361,8 +344,6 @@ pub struct VaultStats {
     pub opens: u64,
     /// Buffers that could not be opened because they had been changed.
     pub failures: u64,
-    /// Buffers that got a new key.
-    pub rekeys: u64,
     /// Keys that were wiped because they had expired.
     pub expired: u64,
     /// Buffers that have a key of their own.
@@ -388,7 +369,6 @@ pub struct VaultStats {
 #[must_use = "a vault exists only once it is built"]
 pub struct VaultBuilder {
     budget: Budget,
-    name: String,
     suite: Suite,
     required: PageProtection,
     key_slots: u32,
@@ -397,20 +377,6 @@ pub struct VaultBuilder {
 }
 
 impl VaultBuilder {
-    /// Sets the name of the vault in metrics. Default: `main`.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::{MemoryManager, sealed::Vault};
-    /// # let memory = MemoryManager::builder().build()?;
-    /// let vault = Vault::builder(memory.root()).name("tokens").build()?;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn name(mut self, name: impl Into<String>) -> Self {
-        self.name = name.into();
-        self
-    }
-
     /// Sets the cipher. Default: [`Suite::Aegis256X4`].
     ///
     /// # Examples
@@ -492,17 +458,18 @@ impl VaultBuilder {
         self
     }
 
-    /// Sets the collector for the vault's metrics. Default: none.
+    /// Sets the collector for the vault's metrics. Default: none. Their label `vault` is the path
+    /// of the vault's budget, so give each vault of a collector a budget of its own.
     ///
     /// # Examples
     /// ```
     /// # use tripod_memory::{MemoryManager, sealed::Vault};
     /// # let memory = MemoryManager::builder().build()?;
     /// let metrics = tripod_metrics::MetricsCollector::new();
-    /// let vault = Vault::builder(memory.root()).name("tokens").metrics(&metrics).build()?;
+    /// let vault = Vault::builder(memory.root()).metrics(&metrics).build()?;
     /// let sealed = vault.pool(memory.root()).write(9, |_| ())?;
     /// let text = metrics.encode_text();
-    /// assert!(text.contains("tripod_memory_vault_keys{vault=\"tokens\",state=\"own\"} 1\n"), "{text}");
+    /// assert!(text.contains("tripod_memory_vault_keys{vault=\"root\",state=\"own\"} 1\n"), "{text}");
     /// # drop(sealed);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -527,11 +494,12 @@ impl VaultBuilder {
     /// ```
     pub fn build(self) -> Result<Vault, VaultError> {
         let metrics = self.metrics.unwrap_or_default();
-        let meter = VaultMetrics::new(&metrics, &self.name)?;
+        let name = self.budget.path().to_owned();
+        let meter = VaultMetrics::new(&metrics, &name)?;
         let keys = self.budget.try_reserve(KeyTable::bytes(self.key_slots) as u64)?;
         let table = KeyTable::new(self.key_slots, self.required)?;
         let inner = Arc::new(VaultState {
-            name: self.name,
+            name,
             suite: self.suite,
             table,
             _keys: keys,

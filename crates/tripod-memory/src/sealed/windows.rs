@@ -23,7 +23,7 @@ use crate::api::budget::Budget;
 use crate::api::object_pool::this_thread;
 use crate::api::reserve::{Reservation, ReserveError};
 use crate::sealed::secret::pages::SecretPages;
-use crate::sealed::secret::{Denied, PageProtection, SecretError};
+use crate::sealed::secret::{PageProtection, SecretError};
 use crate::sys::page_bytes;
 
 /// The highest number of stacks of idle windows. With more threads than this, threads share stacks.
@@ -78,7 +78,7 @@ pub(super) struct Windows {
     /// The bytes of all windows.
     bytes: Arc<AtomicU64>,
     /// The weakest protection of any window so far, and the reasons.
-    weakest: Mutex<Option<(PageProtection, Vec<Denied>)>>,
+    weakest: Mutex<Option<(PageProtection, Vec<String>)>>,
 }
 
 /// A stack of idle windows, on its own cache lines. Windows are boxed, because they are moved
@@ -190,7 +190,7 @@ impl Windows {
 
     /// The weakest protection of any window so far, and the refused system calls; `None` if there
     /// was no window.
-    pub(super) fn weakest(&self) -> Option<(PageProtection, Vec<Denied>)> {
+    pub(super) fn weakest(&self) -> Option<(PageProtection, Vec<String>)> {
         lock(&self.weakest).clone()
     }
 

@@ -17,7 +17,6 @@ fn a_buffer_comes_back_from_its_pool_and_the_last_one_first() {
     // The second buffer came from the page that was committed for the first.
     let stats = memory.stats();
     assert_eq!((stats.hits, stats.misses, stats.refused), (2, 1, 0));
-    assert!((stats.hit_rate() - 2.0 / 3.0).abs() < 1e-12);
 }
 
 #[test]

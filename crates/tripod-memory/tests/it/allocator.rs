@@ -208,13 +208,13 @@ fn blocks_are_aligned_up_to_a_page_and_from_the_smallest_class_that_is() {
 
 #[test]
 fn classes_without_the_alignment_are_skipped() {
-    let memory = MemoryManager::builder().size_classes([100, 5008]).unwrap().build().unwrap();
+    let memory = MemoryManager::builder().size_classes([100, 5008]).build().unwrap();
     let allocator = memory.root().allocator();
     assert_eq!(block(&allocator, 90, 16), Ok(100));
     // Both classes are aligned to 16, so this block has its own mapping.
     assert_eq!(block(&allocator, 90, 32), Ok(8192));
     assert_eq!(memory.stats().used_bytes, 0);
-    let memory = MemoryManager::builder().size_classes([100, 20_000]).unwrap().build().unwrap();
+    let memory = MemoryManager::builder().size_classes([100, 20_000]).build().unwrap();
     assert_eq!(block(&memory.root().allocator(), 90, 4096), Ok(20_000));
 }
 
@@ -345,7 +345,7 @@ proptest! {
     fn blocks_keep_their_contents_whatever_is_done_to_others(steps in steps(), custom: bool) {
         let builder = MemoryManager::builder().budget_bytes(4 << 20);
         let builder =
-            if custom { builder.size_classes([48, 100, 1000, 5008]).unwrap() } else { builder };
+            if custom { builder.size_classes([48, 100, 1000, 5008]) } else { builder };
         run(&builder.build().unwrap(), steps);
     }
 }

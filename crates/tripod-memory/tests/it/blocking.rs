@@ -11,21 +11,21 @@ use tripod_testing::wait_until;
 use crate::collected_by_hand;
 
 #[test]
-fn threads_are_served_by_priority() {
+fn threads_are_served_in_their_order() {
     let memory = &collected_by_hand(1000);
     let held = memory.root().reserve_blocking(1000).unwrap();
     let (serve, served) = &channel();
     thread::scope(|scope| {
-        for priority in 0..3 {
+        for number in 0..3 {
             scope.spawn(move || {
-                let _reservation = memory.reserve(600).priority(priority).wait().unwrap();
-                serve.send(priority).unwrap();
+                let _reservation = memory.reserve_blocking(600).unwrap();
+                serve.send(number).unwrap();
             });
-            wait_until(|| memory.stats().waiting > usize::from(priority));
+            wait_until(|| memory.stats().waiting > number);
         }
         drop(held);
     });
-    assert_eq!(Vec::from_iter(served.try_iter()), [2, 1, 0]);
+    assert_eq!(Vec::from_iter(served.try_iter()), [0, 1, 2]);
 }
 
 #[test]

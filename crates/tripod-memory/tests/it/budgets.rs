@@ -115,7 +115,7 @@ fn the_same_name_and_limit_is_the_same_budget() {
     assert_eq!(again.used_bytes(), 70);
     // The name is taken only among siblings.
     let below = first.budget("cache").limit_bytes(50).create().unwrap();
-    assert_eq!((below.name(), below.path(), below.used_bytes()), ("cache", "cache/cache", 0));
+    assert_eq!((below.path(), below.used_bytes()), ("cache/cache", 0));
     drop(held);
 }
 

@@ -56,59 +56,6 @@ fn only_visible_bytes_are_shared_and_empty_ones_keep_no_buffer() {
 }
 
 #[test]
-fn sixteen_bytes_of_each_of_10_000_buffers_fit_a_budget_of_16_buffers() {
-    const SIZE: usize = 64 << 10;
-    let memory = manager(16 * SIZE as u64);
-
-    let kept: Vec<Bytes> = (0..10_000_u32)
-        .map(|number| {
-            let mut buffer = memory.acquire(SIZE).unwrap();
-            buffer[16..20].copy_from_slice(&number.to_be_bytes());
-            buffer.slice_or_copy(16..32, 4)
-        })
-        .collect();
-    assert!((0..10_000_u32).zip(&kept).all(|(number, kept)| kept[..4] == number.to_be_bytes()));
-    let stats = memory.stats();
-    assert_eq!((stats.used_bytes, stats.peak_bytes), (0, SIZE as u64));
-
-    // The problem that copying solves: slices of the buffers themselves keep all of them.
-    let pinned: Vec<Bytes> =
-        (0..16).map(|_| Bytes::from(memory.acquire(SIZE).unwrap()).slice(16..32)).collect();
-    assert!(memory.acquire(SIZE).is_err());
-    assert_eq!(pinned.iter().map(Bytes::len).sum::<usize>(), 256);
-}
-
-#[test]
-fn a_part_is_copied_exactly_when_it_would_keep_too_much() {
-    let memory = manager(1 << 20);
-    for (range, held_max, is_copied) in [
-        (0..4096, 1, false),
-        (0..4095, 1, true),
-        (1000..2024, 4, false),
-        (1000..2023, 4, true),
-        (7..8, usize::MAX, false),
-        (0..4096, 0, true),
-        (50..50, 4096, true),
-    ] {
-        let buffer = numbered(4096, &memory);
-        let part = buffer.as_ptr().wrapping_add(range.start);
-        let expected = buffer[range.clone()].to_vec();
-        let bytes = buffer.slice_or_copy(range, held_max);
-        assert_eq!(bytes, expected);
-        let used = if is_copied { 0 } else { 4096 };
-        assert_eq!((bytes.as_ptr() != part, memory.stats().used_bytes), (is_copied, used));
-    }
-}
-
-#[test]
-#[should_panic(expected = "out of range")]
-fn a_part_beyond_the_visible_bytes_is_refused() {
-    let mut buffer = numbered(100, &manager(1 << 20));
-    buffer.truncate(10);
-    let _ = buffer.slice_or_copy(..11, 4);
-}
-
-#[test]
 fn puts_append_and_a_cursor_reads_them() {
     let mut buffer = numbered(64, &manager(1 << 20));
     assert_eq!(buffer.remaining_mut(), 0);

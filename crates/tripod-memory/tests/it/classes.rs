@@ -1,6 +1,4 @@
-use std::assert_matches;
-
-use tripod_memory::{MemoryManager, SizeClassError};
+use tripod_memory::MemoryManager;
 
 #[test]
 fn at_most_a_fifth_of_any_pooled_length_is_unused() {
@@ -34,8 +32,7 @@ fn lengths_below_the_smallest_class_share_it() {
 
 #[test]
 fn lengths_above_the_largest_class_are_whole_pages_and_not_kept() {
-    let memory =
-        MemoryManager::builder().size_classes([100]).unwrap().budget_bytes(10_000).build().unwrap();
+    let memory = MemoryManager::builder().size_classes([100]).budget_bytes(10_000).build().unwrap();
     let buffer = memory.acquire(5000).unwrap();
     assert_eq!((buffer.len(), buffer.capacity()), (5000, 8192));
     assert_eq!(memory.stats().used_bytes, 8192);
@@ -46,13 +43,14 @@ fn lengths_above_the_largest_class_are_whole_pages_and_not_kept() {
 #[test]
 fn custom_classes_are_validated() {
     let refused = |sizes: &[usize]| {
-        MemoryManager::builder().size_classes(sizes.iter().copied()).map(|_| ()).unwrap_err()
+        let builder = MemoryManager::builder().size_classes(sizes.iter().copied());
+        builder.build().unwrap_err().to_string()
     };
-    assert_eq!(refused(&[]), SizeClassError::Empty);
-    assert_eq!(refused(&[0, 8]), SizeClassError::Zero { index: 0 });
+    assert_eq!(refused(&[]), "the list of size classes is empty");
+    assert_eq!(refused(&[0, 8]), "size class 0 has 0 bytes");
     assert_eq!(
         refused(&[8, 16, 16]),
-        SizeClassError::NotAscending { index: 2, size_bytes: 16, previous_bytes: 16 }
+        "size class 2 has 16 bytes, not more than the previous one with 16"
     );
-    assert_matches!(refused(&[8, usize::MAX]), SizeClassError::TooLarge { index: 1, .. });
+    assert!(refused(&[8, usize::MAX]).contains("above the maximum"));
 }

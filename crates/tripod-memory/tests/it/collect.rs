@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use tripod_memory::{BuildError, MemoryManager};
-use tripod_testing::{skip, wait_until};
+use tripod_testing::wait_until;
 
 use crate::collected_by_hand;
 
@@ -71,24 +71,6 @@ fn the_background_collects_a_pool_while_the_manager_has_no_memory_at_all() {
         wait_until(|| pool.stats().expired >= round);
     }
     assert_eq!(memory.stats().committed_bytes, 0);
-}
-
-#[test]
-fn resident_bytes_follow_touched_and_returned_pages() {
-    let memory = collected_by_hand(64 << 20);
-    let Some(before) = memory.resident_bytes() else {
-        return skip("kernel support for counting resident pages");
-    };
-    assert_eq!(before, 0);
-    let mut buffers: Vec<_> = (0..8).map(|_| memory.acquire(1 << 20).unwrap()).collect();
-    let untouched = memory.resident_bytes().unwrap();
-    assert!(untouched < 1 << 20, "{untouched}");
-    buffers.iter_mut().for_each(|buffer| buffer.fill(1));
-    let touched = memory.resident_bytes().unwrap();
-    assert!((8 << 20..9 << 20).contains(&touched), "{touched}");
-    drop(buffers);
-    memory.trim();
-    assert_eq!(memory.resident_bytes(), Some(0));
 }
 
 #[test]

@@ -123,13 +123,12 @@ fn a_system_without_memory_is_an_error_and_later_forgotten() {
             for budget in [memory.root(), &child] {
                 let refused = budget.acquire(len).unwrap_err();
                 assert_matches!(refused, AcquireError::OutOfMemory { needed_bytes } if needed_bytes >= len as u64);
-                assert!(budget.try_acquire(len).is_err());
             }
         }
         // Existing mappings are still usable, and the failed requests were not charged.
         let more: Vec<_> = (0..100).map(|_| child.acquire(4096).unwrap()).collect();
         let stats = memory.stats();
-        assert_eq!((stats.refused - before.refused, stats.reserved_bytes), (24, 0));
+        assert_eq!((stats.refused - before.refused, stats.reserved_bytes), (12, 0));
         assert_eq!((stats.used_bytes, child.used_bytes()), (101 << 12, 101 << 12));
         drop((more, page));
         // Idle memory is returned before the request fails.
@@ -258,10 +257,10 @@ fn the_longest_buffer_there_can_be_is_a_buffer() {
 #[test]
 fn as_many_classes_as_there_can_be_work_and_one_more_is_refused() {
     let sizes = |count: usize| (1..=count).map(|index| index * 48);
-    assert!(MemoryManager::builder().size_classes(sizes(128)).is_err());
-    let endless = MemoryManager::builder().size_classes(1..).unwrap_err();
+    assert!(MemoryManager::builder().size_classes(sizes(128)).build().is_err());
+    let endless = MemoryManager::builder().size_classes(1..).build().unwrap_err();
     assert_eq!(endless.to_string(), "there are too many size classes; the maximum is 127");
-    let builder = MemoryManager::builder().size_classes(sizes(127)).unwrap();
+    let builder = MemoryManager::builder().size_classes(sizes(127));
     let memory = builder.background_collection(false).build().unwrap();
     for len in 1..=127 * 48 {
         let mut buffer = memory.acquire(len).unwrap();

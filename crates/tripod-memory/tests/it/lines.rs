@@ -50,7 +50,6 @@ pub(crate) fn manager() -> MemoryManager {
     MemoryManager::builder()
         .budget_bytes(16 * PART as u64)
         .size_classes((1..=16).map(|parts| parts * PART))
-        .unwrap()
         .background_collection(false)
         .build()
         .unwrap()

@@ -17,14 +17,9 @@ mod classes;
 mod collect;
 mod counting;
 mod documented;
-#[cfg(not(target_os = "macos"))] // It assumes pages of 4 KiB.
-mod file;
 mod io;
-mod leaks;
-mod lease;
 mod limits;
 mod lines;
-mod many;
 mod metrics;
 mod model;
 mod object_pool;
@@ -60,7 +55,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use tripod_memory::{MemoryManager, Reservation, Reserve, ReserveError, SystemMemory};
+use tripod_memory::{
+    Budget, Buffer, MemoryManager, Reservation, Reserve, ReserveError, SystemMemory,
+};
 
 /// Builds a manager with this budget in bytes.
 fn manager(budget_bytes: u64) -> MemoryManager {
@@ -72,6 +69,11 @@ fn collected_by_hand(budget_bytes: u64) -> MemoryManager {
     let builder = MemoryManager::builder().budget_bytes(budget_bytes);
     let builder = builder.background_collection(false).system_memory(SystemMemory::at("/none"));
     builder.build().expect("a budget above 0 builds")
+}
+
+/// Acquires `count` buffers of `len` bytes.
+fn acquire_many(budget: &Budget, len: usize, count: usize) -> Vec<Buffer> {
+    (0..count).map(|_| budget.acquire(len).unwrap()).collect()
 }
 
 /// Whether every byte is `byte`. Without optimisation, comparing slices is many times faster than a

@@ -52,14 +52,11 @@ fn metrics_and_stats_agree() {
         r#"tripod_memory_class_requested_bytes_total{size="4096"} 8096"#,
         r#"tripod_memory_class_requested_bytes_total{size="8192"} 8192"#,
         "tripod_memory_collected_bytes_total 0",
-        "tripod_memory_expired_leases_total 0",
-        "tripod_memory_leases 0",
         "tripod_memory_panics_total 0",
         "tripod_memory_peak_bytes 17288",
         "tripod_memory_pressure 0",
         "tripod_memory_reservation_waits_total 1",
         "tripod_memory_spilled_bytes_total 0",
-        "tripod_memory_uncharged_bytes 0",
     ];
     let mut lines = lines(&metrics);
     lines.retain(|line| !line.starts_with("tripod_memory_collection_seconds"));
@@ -69,7 +66,7 @@ fn metrics_and_stats_agree() {
     assert_eq!((stats.hits, stats.misses, stats.refused, stats.waits), (1, 2, 1, 1));
     assert_eq!((stats.reserved_bytes, stats.used_bytes, stats.idle_bytes), (5000, 4096, 8192));
     assert_eq!((stats.committed_bytes, stats.peak_bytes, stats.waiting), (17_288, 17_288, 1));
-    assert_eq!((stats.requested_bytes, stats.fragmentation()), (16_288, 3.0));
+    assert_eq!(stats.requested_bytes, 16_288);
 }
 
 #[test]
@@ -87,23 +84,20 @@ fn waits_are_timed_until_the_grant_by_budget() {
     drop(cancelled);
     drop(held);
     // The wait has ended, whenever the future is polled.
-    let stats = child.stats();
-    assert_eq!((stats.waits, memory.root().stats().waits), (1, 0));
-    assert!(stats.waited >= Duration::from_millis(2), "{:?}", stats.waited);
-    assert_eq!((memory.stats().waited, memory.stats().waits), (stats.waited, 2));
+    let stats = memory.stats();
+    assert!(stats.waits == 2 && stats.waited >= Duration::from_millis(2), "{stats:?}");
     drop(granted(&mut waits));
-    assert_eq!(child.stats().waits, 1);
     let count = r#"tripod_memory_reservation_wait_seconds_count{budget="child"} 1"#;
     assert!(lines(&metrics).iter().any(|line| line == count));
     // A request that is granted at once does not count as a wait.
     drop(granted(&mut child.reserve(600)));
-    assert_eq!(child.stats().waits, 1);
+    assert!(lines(&metrics).iter().any(|line| line == count));
 }
 
 #[test]
 fn buffers_above_the_largest_class_have_their_own_series() {
     let metrics = MetricsCollector::new();
-    let builder = MemoryManager::builder().metrics(&metrics).size_classes([4096]).unwrap();
+    let builder = MemoryManager::builder().metrics(&metrics).size_classes([4096]);
     let memory = builder.build().unwrap();
     let large = memory.acquire(5000).unwrap();
     let lines = lines(&metrics);
@@ -115,7 +109,7 @@ fn buffers_above_the_largest_class_have_their_own_series() {
 }
 
 #[test]
-fn leases_pressure_and_spills_are_exported() {
+fn the_pressure_is_exported() {
     let metrics = MetricsCollector::new();
     let builder = MemoryManager::builder().budget_bytes(10_000).metrics(&metrics);
     let builder = builder.system_memory(SystemMemory::at("/none")).background_collection(false);
@@ -123,16 +117,16 @@ fn leases_pressure_and_spills_are_exported() {
     let page = || lines(&metrics);
     let step = Duration::from_secs(10);
     let start = Instant::now();
-    memory.lease(8192, step).unwrap();
+    let buffer = memory.acquire(8192).unwrap();
     let _held = memory.try_reserve(1500).unwrap();
     page();
     memory.collect(start, step);
     let has = |wanted: &str| page().iter().any(|line| line == wanted);
-    assert!(has("tripod_memory_leases 1") && has("tripod_memory_pressure 2"), "{:?}", page());
+    assert!(has("tripod_memory_pressure 2"), "{:?}", page());
+    drop(buffer);
     memory.collect(start + 2 * step, step);
     memory.collect(start + 3 * step, step);
-    assert!(has("tripod_memory_leases 0") && has("tripod_memory_pressure 0"), "{:?}", page());
-    assert!(has("tripod_memory_expired_leases_total 1"));
+    assert!(has("tripod_memory_pressure 0"), "{:?}", page());
 }
 
 #[test]

@@ -21,7 +21,6 @@ enum Step {
     Acquire {
         budget: usize,
         len: usize,
-        is_try: bool,
     },
     Release {
         which: usize,
@@ -41,11 +40,6 @@ enum Step {
     },
     Shrink {
         which: usize,
-        bytes: u64,
-    },
-    Move {
-        from: usize,
-        to: usize,
         bytes: u64,
     },
     Unreserve {
@@ -69,14 +63,13 @@ fn steps(
     let which = || any::<usize>();
     let duration = prop_oneof![Just(Duration::ZERO), Just(Duration::from_millis(1))];
     let step = prop_oneof![
-        8 => (budget(), lens, any::<bool>())
-            .prop_map(|(budget, len, is_try)| Step::Acquire { budget, len, is_try }),
+        8 => (budget(), lens)
+            .prop_map(|(budget, len)| Step::Acquire { budget, len }),
         7 => which().prop_map(|which| Step::Release { which }),
         2 => (budget(), bytes()).prop_map(|(budget, bytes)| Step::TryReserve { budget, bytes }),
         2 => (budget(), bytes()).prop_map(|(budget, bytes)| Step::Reserve { budget, bytes }),
         2 => (which(), bytes()).prop_map(|(which, bytes)| Step::Grow { which, bytes }),
         2 => (which(), bytes()).prop_map(|(which, bytes)| Step::Shrink { which, bytes }),
-        1 => (which(), which(), bytes()).prop_map(|(from, to, bytes)| Step::Move { from, to, bytes }),
         3 => which().prop_map(|which| Step::Unreserve { which }),
         2 => (0..12_u32, duration).prop_map(|(ticks, budget)| Step::Collect { ticks, budget }),
         1 => Just(Step::WaitOut),
@@ -143,7 +136,7 @@ impl Pair {
 
     fn apply(&mut self, step: &Step) {
         match *step {
-            Step::Acquire { budget, len, is_try } => self.acquire(budget, len, is_try),
+            Step::Acquire { budget, len } => self.acquire(budget, len),
             Step::Release { which } if !self.buffers.is_empty() => {
                 let (buffer, budget) = self.buffers.swap_remove(which % self.buffers.len());
                 self.used[budget] -= buffer.capacity() as u64;
@@ -159,15 +152,6 @@ impl Pair {
                 let expected = bytes.min(reservation.bytes());
                 assert_eq!(reservation.shrink(bytes), expected);
                 self.reserved[budget] -= expected;
-            }
-            Step::Move { from, to, bytes } if !self.reservations.is_empty() => {
-                let from_index = from % self.reservations.len();
-                let to_index = to % self.reservations.len();
-                let ((from, at), (to, other)) =
-                    (&self.reservations[from_index], &self.reservations[to_index]);
-                let is_moved = at == other && from_index != to_index;
-                let expected = if is_moved { bytes.min(from.bytes()) } else { 0 };
-                assert_eq!(from.move_to(to, bytes), expected);
             }
             Step::Unreserve { which } if !self.reservations.is_empty() => {
                 let which = which % self.reservations.len();
@@ -194,9 +178,9 @@ impl Pair {
         (reservation, *budget)
     }
 
-    fn acquire(&mut self, budget: usize, len: usize, is_try: bool) {
+    fn acquire(&mut self, budget: usize, len: usize) {
         let at = &self.budgets[budget];
-        let answer = if is_try { at.try_acquire(len) } else { at.acquire(len) };
+        let answer = at.acquire(len);
         match answer {
             Ok(buffer) => {
                 let capacity = buffer.capacity() as u64;
@@ -215,7 +199,7 @@ impl Pair {
                 };
                 self.refused += 1;
                 let is_true = !self.fits(budget, needed_bytes);
-                assert!(is_true || is_try || !self.is_exact, "{error}");
+                assert!(is_true || !self.is_exact, "{error}");
             }
         }
     }
@@ -279,21 +263,6 @@ impl Pair {
             assert_eq!(budget.used_bytes(), self.charged(index), "{}", budget.path());
             assert!(budget.peak_bytes() <= LIMITS[index]);
         }
-        self.check_classes(&stats);
-    }
-
-    /// The sums of the classes match the totals.
-    fn check_classes(&self, stats: &MemoryStats) {
-        let classes = self.memory.class_stats();
-        let sum = |of: fn(&tripod_memory::ClassStats) -> u64| classes.iter().map(of).sum::<u64>();
-        assert_eq!(sum(|class| class.hits), stats.hits);
-        assert_eq!(sum(|class| class.misses), stats.misses);
-        assert_eq!(sum(|class| class.used_bytes), stats.used_bytes);
-        assert_eq!(sum(|class| class.requested_bytes), stats.requested_bytes);
-        assert_eq!(
-            sum(|class| class.committed_bytes),
-            stats.committed_bytes - stats.reserved_bytes
-        );
     }
 
     fn end(mut self) {

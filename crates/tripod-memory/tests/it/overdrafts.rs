@@ -6,12 +6,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use tripod_memory::{AcquireError, BudgetError, PressureLevel, Reservation, ReserveError, Spill};
+use tripod_memory::{
+    AcquireError, Budget, BudgetError, PressureLevel, Reservation, ReserveError, Spill,
+};
 
 use crate::{Wakes, collected_by_hand, is_filled_with, manager};
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
+
+fn overdraft(budget: &Budget) -> u64 {
+    budget.used_bytes().saturating_sub(budget.limit_bytes())
+}
 
 #[test]
 fn an_overdraft_stops_what_threads_have_cached() {
@@ -30,11 +36,11 @@ fn an_overdraft_stops_what_threads_have_cached() {
     grown.grow(MIB);
     drop(released_later);
     assert_eq!(outcomes(), [[false; 2]; 2]);
-    assert_eq!([memory.root(), &child].map(|budget| budget.overdraft_bytes()), [4 * KIB + 64; 2]);
+    assert_eq!(overdraft(&memory), 4 * KIB + 64);
     drop(paid.acquire(4096).expect("reserved bytes are no new request"));
     assert_eq!(grown.try_grow(0), Ok(()));
     drop(grown);
-    assert_eq!((outcomes(), child.overdraft_bytes()), ([[true; 2]; 2], 0));
+    assert_eq!((outcomes(), overdraft(&memory)), ([[true; 2]; 2], 0));
 }
 
 #[test]
@@ -47,7 +53,7 @@ fn an_overdrawn_child_stops_its_own_requests_and_not_its_siblings() {
     let released_later = (below.acquire(64).unwrap(), below.try_reserve(64).unwrap());
     grown.grow(65 * KIB);
     drop(released_later);
-    assert_eq!([memory.root(), &a, &below, &b].map(|of| of.overdraft_bytes()), [0, KIB, KIB, 0]);
+    assert_eq!([memory.root(), &a, &b].map(overdraft), [0, KIB, 0]);
     assert!(below.acquire(64).is_err() && below.try_reserve(64).is_err());
     assert!(b.acquire(64).is_ok() && b.try_reserve(64).is_ok());
 
@@ -55,7 +61,7 @@ fn an_overdrawn_child_stops_its_own_requests_and_not_its_siblings() {
     let mut waiting = pin!(below.reserve(KIB));
     assert!(waiting.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     grown.shrink(2 * KIB - 1);
-    assert_eq!((wakes.count(), a.overdraft_bytes()), (0, 0));
+    assert_eq!((wakes.count(), overdraft(&a)), (0, 0));
     grown.shrink(1);
     assert_eq!(wakes.count(), 1);
 }
@@ -63,14 +69,14 @@ fn an_overdrawn_child_stops_its_own_requests_and_not_its_siblings() {
 #[test]
 fn idle_memory_is_returned_and_is_no_overdraft() {
     let memory = manager(MIB);
-    let mut buffers = memory.acquire_many(64 << 10, 16).unwrap();
+    let mut buffers = crate::acquire_many(&memory, 64 << 10, 16);
     buffers.truncate(8);
     let grown = memory.try_reserve(0).unwrap();
     grown.grow(MIB / 2);
-    assert_eq!((memory.root().overdraft_bytes(), memory.stats().peak_bytes), (0, MIB));
+    assert_eq!((overdraft(&memory), memory.stats().peak_bytes), (0, MIB));
     grown.grow(MIB / 4);
     buffers.truncate(6);
-    assert_eq!((memory.root().overdraft_bytes(), memory.stats().idle_bytes), (MIB / 8, 0));
+    assert_eq!((overdraft(&memory), memory.stats().idle_bytes), (MIB / 8, 0));
     memory.root().set_limit_bytes(2 * MIB);
     drop((buffers, grown));
     memory.root().set_limit_bytes(64 * KIB);
@@ -83,7 +89,7 @@ fn the_largest_overdraft_overflows_nothing() {
     let grown = memory.try_reserve(10).unwrap();
     let _other = memory.try_reserve(5).unwrap();
     (0..2).for_each(|_| grown.grow(u64::MAX));
-    assert_eq!((grown.bytes(), memory.root().overdraft_bytes()), (u64::MAX - 5, u64::MAX - MIB));
+    assert_eq!((grown.bytes(), overdraft(&memory)), (u64::MAX - 5, u64::MAX - MIB));
     drop(grown);
     assert_eq!(memory.stats().reserved_bytes, 5);
 }
@@ -112,7 +118,7 @@ fn pressure_shows_an_overdraft_and_spillers_free_it() {
     memory.root().set_limit_bytes(70);
     assert_eq!((pressure(), memory.pressure().limit_bytes), ((PressureLevel::Critical, 30), 70));
     memory.collect(Instant::now(), Duration::MAX);
-    assert_eq!((sort.0.bytes(), child.overdraft_bytes()), (70, 0));
+    assert_eq!((sort.0.bytes(), overdraft(&child)), (70, 0));
 }
 
 #[test]
@@ -129,7 +135,7 @@ fn children_follow_a_limit_as_far_as_their_own_allows() {
     assert!(children[1].try_reserve(5000).is_ok());
     children[0].set_limit_bytes(9000);
     assert_matches!(own(), Err(BudgetError::OtherLimit { existing_bytes: 5000, .. }));
-    assert_eq!((children[0].stats().limit_bytes, memory.stats().budget_bytes), (5000, 5000));
+    assert_eq!((children[0].limit_bytes(), memory.stats().budget_bytes), (5000, 5000));
 }
 
 #[test]
@@ -166,7 +172,7 @@ fn credit_from_a_higher_limit_grants_nothing_above_a_lower_one() {
     (0..2).for_each(|_| drop(memory.try_reserve(MIB).unwrap()));
     memory.root().set_limit_bytes(MIB - 1);
     assert_matches!(memory.try_reserve(MIB), Err(ReserveError::Unsatisfiable { .. }));
-    assert_eq!(memory.root().overdraft_bytes(), 0);
+    assert_eq!(overdraft(&memory), 0);
 }
 
 #[test]
@@ -210,5 +216,5 @@ fn every_wait_ends_while_threads_overdraw_and_change_limits() {
     });
     memory.trim();
     assert_eq!((memory.stats().committed_bytes, memory.stats().waiting), (0, 0));
-    assert_eq!(budgets.map(|budget| (budget.used_bytes(), budget.overdraft_bytes())), [(0, 0); 3]);
+    assert_eq!(budgets.map(|budget| (budget.used_bytes(), overdraft(budget))), [(0, 0); 3]);
 }

@@ -5,18 +5,17 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use tripod_memory::{MemoryManager, Sharing};
+use tripod_memory::MemoryManager;
 
 use crate::{collected_by_hand, is_filled_with};
 
 const PAGE_BYTES: &str = "TRIPOD_PAGE_BYTES";
 
 /// The tests that must pass for each page size.
-const TESTS: [&str; 4] = [
+const TESTS: [&str; 3] = [
     "page_sizes::buffers_keep_their_bytes_while_their_neighbours_are_returned",
-    "page_sizes::files_are_mapped_by_the_pages_of_the_system",
     "page_sizes::protected_and_secret_memory_can_be_used",
-    "zeroed::",
+    "zeroed::no_way_shows_the_bytes_of_an_earlier_user",
 ];
 
 /// Builds the library that simulates a kernel.
@@ -87,21 +86,6 @@ fn buffers_keep_their_bytes_while_their_neighbours_are_returned() {
             assert!(kept, "buffer {number} of {} bytes was changed", buffer.len());
         }
     }
-}
-
-#[test]
-#[expect(unsafe_code, reason = "a file that could change is mapped")]
-#[cfg(unix)]
-fn files_are_mapped_by_the_pages_of_the_system() {
-    let page_bytes = page_bytes();
-    let memory = MemoryManager::builder().build().unwrap();
-    let file = tempfile::tempfile().unwrap();
-    std::io::Write::write_all(&mut &file, &[vec![1; page_bytes], vec![2; 10]].concat()).unwrap();
-    // SAFETY: nothing else uses this file.
-    let map = |offset| unsafe { memory.map_file(&file, offset, 10, Sharing::Private) };
-    assert_eq!(&map(page_bytes as u64).unwrap()[..], [2; 10]);
-    let refused = map(page_bytes as u64 / 2).unwrap_err().to_string();
-    assert!(refused.ends_with(&format!("not a multiple of {page_bytes}")), "{refused}");
 }
 
 #[test]

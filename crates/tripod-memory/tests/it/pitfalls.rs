@@ -103,7 +103,7 @@ fn buffers_passed_between_threads_are_hits_and_few() {
     });
     let stats = memory.stats();
     assert_eq!(stats.hits + stats.misses, count);
-    assert!(stats.hit_rate() >= 0.99, "{stats:?}");
+    assert!(stats.misses <= count / 100, "{stats:?}");
     // In transit, in two caches with two batches each, and in eight cells for a batch; each buffer
     // is a page.
     let bound = 64 + 2 + 2 * 33 + 8 * 16 + 16;

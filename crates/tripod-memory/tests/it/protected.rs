@@ -6,14 +6,13 @@ mod fault;
 mod poison;
 
 use std::assert_matches;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tripod_memory::MemoryManager;
 use tripod_memory::protected::{
     Event, ProtectedBlock, ProtectedPool, ProtectedPoolBuilder, ProtectedPoolError, Protection,
-    ReadError, Source, WriteError, WriteWindow,
+    ReadError, WriteError,
 };
 use tripod_testing::{skip, wait_until};
 
@@ -54,6 +53,16 @@ fn a_pool_and_its_blocks_are_printed_in_one_line() {
     let pool = pool(16, |builder| builder);
     for shown in [format!("{pool:?}"), format!("{:?}", pool.acquire().unwrap())] {
         assert!(shown.len() < 300 && shown.contains("blocks: 16"), "{shown:.1000}");
+    }
+}
+
+#[test]
+fn neither_a_block_nor_a_window_shows_the_bytes_of_an_earlier_owner() {
+    let pool = pool(16, |builder| builder);
+    drop(stripe(&pool));
+    for mut block in Vec::from_iter((0..16).map(|_| pool.acquire().unwrap())) {
+        assert!(holds(&block, 0));
+        assert!(block.replace().unwrap().iter().all(|&byte| byte == 0));
     }
 }
 
@@ -118,11 +127,7 @@ fn a_leaked_read_blocks_no_commit_and_no_repair() {
 
     blocks.push(pool.acquire().unwrap());
     blocks.iter().for_each(leak);
-    WriteWindow::commit_all(blocks.iter_mut().map(|block| {
-        let mut window = block.replace().unwrap();
-        window.fill(9);
-        window
-    }));
+    blocks.iter_mut().for_each(|block| write(block, 9));
     assert!(blocks.iter().all(|block| holds(block, 9)));
 }
 
@@ -132,30 +137,7 @@ fn a_pool_hands_out_each_block_once() {
     let blocks = stripe(&pool);
     assert_eq!(pool.acquire().unwrap_err().to_string(), "all 16 blocks of pool `test` are in use");
     drop(blocks);
-    assert_eq!(pool.free_blocks(), 16);
-}
-
-#[test]
-fn windows_of_several_stripes_and_pools_are_committed_together() {
-    let pools = [pool(32, |builder| builder), pool(16, |builder| builder)];
-    let mut blocks: Vec<_> =
-        pools.iter().flat_map(|pool| (0..16).map(|_| pool.acquire().unwrap())).collect();
-    blocks.push(pools[0].acquire().unwrap());
-    let windows = blocks.iter_mut().enumerate().map(|(number, block)| {
-        let mut window = block.replace().unwrap();
-        window.fill(number as u8);
-        window
-    });
-    WriteWindow::commit_all(windows);
-    assert!(blocks.iter().enumerate().all(|(number, block)| holds(block, number as u8)));
-    // Parity is correct too: two blocks of each stripe are restored.
-    for pool in &pools {
-        let memory = Memory::of(pool);
-        memory.fill(0, 3, 0xee);
-        memory.fill(0, 8, 0xee);
-    }
-    assert!(blocks.iter().enumerate().all(|(number, block)| holds(block, number as u8)));
-    assert_eq!(pools.map(|pool| pool.stats().uncorrectable), [0, 0]);
+    assert_eq!(stripe(&pool).len(), 16);
 }
 
 #[test]
@@ -181,8 +163,7 @@ fn a_lost_block_is_an_error_that_names_it_until_it_is_replaced() {
     (3..6).for_each(|member| memory.fill(0, member, 0xee));
     let lost = blocks[4].read_verified().unwrap_err();
     assert_eq!(lost, ReadError::Uncorrectable { block: blocks[4].id() });
-    let text =
-        "block 4 of stripe 0 in pool `test` is corrupted and cannot be restored from any source";
+    let text = "block 4 of stripe 0 in pool `test` is corrupted and cannot be repaired";
     assert_eq!(lost.to_string(), text);
     assert_matches!(blocks[4].write(), Err(WriteError::Read(_)));
     assert!(holds(&blocks[7], 7), "its neighbours are none the worse");
@@ -202,83 +183,18 @@ fn a_lost_block_is_an_error_that_names_it_until_it_is_replaced() {
 }
 
 #[test]
-fn replicas_come_before_the_owner_and_are_verified() {
-    let is_stale = Arc::new(AtomicBool::new(true));
+fn a_listener_learns_of_repairs_and_losses() {
     let events = Arc::new(Mutex::new(Vec::new()));
-    let pool = pool(16, |builder| {
-        let is_stale = is_stale.clone();
-        let events = events.clone();
-        builder
-            .replica(move |block, bytes| {
-                bytes.fill(if is_stale.load(Ordering::SeqCst) { 99 } else { block.member() as u8 });
-                true
-            })
-            .rebuild(|_, bytes| {
-                bytes.fill(77);
-                true
-            })
-            .on_event(move |event| events.lock().unwrap().push(event))
-    });
+    let heard = events.clone();
+    let pool = pool(16, |builder| builder.on_event(move |event| heard.lock().unwrap().push(event)));
     let blocks = stripe(&pool);
     let memory = Memory::of(&pool);
-    (3..6).for_each(|member| memory.fill(0, member, 0xee));
-    assert!(holds(&blocks[3], 77), "the replica has other bytes than were committed");
-    is_stale.store(false, Ordering::SeqCst);
-    assert!(holds(&blocks[4], 4) && holds(&blocks[5], 5));
-    // All data is present again, so parity can restore it.
     memory.fill(0, 3, 0xee);
-    memory.fill(0, 8, 0xee);
-    assert!(holds(&blocks[3], 77) && holds(&blocks[8], 8));
-    let repaired = |member: usize, source| Event::Repaired { block: blocks[member].id(), source };
-    let events = events.lock().unwrap();
-    assert!(events.contains(&repaired(3, Source::Owner)));
-    assert!(events.contains(&repaired(4, Source::Replica)));
-    assert!(events.contains(&repaired(3, Source::Pool)));
-    assert!(events.contains(&repaired(8, Source::Pool)));
-}
-
-#[test]
-fn rebuilt_contents_never_replace_a_restored_block() {
-    static BLOCKS: OnceLock<Vec<ProtectedBlock>> = OnceLock::new();
-    static CALLS: AtomicU8 = AtomicU8::new(0);
-    let pool = pool(16, |builder| {
-        builder
-            .replica(|_, bytes| {
-                bytes.fill(0xaa);
-                false
-            })
-            .rebuild(|_, bytes| {
-                assert!(bytes.iter().all(|&byte| byte == 0), "it has what the replica left");
-                let call = CALLS.fetch_add(1, Ordering::SeqCst) + 1;
-                // Another thread reads the block meanwhile, and finishes first.
-                assert!(call > 1 || holds(&BLOCKS.get().unwrap()[3], 2));
-                bytes.fill(call);
-                true
-            })
-    });
-    let blocks = BLOCKS.get_or_init(|| stripe(&pool));
-    (3..6).for_each(|member| Memory::of(&pool).fill(0, member, 0xee));
-    assert!(holds(&blocks[3], 2) && holds(&blocks[3], 2));
-    assert_eq!((CALLS.load(Ordering::SeqCst), pool.stats().repaired), (2, 1));
-}
-
-#[test]
-fn the_owner_is_called_again_while_the_old_bytes_are_read() {
-    let pool = pool(16, |builder| {
-        builder.rebuild(|_, bytes| {
-            bytes.fill(77);
-            true
-        })
-    });
-    let blocks = stripe(&pool);
-    let memory = Memory::of(&pool);
-    let before = blocks[3].read_verified().unwrap();
+    assert!(holds(&blocks[3], 3));
     (3..6).for_each(|member| memory.fill(0, member, 0xee));
-    assert!(holds(&blocks[3], 77));
-    assert_eq!((pool.stats().repaired, memory.read(0, 3)), (0, [0xee; 4096]));
-    drop(before);
-    assert!(holds(&blocks[3], 77));
-    assert_eq!((pool.stats().repaired, memory.read(0, 3)), (1, [77; 4096]));
+    assert!(blocks[3].read_verified().is_err());
+    let events = events.lock().unwrap();
+    assert_matches!(&events[..], [Event::Repaired { .. }, Event::Uncorrectable { .. }, _, _]);
 }
 
 #[test]

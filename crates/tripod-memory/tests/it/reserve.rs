@@ -202,32 +202,3 @@ async fn a_task_that_is_aborted_in_line_frees_its_place() {
     assert_eq!(next.await.unwrap().unwrap().bytes(), 60);
     assert_eq!(memory.stats().committed_bytes, 0);
 }
-
-#[test]
-fn moved_bytes_are_not_available_to_waiters() {
-    let memory = manager(1000);
-    let ending = memory.try_reserve(600).unwrap();
-    let growing = memory.try_reserve(400).unwrap();
-    let mut waiting = in_line(memory.reserve(300));
-    assert_eq!(ending.move_to(&growing, 500), 500);
-    assert_eq!((ending.bytes(), growing.bytes()), (100, 900));
-    assert!(poll(&mut waiting).is_pending());
-    assert_eq!(ending.move_to(&growing, 500), 100, "at most what is held");
-    drop(ending);
-    assert_eq!(memory.stats().reserved_bytes, 1000);
-    drop(growing);
-    assert_eq!(granted(&mut waiting).bytes(), 300);
-}
-
-#[test]
-fn bytes_are_not_moved_between_budgets_or_to_themselves() {
-    let memory = manager(1000);
-    let child = memory.budget("child").limit_bytes(500).create().unwrap();
-    let root = memory.try_reserve(300).unwrap();
-    let child = child.try_reserve(300).unwrap();
-    assert_eq!(root.move_to(&child, 100), 0);
-    let other = manager(1000).try_reserve(300).unwrap();
-    assert_eq!(root.move_to(&other, 100), 0);
-    assert_eq!(root.move_to(&root, 100), 0);
-    assert_eq!((root.bytes(), child.bytes(), other.bytes()), (300, 300, 300));
-}

@@ -418,7 +418,6 @@ fn an_unfinished_collection_blocks_no_request() {
         // The memory counts until it is returned, which happens at once if a request needs it.
         let clocked = half_done();
         assert_eq!(clocked.idle(), 64 * MIB);
-        assert!(clocked.memory.try_acquire(4096).is_err(), "who wants no effort is refused");
         assert!(poll(&mut clocked.memory.reserve(1)).is_ready(), "{:?}", clocked.memory.stats());
         drop(clocked);
         assert!(half_done().memory.acquire(64 << 20).is_ok());

@@ -108,17 +108,13 @@ fn buffers_expire_with_and_without_a_collection() {
     let vault = vault(&memory);
     let ttl = Duration::from_secs(1000);
     let pool = vault.pool(memory.root()).with_ttl(ttl);
-    let mut sealed = pool.write(10, |bytes| bytes.fill(1)).unwrap();
+    let sealed = pool.write(10, |bytes| bytes.fill(1)).unwrap();
     let lasting = vault.pool(memory.root()).write(10, |bytes| bytes.fill(2)).unwrap();
     let collect = |now| memory.collect(now, Duration::from_secs(1)).objects;
 
     assert_eq!(collect(Instant::now() + ttl / 2), 0);
-    // If a key expires while the contents are open for writing, they are lost.
-    let opened = sealed.open_mut().unwrap();
     assert_eq!(collect(Instant::now() + ttl), 1);
-    drop(opened);
     assert_matches!(sealed.open(), Err(AccessError::Expired));
-    assert_matches!(sealed.rekey(), Err(AccessError::Expired));
     assert_eq!((lasting.open().unwrap()[0], vault.stats().expired), (2, 1));
 
     let brief = vault.pool(memory.root()).with_ttl(Duration::from_nanos(1));
@@ -173,7 +169,7 @@ fn a_forked_child_has_no_keys_and_may_build_a_vault_of_its_own() {
         let memory = collected_by_hand(64 * MIB);
         let vault = vault(&memory);
         let pool = vault.pool(memory.root());
-        let mut sealed = pool.write(10, |bytes| bytes.fill(7)).unwrap();
+        let sealed = pool.write(10, |bytes| bytes.fill(7)).unwrap();
         let opened = pool.write(10, |_| ()).unwrap();
         let other = pool.write(10, |_| ()).unwrap();
         let opened = opened.open().unwrap();
@@ -184,7 +180,6 @@ fn a_forked_child_has_no_keys_and_may_build_a_vault_of_its_own() {
         if child == 0 {
             let is_apart = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
                 assert_matches!(sealed.open(), Err(AccessError::Forked));
-                assert_matches!(sealed.open_mut(), Err(AccessError::Forked));
                 assert_matches!(pool.write(1, |_| ()), Err(SealedPoolError::Forked));
                 let read = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| opened[0]));
                 assert!(read.is_err(), "an open window was read");
@@ -224,8 +219,8 @@ fn without_memfd_secret_pages_are_locked_and_the_posture_says_so() {
             panic!("{refused:?}")
         };
         assert_eq!(
-            (denied.call(), denied.error().raw_os_error()),
-            ("memfd_secret", Some(libc::ENOSYS))
+            denied,
+            format!("memfd_secret: {}", std::io::Error::from_raw_os_error(libc::ENOSYS))
         );
 
         let vault = Vault::builder(memory.root()).build().unwrap();

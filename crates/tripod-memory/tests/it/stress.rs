@@ -182,7 +182,7 @@ pub(crate) fn the_collector_takes_nothing_from_a_thread_that_is_at_work() {
     const ROUNDS: u64 = 250;
     let ttl = Duration::from_secs(8);
     let sizes = (1..=CLASSES).map(|pages| pages << 12);
-    let builder = MemoryManager::builder().size_classes(sizes).unwrap();
+    let builder = MemoryManager::builder().size_classes(sizes);
     let memory = builder.ttl(ttl).background_collection(false).build().unwrap();
     let is_done = AtomicBool::new(false);
     let start = Instant::now();

@@ -50,8 +50,6 @@ fn counts_of_a_thousand_threads_that_have_ended_are_exact() {
     let stats = memory.stats();
     assert_eq!((stats.hits + stats.misses, stats.requested_bytes), (acquired, bytes));
     assert_eq!((acquired, stats.refused), (3000, 0));
-    let by_class: u64 = memory.class_stats().iter().map(|class| class.hits + class.misses).sum();
-    assert_eq!(by_class, acquired);
     assert_is_empty(&memory);
 }
 
@@ -192,7 +190,6 @@ fn buffers_and_reservations_outlive_the_manager_on_any_thread() {
                 assert!(buffer.iter().all(|&byte| byte == index as u8));
             }
             buffer.fill(0xEE);
-            assert!(["root", "child"].contains(&reservation.budget_path()));
             reservation.try_grow(10).unwrap();
             reservation.shrink(5);
         }
@@ -207,22 +204,17 @@ fn an_empty_reservation_keeps_its_engine() {
         let memory = manager(1000);
         let child = memory.budget("a name that is looked for").create().unwrap();
         let shrunk = child.try_reserve(10).unwrap();
-        let moved = child.try_reserve(20).unwrap();
         shrunk.shrink(10);
-        let waited = granted(&mut child.reserve(0));
-        assert_eq!(moved.move_to(&waited, 20), 20);
-        drop(waited);
-        [shrunk, moved, child.try_reserve(0).unwrap(), granted(&mut child.reserve(0))]
+        [shrunk, child.try_reserve(0).unwrap(), granted(&mut child.reserve(0))]
     });
     let reservations = reservations.join().unwrap();
     let others: Vec<_> = (0..100).map(|_| manager(77)).collect();
     for reservation in &reservations {
         assert_eq!(reservation.bytes(), 0);
-        assert_eq!(reservation.budget_path(), "a name that is looked for");
+        assert!(format!("{reservation:?}").contains("a name that is looked for"));
     }
     reservations[0].try_grow(600).unwrap();
     assert!(reservations[1].try_grow(600).is_err(), "they share a budget of 1000");
-    assert_eq!(reservations[0].move_to(&reservations[2], 600), 600);
     drop((reservations, others));
 }
 

@@ -18,9 +18,8 @@ fn prefetch<const N: usize>(budget: &Budget, parts: [usize; N]) -> [Client; N] {
 
 #[test]
 fn calls_that_do_not_wait_get_its_memory() {
-    let calls: [fn(&Budget) -> bool; 4] = [
+    let calls: [fn(&Budget) -> bool; 3] = [
         |budget| budget.acquire(PART).is_ok(),
-        |budget| budget.try_acquire(PART).is_ok(),
         |budget| budget.try_reserve(10 * PART as u64).is_ok(),
         |budget| budget.try_reserve(0).unwrap().try_grow(1).is_ok(),
     ];

@@ -60,7 +60,7 @@ impl Waiting {
 /// A manager of so many pages, all of which are in use.
 fn full(pages: usize) -> (MemoryManager, Vec<Buffer>) {
     let memory = manager((pages * PAGE) as u64);
-    let buffers = memory.acquire_many(PAGE, pages).unwrap();
+    let buffers = crate::acquire_many(&memory, PAGE, pages);
     (memory, buffers)
 }
 
@@ -141,7 +141,7 @@ fn a_free_slot_serves_a_buffer_only_in_its_turn() {
     assert!(!small.is_woken());
     assert_eq!(memory.stats().waiting, 2);
     drop(large);
-    assert_eq!((small.served().len(), child.peak_bytes(), child.stats().waits), (1024, 1024, 1));
+    assert_eq!((small.served().len(), child.peak_bytes()), (1024, 1024));
 }
 
 #[test]
@@ -159,13 +159,13 @@ fn a_reservation_leaves_room_for_a_waiting_buffer_unless_it_cannot_wait() {
 #[test]
 fn a_buffer_that_is_not_polled_takes_nothing() {
     let builder = MemoryManager::builder().budget_bytes(4 * PAGE as u64);
-    let memory = builder.size_classes([PAGE]).unwrap().build().unwrap();
+    let memory = builder.size_classes([PAGE]).build().unwrap();
     let child = memory.budget("child").create().unwrap();
     // A free slot, a span to commit, and a mapping.
     for (len, is_slot_free) in [(PAGE, true), (PAGE, false), (2 * PAGE, false)] {
         for is_taken in [false, true] {
             let held: Box<dyn Send> = match is_slot_free {
-                true => Box::new(memory.acquire_many(PAGE, 4).unwrap()),
+                true => Box::new(crate::acquire_many(&memory, PAGE, 4)),
                 false => Box::new(memory.try_reserve(4 * PAGE as u64).unwrap()),
             };
             let mut request = Waiting::new(child.acquire_when_free(len));

@@ -2,29 +2,29 @@
 
 use std::assert_matches;
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use bytes::BufMut;
 use tripod_memory::{Budget, BudgetError, Buffer, MemoryManager};
 
 use crate::{collected_by_hand, is_filled_with};
 
 const LEN: usize = 1500;
+const CAPACITY: usize = 1536;
 const SECRET: u8 = 7;
 
 /// Fills the whole capacity, and hides most of it.
 fn with_secret(mut buffer: Buffer) -> Buffer {
     buffer.clear();
-    buffer.spare_capacity().fill(SECRET);
-    buffer.resize(1).unwrap();
+    buffer.put_bytes(SECRET, buffer.capacity());
+    buffer.truncate(1);
     buffer
 }
 
 /// Whether any idle buffer of the class has a byte that is not zero.
 fn has_secret(memory: &MemoryManager) -> bool {
-    memory.acquire_many(LEN, 64).unwrap().iter_mut().any(|buffer| {
-        buffer.clear();
-        !is_filled_with(buffer.spare_capacity(), 0)
-    })
+    let buffers = [(); 64].map(|()| memory.acquire_unwiped(CAPACITY).unwrap());
+    buffers.iter().any(|buffer| !is_filled_with(buffer, 0))
 }
 
 type Way = fn(&MemoryManager, &Budget);
@@ -58,12 +58,6 @@ const WAYS: &[(&str, Way)] = &[
     ("shared bytes", |_, budget| {
         drop(bytes::Bytes::from(with_secret(budget.acquire(LEN).unwrap())))
     }),
-    ("a lease that expires", |memory, budget| {
-        let hour = Duration::from_secs(3600);
-        let lease = budget.lease(LEN, hour).unwrap();
-        memory.leased(lease, |bytes| bytes.fill(SECRET)).unwrap();
-        assert_eq!(memory.collect(Instant::now() + 2 * hour, Duration::MAX).leases, 1);
-    }),
     ("a collection that moves", |_, budget| {
         let mut bytes = Vec::new_in(budget.allocator());
         bytes.resize(LEN, SECRET);
@@ -95,7 +89,7 @@ fn no_way_leaves_bytes_of_a_budget_that_wipes_or_is_below_one() {
 
 #[test]
 fn a_buffer_with_its_own_mapping_leaves_nothing() {
-    let builder = MemoryManager::builder().size_classes([64]).unwrap();
+    let builder = MemoryManager::builder().size_classes([64]);
     let memory = builder.wipe_on_release(true).build().unwrap();
     drop(with_secret(memory.budget("a").create().unwrap().acquire(LEN).unwrap()));
     assert!(!has_secret(&memory));

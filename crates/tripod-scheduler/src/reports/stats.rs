@@ -97,8 +97,8 @@ pub struct HeapStats {
     /// The part of `bytes` that is charged to the budget in addition to the reservations of the
     /// tasks.
     pub charged_bytes: u64,
-    /// The heap of the process outside of tasks and of an `AllocationAccount`, beyond its first
-    /// 2 MiB. It also counts against the budget.
+    /// The heap of the process outside of tasks, beyond its first 2 MiB. It also counts against the
+    /// budget.
     pub outside_bytes: u64,
     /// Tasks that are not polled, because they need more than they have reserved, and the budget is
     /// full.

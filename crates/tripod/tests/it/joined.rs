@@ -58,7 +58,7 @@ fn without_a_runtime_the_error_says_so() {
 #[tokio::test(flavor = "current_thread")]
 async fn a_configured_manager_serves_the_tasks_and_shares_their_page() {
     for metrics in [None, Some(MetricsCollector::new())] {
-        let mut memory = tripod::MemoryManager::builder().size_classes([8192]).unwrap();
+        let mut memory = tripod::MemoryManager::builder().size_classes([8192]);
         let mut builder = Tripod::builder().memory_budget_bytes(1 << 20);
         if let Some(metrics) = metrics {
             (memory, builder) = (memory.metrics(&metrics), builder.metrics(metrics));

@@ -291,7 +291,8 @@ impl CapturedStream {
     /// Adds a buffer, if the budget has room.
     fn add_buffer(&mut self, memory: &MemoryManager) -> bool {
         let len = if self.buffers.is_empty() { FIRST_BUFFER_BYTES } else { BUFFER_BYTES };
-        let Ok(buffer) = memory.acquire(len) else { return false };
+        // Only the first `last_len` bytes are read, and those have been written.
+        let Ok(buffer) = memory.acquire_unwiped(len) else { return false };
         self.buffers.push(buffer);
         self.last_len = 0;
         true

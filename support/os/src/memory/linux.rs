@@ -31,28 +31,6 @@ pub(super) unsafe fn advise(base: NonNull<u8>, len: usize, advice: c_int) -> boo
     }
 }
 
-/// Moves the mapping at `from` so that it replaces the range at `base`. If that fails, the mapping
-/// at `from` is unmapped.
-///
-/// # Safety
-/// Both ranges are mapped, and nothing refers to them.
-pub(super) unsafe fn move_mapping(
-    from: *mut c_void,
-    len: usize,
-    base: NonNull<u8>,
-) -> io::Result<()> {
-    let flags = libc::MREMAP_MAYMOVE | libc::MREMAP_FIXED;
-    // SAFETY: the caller ensures it.
-    let moved = unsafe { libc::mremap(from, len, len, flags, base.as_ptr()) };
-    if moved == libc::MAP_FAILED {
-        let error = io::Error::last_os_error();
-        // SAFETY: as above; nothing refers to it.
-        unsafe { libc::munmap(from, len) };
-        return Err(error);
-    }
-    Ok(())
-}
-
 /// # Safety
 /// As for [`super::collapse`].
 pub(super) unsafe fn collapse(base: NonNull<u8>, len: usize) -> bool {

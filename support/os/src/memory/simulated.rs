@@ -2,8 +2,6 @@
 
 use std::{
     alloc::{self, Layout},
-    fs::File,
-    io,
     ptr::NonNull,
 };
 
@@ -44,24 +42,6 @@ pub unsafe fn discard(base: NonNull<u8>, len: usize) -> bool {
 
 pub fn resident_bytes(_base: NonNull<u8>, _len: usize) -> Option<u64> {
     None
-}
-
-/// # Safety
-/// Not needed here.
-pub unsafe fn map_file(
-    _base: NonNull<u8>,
-    _file: &File,
-    _offset: u64,
-    _len: usize,
-    _shared: bool,
-) -> io::Result<NonNull<u8>> {
-    Err(io::ErrorKind::Unsupported.into())
-}
-
-/// # Safety
-/// Not needed here.
-pub unsafe fn sync_file(_base: NonNull<u8>, _len: usize) -> io::Result<()> {
-    Ok(())
 }
 
 /// Miri cannot run the C library that supplies random bytes otherwise.

@@ -73,7 +73,7 @@ fn touched_pages_are_resident_until_they_are_discarded() {
 
 #[cfg(all(target_os = "linux", not(miri)))]
 mod with_a_kernel {
-    use std::{fs::File, io::Write, process::Command};
+    use std::process::Command;
 
     use tripod_testing::skip;
 
@@ -156,55 +156,6 @@ mod with_a_kernel {
         unsafe { prefer_huge(mapping.0, mapping.1) };
         mapping.bytes()[page_bytes()] = 8;
         assert_eq!((mapping.bytes()[0], mapping.bytes()[page_bytes()]), (9, 8));
-    }
-
-    /// An unlinked file in memory.
-    fn file_of(bytes: &[u8]) -> File {
-        use std::os::fd::FromRawFd;
-        // SAFETY: the name is a C string.
-        let file = unsafe { libc::memfd_create(c"tripod-test".as_ptr(), libc::MFD_CLOEXEC) };
-        assert!(file >= 0);
-        // SAFETY: the descriptor was just created and has no other owner.
-        let mut file = unsafe { File::from_raw_fd(file) };
-        file.write_all(bytes).unwrap();
-        file
-    }
-
-    #[test]
-    fn a_file_can_be_mapped_in_the_middle_and_is_unmapped_with_the_rest() {
-        use std::os::unix::fs::FileExt;
-        for shared in [false, true] {
-            let file = file_of(&[vec![1; page_bytes()], vec![2; page_bytes()]].concat());
-            let mut mapping = Mapping::new(REGION_ALIGN);
-            let at = mapping.at(page_bytes());
-            let second = page_bytes() as u64;
-            // SAFETY: nothing else uses the mapping, or the file.
-            unsafe { map_file(at, &file, second, page_bytes(), shared) }.unwrap();
-            assert_eq!(mapping.bytes()[page_bytes() - 1..][..2], [0, 2]);
-            assert_eq!(mapping.bytes()[2 * page_bytes() - 1..][..2], [2, 0]);
-            mapping.bytes()[page_bytes()] = 3;
-            let mut byte = [0];
-            file.read_exact_at(&mut byte, second).unwrap();
-            assert_eq!(byte, if shared { [3] } else { [2] });
-            // SAFETY: as above.
-            unsafe { sync_file(at, page_bytes()) }.unwrap();
-            let mapped = || std::fs::read_to_string("/proc/self/maps").unwrap();
-            assert!(mapped().contains("memfd:tripod-test"));
-            drop(mapping);
-            assert!(!mapped().contains("memfd:tripod-test"));
-        }
-    }
-
-    #[test]
-    fn a_failed_file_mapping_leaves_the_memory_unchanged() {
-        let file = File::open("/dev/null").unwrap();
-        let mut mapping = Mapping::new(REGION_ALIGN);
-        mapping.bytes()[0] = 9;
-        for offset in [0, u64::MAX] {
-            // SAFETY: nothing else uses the mapping.
-            unsafe { map_file(mapping.0, &file, offset, page_bytes(), true) }.unwrap_err();
-            assert_eq!(mapping.bytes()[0], 9);
-        }
     }
 
     #[test]

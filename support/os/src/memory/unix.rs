@@ -1,9 +1,6 @@
 //! Mappings by the system calls of Linux, macOS and FreeBSD.
 
 use std::ffi::c_int;
-use std::fs::File;
-use std::io;
-use std::os::fd::AsRawFd;
 use std::ptr::{self, NonNull};
 
 use super::geometry::{is_mappable, is_page_size, padded_len, padding};
@@ -89,8 +86,8 @@ pub unsafe fn unmap(base: NonNull<u8>, len: usize) {
 /// zeroes are written and the pages stay resident; the result is then false.
 ///
 /// # Safety
-/// The range is whole pages within a mapping from [`map`], with no file mapped over it, and
-/// nothing else reads or writes it during the call.
+/// The range is whole pages within a mapping from [`map`], and nothing else reads or writes it
+/// during the call.
 pub unsafe fn discard(base: NonNull<u8>, len: usize) -> bool {
     // SAFETY: the caller ensures it.
     let given_back = unsafe { drop_pages(base, len) };
@@ -140,67 +137,4 @@ pub fn resident_bytes(base: NonNull<u8>, len: usize) -> Option<u64> {
         resident += (count.count() * page_bytes) as u64;
     }
     Some(resident)
-}
-
-/// Maps `len` bytes of a file, starting at `offset`, in place of all but the first page of a
-/// mapping.
-///
-/// Returns the address of the file's bytes, which is `base` on Unix. On Windows the mapping moves,
-/// and its first page is then empty.
-///
-/// With `shared`, writes go to the file; otherwise they stay private. Touching memory beyond the
-/// end of the file raises SIGBUS. [`unmap`] of the whole mapping also unmaps the file.
-///
-/// # Errors
-/// The system's error, for instance if the file's mode does not allow it. The old mapping then
-/// stays.
-///
-/// # Safety
-/// The range is whole pages within a mapping from [`map`], `offset` is a multiple of the page size,
-/// and no other thread accesses the range during the call. While the file is mapped and references
-/// into the range exist, the file is neither changed nor shortened.
-pub unsafe fn map_file(
-    base: NonNull<u8>,
-    file: &File,
-    offset: u64,
-    len: usize,
-    shared: bool,
-) -> io::Result<NonNull<u8>> {
-    let offset = offset.try_into().map_err(|_| io::ErrorKind::InvalidInput)?;
-    let flags = if shared { libc::MAP_SHARED } else { libc::MAP_PRIVATE };
-    // Map the file at another address first, and move it afterwards. If a file system refused a
-    // mapping at the target, Linux (before 6.12) would have unmapped that range already, and
-    // another thread could map something there.
-    // SAFETY: without `MAP_FIXED` the kernel chooses addresses that nothing uses.
-    let elsewhere =
-        unsafe { libc::mmap(ptr::null_mut(), len, READ_WRITE, flags, file.as_raw_fd(), offset) };
-    if elsewhere == libc::MAP_FAILED {
-        return Err(io::Error::last_os_error());
-    }
-    on_linux! {
-        // SAFETY: the call above has mapped the pages, and the caller allows replacing the target.
-        return unsafe { super::linux::move_mapping(elsewhere, len, base) }.map(|()| base)
-    }
-    // Other systems cannot move a mapping, so the first one was only a trial.
-    // SAFETY: the call above has mapped the pages, and nothing refers to them.
-    unsafe { libc::munmap(elsewhere, len) };
-    let at = base.as_ptr().cast();
-    let flags = flags | libc::MAP_FIXED;
-    // SAFETY: the caller allows replacing the target.
-    let mapped = unsafe { libc::mmap(at, len, READ_WRITE, flags, file.as_raw_fd(), offset) };
-    if mapped == at { Ok(base) } else { Err(io::Error::last_os_error()) }
-}
-
-/// Waits until writes to a shared file mapping have reached the file's storage. It does nothing if
-/// no file is mapped as shared.
-///
-/// # Errors
-/// The system's error, for instance if the storage fails.
-///
-/// # Safety
-/// The range is whole pages within a mapping from [`map`].
-pub unsafe fn sync_file(base: NonNull<u8>, len: usize) -> io::Result<()> {
-    // SAFETY: the caller ensures it; the contents do not change.
-    let result = unsafe { libc::msync(base.as_ptr().cast(), len, libc::MS_SYNC) };
-    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

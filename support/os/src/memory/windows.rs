@@ -13,9 +13,6 @@ use windows_sys::Win32::System::ProcessStatus::{
 use windows_sys::Win32::System::Threading::GetCurrentProcess;
 
 use super::geometry::{PAGE_BYTES_MIN, guard_before, guarded_len, is_mappable};
-pub use views::{map_file, sync_file};
-
-mod views;
 
 /// Returns the page size, which on Windows is the same for x86 and ARM.
 pub(super) fn system_page_bytes() -> usize {
@@ -63,11 +60,6 @@ fn commit(base: NonNull<u8>, len: usize) -> bool {
 /// `base` is a mapping from [`map`], and nothing refers to it any more.
 pub unsafe fn unmap(base: NonNull<u8>, _len: usize) {
     let region = region_at(base);
-    if region.AllocationBase == base.as_ptr().cast() {
-        // SAFETY: only a mapping with a file begins its reservation, and the caller ensures the
-        // rest.
-        unsafe { views::unmap_view(base) };
-    }
     // SAFETY: that is where the reservation of `map` begins, and the caller ensures the rest.
     let released = unsafe { VirtualFree(region.AllocationBase, 0, MEM_RELEASE) };
     debug_assert_ne!(released, 0, "a reservation can be released");

@@ -135,10 +135,12 @@ fn main() -> Result<(), Box<dyn Error>> {
             let histogram = metrics.histogram("a", "A.").register()?.plain();
             plan.repeat(histogram, |it| it.observe(black_box(0.3)));
         }
-        "buffer" => plan.repeat(memory, |it| drop(it.acquire(black_box(4096)).expect("it fits"))),
+        "buffer" => {
+            plan.repeat(memory, |it| drop(it.acquire_empty(black_box(4096)).expect("it fits")))
+        }
         "budget" => {
             let budget = memory.budget("a").create()?;
-            plan.repeat(budget, |it| drop(it.acquire(black_box(4096)).expect("it fits")));
+            plan.repeat(budget, |it| drop(it.acquire_empty(black_box(4096)).expect("it fits")));
         }
         "reservation" => {
             plan.repeat(memory, |it| drop(it.try_reserve(black_box(4096)).expect("it fits")));

@@ -239,15 +239,15 @@ fn may_be_key(word: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tripod::memory::sealed::{Identity, Signer};
+    use tripod::memory::sealed::{Key, Keyring};
 
     use super::*;
 
     /// The output of `tripod key show` of two people.
     fn two_people() -> [String; 2] {
         [(); 2].map(|()| {
-            let identity = Identity::generate().unwrap();
-            let signer = Signer::generate().unwrap();
+            let keyring = Keyring::generate(0).unwrap();
+            let Key { identity, signer, .. } = keyring.newest();
             format!("{}\n{}\n", identity.recipient(), signer.verifier())
         })
     }

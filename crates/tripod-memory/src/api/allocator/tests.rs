@@ -59,7 +59,7 @@ fn a_hash_map_grows_moves_and_goes() {
 
 #[test]
 fn a_block_of_its_own_mapping_comes_and_goes() {
-    let memory = MemoryManager::builder().size_classes([100, 256]).unwrap();
+    let memory = MemoryManager::builder().size_classes([100, 256]);
     let memory = memory.background_collection(false).build().unwrap();
     let allocator = memory.root().allocator();
     let mut bytes = Vec::with_capacity_in(300, allocator);

@@ -14,7 +14,7 @@ const LENGTHS: [usize; 4] = [64, 3000, 20_000, 100_000];
 
 fn manager() -> MemoryManager {
     let builder = MemoryManager::builder().background_collection(false);
-    builder.size_classes([64, 4096, 20_000]).unwrap().build().unwrap()
+    builder.size_classes([64, 4096, 20_000]).build().unwrap()
 }
 
 /// Writes to both ends, which is enough to detect overlaps.
@@ -102,7 +102,7 @@ fn other_threads_can_use_the_cache_of_an_ended_thread() {
 fn an_acquire_reclaims_memory_cached_by_other_threads() {
     let budget = 20 * 4096;
     let builder = MemoryManager::builder().budget_bytes(budget).background_collection(false);
-    let memory = builder.size_classes([4096, budget as usize]).unwrap().build().unwrap();
+    let memory = builder.size_classes([4096, budget as usize]).build().unwrap();
     let cached = Barrier::new(2);
     let called_back = Barrier::new(2);
     thread::scope(|scope| {

@@ -11,40 +11,29 @@ use std::ptr::null_mut;
 use super::tag::{TAG_BYTES, size_with_tag};
 use super::thread;
 
-/// A global allocator that counts the heap of each task of a scheduler, and of each
-/// [`AllocationAccount`](crate::AllocationAccount). It wraps another allocator, by default
-/// [`System`].
+/// A global allocator that counts the heap of each task of a scheduler. It wraps another allocator,
+/// by default [`System`].
 ///
-/// Each allocation costs 4 more bytes and a few instructions. Within an `AllocationAccount` it also
-/// costs two atomic additions. No allocation fails or waits because of a budget. There is one case
-/// of waiting: a service or a batch is beyond its budget and at the limit of its control group,
-/// where the kernel would kill it. A thread outside the runtime may then wait for other threads to
-/// free memory, unless the scheduler's `allocator_brake` is off.
+/// Each allocation costs 4 more bytes and a few instructions. No allocation fails or waits because
+/// of a budget. There is one case of waiting: a service or a batch is beyond its budget and at the
+/// limit of its control group, where the kernel would kill it. A thread outside the runtime may
+/// then wait for other threads to free memory, unless the scheduler's `allocator_brake` is off.
 ///
 /// Under Miri the allocator needs Tree Borrows (`-Zmiri-tree-borrows`). It reads its 4 extra bytes
 /// through the pointer of a `Box`, which Stacked Borrows forbids.
 ///
 /// # Examples
 /// ```standalone_crate
-/// use tripod_memory::{AllocationAccount, CountingAllocator};
+/// use tripod_memory::CountingAllocator;
 ///
 /// #[global_allocator]
 /// static ALLOCATOR: CountingAllocator = CountingAllocator::new();
 ///
-/// static PARSER: AllocationAccount = AllocationAccount::new("parser");
-///
 /// fn main() {
-///     let words = {
-///         let _scope = PARSER.enter();
-///         vec![0_u64; 1000]
-///     };
-///     let others = vec![0_u64; 5000];
-///     assert_eq!((PARSER.bytes(), PARSER.allocations()), (8000, 1));
-///
-///     // Freeing it later, on any thread, still counts for the account.
+///     let mut words = vec![0_u64; 1000];
+///     words.push(7);
+///     // Any thread may free the memory.
 ///     std::thread::spawn(move || drop(words)).join().unwrap();
-///     assert_eq!((PARSER.bytes(), PARSER.peak_bytes()), (0, 8000));
-///     # drop(others);
 /// }
 /// ```
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,7 +52,6 @@ impl CountingAllocator {
     /// static ALLOCATOR: CountingAllocator = CountingAllocator::new();
     ///
     /// fn main() {
-    ///     // No account was entered, so this allocation is not counted.
     ///     assert_eq!(vec![7_u8; 1000].len(), 1000);
     ///     drop(Box::new(7_u64));
     /// }
@@ -150,34 +138,6 @@ unsafe fn read_tag(memory: *mut u8, size: usize) -> u32 {
     unsafe { memory.wrapping_add(size).cast::<u32>().read_unaligned() }
 }
 
-impl<A: GlobalAlloc> CountingAllocator<A> {
-    /// Like `realloc` of the allocator below, and gives the pages of the old block back to the
-    /// system.
-    ///
-    /// # Safety
-    /// `below` has returned `memory` for the layout `old`. `new` is larger, and has the same
-    /// alignment.
-    #[cold]
-    pub(super) unsafe fn move_and_discard(
-        &self,
-        memory: *mut u8,
-        old: Layout,
-        new: Layout,
-    ) -> *mut u8 {
-        // SAFETY: `new` is larger than another layout, so its size is not zero.
-        let moved = unsafe { self.below.alloc(new) };
-        if !moved.is_null() {
-            // SAFETY: both blocks have at least this size, and the old one is not used again.
-            unsafe {
-                moved.copy_from_nonoverlapping(memory, old.size());
-                tripod_os::memory::discard_block(memory, old.size());
-                self.below.dealloc(memory, old);
-            }
-        }
-        moved
-    }
-}
-
 // SAFETY: memory comes from `below` with the same alignment and a larger size, and is returned to
 // it with that layout. Counting does not panic, and allocates and frees nothing while it holds a
 // lock.
@@ -228,12 +188,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
         let outer = unsafe { allocated(layout) };
         // SAFETY: `below` returned this memory for this layout. The new size includes the tag, so
         // it is not zero, and is a valid layout with the same alignment.
-        let moved = unsafe {
-            match super::pages::is_discarded_on_growth(layout.size(), new_size) {
-                true => self.move_and_discard(memory, outer, new_outer),
-                false => self.below.realloc(memory, outer, new_outer.size()),
-            }
-        };
+        let moved = unsafe { self.below.realloc(memory, outer, new_outer.size()) };
         // SAFETY: `below` has just returned this memory.
         unsafe { tagged(moved, new_size, || thread::resize(tag, layout.size(), new_size)) }
     }

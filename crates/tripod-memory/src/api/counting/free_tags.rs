@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::table::ChunkedArray;
-use super::{STATIC, UNCOUNTED, thread};
+use super::{UNCOUNTED, thread};
 
 const BATCH: u32 = 64;
 
@@ -79,8 +79,8 @@ fn new_tag() -> u32 {
     common.highest += 1;
     let tag = common.highest;
     drop(common);
-    assert!(tag < STATIC, "too many tasks have memory");
-    thread::outside_of_accounts(|| LINKS.get_or_add(tag));
+    assert!(tag < 1 << 31, "too many tasks have memory");
+    thread::outside_of_tasks(|| LINKS.get_or_add(tag));
     tag
 }
 

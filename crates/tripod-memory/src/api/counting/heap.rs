@@ -20,9 +20,8 @@ pub use self::load::{HeapLoad, Load, outside_bytes};
 pub use self::room::{GroupRoom, Margin};
 pub use super::brake::{note_async_thread, waiting_threads};
 pub use super::outside::{allocated_outside_bytes, take_outside_changes};
-use super::sum::{AllLines, Shard, Sum};
+use super::sum::{AllLines, Shard, Sum, not_negative};
 use super::table::ChunkedArray;
-use super::tally::not_negative;
 pub use super::thread::take_padded_sizes;
 use super::{UNCOUNTED, free_tags, thread};
 
@@ -194,7 +193,7 @@ impl HeapAccount {
     /// If 2³¹ accounts have memory.
     pub fn open(total: &Arc<HeapTotal>) -> Self {
         let tag = free_tags::take();
-        let add_slot = || thread::outside_of_accounts(|| ACCOUNTS.get_or_add(tag));
+        let add_slot = || thread::outside_of_tasks(|| ACCOUNTS.get_or_add(tag));
         let mut account = lock(&ACCOUNTS.get(tag).unwrap_or_else(add_slot).0);
         let mut kept = account.total.take();
         let _replaced = kept.take_if(|kept| !Arc::ptr_eq(kept, total));

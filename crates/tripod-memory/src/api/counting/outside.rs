@@ -8,8 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::heap::STEP_BYTES;
-use super::sum::{AllLines, Sum};
-use super::tally::not_negative;
+use super::sum::{AllLines, Sum, not_negative};
 
 static BYTES: Sum<AllLines> = Sum::new();
 static ALLOCATED_BYTES: AtomicU64 = AtomicU64::new(0);

@@ -7,11 +7,14 @@
 //! A trim is not enough for mimalloc. Each thread has pages of up to 4 MiB that only this thread
 //! can return, and only when they are empty: 32 threads keep some 80 MiB. So after a trim near the
 //! limit, freeing becomes *eager* until the process has shrunk. The pages of a large block then go
-//! back when the block is freed or moved, and each thread returns its empty pages after a poll.
+//! back when the block is freed, and each thread returns its empty pages after a poll.
 //!
 //! A trim is not enough for very large blocks either. glibc keeps up to 64 MiB at the end of each
 //! thread's arena, where no trim reaches them. So a block that is large for the container takes its
 //! pages back with it, unless the process is far below its limit.
+//!
+//! A block that grows is left to the inner allocator, which may move its pages without a copy. A
+//! copy of our own would make them resident twice.
 //!
 //! This runs within the global allocator, so it allocates nothing.
 
@@ -44,7 +47,7 @@ static GROWN_BYTES: AtomicU64 = AtomicU64::new(0);
 /// thread trims.
 static LOWEST_BYTES: Mutex<u64> = Mutex::new(0);
 static IS_MIMALLOC: AtomicBool = AtomicBool::new(false);
-static IS_EAGER: AtomicBool = AtomicBool::new(false);
+pub(super) static IS_EAGER: AtomicBool = AtomicBool::new(false);
 static IS_RELAXED: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
@@ -73,13 +76,6 @@ pub(super) fn is_discarded_on_free(size: usize) -> bool {
             && !IS_RELAXED.load(Relaxed)
     };
     size >= LARGE_BLOCK_BYTES && (IS_EAGER.load(Relaxed) || is_large_for_container())
-}
-
-/// Whether the pages of a block go back to the system when the block grows to `new_size`. mimalloc
-/// moves a block that grows by more than a quarter in any case, and would keep its old pages.
-#[inline]
-pub(super) fn is_discarded_on_growth(size: usize, new_size: usize) -> bool {
-    size >= LARGE_BLOCK_BYTES && new_size > size + size / 4 && IS_EAGER.load(Relaxed)
 }
 
 pub(super) fn note_turnover(bytes: u64) {

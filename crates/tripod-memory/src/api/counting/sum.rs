@@ -2,8 +2,6 @@
 //!
 //! A thread adds to a cache line that only it writes, and moves the result to the common total once
 //! it reaches [`CARRY_BYTES`]. So the polls of small tasks write nothing that other threads share.
-//! Unlike a [`Tally`](super::tally::Tally), a sum has no peak, and can therefore carry far less
-//! often.
 //!
 //! The accesses to a sum are Relaxed: no other memory depends on them.
 
@@ -13,7 +11,6 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use super::heap::STEP_BYTES;
-use super::tally::not_negative;
 
 const SHARDS: usize = u64::BITS as usize;
 const CARRY_BYTES: i64 = 2 * STEP_BYTES as i64;
@@ -117,6 +114,12 @@ impl fmt::Debug for Sum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.bytes().fmt(f)
     }
+}
+
+/// Converts a sum to bytes, and treats a negative sum as 0. A sum is negative while a release has
+/// been counted but its allocation has not.
+pub(super) fn not_negative(bytes: i64) -> u64 {
+    u64::try_from(bytes).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::heap::{HeapAccount, HeapTotal, HeapUsage};
 use super::*;
@@ -13,11 +13,14 @@ const ALLOCATOR: CountingAllocator = CountingAllocator::new();
 /// The distance of the checked bytes; under Miri each of them takes long.
 const STEP: usize = if cfg!(miri) { 61 } else { 1 };
 
-/// Compares the numbers of an account.
-#[track_caller]
-fn check(account: &AllocationAccount, bytes: u64, peak_bytes: u64, allocations: u64) {
-    let said = (account.bytes(), account.peak_bytes(), account.allocations());
-    assert_eq!(said, (bytes, peak_bytes, allocations), "{account:?}");
+/// An account with a total of its own.
+fn account() -> HeapAccount {
+    HeapAccount::open(&Arc::default())
+}
+
+/// The bytes that an allocation of `size` counts.
+fn counted(size: usize) -> u64 {
+    size.max(32) as u64
 }
 
 fn layout(size: usize, align: usize) -> Layout {
@@ -99,113 +102,61 @@ const ALIGNMENTS: [usize; 6] = [1, 8, 16, 32, 256, 4096];
 
 #[test]
 fn any_size_and_alignment_is_allocated_counted_and_freed() {
-    static ACCOUNT: AllocationAccount = AllocationAccount::new("any");
-    let _scope = ACCOUNT.enter();
+    let account = account();
     for align in ALIGNMENTS {
         for size in SIZES {
-            let before = ACCOUNT.allocations();
-            let piece = Piece::new(layout(size, align));
-            let zeroed = Piece::zeroed(layout(size, align));
-            assert_eq!(ACCOUNT.bytes(), 2 * size as u64);
-            assert_eq!(ACCOUNT.allocations(), before + 2);
+            let layout = layout(size, align);
+            let (piece, zeroed) = account.count(|| (Piece::new(layout), Piece::zeroed(layout)));
+            assert_eq!(account.usage().bytes, 2 * counted(size));
             piece.check_pattern(size);
             drop((piece, zeroed));
-            assert_eq!(ACCOUNT.bytes(), 0);
+            assert_eq!(account.usage().bytes, 0);
         }
     }
-    check(&ACCOUNT, 0, 10_000, (2 * SIZES.len() * ALIGNMENTS.len()) as u64);
+    assert_eq!(account.usage().peak_bytes, 10_000);
 }
 
 #[test]
-fn a_resize_keeps_contents_alignment_and_account() {
-    static FIRST: AllocationAccount = AllocationAccount::new("first");
-    static SECOND: AllocationAccount = AllocationAccount::new("second");
+fn a_resize_outside_of_tasks_keeps_contents_alignment_and_account() {
+    let account = account();
     for align in ALIGNMENTS {
-        let first = FIRST.enter();
-        let mut piece = Piece::new(layout(10, align));
-        let _second = SECOND.enter();
+        let mut piece = account.count(|| Piece::new(layout(10, align)));
         for size in SIZES.into_iter().chain(SIZES.into_iter().rev()) {
             piece.resize(size);
-            assert_eq!(FIRST.bytes(), size as u64);
+            assert_eq!(account.usage().bytes, counted(size));
         }
-        drop(piece);
-        drop(_second);
-        drop(first);
     }
-    check(&FIRST, 0, 5000, ALIGNMENTS.len() as u64);
-    check(&SECOND, 0, 0, 0);
-}
-
-#[test]
-fn scopes_nest_and_end_with_a_panic_too() {
-    static OUTER: AllocationAccount = AllocationAccount::new("outer");
-    static INNER: AllocationAccount = AllocationAccount::new("inner");
-    let uncounted = Piece::new(layout(1, 1));
-    let outer = OUTER.enter();
-    let first = Piece::new(layout(10, 1));
-    let panicked = std::panic::catch_unwind(|| {
-        let _inner = INNER.enter();
-        let _kept_by_nobody = Piece::new(layout(100, 1));
-        let _again = OUTER.enter();
-        panic!("in both scopes");
-    });
-    assert!(panicked.is_err());
-    let second = Piece::new(layout(20, 1));
-    drop(outer);
-    let third = Piece::new(layout(40, 1));
-    check(&OUTER, 30, 30, 2);
-    check(&INNER, 0, 100, 1);
-    drop((uncounted, first, second, third));
-    check(&OUTER, 0, 30, 2);
-}
-
-#[test]
-fn frees_and_resizes_on_other_threads_count_for_the_allocating_account() {
-    static MINE: AllocationAccount = AllocationAccount::new("mine");
-    static THEIRS: AllocationAccount = AllocationAccount::new("theirs");
-    let scope = MINE.enter();
-    let mut pieces: Vec<Piece> = (0..20).map(|_| Piece::new(layout(300, 8))).collect();
-    drop(scope);
-    check(&MINE, 6000, 6000, 20);
-    std::thread::scope(|threads| {
-        // More threads than there are shards.
-        for mut piece in pieces.drain(..) {
-            threads.spawn(move || {
-                let _scope = THEIRS.enter();
-                piece.resize(9000);
-                piece.check_pattern(300);
-            });
-        }
-    });
-    assert_eq!((MINE.bytes(), MINE.allocations()), (0, 20));
-    assert!((9000..=20 * 9000).contains(&MINE.peak_bytes()), "{MINE:?}");
-    check(&THEIRS, 0, 0, 0);
+    assert_eq!((account.usage().bytes, account.usage().peak_bytes), (0, 5000));
 }
 
 #[test]
 fn impossible_sizes_are_refused_and_not_counted() {
-    static ACCOUNT: AllocationAccount = AllocationAccount::new("too much");
-    let _scope = ACCOUNT.enter();
-    let largest = isize::MAX as usize;
-    for (size, align) in [(largest, 1), (largest - 15, 16), (largest - 4095, 4096)] {
-        // SAFETY: the layout has a size.
-        assert!(unsafe { ALLOCATOR.alloc(layout(size, align)) }.is_null());
-        // SAFETY: the layout has a size.
-        assert!(unsafe { ALLOCATOR.alloc_zeroed(layout(size, align)) }.is_null());
-    }
-    check(&ACCOUNT, 0, 0, 0);
-    let piece = Piece::new(layout(64, 8));
-    // SAFETY: the allocation has this layout; a failure leaves it unchanged.
-    let refused = unsafe { ALLOCATOR.realloc(piece.contents, piece.layout, largest - 7) };
-    assert!(refused.is_null());
-    piece.check_pattern(64);
-    check(&ACCOUNT, 64, 64, 1);
+    let account = account();
+    account.count(|| {
+        let largest = isize::MAX as usize;
+        for (size, align) in [(largest, 1), (largest - 15, 16), (largest - 4095, 4096)] {
+            // SAFETY: the layout has a size.
+            assert!(unsafe { ALLOCATOR.alloc(layout(size, align)) }.is_null());
+            // SAFETY: the layout has a size.
+            assert!(unsafe { ALLOCATOR.alloc_zeroed(layout(size, align)) }.is_null());
+        }
+        assert_eq!(account.usage().bytes, 0);
+        let piece = Piece::new(layout(64, 8));
+        // SAFETY: the allocation has this layout; a failure leaves it unchanged.
+        let refused = unsafe { ALLOCATOR.realloc(piece.contents, piece.layout, largest - 7) };
+        assert!(refused.is_null());
+        piece.check_pattern(64);
+        assert_eq!(account.usage().bytes, 64);
+    });
 }
 
 /// Provides memory for a few allocations, and then none.
 struct Scarce(AtomicUsize);
 
 impl Scarce {
+    /// The size up to which a block can grow.
+    const BLOCK_BYTES_MAX: usize = 50_000;
+
     fn has_one_more(&self) -> bool {
         self.0.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok()
     }
@@ -225,41 +176,52 @@ unsafe impl GlobalAlloc for Scarce {
         // SAFETY: the caller ensures it.
         unsafe { System.dealloc(contents, layout) };
     }
+
+    unsafe fn realloc(&self, contents: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        if new_size > Self::BLOCK_BYTES_MAX {
+            return std::ptr::null_mut();
+        }
+        // SAFETY: the caller ensures it.
+        unsafe { System.realloc(contents, layout, new_size) }
+    }
 }
 
 #[test]
 fn failures_of_the_inner_allocator_are_not_counted() {
-    static ACCOUNT: AllocationAccount = AllocationAccount::new("scarce");
-    let scarce = CountingAllocator::over(Scarce(AtomicUsize::new(1)));
-    let _scope = ACCOUNT.enter();
-    let small = layout(24, 8);
-    // SAFETY: the layout has a size.
-    let contents = unsafe { scarce.alloc(small) };
-    assert!(!contents.is_null());
-    // SAFETY: the layout has a size.
-    assert!(unsafe { scarce.alloc(small) }.is_null());
-    // SAFETY: the layout has a size.
-    assert!(unsafe { scarce.alloc_zeroed(small) }.is_null());
-    // SAFETY: the memory has this layout; a failure leaves it unchanged.
-    assert!(unsafe { scarce.realloc(contents, small, 5000) }.is_null());
-    check(&ACCOUNT, 24, 24, 1);
-    // SAFETY: the memory still has this layout.
-    unsafe { scarce.dealloc(contents, small) };
-    check(&ACCOUNT, 0, 24, 1);
+    let account = account();
+    account.count(|| {
+        let scarce = CountingAllocator::over(Scarce(AtomicUsize::new(1)));
+        let small = layout(24, 8);
+        // SAFETY: the layout has a size.
+        let contents = unsafe { scarce.alloc(small) };
+        assert!(!contents.is_null());
+        // SAFETY: the layout has a size.
+        assert!(unsafe { scarce.alloc(small) }.is_null());
+        // SAFETY: the layout has a size.
+        assert!(unsafe { scarce.alloc_zeroed(small) }.is_null());
+        // SAFETY: the memory has this layout; a failure leaves it unchanged.
+        assert!(unsafe { scarce.realloc(contents, small, Scarce::BLOCK_BYTES_MAX) }.is_null());
+        assert_eq!(account.usage().bytes, counted(24));
+        // SAFETY: the memory still has this layout.
+        unsafe { scarce.dealloc(contents, small) };
+        assert_eq!(account.usage().bytes, 0);
+    });
 }
 
 #[test]
-fn a_block_that_moves_without_its_pages_keeps_its_contents() {
+fn a_growing_block_is_left_to_the_inner_allocator_even_while_memory_is_short() {
+    // A copy of our own would need a second allocation.
+    let scarce = CountingAllocator::over(Scarce(AtomicUsize::new(1)));
     let (old, new) = (layout(20_000, 8), layout(40_000, 8));
-    // SAFETY: `System` is the allocator below, each block is used within its layout, and only the
-    // moved one is freed.
-    unsafe {
-        let memory = System.alloc(old);
-        memory.write_bytes(7, old.size());
-        let moved = ALLOCATOR.move_and_discard(memory, old, new);
-        assert_eq!(std::slice::from_raw_parts(moved, old.size()), vec![7; old.size()]);
-        System.dealloc(moved, new);
-    }
+    pages::IS_EAGER.store(true, Ordering::Relaxed);
+    // SAFETY: the layout has a size.
+    let contents = unsafe { scarce.alloc(old) };
+    // SAFETY: the memory has this layout, and the new size is valid.
+    let grown = unsafe { scarce.realloc(contents, old, new.size()) };
+    pages::IS_EAGER.store(false, Ordering::Relaxed);
+    assert!(!grown.is_null());
+    // SAFETY: the memory has this layout now.
+    unsafe { scarce.dealloc(grown, new) };
 }
 
 #[test]
@@ -288,20 +250,15 @@ fn the_memory_of_a_task_counts_until_any_thread_frees_it() {
 }
 
 #[test]
-fn a_static_account_within_a_task_takes_the_memory_and_the_task_comes_back_after_a_panic() {
-    static ACCOUNT: AllocationAccount = AllocationAccount::new("within");
+fn the_outer_task_comes_back_after_a_panic() {
     let total = Arc::new(HeapTotal::default());
     let outer = HeapAccount::open(&total);
     let inner = HeapAccount::open(&total);
     let _pieces = outer.count(|| {
-        let scope = ACCOUNT.enter();
-        let mut first = Piece::new(layout(10, 1));
-        drop(scope);
-        first.resize(20);
         assert!(std::panic::catch_unwind(|| inner.count(|| panic!("within both"))).is_err());
-        [first, Piece::new(layout(300, 1)), heap::uncounted(|| Piece::new(layout(4000, 1)))]
+        [Piece::new(layout(300, 1)), heap::uncounted(|| Piece::new(layout(4000, 1)))]
     });
-    assert_eq!((ACCOUNT.bytes(), outer.usage().bytes, inner.usage().bytes), (20, 300, 0));
+    assert_eq!((outer.usage().bytes, inner.usage().bytes), (300, 0));
 }
 
 #[test]

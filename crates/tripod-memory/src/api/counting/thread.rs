@@ -10,7 +10,7 @@ use std::cell::Cell;
 
 use super::heap::{self, STEP_BYTES};
 use super::sum::Shard;
-use super::{STATIC, UNCOUNTED, pages, tally_of};
+use super::{UNCOUNTED, pages};
 
 const BATCH_BYTES: i64 = STEP_BYTES as i64;
 /// An allocation counts as at least this many bytes for a task. This is glibc's smallest block, and
@@ -25,10 +25,7 @@ pub(super) const PADDED_BYTES: usize = 32;
 const NO_TAG: u32 = u32::MAX;
 
 struct Sums {
-    /// The tag for new allocations: the static account's tag if the thread has entered one, or else
-    /// the task's tag.
-    tag: Cell<u32>,
-    static_tag: Cell<u32>,
+    /// The tag for new allocations.
     task_tag: Cell<u32>,
     /// The tag whose releases are summed up in `task_bytes`. Normally this is the task's tag. It is
     /// [`NO_TAG`] while nothing would pass the sums on at the end of the thread.
@@ -64,8 +61,6 @@ thread_local! {
     /// This thread-local has no destructor, so it can still be used while the thread ends.
     static SUMS: Sums = const {
         Sums {
-            tag: Cell::new(UNCOUNTED),
-            static_tag: Cell::new(UNCOUNTED),
             task_tag: Cell::new(UNCOUNTED),
             summed_tag: Cell::new(NO_TAG),
             task_bytes: Cell::new(0),
@@ -91,13 +86,8 @@ fn block_bytes(size: usize) -> i64 {
 #[inline]
 pub(super) fn allocate(size: usize) -> u32 {
     SUMS.with(|sums| {
-        let tag = sums.tag.get();
-        if tag & STATIC == 0 {
-            sums.add(block_bytes(size));
-        } else {
-            count_static(tag, size);
-        }
-        tag
+        sums.add(block_bytes(size));
+        sums.task_tag.get()
     })
 }
 
@@ -127,12 +117,11 @@ pub(super) fn free(tag: u32, size: usize) {
     });
 }
 
-/// Counts resized memory, and returns its tag. Memory that a task resizes becomes that task's,
-/// unless it belongs to a static account.
+/// Counts resized memory, and returns its tag. Memory that a task resizes becomes that task's.
 #[inline]
 pub(super) fn resize(tag: u32, old_size: usize, new_size: usize) -> u32 {
-    let current = SUMS.with(|sums| sums.tag.get());
-    if tag & STATIC == 0 && current & STATIC == 0 && (current != UNCOUNTED || tag == UNCOUNTED) {
+    let current = SUMS.with(|sums| sums.task_tag.get());
+    if current != UNCOUNTED || tag == UNCOUNTED {
         free(tag, old_size);
         return allocate(new_size);
     }
@@ -140,29 +129,9 @@ pub(super) fn resize(tag: u32, old_size: usize, new_size: usize) -> u32 {
     tag
 }
 
-#[cold]
-#[inline(never)]
-fn count_static(tag: u32, size: usize) {
-    tally_of(tag).inspect(|tally| tally.count(size));
-}
-
 #[inline(never)]
 fn resize_other(tag: u32, old_size: usize, new_size: usize) {
-    if tag & STATIC == 0 {
-        heap::add(tag, block_bytes(new_size) - block_bytes(old_size), 0);
-    } else {
-        tally_of(tag).inspect(|tally| tally.recount(old_size, new_size));
-    }
-}
-
-/// Counts this thread's allocations towards the static account `tag` from now on, and returns the
-/// previous tag.
-pub(super) fn enter_static(tag: u32) -> u32 {
-    SUMS.with(|sums| {
-        let before = sums.static_tag.replace(tag);
-        sums.choose_tag();
-        before
-    })
+    heap::add(tag, block_bytes(new_size) - block_bytes(old_size), 0);
 }
 
 /// Runs `code`, and counts its allocations towards the task with this `tag`.
@@ -208,17 +177,9 @@ pub(super) fn shard() -> Shard {
     SUMS.with(|sums| sums.shard.get()).unwrap_or(Shard::NONE)
 }
 
-/// Runs `code` without counting its allocations towards any account. `code` must not panic.
-pub(super) fn outside_of_accounts<R>(code: impl FnOnce() -> R) -> R {
-    let before = enter_static(UNCOUNTED);
-    let result = within_task(UNCOUNTED, code);
-    enter_static(before);
-    result
-}
-
 /// Whether the global allocator is a counting one. This finds out by making an allocation.
 pub(super) fn is_counting() -> bool {
-    outside_of_accounts(|| {
+    within_task(UNCOUNTED, || {
         let _probe = std::hint::black_box(Box::new(0_u8));
         SUMS.with(|sums| sums.task_bytes.get() != 0)
     })
@@ -235,7 +196,6 @@ fn enter_task(tag: u32) -> u32 {
         if sums.summed_tag.get() != NO_TAG {
             sums.summed_tag.set(tag);
         }
-        sums.choose_tag();
         before
     })
 }
@@ -270,12 +230,6 @@ impl Sums {
     #[cold]
     fn claim_shard(&self) {
         self.shard.set(Some(if self.flushes_at_exit() { Shard::claim() } else { Shard::NONE }));
-    }
-
-    #[inline]
-    fn choose_tag(&self) {
-        let of_static = self.static_tag.get();
-        self.tag.set(if of_static == UNCOUNTED { self.task_tag.get() } else { of_static });
     }
 
     #[inline]
@@ -325,10 +279,6 @@ impl Sums {
     #[cold]
     #[inline(never)]
     fn free_other(&self, tag: u32, size: usize) {
-        if tag & STATIC != 0 {
-            tally_of(tag).inspect(|tally| tally.uncount(size));
-            return;
-        }
         if tag != self.other_tag.get() {
             if !self.flushes_at_exit() {
                 heap::add(tag, -block_bytes(size), 0);

@@ -28,7 +28,6 @@ pub(crate) struct PoolState<T> {
     reset: Option<Reset<T>>,
     ttl: Duration,
     made: Box<[Made]>,
-    detached: AtomicU64,
     dropped: AtomicU64,
     /// Set while a collector sleeps because the pool is empty; creating an object wakes it.
     at_rest: AtomicBool,
@@ -67,7 +66,6 @@ impl<T> PoolState<T> {
             make,
             reset,
             ttl,
-            detached: AtomicU64::new(0),
             dropped: AtomicU64::new(0),
             at_rest: AtomicBool::new(false),
             wake: OnceLock::new(),
@@ -201,13 +199,9 @@ impl<T> PoolState<T> {
         }
     }
 
-    pub(crate) fn count_detached(&self) {
-        self.detached.fetch_add(1, Ordering::Relaxed);
-    }
-
     pub(crate) fn stats(&self) -> ObjectPoolStats {
         let dropped = self.dropped.load(Ordering::Relaxed);
-        let mut gone = dropped + self.detached.load(Ordering::Relaxed);
+        let mut gone = dropped;
         let mut stats = ObjectPoolStats { dropped, ..ObjectPoolStats::default() };
         for counts in self.shards.iter().map(Shard::counts) {
             stats.hits += counts.hits;

@@ -17,6 +17,12 @@ fn numbered(shards: usize, idle_max: usize) -> PoolState<u64> {
     PoolState::with_shards(shards, make, None, TTL, idle_max)
 }
 
+/// A pool whose manager is gone.
+fn uncollected() -> ObjectPool<u64> {
+    let memory = MemoryManager::builder().background_collection(false).build().unwrap();
+    memory.object_pool(|| 0).ttl(TTL).build().unwrap()
+}
+
 #[test]
 fn an_empty_shard_takes_half_of_another_before_an_object_is_created() {
     let inner = numbered(4, 64);
@@ -59,7 +65,7 @@ fn every_shard_expires_on_time_even_if_a_bound_stops_at_the_first() {
 
 #[test]
 fn a_collector_ends_with_the_pool_and_does_not_keep_it() {
-    let pool = ObjectPool::builder(|| 0_u64).ttl(TTL).build().unwrap();
+    let pool = uncollected();
     let collected = pool.collected();
     drop(pool.take());
     let start = Instant::now();
@@ -76,7 +82,7 @@ fn an_empty_pool_is_not_collected_until_an_object_is_created() {
     fn wake() {
         WAKES.fetch_add(1, Ordering::SeqCst);
     }
-    let pool = ObjectPool::builder(|| 0_u64).ttl(TTL).build().unwrap();
+    let pool = uncollected();
     let collected = pool.collected();
     assert_eq!(collected.interval(wake), None);
     let out = pool.take();

@@ -62,7 +62,11 @@ impl Pools {
 
     /// Drops expired objects until `is_over` returns true. Returns how many were dropped, and
     /// whether no expired object is left.
-    pub(super) fn collect(&self, now: Instant, is_over: &impl Fn() -> bool) -> (u64, bool) {
+    pub(in crate::engine) fn collect(
+        &self,
+        now: Instant,
+        is_over: &impl Fn() -> bool,
+    ) -> (u64, bool) {
         let pools = self.lock().clone();
         let mut dropped = 0;
         for pool in pools {

@@ -21,14 +21,12 @@ use crate::sync::try_lock::TryLock;
 /// A holder of memory that can free it on request, such as a cache, or a sort that can continue
 /// from a file.
 ///
-/// A spiller is registered with
-/// [`MemoryManager::register_spiller`](crate::MemoryManager::register_spiller) or
-/// [`Budget::register_spiller`](crate::Budget::register_spiller). It is called while a request
-/// waits or a budget is [overdrawn](crate::Budget::overdraft_bytes), in the background, or by
-/// [`collect`](crate::MemoryManager::collect) if background collection is off. No lock is held. The
-/// spillers that hold the most are called first, one at a time, until nothing is missing or all
-/// have been called. While something is missing, they are called again ten times a second. Requests
-/// that do not wait (`acquire`, `try_reserve`) do not call spillers.
+/// A spiller is registered with [`Budget::register_spiller`](crate::Budget::register_spiller). It
+/// is called while a request waits or a budget is [overdrawn](crate::Reservation::grow), in the
+/// background, or by [`collect`](crate::MemoryManager::collect) if background collection is off. No
+/// lock is held. The spillers that hold the most are called first, one at a time, until nothing is
+/// missing or all have been called. While something is missing, they are called again ten times a
+/// second. Requests that do not wait (`acquire`, `try_reserve`) do not call spillers.
 ///
 /// One thread collects for all managers of the process, so nothing else is collected while a
 /// spiller runs. A spiller that waits for memory itself may wait forever.
@@ -230,7 +228,6 @@ pub(crate) struct SpillRequest {
 }
 
 /// Keeps a [`Spill`] registered until it is dropped. Comes from
-/// [`MemoryManager::register_spiller`](crate::MemoryManager::register_spiller) and
 /// [`Budget::register_spiller`](crate::Budget::register_spiller).
 ///
 /// The registration keeps neither the spiller nor the memory manager alive, so the spiller itself

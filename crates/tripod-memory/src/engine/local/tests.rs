@@ -5,7 +5,7 @@ use crate::MemoryManager;
 
 fn manager() -> MemoryManager {
     let builder = MemoryManager::builder().background_collection(false);
-    builder.size_classes([64]).unwrap().build().unwrap()
+    builder.size_classes([64]).build().unwrap()
 }
 
 /// Takes and returns a buffer twice; the second time it comes from the cache.

@@ -13,7 +13,7 @@ use aws_lc_rs::{constant_time, digest, rand};
 
 use super::super::cipher::STACK_BYTES;
 use super::super::keys::{
-    CryptoError, Identity, KeyId, Recipient, SIGNATURE_BYTES, SIGNER_BYTES, Signer, aws_lc, x_wing,
+    CryptoError, Identity, KeyId, Recipient, SIGNER_BYTES, Signer, aws_lc, x_wing,
 };
 use super::chunks::Chunks;
 use super::{OpenError, Sealer};
@@ -110,15 +110,6 @@ impl EnvelopeHeader {
         let signer = hashed[stanzas_end..].first_chunk().map(|&signer| Box::new(signer));
         Ok(Self { chunks: derived.chunks(), signer, bytes })
     }
-}
-
-/// The length of the header with which `envelope` begins, plus the signature if it has one; `None`
-/// if it is not an envelope.
-pub(super) fn len_with_signature(mut envelope: &[u8]) -> Option<usize> {
-    let mut start = [0; START_BYTES];
-    read_start(&mut envelope, &mut start).ok()?;
-    let start = Start::read(&start).ok()?;
-    Some(start.header_len() + if start.is_signed { SIGNATURE_BYTES } else { 0 })
 }
 
 /// Reads the fixed start of the header. Data that is shorter than the magic, or has another magic,

@@ -9,7 +9,7 @@ use super::chunks::{CHUNK_BYTES, Chunks, LENGTH_BYTES, Length, TAG_BYTES};
 use super::header::EnvelopeHeader;
 use super::transcript::Transcript;
 use super::{OpenError, SealError};
-use crate::sealed::keys::{SIGNATURE_BYTES, SIGNER_BYTES, Signer, Verifier};
+use crate::sealed::keys::{SIGNATURE_BYTES, SIGNER_BYTES, Signer};
 use crate::{AcquireError, Budget, Buffer};
 
 /// A buffer for one chunk and its tag, which is wiped before it returns to its pool.
@@ -21,7 +21,7 @@ struct Chunk {
 
 impl Chunk {
     fn acquire(memory: &Budget) -> Result<Self, AcquireError> {
-        Ok(Self { buffer: memory.acquire(CHUNK_BYTES + TAG_BYTES)?, touched: 0 })
+        Ok(Self { buffer: memory.acquire_unwiped(CHUNK_BYTES + TAG_BYTES)?, touched: 0 })
     }
 
     /// The first `len` bytes, for writing.
@@ -233,22 +233,6 @@ impl<R: Read> EnvelopeReader<R> {
         }
         let unread = std::mem::take(&mut self.unread);
         Ok(Some(&self.chunk.buffer[unread]).filter(|bytes| !bytes.is_empty()))
-    }
-
-    /// Returns the signer, which is verified only at the end.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::MemoryManager;
-    /// # use tripod_memory::sealed::{Identity, Opener, Sealer};
-    /// # let memory = MemoryManager::builder().build()?;
-    /// # let identity = Identity::generate()?;
-    /// let envelope = Sealer::new([identity.recipient()])?.export(b"", memory.root())?;
-    /// assert_eq!(Opener::new([identity]).reader(&envelope[..], memory.root())?.signer(), None);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn signer(&self) -> Option<Verifier> {
-        self.signing.as_ref().map(|(signer, _)| Verifier::of(signer))
     }
 
     /// Returns the inner reader. If the whole envelope was read, its position is just after the

@@ -37,9 +37,9 @@ impl Case {
         let complaints = [imported.as_ref().err(), streamed.as_ref().err()];
         assert_eq!(complaints[0].is_some(), complaints[1].is_some(), "{complaints:?}");
         if let (Ok(imported), Ok(streamed)) = (&imported, &streamed) {
-            assert_eq!(&*imported.buffer, streamed);
+            assert_eq!(&imported[..], streamed);
         }
-        imported.map(|imported| imported.buffer.to_vec())
+        imported.map(|imported| imported.to_vec())
     }
 
     /// Opens it in one of the two ways, which must fail. Only one, because unoptimised C code is
@@ -98,7 +98,7 @@ fn a_writer_and_an_export_create_equal_envelopes() {
         let envelope = writer.finish().unwrap();
         assert_eq!(envelope.len(), sealer.export(&plaintext, memory.root()).unwrap().len());
         let imported = opener.import(&envelope, memory.root()).unwrap();
-        assert_eq!((&*imported.buffer, imported.signer), (&plaintext[..], Some(signer.verifier())));
+        assert_eq!(&imported[..], plaintext);
     }
 }
 
@@ -293,7 +293,7 @@ fn each_of_many_recipients_opens_it() {
     let envelope = sealer.export(b"for all", memory.root()).unwrap();
     for identity in identities {
         let imported = Opener::new([identity]).import(&envelope, memory.root()).unwrap();
-        assert_eq!(&*imported.buffer, b"for all");
+        assert_eq!(&imported[..], b"for all");
     }
 }
 
@@ -304,7 +304,7 @@ fn failures_leave_no_plaintext_in_the_pool() {
     let last = case.envelope.len() - 1;
     case.envelope[last] ^= 1;
     assert!(case.opener.import(&case.envelope, case.memory.root()).is_err());
-    let again = case.memory.acquire(3 * CHUNK).unwrap();
+    let again = case.memory.acquire_unwiped(3 * CHUNK).unwrap();
     assert!(
         again.iter().all(|&byte| byte == 0),
         "the buffer that comes back is the one that failed"
@@ -323,17 +323,4 @@ fn no_two_envelopes_are_alike() {
     blocks.sort_unstable();
     blocks.dedup();
     assert_eq!(blocks.len(), count, "a cipher that repeats itself shows what is in it");
-}
-
-#[test]
-fn the_length_of_the_data_is_known_without_a_key() {
-    let signer = Signer::generate().unwrap();
-    for len in [0, 1, CHUNK, CHUNK + 1, 2 * CHUNK] {
-        for signer in [None, Some(&signer)] {
-            let envelope = Case::new(len, signer).envelope;
-            let found = envelope_data_bytes(&envelope[..48], envelope.len() as u64);
-            assert_eq!(found, Some(len as u64));
-            assert_eq!(envelope_data_bytes(&envelope, 1000), None);
-        }
-    }
 }

@@ -9,7 +9,7 @@ use aws_lc_rs::rand;
 use super::password::{KdfParams, Password};
 use super::{CryptoError, Identity, SEED_BYTES, Signer, aws_lc};
 use crate::sealed::cipher::STACK_BYTES;
-use crate::sealed::secret::{PageProtection, Secret, SecretError, without_residue};
+use crate::sealed::secret::{Secret, SecretError, without_residue};
 
 const MAGIC: &[u8; 8] = b"TRPDKEYS";
 const VERSION: u16 = 1;
@@ -99,7 +99,7 @@ pub struct Keyring {
 
 impl Keyring {
     /// The highest number of keys.
-    pub const KEYS_MAX: usize = 32;
+    const KEYS_MAX: usize = 32;
 
     /// Generates a keyring with one key from the system's random bytes.
     ///
@@ -120,8 +120,7 @@ impl Keyring {
     /// was set back.
     ///
     /// # Errors
-    /// [`KeyFileError::Full`] if there are already [`KEYS_MAX`](Self::KEYS_MAX) keys, or
-    /// [`KeyFileError::Crypto`].
+    /// [`KeyFileError::Full`] if there are already 32 keys, or [`KeyFileError::Crypto`].
     ///
     /// # Examples
     /// ```
@@ -133,7 +132,7 @@ impl Keyring {
     /// let envelope = old.export(b"a plan", memory.root())?;
     ///
     /// keyring.rotate(1)?;
-    /// assert_eq!(&*Opener::new(&keyring).import(&envelope, memory.root())?.buffer, b"a plan");
+    /// assert_eq!(&*Opener::new(&keyring).import(&envelope, memory.root())?, b"a plan");
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn rotate(&mut self, created_s: u64) -> Result<(), KeyFileError> {
@@ -198,24 +197,6 @@ impl Keyring {
     /// ```
     pub fn keys(&self) -> &[Key] {
         &self.keys
-    }
-
-    /// Returns how the secret keys are protected in memory: the weakest protection of any of them.
-    ///
-    /// If the system provides neither secret memory nor locked pages, the keys are in ordinary
-    /// pages, which may be swapped out.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::sealed::{Keyring, PageProtection};
-    /// if Keyring::generate(0)?.shelter() < PageProtection::Locked {
-    ///     eprintln!("keys may be swapped out: see `ulimit -l`");
-    /// }
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn shelter(&self) -> PageProtection {
-        let seeds = self.keys.iter().flat_map(|key| [&key.identity.seed, &key.signer.seed]);
-        seeds.map(|seed| seed.shelter()).fold(PageProtection::SecretMemory, Ord::min)
     }
 
     /// Writes the secret keys, encrypted if there is a password. The file also stores the cost of
@@ -478,7 +459,7 @@ pub enum KeyFileError {
         /// The requested number of passes.
         passes: u32,
     },
-    /// The keyring would have more than [`Keyring::KEYS_MAX`] keys.
+    /// The keyring would have more than 32 keys.
     #[error("a keyring has at most {} keys", Keyring::KEYS_MAX)]
     Full,
     /// The password could not be read.

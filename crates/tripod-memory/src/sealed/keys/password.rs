@@ -188,8 +188,7 @@ pub enum PasswordError {
 /// The parameters of Argon2id (RFC 9106), which determine the cost of trying a password.
 ///
 /// A key file determines the cost of reading it, and may come from an untrusted source. So there
-/// are two limits, which apply to writing too: [`MEMORY_KIB_MAX`](Self::MEMORY_KIB_MAX), and
-/// [`WORK_KIB_MAX`](Self::WORK_KIB_MAX) over all passes.
+/// are two limits, which apply to writing too: 1 GiB of memory, and 4 GiB over all passes.
 ///
 /// # Examples
 /// ```
@@ -210,9 +209,9 @@ pub struct KdfParams {
 
 impl KdfParams {
     /// The limit on memory: 1 GiB.
-    pub const MEMORY_KIB_MAX: u32 = 1 << 20;
+    pub(super) const MEMORY_KIB_MAX: u32 = 1 << 20;
     /// The limit on memory times passes: 4 GiB, a few seconds of work.
-    pub const WORK_KIB_MAX: u64 = 4 << 20;
+    pub(super) const WORK_KIB_MAX: u64 = 4 << 20;
 
     pub(super) fn is_bounded(self) -> bool {
         self.memory_kib <= Self::MEMORY_KIB_MAX

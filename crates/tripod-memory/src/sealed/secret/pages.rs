@@ -41,64 +41,6 @@ impl fmt::Display for PageProtection {
     }
 }
 
-/// A system call that failed, so that pages are less protected than possible.
-///
-/// # Examples
-/// ```
-/// # use tripod_memory::{MemoryManager, sealed::Vault};
-/// # let memory = MemoryManager::builder().build()?;
-/// # let vault = Vault::builder(memory.root()).build()?;
-/// for denied in vault.posture().denied {
-///     eprintln!("keys could be better protected: {denied}");
-/// }
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Denied {
-    call: &'static str,
-    code: i32,
-}
-
-impl Denied {
-    /// Returns the name of the system call.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::{MemoryManager, sealed::{SecretError, PageProtection, Vault, VaultError}};
-    /// # let memory = MemoryManager::builder().build()?;
-    /// let strict = Vault::builder(memory.root()).require(PageProtection::SecretMemory);
-    /// if let Err(VaultError::Secret(SecretError::Exposed { denied, .. })) = strict.build() {
-    ///     eprintln!("no {}", denied.call());
-    /// }
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn call(&self) -> &'static str {
-        self.call
-    }
-
-    /// Returns the system's error.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_memory::{MemoryManager, sealed::{SecretError, PageProtection, Vault, VaultError}};
-    /// # let memory = MemoryManager::builder().build()?;
-    /// let strict = Vault::builder(memory.root()).require(PageProtection::SecretMemory);
-    /// if let Err(VaultError::Secret(SecretError::Exposed { denied, .. })) = strict.build() {
-    ///     eprintln!("the system says: {}", denied.error());
-    /// }
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn error(&self) -> io::Error {
-        io::Error::from_raw_os_error(self.code)
-    }
-}
-
-impl fmt::Display for Denied {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.call, self.error())
-    }
-}
-
 /// Why there is no memory for a secret.
 ///
 /// # Examples
@@ -119,8 +61,8 @@ pub enum SecretError {
     NoPages {
         /// The requested length in bytes.
         bytes: usize,
-        /// The system call that failed.
-        denied: Denied,
+        /// The system call that failed, and its error.
+        denied: String,
     },
     /// Pages are available, but with less protection than required.
     #[error(
@@ -132,8 +74,8 @@ pub enum SecretError {
         bytes: usize,
         /// The required protection.
         required: PageProtection,
-        /// The system call that failed.
-        denied: Denied,
+        /// The system call that failed, and its error.
+        denied: String,
         /// The limit on locked memory (`RLIMIT_MEMLOCK`) in bytes, if there is one.
         lockable_bytes: Option<u64>,
     },
@@ -155,7 +97,7 @@ impl fmt::Display for Limit {
 pub(crate) struct SecretPages {
     area: Area,
     shelter: PageProtection,
-    denied: Vec<Denied>,
+    denied: Vec<String>,
 }
 
 impl SecretPages {
@@ -167,7 +109,8 @@ impl SecretPages {
             len > 0 && len.is_multiple_of(crate::sys::page_bytes()),
             "{len} bytes are no whole pages"
         );
-        let denial = |FailedCall { call, code }| Denied { call, code };
+        let denial =
+            |FailedCall { call, code }| format!("{call}: {}", io::Error::from_raw_os_error(code));
         let mut denied = Vec::from_iter(exposure_to_dumps().map(denial));
         for (shelter, backing) in [
             (PageProtection::SecretMemory, Backing::SecretMemory),
@@ -182,7 +125,7 @@ impl SecretPages {
                 break;
             }
         }
-        let last = *denied.last().expect("each failed attempt adds a reason");
+        let last = denied.pop().expect("each failed attempt adds a reason");
         Err(if required == PageProtection::Unlocked {
             SecretError::NoPages { bytes: len, denied: last }
         } else {
@@ -204,7 +147,7 @@ impl SecretPages {
 
     /// Why better protection was not available.
     #[allow(dead_code, reason = "a vault reports it")]
-    pub(crate) fn denied(&self) -> &[Denied] {
+    pub(crate) fn denied(&self) -> &[String] {
         &self.denied
     }
 

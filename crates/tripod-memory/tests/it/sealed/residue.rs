@@ -286,13 +286,9 @@ fn do_one_thing_each(memory: &MemoryManager, moment: &Arc<Barrier>) -> Vec<JoinH
 /// Every operation, on this thread.
 fn use_all(memory: &MemoryManager, vault: &Vault) -> Vec<SealedBuffer> {
     let pool = vault.pool(memory.root());
-    let mut written = write(memory, &pool, 4096);
+    let written = write(memory, &pool, 4096);
     let in_place = seal(memory, &pool, 4096);
-    written.open_mut().unwrap()[4000] ^= 1;
-    vault.rotate();
-    written.open_mut().unwrap()[4000] ^= 1;
-    let mut again = write(memory, &pool, 4096);
-    again.rekey().unwrap();
+    let again = write(memory, &pool, 4096);
     write(memory, &pool, 4096).shred();
     vec![written, in_place, again, pool.write(100, |_| ()).unwrap()]
 }

@@ -7,7 +7,7 @@ use super::{HeapTotal, STEP_BYTES};
 use crate::accounting::ledger::ROOT;
 use crate::api::budget::Budget;
 use crate::api::counting::outside;
-use crate::api::counting::tally::not_negative;
+use crate::api::counting::sum::not_negative;
 use crate::engine::housekeeping::heaps::CountedHeap;
 
 /// This much heap outside of tasks is assumed to belong to the runtime, and is not counted.

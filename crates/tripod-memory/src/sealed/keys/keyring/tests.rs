@@ -113,7 +113,7 @@ fn sealing_and_opening_leave_no_key_on_the_stack() {
     });
     let opening = left_by(|| {
         let opener = Opener::new([key.identity.clone()]);
-        assert!(*opener.import(&envelope, memory.root()).unwrap().buffer == plain[..]);
+        assert!(*opener.import(&envelope, memory.root()).unwrap() == plain[..]);
     });
     let secrets = [&plain[..], key.identity.seed.expose(), key.signer.seed.expose()];
     let are_left = [sealing, opening].map(|left| secrets.map(|secret| has_any_of(&left, secret)));
