@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use flate2::read::GzDecoder;
+use tripod_replay::{Comparison, Forecasts, Log, Row};
 use tripod_scheduler::Discipline;
-use tripod_scheduler::adaptive::replay::{Comparison, Forecasts, Log, Row};
 
 use crate::error::BenchError;
 use crate::report::table;

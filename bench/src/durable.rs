@@ -28,7 +28,6 @@ use crate::target::Target;
 use crate::{machine, map};
 use row::{Contender, Row};
 
-mod file;
 pub(crate) mod http;
 pub(crate) mod load;
 mod postgres;
@@ -126,7 +125,6 @@ pub(crate) fn run(args: &DurableArgs, out: &mut impl Write) -> Result<Vec<Target
     }
     contenders.extend(postgres::contenders(&postgres));
     contenders.extend(redis::contenders(&redis));
-    contenders.push(file::contender());
     let mut targets = Vec::new();
     for row in Row::ALL.into_iter().filter(|row| args.wants(row.title())) {
         let own: Vec<&Contender> = contenders.iter().filter(|one| one.row == row).collect();

@@ -43,10 +43,7 @@ pub fn serve(limit: &str, number: u32) -> Result<()> {
                 "tripod" | "tripod-32-workers" => {
                     let memory =
                         MemoryManager::builder().budget_bytes(u64::from(number) << 20).build()?;
-                    let scheduler = TaskScheduler::builder()
-                        .memory(&memory)
-                        .concurrency(1000.try_into()?)
-                        .build()?;
+                    let scheduler = TaskScheduler::builder().memory(&memory).build()?;
                     routes.layer(SchedulerLayer::new(&scheduler).http())
                 }
                 // A permit for each KiB of the body.

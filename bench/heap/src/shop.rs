@@ -122,8 +122,7 @@ pub fn service(budget_mib: u32) -> Result<Router> {
         return Ok(routes);
     }
     let memory = MemoryManager::builder().budget_bytes(u64::from(budget_mib) << 20).build()?;
-    let scheduler =
-        TaskScheduler::builder().memory(&memory).concurrency(1000.try_into()?).build()?;
+    let scheduler = TaskScheduler::builder().memory(&memory).build()?;
     let layer = SchedulerLayer::new(&scheduler).http();
     std::thread::spawn(move || {
         let pictures = Arc::new(pictures);

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use tripod_replay::{Log, LoggedTask};
 use tripod_scheduler::Priority;
 use tripod_scheduler::adaptive::TaskProfile;
-use tripod_scheduler::adaptive::replay::{Log, LoggedTask};
 
 /// The approximate time for a token of the prompt and of the response.
 const PROMPT_TOKEN: Duration = Duration::from_micros(200);

@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::time::Duration;
 
+use tripod_replay::{Log, LoggedTask};
 use tripod_scheduler::adaptive::TaskProfile;
-use tripod_scheduler::adaptive::replay::{Log, LoggedTask};
 use tripod_scheduler::{Discipline, Priority};
 
 use super::WORKERS;

@@ -3,8 +3,8 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use tripod_replay::{Forecasts, Log, LoggedTask};
 use tripod_scheduler::Discipline;
-use tripod_scheduler::adaptive::replay::{Forecasts, Log, LoggedTask};
 
 use super::{TAIL_LOAD, WORKERS};
 use crate::target::Target;

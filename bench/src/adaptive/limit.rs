@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::time::Duration;
 
+use tripod_replay::{Served, Service};
 use tripod_scheduler::adaptive::ConcurrencyLimit;
-use tripod_scheduler::adaptive::replay::{Served, Service};
 
 use crate::error::BenchError;
 use crate::report::table;

@@ -14,18 +14,16 @@ pub(crate) enum Row {
     Enqueue,
     WholeLife,
     Bulk,
-    Append,
 }
 
 impl Row {
-    pub(crate) const ALL: [Self; 4] = [Self::Enqueue, Self::WholeLife, Self::Bulk, Self::Append];
+    pub(crate) const ALL: [Self; 3] = [Self::Enqueue, Self::WholeLife, Self::Bulk];
 
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Enqueue => "enqueue",
             Self::WholeLife => "whole life",
             Self::Bulk => "whole life in bulk",
-            Self::Append => "log append",
         }
     }
 
@@ -34,7 +32,6 @@ impl Row {
             Self::Enqueue => "64 callers put in one job a call, each durable",
             Self::WholeLife => "50 callers put in one job a call, 50 workers take and finish one",
             Self::Bulk => "8 callers put in 500 jobs a call, 8 workers take and finish 100",
-            Self::Append => "one writer, made durable after each 64 records",
         }
     }
 
@@ -83,8 +80,6 @@ pub(crate) enum Whose {
     /// With these two, all callers share one client, which lets their jobs travel together.
     TripodShared,
     RedisShared,
-    /// The limit set by the disk.
-    File,
     /// The limit set by HTTP and the disk.
     BareHttp,
 }
@@ -98,7 +93,6 @@ impl fmt::Display for Whose {
             Self::Redis => "Redis",
             Self::TripodShared => "tripod's own client",
             Self::RedisShared => "Redis on one connection",
-            Self::File => "bare file",
             Self::BareHttp => "(a bare HTTP server)",
         })
     }
@@ -193,7 +187,6 @@ const PROMISES: [Promise; 7] = [
     promise(Row::WholeLife, Whose::TripodHttp, Whose::PostgreSql, 1.0),
     promise(Row::WholeLife, Whose::TripodHttp, Whose::Redis, 1.0),
     promise(Row::Bulk, Whose::Tripod, Whose::PostgreSql, 1.0),
-    promise(Row::Append, Whose::Tripod, Whose::File, 0.7),
 ];
 
 const fn promise(row: Row, whose: Whose, than: Whose, times_min: f64) -> Promise {

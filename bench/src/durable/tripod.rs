@@ -1,18 +1,16 @@
-//! Tripod's queue in the process of its callers, and its log alone.
+//! Tripod's queue in the process of its callers.
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
-use tripod_queue::log::{Batch, Log, LogError, LogOptions, SegmentLog};
 use tripod_queue::{DurableQueue, LeaseRequest, NewTask, OpenError, QueueError};
 
 use super::load::{Load, Queue};
-use super::row::{Contender, Row, Sample, Whose};
-use super::{PAYLOAD, file, server};
-use crate::cpu;
+use super::row::{Contender, Row, Whose};
+use super::{PAYLOAD, server};
 use crate::error::BenchError;
 
 /// Longer than a turn, so that no lease expires.
@@ -30,28 +28,7 @@ pub(super) fn contenders(runtime: &Rc<Runtime>) -> Vec<Contender> {
             load.measure(&runtime, None, Tasks::open(load)?, time)
         })
     };
-    let append = Contender::new("tripod's log", Row::Append, Whose::Tripod, |time| {
-        let folder = server::folder()?;
-        let log = SegmentLog::open(folder.path(), LogOptions::default());
-        log.and_then(|log| append(log, time)).map_err(|error| failed(&error))
-    });
-    rows.into_iter().map(contender).chain([append]).collect()
-}
-
-fn append(mut log: SegmentLog, time: Duration) -> Result<Sample, LogError> {
-    let mut batch = Batch::default();
-    let begin = Instant::now();
-    let cpu_before = cpu::process_time();
-    let mut jobs = 0;
-    while begin.elapsed() < time {
-        for _ in 0..file::GROUP {
-            batch.push(|buffer| buffer.extend_from_slice(&PAYLOAD));
-        }
-        log.append(&mut batch)?;
-        log.sync()?;
-        jobs += file::GROUP as u64;
-    }
-    Ok(Sample { jobs, wall: begin.elapsed(), cpu: cpu::process_time() - cpu_before })
+    rows.into_iter().map(contender).collect()
 }
 
 pub(super) fn failed(error: &dyn std::error::Error) -> BenchError {

@@ -60,7 +60,7 @@ pub use ownership::{FOLDER, IDENTITY, Standing, is_in_member, is_member};
 pub use remnants::Findings;
 
 /// The default of [`DurableQueueBuilder::election_timeout`].
-pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A server of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use crate::time::Timestamp;
 
 /// A log entry: an action and its time.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Command {
+pub(crate) struct Command {
     pub(crate) now: Timestamp,
     pub(crate) action: Action,
 }

@@ -10,7 +10,7 @@ use crate::task::{TaskId, TaskState};
 /// follow. A command that is refused as a whole has only the refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Effect {
+pub(crate) enum Effect {
     /// A task was added.
     Added(TaskId),
     /// No task was added, because the task with this ID has the same unique key.

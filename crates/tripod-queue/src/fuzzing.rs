@@ -4,7 +4,23 @@ use std::sync::Arc;
 
 use crate::codec::{Decode, Encode};
 use crate::command::Command;
+use crate::log;
 use crate::table::Table;
+
+/// Reads `bytes` as segments of a log, or as a snapshot. The first byte says which. For two
+/// segments, the next two bytes are the length of the first, and the first index of the second.
+pub fn files(bytes: &[u8]) {
+    let Some((choice, bytes)) = bytes.split_first() else { return };
+    match choice % 3 {
+        0 => log::fuzz::one_segment(bytes),
+        1 => {
+            let Some(([len, second], records)) = bytes.split_first_chunk::<2>() else { return };
+            let (one, other) = records.split_at(records.len().min(usize::from(*len) * 4));
+            log::fuzz::two_segments(one, u64::from(*second), other);
+        }
+        _ => crate::snapshot::fuzz(bytes),
+    }
+}
 
 /// Decodes `bytes` as a command. A decoded command must survive a round trip, and a new table must
 /// be able to apply it.

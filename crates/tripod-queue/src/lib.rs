@@ -33,12 +33,43 @@
 //! | [`Failure`] | fail an attempt, and say whether to retry |
 //! | [`TaskInfo`] | read the [`TaskState`] and the result of a task |
 //!
-//! The [modules](#modules) have the rest, by topic.
+//! # Settings
+//! A [`DurableQueueBuilder`] has the settings of the whole directory, such as its limit of memory.
+//! [`Durability`] says what the response to a call guarantees. If a directory cannot be opened
+//! because its log is damaged, see [`check`] and [`repair`].
+//!
+//! [`DurableQueue::configure`] gives a named queue its [`QueueSettings`], such as the [`Rate`] at
+//! which tasks start and the [`Retention`] of ended tasks. Its [`Policy`] says whether its keys
+//! take turns, and which queues are told of its dead and late tasks. A [`Function`] has the options
+//! and schedules of one kind of task.
+//!
+//! # Finding tasks
+//! | question | call of [`DurableQueue`] |
+//! |---|---|
+//! | Which tasks are there? | [`tasks`](DurableQueue::tasks) |
+//! | Which tasks contain this text? | [`search`](DurableQueue::search) |
+//! | How many have failed, and with which errors? | [`summary`](DurableQueue::summary) |
+//! | Which queues and schedules are there? | [`queues`](DurableQueue::queues), [`schedules`](DurableQueue::schedules) |
+//! | What needs attention? | [`troubles`](DurableQueue::troubles) |
+//! | What changes from now on? | [`changes`](DurableQueue::changes) |
+//! | Why does a task not run, and when did it start? | [`look`](DurableQueue::look) at the [`Table`] |
+//!
+//! # A worker of your own
+//! A [`TaskQueue`] does all this for its handlers. A worker without one takes three steps:
+//!
+//! 1. It passes a [`LeaseRequest`] to [`DurableQueue::lease`], and gets a [`Lease`] for each task.
+//!    The lease has a [`Claim`], which proves in later calls that the task is this worker's.
+//! 2. While it works, it renews the lease with [`heartbeat`](DurableQueue::heartbeat). It may also
+//!    [save](DurableQueue::save) [`Step`]s.
+//! 3. It ends the attempt with [`complete`](DurableQueue::complete) or
+//!    [`fail`](DurableQueue::fail).
+//!
+//! If the lease expires first, for example because the worker has crashed, the attempt has failed.
 //!
 //! # Features
 //! Both are off by default:
 //! - `cluster`: one queue on several machines, by Raft; see `cluster`.
-//! - `remote`: `RemoteQueue`, in [`handlers`], runs the tasks of `tripod serve` in this process.
+//! - `remote`: `RemoteQueue` runs the tasks of `tripod serve` in this process.
 
 // The futures of the simulated cluster are nested deeply.
 #![cfg_attr(test, recursion_limit = "256")]
@@ -59,8 +90,7 @@ pub mod fuzzing;
 mod group_commit;
 mod holder;
 mod inbox;
-#[doc(hidden)]
-pub mod log;
+mod log;
 mod memory;
 mod numbered_key;
 mod open;
@@ -70,41 +100,43 @@ mod remark;
 mod renumber;
 mod room;
 mod shared;
-#[doc(hidden)]
-pub mod snapshot;
+mod snapshot;
 mod snapshot_thread;
 mod step;
 mod sync;
 mod syncer;
-#[doc(hidden)]
-pub mod table;
+mod table;
 mod task;
 mod task_flags;
 mod task_queue;
 mod telemetry;
 mod time;
 mod timekeeper;
-mod topics;
 mod typed;
 mod writer;
 
+pub use codec::DecodeError;
+pub use command::{AfterFailure, Claim, QueueSettings, Rate, Retention};
+pub use effect::Refusal;
 pub use error::{OpenError, QueueError};
-pub use queue::{DurableQueue, Enqueued};
-pub use task::{NewTask, TaskId, TaskInfo, TaskState};
+pub use function::Function;
+pub use log::{Damage, LogError, Repaired, Report, TornTail, check};
+pub use open::repair;
+pub use policy::{Policy, Recipient};
+pub use queue::{Answers, DurableQueue, DurableQueueBuilder, Enqueued, LeaseRequest, Reach};
+pub use remark::Remark;
+pub use shared::{Change, Durability, Lease};
+pub use snapshot::SnapshotError;
+pub use step::{AfterSave, Step, StepContent};
+pub use table::{
+    ErrorCount, FailedAttempt, Filter, HOOK_LABEL, History, Obstacle, Page, QueueInfo, Reason,
+    ScheduleInfo, Search, Start, StartOutcome, Summary, Table, Trouble, headline,
+};
+pub use task::{EndInfo, LeaseInfo, NewTask, TaskId, TaskInfo, TaskState};
 #[cfg(feature = "remote")]
-#[doc(hidden)]
-pub use task_queue::remote::Requests;
-pub use task_queue::{Attempt, Failure, TaskQueue};
+pub use task_queue::remote::{RemoteQueue, Requests, Transport};
+pub use task_queue::{Attempt, Children, Failure, Registration, Shutdown, TaskQueue};
+pub use telemetry::TelemetryError;
+pub use time::Timestamp;
 pub use tripod_scheduler::Priority;
-
-#[doc(inline)]
-pub use topics::{configuring, error_causes, handlers, manual_leases, querying};
-
-// Every item of a topic can also be imported from the root. A glob keeps the items off the first
-// page.
-#[doc(no_inline)]
-pub use topics::{configuring::*, error_causes::*, handlers::*, manual_leases::*, querying::*};
-
-// Only tools that read or replay a log need these.
-#[doc(hidden)]
-pub use topics::state_machine::{self, Command, Effect, Table};
+pub use typed::ResultError;

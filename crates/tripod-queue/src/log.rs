@@ -22,7 +22,7 @@ use std::io;
 use std::path::PathBuf;
 
 #[cfg(fuzzing)]
-pub mod fuzz;
+pub(crate) mod fuzz;
 mod preallocated;
 mod record;
 mod repair;
@@ -34,12 +34,13 @@ mod syncing;
 #[cfg(test)]
 mod tests;
 
-pub use repair::{Repaired, Report, check, repair_truncate};
+pub(crate) use repair::repair_truncate;
+pub use repair::{Repaired, Report, check};
 pub(crate) use salvage::salvage;
 pub use scan::TornTail;
 pub(crate) use segmented::lock;
-pub use segmented::{LogOptions, SegmentLog};
-pub use syncing::Syncing;
+pub(crate) use segmented::{LogOptions, SegmentLog};
+pub(crate) use syncing::Syncing;
 #[cfg(feature = "cluster")]
 pub(crate) use {
     repair::repair_truncate_on, salvage::salvage_file, segment::member_mark, segmented::is_full,
@@ -54,7 +55,7 @@ const BATCH_BYTES_KEPT: usize = 1 << 20;
 
 /// Entries that are appended together.
 #[derive(Debug, Default, Clone)]
-pub struct Batch {
+pub(crate) struct Batch {
     /// A record for each entry. Until the batch is appended, each header has only the entry's
     /// length and checksum.
     records: Vec<u8>,
@@ -66,7 +67,7 @@ impl Batch {
     ///
     /// # Panics
     /// If `write` shortens the buffer, or appends 4 GiB or more.
-    pub fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let start = self.records.len();
         self.records.extend_from_slice(&[0; record::HEADER_BYTES]);
         write(&mut self.records);
@@ -76,17 +77,18 @@ impl Batch {
     }
 
     /// Returns the number of entries.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// Returns whether there are no entries.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// Returns the entries, in the order in which they were pushed.
-    pub fn entries(&self) -> impl Iterator<Item = &[u8]> {
+    #[cfg(test)]
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &[u8]> {
         let mut rest = &self.records[..];
         std::iter::from_fn(move || {
             let (record, after) = rest.split_at_checked(record_bytes(rest)?)?;
@@ -96,7 +98,7 @@ impl Batch {
     }
 
     /// Removes all entries.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.records.clear();
         self.records.shrink_to(BATCH_BYTES_KEPT);
         self.len = 0;
@@ -130,10 +132,10 @@ fn pending(index: u64, durable: u64) -> u32 {
 }
 
 /// A callback for each entry, with its index.
-pub type Visit<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Result<(), LogError>;
+pub(crate) type Visit<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Result<(), LogError>;
 
 /// A sequence of entries whose indices have no gaps.
-pub trait Log: Send {
+pub(crate) trait Log: Send {
     /// Returns the index of the oldest entry.
     fn first(&self) -> u64;
 

@@ -84,24 +84,8 @@ pub enum SnapshotError {
 }
 
 /// Writes a snapshot.
-///
-/// # Examples
-/// ```
-/// use tripod_queue::snapshot::{SnapshotWriter, newest};
-///
-/// # let directory = tempfile::tempdir()?;
-/// let mut writer = SnapshotWriter::create(directory.path(), 7)?;
-/// writer.push(b"one block")?;
-/// writer.finish()?;
-///
-/// let mut snapshot = newest(directory.path(), 1)?.expect("it was just written");
-/// assert_eq!(snapshot.index(), 7);
-/// assert_eq!(snapshot.next_block()?, Some(&b"one block"[..]));
-/// assert_eq!(snapshot.next_block()?, None);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Debug)]
-pub struct SnapshotWriter {
+pub(crate) struct SnapshotWriter {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     index: u64,
@@ -121,7 +105,7 @@ impl SnapshotWriter {
     ///
     /// # Errors
     /// [`SnapshotError::Io`] if the file cannot be created.
-    pub fn create(directory: impl AsRef<Path>, index: u64) -> Result<Self, SnapshotError> {
+    pub(crate) fn create(directory: impl AsRef<Path>, index: u64) -> Result<Self, SnapshotError> {
         Self::create_on(Arc::new(RealDisk), directory.as_ref(), index)
     }
 
@@ -149,7 +133,7 @@ impl SnapshotWriter {
     ///
     /// # Panics
     /// If the block has 4 GiB or more.
-    pub fn push(&mut self, block: &[u8]) -> Result<(), SnapshotError> {
+    pub(crate) fn push(&mut self, block: &[u8]) -> Result<(), SnapshotError> {
         let header = BlockHeader::of(block, self.blocks);
         self.blocks += 1;
         self.write(&header.encode()).and_then(|()| self.write(block)).map_err(at(&self.unfinished))
@@ -172,7 +156,7 @@ impl SnapshotWriter {
     ///
     /// # Errors
     /// [`SnapshotError::Io`] if the snapshot cannot be written. The earlier snapshots then remain.
-    pub fn finish(self) -> Result<u64, SnapshotError> {
+    pub(crate) fn finish(self) -> Result<u64, SnapshotError> {
         self.finish_on_disk(false)
     }
 
@@ -223,7 +207,7 @@ fn begin(disk: &dyn Disk, directory: &Path, path: &Path) -> io::Result<Box<dyn D
 /// [`SnapshotError::Damaged`] or [`SnapshotError::Missing`] if entries would be lost,
 /// [`SnapshotError::Newer`] if a snapshot has the format of a newer version, and
 /// [`SnapshotError::Io`] if a snapshot cannot be read.
-pub fn newest(
+pub(crate) fn newest(
     directory: impl AsRef<Path>,
     log_first: u64,
 ) -> Result<Option<SnapshotReader>, SnapshotError> {
@@ -265,7 +249,7 @@ pub(crate) fn newest_on(
 
 /// Reads the blocks of a snapshot in order.
 #[derive(Debug)]
-pub struct SnapshotReader {
+pub(crate) struct SnapshotReader {
     path: PathBuf,
     file: Box<dyn DiskFile>,
     file_bytes: u64,
@@ -314,7 +298,7 @@ impl SnapshotReader {
     }
 
     /// Returns the index of the last log entry that the state contains.
-    pub fn index(&self) -> u64 {
+    pub(crate) fn index(&self) -> u64 {
         self.index
     }
 
@@ -323,7 +307,7 @@ impl SnapshotReader {
     /// # Errors
     /// [`SnapshotError::Io`] if the block cannot be read, or the file has changed since the
     /// snapshot was opened.
-    pub fn next_block(&mut self) -> Result<Option<&[u8]>, SnapshotError> {
+    pub(crate) fn next_block(&mut self) -> Result<Option<&[u8]>, SnapshotError> {
         match self.read_block().map_err(at(&self.path))? {
             Read::Block => Ok(Some(&self.block)),
             Read::End => Ok(None),
@@ -425,7 +409,7 @@ fn at(file: &Path) -> impl Fn(io::Error) -> SnapshotError {
 
 /// The entry point of the fuzz target: reads arbitrary bytes as a snapshot.
 #[cfg(fuzzing)]
-pub fn fuzz(bytes: &[u8]) {
+pub(crate) fn fuzz(bytes: &[u8]) {
     let disk = crate::disk::simulated::SimulatedDisk::default();
     let file = disk.create(&path(Path::new("/"), 1));
     file.and_then(|file| file.write_at(bytes, 0)).expect("it is in memory");

@@ -88,7 +88,7 @@ use retention_list::Needs;
 use tasks::Tasks;
 
 /// The queue that always exists.
-pub const DEFAULT_QUEUE: &str = "default";
+pub(crate) const DEFAULT_QUEUE: &str = "default";
 
 /// The maximum number of queues. A request to create another is refused.
 pub(crate) const QUEUES_MAX: usize = 10_000;
@@ -208,7 +208,7 @@ impl Table {
     ///
     /// Only [`Action::ClockSetBack`] moves the time back. Any other command with an earlier time
     /// than the previous one counts as simultaneous.
-    pub fn apply(&mut self, index: u64, command: Command) -> Vec<Effect> {
+    pub(crate) fn apply(&mut self, index: u64, command: Command) -> Vec<Effect> {
         self.now = self.now.max(command.now);
         self.unkept.clear();
         self.ended_leases.clear();

@@ -93,7 +93,7 @@ impl TaskState {
 
     /// Returns whether a worker has leased the task.
     #[must_use]
-    pub const fn is_leased(self) -> bool {
+    pub(crate) const fn is_leased(self) -> bool {
         matches!(self, Self::Running | Self::Stopping)
     }
 

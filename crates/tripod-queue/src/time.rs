@@ -19,7 +19,7 @@ pub struct Timestamp(u64);
 
 impl Timestamp {
     /// The latest possible time.
-    pub const MAX: Self = Self(u64::MAX);
+    pub(crate) const MAX: Self = Self(u64::MAX);
 
     /// Returns the time `ms` milliseconds after the beginning of 1970.
     #[must_use]

@@ -6,14 +6,14 @@
 //! Programs that start other programs can use it directly.
 //!
 //! A [`ConcurrencyLimit`] finds how many tasks that wait for an external service should run at
-//! once.
+//! once. An [`Order`] shows what a discipline would do with recorded tasks.
 //!
-//! Both work in constant space, and the same events lead to the same results. `bench/results` shows
-//! how good they are.
+//! The learner and the limit work in constant space, and the same events lead to the same results.
+//! `bench/results` shows how good they are.
 
 mod limit;
-#[doc(hidden)]
-pub mod replay;
+mod order;
 
 pub use limit::{ConcurrencyLimit, Sample};
+pub use order::Order;
 pub use tripod_model::{Forecast, Growth, Learner, Opened, Slope, TaskProfile};

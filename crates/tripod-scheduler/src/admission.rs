@@ -39,8 +39,8 @@ pub(crate) use task_heap::TaskHeap;
 
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
-    /// The accounting of the tasks' memory. Without a counting allocator, it covers only batches
-    /// and extra requests.
+    /// The accounting of the tasks' memory; `None` if there is neither a counting allocator nor a
+    /// budget.
     pub(crate) heap: Option<Heap>,
     pub(crate) budget: Option<Budget>,
     requester: MemoryRequester,
@@ -63,8 +63,15 @@ impl Admission {
         self.heap.as_ref().filter(|heap| heap.is_limited())
     }
 
+    /// The accounting of the tasks' memory, if that is counted or limited.
+    #[inline]
+    pub(crate) fn measured_heap(&self) -> Option<&Heap> {
+        self.heap.as_ref().filter(|heap| heap.is_counted || heap.is_limited())
+    }
+
     /// Whether the heap is counted against a budget with a limit, so that tasks may have to wait
     /// for room.
+    #[cfg(feature = "tower")]
     #[inline]
     pub(crate) fn limits_heap(&self) -> bool {
         self.counted_heap().is_some_and(Heap::is_limited)
@@ -96,7 +103,7 @@ impl Admission {
         task: &E::Task,
         now_ns: u64,
     ) -> bool {
-        if let Some(heap) = self.counted_heap() {
+        if let Some(heap) = self.measured_heap() {
             if light::start(heap, task, start.priority, now_ns) {
                 return true;
             }
@@ -108,9 +115,10 @@ impl Admission {
                 queue.return_for_memory(now, start.id, effects)
             });
         }
-        let (Some(heap), Some(of_task)) = (&self.heap, &holdings.heap) else { return true };
-        let is_covered = heap.is_counted || of_task.is_extra() || holdings.batch_place().is_some();
-        if !is_covered || of_task.attempt().is_some_and(|attempt| attempt.has_started()) {
+        let (Some(heap), Some(of_task)) = (self.measured_heap(), &holdings.heap) else {
+            return true;
+        };
+        if of_task.attempt().is_some_and(|attempt| attempt.has_started()) {
             return true;
         }
         let waiting = uncounted(|| {
@@ -252,10 +260,12 @@ fn open_attempt(
     now_ns: u64,
 ) -> Arc<Attempt> {
     let (kind, class) = task.kind_and_class().unzip();
+    let batch = task.holdings().and_then(Holdings::batch_place).cloned();
     let identity = TaskFacts {
         id: task.id(),
         kind: kind.cloned(),
         location: task.location(),
+        future: batch.is_none().then(|| task.future_type()),
         sort: match of_task.route {
             Some(_) => Sort::Request,
             None if of_task.is_blocking => Sort::Blocking,
@@ -264,8 +274,8 @@ fn open_attempt(
         is_given: given_bytes > 0,
         size_bytes: task.input_bytes(),
         has_effects: of_task.has_effects,
-        batch: task.holdings().and_then(Holdings::batch_place).cloned(),
-        is_extra: of_task.is_extra(),
+        batch,
+        is_extra: false,
         has_deadline: task.has_deadline() || (of_task.is_timed_in_pauses && task.has_timeout()),
     };
     let route = of_task.route.as_ref().map(|route| route.name.as_str());

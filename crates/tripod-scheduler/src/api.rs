@@ -9,8 +9,8 @@ pub(crate) mod events;
 pub(crate) mod group;
 pub(crate) mod handle;
 pub(crate) mod kind_limits;
-pub(crate) mod local;
 pub(crate) mod parallel;
+#[cfg(feature = "tower")]
 mod placeholder;
 pub(crate) mod recurrence;
 pub(crate) mod recurring;

@@ -15,14 +15,14 @@
 //!      queue learns of them later.
 //!    - The [`driver_pool`] wakes drivers. Each has a [`run_queue`], from which others can steal,
 //!      and a [`completion_ring`].
-//!    - [`blocking_pool`] and `compute_pool` have threads for code that would block a driver. If a
+//!    - Each [`pool`] has threads for code that would block a driver. If a
 //!      task blocks a driver anyway, the [`watchdog`] reports the task.
 //!
 //! From the [`api`](crate::api) the engine uses only errors and reports, which are plain values.
 
 pub(crate) mod alarm;
-pub(crate) mod blocking_pool;
 pub(crate) mod callback;
+#[cfg(feature = "tower")]
 pub(crate) mod caller;
 pub(crate) mod capacity_waiters;
 pub(crate) mod cell;
@@ -47,8 +47,7 @@ pub(crate) mod model;
 pub(crate) mod panics;
 pub(crate) mod patrol;
 pub(crate) mod permit_watch;
-pub(crate) mod processors;
-pub(crate) mod retry_budget;
+pub(crate) mod pool;
 pub(crate) mod run_queue;
 pub(crate) mod shared;
 pub(crate) mod spans;
@@ -56,5 +55,6 @@ pub(crate) mod telemetry;
 pub(crate) mod termination;
 pub(crate) mod times;
 pub(crate) mod user_values;
+pub(crate) mod variant;
 pub(crate) mod watchdog;
 pub(crate) mod woken_tasks;

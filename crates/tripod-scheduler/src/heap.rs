@@ -2,7 +2,7 @@
 //!
 //! The heap is counted only if the global allocator is a
 //! [`CountingAllocator`](tripod_memory::CountingAllocator). The [`meter`] measures all other
-//! memory, and so also serves batches and requests in a program without that allocator. Before a
+//! memory, and so also serves a program without that allocator. Before a
 //! task starts or is polled, its [`attempt`] asks for as much memory as the [`forecast`] of its
 //! [`class`] predicts, and the [`rule`] decides whether it may proceed. While the heap is [`calm`],
 //! small tasks skip all that as [`light`] attempts. This module knows nothing of the engine, which
@@ -13,6 +13,7 @@
 
 mod attempt;
 mod calm;
+mod children;
 mod class;
 mod explain;
 mod forecast;
@@ -33,7 +34,6 @@ mod share;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
-use std::panic::Location;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -49,12 +49,11 @@ use tripod_model::Priority;
 
 pub(crate) use attempt::{Attempt, BatchPlace, Sort, TaskFacts};
 use attempt::{AttemptState, GateStatus, MemoryAtOpening};
-#[cfg(feature = "tower")]
-pub(crate) use class::LightForecast;
-pub(crate) use class::{Class, Forecasts};
+pub(crate) use class::{Class, Forecasts, Source};
 pub(crate) use forecast::HandlerEnding;
+pub(crate) use handoff::own_spawn;
 pub(crate) use light::Light;
-pub(crate) use rule::{Awaits, SETTLE_NS, STALL_NS, Seniority};
+pub(crate) use rule::{Awaits, SETTLE_NS, STALL_NS};
 use rule::{Gate, HeapSituation, RunPermission};
 
 /// How many threads can poll tasks without sharing a cache line. Within these bounds, there are two
@@ -67,11 +66,14 @@ pub(crate) struct HeapOptions {
     pub(crate) is_strict: bool,
     pub(crate) has_brake: bool,
     pub(crate) avoids_huge_pages: bool,
+    /// Whether the scheduler runs on tokio's paused clock. Blocks that a test has not touched then
+    /// count in full, so that the kernel has no say in the test.
+    pub(crate) is_simulated: bool,
 }
 
 impl Default for HeapOptions {
     fn default() -> Self {
-        Self { is_strict: false, has_brake: true, avoids_huge_pages: true }
+        Self { is_strict: false, has_brake: true, avoids_huge_pages: true, is_simulated: false }
     }
 }
 
@@ -80,7 +82,7 @@ impl Default for HeapOptions {
 pub(crate) struct Heap {
     pub(crate) total: Arc<HeapTotal>,
     /// The classes of tasks without a kind.
-    places: Mutex<HashMap<(&'static Location<'static>, Priority), Arc<Class>>>,
+    places: Mutex<HashMap<Source, Arc<Class>>>,
     budget: Option<(HeapLoad, Mutex<GroupRoom>)>,
     gate: Mutex<Gate<Arc<Attempt>>>,
     /// Notified when a [review](Self::review) may be able to start or resume a task.
@@ -152,21 +154,16 @@ impl Heap {
         Class::within(&self.total, &self.meter.is_half_full)
     }
 
-    /// The class of the tasks without a kind that come from one place in the source.
-    pub(crate) fn class_of(
-        &self,
-        location: &'static Location<'static>,
-        priority: Priority,
-    ) -> Arc<Class> {
-        let mut places = lock(&self.places);
-        Arc::clone(places.entry((location, priority)).or_insert_with(|| self.new_class()))
+    /// The class of the tasks without a kind that have one source.
+    pub(crate) fn class_of(&self, source: Source) -> Arc<Class> {
+        Arc::clone(lock(&self.places).entry(source).or_insert_with(|| self.new_class()))
     }
 
     /// Opens an attempt that is about to [start](Self::may_start), or to [take
     /// over](Self::take_over) the `account` of a light one.
     pub(crate) fn open(
         &self,
-        task: TaskFacts,
+        mut task: TaskFacts,
         priority: Priority,
         kind: Option<&Arc<Class>>,
         route: Option<&str>,
@@ -174,15 +171,17 @@ impl Heap {
         now_ns: u64,
     ) -> Arc<Attempt> {
         self.review_calm(now_ns);
-        self.initial_bytes.fetch_min(outside_bytes(), Relaxed);
+        let resident_bytes = self.most_resident_bytes();
+        self.initial_bytes.fetch_min(outside_bytes().min(resident_bytes), Relaxed);
         if task.sort == Sort::Blocking {
             self.blocking.fetch_add(1, SeqCst);
         }
-        let mut class = kind.cloned().unwrap_or_else(|| self.class_of(task.location, priority));
+        let source = Source { location: task.location, future: task.future, priority };
+        let mut class = kind.cloned().unwrap_or_else(|| self.class_of(source));
         if let Some(route) = route {
             class = class.route(route);
         }
-        class.members.fetch_add(1, Relaxed);
+        task.is_extra |= class.members.fetch_add(1, Relaxed) >= self.processors as u64;
         Attempt::new(
             task,
             (Reverse(priority), self.arrivals.fetch_add(1, Relaxed)),
@@ -199,7 +198,13 @@ impl Heap {
             native_bytes: self.native_room_bytes(),
             is_counted: self.is_counted,
             is_full: self.is_full(),
+            unchecked_max: self.exceeds_budget().then_some(self.processors as u64),
         }
+    }
+
+    fn exceeds_budget(&self) -> bool {
+        let load = || self.load(self.gate().held_bytes());
+        !self.is_calm() && load().is_some_and(|load| self.allocated_bytes(&load) > load.limit_bytes)
     }
 
     /// Returns true if an attempt may start now. Otherwise queues the attempt until a
@@ -212,7 +217,7 @@ impl Heap {
             self.take_measures(&attempt.task, now_ns);
             return self.ask(attempt, Some(given_bytes), now_ns);
         }
-        state.status = GateStatus::Running;
+        attempt.start(&mut state);
         self.report(attempt, state, None);
         true
     }
@@ -264,12 +269,19 @@ impl Heap {
             self.note_handoff(attempt, false, now_ns);
         }
         let metered = need.map(|_| self.note_poll(attempt, now_ns));
-        let (result, is_handoff) = self
-            .handoffs
-            .watch(is_thorough, || attempt.probe.poll(|cx| attempt.account.count(|| poll(cx))));
+        let poll = || {
+            let counted = |cx: &mut Context<'_>| attempt.account.count(|| poll(cx));
+            self.handoffs.watch(is_thorough, || attempt.probe.poll(counted))
+        };
+        let ((result, is_handoff), new_children) = match metered {
+            Some(_) if attempt.task.sort != Sort::Blocking => children::watch(poll),
+            _ => (poll(), Vec::new()),
+        };
         if let Some(metered) = metered {
             let mut state = attempt.state();
-            if result.is_pending() && (is_due || is_handoff) {
+            let is_handoff = is_handoff || !new_children.is_empty();
+            let awaits_child = state.children.renew(new_children);
+            if result.is_pending() && !awaits_child && (is_due || is_handoff) {
                 attempt.note_progress(&mut state, is_handoff);
             }
             let awaits_work = result.is_pending() && state.awaits_work;
@@ -321,6 +333,7 @@ impl Heap {
         attempt.measure_native(&mut state, now_ns);
         let status = std::mem::replace(&mut state.status, GateStatus::Ended);
         if status != GateStatus::Unstarted {
+            attempt.class.started.fetch_sub(1, Relaxed);
             attempt.teach(&state, is_complete.then(HandlerEnding::default));
         }
         if is_complete {
@@ -375,7 +388,8 @@ impl Heap {
     /// if no task waits.
     fn first_wait(&self, now_ns: u64) -> Option<(u64, u64)> {
         let gate = self.gate();
-        gate.has_waiters().then(|| self.decide(now_ns, |at| gate.first_wait(at))).flatten()
+        let wait = || self.decide(now_ns, gate.held_bytes(), |at| gate.first_wait(at));
+        gate.has_waiters().then(wait).flatten()
     }
 
     fn ask(&self, attempt: &Arc<Attempt>, given_bytes: Option<u64>, now_ns: u64) -> bool {
@@ -389,9 +403,9 @@ impl Heap {
             _ => (state.status, state.paused_ns) = (GateStatus::Paused, now_ns),
         }
         drop(state);
-        let Some(grant) =
-            self.decide(now_ns, |at| gate.ask(attempt.seniority, attempt, given_bytes, at))
-        else {
+        let Some(grant) = self.decide(now_ns, gate.held_bytes(), |at| {
+            gate.ask(attempt.seniority, attempt, given_bytes, at)
+        }) else {
             // A task that only waits for trials keeps its permits. Otherwise the whole queue would
             // move into this line, and lose the order of its tenants and forecasts.
             let keeps_permits = given_bytes.is_some()
@@ -411,21 +425,41 @@ impl Heap {
         true
     }
 
+    /// Measures the budget. The heap that running tasks hold, which is `held_bytes`, counts in
+    /// full, because they may be about to fill it. All other heap counts for no more than the
+    /// process has resident, so the spare capacity of a table takes no room.
+    fn load(&self, held_bytes: u64) -> Option<Load> {
+        let (load, room) = self.budget.as_ref()?;
+        let mut load = load.now();
+        let lasting_bytes = load.outside_bytes + self.total.bytes().saturating_sub(held_bytes);
+        if lasting_bytes > self.most_resident_bytes() {
+            // The meter's reading may date from before this heap was filled.
+            let resident_bytes = lock(room).resident_bytes().unwrap_or(u64::MAX);
+            let untouched_bytes = lasting_bytes.saturating_sub(resident_bytes);
+            let of_outside_bytes = untouched_bytes.min(load.outside_bytes);
+            load.outside_bytes -= of_outside_bytes;
+            load.used_bytes = load.used_bytes.saturating_sub(untouched_bytes - of_outside_bytes);
+        }
+        Some(load)
+    }
+
     fn decide<R>(
         &self,
         now_ns: u64,
+        held_bytes: u64,
         decide: impl FnOnce(&HeapSituation<'_>) -> Option<R>,
     ) -> Option<R> {
-        let (load, room) = self.budget.as_ref()?;
-        let mut load = load.now();
+        let ((counted, room), mut load) = self.budget.as_ref().zip(self.load(held_bytes))?;
         load.limit_bytes = load.limit_bytes.min(lock(room).limit_bytes(now_ns).unwrap_or(u64::MAX));
         let allocated_bytes = self.allocated_bytes(&load);
         let credit_bytes = self.credit_bytes();
         let promised_bytes = self.total.unallocated_bytes() + credit_bytes;
         load.used_bytes += credit_bytes;
         if self.measures.has_brake.load(Relaxed) {
-            let heap_bytes = self.total.bytes() + load.outside_bytes;
-            lock(room).set_brake(load.limit_bytes, allocated_bytes.saturating_sub(heap_bytes));
+            let counted = counted.now();
+            let heap_bytes = self.total.bytes() + counted.outside_bytes;
+            let buffer_bytes = self.allocated_bytes(&counted).saturating_sub(heap_bytes);
+            lock(room).set_brake(load.limit_bytes, buffer_bytes);
         }
         let fits_group = |bytes, margin| {
             let fits = lock(room).fits(now_ns, bytes, allocated_bytes, margin);
@@ -513,24 +547,18 @@ impl Heap {
         load.used_bytes.saturating_sub(self.total.unallocated_bytes()) + load.outside_bytes
     }
 
-    /// Whether buffers and the counted heap fit into the budget.
-    pub(crate) fn is_within_budget(&self) -> bool {
-        self.budget
-            .as_ref()
-            .is_none_or(|(load, _)| self.allocated_bytes(&load.now()) <= load.limit_bytes())
-    }
-
     /// Whether the budget, the container and the machine all have room for as much again as is in
     /// use. Without a counting allocator, the budget holds the growth of the process beyond
     /// `initial_resident_bytes`.
     pub(crate) fn is_half_empty(&self, initial_resident_bytes: u64, now_ns: u64) -> bool {
-        let Some((load, _)) = &self.budget else { return true };
         let resident_bytes = self.resident_bytes(now_ns);
+        let held_bytes = self.gate().held_bytes();
+        let Some(load) = self.load(held_bytes) else { return true };
         let used_bytes = match self.is_counted {
-            true => self.allocated_bytes(&load.now()),
+            true => self.allocated_bytes(&load),
             false => resident_bytes.saturating_sub(initial_resident_bytes),
         };
-        used_bytes <= load.limit_bytes() / 2 && resident_bytes <= self.meter.capacity_bytes() / 2
+        used_bytes <= load.limit_bytes / 2 && resident_bytes <= self.meter.capacity_bytes() / 2
     }
 
     /// Whether there is a budget with a limit, so that tasks may have to wait for room for their

@@ -34,22 +34,22 @@
 //! | [`TaskHandle`] | await or cancel a task |
 //! | [`TaskContext`] | let a running task report its progress and reach its memory |
 //! | [`Retry`] | try a failed task again |
-//!
-//! The [modules](#modules) have the rest, by topic.
+//! | [`BatchExt`], [`ParallelExt`] | run a stream or an iterator of work within the budget |
+//! | [`Recurrence`] | run a task again and again |
+//! | [`Why`], [`SchedulerStats`] | see why a task waits, and how busy the scheduler is |
 //!
 //! # Guarantees
 //! The scheduler guarantees that
-//! - an urgent task with a permit waits for the current polls, not for all tasks that have started.
-//!   An urgent task without a permit gets the next free one. There is one permit for each task that
-//!   may [run](TaskSchedulerBuilder::concurrency);
+//! - an urgent task waits for the current polls, not for all tasks that have started. Under a limit
+//!   of [concurrency](TaskSchedulerBuilder::concurrency), it gets the next free permit;
+//! - a task that returns an `Err` has failed;
 //! - a task can await its children whatever the limits are: it lends them its permits;
 //! - no task starves;
 //! - permits and memory of a task are free before its handle resolves, whatever its outcome;
 //! - a future that timed out or was cancelled is dropped, not left running;
 //! - a panic in a future, a destructor or a callback affects only its own task;
 //! - a shutdown waits for the callbacks of all ended tasks, and reports any that it leaves behind;
-//! - a shutdown that [allows subtasks](Shutdown::allow_subtasks) accepts tasks only from running
-//!   tasks, and waits for them;
+//! - a shutdown that finishes a task also finishes its subtasks;
 //! - every accepted task is in exactly one count of the [`ShutdownReport`].
 //!
 //! The scheduler can also [count the heap](TaskSchedulerBuilder::count_heap) of each task against
@@ -59,9 +59,10 @@
 //! explains the design.
 //!
 //! # Features
+//! - `cron`: `Recurrence::cron` follows a cron expression.
 //! - `rayon`: `Task::compute` runs code on a rayon pool.
 //! - `serde`: [`Why`] can be serialised.
-//! - `tower`: the module `request_tasks` runs the requests of a service as tasks.
+//! - `tower`: `SchedulerLayer` runs the requests of a service as tasks.
 
 // `queue` and `heap` decide, `reports` has errors and other plain values, `admission` gives tasks
 // their memory, `engine` runs them, and `api` has the types that users hold. Each module may import
@@ -74,28 +75,32 @@ mod heap;
 mod queue;
 mod reports;
 mod sync;
-mod topics;
 
-pub use api::builder::TaskSchedulerBuilder;
+pub use api::batch::{BatchError, BatchExt, BufferWithin, WithIndex};
+pub use api::builder::{BuildError, Container, Overflow, TaskMemory, TaskSchedulerBuilder};
+pub use api::cancel_on_drop::CancelOnDrop;
 pub use api::context::TaskContext;
+pub use api::events::{EventsError, TaskEvents, TaskWatch};
+pub use api::group::TaskGroup;
 pub use api::handle::TaskHandle;
+pub use api::kind_limits::KindLimits;
+pub use api::parallel::ParallelExt;
+pub use api::recurrence::{MissedRuns, Recurrence, RecurrenceError};
+pub use api::recurring::RecurringTask;
 pub use api::retry::Retry;
-pub use api::scheduler::TaskScheduler;
-pub use api::task::Task;
-pub use queue::TaskId;
-pub use queue::drain::Drain;
-pub use reports::error::{SubmitError, TaskError};
-pub use tripod_model::Priority;
-
-#[doc(inline)]
-pub use topics::*;
-
-// Every item of a topic can also be imported from the root. A glob keeps the items off the first
-// page.
+pub use api::scheduler::{TaskFilter, TaskScheduler};
+pub use api::shutdown::{Shutdown, ShutdownReport, UnstartedTask};
+pub use api::task::{IntoTask, Task};
 #[cfg(feature = "tower")]
-#[doc(no_inline)]
-pub use topics::request_tasks::*;
-#[doc(no_inline)]
-pub use topics::{
-    batches::*, inspection::*, limits_and_order::*, recurring::*, stopping::*, task_handles::*,
+pub use api::tower::{
+    CountedBody, HttpSchedulerLayer, Scheduled, ScheduledBody, ScheduledHttp, SchedulerLayer,
 };
+pub use queue::discipline::Discipline;
+pub use queue::drain::Drain;
+pub use queue::lifecycle::StopReason;
+pub use queue::{TaskId, WaitReason};
+pub use reports::error::{SubmitError, TaskError, TelemetryError};
+pub use reports::stats::{HeapStats, KindHeapStats, LongPoll, SchedulerStats, TaskHeapStats};
+pub use reports::status::{Progress, TaskEnd, TaskEvent, TaskInfo, TaskStatus};
+pub use reports::why::Why;
+pub use tripod_model::{ParsePriorityError, Priority};

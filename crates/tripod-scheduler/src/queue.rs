@@ -6,9 +6,9 @@
 //! caller has to do, so tests can compare decisions exactly. It guarantees that
 //!
 //! - a task is in exactly one place: in one list, running, or ended. None is lost or started twice;
-//! - no more tasks run than their executor, kind and key allow, and each permit is returned exactly
-//!   once. A task that awaits another task does not count while the awaited task runs with its
-//!   permits, see [`loans`];
+//! - no more tasks run than the [`permits`], their kind and their key allow, and each permit is
+//!   returned exactly once. A task that awaits another task does not count while the awaited task
+//!   runs with its permits, see [`loans`];
 //! - the next task to start is the one that is due first in the highest priority that has any,
 //!   except that every [`OVERDUE_EVERY`](priority_queue::OVERDUE_EVERY)th start may be an overdue
 //!   task;
@@ -32,12 +32,12 @@ mod cold_fields;
 mod credit;
 pub(crate) mod discipline;
 pub(crate) mod drain;
-mod extra;
 mod level;
 pub(crate) mod lifecycle;
 mod limiter;
 mod loans;
-pub(crate) mod policy;
+pub(crate) mod passed;
+mod permits;
 pub(crate) mod prefetch;
 mod priority_queue;
 mod related;
@@ -48,7 +48,7 @@ mod stopping;
 mod view;
 mod wheel;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,8 +61,9 @@ use crate::queue::lifecycle::{LifecycleEnd, LifecycleEvent, LifecycleState};
 #[cfg(feature = "tower")]
 pub(crate) use admission::WaitingLine;
 pub(crate) use cold_fields::{CancelScope, ColdFields};
-pub(crate) use credit::{CreditPermit, EndedOnCredit, StartedOnCredit};
+pub(crate) use credit::{EndedOnCredit, StartedOnCredit};
 pub(crate) use limiter::Rate;
+pub(crate) use permits::UNLIMITED;
 pub(crate) use slots::Executor;
 pub use slots::TaskId;
 pub use view::WaitReason;
@@ -72,6 +73,7 @@ use adaptive::Adaptive;
 use level::QueuePosition;
 use limiter::Limiters;
 use loans::Loans;
+use permits::Permits;
 use priority_queue::PriorityQueue;
 use slots::{SlotList, Slots};
 use wheel::Wheel;
@@ -91,12 +93,12 @@ const CHECKS_MAX: usize = 64;
 /// The settings of a queue.
 #[derive(Clone, Debug)]
 pub(crate) struct Rules {
+    /// How many tasks may run in all.
+    pub(crate) concurrency: u32,
     /// How many tasks may run on each executor.
-    pub(crate) permits: [u32; Executor::COUNT],
-    /// How many emergencies may run on each executor in addition to its permits.
+    pub(crate) threads: [u32; Executor::COUNT],
+    /// How many emergencies may run in addition to each of these limits.
     pub(crate) emergency_slots: u32,
-    /// Whether any number of async tasks above `Normal` may run beyond the permits.
-    pub(crate) is_urgent_unlimited: bool,
     /// How many tasks may wait.
     pub(crate) waiting_max: usize,
     /// Whether a new task replaces the oldest one when the queue is full, instead of being refused.
@@ -182,57 +184,12 @@ pub(crate) struct EndedAttempt {
     pub(crate) of_kind: u32,
 }
 
-/// The queued tasks and the permits of one executor.
+/// The queued tasks and the threads of one executor.
 #[derive(Debug)]
 struct ExecutorQueue {
     /// Tasks that could start now.
     ready: PriorityQueue,
-    permits: u32,
-    /// How many urgent tasks may run in addition to `permits`.
-    reserve: u32,
-    /// The lowest priority that is urgent.
-    urgent_from: Priority,
-    running: u32,
-    /// How many of the running tasks are urgent, and how many are emergencies.
-    urgent: u32,
-    emergencies: u32,
-    /// How many started tasks have lent their permit, and so do not count in `running`.
-    lent: u32,
-    /// How often a task has started while an ordinary permit was free; may wrap.
-    taken: u32,
-}
-
-impl ExecutorQueue {
-    fn enter(&mut self, priority: Priority) {
-        self.taken = self.taken.wrapping_add(u32::from(self.has_permit()));
-        self.running += 1;
-        self.urgent += u32::from(priority >= self.urgent_from);
-        self.emergencies += u32::from(priority == Priority::Emergency);
-    }
-
-    fn leave(&mut self, priority: Priority) {
-        self.running -= 1;
-        self.urgent -= u32::from(priority >= self.urgent_from);
-        self.emergencies -= u32::from(priority == Priority::Emergency);
-    }
-
-    /// Takes the permit of a running task so that another task can use it.
-    fn lend(&mut self, priority: Priority) {
-        self.leave(priority);
-        self.lent += 1;
-    }
-
-    fn take_back(&mut self, priority: Priority) {
-        self.lent -= 1;
-        self.enter(priority);
-    }
-
-    /// Whether a permit is free for any task. Urgent tasks use the reserved permits first, so that
-    /// they leave as many ordinary permits as possible to normal tasks.
-    #[inline]
-    fn has_permit(&self) -> bool {
-        self.running - self.urgent.min(self.reserve) < self.permits
-    }
+    threads: Permits,
 }
 
 /// The tasks of one scheduler.
@@ -240,6 +197,7 @@ impl ExecutorQueue {
 pub(crate) struct Queue<P> {
     rules: Rules,
     slots: Slots<P>,
+    places: Permits,
     executors: [ExecutorQueue; Executor::COUNT],
     limiters: Limiters,
     loans: Loans,
@@ -254,11 +212,6 @@ pub(crate) struct Queue<P> {
     overtakes: u32,
     /// Queued and throttled tasks by priority and age, if new tasks may replace them.
     oldest: BTreeSet<(Priority, u64, u32)>,
-    /// The requests that may start as [`extra`] ones, in the order in which they were queued. Some
-    /// may have left since.
-    requests: [VecDeque<TaskId>; Priority::COUNT],
-    /// The running extra requests that would still hold a permit if they had started with one.
-    extras: BTreeSet<TaskId>,
     /// When the latest task was queued.
     arrived_ns: u64,
     /// Counts the arrivals of tasks that have `ColdFields` (rarely used options), to order tasks
@@ -277,8 +230,10 @@ pub(crate) struct Queue<P> {
     /// Running tasks that were told to stop.
     stopping: u32,
     drain: Option<Drain>,
-    /// Whether every shutdown so far lets running tasks submit tasks; `None` before the first.
-    allows_subtasks: Option<bool>,
+    /// Whether a shutdown has said that running tasks may not submit tasks.
+    refuses_subtasks: bool,
+    /// The subtasks of running tasks, which start although the drain is `FinishRunning`.
+    subtasks: HashSet<TaskId>,
     /// How often a task was throttled.
     #[cfg(test)]
     holds: usize,
@@ -286,25 +241,13 @@ pub(crate) struct Queue<P> {
 
 impl<P: Copy> Queue<P> {
     pub(crate) fn new(rules: Rules) -> Self {
-        let reserve = rules.emergency_slots;
-        let executor_queue = |permits| ExecutorQueue {
-            ready: PriorityQueue::new(rules.discipline, permits),
-            permits,
-            reserve,
-            urgent_from: Priority::Emergency,
-            running: 0,
-            urgent: 0,
-            emergencies: 0,
-            lent: 0,
-            taken: 0,
+        let executor_queue = |threads: u32| ExecutorQueue {
+            ready: PriorityQueue::new(rules.discipline, threads.min(rules.concurrency)),
+            threads: Permits::new(threads, rules.emergency_slots),
         };
-        let mut executors = rules.permits.map(executor_queue);
-        if rules.is_urgent_unlimited {
-            let drivers = &mut executors[Executor::Driver as usize];
-            (drivers.reserve, drivers.urgent_from) = (u32::MAX, Priority::High);
-        }
         Self {
-            executors,
+            places: Permits::new(rules.concurrency, rules.emergency_slots),
+            executors: rules.threads.map(executor_queue),
             memory_grants: 0,
             slots: Slots::new(rules.max_wait_ns),
             rules,
@@ -315,8 +258,6 @@ impl<P: Copy> Queue<P> {
             have_memory_waiters_changed: false,
             overtakes: 0,
             oldest: BTreeSet::new(),
-            requests: Default::default(),
-            extras: BTreeSet::new(),
             arrived_ns: 0,
             arrivals: 0,
             started: [0; Priority::COUNT],
@@ -327,7 +268,8 @@ impl<P: Copy> Queue<P> {
             credit: 0,
             stopping: 0,
             drain: None,
-            allows_subtasks: None,
+            refuses_subtasks: false,
+            subtasks: HashSet::new(),
             #[cfg(test)]
             holds: 0,
         }
@@ -356,6 +298,9 @@ impl<P: Copy> Queue<P> {
         }
         let slot = self.slots.take();
         let id = self.slots.id(slot);
+        if self.drain == Some(Drain::FinishRunning) {
+            self.subtasks.insert(id);
+        }
         let entry = &mut self.slots[slot];
         (entry.executor, entry.cold) = (executor, cold);
         if self.rules.discipline.learns() {
@@ -420,46 +365,10 @@ impl<P: Copy> Queue<P> {
         self.oldest.first().filter(|oldest| oldest.0 <= priority).map(|oldest| oldest.2)
     }
 
-    /// Returns a bit for each priority at which a task could start now.
-    #[inline]
-    pub(crate) fn startable(&self, executor: Executor) -> u8 {
-        let executor_queue = &self.executors[executor as usize];
-        if executor_queue.has_permit() {
-            executor_queue.ready.occupied()
-        } else if executor_queue.running
-            < executor_queue.permits.saturating_add(executor_queue.reserve)
-        {
-            executor_queue.ready.occupied() & priority_queue::from(executor_queue.urgent_from)
-        } else {
-            0
-        }
-    }
-
-    /// Sets how many async tasks may run, of any priority. Tasks that are already running continue.
-    pub(crate) fn set_concurrency(&mut self, permits: u32) {
-        let drivers = &mut self.executors[Executor::Driver as usize];
-        (drivers.permits, drivers.reserve) = (permits, self.rules.emergency_slots);
-        (drivers.urgent_from, drivers.urgent) = (Priority::Emergency, drivers.emergencies);
-        if let Some(adaptive) = drivers.ready.adaptive() {
-            adaptive.set_permits(permits);
-        }
-    }
-
-    /// Whether the user has left the limit on async tasks to the scheduler.
-    pub(crate) fn has_default_concurrency(&self) -> bool {
-        self.executors[Executor::Driver as usize].urgent_from < Priority::Emergency
-    }
-
     /// Returns a time before which no queued task of the executor is overdue.
     #[inline]
     pub(crate) fn overdue_ns(&self, executor: Executor) -> u64 {
         self.executors[executor as usize].ready.overdue_ns()
-    }
-
-    /// Whether tasks wait for a permit, a kind or a key. Then each end must be recorded at once.
-    pub(crate) fn is_scarce(&self) -> bool {
-        self.limiters.held() > 0
-            || self.executors.iter().any(|s| s.ready.occupied() != 0 && !s.has_permit())
     }
 
     /// Starts tasks of one priority until `starts` has `room` entries. Overdue tasks of any
@@ -544,8 +453,8 @@ impl<P: Copy> Queue<P> {
         let priority = entry.priority;
         let waited_ns = now.saturating_sub(entry.queued_at);
         let payload = entry.payload.expect("a queued task has not ended");
-        let is_plain = entry.cold.is_none();
-        self.executors[entry.executor as usize].enter(priority);
+        let (is_plain, executor) = (entry.cold.is_none(), entry.executor);
+        self.take_permits(executor, priority);
         self.waiting[priority.index()] -= 1;
         self.count_start(priority);
         let (memory_bytes, may_overtake) =
@@ -615,9 +524,10 @@ impl<P: Copy> Queue<P> {
         };
         entry.payload.take().expect("a task ends once");
         let priority = entry.priority;
-        let has_cold_fields = entry.cold.is_some();
-        self.executors[entry.executor as usize].leave(priority);
-        if entry.timer != wheel::Timer::NONE {
+        let (has_cold_fields, executor, timer) =
+            (entry.cold.is_some(), entry.executor, entry.timer);
+        self.return_permits(executor, priority);
+        if timer != wheel::Timer::NONE {
             self.set_timer(slot, NEVER);
         }
         if has_cold_fields {
@@ -655,9 +565,9 @@ impl<P: Copy> Queue<P> {
         self.settle_loans(slot);
         let attempt = self.attempt(now, slot);
         self.step(now, slot, LifecycleEvent::RetryPlanned);
-        let entry = &mut self.slots[slot];
-        self.executors[entry.executor as usize].leave(entry.priority);
-        self.waiting[entry.priority.index()] += 1;
+        let (executor, priority) = (self.slots[slot].executor, self.slots[slot].priority);
+        self.return_permits(executor, priority);
+        self.waiting[priority.index()] += 1;
         self.note_stop(now, slot, Adaptive::end);
         let cold = self.slots[slot].cold.get_or_insert_default();
         cold.run_at_ns = due_ns;

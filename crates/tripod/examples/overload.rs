@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::extract::{Path, State};
 use axum::{Router, routing::get};
 use tokio::net::TcpListener;
-use tripod::{Tripod, memory::CountingAllocator, metrics::Counter, scheduler::SchedulerLayer};
+use tripod::{Tripod, memory::CountingAllocator, metrics::Counter};
 
 const MIB: usize = 1 << 20;
 
@@ -26,19 +26,16 @@ async fn report(State(reports): State<Counter>, Path(seconds): Path<u64>) -> Str
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    // 2. Set the budget, and allow so many requests that only memory limits them.
-    let tripod = Tripod::builder()
-        .memory_budget_bytes(100 * MIB as u64)
-        .concurrency(1000.try_into()?)
-        .build()?;
-    let reports = tripod.metrics().counter("reports_total", "Reports made.").register()?.plain();
+    // 2. Set the budget. `Tripod::new()` would take it from the container.
+    let tripod = Tripod::builder().memory_budget_bytes(100 * MIB as u64).build()?;
+    let reports = tripod.metrics().register_counter("reports", "Reports made.")?;
 
     let service = Router::new()
         .route("/report/{seconds}", get(report))
         .route("/health", get(|| async { "ok\n" }))
         .with_state(reports)
         // 3. Run each request for the routes above as a task of the scheduler.
-        .layer(SchedulerLayer::new(tripod.scheduler()).http())
+        .layer(tripod.http_layer())
         // 4. Add the dashboard after the layer, so that its requests never wait.
         .nest("/status/", tripod::dashboard::router(tripod.metrics())?);
 

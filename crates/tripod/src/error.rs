@@ -1,5 +1,6 @@
 //! One error type for all components.
 
+#[cfg(feature = "durable")]
 use crate::queue;
 use crate::{memory, metrics, scheduler};
 
@@ -40,6 +41,9 @@ pub enum Error {
     /// A series could not be looked up.
     #[error(transparent)]
     Label(#[from] metrics::LabelError),
+    /// Stored metrics could not be opened or written.
+    #[error(transparent)]
+    Resume(#[from] metrics::ResumeError),
     /// A scheduler could not be built.
     #[error(transparent)]
     BuildScheduler(#[from] scheduler::BuildError),
@@ -59,15 +63,19 @@ pub enum Error {
     #[error(transparent)]
     ParsePriority(#[from] scheduler::ParsePriorityError),
     /// The directory of durable tasks could not be opened.
+    #[cfg(feature = "durable")]
     #[error(transparent)]
     OpenQueue(#[from] queue::OpenError),
     /// No directory for durable tasks is set.
+    #[cfg(feature = "durable")]
     #[error(transparent)]
     NotDurable(#[from] NotDurable),
     /// An operation of a durable queue failed.
+    #[cfg(feature = "durable")]
     #[error(transparent)]
     Queue(#[from] queue::QueueError),
     /// A durable task has no result.
+    #[cfg(feature = "durable")]
     #[error(transparent)]
     Result(#[from] queue::ResultError),
 }
@@ -83,6 +91,7 @@ pub enum Error {
 /// # Ok(())
 /// # }
 /// ```
+#[cfg(feature = "durable")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no directory for durable tasks; set one with TripodBuilder::durable")]
 #[non_exhaustive]

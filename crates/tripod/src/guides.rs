@@ -1,8 +1,10 @@
 //! The Rust examples of the README and the guides, as doctests.
 
+#[cfg(feature = "durable")]
 #[doc = include_str!("../../../docs/guide/library.md")]
 mod library {}
 
+#[cfg(feature = "cron")]
 #[doc = include_str!("../../../docs/guide/tasks.md")]
 mod tasks {}
 

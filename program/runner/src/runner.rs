@@ -145,10 +145,12 @@ impl Runner {
             .build()
             .map_err(io::Error::other)?;
         let scheduler = TaskScheduler::builder()
-            .concurrency(permits)
+            .concurrency(permits.get())
             .emergency_slots(0)
             .report_blocking_after(Duration::MAX)
             .memory(&memory)
+            // The tasks only stand for commands, whose memory the monitor measures.
+            .count_heap(false)
             .metrics(&metrics)
             .build()
             .map_err(io::Error::other)?;

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tripod::MetricsCollector;
 use tripod::metrics::process;
 use tripod::metrics::runtime::RuntimeMetrics;
-use tripod::queue::log::LogError;
+use tripod::queue::LogError;
 use tripod::queue::{DurableQueue, OpenError};
 use tripod_machine::ledger;
 use tripod_os::{capacity, private, systemd};

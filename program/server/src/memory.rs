@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use tripod::memory::ReserveError;
-use tripod::{Budget, MemoryManager, Reservation};
+use tripod::memory::{Budget, MemoryManager, Reservation};
 use tripod_api::limits::BODY_BYTES_MAX;
 use tripod_api::{Problem, ProblemKind};
 

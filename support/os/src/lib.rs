@@ -7,7 +7,7 @@
 //!
 //! | subject | modules |
 //! |---|---|
-//! | for the libraries too | [`memory`], [`cgroup`], [`own_process`], [`disk`], [`replace`], [`fast_clock`], [`host`], [`portable`] |
+//! | for the libraries too | [`memory`], [`cgroup`], [`own_process`], [`own_children`], [`disk`], [`replace`], [`fast_clock`], [`host`], [`portable`] |
 //! | processes | [`process`], with the [`Tree`](process::tree::Tree) of a command; [`exec`], [`signal`] |
 //! | the machine | [`capacity`], [`load`], [`clock`], [`random`], [`network`], [`systemd`] |
 //! | files that others must not reach | [`private`], [`secret`], [`socket`], [`rendezvous`], [`user_dirs`] |
@@ -41,6 +41,7 @@ mod kernel_file;
 #[cfg(feature = "memory")]
 pub mod memory;
 mod mounts;
+pub mod own_children;
 #[cfg(feature = "own-process")]
 pub mod own_process;
 pub mod own_threads;

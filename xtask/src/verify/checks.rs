@@ -570,7 +570,7 @@ fn real_logs() -> Check {
     Check {
         tool: Some(Tool {
             probe: words("printenv TRIPOD_TRACES"),
-            remedy: "see the head of crates/tripod-scheduler/tests/it/replay.rs",
+            remedy: "see the head of program/replay/tests/it/replay.rs",
         }),
         ..Check::new("real-logs", Load::Processor, ignored_test(OF_REAL_LOGS))
     }

@@ -29,6 +29,7 @@ LIGHT = [
     Program("zstd-stream", LOGS, rounds=3),
     Program("csv", CSV, rounds=2, is_counted=False),
     Program("in-order", CSV, rounds=2, is_ordered=True),
+    Program("children", CSV, rounds=4),
 ]
 
 PROGRAMS = [
@@ -43,4 +44,6 @@ PROGRAMS = [
     Program("websockets", ARTICLES, rounds=32, clients=32),
     Program("http2", CSV, rounds=4, clients=8),
     Program("compression", JSON, rounds=4, clients=8),
+    Program("search", LOGS, rounds=1, clients=8),
+    Program("mails", JSON, rounds=4, clients=8),
 ]

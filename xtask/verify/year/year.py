@@ -11,6 +11,7 @@ were after the first round. It needs `openssl`, and mounts small disks in a name
 """
 
 import contextlib
+import math
 import os
 import shutil
 import signal
@@ -44,6 +45,8 @@ class Year:
         self.last = members[-1]
         self.shop = Shop(members)
         self.longest_silence = 0.0
+        # By the name of a member, in the latest round.
+        self.least_disk_mib: dict[str, float] = {}
 
     def tripod(self, *words: str) -> None:
         environment = os.environ | {"TRIPOD_URL": f"unix:{self.first.name}.socket"}
@@ -225,6 +228,7 @@ class Year:
         client.close()
 
     def round(self) -> None:
+        self.least_disk_mib = dict.fromkeys((member.name for member in self.members), math.inf)
         for trouble in (
             self.another_program_fills_one_disk,
             self.another_program_fills_all_disks,
@@ -237,12 +241,18 @@ class Year:
             trouble()
             was_short = trouble == self.a_backlog_fills_all_disks and self.first.has_deleted_early()
             self.shop.read_new_results(may_be_deleted=was_short)
+            for member in self.members:
+                self.least_disk_mib[member.name] = min(self.least_disk_mib[member.name], member.usage()["disk in MiB"])
+
+    def usage(self, member: Member) -> dict[str, float]:
+        """A log grows until the next snapshot, so only its least size shows a leak."""
+        return member.usage() | {"disk in MiB": self.least_disk_mib[member.name]}
 
     def audit(self, early: dict[str, dict[str, float]]) -> Iterator[str]:
         self.shop.takes_orders = False
         until("all orders end", self.shop.has_finished)
         for member in self.members:
-            for name, value in member.usage().items():
+            for name, value in self.usage(member).items():
                 before = early[member.name][name]
                 print(f"{member.name}: {name}: {before:.0f} after the first round, {value:.0f} at the end")
                 if value > before + GROWTH_MAX[name]:
@@ -267,7 +277,7 @@ def run(program: str, older_program: str, rounds: int) -> list[str]:
         year.upgrade()
         year.restore()
         year.round()
-        early = {member.name: member.usage() for member in year.members}
+        early = {member.name: year.usage(member) for member in year.members}
         for number in range(2, rounds + 1):
             print(f"round {number}", flush=True)
             year.round()

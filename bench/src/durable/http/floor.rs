@@ -4,7 +4,7 @@
 //! requests that have come.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
@@ -16,10 +16,11 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 
 use super::read;
-use crate::durable::file::{FILE_BYTES, zeroed};
 use crate::durable::server::{self, Server};
 use crate::error::BenchError;
 
+/// The size of the file, which is overwritten from the beginning when it is full.
+const FILE_BYTES: usize = 64 << 20;
 const CREATED: &[u8] = b"HTTP/1.1 201 Created\r\ncontent-length: 2\r\n\r\n{}";
 
 /// The body of a request, and whom to tell when it is on disk.
@@ -91,4 +92,12 @@ async fn answer(
             connection.write_all(answer.as_bytes()).await?;
         }
     }
+}
+
+/// Creates a file that has its full length from the start, so that a sync writes only data.
+fn zeroed(path: &Path) -> io::Result<File> {
+    let mut file = File::create(path)?;
+    file.write_all(&vec![0; FILE_BYTES])?;
+    file.sync_all()?;
+    Ok(file)
 }

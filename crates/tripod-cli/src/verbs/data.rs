@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use tripod::queue::log::{self, Damage, LogError, Report};
+use tripod::queue::{Damage, LogError, Report};
 use tripod_server::directory::is_in_use;
 use tripod_text::console::{EXIT_USAGE, say};
 use tripod_text::failure::{Failure, VerbResult};
@@ -84,8 +84,8 @@ pub(super) fn run(args: &DataArgs) -> VerbResult {
 fn check(directory: &Path, json: bool) -> Result<ExitCode, LogError> {
     let member = member::examine(existing(directory)?)?;
     let report = match &member {
-        Some(member) => log::check(&member.log)?,
-        None => log::check(directory)?,
+        Some(member) => tripod::queue::check(&member.log)?,
+        None => tripod::queue::check(directory)?,
     };
     let problems = member.as_ref().map_or(&[][..], |member| &member.problems);
     let is_used = is_in_use(directory);
@@ -197,7 +197,7 @@ impl<'a> CheckRecord<'a> {
             segments: report.segments,
             bytes: report.bytes,
             first: report.first,
-            entries: report.entries(),
+            entries: report.next - report.first,
             is_torn: report.torn.is_some(),
             damage,
             problems,

@@ -1,7 +1,7 @@
 //! `tripod replay`: simulates scheduling policies on recorded tasks.
 //!
 //! The scheduler's own code makes the decisions, with the times of the log, so the results are
-//! exact and take only seconds; see [`tripod_scheduler::adaptive::replay`].
+//! exact and take only seconds; see [`tripod_replay`].
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -14,8 +14,8 @@ use std::time::Duration;
 use clap::Args;
 use flate2::read::MultiGzDecoder;
 use serde_json::{Value, json};
+use tripod_replay::{Comparison, Forecasts, Log, LoggedTask, SwfError};
 use tripod_scheduler::adaptive::TaskProfile;
-use tripod_scheduler::adaptive::replay::{Comparison, Forecasts, Log, LoggedTask, SwfError};
 use tripod_scheduler::{Discipline, Priority};
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::text_file;

@@ -4,7 +4,6 @@
 use std::assert_matches;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
-use std::num::NonZeroUsize;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -233,8 +232,7 @@ async fn a_shutdown_returns_a_running_task_and_one_that_is_on_its_way() {
 async fn a_family_stays_within_the_budget_and_a_waiting_parent_holds_none_of_it() {
     let dir = TestDir::new();
     let server = Server::start(&dir, &[]);
-    let tripod =
-        Tripod::builder().memory_budget_bytes(100 << 20).concurrency(NonZeroUsize::new(8).unwrap());
+    let tripod = Tripod::builder().memory_budget_bytes(100 << 20).concurrency(8);
     let tripod = tripod.build().unwrap();
     let queue = RemoteQueue::new(owner(&server), tripod.scheduler()).unwrap();
     static RUNNING: AtomicU32 = AtomicU32::new(0);

@@ -15,7 +15,7 @@ const DIRECTORY: &str = "/log";
 const SMALL: LogOptions = LogOptions { segment_bytes: 0 };
 
 /// Opens a log whose first segment has arbitrary bytes.
-pub fn one_segment(bytes: &[u8]) {
+pub(crate) fn one_segment(bytes: &[u8]) {
     let disk = SimulatedDisk::default();
     write(&disk, 1, bytes);
     open(&disk);
@@ -23,7 +23,7 @@ pub fn one_segment(bytes: &[u8]) {
 
 /// Opens a log of two segments with arbitrary records; the second segment begins with index
 /// `second`.
-pub fn two_segments(first_records: &[u8], second: u64, second_records: &[u8]) {
+pub(crate) fn two_segments(first_records: &[u8], second: u64, second_records: &[u8]) {
     let disk = SimulatedDisk::default();
     for (first, epoch, records) in [(1, 1, first_records), (second.max(2), 2, second_records)] {
         let mut bytes = SegmentHeader::new(first, epoch).encode().to_vec();

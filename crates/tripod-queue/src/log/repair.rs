@@ -31,13 +31,6 @@ pub struct Report {
     pub damage: Option<Damage>,
 }
 
-impl Report {
-    /// Returns the number of entries before the end or the first damage.
-    pub fn entries(&self) -> u64 {
-        self.next - self.first
-    }
-}
-
 /// Reads all entries of the log in `directory`, without changing anything.
 ///
 /// A log that is in use may appear to have an incomplete end.
@@ -82,7 +75,7 @@ pub struct Repaired {
 ///
 /// # Errors
 /// As [`SegmentLog::open`], except for damage.
-pub fn repair_truncate(directory: impl AsRef<Path>) -> Result<Option<Repaired>, LogError> {
+pub(crate) fn repair_truncate(directory: impl AsRef<Path>) -> Result<Option<Repaired>, LogError> {
     repair_truncate_on(Arc::new(RealDisk), directory.as_ref(), LogOptions::default())
 }
 

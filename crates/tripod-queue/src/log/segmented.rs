@@ -27,7 +27,7 @@ const SEGMENTS_PER_DISK_MIN: u64 = 16;
 
 /// The options of a log.
 #[derive(Debug, Clone)]
-pub struct LogOptions {
+pub(crate) struct LogOptions {
     /// The size of a segment file in bytes, at least 8 KiB; default: 32 MiB.
     ///
     /// On a small disk, a segment takes at most a sixteenth of the disk.
@@ -46,22 +46,8 @@ impl Default for LogOptions {
 /// A log stored as segment files in a directory.
 ///
 /// The first entry of a new log has the index 1. An open log is locked against other processes.
-///
-/// # Examples
-/// ```
-/// use tripod_queue::log::{Batch, Log, LogOptions, SegmentLog};
-///
-/// # let directory = tempfile::tempdir()?;
-/// let mut log = SegmentLog::open(directory.path(), LogOptions::default())?;
-/// let mut batch = Batch::default();
-/// batch.push(|buffer| buffer.extend_from_slice(b"first"));
-/// log.append(&mut batch)?;
-/// log.sync()?;
-/// assert_eq!(log.next(), 2);
-/// # Ok::<(), tripod_queue::log::LogError>(())
-/// ```
 #[derive(Debug)]
-pub struct SegmentLog {
+pub(crate) struct SegmentLog {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     /// The valid segments, oldest first.
@@ -87,7 +73,7 @@ impl SegmentLog {
     /// [`LogError::InUse`] while another process uses it, [`LogError::Damaged`] if a durable entry
     /// cannot be read, [`LogError::Newer`] if it has the format of a newer version, and
     /// [`LogError::Io`] if the directory cannot be read or written.
-    pub fn open(directory: impl AsRef<Path>, options: LogOptions) -> Result<Self, LogError> {
+    pub(crate) fn open(directory: impl AsRef<Path>, options: LogOptions) -> Result<Self, LogError> {
         Self::open_on(Arc::new(RealDisk), directory.as_ref(), options, true)
     }
 

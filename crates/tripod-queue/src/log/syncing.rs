@@ -61,7 +61,7 @@ impl SyncProgress {
 /// A sync started by [`Log::begin_sync`](super::Log::begin_sync).
 #[derive(Debug, Default)]
 #[must_use = "nothing is durable before finish()"]
-pub struct Syncing(Option<Part>);
+pub(crate) struct Syncing(Option<Part>);
 
 #[derive(Debug)]
 struct Part {
@@ -80,7 +80,7 @@ impl Syncing {
     /// # Errors
     /// If the sync fails. The log then accepts no more entries, as after
     /// [`Log::sync`](super::Log::sync).
-    pub fn finish(self) -> Result<(), LogError> {
+    pub(crate) fn finish(self) -> Result<(), LogError> {
         let Some(Part { file, progress, next }) = self.0 else { return Ok(()) };
         let _alone = progress.sync.lock().unwrap_or_else(PoisonError::into_inner);
         progress.usable()?;

@@ -8,8 +8,11 @@ use crate::disk::simulated::SimulatedDisk;
 
 mod crash;
 mod faults;
+mod kill;
+mod real_disk;
 mod tail;
 mod turns;
+mod twin;
 
 const DIRECTORY: &str = "/log";
 

@@ -286,7 +286,7 @@ impl Table {
 
     /// When the next [`tick`](Self::tick) has something to do.
     #[must_use]
-    pub fn next_tick(&self) -> Option<Timestamp> {
+    pub(crate) fn next_tick(&self) -> Option<Timestamp> {
         let leases = self.next_lease_end();
         let stubs = self.stubs.first().map(|(until, _)| *until);
         let prune = Some(self.prune_at).filter(|at| *at < Timestamp::MAX);

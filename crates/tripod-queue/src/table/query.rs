@@ -212,7 +212,8 @@ impl Table {
     ///
     /// # Errors
     /// [`Refusal::UnknownQueue`] if the filter names a queue that does not exist.
-    pub fn tasks(
+    #[cfg(test)]
+    pub(crate) fn tasks(
         &self,
         filter: &Filter,
         below: Option<TaskId>,
@@ -269,7 +270,8 @@ impl Table {
     ///
     /// # Errors
     /// [`Refusal::UnknownQueue`] if a queue does not exist.
-    pub fn ready_at(&self, queues: &[Arc<str>]) -> Result<Option<Timestamp>, Refusal> {
+    #[cfg(test)]
+    pub(crate) fn ready_at(&self, queues: &[Arc<str>]) -> Result<Option<Timestamp>, Refusal> {
         self.ready_for(&LeaseFilter { queues: queues.to_vec(), kinds: None })
     }
 

@@ -81,7 +81,7 @@ impl Weights {
 impl Table {
     /// Returns the approximate memory of all tasks and schedules in bytes.
     #[must_use]
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         let scheduled = self.schedules.values().map(|schedule| schedule.task.payload.len() as u64);
         let scheduled_bytes: u64 = scheduled.map(|bytes| bytes + TASK_BYTES).sum();
         self.tasks.weights().all_bytes + scheduled_bytes + self.calls.bytes()

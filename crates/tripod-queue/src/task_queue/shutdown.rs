@@ -55,10 +55,14 @@ impl Shutdown {
         self.configure(|scheduler| scheduler.within(time))
     }
 
-    /// Lets running handlers and other tasks submit tasks to the scheduler during
-    /// [`Drain::Finish`]. See [`tripod_scheduler::Shutdown::allow_subtasks`].
-    ///
-    /// Durable tasks that they add do not start, but stay in the queue.
+    /// Refuses the tasks that running handlers and other tasks submit to the scheduler. See
+    /// [`tripod_scheduler::Shutdown::refuse_subtasks`].
+    pub fn refuse_subtasks(self) -> Self {
+        self.configure(tripod_scheduler::Shutdown::refuse_subtasks)
+    }
+
+    /// Accepts the tasks that running handlers and other tasks submit to the scheduler, which is
+    /// the default. Durable tasks that they add do not start, but stay in the queue.
     pub fn allow_subtasks(self) -> Self {
         self.configure(tripod_scheduler::Shutdown::allow_subtasks)
     }

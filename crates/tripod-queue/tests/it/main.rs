@@ -4,9 +4,6 @@ mod book;
 mod concurrency;
 mod crash;
 mod load;
-mod log;
-mod log_kill;
-mod log_twin;
 mod queue;
 #[cfg(target_os = "linux")]
 mod soak;

@@ -1,7 +1,6 @@
 //! Durable tasks that run in the process that has opened the queue.
 
 use std::io::{BufRead, BufReader};
-use std::num::NonZeroUsize;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -99,7 +98,7 @@ async fn a_panic_and_a_timeout_fail_the_attempt() {
 #[tokio::test]
 async fn a_task_that_goes_back_keeps_its_place_in_the_scheduler() {
     let directory = tempfile::tempdir().unwrap();
-    let scheduler = TaskScheduler::builder().concurrency(NonZeroUsize::MIN).build().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(1).build().unwrap();
     let queue = TaskQueue::new(DurableQueue::open(directory.path()).unwrap(), &scheduler).unwrap();
     let (tell, mut told) = unbounded_channel();
     let say = move |word| tell.send(word).unwrap();
@@ -124,7 +123,7 @@ async fn a_task_that_goes_back_keeps_its_place_in_the_scheduler() {
 #[tokio::test]
 async fn the_queue_decides_which_kind_gets_a_slot_that_becomes_free() {
     let directory = tempfile::tempdir().unwrap();
-    let scheduler = TaskScheduler::builder().concurrency(NonZeroUsize::MIN).build().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(1).build().unwrap();
     let queue = TaskQueue::new(DurableQueue::open(directory.path()).unwrap(), &scheduler).unwrap();
     let started = Arc::new(AtomicU32::new(0));
     let count = move |_, ()| std::future::ready(Ok(started.fetch_add(1, Ordering::Relaxed)));
@@ -155,8 +154,7 @@ async fn the_queue_decides_which_kind_gets_a_slot_that_becomes_free() {
 #[tokio::test]
 async fn no_lower_priority_starts_between_two_tasks_of_another_queue() {
     let directory = tempfile::tempdir().unwrap();
-    let queue =
-        open_with(directory.path(), TaskScheduler::builder().concurrency(NonZeroUsize::MIN));
+    let queue = open_with(directory.path(), TaskScheduler::builder().concurrency(1));
     let started = Arc::new(AtomicU32::new(0));
     let handler = move |attempt: Attempt, ()| {
         let position = started.fetch_add(1, Ordering::Relaxed);
@@ -267,7 +265,7 @@ async fn a_handler_that_blocks_its_thread_past_its_lease_is_not_run_twice() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_more_tasks_run_at_once_than_the_handler_takes() {
     let directory = tempfile::tempdir().unwrap();
-    let concurrency = NonZeroUsize::new(16).unwrap();
+    let concurrency = 16;
     let queue = open_with(directory.path(), TaskScheduler::builder().concurrency(concurrency));
     let running = Arc::new(AtomicU32::new(0));
     let most = Arc::new(AtomicU32::new(0));
@@ -296,7 +294,7 @@ async fn no_more_tasks_run_at_once_than_the_handler_takes() {
 #[tokio::test]
 async fn a_full_scheduler_delays_tasks_and_loses_none() {
     let directory = tempfile::tempdir().unwrap();
-    let scheduler = TaskScheduler::builder().concurrency(NonZeroUsize::MIN).queue_limit(1);
+    let scheduler = TaskScheduler::builder().concurrency(1).queue_limit(1);
     let queue = open_with(directory.path(), scheduler);
     queue.register("run", async |_, number: u32| Ok(number)).concurrency(10).await.unwrap();
     let tasks = (0..100).map(|number| NewTask::json("run", &number).unwrap()).collect();
@@ -310,7 +308,7 @@ async fn a_full_scheduler_delays_tasks_and_loses_none() {
 #[tokio::test]
 async fn a_shutdown_lets_what_runs_finish_and_hands_back_what_has_not_begun() {
     let directory = tempfile::tempdir().unwrap();
-    let scheduler = TaskScheduler::builder().concurrency(NonZeroUsize::MIN);
+    let scheduler = TaskScheduler::builder().concurrency(1);
     let queue = open_with(directory.path(), scheduler);
     let go_on = Arc::new(Notify::new());
     let (begun, mut begins) = unbounded_channel();
@@ -502,8 +500,7 @@ async fn a_key_keeps_its_order_while_a_kind_is_unregistered_or_cannot_start() {
 #[tokio::test]
 async fn a_task_that_cannot_start_goes_back_before_its_time_is_up() {
     let directory = tempfile::tempdir().unwrap();
-    let queue =
-        open_with(directory.path(), TaskScheduler::builder().concurrency(NonZeroUsize::MIN));
+    let queue = open_with(directory.path(), TaskScheduler::builder().concurrency(1));
     queue
         .register("run", async |_, ()| std::future::pending::<Result<(), _>>().await)
         .concurrency(2)

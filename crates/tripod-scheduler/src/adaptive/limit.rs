@@ -240,6 +240,3 @@ impl ConcurrencyLimit {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

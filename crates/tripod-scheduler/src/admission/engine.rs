@@ -1,5 +1,6 @@
 //! The interface through which admission uses the engine.
 
+use std::any::TypeId;
 use std::panic::Location;
 use std::sync::Arc;
 use std::time::Instant;
@@ -65,8 +66,12 @@ pub(crate) trait Applicant {
         self.holdings()?.heap.as_ref()
     }
 
-    /// The accounting of a task whose heap is counted. A task without options gets it on first use.
+    /// The accounting of a task whose memory is measured. A task without options gets it on first
+    /// use.
     fn task_heap_or_new(&self) -> &TaskHeap;
+
+    /// Whether the allocator counts the task's heap. If not, only its resident memory is measured.
+    fn is_counted(&self) -> bool;
 
     fn light(&self) -> &Light;
 
@@ -75,6 +80,7 @@ pub(crate) trait Applicant {
     /// How many bytes the running attempt has on the heap.
     fn heap_bytes(&self) -> Option<u64> {
         match self.light().is_on() {
+            _ if !self.is_counted() => None,
             true => Some(self.light().usage()?.bytes),
             false => self.task_heap()?.bytes(),
         }
@@ -82,6 +88,7 @@ pub(crate) trait Applicant {
 
     fn running_heap_peak_bytes(&self) -> Option<u64> {
         match self.light().is_on() {
+            _ if !self.is_counted() => None,
             true => Some(self.light().usage()?.peak_bytes),
             false => self.task_heap()?.running_peak_bytes(),
         }
@@ -98,6 +105,8 @@ pub(crate) trait Applicant {
 
     /// The place in the source code where the task was submitted.
     fn location(&self) -> &'static Location<'static>;
+
+    fn future_type(&self) -> TypeId;
 
     /// The name of the task's kind, and the heap class of that kind.
     fn kind_and_class(&self) -> Option<(&Arc<str>, Option<&Arc<Class>>)>;

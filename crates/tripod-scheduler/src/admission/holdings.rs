@@ -7,7 +7,6 @@ use tripod_memory::Reservation;
 
 use super::task_heap::TaskHeap;
 use crate::heap::{Attempt, BatchPlace};
-use crate::queue::TaskId;
 use crate::sync::{Mutex, lock};
 
 #[derive(Debug)]
@@ -22,7 +21,7 @@ pub(crate) struct Holdings {
 struct BatchItem {
     place: BatchPlace,
     /// The way to tell the batch of the task's start, until that is done.
-    start: Mutex<Option<oneshot::Sender<TaskId>>>,
+    start: Mutex<Option<oneshot::Sender<()>>>,
 }
 
 impl Default for Holdings {
@@ -32,7 +31,7 @@ impl Default for Holdings {
 }
 
 impl Holdings {
-    pub(crate) fn set_batch(&mut self, place: BatchPlace, start: oneshot::Sender<TaskId>) {
+    pub(crate) fn set_batch(&mut self, place: BatchPlace, start: oneshot::Sender<()>) {
         self.batch = Some(Box::new(BatchItem { place, start: Mutex::new(Some(start)) }));
     }
 
@@ -40,7 +39,7 @@ impl Holdings {
         Some(&self.batch.as_ref()?.place)
     }
 
-    pub(crate) fn take_batch(&self) -> Option<oneshot::Sender<TaskId>> {
+    pub(crate) fn take_batch(&self) -> Option<oneshot::Sender<()>> {
         lock(&self.batch.as_ref()?.start).take()
     }
 

@@ -6,20 +6,31 @@ use tripod_memory::heap::uncounted;
 use tripod_model::Priority;
 
 use super::{Admission, AdmissionHost, Applicant, measure, open_attempt};
-use crate::heap::{Class, Heap, Sort};
+use crate::heap::{Class, Heap, Sort, Source};
 
-/// The class of a task that has a route or a kind, and the size by which that class learns. The
-/// class is `None` if the task cannot be light.
+/// Calls `with` with the class of a task, and the size by which that class learns. Returns `None`
+/// if the task cannot be light.
 #[inline]
-fn named_class(task: &impl Applicant) -> Option<(Option<&Class>, u64)> {
-    let of_task = task.task_heap()?;
-    let Some(route) = &of_task.route else {
-        let (_, class) = task.kind_and_class()?;
-        return Some((class.map(|class| &**class), task.input_bytes().unwrap_or(0)));
-    };
-    // The need of a request without a length is known only as its body arrives.
-    let size_bytes = task.input_bytes().map(|bytes| Sort::Request.learned_size(bytes));
-    Some((route.class.as_deref().filter(|_| size_bytes.is_some()), size_bytes.unwrap_or(0)))
+fn with_class<R>(
+    heap: &Heap,
+    task: &impl Applicant,
+    priority: Priority,
+    with: impl FnOnce(&Class, u64) -> R,
+) -> Option<R> {
+    if let Some(route) = task.task_heap().and_then(|of_task| of_task.route.as_ref()) {
+        // The need of a request without a length is known only as its body arrives.
+        let size_bytes = Sort::Request.learned_size(task.input_bytes()?);
+        return Some(with(route.class.as_deref()?, size_bytes));
+    }
+    let size_bytes = task.input_bytes().unwrap_or(0);
+    match task.kind_and_class() {
+        Some((_, class)) => Some(with(class?, size_bytes)),
+        None => {
+            let source =
+                Source { location: task.location(), future: Some(task.future_type()), priority };
+            Some(heap.with_class_of(source, |class| with(class, size_bytes)))
+        }
+    }
 }
 
 /// Starts the attempt of a task as a light one, if it can be.
@@ -35,12 +46,7 @@ pub(super) fn start(heap: &Heap, task: &impl Applicant, priority: Priority, now_
     let start = |class: &Class, size_bytes| {
         heap.start_light(task.light(), task.id(), class, size_bytes, now_ns)
     };
-    match named_class(task) {
-        Some((class, size_bytes)) => class.is_some_and(|class| start(class, size_bytes)),
-        None => heap.with_class_of(task.location(), priority, |class| {
-            start(class, task.input_bytes().unwrap_or(0))
-        }),
-    }
+    with_class(heap, task, priority, start) == Some(true)
 }
 
 /// Polls a future as a part of a light attempt. Returns `None` without a poll if the attempt is a
@@ -52,7 +58,7 @@ pub(super) fn poll<E: AdmissionHost, R>(
     task: &E::Task,
     poll: impl FnOnce() -> Poll<R>,
 ) -> Option<Poll<R>> {
-    let outlook = named_class(task).map(|(class, size_bytes)| class?.outlook(size_bytes));
+    let outlook = with_class(heap, task, task.priority(), Class::outlook).flatten();
     let Some((result, surprise)) = heap.poll_light(task.light(), outlook, poll) else {
         promote(engine, heap, task);
         return None;
@@ -88,7 +94,7 @@ impl Admission {
     /// If a task waits for room, promotes the light attempts that have credit, so that the gate
     /// knows who holds that memory.
     pub(super) fn recall_credit(&self, engine: &impl AdmissionHost) {
-        let Some(heap) = self.counted_heap() else { return };
+        let Some(heap) = &self.heap else { return };
         let holders = heap.credit_holders();
         if !holders.is_empty() && heap.has_waiters() {
             let tasks = holders.into_iter().filter_map(|id| engine.task(id));

@@ -29,17 +29,6 @@ pub(crate) struct TaskHeap {
     pub(crate) is_blocking: bool,
     /// Whether the task asks for a reservation.
     pub(crate) is_given: bool,
-    /// Whether the allocator counts the task's heap. If not, only its resident memory is measured.
-    pub(crate) is_counted: bool,
-    /// Whether the task is a request that may start beyond the default of one task for each
-    /// processor.
-    pub(crate) may_be_extra: bool,
-    /// Whether the task has started beyond that default.
-    is_extra: AtomicBool,
-    /// Whether the task may be extra, has started, and has not finished its first poll.
-    pub(crate) is_unpolled: AtomicBool,
-    /// How long the task, an item of a batch, has waited for its turn on busy processors.
-    pub(crate) crowded_ns: AtomicU64,
     pub(super) timeout: Mutex<Timeout>,
     attempt: Mutex<Option<Arc<Attempt>>>,
     has_had_attempt: AtomicBool,
@@ -49,20 +38,8 @@ pub(crate) struct TaskHeap {
 }
 
 impl TaskHeap {
-    pub(crate) fn counted() -> Self {
-        Self { is_counted: true, ..Self::default() }
-    }
-
     fn lock(&self) -> MutexGuard<'_, Option<Arc<Attempt>>> {
         self.attempt.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn is_extra(&self) -> bool {
-        self.is_extra.load(Relaxed)
-    }
-
-    pub(crate) fn set_extra(&self) {
-        self.is_extra.store(true, Relaxed);
     }
 
     /// The attempt that runs, or waits to start.
@@ -119,11 +96,11 @@ impl TaskHeap {
 
     /// How many bytes the running attempt has on the heap.
     pub(super) fn bytes(&self) -> Option<u64> {
-        Some(self.attempt().filter(|it| self.is_counted && it.has_started())?.usage().bytes)
+        Some(self.attempt().filter(|it| it.has_started())?.usage().bytes)
     }
 
     pub(super) fn running_peak_bytes(&self) -> Option<u64> {
-        Some(self.attempt().filter(|_| self.is_counted)?.usage().peak_bytes)
+        Some(self.attempt()?.usage().peak_bytes)
     }
 
     /// The peak of the last full attempt that has ended.

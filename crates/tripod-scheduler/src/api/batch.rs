@@ -1,8 +1,5 @@
 //! The stream adaptor that takes the next piece of work from its source when there is room for it.
 
-mod pace;
-mod window;
-
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::Location;
@@ -15,39 +12,18 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
 use tokio::sync::oneshot;
 
-use self::pace::BatchPacer;
 use crate::api::handle::TaskHandle;
 use crate::api::scheduler::TaskScheduler;
+use crate::api::task::IntoTask;
+#[cfg(doc)]
 use crate::api::task::Task;
 use crate::engine::shared::IfFull;
 use crate::heap::BatchPlace;
-use crate::queue::TaskId;
+use crate::queue::UNLIMITED;
 use crate::reports::error::{SubmitError, TaskError};
 
-/// A [`Task`], or a future that becomes a task without options.
-pub trait IntoTask {
-    /// The result of the task.
-    type Output: Send + 'static;
-
-    /// Returns the task.
-    fn into_task(self) -> Task<Self::Output>;
-}
-
-impl<T: Send + 'static> IntoTask for Task<T> {
-    type Output = T;
-
-    fn into_task(self) -> Self {
-        self
-    }
-}
-
-impl<F: Future<Output: Send> + Send + 'static> IntoTask for F {
-    type Output = F::Output;
-
-    fn into_task(self) -> Task<F::Output> {
-        Task::new(self)
-    }
-}
+/// Without a budget, at most this many results wait for an earlier one.
+const EARLY_MAX: usize = 128;
 
 /// Why an item of a batch has no result. The batch goes on with its other items.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,18 +39,18 @@ pub enum BatchError {
 
 /// Adds [`buffer_within`](Self::buffer_within) to streams of futures and of tasks.
 pub trait BatchExt: Stream<Item: IntoTask> + Sized {
-    /// Runs as many items at once as the scheduler's memory budget allows, and yields their results
-    /// as they end.
+    /// Runs up to one item for each processor, as many as the scheduler's memory budget allows, and
+    /// yields their results as they end.
     ///
     /// - The next item is taken from the source only when the last one has started, and only while
     ///   the results are read. While one item with an input size waits, later items may pass it,
     ///   until a second item has to wait.
     /// - The items share one forecast, as if they had a [kind](Task::kind). It includes the memory
-    ///   of C libraries. If the heap is [counted](crate::TaskSchedulerBuilder::count_heap) and the
-    ///   sizes differ, give each item its [`input_bytes`](Task::input_bytes).
-    /// - A [concurrency](crate::TaskSchedulerBuilder::concurrency) that you have set applies.
-    ///   Otherwise one item runs for each processor. With a budget, up to 128 run while the
-    ///   processors are idle and memory has room.
+    ///   of C libraries and child processes. If the heap is
+    ///   [counted](crate::TaskSchedulerBuilder::count_heap) and the sizes differ, give each item
+    ///   its [`input_bytes`](Task::input_bytes).
+    /// - If the items mostly wait, as downloads do, ask for more with
+    ///   [`concurrency`](BufferWithin::concurrency).
     /// - [`in_order`](BufferWithin::in_order) keeps the order of the inputs, and
     ///   [`with_index`](BufferWithin::with_index) says which input a result belongs to.
     /// - As with `tokio::spawn`, items run in parallel, and must own their data. Dropping the
@@ -96,6 +72,9 @@ pub trait BatchExt: Stream<Item: IntoTask> + Sized {
     /// ```
     #[track_caller]
     fn buffer_within(self, scheduler: &TaskScheduler) -> BufferWithin<Self> {
+        let shared = scheduler.shared();
+        let limit = shared.state_without_recall().queue.concurrency();
+        let heap = shared.admission.limited_heap();
         BufferWithin {
             source: Some(Box::pin(self)),
             scheduler: scheduler.clone(),
@@ -104,7 +83,8 @@ pub trait BatchExt: Stream<Item: IntoTask> + Sized {
             starting: Vec::new(),
             tasks: FuturesUnordered::new(),
             early: BTreeMap::new(),
-            pace: BatchPacer::new(scheduler.shared()),
+            items_max: if limit == UNLIMITED { shared.processors } else { limit.max(1) as usize },
+            initial_resident_bytes: heap.map_or(0, |it| it.resident_bytes(shared.clock.now_ns())),
         }
     }
 }
@@ -116,7 +96,7 @@ type ResultOf<S> = Result<<<S as Stream>::Item as IntoTask>::Output, BatchError>
 /// An item that has not started.
 struct Starting {
     /// Resolves when the task starts, and fails if the task ends without a start.
-    started: oneshot::Receiver<TaskId>,
+    started: oneshot::Receiver<()>,
     /// Whether the item has an input size, so that there may be room for a smaller item while it
     /// waits.
     has_size: bool,
@@ -135,13 +115,28 @@ pub struct BufferWithin<S: Stream<Item: IntoTask>> {
     tasks: FuturesUnordered<BoxFuture<'static, (usize, ResultOf<S>)>>,
     /// The results that wait for earlier ones, by their index.
     early: BTreeMap<usize, ResultOf<S>>,
-    pace: BatchPacer,
+    /// How many items may run at once. No measurement makes more than one for each processor safe:
+    /// items that have only waited so far may all start a process next, or open many files.
+    items_max: usize,
+    /// The size of the process when the batch was made.
+    initial_resident_bytes: u64,
 }
 
 // No field is pinned in place: the source and the tasks are boxed.
 impl<S: Stream<Item: IntoTask>> Unpin for BufferWithin<S> {}
 
 impl<S: Stream<Item: IntoTask>> BufferWithin<S> {
+    /// Sets how many items may run at once, as far as memory allows; default: the scheduler's
+    /// [concurrency](crate::TaskSchedulerBuilder::concurrency), or else one for each processor.
+    ///
+    /// # Panics
+    /// If `items` is 0.
+    pub fn concurrency(mut self, items: usize) -> Self {
+        assert!(items > 0, "a batch with a concurrency of 0 would never end");
+        self.items_max = items;
+        self
+    }
+
     /// Yields the results in the order of the inputs, as `buffered` does.
     ///
     /// Results that wait for a slow earlier item count against the budget. While they fill half of
@@ -196,18 +191,20 @@ impl<S: Stream<Item: IntoTask>> BufferWithin<S> {
     /// Whether the next item may be taken from the source. If not, `cx` is woken when that may have
     /// changed.
     fn has_room(&mut self, cx: &mut Context<'_>) -> bool {
-        let shared = self.scheduler.shared();
-        let allows_extra = shared.allows_extra();
-        self.starting.retain_mut(|item| {
-            let started = Pin::new(&mut item.started).poll(cx);
-            if let (Poll::Ready(Ok(id)), true) = (&started, allows_extra) {
-                shared.change(|state, _| state.queue.free_permit(*id));
-            }
-            started.is_pending()
-        });
+        self.starting.retain_mut(|item| Pin::new(&mut item.started).poll(cx).is_pending());
         self.source.is_some()
             && matches!(self.starting[..], [] | [Starting { has_size: true, .. }])
-            && self.pace.has_room(shared, self.tasks.len(), self.early.len(), cx)
+            && self.tasks.len() < self.items_max
+            && self.has_room_for_results()
+    }
+
+    /// Whether the results that wait for an earlier one leave room for more.
+    fn has_room_for_results(&self) -> bool {
+        let (shared, early) = (self.scheduler.shared(), self.early.len());
+        let Some(heap) = shared.admission.limited_heap() else { return early < EARLY_MAX };
+        early == 0
+            || self.tasks.len() + early < shared.processors
+            || heap.is_half_empty(self.initial_resident_bytes, shared.clock.now_ns())
     }
 
     fn add(&mut self, item: S::Item) {
@@ -215,11 +212,7 @@ impl<S: Stream<Item: IntoTask>> BufferWithin<S> {
         let (place, shared) = (self.place.clone(), self.scheduler.shared());
         let (index, location) = (place.index, self.location);
         self.place.index += 1;
-        let mut task = item.into_task().submitted_at(location).of_batch(place, start);
-        if shared.admission.limited_heap().is_some() {
-            let is_beyond_default = self.tasks.len() >= shared.processors.count();
-            task = task.measured(is_beyond_default && shared.allows_extra());
-        }
+        let task = item.into_task().submitted_at(location).of_batch(place, start);
         let scheduler = self.scheduler.clone();
         self.starting.push(Starting { started, has_size: task.has_input_size() });
         // Submit at once if possible, because `tasks` may yield many results before it polls this

@@ -1,13 +1,12 @@
 //! Builds a scheduler from its settings.
 
 use std::any::Any;
-use std::num::NonZeroUsize;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tripod_memory::watch::QueueOf;
-use tripod_memory::{Budget, MemoryManager};
+use tripod_memory::{Budget, MemoryManager, SystemMemory};
 use tripod_metrics::{MetricsCollector, PartMetrics};
 use tripod_model::Priority;
 
@@ -15,8 +14,8 @@ use crate::adaptive::Learner;
 use crate::admission::Admission;
 use crate::api::scheduler::TaskScheduler;
 use crate::engine::alarm;
-use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::callback::Callback;
+use crate::engine::clock::has_tokio_stopped;
 use crate::engine::driver::{Driver, stand_in};
 use crate::engine::shared::{Parts, SchedulerCore};
 use crate::engine::telemetry::Telemetry;
@@ -26,8 +25,8 @@ use crate::engine::{panics, patrol};
 use crate::heap::{Heap, HeapOptions};
 use crate::queue::discipline::Discipline;
 use crate::queue::nanos;
-use crate::queue::policy::{Policy, PollingTimes};
-use crate::queue::{Queue, Rules};
+use crate::queue::passed::PassedPriorities;
+use crate::queue::{Queue, Rules, UNLIMITED};
 use crate::reports::error::TelemetryError;
 use crate::reports::status::TaskEnd;
 
@@ -61,6 +60,12 @@ pub enum BuildError {
     /// There is no current tokio runtime, and none was given.
     #[error("no tokio runtime; build the scheduler within one, or pass a runtime handle")]
     NoRuntime,
+    /// A limit is 0, so no task could run.
+    #[error("`{option}` is 0, so no task could run; set it to at least 1, or leave it out")]
+    ZeroLimit {
+        /// The name of the builder's method.
+        option: &'static str,
+    },
     /// The metrics could not be registered.
     #[error("cannot register the scheduler's metrics: {0}")]
     Telemetry(#[from] TelemetryError),
@@ -69,8 +74,8 @@ pub enum BuildError {
     NoThreads,
 }
 
-/// The memory that a scheduler reserves from: a [`Budget`], or the root budget of a
-/// [`MemoryManager`].
+/// The memory that a scheduler reserves from: a [`Budget`], the root budget of a
+/// [`MemoryManager`], or the [`Container`].
 ///
 /// # Examples
 /// ```
@@ -90,6 +95,23 @@ pub struct TaskMemory(Budget);
 impl TaskMemory {
     pub(crate) fn budget(&self) -> &Budget {
         &self.0
+    }
+}
+
+/// A budget of [80 % of the container's memory](SystemMemory::budget_bytes), for
+/// [`map_within`](crate::ParallelExt::map_within) without a memory manager. All its uses in a
+/// process share that budget. Only Linux reports its memory, so elsewhere it has no limit.
+#[derive(Clone, Copy, Debug)]
+pub struct Container;
+
+impl From<Container> for TaskMemory {
+    fn from(_: Container) -> Self {
+        static MEMORY: LazyLock<MemoryManager> = LazyLock::new(|| {
+            let bytes = SystemMemory::new().budget_bytes().map_or(u64::MAX, |bytes| bytes.max(1));
+            let memory = MemoryManager::builder().budget_bytes(bytes).background_collection(false);
+            memory.build().expect("a manager without a thread or a collector needs only a budget")
+        });
+        Self::from(&*MEMORY)
     }
 }
 
@@ -149,12 +171,11 @@ pub enum Overflow {
 ///
 /// | option | default |
 /// |---|---|
-/// | [`concurrency`](Self::concurrency) | the available parallelism, and no limit above [`Priority::Normal`] |
+/// | [`concurrency`](Self::concurrency) | no limit |
 /// | [`emergency_slots`](Self::emergency_slots) | 1 |
-/// | [`blocking_threads`](Self::blocking_threads) | 4 for each processor |
+/// | [`blocking_threads`](Self::blocking_threads) | as many as tokio's `spawn_blocking` has |
 /// | [`queue_limit`](Self::queue_limit) | 1 000 000 |
 /// | [`overflow`](Self::overflow) | [`Overflow::Reject`] |
-/// | [`policy`](Self::policy) | [`Policy::Strict`] |
 /// | [`discipline`](Self::discipline) | [`Discipline::Priority`] |
 /// | [`learner`](Self::learner) | a new one |
 /// | [`max_wait`](Self::max_wait) | 60, 20, 10, 5 and 1 s from `Low` to `Emergency` |
@@ -169,27 +190,22 @@ pub enum Overflow {
 ///
 /// # Examples
 /// ```
-/// use std::num::NonZeroUsize;
 /// use tripod_scheduler::TaskScheduler;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let scheduler = TaskScheduler::builder()
-///     .concurrency(NonZeroUsize::new(1000).expect("1000 is not 0"))
-///     .queue_limit(100_000)
-///     .build()?;
+/// let scheduler = TaskScheduler::builder().concurrency(1000).queue_limit(100_000).build()?;
 /// # Ok(())
 /// # }
 /// ```
 #[derive(Clone, Debug, Default)]
 #[must_use = "a builder does nothing before build()"]
 pub struct TaskSchedulerBuilder {
-    concurrency: Option<NonZeroUsize>,
+    concurrency: Option<usize>,
     emergency_slots: Option<usize>,
-    blocking_threads: Option<NonZeroUsize>,
+    blocking_threads: Option<usize>,
     queue_limit: Option<usize>,
     overflow: Overflow,
-    policy: Policy,
     discipline: Discipline,
     learner: Option<Learner>,
     max_wait: Option<[Duration; Priority::COUNT]>,
@@ -207,18 +223,12 @@ pub struct TaskSchedulerBuilder {
 }
 
 impl TaskSchedulerBuilder {
-    /// Sets how many async tasks may run at the same time; default: the available parallelism, with
-    /// no limit for tasks above [`Priority::Normal`].
+    /// Sets how many tasks may run at the same time; default: as many as fit into memory.
     ///
-    /// Tasks that wait for a socket or a timer count, too. Use the number of processors for
-    /// CPU-bound tasks, and hundreds for I/O-bound ones. A limit that is set here or by
-    /// [`emergency_slots`](Self::emergency_slots) is exact: an urgent task waits for a permit like
-    /// any other, even if all running tasks sleep, since the limit may stand for connections or
-    /// memory.
-    ///
-    /// With a [budget](Self::memory) and no such limit, requests of a layer and the items of a
-    /// batch go beyond the default while processors are idle and memory has room.
-    pub fn concurrency(mut self, tasks: NonZeroUsize) -> Self {
+    /// The limit is exact, since it may stand for connections. It counts async, blocking and
+    /// compute tasks together, also while they wait for a socket or a timer. An urgent task waits
+    /// for a place like any other, unless it can use an [emergency slot](Self::emergency_slots).
+    pub fn concurrency(mut self, tasks: usize) -> Self {
         self.concurrency = Some(tasks);
         self
     }
@@ -241,15 +251,8 @@ impl TaskSchedulerBuilder {
     }
 
     /// Sets how many [blocking tasks](crate::Task::blocking) may run at the same time, each on its
-    /// own thread; default: 4 for each processor. Threads are started on demand.
-    ///
-    /// # Examples
-    /// ```
-    /// # use std::num::NonZeroUsize;
-    /// let one = tripod_scheduler::TaskScheduler::builder().blocking_threads(NonZeroUsize::MIN);
-    /// # drop(one);
-    /// ```
-    pub fn blocking_threads(mut self, threads: NonZeroUsize) -> Self {
+    /// own thread; default: no limit but that of tokio's `spawn_blocking`, whose threads they use.
+    pub fn blocking_threads(mut self, threads: usize) -> Self {
         self.blocking_threads = Some(threads);
         self
     }
@@ -281,12 +284,6 @@ impl TaskSchedulerBuilder {
     /// Sets what happens to a new task when the queue is full; default: [`Overflow::Reject`].
     pub fn overflow(mut self, overflow: Overflow) -> Self {
         self.overflow = overflow;
-        self
-    }
-
-    /// Sets how the priorities share the processors; default: [`Policy::Strict`].
-    pub fn policy(mut self, policy: Policy) -> Self {
-        self.policy = policy;
         self
     }
 
@@ -361,9 +358,9 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets whether the heap of each task is counted; default: true. Counting needs a
-    /// [`CountingAllocator`](tripod_memory::CountingAllocator) as the global allocator, and costs
-    /// nothing without one.
+    /// Sets whether the memory of each task is measured; default: true. Counting the heap needs a
+    /// [`CountingAllocator`](tripod_memory::CountingAllocator) as the global allocator. Without
+    /// one, a scheduler with a budget measures how much its tasks add to the process.
     ///
     /// Memory that a task allocates while it is polled counts for that task until any thread frees
     /// it. Each allocation counts as at least 32 bytes. With a [budget](Self::memory), the heap of
@@ -450,11 +447,7 @@ impl TaskSchedulerBuilder {
 
     /// Sets each of the two limits unless it is already set. The builder of a `Tripod` uses this.
     #[doc(hidden)]
-    pub fn or_limits(
-        mut self,
-        concurrency: Option<NonZeroUsize>,
-        queue_limit: Option<usize>,
-    ) -> Self {
+    pub fn or_limits(mut self, concurrency: Option<usize>, queue_limit: Option<usize>) -> Self {
         self.concurrency = self.concurrency.or(concurrency);
         self.queue_limit = self.queue_limit.or(queue_limit);
         self
@@ -555,15 +548,14 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    fn rules(&self, processors: NonZeroUsize) -> Rules {
-        let concurrency = self.concurrency.unwrap_or(processors).get();
-        let blocking = self.threads(processors);
+    fn rules(&self) -> Rules {
+        let blocking = self.blocking_threads.unwrap_or(usize::MAX);
         let (history_max, history) = self.history.unwrap_or((HISTORY_MAX, HISTORY));
         let count = |tasks: usize| u32::try_from(tasks).unwrap_or(u32::MAX);
         Rules {
-            permits: [count(concurrency), count(blocking), count(self.compute_threads())],
+            concurrency: self.concurrency.map_or(UNLIMITED, count),
+            threads: [UNLIMITED, count(blocking), count(self.compute_threads())],
             emergency_slots: count(self.emergency_slots.unwrap_or(1)),
-            is_urgent_unlimited: self.concurrency.is_none() && self.emergency_slots.is_none(),
             waiting_max: self.queue_limit.unwrap_or(QUEUE_LIMIT),
             discipline: self.discipline,
             drops_oldest: self.overflow == Overflow::DropOldest,
@@ -575,10 +567,6 @@ impl TaskSchedulerBuilder {
             history_max,
             history_ns: nanos(history),
         }
-    }
-
-    fn threads(&self, processors: NonZeroUsize) -> usize {
-        self.blocking_threads.map_or(4 * processors.get(), NonZeroUsize::get)
     }
 
     fn compute_threads(&self) -> usize {
@@ -595,9 +583,15 @@ impl TaskSchedulerBuilder {
     ///
     /// # Errors
     /// [`BuildError::NoRuntime`] outside of a tokio runtime if none was set,
+    /// [`BuildError::ZeroLimit`] for a concurrency or a number of threads of 0,
     /// [`BuildError::Telemetry`] if the collector has other metrics of the same names,
     /// [`BuildError::NoThreads`] if rayon's global pool cannot start.
     pub fn build(self) -> Result<TaskScheduler, BuildError> {
+        let limits =
+            [("concurrency", self.concurrency), ("blocking_threads", self.blocking_threads)];
+        if let Some((option, _)) = limits.into_iter().find(|(_, limit)| *limit == Some(0)) {
+            return Err(BuildError::ZeroLimit { option });
+        }
         let runtime = match &self.runtime {
             Some(runtime) => runtime.clone(),
             None => Handle::try_current().map_err(|_| BuildError::NoRuntime)?,
@@ -606,24 +600,23 @@ impl TaskSchedulerBuilder {
         if self.compute_pool.is_none() && !crate::engine::compute_pool::start_default_pool() {
             return Err(BuildError::NoThreads);
         }
-        let processors = std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
-        let rules = self.rules(processors);
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        let rules = self.rules();
         let metrics = self.metrics.clone().unwrap_or_default();
         let workers = runtime.metrics().num_workers().max(1);
         let max_wait = self.max_wait.unwrap_or(MAX_WAIT);
-        let emergencies = rules.emergency_slots as usize;
         let memory = self.memory.clone().map(|memory| memory.0);
-        let new_heap = || Heap::new(memory.as_ref(), self.heap, processors.get());
-        let heap = if self.ignores_heap { None } else { new_heap() };
-        let report_after = self.report_blocking_after.unwrap_or(REPORT_BLOCKING_AFTER);
         // Without this, the clock could not follow the runtime's clock; see `Clock::new`.
         let _runtime = runtime.enter();
+        let options = HeapOptions { is_simulated: has_tokio_stopped(), ..self.heap };
+        let new_heap = || Heap::new(memory.as_ref(), options, processors);
+        let heap = if self.ignores_heap { None } else { new_heap() };
+        let report_after = self.report_blocking_after.unwrap_or(REPORT_BLOCKING_AFTER);
         let shared = Arc::new(SchedulerCore::new(Parts {
             queue_limit: rules.waiting_max,
             queue: Queue::new(rules),
             drivers: workers,
-            processors: processors.get(),
-            blocking_pool: BlockingPool::new(self.threads(processors) + emergencies),
+            processors,
             telemetry: Telemetry::register(&metrics)?,
             admission: Admission::new(heap, memory),
             watchdog: Watchdog::new(report_after),
@@ -634,21 +627,15 @@ impl TaskSchedulerBuilder {
             #[cfg(feature = "rayon")]
             compute_pool: self.compute_pool,
         }));
-        if !shared.state().queue.has_default_concurrency() {
-            shared.forbid_extra();
-        }
         shared.observe(&metrics)?;
         panics::record_locations();
-        shared.blocking_pool.jobs.set(&shared, SchedulerCore::run_blocking_tasks);
-        #[cfg(feature = "rayon")]
-        shared.compute_pool.jobs.set(&shared, SchedulerCore::run_compute_tasks);
+        shared.set_up_pools();
         let has_threads = runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
         if has_threads {
             shared.drivers.stand_ins.jobs.set(&shared, stand_in);
         }
-        let needs_watchdog = has_threads
-            || shared.admission.counted_heap().is_some()
-            || report_after < Duration::MAX;
+        let needs_watchdog =
+            has_threads || shared.admission.heap.is_some() || report_after < Duration::MAX;
         // Miri reports a thread that outlives the program as an error.
         if needs_watchdog && (cfg!(miri) || !patrol::start(&shared)) {
             shared.drivers.stand_ins.expect_blocking();
@@ -657,8 +644,8 @@ impl TaskSchedulerBuilder {
         // could create work.
         let may_search = has_threads && workers > 1;
         for number in 0..workers {
-            let turns = PollingTimes::new(self.policy, max_wait);
-            runtime.spawn(Driver::new(Arc::clone(&shared), number, turns, may_search).drive());
+            let passed = PassedPriorities::new(max_wait);
+            runtime.spawn(Driver::new(Arc::clone(&shared), number, passed, may_search).drive());
         }
         runtime.spawn(Arc::clone(&shared).watch_runtime());
         runtime.spawn(alarm::ring(Arc::clone(&shared)));

@@ -13,6 +13,8 @@ use tripod_model::Priority;
 use crate::admission::Applicant;
 use crate::api::handle::TaskHandle;
 use crate::api::retry::Retry;
+use crate::api::task::IntoTask;
+#[cfg(doc)]
 use crate::api::task::Task;
 use crate::engine::cell::TaskRef;
 use crate::engine::current;
@@ -155,10 +157,10 @@ impl TaskContext {
     /// ```
     pub async fn cancelled(&self) {
         if let Some(extra) = self.task.extra() {
-            let token = extra.stop_token();
-            // The task may have been told to stop before the token existed.
+            let flag = extra.stop_flag();
+            // The task may have been told to stop before the flag existed.
             if !self.is_cancelled() {
-                token.cancelled().await;
+                flag.wait().await;
             }
         } else {
             std::future::pending::<()>().await;
@@ -339,8 +341,9 @@ impl TaskContext {
     /// # }
     /// ```
     #[track_caller]
-    pub fn submit<T: Send + 'static>(&self, task: Task<T>) -> Result<TaskHandle<T>, SubmitError> {
-        task.submitted_at(Location::caller())
+    pub fn submit<W: IntoTask>(&self, work: W) -> Result<TaskHandle<W::Output>, SubmitError> {
+        work.into_task()
+            .submitted_at(Location::caller())
             .in_family(CancelScope::Of(self.id()))
             .submit_to(self.task.shared())
     }
@@ -352,11 +355,8 @@ impl TaskContext {
         is_worth_it: impl FnOnce() -> bool,
     ) -> Option<Duration> {
         let shared = self.task.shared();
-        let kind = self.task.extra().and_then(|extra| extra.kind.as_ref());
-        let is_allowed = self.attempt < retry.attempts_max()
-            && !self.is_cancelled()
-            && is_worth_it()
-            && kind.is_none_or(|kind| kind.may_retry(shared.clock.now_ns()));
+        let is_allowed =
+            self.attempt < retry.attempts_max() && !self.is_cancelled() && is_worth_it();
         is_allowed.then(|| retry.delay(self.attempt, shared.random(self.id(), self.attempt)))
     }
 

@@ -45,7 +45,6 @@ use crate::reports::status::TaskStatus;
 /// # Ok(())
 /// # }
 /// ```
-#[must_use = "dropping the handle detaches the task"]
 pub struct TaskHandle<T> {
     task: HandleRef<T>,
     awaiter: Awaiter,
@@ -58,17 +57,20 @@ impl<T> TaskHandle<T> {
         Self { task, awaiter: Awaiter::default(), cancels: false }
     }
 
+    #[cfg(feature = "tower")]
     pub(crate) fn task(&self) -> &TaskRef {
         self.task.task()
     }
 
     /// Whether the task has ended. If not, the waker of `cx` is woken when it does. Unlike a poll,
     /// this leaves the result in place, and lends nothing to the task.
+    #[cfg(feature = "tower")]
     pub(crate) fn has_ended(&mut self, cx: &Context<'_>) -> bool {
         self.task.is_finalized(cx)
     }
 
     /// Ends a wait, so that the end of the task wakes nothing.
+    #[cfg(feature = "tower")]
     pub(crate) fn stop_waiting(&mut self) {
         self.awaiter.leave(self.task.task().shared(), self.task.task().id());
         self.task.stop_waiting();

@@ -33,7 +33,6 @@ pub struct KindLimits {
     adaptive: Option<ConcurrencyLimit>,
     rate: Option<(u32, Duration)>,
     burst: u32,
-    retry_share_percent: Option<u32>,
     callbacks: Vec<Callback>,
 }
 
@@ -55,7 +54,7 @@ impl KindLimits {
         let callbacks = Vec::new();
         let concurrency = u32::MAX;
         let adaptive = None;
-        Self { concurrency, adaptive, rate: None, burst: 1, retry_share_percent: None, callbacks }
+        Self { concurrency, adaptive, rate: None, burst: 1, callbacks }
     }
 
     /// Sets how many tasks of the kind may run at once; default: no limit. With 0 none starts until
@@ -76,24 +75,21 @@ impl KindLimits {
     /// [`concurrency`](Self::concurrency); default: off.
     ///
     /// This is for tasks that wait for an external service, such as a database. They take longer
-    /// when too many run at once, and the limit follows their latency. Timeouts, panics and failed
-    /// attempts of a [retrying](crate::Task::retrying) task count as failures. For CPU-bound tasks
-    /// use the number of processors. The [concurrency of the
-    /// scheduler](crate::TaskSchedulerBuilder::concurrency) still applies, and must be as high as
-    /// the limit may become.
+    /// when too many run at once, and the limit follows their latency. Timeouts, panics and errors
+    /// count as failures. For CPU-bound tasks
+    /// use the number of processors. A [concurrency of the
+    /// scheduler](crate::TaskSchedulerBuilder::concurrency) still applies.
     /// [`TaskScheduler::kind_concurrency`](crate::TaskScheduler::kind_concurrency) and the metric
     /// `tripod_scheduler_kind_concurrency_limit` show the current limit.
     ///
     /// # Examples
     /// ```
-    /// use std::num::NonZeroUsize;
     /// use tripod_scheduler::adaptive::ConcurrencyLimit;
     /// use tripod_scheduler::{KindLimits, TaskScheduler};
     ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let most = NonZeroUsize::new(200).expect("not 0");
-    /// let scheduler = TaskScheduler::builder().concurrency(most).build()?;
+    /// let scheduler = TaskScheduler::builder().build()?;
     /// let limit = ConcurrencyLimit::between(1, 200);
     /// scheduler.limit_kind("query", KindLimits::new().adaptive(limit));
     /// assert_eq!(scheduler.kind_concurrency("query"), Some(20));
@@ -133,23 +129,6 @@ impl KindLimits {
         self
     }
 
-    /// Sets how many retries are allowed per hundred recent first attempts; default: as many as
-    /// each task asks for.
-    ///
-    /// This protects a service that is failing: with three attempts each, tasks triple its load
-    /// just when it can handle the least. 20 is a good value. 10 retries per second are always
-    /// allowed. A task that may not be retried fails with the error of its last attempt.
-    ///
-    /// # Examples
-    /// ```
-    /// let limits = tripod_scheduler::KindLimits::new().retry_share(5);
-    /// # drop(limits);
-    /// ```
-    pub fn retry_share(mut self, percent: u32) -> Self {
-        self.retry_share_percent = Some(percent);
-        self
-    }
-
     /// Calls `call` when a task of the kind has ended, whatever its outcome.
     ///
     /// # Examples
@@ -175,11 +154,11 @@ impl KindLimits {
     }
 
     pub(crate) fn into_limits(self) -> KindSettings {
-        let Self { concurrency, adaptive, rate, burst, retry_share_percent, callbacks } = self;
+        let Self { concurrency, adaptive, rate, burst, callbacks } = self;
         let rate = rate.map(|(tasks, period)| {
             let interval_ns = (nanos(period) / u64::from(tasks)).max(1);
             Rate { interval_ns, burst }
         });
-        KindSettings { concurrency, adaptive, rate, retry_share_percent, callbacks }
+        KindSettings { concurrency, adaptive, rate, callbacks }
     }
 }

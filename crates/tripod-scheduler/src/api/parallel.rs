@@ -17,8 +17,11 @@ use std::time::Instant;
 use tripod_model::Priority;
 
 use crate::api::builder::TaskMemory;
+use crate::engine::variant::ends_collection;
 use crate::engine::watchdog::TICK;
-use crate::heap::{Attempt, Awaits, BatchPlace, Forecasts, Heap, HeapOptions, Sort, TaskFacts};
+use crate::heap::{
+    Attempt, Awaits, BatchPlace, Forecasts, Heap, HeapOptions, Sort, Source, TaskFacts,
+};
 use crate::queue::{TaskId, nanos};
 
 /// Adds [`map_within`](Self::map_within) to iterators.
@@ -27,13 +30,14 @@ pub trait ParallelExt: Iterator<Item: Send> + Send + Sized {
     /// into memory. It collects the results in the order of the items, as rayon's
     /// `par_iter().map(work).collect()` does, and needs no async runtime.
     ///
-    /// - `memory` is a [`MemoryManager`](tripod_memory::MemoryManager) or one of its budgets.
+    /// - `memory` is [`Container`](crate::Container), or else a
+    ///   [`MemoryManager`](tripod_memory::MemoryManager) or one of its budgets.
     /// - The first item runs alone for up to half a second, and shows how much memory an item
     ///   needs. Later calls from the same place in the source remember that. It includes the memory
     ///   of C libraries. A [`CountingAllocator`](tripod_memory::CountingAllocator) is not needed,
     ///   but is more exact, and can hold back an item that is far larger than all before.
-    /// - Collect into `()` if there are no results. Collecting into a `Result` takes no further
-    ///   items after the first `Err`.
+    /// - Collect into `()` if there are no results. When you collect into a `Result` or an
+    ///   `Option`, no item starts once one has returned `Err` or `None`.
     /// - Each item costs some microseconds, so give it more work than that.
     ///
     /// # Panics
@@ -42,11 +46,9 @@ pub trait ParallelExt: Iterator<Item: Send> + Send + Sized {
     ///
     /// # Examples
     /// ```
-    /// use tripod_memory::MemoryManager;
-    /// use tripod_scheduler::ParallelExt;
+    /// use tripod_scheduler::{Container, ParallelExt};
     ///
-    /// let memory = MemoryManager::builder().budget_bytes(256 << 20).build()?;
-    /// let numbers: Result<Vec<u32>, _> = ["1", "2", "3"].iter().map_within(&memory, |text| text.parse());
+    /// let numbers: Result<Vec<u32>, _> = ["1", "2", "3"].iter().map_within(Container, |text| text.parse());
     /// assert_eq!(numbers?, [1, 2, 3]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -65,7 +67,9 @@ pub trait ParallelExt: Iterator<Item: Send> + Send + Sized {
             for number in 0..threads {
                 lock(&run.ended).threads += 1;
                 let thread = thread::Builder::new().name("tripod-map".to_owned());
-                if let Err(error) = thread.spawn_scoped(scope, || run.work(&items, &work)) {
+                if let Err(error) =
+                    thread.spawn_scoped(scope, || run.work(&items, &work, ends_collection::<C, R>))
+                {
                     lock(&run.ended).threads -= 1;
                     assert!(number > 0, "cannot create a thread: {error}");
                     break;
@@ -89,8 +93,8 @@ struct Run<R> {
     location: &'static Location<'static>,
     /// The index of the next result for the caller.
     next_index: Arc<AtomicUsize>,
-    /// Whether no further item may start, because the caller wants no more results or a thread has
-    /// panicked.
+    /// Whether no further item may start, because an item has failed, a thread has panicked, or the
+    /// caller wants no more results.
     is_over: AtomicBool,
     ended: Mutex<Ended<R>>,
     /// Notified when the next result is there, or a thread has ended.
@@ -106,6 +110,10 @@ struct Ended<R> {
     threads: usize,
 }
 
+fn source(location: &'static Location<'static>) -> Source {
+    Source { location, future: None, priority: Priority::Normal }
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -115,7 +123,7 @@ impl<R> Run<R> {
         let heap = Heap::new(Some(memory.budget()), HeapOptions::default(), processors);
         let heap = heap.expect("there is a budget");
         let learned = lock(&LEARNED).remove(location).unwrap_or_default();
-        *heap.class_of(location, Priority::Normal).forecasts() = learned;
+        *heap.class_of(source(location)).forecasts() = learned;
         Self {
             heap,
             began: Instant::now(),
@@ -132,13 +140,23 @@ impl<R> Run<R> {
         nanos(self.began.elapsed())
     }
 
-    /// The main loop of a thread.
-    fn work<T>(&self, items: &Mutex<impl Iterator<Item = (usize, T)>>, work: &impl Fn(T) -> R) {
+    /// The main loop of a thread. A result that `is_last` ends the run.
+    fn work<T>(
+        &self,
+        items: &Mutex<impl Iterator<Item = (usize, T)>>,
+        work: &impl Fn(T) -> R,
+        is_last: fn(&R) -> bool,
+    ) {
         let initial_resident_bytes = self.heap.resident_bytes(self.now_ns());
         let worked = catch_unwind(AssertUnwindSafe(|| {
             while self.wait_for_reader(initial_resident_bytes) {
                 let Some((index, item)) = lock(items).next() else { break };
-                let Some(result) = self.attempt(index, || work(item)) else { break };
+                let work = || {
+                    let result = work(item);
+                    self.is_over.fetch_or(is_last(&result), Relaxed);
+                    result
+                };
+                let Some(result) = self.attempt(index, work) else { break };
                 lock(&self.ended).results.insert(index, result);
                 if index == self.next_index.load(Relaxed) {
                     self.has_result.notify_one();
@@ -176,7 +194,9 @@ impl<R> Run<R> {
         let attempt =
             self.heap.open(self.facts(index), Priority::Normal, None, None, None, self.now_ns());
         let _closing = Closing(self, &attempt);
-        if !self.heap.may_start(&attempt, 0, self.now_ns()) && !self.wait_for_room(&attempt) {
+        let has_room =
+            self.heap.may_start(&attempt, 0, self.now_ns()) || self.wait_for_room(&attempt);
+        if !has_room || self.is_over.load(Relaxed) {
             return None;
         }
         let cx = Context::from_waker(Waker::noop());
@@ -191,12 +211,13 @@ impl<R> Run<R> {
             id: TaskId::from_number(index as u64),
             kind: None,
             location: self.location,
+            future: None,
             sort: Sort::Blocking,
             is_given: false,
             size_bytes: None,
             has_effects: false,
             batch: Some(BatchPlace { index, next_index: Some(Arc::clone(&self.next_index)) }),
-            // There is no default that an item could run beyond, so each has to be measured.
+            // So the first item runs alone, even without a counting allocator.
             is_extra: true,
             has_deadline: false,
         }
@@ -223,7 +244,7 @@ impl<R> Run<R> {
 
 impl<R> Drop for Run<R> {
     fn drop(&mut self) {
-        let class = self.heap.class_of(self.location, Priority::Normal);
+        let class = self.heap.class_of(source(self.location));
         lock(&LEARNED).insert(self.location, std::mem::take(&mut class.forecasts()));
     }
 }
@@ -254,7 +275,10 @@ impl<R> Iterator for Results<'_, R> {
                 return Some(result);
             }
             if ended.threads == 0 {
-                let panic = ended.panic.take()?;
+                // An item before the one that has failed may never have started.
+                let Some(panic) = ended.panic.take() else {
+                    return ended.results.pop_first().map(|(_, result)| result);
+                };
                 drop(ended);
                 resume_unwind(panic);
             }

@@ -14,7 +14,6 @@ use crate::engine::caller::Caller;
 use crate::engine::cell::TaskRef;
 use crate::engine::current;
 use crate::engine::driver::LONG_POLL_NS;
-use crate::engine::panics::Panic;
 use crate::reports::error::TaskError;
 
 /// The caller's side of a placeholder task. Dropping it cancels the task.
@@ -67,34 +66,19 @@ impl Placeholder {
         if is_ready || self.0.has_ended(cx) { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Runs a future as a part of the task. If the task is cancelled or times out, drops the future
-    /// and returns `None`.
-    pub(crate) async fn run<F: Future>(&mut self, future: F) -> Option<F::Output> {
-        let mut future = std::pin::pin!(future);
-        let mut output = None;
-        poll_fn(|cx| self.poll(cx, |cx| future.as_mut().poll(cx).map(|it| output = Some(it))))
-            .await;
-        output
-    }
-
-    #[cfg(feature = "tower")]
     pub(crate) fn task(&self) -> &TaskRef {
         self.0.task()
     }
 
-    #[cfg(feature = "tower")]
     pub(crate) fn cancel(&self) {
         self.0.cancel();
     }
 
-    /// Lets the task end, as a failure if there is a `panic`. The returned handle resolves with the
-    /// outcome once the task's permits are free.
-    pub(crate) fn finish(mut self, panic: Option<Panic>) -> TaskHandle<()> {
+    /// Lets the task end. The returned handle resolves with the outcome once the task's permits are
+    /// free.
+    pub(crate) fn finish(mut self) -> TaskHandle<()> {
         self.0.stop_waiting();
         let task = self.0.task();
-        if let Some((extra, panic)) = task.extra().zip(panic) {
-            extra.fail(panic.message, true);
-        }
         caller(task).inspect(|caller| caller.finish());
         // Without a token, the task has ended already, or another thread polls it.
         if let Some(token) = task.wake() {

@@ -10,15 +10,20 @@
 //!
 //! Runs that take longer than the interval are not considered here.
 
+#[cfg(feature = "cron")]
 mod calendar;
+#[cfg(feature = "cron")]
 mod dialect;
 #[cfg(test)]
+#[cfg(feature = "cron")]
 mod tests;
 
 use std::iter;
+#[cfg(feature = "cron")]
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+#[cfg(feature = "cron")]
 use calendar::Calendar;
 
 /// The latest due time counts as on time if it is no older than this. An older one counts as
@@ -27,6 +32,7 @@ const ON_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// If the clock is set back by more than this, it was wrong before, so the calendar is followed
 /// from the new time on. cron(8) uses the same limit.
+#[cfg(feature = "cron")]
 const CLOCK_BACK_MAX: Duration = Duration::from_secs(3 * 60 * 60);
 
 /// Defines when a recurring task runs, and what happens to missed times.
@@ -56,6 +62,7 @@ pub struct Recurrence {
 #[derive(Clone, Debug)]
 enum Cadence {
     Every(Duration),
+    #[cfg(feature = "cron")]
     Cron(Arc<Calendar>),
 }
 
@@ -89,10 +96,6 @@ pub enum MissedRuns {
         max: u16,
     },
 }
-
-/// The previous name of [`MissedRuns`].
-#[deprecated = "renamed to `MissedRuns`"]
-pub type Missed = MissedRuns;
 
 /// Why a [`Recurrence`] could not be created.
 ///
@@ -167,7 +170,7 @@ pub(crate) struct RecurrenceStep {
 }
 
 impl Recurrence {
-    /// Runs at the times of a cron expression, in a time zone.
+    /// Runs at the times of a cron expression, in a time zone. Requires the feature `cron`.
     ///
     /// The fields are minute, hour, day of the month, month and weekday. A sixth field at the
     /// beginning is the second. Besides numbers, lists, ranges and steps there are names (`MON`,
@@ -205,6 +208,7 @@ impl Recurrence {
     /// assert!(refused.to_string().contains("never fires"));
     /// # Ok::<(), tripod_scheduler::RecurrenceError>(())
     /// ```
+    #[cfg(feature = "cron")]
     pub fn cron(expression: &str, zone: &str) -> Result<Self, RecurrenceError> {
         Ok(Self::new(Cadence::Cron(Arc::new(Calendar::new(expression, zone)?))))
     }
@@ -223,7 +227,7 @@ impl Recurrence {
     /// assert!(Recurrence::cron("0 12 * * 6L", "UTC").is_err());
     /// assert!(Recurrence::stored_cron("0 12 * * 6L", "UTC").is_ok());
     /// ```
-    #[doc(hidden)]
+    #[cfg(feature = "cron")]
     pub fn stored_cron(expression: &str, zone: &str) -> Result<Self, RecurrenceError> {
         let calendar = Calendar::new(expression, zone);
         let calendar =
@@ -290,6 +294,7 @@ impl Recurrence {
     pub fn next_after(&self, after: SystemTime) -> Option<SystemTime> {
         match &self.cadence {
             Cadence::Every(interval) => after.checked_add(*interval),
+            #[cfg(feature = "cron")]
             Cadence::Cron(calendar) => calendar.after(after),
         }
     }
@@ -327,6 +332,7 @@ impl Recurrence {
     fn follow_clock(&self, previous: SystemTime, now: SystemTime) -> SystemTime {
         let back_max = match self.cadence {
             Cadence::Every(_) => Duration::ZERO,
+            #[cfg(feature = "cron")]
             Cadence::Cron(_) => CLOCK_BACK_MAX,
         };
         match previous.duration_since(now) {
@@ -343,6 +349,7 @@ impl Recurrence {
                 let since_newest = elapsed.as_nanos() % interval.as_nanos();
                 now.checked_sub(Duration::from_nanos_u128(since_newest))?
             }
+            #[cfg(feature = "cron")]
             Cadence::Cron(calendar) => calendar.at_or_before(now)?,
         };
         (newest > previous).then_some(newest)
@@ -353,6 +360,7 @@ impl Recurrence {
     fn due_before(&self, time: SystemTime, previous: SystemTime) -> Option<SystemTime> {
         let earlier = match &self.cadence {
             Cadence::Every(interval) => time.checked_sub(*interval)?,
+            #[cfg(feature = "cron")]
             Cadence::Cron(calendar) => calendar.before(time)?,
         };
         (earlier > previous).then_some(earlier)

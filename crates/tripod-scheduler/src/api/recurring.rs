@@ -1,15 +1,16 @@
 //! Tasks that run repeatedly.
 
 use std::fmt;
+use std::panic::Location;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
+use tokio::sync::SetOnce;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 use crate::api::recurrence::Recurrence;
 use crate::api::scheduler::TaskScheduler;
-use crate::api::task::Task;
+use crate::api::task::{IntoTask, Task};
 use crate::engine::panics::catch;
 use crate::engine::shared::SchedulerCore;
 use crate::reports::error::SubmitError;
@@ -21,22 +22,20 @@ const SLEEP_MAX: Duration = Duration::from_secs(600);
 ///
 /// Dropping this has no effect on the task.
 #[derive(Clone)]
-pub struct RecurringTask(CancellationToken);
+pub struct RecurringTask(Arc<SetOnce<()>>);
 
 impl RecurringTask {
     /// Starts no further runs. Runs that wait or have started continue. Returns true if the
     /// repetition had not already ended.
     pub fn cancel(&self) -> bool {
-        let had_ended = self.has_ended();
-        self.0.cancel();
-        !had_ended
+        self.0.set(()).is_ok()
     }
 
     /// Whether there will be no further runs, because the task was cancelled, the scheduler is
     /// shutting down, or the recurrence has no more times.
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.0.is_cancelled()
+        self.0.initialized()
     }
 }
 
@@ -75,25 +74,24 @@ impl TaskScheduler {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn repeat<T, M>(
+    #[track_caller]
+    pub fn repeat<W: IntoTask>(
         &self,
         recurrence: Recurrence,
-        make: M,
-    ) -> Result<RecurringTask, SubmitError>
-    where
-        T: Send + 'static,
-        M: FnMut() -> Task<T> + Send + 'static,
-    {
+        mut make: impl FnMut() -> W + Send + 'static,
+    ) -> Result<RecurringTask, SubmitError> {
+        let location = Location::caller();
+        let make = move || make().into_task().submitted_at(location);
         let shared = self.shared();
-        if shared.closing.is_cancelled() {
-            return Err(SubmitError::ShuttingDown);
-        }
-        let end = shared.closing.child_token();
-        let ended = end.clone();
+        let end = shared.add_schedule().ok_or(SubmitError::ShuttingDown)?;
+        let ended = Arc::clone(&end);
         let runs = run(Arc::downgrade(shared), recurrence, make, shared.clock.system_now());
         shared.runtime.spawn(async move {
-            ended.run_until_cancelled(runs).await;
-            ended.cancel();
+            tokio::select! {
+                biased;
+                _ = ended.wait() => {}
+                () = runs => drop(ended.set(())),
+            }
         });
         Ok(RecurringTask(end))
     }

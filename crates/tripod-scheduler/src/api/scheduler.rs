@@ -1,7 +1,6 @@
 //! The scheduler and its public methods.
 
 use std::fmt;
-use std::num::NonZeroUsize;
 use std::panic::Location;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +13,7 @@ use crate::api::group::TaskGroup;
 use crate::api::handle::TaskHandle;
 use crate::api::kind_limits::KindLimits;
 use crate::api::shutdown::Shutdown;
-use crate::api::task::Task;
+use crate::api::task::{IntoTask, Task};
 use crate::engine::shared::{IfFull, SchedulerCore};
 use crate::queue::drain::Drain;
 use crate::queue::{Search, TaskId};
@@ -33,10 +32,7 @@ struct CloseOnDrop {
 
 impl Drop for CloseOnDrop {
     fn drop(&mut self) {
-        let live = self.shared.close(Drain::Now, false);
-        if live > 0 {
-            tracing::warn!(live, "the scheduler was dropped without shutdown; tasks are cancelled");
-        }
+        self.shared.abandon("the scheduler was dropped");
     }
 }
 
@@ -54,12 +50,11 @@ impl Drop for CloseOnDrop {
 ///
 /// # Examples
 /// ```
-/// use std::num::NonZeroUsize;
 /// use tripod_scheduler::{Drain, Priority, Task, TaskScheduler};
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let scheduler = TaskScheduler::builder().concurrency(NonZeroUsize::MIN).build()?;
+/// let scheduler = TaskScheduler::builder().concurrency(1).build()?;
 /// let report = scheduler.submit(Task::new(async { "report" }).priority(Priority::Low))?;
 /// let alarm = scheduler.submit(Task::new(async { "alarm" }).priority(Priority::Emergency))?;
 /// assert_eq!(alarm.await?, "alarm");
@@ -116,7 +111,7 @@ impl TaskScheduler {
         &self.owner.shared
     }
 
-    /// Queues a task, which starts when it is its turn and its limits allow it.
+    /// Queues a task or a plain future, which starts when it is its turn and its limits allow it.
     ///
     /// Never blocks, and can be called from any thread. Costs O(1), apart from
     /// [deadlines](Task::deadline).
@@ -126,8 +121,8 @@ impl TaskScheduler {
     /// [`SubmitError::Unsatisfiable`] for memory that can never be available,
     /// [`SubmitError::UnknownDependency`], [`SubmitError::NameTooLong`] and
     /// [`SubmitError::HeapNotCounted`] for invalid options, [`SubmitError::ShuttingDown`] once a
-    /// [`shutdown`](Self::shutdown) has begun, unless it [allows
-    /// subtasks](Shutdown::allow_subtasks) and the caller is a task.
+    /// [`shutdown`](Self::shutdown) has begun, unless the caller is a task that it
+    /// finishes.
     ///
     /// # Examples
     /// ```
@@ -136,7 +131,7 @@ impl TaskScheduler {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let scheduler = TaskScheduler::builder().build()?;
-    /// assert_eq!(scheduler.submit(Task::new(async { 6 * 7 }))?.await?, 42);
+    /// assert_eq!(scheduler.submit(async { 6 * 7 })?.await?, 42);
     ///
     /// let refused = scheduler.submit(Task::new(async {}).memory_bytes(1 << 20)).unwrap_err();
     /// assert_eq!(refused, SubmitError::NoMemoryManager { needed_bytes: 1 << 20 });
@@ -144,8 +139,8 @@ impl TaskScheduler {
     /// # }
     /// ```
     #[track_caller]
-    pub fn submit<T: Send + 'static>(&self, task: Task<T>) -> Result<TaskHandle<T>, SubmitError> {
-        task.submitted_at(Location::caller()).submit_to(self.shared())
+    pub fn submit<W: IntoTask>(&self, work: W) -> Result<TaskHandle<W::Output>, SubmitError> {
+        work.into_task().submitted_at(Location::caller()).submit_to(self.shared())
     }
 
     /// Like [`submit`](Self::submit), but waits while the queue is full.
@@ -160,7 +155,6 @@ impl TaskScheduler {
     ///
     /// # Examples
     /// ```
-    /// use std::num::NonZeroUsize;
     /// use tripod_scheduler::{Task, TaskScheduler};
     ///
     /// # #[tokio::main(flavor = "current_thread")]
@@ -173,12 +167,20 @@ impl TaskScheduler {
     /// # Ok(())
     /// # }
     /// ```
-    pub async fn submit_when_free<T: Send + 'static>(
+    #[track_caller]
+    pub fn submit_when_free<W: IntoTask>(
+        &self,
+        work: W,
+    ) -> impl Future<Output = Result<TaskHandle<W::Output>, SubmitError>> {
+        self.submit_task_when_free(work.into_task())
+    }
+
+    async fn submit_task_when_free<T>(
         &self,
         mut task: Task<T>,
     ) -> Result<TaskHandle<T>, SubmitError> {
         let shared = self.shared();
-        let is_refused = || shared.closing.is_cancelled() && shared.refuses(&shared.state(), None);
+        let is_refused = || shared.is_closing() && shared.refuses(&shared.state(), None);
         loop {
             if !shared.is_nearly_full() || is_refused() {
                 task = match task.try_submit_to(shared, IfFull::Refuse) {
@@ -196,14 +198,13 @@ impl TaskScheduler {
         }
     }
 
-    /// Changes how many async tasks may run at the same time, as [the
+    /// Changes how many tasks may run at the same time, as [the
     /// builder](TaskSchedulerBuilder::concurrency) sets it.
     ///
     /// If more tasks are running already, they continue. No other task starts until their number is
-    /// below the new limit.
-    pub fn set_concurrency(&self, tasks: NonZeroUsize) {
-        let permits = u32::try_from(tasks.get()).unwrap_or(u32::MAX);
-        self.shared().forbid_extra();
+    /// below the new limit. With 0, only emergencies start.
+    pub fn set_concurrency(&self, tasks: usize) {
+        let permits = u32::try_from(tasks).unwrap_or(u32::MAX);
         self.shared().change(|state, _| state.queue.set_concurrency(permits));
     }
 
@@ -344,8 +345,11 @@ impl TaskScheduler {
     /// Refuses new tasks, ends existing ones as `drain` says, and waits until all have ended and
     /// their [callbacks](Task::on_complete) have returned.
     ///
-    /// Running tasks cannot submit tasks either, unless you [allow
-    /// subtasks](Shutdown::allow_subtasks).
+    /// A drain that finishes a task also accepts and finishes its *subtasks*. A subtask is
+    /// submitted by the code of a running task, or through that task's
+    /// [context](crate::TaskContext::submit) from any thread. If your tasks submit their successors
+    /// for ever, set a [time limit](Shutdown::within) or [refuse
+    /// subtasks](Shutdown::refuse_subtasks). The log names the tasks that the shutdown waits for.
     ///
     /// The report counts every task that was ever accepted, and contains the tasks that were not
     /// run. A further call waits for the same counts. Its `drain` has an effect only if it is
@@ -369,8 +373,7 @@ impl TaskScheduler {
     /// let scheduler = TaskScheduler::builder().build()?;
     /// drop(scheduler.submit(Task::new(std::future::pending::<()>()))?);
     /// // After 10 ms, running tasks are cancelled.
-    /// let shutdown = scheduler.shutdown(Drain::Finish).allow_subtasks();
-    /// let report = shutdown.within(Duration::from_millis(10)).await;
+    /// let report = scheduler.shutdown(Drain::Finish).within(Duration::from_millis(10)).await;
     /// assert_eq!((report.aborted, report.total()), (1, 1));
     /// # Ok(())
     /// # }

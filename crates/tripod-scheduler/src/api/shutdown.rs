@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tripod_model::Priority;
 
 use crate::engine::callback::wait::PATIENCE;
 use crate::engine::cell::Token;
+use crate::engine::panics::catch;
 use crate::engine::shared::SchedulerCore;
 use crate::engine::termination::{OutcomeCounts, Refusals};
 use crate::queue::TaskId;
@@ -33,7 +34,7 @@ use crate::reports::error::TaskError;
 /// let waits = scheduler.submit(Task::new(async { "ran elsewhere" }))?;
 ///
 /// let report = scheduler.shutdown(Drain::FinishRunning).await;
-/// assert_eq!((report.total(), report.returned), (1, 1));
+/// assert_eq!(report.to_string(), "1 task: 1 returned");
 /// // Unstarted tasks are not lost: polling one resolves its handle.
 /// for task in report.unstarted {
 ///     tokio::spawn(task);
@@ -56,8 +57,7 @@ pub struct ShutdownReport {
     /// Tasks that are still running after the [deadline](Shutdown::within) although they were
     /// cancelled, because they block or are in a long poll.
     pub stuck: u64,
-    /// Submissions that were refused because of the shutdown, until it returned. A task whose child
-    /// was refused still counts as finished; see [`Shutdown::allow_subtasks`].
+    /// Submissions that were refused because of the shutdown, until it returned.
     pub refused: u64,
     /// [Callbacks](crate::Task::on_complete) of ended tasks that had not returned when the shutdown
     /// did. They still run, unless the process ends first.
@@ -87,9 +87,36 @@ impl ShutdownReport {
     }
 }
 
+/// Writes the number of tasks, and each count that is not 0, such as `3 tasks: 2 finished, 1
+/// stuck`.
+impl fmt::Display for ShutdownReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let total = self.total();
+        write!(f, "{total} {}", if total == 1 { "task" } else { "tasks" })?;
+        let counts = [
+            (self.finished, "finished"),
+            (self.cancelled, "cancelled"),
+            (self.aborted, "aborted"),
+            (self.returned, "returned"),
+            (self.stuck, "stuck"),
+            (self.refused, "more refused"),
+            (self.unfinished_callbacks, "with unfinished callbacks"),
+        ];
+        let mut separator = ':';
+        for (count, name) in counts.into_iter().filter(|(count, _)| *count > 0) {
+            write!(f, "{separator} {count} {name}")?;
+            separator = ',';
+        }
+        Ok(())
+    }
+}
+
 /// At its deadline, a shutdown drops the running tasks and waits this long for them and their
 /// callbacks to end. After that it stops waiting, even if some have not ended.
 const WAIT_AFTER_DEADLINE: Duration = Duration::from_millis(100);
+
+const WARN_AFTER: Duration = Duration::from_secs(5);
+const WARNINGS_MAX: u32 = 16;
 
 /// A shutdown that begins when it is awaited; created by
 /// [`TaskScheduler::shutdown`](crate::TaskScheduler::shutdown).
@@ -106,39 +133,20 @@ impl Shutdown {
         let is_of_callback = shared.callback_threads.is_in_callback();
         Self {
             shared,
-            plan: Plan { drain, allows_subtasks: false, deadline: None, is_of_callback },
+            plan: Plan { drain, allows_subtasks: true, deadline: None, is_of_callback },
             running: None,
         }
     }
 
-    /// Lets the scheduler's tasks submit further tasks until all have ended; default: every
-    /// submission is refused.
-    ///
-    /// A *subtask* is submitted by the code of a running task, whether async, blocking or compute,
-    /// or through the [context](crate::TaskContext::submit) of a running task from any thread. The
-    /// items of a [batch](crate::BatchExt) that a task reads are subtasks, and a subtask may have
-    /// subtasks of its own. Submissions from anywhere else are still refused, including those from
-    /// callbacks.
-    ///
-    /// This applies only to [`Drain::Finish`], since the stricter drains start no tasks. It ends at
-    /// the [time limit](Self::within), or when another shutdown begins without this option. Set a
-    /// time limit if tasks submit their successors until they are refused.
-    ///
-    /// # Examples
-    /// ```
-    /// use tripod_scheduler::{Drain, Task, TaskScheduler};
-    ///
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let scheduler = TaskScheduler::builder().build()?;
-    /// drop(scheduler.submit(Task::with_context(|export| async move {
-    ///     (0..50).try_for_each(|page| export.submit(Task::new(async move { page })).map(drop))
-    /// }))?);
-    /// let report = scheduler.shutdown(Drain::Finish).allow_subtasks().await;
-    /// assert_eq!((report.finished, report.refused), (51, 0));
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// Refuses the submissions of running tasks too, which ends tasks that submit their successors
+    /// for ever. This holds for all shutdowns of the scheduler from then on.
+    pub fn refuse_subtasks(mut self) -> Self {
+        self.plan.allows_subtasks = false;
+        self
+    }
+
+    /// Accepts the [subtasks](crate::TaskScheduler::shutdown) of running tasks, which is the
+    /// default.
     pub fn allow_subtasks(mut self) -> Self {
         self.plan.allows_subtasks = true;
         self
@@ -188,7 +196,9 @@ impl Shutdown {
     }
 
     async fn run(shared: Arc<SchedulerCore>, plan: Plan) -> ShutdownReport {
-        shared.state().queue.allow_subtasks(plan.allows_subtasks);
+        if !plan.allows_subtasks {
+            shared.state().queue.refuse_subtasks();
+        }
         shared.close(plan.drain, true);
         let mut ended = pin!(plan.wait_for_end(&shared));
         match plan.deadline {
@@ -206,6 +216,30 @@ impl Shutdown {
     }
 }
 
+/// Waits until all tasks have ended. The log names them at once, and warns after [`WARN_AFTER`] and
+/// then after twice as long each time.
+async fn wait_for_tasks(shared: &SchedulerCore) {
+    let mut ended = pin!(shared.termination.tally());
+    if tracing::enabled!(tracing::Level::INFO)
+        && let Some(tasks) = shared.describe_live_tasks()
+    {
+        tracing::info!("the shutdown waits for {tasks}");
+    }
+    for doublings in 0..WARNINGS_MAX {
+        // tokio panics here if the runtime was built without timers.
+        let Ok(timer) = catch(|| sleep(WARN_AFTER * (1 << doublings))) else { break };
+        tokio::select! {
+            biased;
+            _ = &mut ended => return,
+            () = timer => {}
+        }
+        if let Some(tasks) = shared.describe_live_tasks() {
+            tracing::warn!("the shutdown still waits for {tasks}; `within` sets how long it waits");
+        }
+    }
+    ended.await;
+}
+
 /// The settings of a shutdown.
 #[derive(Clone, Copy)]
 struct Plan {
@@ -220,7 +254,7 @@ struct Plan {
 impl Plan {
     /// Waits until all tasks have ended, and their callbacks have returned.
     async fn wait_for_end(self, shared: &SchedulerCore) {
-        shared.termination.tally().await;
+        wait_for_tasks(shared).await;
         if !self.is_of_callback {
             let patience = if self.deadline.is_some() { Duration::MAX } else { PATIENCE };
             shared.callback_threads.finish(patience).await;

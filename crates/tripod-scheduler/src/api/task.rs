@@ -18,6 +18,8 @@ use crate::api::group::TaskGroup;
 use crate::api::handle::TaskHandle;
 use crate::api::retry::Retry;
 use crate::engine::callback::Callback;
+#[cfg(feature = "tower")]
+#[cfg(feature = "tower")]
 use crate::engine::caller::Caller;
 use crate::engine::cell::NewTask;
 use crate::engine::current;
@@ -52,11 +54,41 @@ pub struct Task<T> {
     executor: Executor,
 }
 
+/// A [`Task`], or a future that becomes a task without options.
+pub trait IntoTask {
+    /// The result of the task.
+    type Output: Send + 'static;
+
+    /// Returns the task.
+    fn into_task(self) -> Task<Self::Output>;
+}
+
+impl<T: Send + 'static> IntoTask for Task<T> {
+    type Output = T;
+
+    #[inline]
+    fn into_task(self) -> Self {
+        self
+    }
+}
+
+impl<F: Future<Output: Send> + Send + 'static> IntoTask for F {
+    type Output = F::Output;
+
+    #[inline]
+    #[track_caller]
+    fn into_task(self) -> Task<F::Output> {
+        Task::new(self)
+    }
+}
+
 impl<T> Task<T> {
     /// Creates a task from a future.
     ///
-    /// Every return value counts as success, even an `Err`; see [`fail_on_err`](Self::fail_on_err)
-    /// and [`retrying`](Self::retrying) for work that can fail.
+    /// A task that returns an `Err` has [failed](crate::TaskStatus::Failed): the metrics count a
+    /// failure, [`on_failure`](Self::on_failure) is called, and tasks that [depend](Self::after) on
+    /// it do not run. Its handle returns the `Err` like any other value. Only the outermost
+    /// `Result` counts, so `Ok(Err(_))` is a success.
     ///
     /// # Examples
     /// ```
@@ -119,8 +151,7 @@ impl<T> Task<T> {
     /// [`Cancelling`](crate::TaskStatus::Cancelling), and holds its permits and memory, until its
     /// code returns.
     ///
-    /// Only [`shutdown`](crate::TaskScheduler::shutdown) waits for it. Unlike with
-    /// `spawn_blocking`, the end of the runtime does not.
+    /// As with `spawn_blocking`, a runtime that ends waits until the task has returned.
     ///
     /// In a test, tokio's paused clock does not advance by itself while blocking or compute tasks
     /// run. Since a task may be waiting for that clock, it advances again once no such task has
@@ -189,7 +220,8 @@ impl<T> Task<T> {
         self
     }
 
-    /// Sets the kind of the task, such as the name of its function; default: none.
+    /// Sets the kind of the task, such as the name of its function; default: none. Tasks without a
+    /// kind learn their memory from the tasks that the same line of code has submitted.
     ///
     /// Limits, statistics and searches use the kind; see
     /// [`limit_kind`](crate::TaskScheduler::limit_kind). Use few kinds, and [labels](Self::label)
@@ -489,7 +521,9 @@ impl<T> Task<T> {
     /// ```
     pub fn profile(mut self, profile: TaskProfile) -> Self {
         self.cold_fields();
-        self.new_task.extra_mut().profile = Some(Box::new(profile));
+        let extra = self.new_task.extra_mut();
+        let bytes = profile.input_bytes().or(extra.input_bytes());
+        extra.profile = Some(Box::new(bytes.into_iter().fold(profile, TaskProfile::size_bytes)));
         self
     }
 
@@ -523,7 +557,8 @@ impl<T> Task<T> {
         self
     }
 
-    /// Makes the task wait until another task has succeeded. Can be called several times.
+    /// Makes the task wait until another task has succeeded, which a task that returns an `Err` has
+    /// not. Can be called several times.
     ///
     /// If any dependency does not succeed, this task ends as
     /// [`DependencyFailed`](crate::TaskError::DependencyFailed), unless it [runs
@@ -604,8 +639,8 @@ impl<T> Task<T> {
     /// });
     /// # drop(task);
     /// ```
-    pub fn on_complete(mut self, call: impl Fn(&TaskEnd) + Send + Sync + 'static) -> Self {
-        self.new_task.extra_mut().callbacks.push(Callback::on_complete(call));
+    pub fn on_complete(mut self, call: impl FnOnce(&TaskEnd) + Send + 'static) -> Self {
+        self.new_task.extra_mut().callbacks.push(Callback::on_complete(Callback::once(call)));
         self
     }
 
@@ -618,8 +653,8 @@ impl<T> Task<T> {
     /// });
     /// # drop(task);
     /// ```
-    pub fn on_failure(mut self, call: impl Fn(&TaskEnd) + Send + Sync + 'static) -> Self {
-        self.new_task.extra_mut().callbacks.push(Callback::on_failure(call));
+    pub fn on_failure(mut self, call: impl FnOnce(&TaskEnd) + Send + 'static) -> Self {
+        self.new_task.extra_mut().callbacks.push(Callback::on_failure(Callback::once(call)));
         self
     }
 
@@ -641,6 +676,7 @@ impl<T> Task<T> {
 
     /// Marks the task as a placeholder, which only holds permits and memory for a future that is
     /// polled elsewhere.
+    #[cfg(feature = "tower")]
     pub(crate) fn into_placeholder(mut self) -> Self {
         self.new_task.extra_mut().caller = Some(Caller::default());
         self
@@ -670,34 +706,13 @@ impl<T> Task<T> {
         self.new_task.extra().is_some_and(|extra| extra.input_bytes().is_some())
     }
 
-    /// Marks the task as an item of a batch. `start` gets its ID when it has its memory and starts.
+    /// Marks the task as an item of a batch. `start` is told when it has its memory and starts.
     pub(crate) fn of_batch(
         mut self,
         place: crate::heap::BatchPlace,
-        start: tokio::sync::oneshot::Sender<TaskId>,
+        start: tokio::sync::oneshot::Sender<()>,
     ) -> Self {
         self.new_task.extra_mut().holdings.set_batch(place, start);
-        self
-    }
-
-    /// Has the memory of a batch's item measured, even without a counting allocator. The item
-    /// `is_extra` if it starts beyond one item for each processor.
-    pub(crate) fn measured(mut self, is_extra: bool) -> Self {
-        let is_blocking = self.executor != Executor::Driver;
-        let heap = self.new_task.extra_mut().holdings.heap.get_or_insert_default();
-        heap.is_blocking = is_blocking;
-        if is_extra {
-            heap.set_extra();
-        }
-        self
-    }
-
-    /// Lets a request start beyond the default of one task for each processor, while the processors
-    /// are idle.
-    #[cfg(feature = "tower")]
-    pub(crate) fn may_be_extra(mut self) -> Self {
-        self.cold_fields().may_be_extra = true;
-        self.new_task.extra_mut().holdings.heap.get_or_insert_default().may_be_extra = true;
         self
     }
 
@@ -779,14 +794,14 @@ impl<T> Task<T> {
         let needed_bytes = self.needed_bytes();
         shared.admission.check(needed_bytes)?;
         let extra = self.new_task.extra_mut();
-        if shared.admission.counted_heap().is_some() {
-            let heap = extra.holdings.heap.get_or_insert_default();
-            (heap.is_counted, heap.is_blocking) = (true, self.executor != Executor::Driver);
-            heap.is_given = needed_bytes > 0;
-        }
-        if extra.holdings.heap.as_ref().is_some_and(|it| it.limit_bytes.is_some() && !it.is_counted)
-        {
+        let has_limit = extra.holdings.heap.as_ref().is_some_and(|it| it.limit_bytes.is_some());
+        if has_limit && shared.admission.counted_heap().is_none() {
             return Err(SubmitError::HeapNotCounted);
+        }
+        if shared.admission.heap.is_some() {
+            let heap = extra.holdings.heap.get_or_insert_default();
+            (heap.is_blocking, heap.is_given) =
+                (self.executor != Executor::Driver, needed_bytes > 0);
         }
         let Some(cold) = extra.cold.as_deref_mut() else { return Ok(()) };
         check_names(cold)?;
@@ -811,13 +826,8 @@ where
     T: Send + 'static,
     E: fmt::Display + Send + 'static,
 {
-    /// Makes the task count as [`Failed`](crate::TaskStatus::Failed) if it returns an `Err`;
-    /// default: every value counts as success.
-    ///
-    /// The status then has the error's text, the metrics count a failure,
-    /// [`on_failure`](Self::on_failure) is called, and tasks that [depend](Self::after) on this one
-    /// do not run. The handle still returns the `Err` itself. A task that was told to stop ends as
-    /// cancelled or timed out, whatever it returns.
+    /// Makes the task fail with the text of its `Err`, so that its status and its callbacks show
+    /// the error. Without this, they only say that the task has returned an `Err`.
     ///
     /// # Examples
     /// ```
@@ -825,9 +835,9 @@ where
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let scheduler = TaskScheduler::builder().build()?;
-    /// let read = Task::blocking(|_| std::fs::read("missing.txt")).fail_on_err();
-    /// assert!(scheduler.submit(read)?.await?.is_err());
-    /// assert_eq!(scheduler.stats().failed, 1);
+    /// let mut parse = scheduler.submit(Task::new(async { "x".parse::<u8>() }).fail_on_err())?;
+    /// assert!((&mut parse).await?.is_err());
+    /// assert_eq!(parse.status().to_string(), "failed: invalid digit found in string");
     /// # Ok(())
     /// # }
     /// ```
@@ -841,9 +851,8 @@ where
     ///
     /// `attempt` is called for each attempt. Between two attempts the task holds no permits and no
     /// memory. If the last one returns an error, the task has
-    /// [`Failed`](crate::TaskStatus::Failed), and its handle returns that error. A kind can limit
-    /// its retries to a [share](crate::KindLimits::retry_share) of its load. An attempt that panics
-    /// or times out is not retried.
+    /// [`Failed`](crate::TaskStatus::Failed), and its handle returns that error. An attempt that
+    /// panics or times out is not retried.
     ///
     /// # Examples
     /// ```

@@ -176,18 +176,10 @@ impl<R> SchedulerLayer<R> {
 
     fn submit<T>(&self, mut task: Task<T>) -> Result<TaskHandle<T>, SubmitError> {
         let shared = self.scheduler.shared();
-        let has_extra = shared.allows_extra();
-        if has_extra {
-            task = task.may_be_extra();
-        }
-        if has_extra || shared.admission.counted_heap().is_some() {
+        if shared.admission.measured_heap().is_some() {
             task = task.timed_in_pauses();
         }
-        let handle = task.submitted_at(self.location).submit_to(shared)?;
-        if has_extra {
-            shared.start_extra_request();
-        }
-        Ok(handle)
+        task.submitted_at(self.location).submit_to(shared)
     }
 
     /// Gives the task of a request its `priority`, and the kind and timeout that are set on this

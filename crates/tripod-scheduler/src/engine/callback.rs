@@ -45,6 +45,17 @@ impl Callback {
         Self { ends: Ends::Failures, call: Arc::new(call) }
     }
 
+    /// Turns a function that can be called only once into one for the callback of a single task.
+    pub(crate) fn once(
+        call: impl FnOnce(&TaskEnd) + Send + 'static,
+    ) -> impl Fn(&TaskEnd) + Send + Sync + 'static {
+        let call = Mutex::new(Some(call));
+        move |end| {
+            let call = call.lock().unwrap_or_else(PoisonError::into_inner).take();
+            call.into_iter().for_each(|call| call(end));
+        }
+    }
+
     fn wants(&self, end: &TaskEnd) -> bool {
         self.ends == Ends::All || end.status != TaskStatus::Succeeded
     }

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `stage` | before submission, the [`NewTask`]; then the thread that has set `RUNNING`; from `ENDED` on, the thread that finalizes the task; from `FINALIZED` on, the handle, or the finalizing thread if there is none |
 //! | `waiter` | the handle while `WAITER` is not set, otherwise the thread that finalizes the task |
-//! | `id`, `shared`, `location`, `timeout` | written by the [`NewTask`] before others see the cell; read-only afterwards |
+//! | `id`, `submitter`, `shared`, `location`, `timeout` | written by the [`NewTask`] before others see the cell; read-only afterwards |
 //! | `extra` | likewise, but a task that has none can get one later |
 //! | `place` | written under the lock of a shard of credit, before the task's token exists; read-only afterwards |
 //!
@@ -43,6 +43,7 @@ mod tests;
 mod timeout;
 mod waker;
 
+use std::any::TypeId;
 use std::marker::PhantomData;
 use std::mem::{ManuallyDrop, MaybeUninit, offset_of};
 use std::panic::Location;
@@ -61,6 +62,7 @@ use crate::engine::extra::{DescribeError, Extra};
 use crate::engine::kind::Kind;
 use crate::engine::panics::{Panic, catch};
 use crate::engine::shared::SchedulerCore;
+use crate::engine::variant;
 use crate::heap::Light;
 use crate::queue::lifecycle::{LifecycleEnd, LifecycleEvent};
 use crate::queue::prefetch::prefetch;
@@ -104,12 +106,17 @@ const HAS_WAKER: u64 = 1 << 11;
 /// upward.
 const REFERENCE: u64 = 1 << 16;
 
+/// The message of an `Err` whose type the scheduler cannot print.
+const UNKNOWN_ERR: &str = "the task returned an `Err`; add `fail_on_err` to see its text";
+
 /// The part of a cell that is independent of the type of its future.
 #[repr(C)]
 pub(crate) struct CellHeader {
     state: AtomicU64,
     vtable: &'static VTable,
     id: UnsafeCell<TaskId>,
+    /// The task that has submitted this one, or `TaskId::NONE`.
+    submitter: UnsafeCell<TaskId>,
     shared: UnsafeCell<Option<Arc<SchedulerCore>>>,
     extra: UnsafeCell<LateExtra>,
     /// Where the task was submitted.
@@ -130,7 +137,7 @@ pub(crate) struct CellHeader {
 /// Functions that depend on the type of the future. Each has the safety contract of the function of
 /// `Cell` that has the same name.
 struct VTable {
-    poll: unsafe fn(NonNull<CellHeader>, &mut Context<'_>) -> Result<Poll<()>, Panic>,
+    poll: unsafe fn(NonNull<CellHeader>, &mut Context<'_>) -> Result<Poll<bool>, Panic>,
     fail: unsafe fn(NonNull<CellHeader>, Box<TaskError>),
     /// Returns the message of the panic that is stored as the result.
     message: unsafe fn(NonNull<CellHeader>) -> Option<Arc<str>>,
@@ -140,6 +147,7 @@ struct VTable {
     take: unsafe fn(NonNull<CellHeader>, *mut ()),
     /// The offset of the handle's waker from the header.
     waiter: usize,
+    future: TypeId,
     free: unsafe fn(NonNull<CellHeader>),
 }
 
@@ -184,6 +192,7 @@ where
         clear: Self::clear,
         take: Self::take,
         waiter: offset_of!(Self, waiter),
+        future: TypeId::of::<F>(),
         free: Self::free,
     };
 
@@ -198,11 +207,12 @@ where
         unsafe { &mut *cell.stage.get() }
     }
 
-    /// Polls the future. If the future is ready, replaces it with its output.
+    /// Polls the future. If the future is ready, replaces it with its output, and returns whether
+    /// that is an `Err`.
     ///
     /// # Safety
     /// `header` must belong to a live `Cell<F>`, and the caller must own its stage.
-    unsafe fn poll(header: NonNull<CellHeader>, cx: &mut Context<'_>) -> Result<Poll<()>, Panic> {
+    unsafe fn poll(header: NonNull<CellHeader>, cx: &mut Context<'_>) -> Result<Poll<bool>, Panic> {
         // SAFETY: this function has the contract of `stage`.
         let stage = unsafe { Self::stage(header) };
         let Stage::Work(future) = stage else { unreachable!("an ended task is not polled") };
@@ -212,8 +222,9 @@ where
         match catch(|| future.poll(cx)) {
             Ok(Poll::Pending) => Ok(Poll::Pending),
             Ok(Poll::Ready(value)) => {
+                let is_err = variant::is_err(&value);
                 Self::replace(stage, Stage::Output(value));
-                Ok(Poll::Ready(()))
+                Ok(Poll::Ready(is_err))
             }
             Err(panic) => {
                 Self::replace(stage, Stage::Gone);
@@ -439,6 +450,12 @@ impl TaskRef {
         unsafe { *self.header().id.read() }
     }
 
+    /// The task that has submitted this one, or `TaskId::NONE`.
+    pub(crate) fn submitter(&self) -> TaskId {
+        // SAFETY: written before the cell was shared.
+        unsafe { *self.header().submitter.read() }
+    }
+
     #[inline]
     pub(crate) fn shared(&self) -> &Arc<SchedulerCore> {
         // SAFETY: written before the cell was shared.
@@ -480,6 +497,20 @@ impl TaskRef {
         unsafe { *self.header().location.read() }
     }
 
+    /// The type of the task's future.
+    #[inline]
+    pub(crate) fn future_type(&self) -> TypeId {
+        self.header().vtable.future
+    }
+
+    /// The task's kind and place in the source, for the log.
+    pub(crate) fn name(&self) -> String {
+        match self.kind() {
+            Some(kind) => format!("kind `{}` from {}", kind.name(), self.location()),
+            None => self.location().to_string(),
+        }
+    }
+
     #[inline]
     pub(crate) fn timeout_ns(&self) -> u64 {
         // SAFETY: written before the cell was shared.
@@ -517,6 +548,14 @@ impl TaskRef {
     #[inline]
     pub(crate) fn stop(&self) -> Option<LifecycleEnd> {
         stop_of(self.header().state.load(Ordering::Acquire))
+    }
+
+    /// The error of a task that has ended with `outcome` because it was told to stop.
+    pub(crate) fn stop_error(&self, outcome: LifecycleEnd) -> TaskError {
+        let of_heap = self.extra().and_then(|extra| extra.holdings.heap.as_ref()?.error());
+        let is_past_end = self.extra().is_some_and(|it| it.is_past_end.load(Ordering::Relaxed));
+        let timeout_ns = if is_past_end { NEVER } else { self.timeout_ns() };
+        of_heap.unwrap_or_else(|| TaskError::of_outcome(outcome, timeout_ns))
     }
 
     /// Whether the task's handle has registered a waker, to wait for the result.
@@ -614,6 +653,18 @@ fn stop_of(state: u64) -> Option<LifecycleEnd> {
 #[derive(Debug)]
 pub(crate) struct Token(TaskRef);
 
+/// How the last poll of a task has ended.
+#[derive(Clone, Copy)]
+enum Ending {
+    /// The future has returned a value, or is dropped.
+    Returned,
+    /// The future has returned an `Err`. That is a failure unless the task was told to stop, which
+    /// is often the very reason for the error.
+    ReturnedErr,
+    /// The future has panicked, or has used up its attempts.
+    Failed,
+}
+
 /// The result of a poll.
 #[derive(Debug)]
 pub(crate) enum PollOutcome {
@@ -664,7 +715,7 @@ impl Token {
         let state = self.begin();
         let task = &self.0;
         if state & (STOP | ABORT) != 0 && self.must_drop(state) {
-            return self.end(0);
+            return self.end(Ending::Returned);
         }
         let _span = task.extra().and_then(Extra::enter);
         // SAFETY: the waker borrows the reference of the token, which outlives it.
@@ -678,7 +729,9 @@ impl Token {
         // A light task gets its `extra` before it ceases to be light, so the order of these checks
         // matters.
         let is_measured = task.light().is_on() || task.task_heap().is_some();
-        let polled = if is_measured && task.extra().is_none_or(|extra| extra.caller.is_none()) {
+        #[cfg(feature = "tower")]
+        let is_measured = is_measured && task.extra().is_none_or(|extra| extra.caller.is_none());
+        let polled = if is_measured {
             task.shared().poll_within(task, &mut cx, poll)
         } else {
             current::within(task, || poll(&mut cx))
@@ -694,31 +747,35 @@ impl Token {
                 on_pending(task, is_timed);
                 self.pause()
             }
-            Poll::Ready(Ok(())) => {
-                let is_failed = task.extra().is_some_and(|extra| self.has_failed(extra));
-                self.end(if is_failed { FAILED } else { 0 })
+            Poll::Ready(Ok(_)) if task.extra().is_some_and(Extra::has_failed) => {
+                self.end(Ending::Failed)
+            }
+            Poll::Ready(Ok(false)) => self.end(Ending::Returned),
+            Poll::Ready(Ok(true)) => {
+                self.describe_error();
+                self.end(Ending::ReturnedErr)
             }
             Poll::Ready(Err(panic)) => {
                 self.fail(TaskError::from(panic));
-                self.end(FAILED)
+                self.end(Ending::Failed)
             }
         }
     }
 
-    /// Whether a task whose future has returned counts as failed. If its value decides that, this
-    /// records the error.
-    fn has_failed(&self, extra: &Extra) -> bool {
-        // A task that was told to stop often returns an error for that very reason.
-        if let Some(describe) = extra.describe_error.filter(|_| self.0.stop().is_none()) {
-            // SAFETY: the caller has set `RUNNING`, so it owns the stage.
-            let error =
-                catch(|| unsafe { (self.0.header().vtable.describe_error)(self.0.0, describe) });
-            // Only the `Display` of an error can panic.
-            if let Some(error) = error.unwrap_or_else(|panic| Some(panic.message)) {
-                extra.fail(error, true);
-            }
+    /// Records the text of the `Err` that the future has returned, if the task knows how.
+    #[cold]
+    fn describe_error(&self) {
+        let Some((extra, describe)) = self.0.extra().and_then(|it| Some((it, it.describe_error?)))
+        else {
+            return;
+        };
+        // SAFETY: the caller has set `RUNNING`, so it owns the stage.
+        let error =
+            catch(|| unsafe { (self.0.header().vtable.describe_error)(self.0.0, describe) });
+        // Only the `Display` of an error can panic.
+        if let Some(error) = error.unwrap_or_else(|panic| Some(panic.message)) {
+            extra.fail(error, true);
         }
-        extra.has_failed()
     }
 
     fn must_drop(&self, state: u64) -> bool {
@@ -772,7 +829,12 @@ impl Token {
                 }
                 Poll::Pending
             }
-            Ok(Poll::Ready(())) => Poll::Ready(()),
+            Ok(Poll::Ready(false)) => Poll::Ready(()),
+            Ok(Poll::Ready(true)) => {
+                self.describe_error();
+                task.header().state.fetch_or(FAILED, Ordering::Relaxed);
+                Poll::Ready(())
+            }
             Err(panic) => {
                 self.fail(TaskError::from(panic));
                 task.header().state.fetch_or(FAILED, Ordering::Relaxed);
@@ -783,9 +845,7 @@ impl Token {
 
     /// Marks a task as ended after [`run_elsewhere`](Self::run_elsewhere) has returned `Ready`.
     pub(crate) fn conclude(self) -> EndedTask {
-        let is_failed = self.0.extra().is_some_and(|extra| self.has_failed(extra));
-        let flags = if is_failed { ENDED | FAILED } else { ENDED };
-        self.0.header().state.fetch_or(flags, Ordering::AcqRel);
+        self.0.header().state.fetch_or(ENDED, Ordering::AcqRel);
         EndedTask(self.0)
     }
 
@@ -821,11 +881,16 @@ impl Token {
     }
 
     /// Marks the task as ended. A value that was returned after a stop request is dropped.
-    fn end(self, flags: u64) -> PollOutcome {
+    fn end(self, ending: Ending) -> PollOutcome {
         let header = self.0.header();
+        let flags = |state: u64| match ending {
+            Ending::Failed => FAILED,
+            Ending::ReturnedErr if state & STOP == 0 => FAILED,
+            _ => 0,
+        };
         let mut now = header.state.load(Ordering::Relaxed);
         loop {
-            let next = (now & !(RUNNING | SCHEDULED)) | ENDED | flags;
+            let next = (now & !(RUNNING | SCHEDULED)) | ENDED | flags(now);
             let next = next + if now & HANDLE != 0 { REFERENCE } else { 0 };
             match header.state.compare_exchange_weak(now, next, Ordering::AcqRel, Ordering::Relaxed)
             {
@@ -833,14 +898,10 @@ impl Token {
                 Err(changed) => now = changed,
             }
         }
-        if flags & FAILED == 0
+        if flags(now) & FAILED == 0
             && let Some(outcome) = stop_of(now)
         {
-            let of_heap = self.0.extra().and_then(|extra| extra.holdings.heap.as_ref()?.error());
-            let is_past_end =
-                self.0.extra().is_some_and(|it| it.is_past_end.load(Ordering::Relaxed));
-            let timeout_ns = if is_past_end { NEVER } else { self.0.timeout_ns() };
-            self.fail(of_heap.unwrap_or_else(|| TaskError::of_outcome(outcome, timeout_ns)));
+            self.fail(self.0.stop_error(outcome));
         }
         let watch = (now & HANDLE != 0).then(|| TaskRef(self.0.0));
         PollOutcome::Ended(EndedTask(self.0), watch)
@@ -885,7 +946,7 @@ impl EndedTask {
     pub(crate) fn error(&self) -> Arc<str> {
         // SAFETY: the task is not finalized, so its stage belongs to `self`.
         let message = unsafe { (self.0.header().vtable.message)(self.0.0) };
-        message.or_else(|| self.0.error()).unwrap_or_default()
+        message.or_else(|| self.0.error()).unwrap_or_else(|| UNKNOWN_ERR.into())
     }
 
     /// Returns how the task has ended.

@@ -73,6 +73,10 @@ impl ClockHold {
         self.is_enabled.store(true, Relaxed);
     }
 
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled.load(Relaxed)
+    }
+
     /// Starts a holder unless there is one, because a task is about to run.
     pub(crate) fn begin(&self, runtime: &Handle) {
         if !self.is_enabled.load(Relaxed) {

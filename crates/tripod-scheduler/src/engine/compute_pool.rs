@@ -3,14 +3,9 @@
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
 
-use crate::engine::job::Jobs;
-
+/// The pool to use; `None` for rayon's global pool.
 #[derive(Debug)]
-pub(crate) struct ComputePool {
-    /// The pool to use; `None` for rayon's global pool.
-    pool: Option<Arc<rayon::ThreadPool>>,
-    pub(crate) jobs: Jobs,
-}
+pub(crate) struct ComputePool(pub(crate) Option<Arc<rayon::ThreadPool>>);
 
 /// Starts rayon's global pool if necessary, and returns whether rayon has a pool for this thread.
 /// Rayon would start the global pool on first use too, but would panic if that fails.
@@ -30,17 +25,11 @@ pub(crate) fn start_default_pool() -> bool {
 }
 
 impl ComputePool {
-    pub(crate) fn new(pool: Option<Arc<rayon::ThreadPool>>) -> Self {
-        Self { pool, jobs: Jobs::default() }
-    }
-
-    /// Makes a thread of the pool look for a task. After each task, the thread looks for the next
-    /// one.
-    pub(crate) fn wake(&self) {
-        let Some(job) = self.jobs.next() else { return };
-        match &self.pool {
-            Some(pool) => pool.spawn(job),
-            None => rayon::spawn(job),
+    /// Runs `work` on a thread of the pool, and waits until it has returned.
+    pub(crate) fn install(&self, work: impl FnOnce() + Send) {
+        match &self.0 {
+            Some(pool) => pool.install(work),
+            None => rayon::scope(|_| work()),
         }
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tripod_os::own_threads;
 
 use crate::engine::cell::TaskPtr;
-use crate::queue::{CreditPermit, EndedOnCredit, NEVER, Queue, StartedOnCredit, TaskId};
+use crate::queue::{EndedOnCredit, NEVER, Queue, StartedOnCredit, TaskId};
 use crate::sync::{AtomicU64, CachePadded, Mutex, MutexGuard, lock};
 
 /// How many threads can have credit without sharing a shard. A set of shards is a `u64`.
@@ -91,7 +91,7 @@ impl Credit {
     /// Records a task that starts, and takes its permit.
     #[inline]
     pub(crate) fn start(&mut self, task: StartedOnCredit<TaskPtr>) -> CreditSlot {
-        self.permits -= u32::from(task.permit == CreditPermit::Held);
+        self.permits -= u32::from(task.has_permit);
         let index = self.vacant.pop().unwrap_or_else(|| {
             self.running.push(None);
             self.running.len() - 1
@@ -126,7 +126,7 @@ impl Credit {
     ) -> Option<StartedOnCredit<TaskPtr>> {
         let task = self.running.get_mut(place.index())?.take_if(|task| task.id == id)?;
         self.vacant.push(place.index());
-        self.permits += u32::from(task.permit == CreditPermit::Held);
+        self.permits += u32::from(task.has_permit);
         Some(task)
     }
 
@@ -136,8 +136,7 @@ impl Credit {
         self.vacant.clear();
         self.running.shrink_to(BATCH);
         self.vacant.shrink_to(BATCH);
-        self.permits +=
-            tasks.iter().filter(|task| task.permit == CreditPermit::Held).count() as u32;
+        self.permits += tasks.iter().filter(|task| task.has_permit).count() as u32;
         tasks
     }
 

@@ -23,7 +23,7 @@ use crate::engine::run_queue::{BATCH_MAX, OVERDUE, RunQueueCursor};
 use crate::engine::shared::{DeferredActions, SchedulerCore};
 use crate::engine::watchdog::CurrentPoll;
 use crate::queue::TaskStart;
-use crate::queue::policy::PollingTimes;
+use crate::queue::passed::PassedPriorities;
 use crate::sync::{Ordering, fence};
 pub(crate) use stand_in::stand_in;
 
@@ -54,7 +54,7 @@ pub(crate) struct Driver {
     number: usize,
     cursor: RunQueueCursor,
     current: Arc<CurrentPoll>,
-    turns: PollingTimes,
+    passed: PassedPriorities,
     now: u64,
     /// The average duration of a poll.
     poll_ns: u64,
@@ -115,7 +115,7 @@ impl Driver {
     pub(crate) fn new(
         shared: Arc<SchedulerCore>,
         number: usize,
-        turns: PollingTimes,
+        passed: PassedPriorities,
         may_search: bool,
     ) -> Self {
         let now = shared.clock.now_ns();
@@ -124,7 +124,7 @@ impl Driver {
             shared,
             number,
             cursor: RunQueueCursor::default(),
-            turns,
+            passed,
             now,
             poll_ns: 1_000,
             polls: 0,
@@ -173,7 +173,7 @@ impl Driver {
                 // Check for completed tasks first, because `is_cancelled` takes a lock that all
                 // drivers share.
                 let has_completed = !self.remote().completed.is_empty();
-                if self.must_report || (has_completed && self.shared.closing.is_cancelled()) {
+                if self.must_report || (has_completed && self.shared.is_closing()) {
                     self.finalize();
                 }
                 return Pause::Yield;
@@ -207,7 +207,8 @@ impl Driver {
                     self.shared.wake_for_work();
                 });
             }
-            let row = self.turns.pick(own | shared);
+            // Each priority has a row, and the row above them has the overdue tasks.
+            let row = (own | shared).ilog2() as usize;
             if own & (1 << row) == 0 {
                 self.refill(row);
                 continue;
@@ -253,7 +254,7 @@ impl Driver {
         let remote = &shared.drivers.remotes()[self.number];
         // The first poll of a task shows how much heap it needs, and so whether the next task may
         // start.
-        let limits_heap = shared.admission.limits_heap();
+        let limits_heap = shared.admission.limited_heap().is_some();
         let is_one_by_one = limits_heap && self.light_room == 1;
         let room = if limits_heap { fair.min(self.light_room) } else { fair }
             .min(remote.run_queue.room(cursor, OVERDUE));
@@ -318,7 +319,7 @@ impl Driver {
     fn check_lower_priorities(&mut self) {
         self.give_up_passed_tasks();
         let woken = self.shared.woken.occupied(Ordering::Relaxed);
-        if let Some(level) = self.turns.overdue(woken, self.cursor.rows, self.now) {
+        if let Some(level) = self.passed.overdue(woken, self.cursor.rows, self.now) {
             let Self { shared, cursor, number, .. } = self;
             let remote = &shared.drivers.remotes()[*number];
             if remote.run_queue.room(cursor, OVERDUE) > 0 {
@@ -369,12 +370,10 @@ impl Driver {
     fn run(&mut self, token: Token) {
         let shared = &self.shared;
         let begin = self.now;
-        let level = token.task().priority();
         let ran;
         (ran, self.now) = poll(shared, &self.current, token, begin);
         let took = self.now.saturating_sub(begin);
         self.poll_ns = (self.poll_ns * 7 + took) / 8;
-        self.turns.charge(level.index(), took);
         match ran {
             PollOutcome::Pending => {}
             PollOutcome::Woken(token) => self.requeue(token),

@@ -4,12 +4,13 @@ use std::any::Any;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio_util::sync::CancellationToken;
+use tokio::sync::SetOnce;
 use tripod_model::Priority;
 
 use crate::adaptive::TaskProfile;
 use crate::admission::{Holdings, TaskHeap};
 use crate::engine::callback::Callback;
+#[cfg(feature = "tower")]
 use crate::engine::caller::Caller;
 use crate::engine::kind::Kind;
 use crate::engine::panics::catch;
@@ -37,11 +38,12 @@ pub(crate) struct Extra {
     /// The task's features, for schedulers that learn.
     pub(crate) profile: Option<Box<TaskProfile>>,
     pub(crate) callbacks: Vec<Callback>,
-    /// Set if the task fails by returning an error.
+    /// Set if the text of an `Err` is known.
     pub(crate) describe_error: Option<DescribeError>,
     pub(crate) times: Times,
     pub(crate) holdings: Holdings,
     /// Set if the task only holds permits and memory for a future that its caller polls.
+    #[cfg(feature = "tower")]
     pub(crate) caller: Option<Caller>,
     /// The task's spans, if tracing is on.
     spans: Option<Box<Spans>>,
@@ -49,7 +51,7 @@ pub(crate) struct Extra {
     /// stop.
     has_begun: AtomicBool,
     /// The token that is cancelled when the task is told to stop. It is created on first use.
-    stop: OnceLock<CancellationToken>,
+    stop: OnceLock<Box<SetOnce<()>>>,
     progress: Mutex<Progress>,
     attempt: AtomicU32,
     postponed_ns: AtomicU64,
@@ -71,6 +73,7 @@ impl Default for Extra {
             describe_error: None,
             times: Times::default(),
             holdings: Holdings::default(),
+            #[cfg(feature = "tower")]
             caller: None,
             spans: None,
             has_begun: AtomicBool::new(false),
@@ -88,9 +91,9 @@ impl Default for Extra {
 impl Extra {
     /// The fields for a task without options that needs a full attempt. The task `is_new` if it has
     /// not started yet.
-    pub(crate) fn of_counted_task(is_new: bool) -> Self {
+    pub(crate) fn of_measured_task(is_new: bool) -> Self {
         let mut extra = Self { attempt: AtomicU32::new(u32::from(!is_new)), ..Self::default() };
-        extra.holdings.heap = Some(TaskHeap::counted());
+        extra.holdings.heap = Some(TaskHeap::default());
         extra
     }
 
@@ -123,15 +126,15 @@ impl Extra {
         self.spans.as_ref()?.enter()
     }
 
-    /// Returns a token that is cancelled when the task is told to stop.
-    pub(crate) fn stop_token(&self) -> &CancellationToken {
-        self.stop.get_or_init(CancellationToken::new)
+    /// Returns a flag that is set when the task is told to stop.
+    pub(crate) fn stop_flag(&self) -> &SetOnce<()> {
+        self.stop.get_or_init(Box::default)
     }
 
     /// Wakes futures that wait for a stop request. Must not be called under a lock.
     pub(crate) fn announce_stop(&self) {
-        // Cancelling the token calls wakers, which may be user code and may panic.
-        if let Err(panic) = catch(|| self.stop_token().cancel()) {
+        // Setting the flag calls wakers, which may be user code and may panic.
+        if let Err(panic) = catch(|| _ = self.stop_flag().set(())) {
             panic.log("a waker that waits for a cancellation");
         }
     }

@@ -8,7 +8,6 @@ use tripod_metrics::MetricsCollector;
 use tripod_model::Priority;
 
 use crate::admission::Admission;
-use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::cell::{HandleRef, NewTask, Token};
 use crate::engine::shared::IfFull;
 use crate::engine::shared::{Parts, SchedulerCore};
@@ -16,7 +15,7 @@ use crate::engine::telemetry::Telemetry;
 use crate::engine::user_values::UserValues;
 use crate::engine::watchdog::Watchdog;
 use crate::queue::discipline::Discipline;
-use crate::queue::{Executor, NEVER, Queue, Rules};
+use crate::queue::{Executor, NEVER, Queue, Rules, UNLIMITED};
 
 /// A runtime that only provides a handle. Nothing runs on it.
 static RUNTIME: LazyLock<Runtime> =
@@ -30,9 +29,9 @@ pub(crate) fn runtime() -> Handle {
 /// Creates the shared state of a scheduler with this many permits.
 pub(crate) fn shared(drivers: usize, permits: u32) -> Arc<SchedulerCore> {
     let rules = Rules {
-        permits: [permits, 0, 0],
+        concurrency: permits,
+        threads: [UNLIMITED, 0, 0],
         emergency_slots: 0,
-        is_urgent_unlimited: false,
         waiting_max: 10,
         drops_oldest: false,
         max_wait_ns: [NEVER; Priority::COUNT],
@@ -44,7 +43,6 @@ pub(crate) fn shared(drivers: usize, permits: u32) -> Arc<SchedulerCore> {
         queue: Queue::new(rules),
         drivers,
         processors: drivers,
-        blocking_pool: BlockingPool::new(0),
         telemetry: Telemetry::register(&METRICS).unwrap(),
         admission: Admission::default(),
         watchdog: Watchdog::new(Duration::MAX),
@@ -60,9 +58,8 @@ pub(crate) fn shared(drivers: usize, permits: u32) -> Arc<SchedulerCore> {
 
 #[cfg(loom)]
 pub(crate) fn driver(shared: &Arc<SchedulerCore>, number: usize) -> crate::engine::driver::Driver {
-    use crate::queue::policy::{Policy, PollingTimes};
-    let turns = PollingTimes::new(Policy::Strict, Default::default());
-    crate::engine::driver::Driver::new(Arc::clone(shared), number, turns, false)
+    let passed = crate::queue::passed::PassedPriorities::new(Default::default());
+    crate::engine::driver::Driver::new(Arc::clone(shared), number, passed, false)
 }
 
 pub(crate) fn submit<F>(shared: &Arc<SchedulerCore>, future: F) -> HandleRef<F::Output>

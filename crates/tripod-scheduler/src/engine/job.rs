@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 /// One piece of work. It keeps the scheduler alive until it has run.
-type Job = Box<dyn FnOnce() + Send>;
+pub(crate) type Job = Box<dyn FnOnce() + Send>;
 
 /// Creates the jobs for one part of the engine. It does not keep the scheduler alive itself, since
 /// the scheduler owns the part.

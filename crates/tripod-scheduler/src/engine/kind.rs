@@ -7,16 +7,11 @@ use tripod_memory::heap::STEP_BYTES;
 
 use crate::adaptive::{ConcurrencyLimit, Sample};
 use crate::engine::callback::Callback;
-use crate::engine::retry_budget::RetryBudget;
 use crate::engine::telemetry::{KindNumbers, seconds};
 use crate::heap::Class;
 use crate::queue::lifecycle::LifecycleEnd;
 use crate::queue::{EndedAttempt, Rate};
 use crate::sync::{AtomicBool, Mutex, Ordering, lock};
-
-/// Retries per second that a kind with limited retries always has, so that a kind with little load
-/// can retry at all.
-const RETRIES_PER_S: u32 = 10;
 
 /// The limits of a kind, and the callbacks for its tasks.
 #[derive(Debug)]
@@ -25,8 +20,6 @@ pub(crate) struct KindSettings {
     pub(crate) concurrency: u32,
     pub(crate) adaptive: Option<ConcurrencyLimit>,
     pub(crate) rate: Option<Rate>,
-    /// How many retries there may be per hundred first attempts; `None` if they are not limited.
-    pub(crate) retry_share_percent: Option<u32>,
     pub(crate) callbacks: Vec<Callback>,
 }
 
@@ -38,13 +31,11 @@ pub(crate) struct Kind {
     /// Whether the kind has limits. If so, it must not be forgotten.
     is_limited: AtomicBool,
     callbacks: RwLock<Arc<[Callback]>>,
-    /// The kind's budget for retries; `None` if retries are not limited.
-    retries: Mutex<Option<RetryBudget>>,
     /// Whether `limit` is set. This flag lets kinds without an adaptive limit avoid the lock.
     is_adaptive: AtomicBool,
     limit: Mutex<Option<ConcurrencyLimit>>,
     pub(crate) numbers: KindNumbers,
-    /// The heap class of the kind; `None` if the heap is not counted.
+    /// The heap class of the kind; `None` if memory is not measured.
     pub(crate) heap: Option<Arc<Class>>,
 }
 
@@ -61,7 +52,6 @@ impl Kind {
             limiter,
             is_limited: AtomicBool::new(false),
             callbacks: RwLock::new(Arc::new([])),
-            retries: Mutex::new(None),
             is_adaptive: AtomicBool::new(false),
             limit: Mutex::new(None),
             numbers,
@@ -72,8 +62,6 @@ impl Kind {
     /// Stores the limits, except the concurrency and the rate, which the queue enforces.
     pub(crate) fn set_limits(&self, limits: KindSettings) {
         self.is_limited.store(true, Ordering::Relaxed);
-        let share_percent = limits.retry_share_percent;
-        *lock(&self.retries) = share_percent.map(|share| RetryBudget::new(share, RETRIES_PER_S));
         *self.callbacks.write().unwrap_or_else(PoisonError::into_inner) = limits.callbacks.into();
         self.is_adaptive.store(limits.adaptive.is_some(), Ordering::Relaxed);
         *lock(&self.limit) = limits.adaptive;
@@ -108,15 +96,8 @@ impl Kind {
         Arc::clone(&self.callbacks.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Records how long a task of this kind waited for its start. A first attempt also adds to the
-    /// kind's budget for retries.
-    pub(crate) fn note_start(&self, now_ns: u64, attempt: u32, waited_ns: u64) {
-        if attempt == 1
-            && self.is_limited()
-            && let Some(retries) = &mut *lock(&self.retries)
-        {
-            retries.note_attempt(now_ns);
-        }
+    /// Records how long a task of this kind waited for its start.
+    pub(crate) fn note_start(&self, waited_ns: u64) {
         self.numbers.wait_seconds.observe(seconds(waited_ns));
     }
 
@@ -149,9 +130,5 @@ impl Kind {
     /// Returns the learned limit, if the kind learns one.
     pub(crate) fn found_limit(&self) -> Option<u32> {
         lock(&self.limit).as_ref().map(ConcurrencyLimit::current)
-    }
-
-    pub(crate) fn may_retry(&self, now_ns: u64) -> bool {
-        lock(&self.retries).as_mut().is_none_or(|retries| retries.try_retry(now_ns))
     }
 }

@@ -1,7 +1,7 @@
 //! The watchdog's thread, which does the work that a blocked worker cannot do.
 //!
 //! The thread makes the [watchdog](super::watchdog) check for long polls, and reports them. It also
-//! measures the heap of blocking tasks and the resident memory, starts extra requests, and updates
+//! measures the heap of blocking tasks and the resident memory, and updates
 //! the metric series of single tasks. It warns if the line for permits stands still. It sleeps
 //! while nothing is polled.
 
@@ -92,14 +92,10 @@ impl PatrolState {
             // Light attempts do not read the meter, and long ones may have no full attempt beside
             // them.
             shared.admission.heap.as_ref().inspect(|heap| heap.review_calm(shared.clock.now_ns()));
-            shared.start_extra_request();
         }
-        let has_crowd = shared.offer_turn();
         let is_busy = || {
             shared.drivers.is_any_working()
                 || has_grown
-                || has_crowd
-                || shared.has_extra_request()
                 || has_blocking()
                 || shared.watchdog.has_driverless_poll()
         };

@@ -10,13 +10,12 @@
 #![allow(unsafe_code, reason = "the queue hands out pointers, whose references it owns")]
 
 mod credit;
-mod crowding;
 mod drive;
-mod extra_requests;
 mod gauges;
 mod kinds;
 mod memory;
 mod permits;
+mod pools;
 mod query;
 mod run;
 mod submit;
@@ -30,14 +29,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::{Notify, SetOnce};
 use tripod_model::Priority;
 
 pub(crate) use self::submit::IfFull;
 use crate::adaptive::Learner;
 use crate::admission::{Admission, Applicant};
-use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::callback::{Callback, CallbackThreads};
 use crate::engine::capacity_waiters::CapacityWaiters;
 use crate::engine::cell::{EndedTask, Finalized, TaskPtr, TaskRef, Token};
@@ -50,7 +47,7 @@ use crate::engine::events::Events;
 use crate::engine::inbox::{Inbox, Submission};
 use crate::engine::kind::Kind;
 use crate::engine::permit_watch::PermitWatch;
-use crate::engine::processors::Processors;
+use crate::engine::pool::Pool;
 use crate::engine::telemetry::Telemetry;
 use crate::engine::termination::{OutcomeCounts, Refusals, Termination};
 use crate::engine::user_values::UserValues;
@@ -97,11 +94,10 @@ pub(crate) struct SchedulerState {
 }
 
 impl SchedulerState {
-    /// Whether a blocking or compute task could start now.
+    /// For the blocking and the compute pool, whether a task could start now.
     #[inline]
-    fn has_work_for_pools(&self) -> bool {
-        self.queue.startable(Executor::Blocking) != 0
-            || self.queue.startable(Executor::Compute) != 0
+    fn work_for_pools(&self) -> [bool; 2] {
+        [Executor::Blocking, Executor::Compute].map(|it| self.queue.startable(it) != 0)
     }
 
     /// Whether a shutdown has nothing left to wait for, apart from callbacks.
@@ -136,15 +132,14 @@ pub(crate) struct SchedulerCore {
     pub(crate) woken: WokenTasks,
     pub(crate) inbox: Inbox<TaskPtr>,
     pub(crate) drivers: DriverPool,
-    pub(crate) blocking_pool: BlockingPool,
+    /// The blocking and the compute pool.
+    pub(crate) pools: [Pool; 2],
     pub(crate) clock: Clock,
     clock_hold: ClockHold,
     pub(crate) telemetry: Telemetry,
     pub(crate) admission: Admission,
     pub(crate) watchdog: Watchdog,
-    pub(crate) processors: Processors,
-    crowd: crowding::Crowd,
-    extra_requests: extra_requests::ExtraRequests,
+    pub(crate) processors: usize,
     pub(crate) user_values: UserValues,
     kinds: Kinds,
     /// Learns the duration of tasks, if the order depends on it.
@@ -159,13 +154,15 @@ pub(crate) struct SchedulerCore {
     pub(crate) runtime: Handle,
     pub(crate) alarm: Notify,
     pub(crate) termination: Termination,
-    /// Cancelled when a shutdown begins.
-    pub(crate) closing: CancellationToken,
+    /// Set when a shutdown begins.
+    closing: SetOnce<()>,
+    /// A flag for each recurring task, which is set when it ends.
+    schedules: Mutex<Vec<Arc<SetOnce<()>>>>,
     drivers_left: AtomicUsize,
     has_runtime_ended: AtomicBool,
     jitter: RandomState,
     #[cfg(feature = "rayon")]
-    pub(crate) compute_pool: crate::engine::compute_pool::ComputePool,
+    compute_pool: crate::engine::compute_pool::ComputePool,
 }
 
 /// Actions that follow from a change of the state, for after the lock is released.
@@ -183,7 +180,7 @@ pub(crate) struct DeferredActions {
     missed: Vec<TaskId>,
     wakes: bool,
     /// Whether tasks wait for the blocking pool or the compute pool.
-    wakes_pools: bool,
+    wakes_pools: [bool; 2],
     makes_room: bool,
     refreshes_memory_requests: bool,
     sets_alarm: bool,
@@ -205,7 +202,6 @@ pub(crate) struct Parts {
     pub(crate) queue: Queue<TaskPtr>,
     pub(crate) drivers: usize,
     pub(crate) processors: usize,
-    pub(crate) blocking_pool: BlockingPool,
     pub(crate) telemetry: Telemetry,
     pub(crate) admission: Admission,
     pub(crate) watchdog: Watchdog,
@@ -257,15 +253,13 @@ impl SchedulerCore {
             woken: WokenTasks::default(),
             inbox: Inbox::default(),
             drivers: DriverPool::new(parts.drivers, parts.runtime.clone()),
-            blocking_pool: parts.blocking_pool,
+            pools: Default::default(),
             clock: Clock::new(),
             clock_hold: ClockHold::default(),
             telemetry: parts.telemetry,
             admission: parts.admission,
             watchdog: parts.watchdog,
-            processors: Processors::new(parts.processors),
-            crowd: crowding::Crowd::default(),
-            extra_requests: extra_requests::ExtraRequests::default(),
+            processors: parts.processors,
             user_values: parts.user_values,
             kinds: Kinds::default(),
             learner: parts.learner,
@@ -278,12 +272,13 @@ impl SchedulerCore {
             runtime: parts.runtime,
             alarm: Notify::new(),
             termination: Termination::default(),
-            closing: CancellationToken::new(),
+            closing: SetOnce::new(),
+            schedules: Mutex::new(Vec::new()),
             drivers_left: AtomicUsize::new(parts.drivers),
             has_runtime_ended: AtomicBool::new(false),
             jitter: RandomState::new(),
             #[cfg(feature = "rayon")]
-            compute_pool: crate::engine::compute_pool::ComputePool::new(parts.compute_pool),
+            compute_pool: crate::engine::compute_pool::ComputePool(parts.compute_pool),
         }
     }
 
@@ -427,7 +422,7 @@ impl SchedulerCore {
             self.apply_effects(state, now, deferred);
             deferred.wakes |= self.publish(state);
         }
-        deferred.wakes_pools |= state.has_work_for_pools();
+        deferred.wakes_pools = state.work_for_pools();
         self.watch_permits(state, now);
         let next = self.next_tick_ns(state);
         if next < state.alarm_ns {
@@ -460,7 +455,7 @@ impl SchedulerCore {
             TaskEffect::Discard { id, payload, outcome, cause } => {
                 // SAFETY: the queue discards each task once.
                 let token = unsafe { payload.token() };
-                if state.gives_back && token.is_new() {
+                if state.gives_back && token.is_new() && !state.queue.is_subtask(id) {
                     state.tally.returned += 1;
                     state.returning += 1;
                     state.queue.forget(id);
@@ -584,7 +579,11 @@ impl SchedulerCore {
             if let Some(learner) = &self.learner {
                 learn(learner, finalized.task(), ran_ns, outcome);
             }
-            self.report_end(finalized.task(), outcome, || finalized.error());
+            let error = || match outcome {
+                LifecycleEnd::Failed => finalized.error(),
+                _ => finalized.task().stop_error(outcome).to_string().into(),
+            };
+            self.report_end(finalized.task(), outcome, ran_ns, error);
             drop(finalized);
         }
         if std::mem::take(&mut deferred.wakes) {
@@ -624,10 +623,7 @@ impl SchedulerCore {
             if let Some(token) = self.begin(&start, self.clock.now_ns()) {
                 match executor {
                     Executor::Driver => self.wake(token),
-                    _ => {
-                        self.blocking_pool.run(token);
-                        self.clock_hold.begin(&self.runtime);
-                    }
+                    _ => self.run_in_pool(executor, token),
                 }
             }
         }
@@ -652,19 +648,13 @@ impl SchedulerCore {
         if std::mem::take(&mut deferred.refreshes_memory_requests) {
             self.admission.review_soon();
         }
-        if std::mem::take(&mut deferred.wakes_pools) {
-            self.clock_hold.begin(&self.runtime);
-            self.blocking_pool.wake();
-            #[cfg(feature = "rayon")]
-            self.compute_pool.wake();
-        }
+        self.wake_pools(std::mem::take(&mut deferred.wakes_pools));
         if std::mem::take(&mut deferred.is_drained) {
             self.termination.finish(self.state().tally);
             self.drivers.wake_all();
             self.alarm.notify_one();
             self.admission.review_soon();
             self.capacity_waiters.notify_all();
-            self.blocking_pool.end();
             self.watchdog.end_sleep();
             self.callback_threads.end();
         }
@@ -700,8 +690,8 @@ impl SchedulerCore {
             // Only the total timeout can pass while a task waits.
             None => TaskError::of_outcome(outcome, NEVER),
         };
-        let finalized = token.discard(error, outcome).finalize();
-        self.report_end(&task, outcome, Arc::default);
+        let finalized = token.discard(error.clone(), outcome).finalize();
+        self.report_end(&task, outcome, 0, || error.to_string().into());
         drop(finalized);
     }
 
@@ -728,11 +718,17 @@ impl SchedulerCore {
         }
     }
 
-    /// Reports the end of a task to callbacks and listeners.
+    /// Reports the end of a task to callbacks and listeners. `error` says why it did not succeed.
     #[inline]
-    fn report_end(&self, task: &TaskRef, outcome: LifecycleEnd, error: impl FnOnce() -> Arc<str>) {
+    fn report_end(
+        &self,
+        task: &TaskRef,
+        outcome: LifecycleEnd,
+        ran_ns: u64,
+        error: impl FnOnce() -> Arc<str>,
+    ) {
         if self.may_have_callbacks(task) {
-            self.run_callbacks(task, outcome, error);
+            self.run_callbacks(task, outcome, ran_ns, error);
         }
         self.notify_listeners(task.id());
     }
@@ -741,6 +737,7 @@ impl SchedulerCore {
         &self,
         task: &TaskRef,
         outcome: LifecycleEnd,
+        ran_ns: u64,
         error: impl FnOnce() -> Arc<str>,
     ) {
         let extra = task.extra();
@@ -752,12 +749,14 @@ impl SchedulerCore {
             return self.callback_threads.call_none();
         }
         let attempt = extra.map_or(1, |extra| extra.attempt().max(1));
-        let error = if outcome == LifecycleEnd::Failed { error() } else { Arc::default() };
+        let error = (outcome != LifecycleEnd::Succeeded).then(error);
         let end = TaskEnd {
             id: task.id(),
             kind: kind.map(|kind| Arc::clone(kind.shared_name())),
             priority: task.priority(),
-            status: TaskStatus::ended(outcome, Some(error), attempt),
+            status: TaskStatus::ended(outcome, error.clone(), attempt),
+            error,
+            duration: Duration::from_nanos(ran_ns),
             heap_peak_bytes: self.admission.counted_heap().map(|_| task.ended_heap_peak_bytes()),
         };
         self.callback_threads.call(own.iter().chain(of_kind).chain(&self.callbacks), end);
@@ -845,7 +844,7 @@ impl DeferredActions {
     #[inline]
     fn has_rare_actions(&self) -> bool {
         self.sets_alarm
-            || self.wakes_pools
+            || self.wakes_pools != [false; 2]
             || self.makes_room
             || self.refreshes_memory_requests
             || self.ends_group

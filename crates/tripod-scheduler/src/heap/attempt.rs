@@ -5,6 +5,7 @@ mod native;
 mod need;
 mod trial;
 
+use std::any::TypeId;
 use std::cell::Cell;
 use std::panic::Location;
 use std::sync::atomic::AtomicUsize;
@@ -13,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tripod_memory::heap::{HeapAccount, HeapUsage, STEP_BYTES};
 
+use super::children::Children;
 use super::class::{BODY_BYTES_MIN, Class, Forecasts};
 use super::forecast::{HeapNeed, TaskProgress, with_tolerance};
 use super::growth::Growth;
@@ -30,6 +32,8 @@ pub(crate) struct TaskFacts {
     pub(crate) id: TaskId,
     pub(crate) kind: Option<Arc<str>>,
     pub(crate) location: &'static Location<'static>,
+    /// See [`Source::future`](super::Source::future).
+    pub(crate) future: Option<TypeId>,
     pub(crate) sort: Sort,
     /// Whether the user has said how much memory the task needs.
     pub(crate) is_given: bool,
@@ -40,7 +44,7 @@ pub(crate) struct TaskFacts {
     pub(crate) has_effects: bool,
     /// The task's place in a stream of similar tasks, which count as a kind.
     pub(crate) batch: Option<BatchPlace>,
-    /// Whether the task starts beyond the default of one for each processor.
+    /// Whether its class already has a task for each processor.
     pub(crate) is_extra: bool,
     /// Whether the task has a time limit that a wait for trials would use up.
     pub(crate) has_deadline: bool,
@@ -71,6 +75,9 @@ pub(super) struct MemoryAtOpening {
     pub(super) is_counted: bool,
     /// Whether the process was at the safe limit of the container or the machine.
     pub(super) is_full: bool,
+    /// If the heap was beyond the budget, how many tasks of a class may hand off work without
+    /// asking.
+    pub(super) unchecked_max: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,6 +139,7 @@ pub(super) struct AttemptState {
     is_unforeseen: bool,
     /// Whether the last poll was a [handoff](super::handoff).
     pub(super) awaits_work: bool,
+    pub(super) children: Children,
     /// The time that the attempt's polls have taken.
     pub(super) busy_ns: u64,
     /// When the current poll began.
@@ -262,9 +270,9 @@ impl Attempt {
         self.probe.wake_task();
     }
 
-    /// Whether this is an async task without a kind. Such tasks may differ widely, so their
-    /// forecast only decides when they start, and does not stay reserved.
-    fn is_async_without_kind(&self) -> bool {
+    /// See [`GateFacts::is_unnamed`]. Such a task needs room for its forecast before each poll, but
+    /// reserves none while it waits, since it may wait for a task that needs that room.
+    fn is_unnamed(&self) -> bool {
         self.task.kind.is_none() && self.task.sort == Sort::Async && self.task.batch.is_none()
     }
 
@@ -330,13 +338,14 @@ impl Attempt {
         if is_start || now_ns > state.paused_ns {
             state.moved_ns = now_ns;
         }
-        state.status = if is_start { GateStatus::Running } else { GateStatus::Resumed };
+        match is_start {
+            true => self.start(state),
+            false => state.status = GateStatus::Resumed,
+        }
         state.reserved.outside_bytes = state.reserved.outside_bytes.max(claim.need.outside_bytes);
         (state.reserved.native_bytes, state.has_outgrown_native) = (claim.need.native_bytes, false);
         self.reserve(state, claim.need.own_bytes.max(state.kept_bytes));
-        if (is_start && !self.is_async_without_kind())
-            || (claim.is_request && !state.exchange.is_sending)
-        {
+        if (is_start && !self.is_unnamed()) || (claim.is_request && !state.exchange.is_sending) {
             state.kept_bytes = state.reserved.own_bytes;
         }
         state.body_bytes = claim.body_bytes;
@@ -355,6 +364,12 @@ impl Attempt {
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
     }
 
+    pub(super) fn start(&self, state: &mut AttemptState) {
+        if std::mem::replace(&mut state.status, GateStatus::Running) == GateStatus::Unstarted {
+            self.class.started.fetch_add(1, Relaxed);
+        }
+    }
+
     /// Marks the attempt as one that has run as a [light](super::light) one, with `credit_bytes` as
     /// its reservation.
     pub(super) fn take_over(
@@ -364,10 +379,10 @@ impl Attempt {
         has_awaited: bool,
         now_ns: u64,
     ) {
-        (state.status, state.began_ns, state.moved_ns) =
-            (GateStatus::Running, Some(now_ns), now_ns);
+        self.start(state);
+        (state.began_ns, state.moved_ns) = (Some(now_ns), now_ns);
         (state.was_light, state.has_awaited, state.polled_ns) = (true, has_awaited, now_ns);
-        state.kept_bytes = if self.is_async_without_kind() { 0 } else { credit_bytes };
+        state.kept_bytes = if self.is_unnamed() { 0 } else { credit_bytes };
         state.used_bytes = self.usage().bytes;
         self.reserve(state, state.kept_bytes);
     }
@@ -423,11 +438,6 @@ impl Attempt {
             && usage.bytes
                 >= state.checked_bytes.unwrap_or(state.reserved.own_bytes).max(state.given_bytes)
                     + STEP_BYTES;
-        // A task without a kind outgrows its reservation with every step. Once it has its usual
-        // size, a pause would only keep its memory in use for longer.
-        if state.has_outgrown && self.is_async_without_kind() {
-            state.has_outgrown = self.unforeseen_bytes(state) > 0;
-        }
         if has_grown && state.growth.is_headway {
             state.moved_ns = now_ns;
         }
@@ -443,11 +453,11 @@ impl Attempt {
         // only if the task really grows.
         if state.is_producer {
             state.kept_bytes = 0;
-        } else if has_grown && !self.is_async_without_kind() {
+        } else if has_grown && !self.is_unnamed() {
             state.kept_bytes = state.reserved.own_bytes;
         }
         self.reserve(state, state.kept_bytes);
-        if self.is_async_without_kind() && !state.awaits_work {
+        if self.is_unnamed() && !state.awaits_work {
             state.reserved.native_bytes = 0;
         }
         if is_pending {
@@ -528,7 +538,8 @@ impl GatedTask for Arc<Attempt> {
             may_refuse: is_request && !is_committed && self.limits.is_counted,
             is_trial: self.is_untried(&state, need),
             only_tries,
-            is_extra: self.task.is_extra,
+            is_extra: self.task.is_extra && (is_request || self.task.batch.is_some()),
+            is_unnamed: self.is_unnamed(),
             is_ahead: is_next == Some(false),
         }
     }

@@ -70,8 +70,7 @@ impl Heap {
 
     /// Sets the mark anew, if that is due.
     pub(crate) fn review_calm(&self, now_ns: u64) {
-        let is_due =
-            self.is_counted && self.is_limited() && now_ns >= self.calm.due_ns.load(Relaxed);
+        let is_due = self.is_limited() && now_ns >= self.calm.due_ns.load(Relaxed);
         let Some((load, _)) = self.budget.as_ref().filter(|_| is_due) else { return };
         self.calm.due_ns.store(now_ns + REVIEW_NS, Relaxed);
         // The level is read first, so that memory which is taken during the review counts twice,
@@ -79,14 +78,14 @@ impl Heap {
         let level_bytes = load.rough_level_bytes();
         let resident_bytes = self.resident_bytes(now_ns);
         let gate = self.gate();
-        let load = load.now();
+        let Some(load) = self.load(gate.held_bytes()) else { return };
         let (outside_bytes, native_bytes) = gate.reserved_beside_tasks();
         let used_bytes =
             load.used_bytes + load.outside_bytes.saturating_sub(load.spare_bytes) + outside_bytes;
         let coming_bytes = self.total.unallocated_bytes() + outside_bytes + native_bytes;
         let in_budget = (load.limit_bytes / 2).checked_sub(used_bytes);
         let in_container =
-            (self.meter.capacity_bytes() / 2).checked_sub(resident_bytes + coming_bytes);
+            (self.native_room_bytes() / 2).checked_sub(resident_bytes + coming_bytes);
         let room_bytes = in_budget.min(in_container).filter(|_| !gate.has_waiters());
         self.calm.limit_bytes.store(load.limit_bytes, Relaxed);
         self.calm.set_mark(

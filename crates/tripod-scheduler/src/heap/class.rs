@@ -1,12 +1,15 @@
 //! A class is a set of tasks that share a forecast. Tasks are grouped by route, or else by kind, or
-//! else by priority and place in the source.
+//! else by their [`Source`].
 
+use std::any::TypeId;
 use std::collections::HashMap;
+use std::panic::Location;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use tripod_memory::heap::{HeapTotal, STEP_BYTES};
+use tripod_model::Priority;
 
 use super::forecast::{Forecast, NativeForecast, RunTime};
 use super::lock;
@@ -20,6 +23,17 @@ pub(super) const BODY_BYTES_MIN: u64 = 1024;
 /// Only tasks whose input is smaller than 2 to this power can be light.
 const LIGHT_SIZE_BITS: usize = 23;
 
+/// What stands for the kind of a task that has none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Source {
+    /// Where the task was submitted.
+    pub(crate) location: &'static Location<'static>,
+    /// The type of the task's future, because one line may submit all sorts of work for its
+    /// callers. It is `None` for the items of a batch, which are alike in any case.
+    pub(crate) future: Option<TypeId>,
+    pub(crate) priority: Priority,
+}
+
 /// What a class expects of its next task, for [light](super::light) attempts. It exists only if
 /// that task is likely to need nothing but heap of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,18 +43,11 @@ impl LightForecast {
     /// Set in every outlook, so that 0 means none.
     const EXISTS: u16 = 1;
     const MAY_AWAIT: u16 = 1 << 1;
-    const IS_BRIEF: u16 = 1 << 2;
     const STEPS_SHIFT: u32 = 3;
 
-    fn new(bytes: u64, may_await: bool, is_brief: bool) -> Option<Self> {
+    fn new(bytes: u64, may_await: bool) -> Option<Self> {
         let steps = u16::try_from((bytes / STEP_BYTES) << Self::STEPS_SHIFT).ok()?;
-        let flag = |flag, is_set| if is_set { flag } else { 0 };
-        Some(Self(
-            steps
-                | Self::EXISTS
-                | flag(Self::MAY_AWAIT, may_await)
-                | flag(Self::IS_BRIEF, is_brief),
-        ))
+        Some(Self(steps | Self::EXISTS | if may_await { Self::MAY_AWAIT } else { 0 }))
     }
 
     /// The peak of the task's heap, in whole steps.
@@ -51,13 +58,6 @@ impl LightForecast {
     /// Whether it is known what a task needs that awaits something.
     pub(super) fn may_await(self) -> bool {
         self.0 & Self::MAY_AWAIT != 0
-    }
-
-    /// Whether the task takes so little processor time that a wait for an idle processor would not
-    /// be worth its cost.
-    #[cfg(feature = "tower")]
-    pub(crate) fn is_brief(self) -> bool {
-        self.0 & Self::IS_BRIEF != 0
     }
 }
 
@@ -82,6 +82,8 @@ pub(crate) struct Class {
     pub(super) is_half_full: Arc<AtomicBool>,
     /// How many attempts run or wait for room.
     pub(super) members: AtomicU64,
+    /// How many of them have started.
+    pub(super) started: AtomicU64,
     forecasts: Mutex<Forecasts>,
     routes: Mutex<Routes>,
     #[cfg(feature = "tower")]
@@ -105,9 +107,6 @@ pub(crate) struct Forecasts {
     /// How many tasks that await something have to end without a [handoff](super::handoff) before
     /// the class has an outlook again. A light attempt cannot measure the work that it hands off.
     pub(super) handoff_doubts: u32,
-    /// Whether each of the last two tasks was brief. One slow task proves nothing, because its
-    /// thread may have lost the processor.
-    pub(super) were_brief: [bool; 2],
 }
 
 impl Forecasts {
@@ -118,7 +117,7 @@ impl Forecasts {
         let [work, sending] = [&self.work, &self.sending].map(|it| it.need(largest_bytes));
         let is_alone = work.outside_bytes.max(sending.outside_bytes) < STEP_BYTES && !work.spawns;
         let bytes = work.own_bytes.max(sending.own_bytes);
-        LightForecast::new(bytes, may_await, self.were_brief.contains(&true))
+        LightForecast::new(bytes, may_await)
             .filter(|_| work.is_known && is_alone && self.handoff_doubts == 0)
     }
 }
@@ -138,6 +137,7 @@ impl Class {
             total: whole.part(),
             is_half_full: Arc::clone(is_half_full),
             members: AtomicU64::new(0),
+            started: AtomicU64::new(0),
             forecasts: Mutex::default(),
             routes: Mutex::default(),
             #[cfg(feature = "tower")]
@@ -187,15 +187,8 @@ impl Class {
         self.published.sample_ns.try_update(Relaxed, Relaxed, next).is_ok()
     }
 
-    /// Whether recent tasks have handed off work, and the work for an input of `size_bytes` has
-    /// needed less than a step.
-    pub(crate) fn hands_off_little(&self, size_bytes: u64) -> bool {
-        let forecasts = self.forecasts();
-        let need = forecasts.work.need(size_bytes);
-        forecasts.handoff_doubts > 0 && need.is_known && need.outside_bytes < STEP_BYTES
-    }
-
     /// The class of a route of this kind, if the route has had a request.
+    #[cfg(feature = "tower")]
     pub(crate) fn find_route(&self, name: &str) -> Option<Arc<Self>> {
         lock(&self.routes).get(name).map(|(route, _)| Arc::clone(route))
     }

@@ -10,7 +10,9 @@
 //!   handoffs, but cost some microseconds. Other threads change them too, so a poll can be mistaken
 //!   for a handoff, which only delays similar tasks.
 
+use std::cell::Cell;
 use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
@@ -20,6 +22,24 @@ use tripod_memory::heap::{HeapAccount, HeapTotal, take_padded_sizes, uncounted};
 use tripod_os::own_threads;
 
 use super::lock;
+
+/// How many tokio tasks the schedulers have spawned for their own work.
+static OWN_SPAWNS: AtomicU64 = AtomicU64::new(0);
+
+thread_local! {
+    /// If the current poll has made such a spawn, the padded blocks that it had allocated before.
+    static BEFORE_OWN_SPAWN: Cell<Option<u64>> = const { Cell::new(None) };
+}
+
+/// Runs code that spawns one tokio task for the scheduler. That is no handoff of the task which is
+/// being polled: the blocking task that it has submitted is measured and held back by itself.
+pub(crate) fn own_spawn<R>(spawn: impl FnOnce() -> R) -> R {
+    BEFORE_OWN_SPAWN.set(Some(BEFORE_OWN_SPAWN.get().unwrap_or(0) | take_padded_sizes()));
+    OWN_SPAWNS.fetch_add(1, Relaxed);
+    let result = spawn();
+    take_padded_sizes();
+    result
+}
 
 #[derive(Debug)]
 pub(super) struct Handoffs {
@@ -44,7 +64,7 @@ impl Hasher for IdNumber {
 }
 
 /// How many tokio tasks the process has spawned. This spawns a task that never runs, and leaves
-/// such tasks out.
+/// out such tasks and those of [`own_spawn`].
 fn spawned_tasks() -> u64 {
     static PROBES: Mutex<u64> = Mutex::new(0);
     let mut number = IdNumber::default();
@@ -52,7 +72,7 @@ fn spawned_tasks() -> u64 {
         let (tasks, mut probes) = (LocalSet::new(), lock(&PROBES));
         tasks.spawn_local(async {}).id().hash(&mut number);
         *probes += 1;
-        number.finish().wrapping_sub(*probes)
+        number.finish().wrapping_sub(*probes + OWN_SPAWNS.load(Relaxed))
     })
 }
 
@@ -75,11 +95,13 @@ impl Handoffs {
     ) -> (Poll<R>, bool) {
         let before = is_thorough.then(|| (spawned_tasks(), own_threads::count()));
         take_padded_sizes();
+        BEFORE_OWN_SPAWN.set(None);
         let result = poll();
-        let sizes = take_padded_sizes();
+        let before_own_spawn = BEFORE_OWN_SPAWN.get();
+        let sizes = take_padded_sizes() | before_own_spawn.unwrap_or(0);
         let has_more_workers = |(tasks, threads)| {
             ((sizes != 0 || !self.is_counted) && spawned_tasks() != tasks)
-                || own_threads::count() > threads
+                || (before_own_spawn.is_none() && own_threads::count() > threads)
         };
         let is_handoff = result.is_pending()
             && (sizes & !self.channel_sizes != 0 || before.is_some_and(has_more_workers));

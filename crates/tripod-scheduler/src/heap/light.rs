@@ -10,8 +10,8 @@
 //! outlook, hands off work, or finds the calm gone. Only full attempts teach their class, so one
 //! attempt in each [`SAMPLE_NS`] is full from the start.
 
+use std::any::TypeId;
 use std::collections::BTreeMap;
-use std::panic::Location;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -23,7 +23,7 @@ use tripod_os::own_threads;
 
 use super::class::LightForecast;
 use super::rule::LITTLE_PARTS;
-use super::{Attempt, Class, Heap, lock};
+use super::{Attempt, Class, Heap, Source, lock};
 use crate::queue::TaskId;
 
 /// A class that has fewer tasks than one in this time has no light ones. A full attempt takes about
@@ -60,13 +60,16 @@ pub(crate) struct Surprise {
     is_handoff: bool,
 }
 
+/// A [`Source`] with the address of its location, which is quicker to compare.
+type SourceKey = (usize, Priority, Option<TypeId>);
+
 /// What a thread needs to start light attempts.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(super) struct Shard {
-    /// The classes of tasks without a kind, by the address of their location. This is a copy of a
-    /// part of [`Heap::places`].
-    places: Mutex<BTreeMap<(usize, Priority), Arc<Class>>>,
+    /// The classes of tasks without a kind, by their source. This is a copy of a part of
+    /// [`Heap::places`].
+    places: Mutex<BTreeMap<SourceKey, Arc<Class>>>,
     /// The light attempts that have credit. `credit_bytes` is its sum, and changes only under this
     /// lock.
     holders: Mutex<Vec<TaskId>>,
@@ -150,22 +153,14 @@ impl Light {
 }
 
 impl Heap {
-    /// Calls `with` with the class of the tasks without a kind that come from one place in the
-    /// source.
+    /// Calls `with` with the class of the tasks without a kind that have one source.
     #[inline]
-    pub(crate) fn with_class_of<R>(
-        &self,
-        location: &'static Location<'static>,
-        priority: Priority,
-        with: impl FnOnce(&Class) -> R,
-    ) -> R {
+    pub(crate) fn with_class_of<R>(&self, source: Source, with: impl FnOnce(&Class) -> R) -> R {
         let mut places = lock(&self.shards[own_threads::number() % self.shards.len()].places);
-        let key = (std::ptr::from_ref(location).addr(), priority);
+        let key = (std::ptr::from_ref(source.location).addr(), source.priority, source.future);
         match places.get(&key) {
             Some(class) => with(class),
-            None => {
-                with(uncounted(|| places.entry(key).or_insert(self.class_of(location, priority))))
-            }
+            None => with(uncounted(|| places.entry(key).or_insert(self.class_of(source)))),
         }
     }
 
@@ -235,23 +230,20 @@ impl Heap {
         self.shards.iter().flat_map(|shard| lock(&shard.holders).clone()).collect()
     }
 
-    /// Polls a future as a part of a light attempt. `outlook` is the current one of its class; it
-    /// is `None` for an async task without a kind, whose forecast only decides about its start.
+    /// Polls a future as a part of a light attempt. `outlook` is the current one of its class.
     /// Returns `None` without a poll if the attempt has to be promoted first.
     #[inline]
     pub(crate) fn poll_light<R>(
         &self,
         light: &Light,
-        outlook: Option<Option<LightForecast>>,
+        outlook: Option<LightForecast>,
         poll: impl FnOnce() -> Poll<R>,
     ) -> Option<(Poll<R>, Option<Surprise>)> {
         let (state, account) = light.state().zip(light.account.get())?;
         let is_covered = |outlook: LightForecast| {
             u64::from(outlook.steps()) * STEP_BYTES <= state.credit_bytes()
         };
-        if !self.is_calm() || outlook.is_some_and(|outlook| !outlook.is_some_and(is_covered)) {
-            return None;
-        }
+        let outlook = outlook.filter(|outlook| self.is_calm() && is_covered(*outlook))?;
         // Another thread may promote the attempt at any time, and has to know whether it can still
         // be kept from beginning.
         if !state.has(HAS_BEGUN) && light.state.fetch_or(HAS_BEGUN, Acquire) & ON == 0 {
@@ -264,7 +256,7 @@ impl Heap {
         let after = LightState(light.state.load(Relaxed));
         let awaits = result.is_pending() && !after.has(WAITS_FOR_SENDER | IS_SENDING);
         let is_surprise = is_handoff
-            || (awaits && outlook.flatten().is_some_and(|outlook| !outlook.may_await()))
+            || (awaits && !outlook.may_await())
             || peak_bytes >= state.credit_bytes() + STEP_BYTES;
         if awaits && !is_surprise {
             light.set(HAS_AWAITED, true);

@@ -1,5 +1,5 @@
-//! Measures the resident memory of the process, and gives each change to the attempts that were at
-//! work meanwhile.
+//! Measures the resident memory of the process and its children, and gives each change to the
+//! attempts that were at work meanwhile.
 //!
 //! The kernel does not say which task has touched a page. But a task grows only while it is polled,
 //! or awaits a [handoff](super::handoff). So these attempts share each change, and keep the sum as
@@ -201,6 +201,12 @@ impl Heap {
     pub(crate) fn resident_bytes(&self, now_ns: u64) -> u64 {
         self.read_meter(now_ns);
         self.meter.resident_bytes.load(Relaxed)
+    }
+
+    /// The last reading, as a bound on the heap that is resident; `u64::MAX` if there is none.
+    pub(super) fn most_resident_bytes(&self) -> u64 {
+        let bytes = Some(self.meter.resident_bytes.load(Relaxed));
+        bytes.filter(|bytes| *bytes > 0 && !self.options.is_simulated).unwrap_or(u64::MAX)
     }
 
     /// The room for native memory: the container or the machine, and without a counting allocator

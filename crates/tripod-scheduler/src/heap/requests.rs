@@ -95,7 +95,7 @@ impl Heap {
     pub(crate) fn can_never_fit(&self, attempt: &Attempt, now_ns: u64) -> bool {
         self.is_near_limit() && {
             let gate = self.gate();
-            self.decide(now_ns, |at| {
+            self.decide(now_ns, gate.held_bytes(), |at| {
                 Some(gate.can_never_fit(attempt.seniority, self.is_full(), at))
             }) == Some(true)
         }

@@ -43,7 +43,8 @@ impl Heap {
         let awaits = awaits();
         let mut gate = self.gate();
         let mut exempt_task = None;
-        while let Some(grant) = self.decide(now_ns, |at| gate.next(at, &awaits)) {
+        while let Some(grant) = self.decide(now_ns, gate.held_bytes(), |at| gate.next(at, &awaits))
+        {
             let list = if grant.task.is_paused() { &mut review.woken } else { &mut review.started };
             self.carry_out(&mut gate, &grant, now_ns);
             if grant.is_beyond {
@@ -52,14 +53,17 @@ impl Heap {
             list.push(grant.task);
         }
         let is_at_safe_limit = is_standstill
-            && self.decide(now_ns, |at| Some(gate.is_at_safe_limit(&awaits, at))) == Some(true);
+            && self
+                .decide(now_ns, gate.held_bytes(), |at| Some(gate.is_at_safe_limit(&awaits, at)))
+                == Some(true);
         let is_news = self.is_at_safe_limit.swap(is_at_safe_limit, Relaxed) != is_at_safe_limit;
         if is_news {
             // The timeouts of paused tasks run only at the safe limit.
             review.woken.extend(gate.waiters().filter(|it| it.is_paused()).cloned());
         }
         if is_at_safe_limit {
-            review.hopeless = self.decide(now_ns, |at| gate.take_task_to_fail(&awaits, at));
+            review.hopeless =
+                self.decide(now_ns, gate.held_bytes(), |at| gate.take_task_to_fail(&awaits, at));
         }
         let unchanged_ns = now_ns.saturating_sub(gate.changed_ns());
         let still_ns = if review.started.is_empty() {

@@ -44,7 +44,6 @@ impl<P: Copy> Queue<P> {
         let candidate = entry.candidate();
         if limiter_ids == LimiterIds::default() {
             self.executors[candidate.executor as usize].ready.push(&mut self.slots, slot);
-            self.list_request(slot);
         } else if let Some(blocked_by) = self.limiters.find_block(now, limiter_ids, candidate) {
             self.throttle(now, slot, ThrottleCause::Limiter(blocked_by));
         } else {
@@ -61,7 +60,6 @@ impl<P: Copy> Queue<P> {
             cold.rank = rank;
         }
         self.executors[candidate.executor as usize].ready.push(&mut self.slots, slot);
-        self.list_request(slot);
     }
 
     pub(super) fn dequeue(&mut self, slot: u32) {
@@ -394,8 +392,8 @@ impl<P: Copy> Queue<P> {
         let entry = &mut self.slots[slot];
         entry.attempt -= 1;
         let limiter_ids = entry.limiter_ids();
-        let priority = entry.priority;
-        self.executors[entry.executor as usize].leave(priority);
+        let (executor, priority) = (entry.executor, entry.priority);
+        self.return_permits(executor, priority);
         self.note_stop(now, slot, Adaptive::turn_back);
         self.waiting[priority.index()] += 1;
         for started in &mut self.started[..=priority.index()] {

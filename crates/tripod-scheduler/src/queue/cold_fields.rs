@@ -56,8 +56,6 @@ pub(crate) struct ColdFields {
     /// The name of the task's kind, for searches.
     pub(crate) kind_name: Option<Arc<str>>,
     pub(crate) labels: Vec<Arc<str>>,
-    /// Whether the task is a request that may start [without a permit](super::extra).
-    pub(crate) may_be_extra: bool,
 
     /// The forecast of the task's duration, if there is one.
     pub(crate) expected_ns: Option<u64>,
@@ -110,7 +108,6 @@ impl Default for ColdFields {
             families: Vec::new(),
             kind_name: None,
             labels: Vec::new(),
-            may_be_extra: false,
             expected_ns: None,
             length: None,
             record: 0,

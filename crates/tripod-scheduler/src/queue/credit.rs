@@ -22,23 +22,11 @@ pub(crate) struct StartedOnCredit<P> {
     pub(crate) started_ns: u64,
     /// When the task times out.
     pub(crate) due_ns: u64,
-    pub(crate) permit: CreditPermit,
+    /// Whether the task has one of the drawn permits. A request may have [given it
+    /// up](Queue::free_permit).
+    pub(crate) has_permit: bool,
     /// The task's options, which are [unconditional](ColdFields::is_unconditional).
     pub(crate) cold: Option<Box<ColdFields>>,
-}
-
-/// Whether a task on credit has one of the drawn permits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(
-    not(feature = "tower"),
-    expect(dead_code, reason = "only requests run without a permit")
-)]
-pub(crate) enum CreditPermit {
-    Held,
-    /// The task is an [extra](super::extra) request.
-    Needless,
-    /// The task is a request that has [given up](Queue::free_permit) its permit.
-    Freed,
 }
 
 /// A task that has succeeded without ever being known to the queue.
@@ -65,14 +53,11 @@ impl ColdFields {
 }
 
 impl<P: Copy> Queue<P> {
-    /// The permits that remain once all queued async tasks have started; `None` if there are too
-    /// few for these tasks.
+    /// The permits that remain once all queued tasks have started; `None` if there are too few for
+    /// these tasks.
     fn spare_permits(&self) -> Option<u32> {
-        let drivers = &self.executors[Executor::Driver as usize];
-        let taken = drivers.running - drivers.urgent.min(drivers.reserve);
-        let levels = Priority::ALL.into_iter().filter_map(|it| drivers.ready.level(it));
-        let queued: usize = levels.map(|level| level.len()).sum();
-        drivers.permits.saturating_sub(taken).checked_sub(u32::try_from(queued).ok()?)
+        let queued: usize = self.executors.iter().map(|queue| queue.ready.len()).sum();
+        self.places.free().checked_sub(u32::try_from(queued).ok()?)
     }
 
     /// Whether tasks may start without the queue. An order that learns has to see every start.
@@ -90,7 +75,7 @@ impl<P: Copy> Queue<P> {
     pub(crate) fn draw_credit(&mut self, wanted: u32) -> u32 {
         let permits = wanted.min(self.spare_permits().unwrap_or(0) / 2);
         self.credit += permits;
-        self.executors[Executor::Driver as usize].running += permits;
+        self.places.running += permits;
         permits
     }
 
@@ -98,13 +83,14 @@ impl<P: Copy> Queue<P> {
     /// afterwards.
     pub(crate) fn return_credit(&mut self, permits: u32) {
         self.credit -= permits;
-        self.executors[Executor::Driver as usize].running -= permits;
+        self.places.running -= permits;
     }
 
     /// Whether a queued task would have to wait, while permits are drawn.
     #[inline]
     pub(crate) fn needs_credit(&self) -> bool {
-        self.credit > 0 && self.has_queued() && self.spare_permits().is_none()
+        let is_any_queued = || self.executors.iter().any(|queue| queue.ready.occupied() != 0);
+        self.credit > 0 && is_any_queued() && self.spare_permits().is_none()
     }
 
     /// Whether an async task could start if it had a permit.
@@ -120,15 +106,12 @@ impl<P: Copy> Queue<P> {
         (entry.state, entry.changed_at) = (LifecycleState::Running, task.started_ns);
         (entry.payload, entry.cold) = (Some(task.payload), task.cold);
         self.limiters.for_each(entry.limiter_ids(), |limit| limit.enter(task.started_ns));
-        self.executors[Executor::Driver as usize].enter(task.priority);
+        self.take_permits(Executor::Driver, task.priority);
         if task.due_ns != NEVER {
             self.set_timer(slot, task.due_ns);
         }
-        if task.permit != CreditPermit::Held {
+        if !task.has_permit {
             self.free_permit(task.id);
-        }
-        if task.permit == CreditPermit::Needless {
-            self.extras.insert(task.id);
         }
     }
 

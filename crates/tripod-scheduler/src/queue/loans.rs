@@ -1,21 +1,21 @@
 //! Permits that a task lends to the task that it awaits.
 //!
 //! A task that awaits another task does nothing itself. If the awaited task waits to start, it
-//! starts at once with the permits of the awaiting task: the executor's permit, and the permits of
-//! the kind and key if both tasks share them. Without this, tasks that await their children could
+//! starts at once with the permits of the awaiting task: its place, and its thread and the permits
+//! of its kind and key if both tasks need them. Without this, tasks that await their children could
 //! hold all permits, and no child would ever start. A lender gets its permits back when the
 //! borrower stops running, so the number of tasks that do something stays within all limits.
 //! Freeing the permits for any task would be simpler, but parents that wake up together would then
 //! exceed the limits.
 //!
-//! Compute tasks neither lend nor borrow: the threads of their pool are not ours, and a waiting
-//! compute task blocks its thread.
+//! A compute task never lends its thread, because the pool is not ours and cannot grow.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use super::cold_fields::{CancelScope, ThrottleCause};
 use super::limiter::{Limit, LimiterIds};
+use super::permits::Permits;
 use super::slots::{Executor, TaskId};
 use super::{Cause, Queue, TaskEffect};
 use crate::queue::lifecycle::{LifecycleEvent, LifecycleState};
@@ -28,13 +28,14 @@ const DEPTH_MAX: u32 = 32;
 /// A permit that a task needs to run, and that no other task can use meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Permit {
-    Executor,
+    Place,
+    Thread,
     Kind,
     Key,
 }
 
 impl Permit {
-    const ALL: [Self; 3] = [Self::Executor, Self::Kind, Self::Key];
+    const ALL: [Self; 4] = [Self::Place, Self::Thread, Self::Kind, Self::Key];
 }
 
 /// Which tasks await which, and which tasks have lent permits to which.
@@ -53,6 +54,9 @@ pub(super) struct Loans {
     borrowed: HashMap<TaskId, Vec<(TaskId, Permit)>>,
     /// Tasks that may be able to start with a loan, and lenders that can lend again.
     due: Vec<TaskId>,
+    /// For each executor, the queued tasks that could borrow a place but no thread. They borrow
+    /// once a thread is free and no place is. Some may have started since.
+    threadless: [VecDeque<TaskId>; Executor::COUNT],
 }
 
 impl Loans {
@@ -62,9 +66,9 @@ impl Loans {
         self.awaiters.is_empty() && self.borrowers.is_empty() && self.families.is_empty()
     }
 
-    /// Whether a task has lent the permit of its executor, or has given it up.
+    /// Whether a task has lent its place, or has given it up.
     pub(super) fn has_lent_permit(&self, id: TaskId) -> bool {
-        self.borrowers.contains_key(&(id, Permit::Executor))
+        self.borrowers.contains_key(&(id, Permit::Place))
     }
 
     pub(super) fn is_awaited(&self, id: TaskId) -> bool {
@@ -167,9 +171,40 @@ impl<P: Copy> Queue<P> {
     /// change.
     #[inline]
     pub(crate) fn lend(&mut self, now: u64, effects: &mut Vec<TaskEffect<P>>) {
-        while let Some(id) = self.loans.due.pop() {
+        while let Some(id) = self.loans.due.pop().or_else(|| self.take_threadless()) {
             self.lend_to(now, id, DEPTH_MAX, effects);
         }
+    }
+
+    /// Takes a task that has waited for a thread, and now lacks only a place.
+    #[inline]
+    fn take_threadless(&mut self) -> Option<TaskId> {
+        [Executor::Blocking, Executor::Compute].into_iter().find_map(|executor| {
+            let id = *self.loans.threadless[executor as usize].front()?;
+            let waits = self.slots.find(id).is_some_and(|it| self.slots[it].state.is_waiting());
+            let is_due = !waits || self.lacks_only_place(executor);
+            self.loans.threadless[executor as usize].pop_front_if(|_| is_due)
+        })
+    }
+
+    fn lacks_only_place(&self, executor: Executor) -> bool {
+        self.places.free() == 0 && self.executors[executor as usize].threads.free() > 0
+    }
+
+    /// Whether a task can borrow a place, and needs no thread or can get one. A task that could
+    /// have a place of its own takes no free thread, because that is for the first in the queue.
+    fn may_borrow(&mut self, slot: u32) -> bool {
+        if self.find_lender(slot, Permit::Place).is_none() {
+            return false;
+        }
+        let executor = self.slots[slot].executor;
+        let has_thread = executor == Executor::Driver
+            || self.lacks_only_place(executor)
+            || self.find_lender(slot, Permit::Thread).is_some();
+        if !has_thread {
+            self.loans.threadless[executor as usize].push_back(self.slots.id(slot));
+        }
+        has_thread
     }
 
     /// Starts the task `id` with a loan, or else a task that it awaits. Returns false if no such
@@ -227,9 +262,6 @@ impl<P: Copy> Queue<P> {
     /// Returns the nearest awaiting task that can lend `permit` to the task in `slot`.
     fn find_lender(&self, slot: u32, permit: Permit) -> Option<TaskId> {
         let entry = &self.slots[slot];
-        if entry.executor == Executor::Compute {
-            return None;
-        }
         let own = entry.limiter_ids();
         let has_it = |lender: &TaskId| {
             let Some(other) = self.slots.find(*lender) else { return false };
@@ -237,7 +269,8 @@ impl<P: Copy> Queue<P> {
             let runs = matches!(other.state, LifecycleState::Running | LifecycleState::Stopping(_));
             runs && !self.loans.borrowers.contains_key(&(*lender, permit))
                 && match permit {
-                    Permit::Executor => other.executor == entry.executor,
+                    Permit::Place => true,
+                    Permit::Thread => [other.executor, entry.executor] == [Executor::Blocking; 2],
                     Permit::Kind => own.kind.is_some() && other.limiter_ids().kind == own.kind,
                     Permit::Key => own.key.is_some() && other.limiter_ids().key == own.key,
                 }
@@ -247,7 +280,7 @@ impl<P: Copy> Queue<P> {
 
     /// Whether a throttled task could start if others lent it their permits.
     fn would_start_with_loan(&mut self, now: u64, slot: u32) -> bool {
-        if self.find_lender(slot, Permit::Executor).is_none() {
+        if !self.may_borrow(slot) {
             return false;
         }
         let own = self.slots[slot].limiter_ids();
@@ -270,7 +303,7 @@ impl<P: Copy> Queue<P> {
 
     /// Starts a queued task with the permits of tasks that await it; false if it has to wait.
     fn start_with_loan(&mut self, now: u64, slot: u32, effects: &mut Vec<TaskEffect<P>>) -> bool {
-        if self.find_lender(slot, Permit::Executor).is_none() {
+        if !self.may_borrow(slot) {
             return false;
         }
         let id = self.slots.id(slot);
@@ -291,14 +324,21 @@ impl<P: Copy> Queue<P> {
         false
     }
 
+    /// The count of the places, or of the threads of a task's executor.
+    pub(super) fn permits_mut(&mut self, slot: u32, permit: Permit) -> &mut Permits {
+        match permit {
+            Permit::Thread => &mut self.executors[self.slots[slot].executor as usize].threads,
+            _ => &mut self.places,
+        }
+    }
+
     /// Takes a permit from a running task.
     fn give(&mut self, lender: TaskId, permit: Permit) {
         let Some(slot) = self.slots.find(lender) else { return };
-        let executor = self.slots[slot].executor;
         let priority = self.slots[slot].priority;
         let LimiterIds { kind, key } = self.slots[slot].limiter_ids();
         match permit {
-            Permit::Executor => self.executors[executor as usize].lend(priority),
+            Permit::Place | Permit::Thread => self.permits_mut(slot, permit).lend(priority),
             Permit::Kind => self.limiters.for_each(LimiterIds { kind, key: None }, Limit::leave),
             Permit::Key => self.limiters.for_each(LimiterIds { kind: None, key }, Limit::leave),
         }
@@ -307,11 +347,10 @@ impl<P: Copy> Queue<P> {
     /// Returns a permit to a running task.
     fn take_back(&mut self, lender: TaskId, permit: Permit) {
         let Some(slot) = self.slots.find(lender) else { return };
-        let executor = self.slots[slot].executor;
         let priority = self.slots[slot].priority;
         let LimiterIds { kind, key } = self.slots[slot].limiter_ids();
         match permit {
-            Permit::Executor => self.executors[executor as usize].take_back(priority),
+            Permit::Place | Permit::Thread => self.permits_mut(slot, permit).take_back(priority),
             Permit::Kind => self.limiters.for_each(LimiterIds { kind, key: None }, Limit::resume),
             Permit::Key => self.limiters.for_each(LimiterIds { kind: None, key }, Limit::resume),
         }
@@ -345,7 +384,6 @@ impl<P: Copy> Queue<P> {
     #[cold]
     fn settle_loans_of(&mut self, id: TaskId) {
         self.give_back(id);
-        self.extras.remove(&id);
         for permit in Permit::ALL {
             if let Some(borrower) = self.loans.borrowers.remove(&(id, permit)) {
                 if let Some(borrowed) = self.loans.borrowed.get_mut(&borrower) {
@@ -441,17 +479,16 @@ impl<P: Copy> Queue<P> {
         (self.loans.awaited.keys().copied().collect(), awaited.copied().collect())
     }
 
-    /// Frees the executor's permit of a running async task, so that a queued task can start. The
-    /// running task continues without that permit for the rest of its attempt.
+    /// Frees the place of a running async task, so that a queued task can start. The running task
+    /// continues without a place for the rest of its attempt.
     pub(crate) fn free_permit(&mut self, id: TaskId) {
-        self.extras.remove(&id);
         let entry = self.slots.find(id).map(|slot| &self.slots[slot]);
         let runs = entry.is_some_and(|it| {
             it.state == LifecycleState::Running && it.executor == Executor::Driver
         });
-        if runs && !self.loans.borrowers.contains_key(&(id, Permit::Executor)) {
-            self.loans.borrowers.insert((id, Permit::Executor), TaskId::NONE);
-            self.give(id, Permit::Executor);
+        if runs && !self.loans.borrowers.contains_key(&(id, Permit::Place)) {
+            self.loans.borrowers.insert((id, Permit::Place), TaskId::NONE);
+            self.give(id, Permit::Place);
         }
     }
 }

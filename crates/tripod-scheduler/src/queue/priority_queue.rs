@@ -132,6 +132,10 @@ impl PriorityQueue {
         self.overdue_ns
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.levels.iter().flatten().map(|level| level.len()).sum()
+    }
+
     pub(super) fn level(&self, priority: Priority) -> Option<&Level> {
         self.levels[priority.index()].as_deref()
     }

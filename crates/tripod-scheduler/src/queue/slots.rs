@@ -95,6 +95,7 @@ pub(crate) enum Executor {
 
 impl Executor {
     pub(crate) const COUNT: usize = 3;
+    pub(crate) const ALL: [Self; Self::COUNT] = [Self::Driver, Self::Blocking, Self::Compute];
 }
 
 /// The queue's entry for a task. It fits into a cache line.

@@ -162,8 +162,14 @@ impl<P: Copy> Queue<P> {
     }
 
     /// Refuses new tasks, and stops existing ones as `drain` says. A second call has no effect
-    /// unless it is stricter.
-    pub(crate) fn close(&mut self, now: u64, drain: Drain, effects: &mut Vec<TaskEffect<P>>) {
+    /// unless it is stricter. `submitter` gives the task that has submitted a task.
+    pub(crate) fn close(
+        &mut self,
+        now: u64,
+        drain: Drain,
+        submitter: impl Fn(P) -> TaskId,
+        effects: &mut Vec<TaskEffect<P>>,
+    ) {
         if self.drain.is_some_and(|earlier| earlier >= drain) {
             return;
         }
@@ -171,13 +177,23 @@ impl<P: Copy> Queue<P> {
         if drain == Drain::Finish {
             return;
         }
+        let is_needed = |payload| drain < Drain::Now && self.is_running(submitter(payload));
+        let subtasks = self.live().filter(|(_, payload)| is_needed(*payload));
+        self.subtasks = subtasks.map(|(id, _)| id).collect();
         for slot in 0..self.slots.len() {
-            let Some(entry) = self.slots.get(slot) else { continue };
-            let is_live = entry.payload.is_some();
-            if is_live && (drain == Drain::Now || entry.state.is_waiting()) {
+            let Some(entry) = self.slots.get(slot).filter(|it| it.payload.is_some()) else {
+                continue;
+            };
+            let is_unwanted = entry.state.is_waiting() && !self.is_subtask(self.slots.id(slot));
+            if drain == Drain::Now || is_unwanted {
                 self.stop_one(now, slot, LifecycleEvent::CancelRequested, effects);
             }
         }
+    }
+
+    /// Whether a shutdown that finishes only the running tasks lets this task start.
+    pub(crate) fn is_subtask(&self, id: TaskId) -> bool {
+        self.subtasks.contains(&id)
     }
 
     /// Ends a task whose first start was taken back after a shutdown has ended all other waiting
@@ -185,7 +201,10 @@ impl<P: Copy> Queue<P> {
     ///
     /// A retry keeps waiting, because its task is allowed to finish.
     pub(super) fn end_if_closing(&mut self, now: u64, slot: u32, effects: &mut Vec<TaskEffect<P>>) {
-        if self.drain >= Some(Drain::FinishRunning) && self.slots[slot].attempt == 0 {
+        if self.drain >= Some(Drain::FinishRunning)
+            && self.slots[slot].attempt == 0
+            && !self.is_subtask(self.slots.id(slot))
+        {
             self.stop_one(now, slot, LifecycleEvent::CancelRequested, effects);
         }
     }
@@ -194,17 +213,15 @@ impl<P: Copy> Queue<P> {
         self.drain.is_some()
     }
 
-    /// Notes whether a shutdown that is about to [close](Self::close) the queue lets running tasks
-    /// submit tasks. They may do so only if all shutdowns agree.
-    pub(crate) fn allow_subtasks(&mut self, is_allowed: bool) {
-        *self.allows_subtasks.get_or_insert(true) &= is_allowed;
+    /// Keeps running tasks from submitting tasks once the queue is [closed](Self::close).
+    pub(crate) fn refuse_subtasks(&mut self) {
+        self.refuses_subtasks = true;
     }
 
     /// Whether the queue is closed even to its running tasks.
     pub(crate) fn refuses_all(&self) -> bool {
-        let takes_subtasks =
-            self.drain == Some(Drain::Finish) && self.allows_subtasks == Some(true);
-        self.is_closed() && (!takes_subtasks || self.is_drained())
+        self.drain
+            .is_some_and(|drain| drain == Drain::Now || self.refuses_subtasks || self.is_drained())
     }
 
     /// Whether a task has started and not ended, and is not between two attempts.
@@ -370,13 +387,13 @@ impl<P: Copy> Queue<P> {
         let state = self.slots[slot].state;
         let earlier = self.slots[slot].priority;
         if !state.is_waiting() {
-            if self.borrower(slot, Permit::Executor).is_some() {
-                self.slots[slot].priority = priority;
-                return;
+            for permit in [Permit::Place, Permit::Thread] {
+                if self.borrower(slot, permit).is_none() {
+                    let permits = self.permits_mut(slot, permit);
+                    permits.leave(earlier);
+                    permits.enter(priority);
+                }
             }
-            let executor_queue = &mut self.executors[self.slots[slot].executor as usize];
-            executor_queue.leave(earlier);
-            executor_queue.enter(priority);
             self.slots[slot].priority = priority;
             return;
         }

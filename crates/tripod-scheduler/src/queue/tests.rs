@@ -122,9 +122,9 @@ impl TaskOptions {
 /// Allows `permits` running tasks. No task is ever overdue, and all ended tasks are remembered.
 fn rules(permits: u32) -> Rules {
     Rules {
-        permits: [permits; Executor::COUNT],
+        concurrency: permits,
+        threads: [UNLIMITED, permits, permits],
         emergency_slots: 0,
-        is_urgent_unlimited: false,
         waiting_max: usize::MAX,
         drops_oldest: false,
         max_wait_ns: [NEVER; Priority::COUNT],
@@ -199,7 +199,7 @@ impl Bench {
                     queue.tick(time, &mut effects);
                 }
             }
-            Close(drain) => queue.close(now, drain, &mut effects),
+            Close(drain) => queue.close(now, drain, |_| TaskId::NONE, &mut effects),
         }
         queue.lend(now, &mut effects);
         answers.extend(effects.into_iter().map(|effect| self.describe(effect)));

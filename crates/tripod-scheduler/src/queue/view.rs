@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use tripod_model::Priority;
 
+use super::Queue;
 use super::cold_fields::ThrottleCause;
 use super::limiter::{BlockedBy, Limit, LimiterIds};
 use super::slots::{Executor, TaskId};
-use super::{ExecutorQueue, Queue};
 use crate::queue::lifecycle::LifecycleState;
 
 /// What a task waits for.
@@ -86,8 +86,8 @@ pub(crate) struct TaskPosition {
     pub(crate) queued: u64,
     /// When the task would have started in order of arrival, if that time has passed and is known.
     pub(crate) fifo_start_ns: Option<u64>,
-    /// The number of running tasks on the task's executor, not counting tasks that have lent their
-    /// permit. `permits` is the limit.
+    /// The tighter of the task's limits, the concurrency or the threads, and how many running tasks
+    /// count against it.
     pub(crate) running: u32,
     pub(crate) permits: u32,
 }
@@ -170,15 +170,15 @@ impl<P: Copy> Queue<P> {
         let entry = &self.slots[slot];
         let executor_queue = &self.executors[entry.executor as usize];
         let level = entry.priority.index();
+        let threads = executor_queue.threads;
+        let has_pool = entry.executor != Executor::Driver;
+        let permits =
+            if has_pool && threads.free() < self.places.free() { threads } else { self.places };
         let mut position = TaskPosition {
             started_since: self.started[level].wrapping_sub(entry.started_before),
-            running: executor_queue.running,
-            permits: executor_queue.permits,
-            queued: Priority::ALL
-                .iter()
-                .filter_map(|p| executor_queue.ready.level(*p))
-                .map(|l| l.len() as u64)
-                .sum(),
+            running: permits.running,
+            permits: permits.limit,
+            queued: executor_queue.ready.len() as u64,
             ..TaskPosition::default()
         };
         if let (Some(adaptive), Some(cold)) =
@@ -241,8 +241,7 @@ impl<P: Copy> Queue<P> {
     }
 
     pub(crate) fn running(&self) -> usize {
-        let running = |executor: &ExecutorQueue| (executor.running + executor.lent) as usize;
-        self.executors.iter().map(running).sum()
+        (self.places.running + self.places.lent) as usize
     }
 
     /// Returns how many running tasks were told to stop.
@@ -250,43 +249,36 @@ impl<P: Copy> Queue<P> {
         self.stopping as usize
     }
 
-    /// Returns how many async tasks may run.
+    /// Returns how many tasks may run.
     pub(crate) fn concurrency(&self) -> u32 {
-        self.executors[Executor::Driver as usize].permits
+        self.places.limit
     }
 
-    /// If async tasks wait for a permit, returns a number that changes whenever their line moves.
+    /// If tasks wait for a place, returns a number that changes whenever their line moves.
     #[inline]
     pub(crate) fn permit_line(&self) -> Option<u32> {
-        let drivers = &self.executors[Executor::Driver as usize];
-        (!drivers.has_permit() && drivers.ready.occupied() != 0).then_some(drivers.taken)
+        let is_any_queued = || self.executors.iter().any(|queue| queue.ready.occupied() != 0);
+        (self.places.free() == 0 && is_any_queued()).then_some(self.places.taken)
     }
 
-    /// If async tasks wait for a permit, returns when the first of them was queued.
-    pub(crate) fn permit_line_since_ns(&self) -> Option<u64> {
-        self.permit_line()?;
-        let ready = &self.executors[Executor::Driver as usize].ready;
-        let first =
-            Priority::ALL.into_iter().filter_map(|it| ready.level(it)?.first_due(&self.slots));
-        first.map(|(_, slot)| self.slots[slot].queued_at).min()
+    /// Returns the tasks that have not ended.
+    pub(crate) fn live(&self) -> impl Iterator<Item = (TaskId, P)> {
+        let live = |slot| self.slots.get(slot)?.payload.map(|it| (self.slots.id(slot), it));
+        (0..self.slots.len()).filter_map(live)
     }
 
-    /// Returns the async tasks that run, and have not lent their permit.
+    /// Returns the tasks that run, and have not lent their place.
     pub(crate) fn permit_holders(&self) -> impl Iterator<Item = TaskId> {
-        let running = (0..self.slots.len()).filter(|&slot| {
-            self.slots.get(slot).is_some_and(|entry| {
-                entry.payload.is_some()
-                    && !entry.state.is_waiting()
-                    && entry.executor == Executor::Driver
-            })
-        });
-        running.map(|slot| self.slots.id(slot)).filter(|&id| !self.loans.has_lent_permit(id))
+        let ids = self.live().map(|(id, _)| id);
+        ids.filter(|id| self.is_running(*id) && !self.loans.has_lent_permit(*id))
     }
 
-    /// Returns the share of an executor's permits that are in use, from 0 to 1.
-    pub(crate) fn saturation(&self, executor: Executor) -> f64 {
-        let executor_queue = &self.executors[executor as usize];
-        (f64::from(executor_queue.running) / f64::from(executor_queue.permits.max(1))).min(1.0)
+    /// Returns the share of the concurrency that is in use, from 0 to 1; 0 if there is no limit.
+    pub(crate) fn saturation(&self) -> f64 {
+        match self.places.limit {
+            super::UNLIMITED => 0.0,
+            limit => (f64::from(self.places.running) / f64::from(limit.max(1))).min(1.0),
+        }
     }
 
     /// When the first-due task of a priority was queued; the earliest such time over all executors.

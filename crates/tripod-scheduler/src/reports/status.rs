@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tripod_model::Priority;
 
@@ -85,7 +85,7 @@ pub enum TaskStatus {
     },
     /// The task was [given back](crate::UnstartedTask) by a shutdown, and has not ended.
     GivenBack,
-    /// The task returned a result.
+    /// The task returned a value that is not an `Err`.
     Succeeded,
     /// The task panicked, or its last attempt returned an error.
     Failed {
@@ -285,6 +285,11 @@ pub struct TaskEnd {
     pub priority: Priority,
     /// How the task ended; always [final](TaskStatus::is_final).
     pub status: TaskStatus,
+    /// Why the task did not succeed; `None` if it did. For the text of an `Err`, the task needs
+    /// [`fail_on_err`](crate::Task::fail_on_err).
+    pub error: Option<Arc<str>>,
+    /// How long the task's last attempt ran; zero if the task was waiting when it ended.
+    pub duration: Duration,
     /// The peak heap of the task's last attempt in bytes, if the heap is counted.
     pub heap_peak_bytes: Option<u64>,
 }

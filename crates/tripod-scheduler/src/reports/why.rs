@@ -16,11 +16,10 @@ use crate::reports::status::TaskStatus;
 ///
 /// # Examples
 /// ```
-/// # use std::num::NonZeroUsize;
 /// # use tripod_scheduler::{Priority, Task, TaskScheduler};
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let scheduler = TaskScheduler::builder().concurrency(NonZeroUsize::MIN).build()?;
+/// let scheduler = TaskScheduler::builder().concurrency(1).build()?;
 /// let urgent = scheduler.submit(Task::new(async {}).priority(Priority::High))?;
 /// let handle = scheduler.submit(Task::new(async {}))?;
 /// let why = scheduler.why(handle.id()).expect("it was just submitted");
@@ -49,6 +48,7 @@ pub struct Why {
     /// Running tasks that compete for the same permits.
     pub running: u32,
     /// How many tasks that compete for these permits may run at once.
+    /// It is `u32::MAX` if there is no limit.
     pub concurrency: u32,
     /// Queued tasks that compete for the same permits.
     pub in_line: u64,
@@ -165,7 +165,9 @@ impl fmt::Display for Why {
         }
         if !status.is_final() && !matches!(status, TaskStatus::Running { .. }) {
             let Self { running, concurrency, started_since, .. } = self;
-            write!(f, "; {running} of {concurrency} run, {started_since} have started since")?;
+            let limit =
+                if *concurrency < u32::MAX { format!(" of {concurrency}") } else { String::new() };
+            write!(f, "; {running}{limit} run, {started_since} have started since")?;
         }
         self.describe_resources(f)?;
         if self.forecast.is_some() || self.fifo_start.is_some() {

@@ -3,14 +3,14 @@
 use std::assert_matches;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use tripod_scheduler::{BatchError, BatchExt, ParallelExt};
+use tripod_scheduler::{BatchError, BatchExt, BufferWithin, ParallelExt};
 
 use super::*;
 
-/// A scheduler with 256 MiB, and otherwise the defaults.
+/// A scheduler with 256 MiB, whose batches are wide on any machine.
 fn plain() -> TaskScheduler {
     run_alone();
-    TaskScheduler::builder().memory(support::memory(256 * MIB)).build().unwrap()
+    TaskScheduler::builder().concurrency(128).memory(support::memory(256 * MIB)).build().unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -60,12 +60,22 @@ async fn small_items_pass_a_large_one_that_waits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn small_items_run_up_to_the_concurrency_that_is_set() {
-    for (concurrency, most) in [(None, 128), (Some(3), 3), (Some(200), 200)] {
-        let (scheduler, peak) = (plain(), Peak::default());
-        concurrency.inspect(|tasks| scheduler.set_concurrency(support::tasks(*tasks)));
-        soon(stream::iter(0..300).map(|_| peak.task(1)).buffer_within(&scheduler).count()).await;
-        assert_eq!(peak.take(), most);
+async fn small_items_run_one_for_each_processor_unless_more_are_asked_for() {
+    run_alone();
+    let cases = [
+        (None, None, processors()),
+        (Some(3), None, 3),
+        (None, Some(200), 200),
+        (Some(3), Some(200), 3),
+    ];
+    for (of_scheduler, of_batch, most) in cases {
+        let scheduler =
+            TaskScheduler::builder().memory(support::memory(256 * MIB)).build().unwrap();
+        of_scheduler.inspect(|tasks| scheduler.set_concurrency(*tasks));
+        let peak = Peak::default();
+        let batch = stream::iter(0..300).map(|_| peak.task(1)).buffer_within(&scheduler);
+        soon(of_batch.into_iter().fold(batch, BufferWithin::concurrency).count()).await;
+        assert_eq!(peak.take(), most as u64);
     }
 }
 
@@ -144,7 +154,7 @@ async fn in_a_container_a_large_block_takes_its_pages_back() {
 fn a_batch_of_blocking_and_async_items_ends_within_a_task() {
     on_threads(2, async {
         let scheduler = plain();
-        scheduler.set_concurrency(support::tasks(1));
+        scheduler.set_concurrency(1);
         let item = |n: u64| match n % 2 {
             0 => Task::blocking(move |_| (drop(rows(n)), n).1),
             _ => Task::new(async move { (rows(n), tokio::task::yield_now().await, n).2 }),
@@ -152,43 +162,6 @@ fn a_batch_of_blocking_and_async_items_ends_within_a_task() {
         let batch = stream::iter(0..200).map(item).buffer_within(&scheduler);
         let sum = Task::new(batch.try_fold(0, |sum, n| std::future::ready(Ok(sum + n))));
         assert_eq!(scheduler.submit(sum).unwrap().await, Ok(Ok(19_900)));
-    });
-}
-
-#[test]
-#[cfg(target_os = "linux")]
-fn items_that_compute_run_one_for_each_processor() {
-    on_threads(2, async {
-        let (scheduler, peak) = (plain(), Peak::default());
-        // At first all items only wait, so that the batch takes many.
-        let all_wait = Arc::new(tokio::sync::Barrier::new(30));
-        let compute = |peak: Peak| {
-            let (_rows, began) = (peak.rows(1), std::time::Instant::now());
-            while began.elapsed() < 20 * MS {}
-        };
-        let item = |(index, (peak, all_wait)): (usize, (Peak, Arc<tokio::sync::Barrier>))| async move {
-            if index < 30 {
-                all_wait.wait().await;
-            }
-            tokio::task::spawn_blocking(move || compute(peak)).await
-        };
-        let items = stream::repeat((peak.clone(), all_wait)).take(60).enumerate().map(item);
-        items.buffer_within(&scheduler).count().await;
-        // Workers can poll items at the same moment, and a thread that waits for a lock looks like
-        // an idle processor.
-        let most = peak.take() as usize;
-        assert!(most <= processors() + 4, "{most} items have computed at once");
-    });
-}
-
-#[test]
-#[cfg(target_os = "linux")]
-fn items_that_wait_run_128_at_once_even_while_other_threads_compute() {
-    on_threads(2, async {
-        let (scheduler, _spinners) = (plain(), Spinners::start(processors()));
-        let barrier = Arc::new(tokio::sync::Barrier::new(128));
-        let items = stream::repeat(barrier).take(256).map(|it| async move { it.wait().await });
-        assert_eq!(items.buffer_within(&scheduler).count().await, 256);
     });
 }
 

@@ -319,11 +319,11 @@ async fn a_pause_does_not_use_up_a_timeout_but_work_does() {
 #[tokio::test(start_paused = true)]
 async fn a_pause_may_be_longer_than_the_whole_timeout() {
     let ((scheduler, _memory), peak) = (within(256), Peak::default());
-    let _older = scheduler.submit(Task::new(peak.clone().fetch(400, 100 * MS))).unwrap();
-    sleep(24 * SECOND).await;
-    let (task, began) = (Task::new(peak.fetch(40, 100 * MS)).timeout(5 * SECOND), Instant::now());
-    assert_eq!(soon(scheduler.submit(task).unwrap()).await, Ok(()));
-    assert!(began.elapsed() > 10 * SECOND, "{:?}", began.elapsed());
+    let _older = scheduler.submit(async { drop((rows(240), sleep(60 * SECOND).await)) }).unwrap();
+    sleep(SECOND).await;
+    let work = async move { (Instant::now(), peak.fetch(40, 10 * MS).await).0.elapsed() };
+    let took = soon(scheduler.submit(Task::new(work).timeout(500 * MS)).unwrap()).await.unwrap();
+    assert!(took > SECOND, "{took:?}");
 }
 
 /// Downloads, parses into `mib`, and keeps the result during a second request.

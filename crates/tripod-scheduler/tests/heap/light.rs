@@ -55,7 +55,7 @@ fn learned_mib(scheduler: &TaskScheduler) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn by_default_a_brief_request_starts_in_place_whoever_holds_the_permits() {
+async fn by_default_a_request_starts_in_place_beside_tasks_that_wait() {
     run_alone();
     let scheduler = TaskScheduler::builder().memory(support::memory(256 * MIB)).build().unwrap();
     let service = Router::new().route("/", any("ok")).layer(SchedulerLayer::new(&scheduler).http());
@@ -67,7 +67,7 @@ async fn by_default_a_brief_request_starts_in_place_whoever_holds_the_permits() 
         assert_eq!(unconstrained(call(&service, "/", Body::empty())).now_or_never(), Some(200));
     }
     let stats = scheduler.stats();
-    assert_eq!((stats.succeeded, stats.running, stats.queued), (306, processors, 1));
+    assert_eq!((stats.succeeded, stats.running, stats.queued), (306, processors + 1, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -190,7 +190,7 @@ async fn light_tasks_take_only_a_little_of_the_budget_without_a_reservation() {
         })
     };
     warm_up(async || late(MS).await.unwrap()).await;
-    scheduler.set_concurrency(support::tasks(5000));
+    scheduler.set_concurrency(5000);
     started.store(0, Ordering::Relaxed);
     let _many = Vec::from_iter((0..3000).map(|_| late(SECOND)));
     settle().await;

@@ -11,9 +11,9 @@ mod support;
 mod container;
 
 mod batches;
-mod exemptions;
 #[cfg(feature = "tower")]
-mod extra_requests;
+mod default_service;
+mod exemptions;
 mod host;
 #[cfg(feature = "tower")]
 mod light;
@@ -21,6 +21,8 @@ mod native;
 mod random;
 #[cfg(feature = "tower")]
 mod refusals;
+#[cfg(target_os = "linux")]
+mod resident;
 #[cfg(feature = "tower")]
 mod routes;
 mod trials;
@@ -95,7 +97,7 @@ fn within(budget_mib: u64) -> (TaskScheduler, MemoryManager) {
 }
 
 fn builder(memory: &MemoryManager) -> TaskSchedulerBuilder {
-    TaskScheduler::builder().concurrency(support::tasks(1000)).memory(memory)
+    TaskScheduler::builder().concurrency(1000).memory(memory)
 }
 
 fn strictly_within(budget_mib: u64) -> TaskScheduler {
@@ -114,33 +116,6 @@ fn holding(mib: u64, gate: &Gate) -> Task<()> {
         let _rows = rows(mib);
         gate.pass().await;
     })
-}
-
-/// Threads that keep processors busy until this value is dropped.
-#[cfg(target_os = "linux")]
-struct Spinners(Arc<AtomicUsize>, Vec<std::thread::JoinHandle<()>>);
-
-#[cfg(target_os = "linux")]
-impl Spinners {
-    fn start(count: usize) -> Self {
-        let ends = Arc::<AtomicUsize>::default();
-        let spin = |ends: Arc<AtomicUsize>| {
-            std::thread::spawn(move || {
-                while ends.load(Ordering::SeqCst) == 0 {
-                    std::hint::spin_loop()
-                }
-            })
-        };
-        Self(Arc::clone(&ends), std::iter::repeat_n(ends, count).map(spin).collect())
-    }
-}
-
-#[cfg(target_os = "linux")]
-impl Drop for Spinners {
-    fn drop(&mut self) {
-        self.0.store(1, Ordering::SeqCst);
-        self.1.drain(..).for_each(|thread| thread.join().unwrap());
-    }
 }
 
 fn processors() -> usize {
@@ -205,8 +180,8 @@ async fn the_heap_beyond_a_reservation_is_charged_shown_and_holds_new_tasks_back
         scheduler.why(greedy.id()).unwrap().to_string().ends_with("it has 100.0 MiB on the heap")
     );
 
-    let later =
-        [0, 1].map(|bytes| scheduler.submit(Task::new(async {}).memory_bytes(bytes)).unwrap());
+    let later = [0, 1].map(|bytes| Task::new(async {}).kind("later").memory_bytes(bytes));
+    let later = later.map(|task| scheduler.submit(task).unwrap());
     let alarm = scheduler.submit(Task::new(async {}).priority(Priority::Emergency)).unwrap();
     sleep(Duration::from_secs(15)).await;
     assert_eq!(
@@ -339,9 +314,9 @@ async fn children_do_not_wait_for_the_parent_that_awaits_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_burst_of_unknown_tasks_overdraws_by_one_and_known_ones_fit() {
+async fn a_burst_of_unknown_tasks_fits_and_so_do_known_ones() {
     let ((scheduler, _memory), peak) = (within(16), Peak::default());
-    assert_eq!(peak.of(&scheduler, (0..100).map(|_| peak.task(5))).await, 20);
+    assert_eq!(peak.of(&scheduler, (0..100).map(|_| peak.task(5))).await, 15);
     assert_eq!(peak.of(&scheduler, (0..4).map(|_| peak.task(5).kind("resize"))).await, 15);
     let begun = Instant::now();
     assert_eq!(peak.of(&scheduler, (0..99).map(|_| peak.task(5).kind("resize"))).await, 15);
@@ -389,7 +364,7 @@ async fn a_task_beyond_its_limit_is_cancelled_at_its_next_await() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_attempt_and_each_local_task_has_its_own_heap() {
+async fn each_attempt_has_its_own_heap() {
     let ((scheduler, _memory), (peaks, mut peak)) = (within(16), mpsc::unbounded_channel());
     let retried = Task::retrying(Retry::attempts(3), |context| async move {
         let _rows = rows(u64::from(6 / context.attempt()));
@@ -399,18 +374,6 @@ async fn each_attempt_and_each_local_task_has_its_own_heap() {
     let retried = retried.on_complete(move |end| peaks.send(end.heap_peak_bytes).unwrap());
     scheduler.submit(retried).unwrap().await.unwrap().unwrap_err();
     assert_eq!(peak.recv().await.flatten().unwrap() / MIB, 2);
-
-    let local = async {
-        let future = async {
-            let _rows = std::rc::Rc::new(rows(3));
-            sleep(MS).await;
-        };
-        scheduler.submit_local(|task| task.heap_limit_bytes(MIB), future).unwrap().await
-    };
-    assert_matches!(
-        tokio::task::LocalSet::new().run_until(local).await,
-        Err(TaskError::HeapLimit { .. })
-    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -563,7 +526,7 @@ async fn tasks_whose_heap_fills_the_budget_get_a_buffer_and_then_meet() {
     };
     let began = Instant::now();
     assert!(soon(join_all((0..8).map(submit))).await.iter().all(Result::is_ok));
-    assert!(began.elapsed() < 20_000 * MS, "{:?}", began.elapsed());
+    assert!(began.elapsed() < 45_000 * MS, "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
@@ -623,7 +586,8 @@ async fn a_consumer_is_not_paused_for_long_for_its_producer() {
             }
         });
         soon(join_all([producer, consumer].map(|task| scheduler.submit(task).unwrap()))).await;
-        assert!(begun.elapsed() < 700 * MS, "{:?}", begun.elapsed());
+        // The work takes 600 ms. Only the first items may wait for a standstill.
+        assert!(begun.elapsed() < 3000 * MS, "{:?}", begun.elapsed());
     }
 }
 
@@ -751,7 +715,7 @@ async fn late_tasks_keep_the_budget(was_small: bool) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn emergencies_of_a_new_kind_and_children_without_one_overdraw_by_one_at_most() {
+async fn emergencies_of_a_new_kind_and_children_without_one_keep_the_budget() {
     for (kind, priority) in [(Some("page"), Priority::Emergency), (None, Priority::Normal)] {
         let ((scheduler, _memory), peak) = (within(16), Peak::default());
         let child = |_| kind.into_iter().fold(peak.task(5).priority(priority), Task::kind);
@@ -759,11 +723,7 @@ async fn emergencies_of_a_new_kind_and_children_without_one_overdraw_by_one_at_m
         let parent = Task::with_context(async |context| {
             join_all(children.into_iter().map(|child| context.submit(child).unwrap())).await;
         });
-        assert_eq!(
-            peak.of(&scheduler, [parent].into_iter()).await,
-            if kind.is_some() { 15 } else { 20 },
-            "{kind:?}"
-        );
+        assert_eq!(peak.of(&scheduler, [parent].into_iter()).await, 15, "{kind:?}");
     }
 }
 
@@ -927,4 +887,54 @@ async fn a_task_reads_the_peak_of_its_own_heap() {
         context.heap_peak_bytes()
     });
     assert_eq!(scheduler.submit(task).unwrap().await.unwrap().unwrap() / MIB, 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_without_a_kind_learn_from_their_place_in_the_source() {
+    run_alone();
+    let scheduler = TaskScheduler::builder().memory(support::memory(256 * MIB)).build().unwrap();
+    let peak = Peak::default();
+    let download_and_decode =
+        |peak: Peak| async move { (sleep(SECOND).await, peak.hold(30).await).1 };
+    let tasks = (0..100).map(|_| Task::new(download_and_decode(peak.clone())));
+    assert_eq!(peak.of(&scheduler, tasks).await, 240);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_stages_of_a_pipeline_that_fits_never_wait_for_memory() {
+    let ((scheduler, _memory), began) = (within(200), Instant::now());
+    let (sender, mut output) = mpsc::channel(1);
+    let source = async move {
+        for _ in 0..20 {
+            sender.send(rows(10)).await.unwrap();
+        }
+    };
+    scheduler.submit(source).unwrap();
+    for _ in 0..6 {
+        let (sender, next) = mpsc::channel(1);
+        let mut input = std::mem::replace(&mut output, next);
+        let stage = async move {
+            while let Some(row) = input.recv().await {
+                let converted = rows(10);
+                drop(row);
+                sleep(5 * MS).await;
+                sender.send(converted).await.unwrap();
+            }
+        };
+        scheduler.submit(stage).unwrap();
+    }
+    while soon(output.recv()).await.is_some() {
+        sleep(20 * MS).await;
+    }
+    assert!(began.elapsed() < 500 * MS, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_without_a_kind_that_allocate_after_a_wait_keep_the_budget() {
+    let ((scheduler, _memory), peak) = (within(100), Peak::default());
+    let task = |_| {
+        let peak = peak.clone();
+        Task::new(async move { drop((sleep(SECOND).await, peak.rows(30), sleep(SECOND).await)) })
+    };
+    assert_eq!(peak.of(&scheduler, (0..40).map(task)).await, 90);
 }

@@ -58,7 +58,7 @@ async fn traffic(service: &Router, request: &str, gap: Duration, clients: &[Dura
 #[tokio::test(start_paused = true)]
 async fn by_default_a_wait_for_a_permit_gives_no_refusal() {
     let (scheduler, _memory) = within(256);
-    scheduler.set_concurrency(support::tasks(2));
+    scheduler.set_concurrency(2);
     let answers = traffic(&service(&scheduler), "GET /hold/0/8000", MS, &[PATIENT; 6]).await;
     assert_eq!(answers.count(200), 6);
 }

@@ -188,7 +188,7 @@ async fn idle_streams_and_slow_senders_leave_permits_and_memory_to_others() {
         Router::new().route("/events", any(async move || one_byte())).route("/upload", any(upload)),
     )
     .await;
-    service.scheduler.set_concurrency(50.try_into().unwrap());
+    service.scheduler.set_concurrency(50);
     assert!(service.answers("/upload", Duration::ZERO).await);
     for _ in 0..100 {
         let events = timeout(MS, service.send("/events", Body::empty())).await.unwrap().unwrap();
@@ -334,7 +334,7 @@ async fn with_a_stall_timeout_a_line_for_permits_refuses_but_lets_health_checks_
         Router::new().route("/never", any(std::future::pending::<()>)).route("/health", any("ok"));
     let router = routes.layer(SchedulerLayer::new(&scheduler).http().stall_timeout(5 * SECOND));
     let service = Service { router, scheduler, memory };
-    service.scheduler.set_concurrency(1.try_into().unwrap());
+    service.scheduler.set_concurrency(1);
     assert!(service.answers("/health", Duration::ZERO).await);
     let [_first, second] = [(); 2].map(|()| service.send("/never", Body::empty()));
     for _ in 0..6 {

@@ -10,9 +10,7 @@ use tripod_scheduler::{
     WaitReason,
 };
 
-use crate::support::{
-    Gate, Log, memory, occupy, scheduler, scheduler_with_memory, settle, soon, tasks,
-};
+use crate::support::{Gate, Log, memory, occupy, scheduler, scheduler_with_memory, settle, soon};
 
 /// A task that holds `bytes` until the gate opens.
 fn holding(gate: &Gate, bytes: u64) -> Task<()> {
@@ -211,7 +209,7 @@ async fn without_a_budget_a_task_that_needs_memory_is_refused() {
 async fn a_child_budget_binds_the_tasks_of_its_scheduler() {
     let memory = memory(100);
     let budget = memory.budget("tasks").limit_bytes(40).create().unwrap();
-    let scheduler = TaskScheduler::builder().concurrency(tasks(4)).memory(&budget).build().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(4).memory(&budget).build().unwrap();
     let refused = scheduler.submit(Task::new(async {}).memory_bytes(41)).unwrap_err();
     assert_eq!(refused, SubmitError::Unsatisfiable { needed_bytes: 41, budget_bytes: 40 });
     let gate = Gate::new();

@@ -8,9 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tripod_scheduler::{Retry, Task, TaskContext, TaskError, TaskHandle, TaskScheduler};
 
-use crate::support::{
-    is_long, memory, occupy, on_threads, scheduler, scheduler_with_memory, soon, tasks,
-};
+use crate::support::{is_long, memory, occupy, on_threads, scheduler, scheduler_with_memory, soon};
 
 /// A task that adds up the leaves of a tree, each node of which is a task that awaits its children.
 fn leaves(context: TaskContext, depth: u32) -> TaskHandle<usize> {
@@ -99,7 +97,7 @@ async fn a_child_that_fails_at_first_is_tried_again_with_the_same_permit() {
 #[test]
 fn blocking_tasks_await_others_although_all_threads_are_in_use() {
     on_threads(2, async {
-        let builder = TaskScheduler::builder().blocking_threads(tasks(1)).concurrency(tasks(1));
+        let builder = TaskScheduler::builder().blocking_threads(1).concurrency(1);
         let scheduler = builder.emergency_slots(0).build().unwrap();
         let parent = Task::blocking(|context| {
             let wait = |task| {
@@ -110,22 +108,6 @@ fn blocking_tasks_await_others_although_all_threads_are_in_use() {
         });
         assert_eq!(scheduler.submit(parent).unwrap().await, Ok(3));
     });
-}
-
-#[tokio::test(start_paused = true)]
-async fn local_tasks_await_others_where_only_one_may_run() {
-    let scheduler = scheduler(1);
-    let local = tokio::task::LocalSet::new();
-    let inner = scheduler.clone();
-    let parent = async move {
-        let one = inner.submit(Task::new(async { 1 })).unwrap().await.unwrap();
-        one + inner.submit_local(|task| task, async { 2 }).unwrap().await.unwrap()
-    };
-    let sum = local.run_until(async {
-        let parent = scheduler.submit_local(|task| task, parent).unwrap();
-        soon(parent).await
-    });
-    assert_eq!(sum.await, Ok(3));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,6 @@
 //! Blocking and compute tasks: their order, their limits, and how they are stopped.
 
 use std::assert_matches;
-use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -14,7 +13,6 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// A scheduler with `count` threads, and none reserved for emergencies.
 fn threads(count: usize) -> TaskScheduler {
-    let count = NonZeroUsize::new(count).unwrap();
     TaskScheduler::builder().blocking_threads(count).emergency_slots(0).build().unwrap()
 }
 
@@ -72,7 +70,7 @@ async fn blocking_tasks_run_in_order_and_never_more_than_there_are_threads() {
 
 #[tokio::test(start_paused = true)]
 async fn an_emergency_needs_no_thread_of_others() {
-    let builder = TaskScheduler::builder().blocking_threads(NonZeroUsize::MIN);
+    let builder = TaskScheduler::builder().blocking_threads(1);
     let scheduler = builder.build().unwrap();
     let held = Held::submit(&scheduler);
     held.begun.recv().unwrap();

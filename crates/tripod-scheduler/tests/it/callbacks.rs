@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tripod_scheduler::{Drain, KindLimits, Task, TaskEnd, TaskId, TaskScheduler, TaskStatus};
 
-use crate::support::{Log, scheduler, settle, soon, tasks};
+use crate::support::{Log, scheduler, settle, soon};
 
 /// A callback that sends its argument, and the receiver.
 fn listener() -> (impl Fn(&TaskEnd) + Clone + Send + Sync + 'static, mpsc::Receiver<TaskEnd>) {
@@ -98,7 +98,7 @@ async fn the_last_ends_are_told_after_a_shutdown_and_after_a_drop() {
     // A task that a shutdown gives back has not ended.
     for (is_dropped, ends) in [(false, 2), (true, 100)] {
         let (tell, told) = listener();
-        let builder = TaskScheduler::builder().concurrency(tasks(2)).on_complete(tell);
+        let builder = TaskScheduler::builder().concurrency(2).on_complete(tell);
         let scheduler = builder.build().unwrap();
         let endless = || Task::new(std::future::pending::<()>());
         let handles: Vec<_> = (0..100).map(|_| scheduler.submit(endless()).unwrap()).collect();

@@ -23,7 +23,7 @@ use tripod_scheduler::{
     TaskStatus,
 };
 
-use crate::support::{Gate, Log, on_threads, poll_again, scheduler, settle, soon, tasks};
+use crate::support::{Gate, Log, on_threads, poll_again, scheduler, settle, soon};
 
 fn service(scheduler: &TaskScheduler, routes: Router) -> Router {
     let priority = |request: &Request| match request.uri().query() {
@@ -51,8 +51,7 @@ async fn draw_credit(scheduler: &TaskScheduler) {
 #[tokio::test(start_paused = true)]
 async fn requests_need_no_driver_and_all_are_in_the_statistics_and_the_history() {
     let metrics = MetricsCollector::new();
-    let scheduler =
-        TaskScheduler::builder().concurrency(tasks(100)).metrics(&metrics).build().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(100).metrics(&metrics).build().unwrap();
     let service = service(&scheduler, Router::new());
     for _ in 0..300 {
         assert_eq!(unconstrained(call(&service, "/")).now_or_never(), Some(200));
@@ -70,11 +69,8 @@ async fn requests_need_no_driver_and_all_are_in_the_statistics_and_the_history()
 
 #[tokio::test(start_paused = true)]
 async fn a_history_that_is_full_keeps_the_kind_of_each_task() {
-    let scheduler = TaskScheduler::builder()
-        .concurrency(tasks(100))
-        .history(50, Duration::MAX)
-        .build()
-        .unwrap();
+    let scheduler =
+        TaskScheduler::builder().concurrency(100).history(50, Duration::MAX).build().unwrap();
     let of_kind = |kind: &str| {
         Router::new().route("/", any("ok")).layer(SchedulerLayer::new(&scheduler).kind(kind).http())
     };
@@ -138,7 +134,7 @@ async fn limits_that_are_set_later_count_the_requests_that_run() {
         settle().await;
         match is_of_kind {
             true => scheduler.limit_kind("request", KindLimits::new().concurrency(4)),
-            false => scheduler.set_concurrency(tasks(4)),
+            false => scheduler.set_concurrency(4),
         }
         let _later = [(); 3].map(|()| send());
         settle().await;
@@ -199,8 +195,7 @@ async fn timeouts_on_credit_pass_on_the_real_clock_even_if_a_longer_one_came_fir
 
 #[tokio::test(start_paused = true)]
 async fn the_ids_of_requests_leave_the_whole_queue_to_tasks() {
-    let scheduler =
-        TaskScheduler::builder().concurrency(tasks(100)).queue_limit(10).build().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(100).queue_limit(10).build().unwrap();
     call(&service(&scheduler, Router::new()), "/").await;
     let submit = |_| scheduler.submit(Task::new(async {}).run_after(Duration::from_secs(1))).ok();
     assert_eq!((0..20).map_while(submit).count(), 10);
@@ -212,7 +207,7 @@ async fn a_task_that_keeps_waking_itself_still_gets_turns_beside_a_more_urgent_o
     let scheduler = Priority::ALL
         .into_iter()
         .fold(TaskScheduler::builder(), |it, priority| it.max_wait(priority, max_wait(priority)));
-    let scheduler = scheduler.concurrency(tasks(100)).build().unwrap();
+    let scheduler = scheduler.concurrency(100).build().unwrap();
     let [has_begun, has_had_turn] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
     let spin = |sets: &Arc<AtomicBool>, until: &Arc<AtomicBool>, is_first: bool| {
         let (sets, until) = (Arc::clone(sets), Arc::clone(until));

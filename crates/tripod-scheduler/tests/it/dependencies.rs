@@ -6,7 +6,7 @@ use tripod_scheduler::{
     Drain, Priority, SubmitError, Task, TaskError, TaskScheduler, TaskStatus, WaitReason,
 };
 
-use crate::support::{Dropped, Gate, Log, occupy, scheduler, settle, soon, tasks};
+use crate::support::{Dropped, Gate, Log, occupy, scheduler, settle, soon};
 
 #[tokio::test(start_paused = true)]
 async fn a_task_starts_when_all_that_it_comes_after_have_succeeded() {
@@ -83,7 +83,7 @@ async fn a_chain_of_ten_thousand_tasks_ends_with_its_first() {
 async fn an_unknown_or_forgotten_task_cannot_be_waited_for() {
     let other = scheduler(1);
     let foreign = [(); 100].map(|()| other.submit(Task::new(async {})).unwrap().id())[99];
-    let builder = TaskScheduler::builder().concurrency(tasks(1)).history(0, Duration::ZERO);
+    let builder = TaskScheduler::builder().concurrency(1).history(0, Duration::ZERO);
     let scheduler = builder.build().unwrap();
     let refused = scheduler.submit(Task::new(async {}).after(foreign)).unwrap_err();
     assert_eq!(refused, SubmitError::UnknownDependency { task: foreign });

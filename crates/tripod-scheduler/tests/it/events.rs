@@ -143,7 +143,7 @@ async fn a_watch_of_a_task_that_is_forgotten_ends() {
 async fn a_watch_ends_if_its_task_is_given_back_or_forgotten() {
     for is_given_back in [true, false] {
         let history = if is_given_back { 100 } else { 0 };
-        let builder = TaskScheduler::builder().concurrency(std::num::NonZeroUsize::MIN);
+        let builder = TaskScheduler::builder().concurrency(1);
         let scheduler = builder.history(history, Duration::from_secs(60)).build().unwrap();
         let (gate, _running) = occupy(&scheduler, 1).await;
         let queued = scheduler.submit(gate.task()).unwrap();

@@ -11,7 +11,7 @@ use tripod_scheduler::{
     Drain, Recurrence, RecurrenceError, Retry, SubmitError, Task, TaskError, TaskScheduler,
 };
 
-use crate::support::{Log, is_long, occupy, scheduler, soon, tasks};
+use crate::support::{Log, is_long, occupy, scheduler, soon};
 
 #[tokio::test(start_paused = true)]
 async fn with_a_timeout_of_zero_a_task_succeeds_at_its_first_poll_or_not_at_all() {
@@ -89,7 +89,7 @@ async fn submitting_after_a_shutdown_is_an_error_and_drops_the_task() {
 #[tokio::test(start_paused = true)]
 async fn millions_of_submits_to_a_full_queue_keep_nothing() {
     let submits = if is_long() { 10_000_000 } else { 100_000 };
-    let builder = TaskScheduler::builder().concurrency(tasks(1)).queue_limit(1000);
+    let builder = TaskScheduler::builder().concurrency(1).queue_limit(1000);
     let scheduler = builder.build().unwrap();
     let (gate, _running) = occupy(&scheduler, 1).await;
     let alive = Arc::new(());

@@ -9,7 +9,7 @@ use tripod_scheduler::{
     BuildError, Drain, Priority, Recurrence, Task, TaskError, TaskScheduler, TaskStatus,
 };
 
-use crate::support::{Dropped, Log, occupy, scheduler, settle, soon, tasks};
+use crate::support::{Dropped, Log, occupy, scheduler, settle, soon};
 
 #[test]
 fn outside_of_a_runtime_one_must_be_given() {
@@ -144,7 +144,7 @@ fn an_idle_scheduler_makes_no_wakeups() {
 #[tokio::test(start_paused = true)]
 async fn a_dropped_scheduler_frees_everything_that_it_held() {
     let state = Arc::new(());
-    let builder = TaskScheduler::builder().concurrency(tasks(2)).state(Arc::clone(&state));
+    let builder = TaskScheduler::builder().concurrency(2).state(Arc::clone(&state));
     let scheduler = builder.build().unwrap();
     let (gate, running) = occupy(&scheduler, 2).await;
     let second = Duration::from_secs(1);
@@ -235,14 +235,14 @@ async fn what_the_builder_does_not_say_is_as_its_table_has_it() {
     let scheduler = TaskScheduler::builder().build().unwrap();
     let processors = std::thread::available_parallelism().unwrap().get();
     let (gate, _running) = occupy(&scheduler, processors).await;
-    let waits = scheduler.submit(gate.task()).unwrap();
+    let waits = scheduler.submit(gate.task().run_after(Duration::MAX)).unwrap();
     let why = scheduler.why(waits.id()).unwrap();
-    assert_eq!((why.running as usize, why.concurrency as usize), (processors, processors));
+    assert_eq!((why.running as usize, why.concurrency), (processors, u32::MAX));
     let later = Duration::from_secs(1);
     let blocks = scheduler.submit(Task::blocking(|_| ()).run_after(later)).unwrap();
-    assert_eq!(scheduler.why(blocks.id()).unwrap().concurrency as usize, 4 * processors);
+    assert_eq!(scheduler.why(blocks.id()).unwrap().concurrency, u32::MAX);
     // The slot for emergencies is beside a concurrency that is set.
-    scheduler.set_concurrency(processors.try_into().unwrap());
+    scheduler.set_concurrency(processors);
     let emergencies =
         [(); 2].map(|()| scheduler.submit(gate.task().priority(Priority::Emergency)).unwrap());
     settle().await;

@@ -15,7 +15,7 @@ use tripod_scheduler::{
     TaskStatus, WaitReason,
 };
 
-use crate::support::{Gate, Log, occupy, on_threads, scheduler, settle, soon, tasks};
+use crate::support::{Gate, Log, occupy, on_threads, scheduler, settle, soon};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -50,7 +50,7 @@ async fn the_concurrency_is_reached_and_only_emergencies_pass_it() {
     assert_eq!(most_at_once(&scheduler(3), others).await, 3);
     assert_eq!(most_at_once(&scheduler(3), &Priority::ALL).await, 4);
     for slots in [0, 2] {
-        let builder = TaskScheduler::builder().concurrency(tasks(3)).emergency_slots(slots);
+        let builder = TaskScheduler::builder().concurrency(3).emergency_slots(slots);
         let scheduler = builder.build().unwrap();
         assert_eq!(most_at_once(&scheduler, &[Priority::Emergency]).await, 3 + slots);
         assert_eq!(most_at_once(&scheduler, others).await, 3);
@@ -72,7 +72,7 @@ async fn a_finished_task_makes_room_for_the_next_one_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn the_queue_limit_refuses_what_is_beyond_it_and_forgets_what_left() {
-    let scheduler = TaskScheduler::builder().concurrency(tasks(1)).queue_limit(2).build().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(1).queue_limit(2).build().unwrap();
     let (gate, running) = occupy(&scheduler, 1).await;
     let queued = [scheduler.submit(gate.task()).unwrap(), scheduler.submit(gate.task()).unwrap()];
     let urgent = gate.task().priority(Priority::Emergency);
@@ -91,7 +91,7 @@ async fn the_queue_limit_refuses_what_is_beyond_it_and_forgets_what_left() {
 
 #[tokio::test(start_paused = true)]
 async fn who_waits_for_room_is_served_in_order_and_holds_none_when_it_gives_up() {
-    let scheduler = TaskScheduler::builder().concurrency(tasks(1)).queue_limit(1).build().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(1).queue_limit(1).build().unwrap();
     let (gate, _running) = occupy(&scheduler, 1).await;
     let log = Log::default();
     let queued = scheduler.submit(log.task("queued")).unwrap();
@@ -116,7 +116,7 @@ async fn who_waits_for_room_is_served_in_order_and_holds_none_when_it_gives_up()
 
 #[tokio::test(start_paused = true)]
 async fn a_task_that_had_to_wait_for_room_keeps_its_terms() {
-    let scheduler = TaskScheduler::builder().concurrency(tasks(1)).queue_limit(1).build().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(1).queue_limit(1).build().unwrap();
     let (gate, _running) = occupy(&scheduler, 1).await;
     let _queued = scheduler.submit(gate.task()).unwrap();
     let late = Task::new(async {}).label("late").run_after(Duration::from_secs(60));
@@ -131,7 +131,7 @@ async fn a_task_that_had_to_wait_for_room_keeps_its_terms() {
 
 #[tokio::test(start_paused = true)]
 async fn all_who_wait_get_room_when_several_tasks_leave_the_queue_at_once() {
-    let scheduler = TaskScheduler::builder().concurrency(tasks(1)).queue_limit(5).build().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(1).queue_limit(5).build().unwrap();
     let (gate, _running) = occupy(&scheduler, 1).await;
     let group = scheduler.group();
     for _ in 0..5 {
@@ -153,7 +153,7 @@ async fn all_who_wait_get_room_when_several_tasks_leave_the_queue_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_ends_the_wait_for_room() {
-    let scheduler = TaskScheduler::builder().concurrency(tasks(1)).queue_limit(0).build().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(1).queue_limit(0).build().unwrap();
     let waiting = tokio::spawn({
         let scheduler = scheduler.clone();
         async move { scheduler.submit_when_free(Task::new(async {})).await.map(drop) }
@@ -164,7 +164,7 @@ async fn a_shutdown_ends_the_wait_for_room() {
 }
 
 fn drops_oldest(queue_limit: usize) -> TaskScheduler {
-    let builder = TaskScheduler::builder().concurrency(tasks(1)).queue_limit(queue_limit);
+    let builder = TaskScheduler::builder().concurrency(1).queue_limit(queue_limit);
     builder.overflow(Overflow::DropOldest).build().unwrap()
 }
 
@@ -334,7 +334,7 @@ async fn a_kind_runs_as_many_as_it_may_and_goes_on_when_it_may_again() {
 async fn a_kind_finds_how_many_places_there_are_at_the_service_that_it_calls() {
     const PLACES: usize = 16;
     let metrics = MetricsCollector::new();
-    let builder = TaskScheduler::builder().concurrency(tasks(200)).metrics(&metrics);
+    let builder = TaskScheduler::builder().concurrency(200).metrics(&metrics);
     let scheduler = builder.build().unwrap();
     let limit = ConcurrencyLimit::between(1, 200).starting_at(200);
     scheduler.limit_kind("query", KindLimits::new().adaptive(limit));
@@ -365,7 +365,7 @@ async fn a_kind_finds_how_many_places_there_are_at_the_service_that_it_calls() {
 async fn attempts_that_fail_lower_the_limit_of_their_kind_also_if_others_follow() {
     let scheduler = scheduler(100);
     let limit = ConcurrencyLimit::between(1, 100).starting_at(100);
-    scheduler.limit_kind("query", KindLimits::new().adaptive(limit).retry_share(100));
+    scheduler.limit_kind("query", KindLimits::new().adaptive(limit));
     let submit = |_| {
         let query = Task::retrying(Retry::attempts(2), |context| async move {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -418,7 +418,7 @@ async fn a_task_held_back_by_its_kind_leaves_room_at_its_key() {
 fn a_full_queue_holds_exactly_as_many_tasks_as_it_may_whoever_submits_them() {
     const LIMIT: usize = 500;
     on_threads(2, async {
-        let scheduler = TaskScheduler::builder().concurrency(tasks(1)).queue_limit(LIMIT);
+        let scheduler = TaskScheduler::builder().concurrency(1).queue_limit(LIMIT);
         let scheduler = scheduler.build().unwrap();
         let (gate, _handles) = occupy(&scheduler, 1).await;
         let submit_all = |scheduler: TaskScheduler, gate: Gate| {
@@ -436,23 +436,6 @@ fn a_full_queue_holds_exactly_as_many_tasks_as_it_may_whoever_submits_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_limit_of_the_user_urgent_tasks_start_beside_sleepers_and_take_no_permit() {
-    let processors = std::thread::available_parallelism().unwrap().get();
-    let scheduler = TaskScheduler::builder().build().unwrap();
-    let urgent = Gate::new();
-    let (sleepers, _handles) = occupy(&scheduler, processors).await;
-    for priority in [Priority::High, Priority::Critical, Priority::Emergency].repeat(10) {
-        drop(scheduler.submit(urgent.task().priority(priority)).unwrap());
-    }
-    let normal = scheduler.submit(Task::new(async {})).unwrap();
-    soon(urgent.until_arrivals(30)).await;
-    settle().await;
-    assert!(!normal.is_finished());
-    sleepers.open(1);
-    soon(normal).await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_concurrency_can_change_and_is_exact_from_then_on() {
     let scheduler = TaskScheduler::builder().build().unwrap();
     let gate = Gate::new();
@@ -461,10 +444,10 @@ async fn the_concurrency_can_change_and_is_exact_from_then_on() {
     };
     submit(3);
     settle().await;
-    scheduler.set_concurrency(tasks(2));
+    scheduler.set_concurrency(2);
     submit(10);
     for (ends, limit, arrivals) in [(1, 2, 3), (1, 2, 4), (0, 5, 7)] {
-        scheduler.set_concurrency(tasks(limit));
+        scheduler.set_concurrency(limit);
         gate.open(ends);
         settle().await;
         assert_eq!(gate.arrivals(), arrivals);

@@ -12,13 +12,12 @@ use tripod_scheduler::{
 };
 use tripod_testing::wait_until;
 
-use crate::support::{Log, occupy, scheduler, settle, soon, tasks};
+use crate::support::{Log, occupy, scheduler, settle, soon};
 
 #[tokio::test(start_paused = true)]
 async fn the_page_and_the_statistics_show_the_same_numbers() {
     let metrics = MetricsCollector::new();
-    let scheduler =
-        TaskScheduler::builder().concurrency(tasks(1)).metrics(&metrics).build().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(1).metrics(&metrics).build().unwrap();
     scheduler.submit(Task::new(async {})).unwrap().await.unwrap();
     let panics = Task::<()>::new(async { panic!("on purpose") });
     scheduler.submit(panics).unwrap().await.unwrap_err();
@@ -66,8 +65,7 @@ async fn the_page_counts_tasks_that_no_driver_has_seen() {
 #[tokio::test(start_paused = true)]
 async fn the_wait_of_a_task_is_measured_from_its_submission_to_its_start() {
     let metrics = MetricsCollector::new();
-    let scheduler =
-        TaskScheduler::builder().concurrency(tasks(1)).metrics(&metrics).build().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(1).metrics(&metrics).build().unwrap();
     let (gate, _running) = occupy(&scheduler, 1).await;
     let late = Task::new(async { tokio::time::sleep(Duration::from_secs(20)).await })
         .priority(Priority::Low);
@@ -142,7 +140,7 @@ async fn the_statistics_add_up_even_while_a_cancelled_group_is_dropped() {
 #[tokio::test(start_paused = true)]
 async fn the_oldest_wait_and_the_saturation_tell_of_an_overload() {
     let metrics = MetricsCollector::new();
-    let builder = TaskScheduler::builder().concurrency(tasks(4)).metrics(&metrics);
+    let builder = TaskScheduler::builder().concurrency(4).metrics(&metrics);
     let scheduler = builder.build().unwrap();
     let (gate, _running) = occupy(&scheduler, 3).await;
     assert_eq!(scheduler.stats().saturation, 0.75);
@@ -159,7 +157,7 @@ async fn the_oldest_wait_and_the_saturation_tell_of_an_overload() {
 #[tokio::test(start_paused = true)]
 async fn wait_and_run_time_are_shown_by_kind() {
     let metrics = MetricsCollector::new();
-    let builder = TaskScheduler::builder().concurrency(tasks(1)).metrics(&metrics);
+    let builder = TaskScheduler::builder().concurrency(1).metrics(&metrics);
     let scheduler = builder.build().unwrap();
     let nap = || {
         let nap = async { tokio::time::sleep(Duration::from_secs(30)).await };

@@ -5,9 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tripod_scheduler::{Priority, Task, TaskHandle, TaskScheduler};
 
-use crate::support::{
-    Gate, Log, is_long, occupy, poll_again, scheduler, settle, soon, spend, tasks,
-};
+use crate::support::{Gate, Log, is_long, occupy, poll_again, scheduler, settle, soon, spend};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -23,7 +21,7 @@ async fn all(handles: Vec<TaskHandle<()>>) {
 #[tokio::test(start_paused = true)]
 async fn emergency_task_overtakes_a_full_low_queue() {
     let low = if is_long() { 1_000_000 } else { 10_000 };
-    let builder = TaskScheduler::builder().concurrency(tasks(1)).queue_limit(usize::MAX);
+    let builder = TaskScheduler::builder().concurrency(1).queue_limit(usize::MAX);
     let scheduler = builder.build().unwrap();
     let (gate, _running) = occupy(&scheduler, 1).await;
     let log = Log::default();
@@ -47,7 +45,7 @@ async fn emergency_task_overtakes_a_full_low_queue() {
 
 #[tokio::test(start_paused = true)]
 async fn an_overdue_task_passes_higher_ones_at_every_fifth_start() {
-    let builder = TaskScheduler::builder().concurrency(tasks(1));
+    let builder = TaskScheduler::builder().concurrency(1);
     let builder = builder.max_wait(Priority::Low, 10 * SECOND);
     let scheduler = builder.max_wait(Priority::High, 3600 * SECOND).build().unwrap();
     let (gate, _running) = occupy(&scheduler, 1).await;
@@ -91,7 +89,7 @@ async fn an_overdue_task_passes_higher_ones_at_every_fifth_start() {
 
 #[tokio::test(start_paused = true)]
 async fn a_started_task_is_polled_after_its_longest_wait_whatever_else_is_polled() {
-    let builder = TaskScheduler::builder().concurrency(tasks(2));
+    let builder = TaskScheduler::builder().concurrency(2);
     let scheduler = builder.max_wait(Priority::Low, 100 * POLL).build().unwrap();
     let (gate, mut low) = {
         let gate = crate::support::Gate::new();

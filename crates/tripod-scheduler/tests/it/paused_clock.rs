@@ -6,7 +6,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 use tripod_scheduler::{Task, TaskContext, TaskScheduler};
 
-use crate::support::{scheduler, tasks};
+use crate::support::scheduler;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -31,7 +31,7 @@ async fn takes_no_time(scheduler: &TaskScheduler, task: fn() -> Task<()>) {
 
 #[tokio::test(start_paused = true)]
 async fn work_on_threads_takes_no_time() {
-    let scheduler = TaskScheduler::builder().blocking_threads(tasks(1)).build().unwrap();
+    let scheduler = TaskScheduler::builder().blocking_threads(1).build().unwrap();
     takes_no_time(&scheduler, || Task::blocking(work)).await;
     #[cfg(feature = "rayon")]
     takes_no_time(&scheduler, || Task::compute(work)).await;

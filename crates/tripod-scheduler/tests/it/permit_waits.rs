@@ -55,17 +55,3 @@ async fn requests_that_wait_for_a_permit_are_reported() {
     sleep(6 * SECOND).await;
     assert!(warnings.try_recv().unwrap().contains("`concurrency` of 1"));
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_long_wait_for_the_default_beside_idle_processors_names_the_remedy_once() {
-    let (_guard, warnings) = warnings();
-    let scheduler = tripod_scheduler::TaskScheduler::builder().build().unwrap();
-    let processors = std::thread::available_parallelism().unwrap().get();
-    for (rounds, expected) in [(5, 0), (100, 1), (100, 0)] {
-        let submit = |_| scheduler.submit(Task::new(async { sleep(SECOND / 10).await })).unwrap();
-        futures_util::future::join_all((0..rounds * processors).map(submit)).await;
-        let seen = Vec::from_iter(warnings.try_iter());
-        assert_eq!(seen.len(), expected, "{seen:?}");
-        assert!(seen.iter().all(|it| it.contains("idle") && it.contains("raise `concurrency`")));
-    }
-}

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use tripod_scheduler::{Policy, Priority, Task, TaskScheduler};
+use tripod_scheduler::{Priority, Task};
 
-use crate::support::{Gate, Log, on_threads, poll_again, scheduler, settle, soon, spend, tasks};
+use crate::support::{Gate, Log, on_threads, poll_again, scheduler, settle, soon, spend};
 
 const POLL: Duration = Duration::from_micros(100);
 
@@ -127,59 +127,6 @@ async fn tasks_do_not_use_up_each_other_s_share_of_tokio_s_budget() {
     // tokio lets one poll read 128 messages; further polls without messages are useless.
     let polls = polls.load(Ordering::SeqCst);
     assert!(polls <= 2 * READERS * MESSAGES / 128 + READERS, "{polls} polls");
-}
-
-#[tokio::test(start_paused = true)]
-async fn weights_share_the_time_whatever_the_length_of_a_poll() {
-    let policy = Policy::Weighted([1, 3, 1, 1, 1]);
-    let builder = TaskScheduler::builder().concurrency(tasks(2)).policy(policy);
-    let scheduler = builder.max_wait(Priority::Low, Duration::MAX).build().unwrap();
-    let end = tokio::time::Instant::now() + 10_000 * POLL;
-    let endless = |poll: Duration, priority: Priority| {
-        let task = Task::new(async move {
-            let mut time = Duration::ZERO;
-            while tokio::time::Instant::now() < end {
-                spend(poll);
-                time += poll;
-                poll_again().await;
-            }
-            time
-        });
-        scheduler.submit(task.priority(priority)).unwrap()
-    };
-    let low = endless(4 * POLL, Priority::Low);
-    let normal = endless(POLL, Priority::Normal);
-    let low = soon(low).await.unwrap();
-    let normal = soon(normal).await.unwrap();
-    let ratio = normal.as_secs_f64() / low.as_secs_f64();
-    assert!((2.7..3.3).contains(&ratio), "{normal:?} and {low:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn under_weights_no_priority_waits_longer_than_its_share_and_a_poll_of_each() {
-    let weights = [1, 4, 16, 32, 64];
-    let builder = TaskScheduler::builder().concurrency(tasks(5)).policy(Policy::Weighted(weights));
-    let scheduler = builder.build().unwrap();
-    let end = tokio::time::Instant::now() + 5_000 * POLL;
-    let handles = Priority::ALL.map(|priority| {
-        let task = Task::new(async move {
-            let mut last = tokio::time::Instant::now();
-            let mut longest = Duration::ZERO;
-            while tokio::time::Instant::now() < end {
-                longest = longest.max(last.elapsed());
-                spend(POLL);
-                last = tokio::time::Instant::now();
-                poll_again().await;
-            }
-            longest
-        });
-        scheduler.submit(task.priority(priority)).unwrap()
-    });
-    for (handle, weight) in handles.into_iter().zip(weights) {
-        let waited = soon(handle).await.unwrap();
-        let sum = weights.iter().sum::<u32>();
-        assert!(waited <= POLL * (sum / weight + 5), "weight {weight} waited for {waited:?}");
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tripod_scheduler::{KindLimits, Retry, Task, TaskError, TaskScheduler, TaskStatus, WaitReason};
+use tripod_scheduler::{Retry, Task, TaskError, TaskScheduler, TaskStatus, WaitReason};
 
-use crate::support::{Gate, memory, scheduler, scheduler_with_memory, settle, soon, tasks};
+use crate::support::{Gate, memory, scheduler, scheduler_with_memory, settle, soon};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(2);
@@ -112,44 +112,9 @@ async fn only_errors_that_are_worth_it_are_retried_and_panics_never() {
     assert_eq!(attempts.load(Ordering::SeqCst), 1);
 }
 
-/// A task that always fails; returns the total number of attempts of a thousand such tasks.
-async fn attempts_of_a_thousand(scheduler: &TaskScheduler, kind: &'static str) -> usize {
-    let attempts = Arc::new(AtomicUsize::new(0));
-    let handles: Vec<_> = (0..1000)
-        .map(|_| {
-            let attempts = Arc::clone(&attempts);
-            let retry = Retry::attempts(5).backoff(SECOND, SECOND);
-            let task = Task::retrying(retry, move |_| {
-                attempts.fetch_add(1, Ordering::SeqCst);
-                async { Err::<(), _>("the service is down") }
-            });
-            scheduler.submit(task.kind(kind)).unwrap()
-        })
-        .collect();
-    for handle in handles {
-        soon(handle).await.unwrap().unwrap_err();
-    }
-    attempts.load(Ordering::SeqCst)
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_retries_of_a_kind_are_limited_only_where_that_was_asked_for() {
-    let scheduler = scheduler(100);
-    assert_eq!(attempts_of_a_thousand(&scheduler, "free").await, 5000);
-    scheduler.limit_kind("free", KindLimits::new().concurrency(100));
-    assert_eq!(attempts_of_a_thousand(&scheduler, "free").await, 5000);
-    // A fifth of the load, plus ten for each of the last ten seconds.
-    scheduler.limit_kind("shared", KindLimits::new().retry_share(20));
-    let attempts = attempts_of_a_thousand(&scheduler, "shared").await;
-    assert!((1200..=1300).contains(&attempts), "{attempts}");
-    scheduler.limit_kind("strict", KindLimits::new().retry_share(0));
-    let attempts = attempts_of_a_thousand(&scheduler, "strict").await;
-    assert!((1000..=1100).contains(&attempts), "{attempts}");
-}
-
 #[tokio::test(start_paused = true)]
 async fn blocking_work_is_retried_and_holds_no_thread_meanwhile() {
-    let builder = TaskScheduler::builder().blocking_threads(tasks(1)).emergency_slots(0);
+    let builder = TaskScheduler::builder().blocking_threads(1).emergency_slots(0);
     let scheduler = builder.build().unwrap();
     let retry = Retry::attempts(3).backoff(SECOND, SECOND).no_jitter();
     let (failed, has_failed) = std::sync::mpsc::channel();

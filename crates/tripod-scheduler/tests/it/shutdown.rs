@@ -170,7 +170,7 @@ async fn now_waits_for_graces_and_counts_other_ends_as_finished() {
     let panics = Task::new(async { panic!("by itself") });
     let times_out = Task::new(std::future::pending()).timeout(Duration::ZERO);
     let ignores = Task::new(std::future::pending::<()>()).cancel_grace(grace);
-    for handle in [panics, times_out].map(|task| scheduler.submit::<()>(task).unwrap()) {
+    for handle in [panics, times_out].map(|task| scheduler.submit::<Task<()>>(task).unwrap()) {
         soon(handle).await.unwrap_err();
     }
     let ignoring = scheduler.submit(ignores).unwrap();

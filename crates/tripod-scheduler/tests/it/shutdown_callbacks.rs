@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tripod_scheduler::{Drain, KindLimits, Shutdown, Task, TaskEnd, TaskScheduler};
 
-use crate::support::{on_threads, scheduler, settle, soon, tasks, warnings};
+use crate::support::{on_threads, scheduler, settle, soon, warnings};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -72,7 +72,7 @@ fn all_callbacks_have_run_on_threads() {
 async fn the_callbacks_of_tasks_that_the_shutdown_cancels_have_run() {
     for drain in [Drain::Now, Drain::Finish] {
         let (call, calls) = counter();
-        let builder = TaskScheduler::builder().concurrency(tasks(10)).on_failure(call);
+        let builder = TaskScheduler::builder().concurrency(10).on_failure(call);
         let scheduler = builder.build().unwrap();
         (0..10).for_each(|_| drop(scheduler.submit(Task::new(pending::<()>())).unwrap()));
         settle().await;

@@ -1,4 +1,4 @@
-//! Tasks that submit tasks during a shutdown: refused and counted by default, and accepted on
+//! Tasks that submit tasks during a shutdown: accepted by default, and refused and counted on
 //! request.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tripod_scheduler::{
     TaskScheduler,
 };
 
-use crate::support::{Gate, occupy, on_threads, scheduler, settle, soon, tasks, warnings};
+use crate::support::{Gate, occupy, on_threads, scheduler, settle, soon, warnings};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -40,16 +40,16 @@ async fn export(scheduler: &TaskScheduler, gate: &Gate) -> TaskHandle<usize> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn by_default_subtasks_are_refused_and_the_report_and_the_log_count_them() {
+async fn the_report_and_the_log_count_refused_subtasks() {
     let ((_guard, warnings), scheduler, gate) = (warnings(), scheduler(2), Gate::new());
     let pages = export(&scheduler, &gate).await;
-    let shutdown = begin(scheduler.shutdown(Drain::Finish)).await;
+    let shutdown = begin(scheduler.shutdown(Drain::Finish).refuse_subtasks()).await;
     assert_eq!(scheduler.submit(nothing()).unwrap_err(), SubmitError::ShuttingDown);
     gate.open(1);
     let report = soon(shutdown).await.unwrap();
     assert_eq!((pages.await, report.total(), report.refused), (Ok(0), 1, 51));
     let [first, sum] = &warnings.try_iter().collect::<Vec<_>>()[..] else { panic!("two warnings") };
-    assert!(first.contains("allow_subtasks") && first.contains(file!()), "{first}");
+    assert!(first.contains("a running task") && first.contains(file!()), "{first}");
     assert!(sum.contains("refused=51 of_tasks=50 ") && sum.contains(file!()), "{sum}");
 }
 
@@ -57,7 +57,7 @@ async fn by_default_subtasks_are_refused_and_the_report_and_the_log_count_them()
 async fn a_batch_within_a_task_makes_all_its_pages() {
     let ((_guard, warnings), scheduler, gate) = (warnings(), scheduler(2), Gate::new());
     let pages = export(&scheduler, &gate).await;
-    let shutdown = begin(scheduler.shutdown(Drain::Finish).allow_subtasks()).await;
+    let shutdown = begin(scheduler.shutdown(Drain::Finish)).await;
     gate.open(1);
     let report = soon(shutdown).await.unwrap();
     assert_eq!((pages.await, report.finished, report.refused), (Ok(50), 51, 0));
@@ -88,7 +88,7 @@ fn subtasks_of_every_sort_and_their_own_run_to_their_end() {
             passed.pass().await;
             branch(&inner, &context, 3);
         }));
-        let shutdown = begin(scheduler.shutdown(Drain::Finish).allow_subtasks()).await;
+        let shutdown = begin(scheduler.shutdown(Drain::Finish)).await;
         gate.open(1);
         let report = shutdown.await.unwrap();
         assert_eq!((report.finished, report.refused), (1 + 4 + 16 + 64, 0));
@@ -103,7 +103,7 @@ async fn all_other_submitters_are_still_refused() {
     let (gate, _running) = occupy(&scheduler, 1).await;
     let ended = Task::with_context(|context| async move { context });
     let ended = scheduler.submit(ended).unwrap().await.unwrap();
-    let shutdown = begin(scheduler.shutdown(Drain::Finish).allow_subtasks()).await;
+    let shutdown = begin(scheduler.shutdown(Drain::Finish)).await;
 
     let inner = scheduler.clone();
     let foreign = other.submit(Task::new(async move { inner.submit(nothing()).err() })).unwrap();
@@ -118,20 +118,15 @@ async fn all_other_submitters_are_still_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stricter_shutdown_refuses_subtasks_whether_it_comes_first_or_last() {
-    let mild = (Drain::Finish, true);
-    for strict in [(Drain::Finish, false), (Drain::FinishRunning, true)] {
-        for shutdowns in [[mild, strict], [strict, mild]] {
-            let (scheduler, gate) = (scheduler(2), Gate::new());
-            let pages = export(&scheduler, &gate).await;
-            for (drain, allows_subtasks) in shutdowns {
-                let shutdown = scheduler.shutdown(drain);
-                drop(
-                    begin(if allows_subtasks { shutdown.allow_subtasks() } else { shutdown }).await,
-                );
-            }
-            gate.open(1);
-            assert_eq!(soon(pages).await, Ok(0), "{shutdowns:?}");
+    for refusals in [[false, true], [true, false]] {
+        let (scheduler, gate) = (scheduler(2), Gate::new());
+        let pages = export(&scheduler, &gate).await;
+        for refuses in refusals {
+            let shutdown = scheduler.shutdown(Drain::Finish);
+            drop(begin(if refuses { shutdown.refuse_subtasks() } else { shutdown }).await);
         }
+        gate.open(1);
+        assert_eq!(soon(pages).await, Ok(0), "{refusals:?}");
     }
 }
 
@@ -147,18 +142,17 @@ fn endless_chain(scheduler: TaskScheduler) -> Task<()> {
 async fn a_chain_of_tasks_ends_at_the_refusal_or_at_the_time_limit() {
     let [refusing, allowing] = [scheduler(1), scheduler(1)];
     drop(refusing.submit(endless_chain(refusing.clone())).unwrap());
-    let report = soon(refusing.shutdown(Drain::Finish)).await;
+    let report = soon(refusing.shutdown(Drain::Finish).refuse_subtasks()).await;
     assert_eq!((report.finished, report.refused), (1, 1));
 
     drop(allowing.submit(endless_chain(allowing.clone())).unwrap());
-    let report =
-        soon(allowing.shutdown(Drain::Finish).allow_subtasks().within(SECOND * 7 / 2)).await;
+    let report = soon(allowing.shutdown(Drain::Finish).within(SECOND * 7 / 2)).await;
     assert_eq!((report.finished, report.aborted, report.stuck), (3, 1, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_task_waits_for_room_in_a_full_queue_while_other_waiters_are_refused() {
-    let scheduler = TaskScheduler::builder().concurrency(tasks(2)).queue_limit(1).build().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(2).queue_limit(1).build().unwrap();
     let (inner, gate) = (scheduler.clone(), Gate::new());
     let passed = gate.clone();
     let submitter = scheduler.submit(Task::new(async move {
@@ -174,7 +168,7 @@ async fn a_task_waits_for_room_in_a_full_queue_while_other_waiters_are_refused()
     let outsider = tokio::spawn(async move { outer.submit_when_free(nothing()).await.err() });
     settle().await;
 
-    let shutdown = begin(scheduler.shutdown(Drain::Finish).allow_subtasks()).await;
+    let shutdown = begin(scheduler.shutdown(Drain::Finish)).await;
     gate.open(1);
     assert_eq!(soon(outsider).await.unwrap(), Some(SubmitError::ShuttingDown));
     holder.open(1);
@@ -189,4 +183,33 @@ async fn a_submitter_that_would_wait_for_a_nearly_full_queue_is_refused_at_once(
     let shutdown = begin(scheduler.shutdown(Drain::Finish)).await;
     assert_eq!(scheduler.submit_when_free(nothing()).await.err(), Some(SubmitError::ShuttingDown));
     assert_eq!(soon(shutdown).await.unwrap().finished, 8);
+}
+
+#[tokio::test(start_paused = true)]
+async fn finishing_only_the_running_tasks_finishes_their_earlier_and_later_subtasks() {
+    let (scheduler, gate) = (scheduler(1), Gate::new());
+    let (inner, passed) = (scheduler.clone(), gate.clone());
+    let parent = scheduler.submit(async move {
+        let [queued, cancelled] = [(); 2].map(|()| inner.submit(async { 1 }).unwrap());
+        passed.pass().await;
+        assert!(cancelled.cancel() && cancelled.await.is_err());
+        queued.await.unwrap() + inner.submit(async { 2 }).unwrap().await.unwrap()
+    });
+    gate.until_arrivals(1).await;
+    let _other = scheduler.submit(nothing()).unwrap();
+    let shutdown = begin(scheduler.shutdown(Drain::FinishRunning)).await;
+    gate.open(1);
+    let report = soon(shutdown).await.unwrap();
+    assert_eq!((parent.unwrap().await, report.finished, report.returned), (Ok(3), 3, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_that_waits_long_says_for_which_tasks() {
+    let ((_guard, warnings), scheduler) = (warnings(), scheduler(2));
+    drop(scheduler.submit(nothing().kind("reminder").run_after(10 * SECOND)).unwrap());
+    assert_eq!(soon(scheduler.shutdown(Drain::Finish)).await.finished, 1);
+    let [warning] = &Vec::from_iter(warnings.try_iter())[..] else { panic!("one warning") };
+    for part in ["1 waiting", "`reminder`", file!(), "waiting for its time", "`within`"] {
+        assert!(warning.contains(part), "{warning}");
+    }
 }

@@ -1,6 +1,5 @@
 //! Queries about tasks, both live and ended.
 
-use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -8,7 +7,7 @@ use tripod_scheduler::{
     Discipline, KindLimits, Priority, Task, TaskFilter, TaskScheduler, TaskStatus, WaitReason,
 };
 
-use crate::support::{Gate, occupy, scheduler, settle, soon, tasks};
+use crate::support::{Gate, occupy, scheduler, settle, soon};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -34,7 +33,7 @@ async fn the_position_counts_those_who_go_first_and_shrinks() {
 
 #[tokio::test(start_paused = true)]
 async fn why_says_what_goes_first_and_what_has_passed() {
-    let builder = TaskScheduler::builder().concurrency(tasks(2)).emergency_slots(0);
+    let builder = TaskScheduler::builder().concurrency(2).emergency_slots(0);
     let scheduler = builder.build().unwrap();
     let (gate, _running) = occupy(&scheduler, 2).await;
     let submit = |priority: Priority| scheduler.submit(gate.task().priority(priority)).unwrap();
@@ -122,7 +121,7 @@ async fn tasks_are_found_by_kind_and_label_and_by_whether_they_live() {
 
 #[tokio::test(start_paused = true)]
 async fn ended_tasks_are_kept_by_count_and_by_age() {
-    let builder = TaskScheduler::builder().concurrency(tasks(1));
+    let builder = TaskScheduler::builder().concurrency(1);
     let scheduler = builder.history(100, 60 * SECOND).build().unwrap();
     let mut ids = Vec::new();
     for _ in 0..5_000 {
@@ -142,7 +141,7 @@ async fn ended_tasks_are_kept_by_count_and_by_age() {
 
 #[tokio::test(start_paused = true)]
 async fn a_handle_knows_the_end_of_a_task_that_the_scheduler_has_forgotten() {
-    let builder = TaskScheduler::builder().concurrency(tasks(1)).history(0, Duration::ZERO);
+    let builder = TaskScheduler::builder().concurrency(1).history(0, Duration::ZERO);
     let scheduler = builder.build().unwrap();
     let mut succeeds = scheduler.submit(Task::new(async {})).unwrap();
     soon(&mut succeeds).await.unwrap();
@@ -188,7 +187,7 @@ async fn tasks_reach_the_values_that_the_scheduler_was_built_with() {
 
 #[tokio::test(start_paused = true)]
 async fn why_says_what_learning_had_to_do_with_it() {
-    let builder = TaskScheduler::builder().concurrency(NonZeroUsize::MIN);
+    let builder = TaskScheduler::builder().concurrency(1);
     let scheduler = builder.discipline(Discipline::Adaptive).build().unwrap();
     let run = |kind: &str, seconds| {
         let task = Task::new(tokio::time::sleep(Duration::from_secs(seconds))).kind(kind);

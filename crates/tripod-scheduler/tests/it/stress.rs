@@ -11,7 +11,7 @@ use tripod_scheduler::{
     Drain, KindLimits, Priority, SubmitError, Task, TaskError, TaskHandle, TaskScheduler,
 };
 
-use crate::support::{is_long, memory, on_threads, scheduler, tasks};
+use crate::support::{is_long, memory, on_threads, scheduler};
 
 const TASKS: u64 = 1000;
 const CONCURRENCY: usize = 6;
@@ -144,7 +144,7 @@ async fn shut_down_early(scheduler: &TaskScheduler, seed: u64, drain: Drain) -> 
 
 async fn run(seed: u64, early_end: Option<Drain>) {
     let memory = memory(100);
-    let builder = TaskScheduler::builder().concurrency(tasks(CONCURRENCY));
+    let builder = TaskScheduler::builder().concurrency(CONCURRENCY);
     let scheduler = builder.memory(&memory).build().unwrap();
     let limits = KindLimits::new().concurrency(2).rate(10_000, Duration::from_secs(1)).burst(5);
     scheduler.limit_kind("limited", limits);
@@ -232,7 +232,7 @@ fn of_a_cancel_a_timeout_and_an_end_that_meet_one_decides() {
     const ROUNDS: usize = 200;
     let (tell, told) = mpsc::channel();
     on_threads(4, async {
-        let builder = TaskScheduler::builder().concurrency(tasks(2));
+        let builder = TaskScheduler::builder().concurrency(2);
         let scheduler = builder.on_complete(move |end| tell.send(end.id).unwrap()).build().unwrap();
         let mut random = Rng::with_seed(7);
         for _ in 0..ROUNDS {

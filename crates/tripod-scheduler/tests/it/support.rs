@@ -1,7 +1,6 @@
 //! Shared by the tests: schedulers of a given size, gates, and witnesses.
 
 use std::io::Write;
-use std::num::NonZeroUsize;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
@@ -16,12 +15,8 @@ use tripod_scheduler::{Task, TaskHandle, TaskScheduler};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-pub(crate) fn tasks(count: usize) -> NonZeroUsize {
-    NonZeroUsize::new(count).unwrap()
-}
-
 pub(crate) fn scheduler(concurrency: usize) -> TaskScheduler {
-    TaskScheduler::builder().concurrency(tasks(concurrency)).build().unwrap()
+    TaskScheduler::builder().concurrency(concurrency).build().unwrap()
 }
 
 /// Only a test on threads has the collector. A paused clock would jump while that thread updates
@@ -37,7 +32,7 @@ pub(crate) fn memory(budget_bytes: u64) -> MemoryManager {
 }
 
 pub(crate) fn scheduler_with_memory(concurrency: usize, memory: &MemoryManager) -> TaskScheduler {
-    TaskScheduler::builder().concurrency(tasks(concurrency)).memory(memory).build().unwrap()
+    TaskScheduler::builder().concurrency(concurrency).memory(memory).build().unwrap()
 }
 
 /// Runs all other tasks of a current-thread runtime until each of them waits.

@@ -8,7 +8,7 @@ use tripod_scheduler::{
     TaskStatus, WaitReason,
 };
 
-use crate::support::{Gate, Log, is_long, scheduler, settle, soon, tasks};
+use crate::support::{Gate, Log, is_long, scheduler, settle, soon};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -199,7 +199,7 @@ async fn a_shutdown_ends_recurring_tasks_and_runs_delayed_ones() {
 
 #[tokio::test(start_paused = true)]
 async fn a_run_that_is_refused_is_left_out_and_the_next_one_comes() {
-    let builder = TaskScheduler::builder().concurrency(tasks(1));
+    let builder = TaskScheduler::builder().concurrency(1);
     let scheduler = builder.queue_limit(1).build().unwrap();
     let log = Log::default();
     let inner = log.clone();

@@ -32,7 +32,7 @@ fn with_defaults(memory: &MemoryManager) -> TaskScheduler {
 }
 
 #[tokio::test(start_paused = true)]
-async fn items_that_only_wait_run_128_at_once_and_report_no_heap() {
+async fn items_that_only_wait_run_as_wide_as_asked_and_report_no_heap() {
     if has_run_alone() {
         return;
     }
@@ -40,7 +40,11 @@ async fn items_that_only_wait_run_128_at_once_and_report_no_heap() {
     let item = |_| {
         Task::with_context(async |context| (sleep(1000 * MS).await, context.heap_peak_bytes()).1)
     };
-    let peaks = stream::iter(0..256).map(item).buffer_within(&scheduler).collect::<Vec<_>>();
+    let peaks = stream::iter(0..256)
+        .map(item)
+        .buffer_within(&scheduler)
+        .concurrency(128)
+        .collect::<Vec<_>>();
     assert_eq!(soon(peaks).await, vec![Ok(None); 256]);
     assert_eq!(began.elapsed(), 2000 * MS);
     assert_eq!(scheduler.stats().heap, None);
@@ -64,7 +68,7 @@ async fn items_go_beyond_one_for_each_processor_only_within_the_budget_and_the_c
                 drop((container.malloc(10), sleep(200 * MS).await));
             };
             let items = stream::repeat(container.clone()).take(60).map(item);
-            soon(items.buffer_within(&with_defaults(&memory)).count()).await;
+            soon(items.buffer_within(&with_defaults(&memory)).concurrency(128).count()).await;
             let mib = container.take_peak_mib();
             let most_mib = most_mib + 10 * processors();
             assert!(
@@ -129,39 +133,6 @@ fn threads_run_side_by_side_while_memory_has_room() {
     });
 }
 
-#[test]
-#[cfg(target_os = "linux")]
-fn items_that_have_waited_together_compute_one_for_each_processor() {
-    use std::sync::Arc;
-
-    if has_run_alone() {
-        return;
-    }
-    static RUNNING: AtomicUsize = AtomicUsize::new(0);
-    fn compute() -> u64 {
-        let (running, began) = (RUNNING.fetch_add(1, SeqCst) + 1, std::time::Instant::now());
-        while began.elapsed() < 20 * MS {}
-        RUNNING.fetch_sub(1, SeqCst);
-        running as u64
-    }
-    let memory = contained(200).1;
-    crate::support::on_threads(2, async move {
-        // With idle threads in the blocking pool, no new thread shows a handoff.
-        let threads = Arc::new(std::sync::Barrier::new(30));
-        let meet = |it: Arc<std::sync::Barrier>| tokio::task::spawn_blocking(move || it.wait());
-        futures_util::future::join_all(std::iter::repeat_n(threads, 30).map(meet)).await;
-
-        let item = |all_wait: Arc<tokio::sync::Barrier>| async move {
-            all_wait.wait().await;
-            tokio::task::spawn_blocking(compute).await.unwrap()
-        };
-        let items = stream::repeat(Arc::new(tokio::sync::Barrier::new(30))).take(60).map(item);
-        let counts = items.buffer_within(&with_defaults(&memory)).collect::<Vec<_>>().await;
-        let most = counts.into_iter().flatten().max().unwrap();
-        assert!(most <= processors() + 4, "{most} items have computed at once");
-    });
-}
-
 #[tokio::test(start_paused = true)]
 async fn an_input_that_is_larger_than_all_before_is_expected_to_need_more() {
     if has_run_alone() {
@@ -211,4 +182,48 @@ async fn a_peak_that_no_reading_of_the_size_has_shown_is_learned() {
         soon(stream::iter(items).map(|it| item(*it)).buffer_within(&scheduler).count()).await;
     }
     assert_eq!(container.take_peak_mib(), 160);
+}
+
+#[tokio::test(start_paused = true)]
+async fn plain_tasks_fill_the_container_but_not_beyond() {
+    if has_run_alone() {
+        return;
+    }
+    let (container, memory) = contained(160);
+    let scheduler = with_defaults(&memory);
+    let decode = |container: Container| async move {
+        let _native = container.malloc(16);
+        sleep(Duration::from_millis(100)).await;
+    };
+    let handles = (0..4 * processors() + 40).map(|_| scheduler.submit(decode(container.clone())));
+    let ends = futures_util::future::join_all(handles.map(Result::unwrap)).await;
+    assert!(ends.iter().all(Result::is_ok));
+    let peak_mib = container.take_peak_mib();
+    assert_eq!(peak_mib, 224);
+}
+
+#[test]
+fn no_item_starts_after_an_error_although_an_earlier_item_still_runs() {
+    use std::sync::atomic::{AtomicBool, AtomicU64};
+    if processors() < 2 {
+        return;
+    }
+    let (has_failed, later) = (AtomicBool::new(false), AtomicU64::new(0));
+    let migrate = |input| {
+        later.fetch_add(has_failed.load(SeqCst).into(), SeqCst);
+        if input == 10 {
+            tripod_testing::wait_until(|| has_failed.load(SeqCst));
+            let failed = std::time::Instant::now();
+            tripod_testing::wait_until(|| failed.elapsed() > Duration::from_millis(100));
+        }
+        has_failed.fetch_or(input == 11, SeqCst);
+        if input == 11 { Err(input) } else { Ok(()) }
+    };
+    assert_eq!(
+        (0..1000).map_within::<_, Result<(), _>>(tripod_scheduler::Container, migrate),
+        Err(11)
+    );
+    assert!(later.into_inner() < processors());
+    let all: Vec<_> = (0..100).map_within(tripod_scheduler::Container, Err::<(), _>);
+    assert_eq!(all, Vec::from_iter((0..100).map(Err)));
 }

@@ -1,9 +1,10 @@
 //! Buffers and tasks share a budget and a metrics page.
 
 use std::assert_matches;
-use std::num::NonZeroUsize;
 
-use tripod::{Drain, Error, MetricsCollector, SubmitError, Task, TaskStatus, Tripod, scheduler};
+use tripod::memory::SystemMemory;
+use tripod::scheduler::{self, SubmitError};
+use tripod::{Drain, Error, MemoryManager, MetricsCollector, Task, TaskStatus, Tripod};
 
 #[tokio::test(flavor = "current_thread")]
 async fn a_buffer_that_is_held_makes_a_task_wait() {
@@ -25,7 +26,7 @@ async fn the_options_reach_the_legs_and_one_page_shows_them() {
     let metrics = MetricsCollector::new();
     let tripod = Tripod::builder()
         .memory_budget_bytes(1000)
-        .concurrency(NonZeroUsize::MIN)
+        .concurrency(1)
         .queue_limit(1)
         .metrics(metrics.clone())
         .build()
@@ -58,7 +59,7 @@ fn without_a_runtime_the_error_says_so() {
 #[tokio::test(flavor = "current_thread")]
 async fn a_configured_manager_serves_the_tasks_and_shares_their_page() {
     for metrics in [None, Some(MetricsCollector::new())] {
-        let mut memory = tripod::MemoryManager::builder().size_classes([8192]);
+        let mut memory = MemoryManager::builder().size_classes([8192]);
         let mut builder = Tripod::builder().memory_budget_bytes(1 << 20);
         if let Some(metrics) = metrics {
             (memory, builder) = (memory.metrics(&metrics), builder.metrics(metrics));
@@ -76,12 +77,12 @@ async fn a_configured_manager_serves_the_tasks_and_shares_their_page() {
 
 #[tokio::test]
 async fn limits_outlast_later_settings_of_the_scheduler_unless_those_have_their_own() {
-    for (own, expected) in [(None, 1000), (std::num::NonZero::new(7), 7)] {
+    for (own, expected) in [(None, 1000), (Some(7), 7)] {
         let scheduler = own
             .into_iter()
             .fold(tripod::TaskScheduler::builder(), |it, tasks| it.concurrency(tasks));
         let tripod = Tripod::builder()
-            .concurrency(1000.try_into().unwrap())
+            .concurrency(1000)
             .queue_limit(1)
             .scheduler(scheduler)
             .build()
@@ -90,4 +91,17 @@ async fn limits_outlast_later_settings_of_the_scheduler_unless_those_have_their_
         assert_eq!(tripod.scheduler().why(first.id()).unwrap().concurrency, expected);
         assert!(tripod.submit(Task::new(async {})).is_err());
     }
+}
+
+#[tokio::test]
+async fn the_budget_is_that_of_the_container_unless_one_was_chosen() {
+    let budget_of =
+        |builder: tripod::TripodBuilder| builder.build().unwrap().memory().limit_bytes();
+    let manager = |bytes| MemoryManager::builder().budget_bytes(bytes).build().unwrap();
+    let is_limited = SystemMemory::new().budget_bytes().is_some();
+
+    assert_eq!(Tripod::new().unwrap().memory().limit_bytes() < u64::MAX, is_limited);
+    assert_eq!(budget_of(Tripod::builder().memory(manager(u64::MAX))) < u64::MAX, is_limited);
+    assert_eq!(budget_of(Tripod::builder().memory(manager(1 << 20))), 1 << 20);
+    assert_eq!(budget_of(Tripod::builder().memory_budget_bytes(u64::MAX)), u64::MAX);
 }

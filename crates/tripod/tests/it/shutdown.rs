@@ -4,7 +4,8 @@ use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tripod::{Drain, SubmitError, Task, Tripod};
+use tripod::scheduler::SubmitError;
+use tripod::{Drain, Task, Tripod};
 
 fn tripods(directory: &std::path::Path) -> [Tripod; 2] {
     [Tripod::builder(), Tripod::builder().durable(directory)]
@@ -31,7 +32,7 @@ async fn subtasks_and_their_callbacks_have_run_when_the_shutdown_returns() {
             context.submit(page).map(drop)
         });
         let export = tripod.submit(export).unwrap();
-        let report = tripod.shutdown(Drain::Finish).allow_subtasks().await;
+        let report = tripod.shutdown(Drain::Finish).await;
         assert_eq!((told.try_recv(), report.refused), (Ok("page"), 1));
         assert_eq!(export.await, Ok(Ok(())));
     }

@@ -3,7 +3,7 @@
 use axum::body::{Body, Bytes};
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::response::Response;
-use tripod::{Budget, Reservation};
+use tripod::memory::{Budget, Reservation};
 use tripod_api::Problem;
 
 use crate::memory::{SMALL_BYTES, busy};

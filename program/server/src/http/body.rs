@@ -9,7 +9,7 @@ use axum::body::{Body, HttpBody};
 use axum::http::header::CONTENT_TYPE;
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout_at};
-use tripod::{Budget, Reservation};
+use tripod::memory::{Budget, Reservation};
 use tripod_api::limits::BODY_BYTES_MAX;
 use tripod_api::{Problem, ProblemKind};
 

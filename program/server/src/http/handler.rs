@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tripod::Reservation;
+use tripod::memory::Reservation;
 use tripod::queue::{QueueError, TaskId};
 use tripod_api::{Problem, QueryError};
 

@@ -164,7 +164,7 @@ fn tasks(
 ) -> Result<(), Box<dyn Error>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let concurrency = if name == "limited" { 2 } else { 1_000 };
-    let scheduler = TaskScheduler::builder().metrics(metrics).concurrency(concurrency.try_into()?);
+    let scheduler = TaskScheduler::builder().metrics(metrics).concurrency(concurrency);
     let is_counted = matches!(name, "counted" | "wake");
     let scheduler = if is_counted { scheduler.memory(memory) } else { scheduler.count_heap(false) };
     let scheduler = runtime.block_on(async { scheduler.build() })?;

@@ -114,7 +114,7 @@ pub(crate) fn serve(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let mut scheduler = TaskScheduler::builder().metrics(metrics).memory(memory);
     if name != "http-default" {
-        scheduler = scheduler.concurrency(PERMITS.try_into()?);
+        scheduler = scheduler.concurrency(PERMITS);
     }
     let scheduler = runtime.block_on(async { scheduler.build() })?;
     let handler = Handler { heap_bytes: if name == "http-large" { 100_000 } else { 2_000 } };

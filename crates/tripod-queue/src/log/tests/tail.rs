@@ -140,7 +140,7 @@ fn a_repaired_log_ends_before_the_damage_and_keeps_the_rest_beside_it() {
     let Err(LogError::Damaged(damage)) = open(&disk) else { panic!("it is damaged") };
     assert_eq!((damage.offset, damage.index, damage.intact_after), (offset, index, 6));
     let report = check_on(&disk, Path::new(DIRECTORY)).unwrap();
-    assert_eq!((report.entries(), report.damage), (index - 1, Some(damage.clone())));
+    assert_eq!((report.next - report.first, report.damage), (index - 1, Some(damage.clone())));
 
     let repaired = repair(&disk).unwrap();
     assert_eq!(repaired.damage, damage);

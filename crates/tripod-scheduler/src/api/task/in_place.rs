@@ -3,11 +3,9 @@
 use std::sync::Arc;
 
 use super::Task;
-use crate::admission::Applicant;
 use crate::api::handle::TaskHandle;
 use crate::engine::kind::Kind;
 use crate::engine::shared::SchedulerCore;
-use crate::queue::CreditPermit;
 
 impl Task<()> {
     /// Whether the options that the user has set leave this task a placeholder of `kind` that needs
@@ -24,31 +22,21 @@ impl Task<()> {
     }
 
     /// Starts a [plain](Self::is_plain_placeholder) placeholder at once, or returns it if the queue
-    /// has to decide. A request that `is_extra` takes no permit. If the heap has no room for the
-    /// request after all, it waits in the queue.
+    /// has to decide. If the heap has no room for the request after all, it waits in the queue.
     pub(crate) fn start_in_place(
         mut self,
         shared: &Arc<SchedulerCore>,
         kind: &Arc<Kind>,
-        is_extra: bool,
     ) -> Result<TaskHandle<()>, Self> {
         if kind.is_limited() || self.prepare(shared).is_err() {
             return Err(self);
         }
-        let extra = self.new_task.extra_mut();
-        extra.kind.get_or_insert_with(|| Arc::clone(kind));
-        if let Some(heap) = &mut extra.holdings.heap {
-            heap.may_be_extra = shared.allows_extra();
-        }
-        let permit = if is_extra { CreditPermit::Needless } else { CreditPermit::Held };
+        self.new_task.extra_mut().kind.get_or_insert_with(|| Arc::clone(kind));
         let now_ns = shared.clock.now_ns();
         let Self { new_task, executor } = self;
         let (handle, start) = shared
-            .start_in_place(now_ns, new_task, permit)
+            .start_in_place(now_ns, new_task)
             .map_err(|new_task| Self { new_task, executor })?;
-        if let Some(heap) = handle.task().task_heap().filter(|_| is_extra) {
-            heap.set_extra();
-        }
         if let Some(token) = shared.begin(&start, now_ns) {
             shared.poll_here(token, now_ns);
         }

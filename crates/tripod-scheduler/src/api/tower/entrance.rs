@@ -15,7 +15,7 @@ use crate::adaptive::TaskProfile;
 use crate::api::placeholder::{self, Placeholder};
 use crate::api::task::{NAME_BYTES_MAX, Task};
 use crate::engine::kind::Kind;
-use crate::heap::{Heap, LightForecast, Sort};
+use crate::heap::{Heap, Sort};
 use crate::reports::error::SubmitError;
 
 /// What all services of one layer share. A server clones its service for each request, so the
@@ -76,23 +76,15 @@ impl<B: Body> LayerState<B> {
         };
         let priority = task.own_priority();
         let kind = self.kind().filter(|kind| task.is_plain_placeholder(kind));
-        let mut outlook = None;
-        if shared.admission.counted_heap().is_some() || shared.allows_extra() {
+        let heap = shared.admission.measured_heap();
+        if heap.is_some() {
             let size_bytes = Sort::Request.learned_size(body_bytes.unwrap_or(0));
             let class = kind.and_then(|kind| kind.heap.as_deref());
             let route = self.routes.of(request, is_grpc, class, size_bytes);
-            outlook = route
-                .class
-                .as_ref()
-                .zip(body_bytes)
-                .and_then(|(class, _)| class.outlook(size_bytes));
             task = task.on_route(route, has_effects, body_bytes).timed_in_pauses();
         }
-        if let Some(kind) =
-            kind.filter(|_| shared.admission.counted_heap().is_none_or(Heap::is_calm))
-        {
-            let is_extra = shared.allows_extra() && outlook.is_some_and(LightForecast::is_brief);
-            task = match task.submitted_at(layer.location).start_in_place(shared, kind, is_extra) {
+        if let Some(kind) = kind.filter(|_| heap.is_none_or(Heap::is_calm)) {
+            task = match task.submitted_at(layer.location).start_in_place(shared, kind) {
                 Ok(handle) => return (Ok(Placeholder::new(handle)), priority),
                 Err(task) => task,
             };

@@ -36,8 +36,6 @@ impl<B> SchedulerLayer<Request<B>> {
     ///   dropped. A [timeout](Self::timeout) includes that time. If the heap is
     ///   [counted](crate::TaskSchedulerBuilder::count_heap) against a budget, streams, long
     ///   downloads and slow uploads give their permit up, since the budget bounds them.
-    /// - With a budget and no [concurrency](crate::TaskSchedulerBuilder::concurrency), requests
-    ///   start while processors are idle and memory has room.
     /// - The handler is polled by the caller, so it sees task-locals and spans, and a panic reaches
     ///   outer layers. Priorities decide which request starts next, but not which is polled next.
     /// - The [kind](Self::kind) is `request` by default, and the length of the request's body is
@@ -58,7 +56,7 @@ impl<B> SchedulerLayer<Request<B>> {
     ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let scheduler = TaskScheduler::builder().concurrency(1000.try_into()?).build()?;
+    /// let scheduler = TaskScheduler::builder().build()?;
     /// let service: Router = Router::new().route("/", get("hello")).layer(SchedulerLayer::new(&scheduler).http());
     /// # Ok(())
     /// # }

@@ -9,12 +9,11 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep};
 use tripod_model::Priority;
 
-use crate::admission::{Applicant, TaskHeap};
 use crate::engine::cell::TaskRef;
 use crate::engine::credit::CreditSlot;
 use crate::engine::panics::catch;
 use crate::heap::{Class, Heap, SETTLE_NS, STALL_NS};
-use crate::queue::{Executor, WaitingLine, nanos};
+use crate::queue::{WaitingLine, nanos};
 use crate::reports::error::SubmitError;
 
 /// When a request without a response is first checked, to find out when a standstill began. Later
@@ -113,8 +112,7 @@ impl StallWatch {
     #[inline]
     fn can_stall(&self) -> bool {
         let light = self.task.light();
-        !light.is_on()
-            || (light.waits_for_sender() && !self.task.task_heap().is_some_and(TaskHeap::is_extra))
+        !light.is_on() || light.waits_for_sender()
     }
 
     /// Returns the time within which to look again, or the cause of a refusal.
@@ -126,7 +124,6 @@ impl StallWatch {
             self.seen.filter(|(seen, _)| Some(*seen) == state).or(state.map(|state| (state, now)));
         let lacks_memory = state.is_some_and(|(line, _)| line != WaitingLine::Permits);
         let can_never_fit = lacks_memory && self.timeout_ns.is_none() && self.can_never_fit();
-        let lacks_memory = lacks_memory && !self.would_wait_for_permit();
         let timeout_ns = self.timeout_ns.unwrap_or(if lacks_memory { STALL_NS } else { u64::MAX });
         let left_ns = self.time_left_ns(lacks_memory).unwrap_or(u64::MAX);
         match self.seen {
@@ -149,18 +146,6 @@ impl StallWatch {
         let attempt = self.task.extra().and_then(|extra| extra.holdings.attempt());
         let waiter = shared.admission.counted_heap().zip(attempt);
         waiter.is_some_and(|(heap, attempt)| heap.can_never_fit(&attempt, shared.clock.now_ns()))
-    }
-
-    /// Whether the request would still be waiting for a permit if there were no extra requests.
-    /// Such a wait has no limit by default, unless the process is so full that even waiting
-    /// connections are too much.
-    fn would_wait_for_permit(&self) -> bool {
-        let shared = self.task.shared();
-        let heap = self.task.extra().and_then(|extra| extra.holdings.heap.as_ref());
-        (!self.has_started || heap.is_some_and(|heap| heap.is_extra()))
-            && self.task.priority() <= Priority::Normal
-            && !shared.admission.heap.as_ref().is_some_and(Heap::is_full)
-            && shared.state().queue.is_default_reached()
     }
 
     /// The line in which the request waits, and how often it has moved. A request that has waited
@@ -230,7 +215,7 @@ fn raise_if_trivial(task: &TaskRef) {
         && task.place() == CreditSlot::NONE
         && shared.admission.limits_heap()
         && task.priority() >= Priority::Normal
-        && shared.state().queue.saturation(Executor::Driver) >= 1.0
+        && shared.state().queue.saturation() >= 1.0
         && is_trivial() == Some(true)
         && matches!(shared.state().queue.line_of(task.id()), Some((WaitingLine::Permits, _)))
     {

@@ -99,7 +99,7 @@ impl RunningRequest {
 
     /// The response to a request whose task has ended before its handler.
     pub(super) async fn fail<R>(self) -> Response<ScheduledBody<R>> {
-        let error = self.placeholder.finish(None).await.err().unwrap_or(TaskError::Cancelled);
+        let error = self.placeholder.finish().await.err().unwrap_or(TaskError::Cancelled);
         match self.refusal {
             Some(refusal) => failed(*refusal, self.is_grpc),
             None => failed(error, self.is_grpc),
@@ -217,11 +217,8 @@ impl<R> ScheduledBody<R> {
         {
             let has_trailers = running.is_grpc && rest.is_empty();
             drop((rest, body));
-            self.0 = Stage::Ending {
-                handle: running.placeholder.finish(None),
-                was_stopped,
-                has_trailers,
-            };
+            self.0 =
+                Stage::Ending { handle: running.placeholder.finish(), was_stopped, has_trailers };
         }
     }
 }

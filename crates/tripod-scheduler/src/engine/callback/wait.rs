@@ -123,6 +123,8 @@ mod tests {
             kind: None,
             priority: Priority::Normal,
             status: TaskStatus::Succeeded,
+            error: None,
+            duration: Duration::ZERO,
             heap_peak_bytes: None,
         }
     }

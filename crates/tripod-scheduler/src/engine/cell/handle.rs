@@ -59,6 +59,7 @@ impl<T> HandleRef<T> {
     }
 
     /// Keeps the end of the task from waking the registered waker.
+    #[cfg(feature = "tower")]
     #[inline]
     pub(crate) fn stop_waiting(&mut self) {
         if self.task.header().state.load(Ordering::Relaxed) & WAITER != 0 {

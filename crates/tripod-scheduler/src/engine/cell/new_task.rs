@@ -36,6 +36,7 @@ impl<T> NewTask<T> {
             state: AtomicU64::new(REFERENCE),
             vtable: &Cell::<F>::VTABLE,
             id: UnsafeCell::new(TaskId::NONE),
+            submitter: UnsafeCell::new(TaskId::NONE),
             shared: UnsafeCell::new(None),
             extra: UnsafeCell::new(LateExtra::default()),
             location: UnsafeCell::new(location),
@@ -72,6 +73,12 @@ impl<T> NewTask<T> {
     pub(crate) fn set_location(&mut self, location: &'static Location<'static>) {
         // SAFETY: no other thread has the cell.
         unsafe { *self.task.header().location.get() = location };
+    }
+
+    #[inline]
+    pub(crate) fn set_submitter(&mut self, task: TaskId) {
+        // SAFETY: no other thread has the cell.
+        unsafe { *self.task.header().submitter.get() = task };
     }
 
     pub(crate) fn location(&self) -> &'static Location<'static> {

@@ -158,10 +158,10 @@ fn a_waker_that_panics_stops_nobody_who_tells_a_task_to_stop() {
     }
     let extra = Extra::default();
     let waker = Waker::from(Arc::new(Panics));
-    let mut cancelled = std::pin::pin!(extra.stop_token().cancelled());
+    let mut cancelled = std::pin::pin!(extra.stop_flag().wait());
     assert!(cancelled.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     extra.announce_stop();
-    assert!(extra.stop_token().is_cancelled());
+    assert!(extra.stop_flag().initialized());
 }
 
 /// `TaskRef` promises this for the whole cell, which the compiler cannot check.

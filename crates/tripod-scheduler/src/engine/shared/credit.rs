@@ -19,13 +19,10 @@ mod tests;
 use tripod_model::Priority;
 
 use super::{SchedulerCore, SchedulerState};
-use crate::admission::Applicant;
 use crate::engine::cell::{EndedTask, TaskPtr, TaskRef};
 use crate::engine::credit::{BATCH, Credit, CreditSlot, Credits, shards_in};
 use crate::queue::lifecycle::{LifecycleEnd, LifecycleEvent};
-use crate::queue::{
-    ColdFields, CreditPermit, EndedOnCredit, NEVER, StartedOnCredit, TaskId, TaskStart,
-};
+use crate::queue::{ColdFields, EndedOnCredit, NEVER, StartedOnCredit, TaskId, TaskStart};
 use crate::sync::Ordering;
 
 fn start_of(task: &StartedOnCredit<TaskPtr>) -> TaskStart<TaskPtr> {
@@ -47,7 +44,6 @@ impl SchedulerState {
         if let Some(kind) = task.kind() {
             let cold: &mut ColdFields = record.cold.get_or_insert_default();
             (cold.kind, cold.kind_name) = (Some(kind.limiter()), Some(kind.shared_name().clone()));
-            cold.may_be_extra = task.task_heap().is_some_and(|heap| heap.may_be_extra);
         }
         self.queue.adopt(record);
     }
@@ -132,7 +128,7 @@ impl SchedulerCore {
                     queued_ns: submission.at_ns,
                     started_ns: now.max(submission.at_ns),
                     due_ns: NEVER,
-                    permit: CreditPermit::Held,
+                    has_permit: true,
                     cold: None,
                 };
                 starts.push(start_of(&record));
@@ -184,9 +180,8 @@ impl SchedulerCore {
     #[cfg(feature = "tower")]
     pub(super) fn free_permit_on_credit(&self, task: &TaskRef) -> bool {
         let freed = self.change_record(task, |credit, place| {
-            let before =
-                std::mem::replace(&mut credit.find(place, task.id())?.permit, CreditPermit::Freed);
-            credit.permits += u32::from(before == CreditPermit::Held);
+            let had_permit = std::mem::take(&mut credit.find(place, task.id())?.has_permit);
+            credit.permits += u32::from(had_permit);
             Some(())
         });
         freed.is_some()
@@ -234,7 +229,7 @@ impl SchedulerCore {
         let mut state = self.state_without_recall();
         let mut credit = self.credits.lock(place.shard());
         if let Some(record) = credit.take(place, id) {
-            let permits = u32::from(record.permit == CreditPermit::Held);
+            let permits = u32::from(record.has_permit);
             credit.permits -= permits;
             state.queue.return_credit(permits);
             state.adopt(StartedOnCredit { due_ns: NEVER, ..record });

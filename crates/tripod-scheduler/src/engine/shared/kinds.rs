@@ -40,8 +40,8 @@ impl SchedulerCore {
             self.forget_unused(&mut kinds);
         }
         let limiter = self.state().queue.add_kind();
-        let class = self.admission.counted_heap().map(Heap::new_class);
-        if let Some(class) = &class {
+        let class = self.admission.heap.as_ref().map(Heap::new_class);
+        if let Some(class) = self.admission.counted_heap().and(class.as_ref()) {
             self.telemetry.observe_heap(name, &class.total);
         }
         let numbers = self.telemetry.of_kind(name);

@@ -1,5 +1,6 @@
 //! Connects the engine with [admission](crate::admission).
 
+use std::any::TypeId;
 use std::panic::Location;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -26,37 +27,19 @@ impl SchedulerCore {
         cx: &mut Context<'_>,
         mut poll: impl FnMut(&mut Context<'_>) -> Poll<R>,
     ) -> Poll<R> {
-        let is_item = is_of_batch(task);
-        if is_item && self.waits_for_turn(task, cx) {
-            return Poll::Pending;
-        }
-        let polled = self.admission.poll(self, task, cx, |cx| current::within(task, || poll(cx)));
-        self.note_polled(task);
-        if is_item {
-            self.offer_turn();
-        }
-        polled
+        self.admission.poll(self, task, cx, |cx| current::within(task, || poll(cx)))
     }
 
     /// Releases the memory of an attempt that has ended.
     #[inline]
     pub(crate) fn end_attempt(&self, task: &TaskRef) {
-        if is_of_batch(task) {
-            self.leave_crowd(task);
-        }
         self.admission.end_attempt(self, task);
-        self.note_polled(task);
     }
 
     /// Serves the tasks that wait for memory, until the scheduler has ended.
     pub(crate) async fn request_memory(self: Arc<Self>) {
         self.admission.request_memory(&*self).await;
     }
-}
-
-#[inline]
-fn is_of_batch(task: &TaskRef) -> bool {
-    task.holdings().is_some_and(|holdings| holdings.batch_place().is_some())
 }
 
 impl AdmissionHost for SchedulerCore {
@@ -92,8 +75,7 @@ impl AdmissionHost for SchedulerCore {
     }
 
     fn running(&self) -> Vec<TaskRef> {
-        let executors = [Executor::Driver, Executor::Blocking, Executor::Compute];
-        executors.into_iter().flat_map(|executor| self.running_tasks(executor)).collect()
+        Executor::ALL.into_iter().flat_map(|executor| self.running_tasks(executor)).collect()
     }
 
     fn polled(&self) -> Option<TaskId> {
@@ -113,8 +95,6 @@ impl AdmissionHost for SchedulerCore {
 
     fn review_at(&self, due_ns: u64) {
         self.change_without_recall(|state, _| state.review_ns = due_ns);
-        // The review may have given a request its memory, but no permit.
-        self.start_extra_request();
     }
 
     /// Resolves the waits of awaited tasks for memory. If one of these tasks fits beside the memory
@@ -147,12 +127,16 @@ impl Applicant for TaskRef {
     }
 
     fn task_heap_or_new(&self) -> &TaskHeap {
-        let extra = self.extra_or(|| Extra::of_counted_task(self.light().is_unused()));
+        let extra = self.extra_or(|| Extra::of_measured_task(self.light().is_unused()));
         extra
             .holdings
             .heap
             .as_ref()
-            .expect("a counted task with options has got it at its submission")
+            .expect("a measured task with options has got it at its submission")
+    }
+
+    fn is_counted(&self) -> bool {
+        self.shared().admission.counted_heap().is_some()
     }
 
     #[inline]
@@ -171,6 +155,11 @@ impl Applicant for TaskRef {
 
     fn location(&self) -> &'static Location<'static> {
         Self::location(self)
+    }
+
+    #[inline]
+    fn future_type(&self) -> TypeId {
+        Self::future_type(self)
     }
 
     #[inline]

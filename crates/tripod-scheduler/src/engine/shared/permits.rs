@@ -8,8 +8,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{SchedulerCore, SchedulerState};
-use crate::engine::cell::TaskRef;
-use crate::engine::permit_watch::LONG_WAIT_NS;
 use crate::queue::NEVER;
 
 /// The warning describes at most this many of the tasks that hold permits.
@@ -40,13 +38,12 @@ impl SchedulerCore {
 
     /// Logs the warning if it is due.
     pub(super) fn report_permits(&self) {
-        self.report_needless_line();
         let mut state = self.state_without_recall();
         let Some(stood) = state.permit_watch.take_due(self.clock.now_ns()) else { return };
         let limit = state.queue.concurrency();
         let holders = Vec::from_iter(state.queue.permit_holders().take(HOLDERS_MAX));
         drop(state);
-        let names = holders.into_iter().filter_map(|id| self.live_task(id)).map(|task| name(&task));
+        let names = holders.into_iter().filter_map(|id| self.live_task(id)).map(|task| task.name());
         let holders = Vec::from_iter(BTreeSet::from_iter(names)).join(", ");
         tracing::warn!(
             target: "tripod_scheduler::concurrency",
@@ -55,37 +52,5 @@ impl SchedulerCore {
              of a pipeline do, raise `concurrency` so that all can run at once",
             stood.as_secs()
         );
-    }
-
-    /// Names the remedy if tasks wait long for the default concurrency while processors are idle.
-    fn report_needless_line(&self) {
-        let now_ns = self.clock.now_ns();
-        let mut state = self.state_without_recall();
-        if !state.permit_watch.take_check(now_ns) {
-            return;
-        }
-        if !state.queue.has_default_concurrency() {
-            return state.permit_watch.end_checks();
-        }
-        let since_ns = state.queue.permit_line_since_ns();
-        let limit = state.queue.concurrency();
-        drop(state);
-        let waited_ns = since_ns.map_or(0, |since_ns| now_ns.saturating_sub(since_ns));
-        if waited_ns >= LONG_WAIT_NS && self.has_idle_processor() {
-            self.state_without_recall().permit_watch.end_checks();
-            tracing::warn!(
-                target: "tripod_scheduler::concurrency",
-                "tasks have waited for {} s while processors are idle, because by default only {limit} run at once, one for \
-                 each processor; if your tasks mostly wait, as for the network, raise `concurrency`",
-                waited_ns / 1_000_000_000
-            );
-        }
-    }
-}
-
-fn name(task: &TaskRef) -> String {
-    match task.kind() {
-        Some(kind) => format!("kind `{}` from {}", kind.name(), task.location()),
-        None => task.location().to_string(),
     }
 }

@@ -1,5 +1,6 @@
 //! Answers questions about tasks.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tripod_model::Priority;
@@ -8,7 +9,7 @@ use super::{SchedulerCore, SchedulerState};
 use crate::admission::Applicant;
 use crate::engine::cell::{TaskPtr, TaskRef};
 use crate::engine::extra::Extra;
-use crate::queue::{Executor, Search, TaskId, TaskSnapshot, WaitReason};
+use crate::queue::{Search, TaskId, TaskSnapshot, WaitReason};
 use crate::reports::stats::{LongPoll, SchedulerStats};
 use crate::reports::status::{TaskEvent, TaskInfo, TaskStatus};
 use crate::reports::why::Why;
@@ -17,7 +18,22 @@ use crate::sync::{MutexGuard, Ordering};
 /// How many slots a search reads before it releases the lock for others.
 const SEARCH_SLOTS: u32 = 4096;
 
+/// A description of all tasks names at most this many.
+const NAMED_MAX: usize = 8;
+
 impl SchedulerCore {
+    /// Says how many tasks have not ended, and what some of them do; `None` if all have ended.
+    pub(crate) fn describe_live_tasks(&self) -> Option<String> {
+        let state = self.current_state();
+        let (running, waiting) = (state.queue.running(), state.queue.waiting());
+        let ids = Vec::from_iter(state.queue.live().take(NAMED_MAX).map(|(id, _)| id));
+        drop(state);
+        let describe = |id| Some(format!("{} is {}", self.live_task(id)?.name(), self.status(id)?));
+        let tasks = Vec::from_iter(BTreeSet::from_iter(ids.into_iter().filter_map(describe)));
+        let tasks = Some(tasks.join("; ")).filter(|text| !text.is_empty())?;
+        Some(format!("{running} running and {waiting} waiting tasks ({tasks})"))
+    }
+
     /// Returns a consistent snapshot of the statistics. It is consistent because the counters
     /// change only under the lock.
     pub(crate) fn stats(&self) -> SchedulerStats {
@@ -26,7 +42,7 @@ impl SchedulerCore {
             let queued = Priority::ALL.map(|priority| queue.waiting_at(priority));
             let mut stats = self.telemetry.stats(queued, queue.running());
             stats.cancelling = queue.stopping();
-            stats.saturation = queue.saturation(Executor::Driver);
+            stats.saturation = queue.saturation();
             stats
         };
         let kinds = self.kinds.all();

@@ -5,12 +5,11 @@ use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::runtime::RuntimeFlavor;
+use tokio::sync::SetOnce;
 use tripod_model::Priority;
 
 use super::SchedulerCore;
 use crate::engine::cell::{PollOutcome, TaskPtr, TaskRef, Token};
-use crate::engine::clock::has_tokio_stopped;
 use crate::engine::kind::Kind;
 use crate::engine::panics::catch;
 use crate::engine::termination::OutcomeCounts;
@@ -18,7 +17,7 @@ use crate::queue::drain::Drain;
 use crate::queue::lifecycle::LifecycleEnd;
 use crate::queue::{CancelScope, Executor, NEVER, TaskId, TaskStart};
 use crate::reports::stats::LongPoll;
-use crate::sync::Ordering;
+use crate::sync::{Ordering, lock};
 
 impl SchedulerCore {
     /// Prepares a task that the queue has started, and returns its token. Returns `None` if the
@@ -34,17 +33,16 @@ impl SchedulerCore {
         self.telemetry.started(start.priority, start.waited_ns);
         if let Some(extra) = token.task().extra() {
             extra.begin_attempt(start.id, start.priority);
-            self.note_unpolled(token.task());
             if extra.holdings.heap.as_ref().is_some_and(|heap| heap.is_blocking) {
                 // Wake the watchdog, because only the watchdog can see the heap of a blocking task
                 // grow.
                 self.watchdog.wake();
             }
             if let Some(kind) = &extra.kind {
-                kind.note_start(now, extra.attempt(), start.waited_ns);
+                kind.note_start(start.waited_ns);
             }
             if let Some(batch) = extra.holdings.take_batch()
-                && let Err(panic) = catch(|| batch.send(start.id))
+                && let Err(panic) = catch(|| batch.send(()))
             {
                 panic.log("the waker of a batch");
             }
@@ -112,6 +110,7 @@ impl SchedulerCore {
 
     /// Polls a task that has a [caller](crate::engine::caller) on this thread. Such a poll runs no
     /// user code, so it needs no driver.
+    #[cfg(any(feature = "tower", test))]
     pub(crate) fn poll_here(&self, token: Token, now: u64) {
         let outcome = token.run(|task, is_timed| self.start_timeout(task, is_timed, now));
         if let PollOutcome::Ended(ended, _) = &outcome {
@@ -130,92 +129,9 @@ impl SchedulerCore {
         }
     }
 
-    /// The main loop of a thread of the blocking pool.
-    pub(crate) fn run_blocking_tasks(&self) {
-        let _runtime = self.runtime.enter();
-        while self.blocking_pool.wait() {
-            while self.run_started() {}
-            while self.run_at(Executor::Blocking) {}
-        }
-    }
-
-    /// Runs one blocking task that the queue has already started; false if there is none.
-    fn run_started(&self) -> bool {
-        let _work = self.clock_hold.work();
-        let Some(token) = self.blocking_pool.take_started() else { return false };
-        self.call(token);
-        true
-    }
-
-    /// If tokio's clock is paused, lets blocking and compute tasks hold it from now on. A test can
-    /// pause the clock at any time, but only in a runtime with one thread.
-    pub(super) fn notice_paused_clock(self: &Arc<Self>) {
-        if self.runtime.runtime_flavor() == RuntimeFlavor::CurrentThread && has_tokio_stopped() {
-            self.clock_hold.jobs.set(self, Self::hold_clock);
-            self.clock_hold.enable();
-        }
-    }
-
-    fn hold_clock(&self) {
-        self.clock_hold.hold(|| {
-            self.blocking_pool.has_started() || self.state_without_recall().has_work_for_pools()
-        });
-    }
-
-    /// Runs compute tasks on this thread, until none can start.
-    #[cfg(feature = "rayon")]
-    pub(crate) fn run_compute_tasks(&self) {
-        let _runtime = self.runtime.enter();
-        while self.run_at(Executor::Compute) {}
-    }
-
-    /// Runs one task on a thread of a pool; false if none can start.
-    fn run_at(&self, executor: Executor) -> bool {
-        let _work = self.clock_hold.work();
-        let mut starts = Vec::new();
-        self.change_without_recall(|state, now| {
-            let super::SchedulerState { queue, effects, .. } = state;
-            let startable = queue.startable(executor);
-            if startable != 0 {
-                let top = Priority::ALL[7 - startable.leading_zeros() as usize];
-                queue.dispatch(now, executor, top, 1, &mut starts, effects);
-            }
-        });
-        let Some(start) = starts.pop() else { return false };
-        if let Some(token) = self.begin(&start, self.clock.now_ns()) {
-            self.call(token);
-        }
-        true
-    }
-
-    /// Runs one attempt of a blocking or compute task on this thread.
-    fn call(&self, token: Token) {
-        let timeout_ns = token.task().timeout_ns();
-        if timeout_ns != NEVER {
-            self.limit_run(token.task(), self.clock.now_ns().saturating_add(timeout_ns));
-        }
-        let mut next = Some(token);
-        while let Some(token) = next {
-            next = match token.run(|_, _| {}) {
-                PollOutcome::Ended(ended, _) => {
-                    self.end_attempt(ended.task());
-                    self.finalize_one(ended, self.clock.now_ns());
-                    None
-                }
-                PollOutcome::Postponed(token, delay_ns) => {
-                    self.postpone(token, self.clock.now_ns(), delay_ns)
-                }
-                // The task was told to stop between two attempts.
-                PollOutcome::Woken(token) => Some(token),
-                PollOutcome::Pending => unreachable!("the call has completed"),
-            };
-        }
-    }
-
     /// Fires the timers that are due.
     pub(crate) fn tick(&self) {
         if self.clock.follows_tokio() {
-            self.start_extra_request();
             self.report_permits();
         }
         let is_review_due = self.change(|state, now| {
@@ -243,20 +159,48 @@ impl SchedulerCore {
         }
     }
 
+    /// Whether a shutdown has begun.
+    #[inline]
+    pub(crate) fn is_closing(&self) -> bool {
+        self.closing.initialized()
+    }
+
+    /// Notes a recurring task, and returns the flag that ends it; `None` once a shutdown has begun.
+    pub(crate) fn add_schedule(&self) -> Option<Arc<SetOnce<()>>> {
+        let mut schedules = lock(&self.schedules);
+        if schedules.len() == schedules.capacity() {
+            schedules.retain(|end| !end.initialized());
+        }
+        (!self.is_closing()).then(|| Arc::clone(schedules.push_mut(Arc::default())))
+    }
+
+    /// Cancels all tasks and schedules without a shutdown, and warns if there were any. `event` is
+    /// the reason.
+    pub(crate) fn abandon(&self, event: &str) {
+        let schedules = lock(&self.schedules).iter().filter(|end| !end.initialized()).count();
+        if let Some(tasks) = self.close(Drain::Now, false).filter(|tasks| tasks + schedules > 0) {
+            tracing::warn!(tasks, schedules, "{event} without shutdown, so its work is cancelled");
+        }
+    }
+
     /// Refuses new tasks and stops existing ones as `drain` says. Returns how many tasks had not
-    /// ended, or 0 if the scheduler was closed before.
-    pub(crate) fn close(&self, drain: Drain, gives_back: bool) -> usize {
-        self.closing.cancel();
+    /// ended, or `None` if the scheduler was closed before.
+    pub(crate) fn close(&self, drain: Drain, gives_back: bool) -> Option<usize> {
+        _ = self.closing.set(());
+        let schedules = std::mem::take(&mut *lock(&self.schedules));
+        schedules.iter().for_each(|end| _ = end.set(()));
         self.finalize_all();
         let now = self.clock.now_ns();
         let mut state = self.state();
         self.return_unused_ids(&mut state);
         let live =
-            if state.queue.is_closed() { 0 } else { state.queue.waiting() + state.queue.running() };
+            (!state.queue.is_closed()).then(|| state.queue.waiting() + state.queue.running());
         // This flag also applies to tasks that find no memory when they are about to start.
         state.gives_back = gives_back && drain > Drain::Finish;
         let super::SchedulerState { queue, effects, .. } = &mut *state;
-        queue.close(now, drain, effects);
+        // SAFETY: the lock is held, and the queue asks only about tasks that have not ended.
+        let submitter = |payload: TaskPtr| unsafe { payload.share() }.submitter();
+        queue.close(now, drain, submitter, effects);
         let mut deferred = super::DeferredActions::default();
         self.apply(&mut state, now, &mut deferred);
         drop(state);
@@ -338,7 +282,7 @@ impl SchedulerCore {
         if self.termination.is_over() {
             return;
         }
-        self.close(Drain::Now, false);
+        self.abandon("the runtime of the scheduler has ended");
         for task in self.running_tasks(Executor::Driver) {
             let (_, token) = task.request_stop(LifecycleEnd::Cancelled);
             [token, task.abort()].into_iter().flatten().for_each(|token| self.wake(token));
@@ -358,6 +302,9 @@ impl SchedulerCore {
         }
         for remote in self.drivers.remotes() {
             tokens.extend(std::iter::from_fn(|| remote.run_queue.steal()).map(|(_, token)| token));
+        }
+        for pool in &self.pools {
+            tokens.extend(std::iter::from_fn(|| pool.take_started()));
         }
         tokens.into_iter().for_each(|token| self.drop_running(token));
     }

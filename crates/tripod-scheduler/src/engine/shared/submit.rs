@@ -105,6 +105,10 @@ impl SchedulerCore {
         if_full: IfFull,
     ) -> Result<HandleRef<T>, (SubmitRefusal, NewTask<T>)> {
         let cold = new_task.take_cold_fields();
+        if let Some(Some(id)) = current::with(|it| Arc::ptr_eq(it.shared(), self).then(|| it.id()))
+        {
+            new_task.set_submitter(id);
+        }
         let now = self.clock.now_ns();
         // With listeners the inbox is skipped, because they get an event for each task as soon as
         // it is in the queue.
@@ -238,8 +242,7 @@ impl SchedulerCore {
         if is_first_subtask {
             tracing::warn!(
                 %location,
-                "a running task cannot submit a task, because the scheduler is shutting down; \
-                 `shutdown(Drain::Finish).allow_subtasks()` accepts such tasks"
+                "a running task cannot submit a task, because the scheduler is shutting down"
             );
         }
     }

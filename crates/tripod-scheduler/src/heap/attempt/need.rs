@@ -1,5 +1,7 @@
 //! How much heap an attempt is expected to need, and what the attempt teaches its class in return.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use tripod_memory::heap::STEP_BYTES;
 
 use super::{Attempt, AttemptState, GateStatus, Sort, in_steps};
@@ -14,9 +16,6 @@ const GUESS_FACTOR: u64 = 128;
 /// After a handoff, this many tasks that await something have to end without one, before attempts
 /// can be light again. By then the forecast for the work of that handoff has faded too.
 const HANDOFF_DOUBTS: u32 = 64;
-/// A task is *brief* if its polls take no more than this time in all, which is about ten times what
-/// it costs to queue a request.
-const BRIEF_NS: u64 = 200_000;
 
 /// What the forecasts of a class say about an input of one size.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +27,7 @@ pub(super) struct ClassForecast {
     pub(super) native_bytes: u64,
     pub(super) largest_input_bytes: u64,
     ended: u64,
+    hands_off: bool,
 }
 
 impl Attempt {
@@ -43,6 +43,7 @@ impl Attempt {
                 native_bytes: forecasts.native.bytes(size_bytes),
                 largest_input_bytes: forecasts.largest_input_bytes,
                 ended: forecasts.ended,
+                hands_off: forecasts.handoff_doubts > 0,
             };
             state.reading.set(Some(reading));
             reading
@@ -51,10 +52,7 @@ impl Attempt {
 
     /// The memory that the attempt is expected to need from now until its end.
     pub(in crate::heap) fn need(&self, state: &AttemptState) -> HeapNeed {
-        if self.task.is_given
-            || state.is_producer
-            || (self.is_async_without_kind() && state.status != GateStatus::Unstarted)
-        {
+        if self.task.is_given || state.is_producer {
             return HeapNeed { is_known: true, ..HeapNeed::default() };
         }
         let reading = self.read_forecasts(state);
@@ -69,7 +67,6 @@ impl Attempt {
         work.is_known &= !self.is_of_new_magnitude(&reading);
         let native_bytes = if state.exchange.is_sending { 0 } else { self.native_need(&reading) };
         let own_bytes = match has_forecast {
-            _ if self.is_async_without_kind() => work.usual_bytes,
             // Until a request proves to be an outlier, it needs room only for the poll that would
             // prove it.
             true if self.may_become_outlier(state) => {
@@ -92,7 +89,18 @@ impl Attempt {
             .map(|bytes| in_steps(bytes).min(self.limits.budget_bytes.max(1)));
         let [own_bytes, usual_bytes] =
             [own_bytes, usual_bytes].map(|bytes| bytes.max(self.connection_bytes(state, work)));
+        let outside_bytes = outside_bytes.max(self.doubted_bytes(state, &reading));
         HeapNeed { own_bytes, outside_bytes, usual_bytes, native_bytes, ..work }
+    }
+
+    /// Handed-off work that outgrows its forecast cannot be paused, and shows only when it ends. So
+    /// while the heap is beyond the budget, only one such task for each processor starts unasked.
+    fn doubted_bytes(&self, state: &AttemptState, reading: &ClassForecast) -> u64 {
+        let is_crowded = |tasks| self.class.started.load(Relaxed) >= tasks;
+        let is_doubted = reading.hands_off
+            && state.status == GateStatus::Unstarted
+            && self.limits.unchecked_max.is_some_and(is_crowded);
+        if is_doubted { STEP_BYTES } else { 0 }
     }
 
     /// A request keeps its connection open, whose memory is not the request's heap. That matters if
@@ -223,16 +231,12 @@ impl Attempt {
         let left_bytes = self.usage().bytes.saturating_sub(state.exchange.whole_bytes.unwrap_or(0));
         self.change_forecasts(state, |forecasts| {
             forecasts.ended += 1;
-            forecasts.were_brief = [state.busy_ns <= BRIEF_NS, forecasts.were_brief[0]];
             if state.has_awaited && !state.progress.has_handoffs() {
                 forecasts.handoff_doubts = forecasts.handoff_doubts.saturating_sub(1);
             }
             forecasts.largest_input_bytes =
                 forecasts.largest_input_bytes.max(self.task.size_bytes.unwrap_or(0));
-            if forecasts.ended == 1
-                && left_bytes > self.limits.budget_bytes / 4
-                && !self.is_async_without_kind()
-            {
+            if forecasts.ended == 1 && left_bytes > self.limits.budget_bytes / 4 {
                 forecasts.work.discount(self.size_bytes(state), left_bytes);
                 forecasts.sending.discount(self.size_bytes(state), left_bytes);
             }

@@ -33,8 +33,7 @@ impl Attempt {
             return self.task.is_extra;
         }
         let is_urgent = self.task.has_deadline || self.seniority.0.0 == Priority::Emergency;
-        self.task.sort != Sort::Async
-            || !(self.is_async_without_kind() || self.task.size_bytes.is_some() || is_urgent)
+        self.task.sort != Sort::Async || !(self.task.size_bytes.is_some() || is_urgent)
     }
 
     /// Whether the polls of this attempt can still become trials. The tasks of some classes never
@@ -55,8 +54,12 @@ impl Attempt {
     }
 
     /// Whether the class would hold more than a quarter of its room if each of its tasks took as
-    /// much as the largest has so far. For a task that keeps growing, a little is enough.
+    /// much as the largest has so far. For a task that keeps growing, a little is enough. Tasks
+    /// without a kind may be the stages of a pipeline, which end only together.
     fn is_heavy(&self, state: &AttemptState, need: HeapNeed) -> bool {
+        if self.is_unnamed() {
+            return false;
+        }
         let parts = if state.growth.step_bytes > 0 { LITTLE_PARTS } else { 4 };
         let members = self.class.members.load(Relaxed);
         let is_much = |bytes: u64, of_bytes| bytes.saturating_mul(members) > of_bytes / parts;

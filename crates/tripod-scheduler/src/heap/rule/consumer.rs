@@ -82,7 +82,7 @@ impl<T: GatedTask> Gate<T> {
 
     /// Whether a consumer could make room for a waiter. A request does not wait for one, and
     /// neither does a consumer itself, or the first task of a class, which may be the consumer. Nor
-    /// does a paused task that is not expected to grow.
+    /// does a paused task that is not expected to grow, or only by the forecast of its place.
     pub(super) fn may_have_consumer(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let foreign_bytes = self.foreign_bytes.saturating_sub(at.initial_bytes);
         let has_producer =
@@ -90,8 +90,8 @@ impl<T: GatedTask> Gate<T> {
         let is_first = !it.claim.need.is_known
             && it.lacking_bytes + it.claim.class_bytes == 0
             && it.class.trials == 0;
-        let only_frees =
-            self.paused.contains(&it.key) && it.lacking_bytes + it.claim.step_bytes == 0;
+        let expected_bytes = if it.claim.is_unnamed { 0 } else { it.lacking_bytes };
+        let only_frees = self.paused.contains(&it.key) && expected_bytes + it.claim.step_bytes == 0;
         let is_exempt = it.claim.is_request || it.claim.is_consumer || is_first || only_frees;
         !is_exempt
             && (it.claim.is_producer

@@ -192,7 +192,7 @@ impl<T: GatedTask> Gate<T> {
 
     fn patience(&self, it: &Candidate, at: &HeapSituation<'_>) -> Patience {
         if !self.paused.contains(&it.key) && !it.claim.counts_as_paused {
-            return Patience { wait_ns: self.wait_to_start_ns(at), lost_quarters: 0 };
+            return Patience { wait_ns: self.wait_to_start_ns(it, at), lost_quarters: 0 };
         }
         let idle = self
             .at_work()
@@ -211,9 +211,9 @@ impl<T: GatedTask> Gate<T> {
     }
 
     /// Each running task that stays beyond the budget makes this wait four times as long.
-    fn wait_to_start_ns(&self, at: &HeapSituation<'_>) -> u64 {
+    fn wait_to_start_ns(&self, it: &Candidate, at: &HeapSituation<'_>) -> u64 {
         let mut held_bytes = 0;
-        let mut wait_ns = START_DELAY_NS;
+        let mut wait_ns = if it.claim.is_unnamed { STALL_NS } else { START_DELAY_NS };
         for (_, holder) in self.at_work() {
             held_bytes += holder.hold.bytes();
             if held_bytes > at.load.limit_bytes && holder.was_exempt {

@@ -39,8 +39,12 @@ pub(crate) struct GateFacts {
     pub(crate) is_trial: bool,
     /// Whether the task has started, and is paused only for the trials of its class.
     pub(crate) only_tries: bool,
-    /// Whether the task starts beyond the default of one for each processor.
+    /// Whether the task is a request or the item of a batch, and its class already has one for each
+    /// processor. The program can do without it for now.
     pub(crate) is_extra: bool,
+    /// Whether only its place in the source says what the task is like. Nobody has said that such
+    /// tasks are alike, so their forecast holds them back less long at a standstill.
+    pub(crate) is_unnamed: bool,
     /// Whether the task's result has to wait for the result of an earlier task, which frees memory
     /// by itself.
     pub(crate) is_ahead: bool,

@@ -219,6 +219,11 @@ impl<T: GatedTask> Gate<T> {
         (self.outside_bytes, self.coming_native_bytes)
     }
 
+    /// The heap that the holders have allocated or reserved.
+    pub(crate) fn held_bytes(&self) -> u64 {
+        self.own_bytes
+    }
+
     pub(crate) fn has_waiters(&self) -> bool {
         !self.waiters.is_empty()
     }

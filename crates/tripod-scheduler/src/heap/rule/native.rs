@@ -2,7 +2,7 @@
 //!
 //! The budget is for the counted heap, so a program may have far more native memory than its
 //! budget. Only without a counting allocator does the budget bound the native memory of extra
-//! tasks, since nothing else would.
+//! requests and items, since nothing else would.
 
 use tripod_memory::heap::Margin;
 
@@ -28,8 +28,8 @@ impl<T: GatedTask> Gate<T> {
     /// free native memory.
     ///
     /// The peak of a running task may be a model for all tasks. So it keeps an exemption only from
-    /// an extra task, which the program can do without. Likewise, a task that has started is not
-    /// kept from finishing.
+    /// an extra request or item, which the program can do without. Likewise, a task that has
+    /// started is not kept from finishing.
     pub(super) fn exceeds_native_safe_limit(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let is_sure =
             it.claim.is_extra || (it.claim.need.is_known && !self.paused.contains(&it.key));

@@ -179,7 +179,7 @@ fn who_comes_after_the_task_that_makes_room_for_it_ends_with_it() {
 }
 
 #[test]
-fn a_shutdown_that_finishes_runs_everything_and_refuses_what_is_new() {
+fn a_shutdown_that_finishes_runs_everything() {
     let bench = check(
         rules(1),
         [
@@ -187,7 +187,6 @@ fn a_shutdown_that_finishes_runs_everything_and_refuses_what_is_new() {
             (Submit("b", Normal.options().with(|cold| cold.run_at_ns = 50)), ""),
             (Start(9), "a"),
             (Close(Drain::Finish), ""),
-            (Submit("c", Normal.into()), "Closed"),
             (Retry("a", 100), ""),
             (At(50), ""),
             (Start(9), "b"),

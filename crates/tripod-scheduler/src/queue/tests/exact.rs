@@ -47,7 +47,7 @@ impl Model {
     /// The tasks that may start now.
     fn startable(&self) -> Vec<Waiting> {
         let running = self.running.len() as u32;
-        let permits = self.rules.permits[0];
+        let permits = self.rules.concurrency;
         let slots = self.rules.emergency_slots;
         let is_emergency = |task: &&Waiting| task.priority == Priority::Emergency;
         let emergencies = self.running.iter().filter(is_emergency).count() as u32;

@@ -194,15 +194,14 @@ fn a_task_that_nobody_awaits_any_more_waits_for_its_turn() {
 }
 
 #[test]
-fn permits_of_other_executors_are_not_lent_but_passed_on() {
+fn a_place_is_lent_to_a_task_of_another_executor_and_passed_on() {
     check(
         rules(1),
         [
             (Submit("parent", Normal.into()), ""),
             (Start(9), "parent"),
             (Submit("call", Normal.options().blocking()), ""),
-            (Await("parent", "call"), ""),
-            (StartBlocking(9), "call"),
+            (Await("parent", "call"), "start call"),
             (Submit("grandchild", Normal.into()), ""),
             (Start(9), ""),
             (Await("call", "grandchild"), "start grandchild"),
@@ -274,4 +273,21 @@ fn a_task_that_has_enough_memory_goes_before_one_that_waits_for_it() {
     assert_eq!(bench.queue.wanted_memory()[1], Some((bench.ids["child of a"], 40)));
     assert_eq!(resolve(&mut bench, 20), Vec::<String>::new());
     assert_eq!(bench.queue.wanted_memory()[1], Some((bench.ids["child of b"], 10)));
+}
+
+#[test]
+fn a_child_that_lacks_a_thread_borrows_its_place_once_a_thread_is_free() {
+    check(
+        Rules { threads: [UNLIMITED, 1, 1], ..rules(2) },
+        [
+            (Submit("a", Normal.into()), ""),
+            (Submit("b", Normal.into()), ""),
+            (Start(9), "a, b"),
+            (Submit("of a", Normal.options().blocking()), ""),
+            (Submit("of b", Normal.options().blocking()), ""),
+            (Await("a", "of a"), "start of a"),
+            (Await("b", "of b"), ""),
+            (Finish("of a"), "start of b"),
+        ],
+    );
 }

@@ -152,27 +152,30 @@ fn step() -> impl Strategy<Value = Step> {
 
 fn any_rules() -> impl Strategy<Value = Rules> {
     let waits = prop::collection::vec(prop_oneof![Just(NEVER), 0..50_u64], Priority::COUNT);
-    (1..4_u32, 0..2_u32, 1..30_usize, any::<bool>(), waits, 0..20_u32, any::<bool>()).prop_map(
-        |(
-            permits,
-            emergency_slots,
-            waiting_max,
-            drops_oldest,
-            waits,
-            history_max,
-            is_urgent_unlimited,
-        )| Rules {
-            permits: [permits, 1, 1],
-            emergency_slots,
-            is_urgent_unlimited,
-            waiting_max,
-            drops_oldest,
-            max_wait_ns: waits.try_into().unwrap(),
-            discipline: Discipline::default(),
-            history_max,
-            history_ns: NEVER,
-        },
+    (
+        prop_oneof![4 => 1..4_u32, 1 => Just(UNLIMITED)],
+        0..2_u32,
+        1..30_usize,
+        any::<bool>(),
+        waits,
+        0..20_u32,
+        1..3_u32,
     )
+        .prop_map(
+            |(permits, emergency_slots, waiting_max, drops_oldest, waits, history_max, threads)| {
+                Rules {
+                    concurrency: permits,
+                    threads: [UNLIMITED, threads, 1],
+                    emergency_slots,
+                    waiting_max,
+                    drops_oldest,
+                    max_wait_ns: waits.try_into().unwrap(),
+                    discipline: Discipline::default(),
+                    history_max,
+                    history_ns: NEVER,
+                }
+            },
+        )
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -355,7 +358,8 @@ impl Model {
             Step::Close(drain) => {
                 self.take_ids_back();
                 (self.is_closed, self.may_cancel) = (true, true);
-                self.queue.close(now, drain, &mut effects);
+                self.queue.close(now, drain, |_| TaskId::NONE, &mut effects);
+                self.queue.refuse_subtasks();
             }
         }
         self.queue.lend(self.now, &mut effects);
@@ -486,19 +490,39 @@ impl Model {
         }
     }
 
-    /// If a task starts with a loan: how many others run without a permit of their own, and so do
-    /// not stand in its way. Those have borrowed from a task of priority `urgent` or above, or from
-    /// one that has stopped running since.
-    fn beyond_limit(&self, number: usize, urgent: Priority) -> u32 {
-        let is_beyond = |(other, task): &(usize, &Task)| {
-            let lender = self.lenders(*other).next();
-            task.runs()
-                && task.executor() == self.tasks[number].executor()
-                && task.has_borrowed
-                && lender.is_none_or(|lender| lender.priority >= urgent)
+    /// Whether a place or a thread is free for a task, among the tasks that need the same `permit`.
+    fn has_permit(&self, number: usize, permit: Permit) -> bool {
+        let task = &self.tasks[number];
+        let limit = match permit {
+            Permit::Thread => self.rules.threads[task.executor() as usize],
+            _ => self.rules.concurrency,
         };
-        let is_loan = self.lenders(number).next().is_some();
-        if is_loan { self.tasks.iter().enumerate().filter(is_beyond).count() as u32 } else { 0 }
+        let is_rival = |other: &Task| {
+            other.runs() && (permit == Permit::Place || other.executor() == task.executor())
+        };
+        // A task that has lent the permit does not count.
+        let holds = |other: &&Task| {
+            is_rival(other) && self.queue.borrower(other.id.slot(), permit).is_none()
+        };
+        let holders = self.tasks.iter().filter(holds);
+        let is_emergency = |task: &Task| task.priority == Priority::Emergency;
+        // Emergencies first use the slots reserved for them, and may lend them.
+        let slots = match is_emergency(task) || self.lenders(number, permit).any(is_emergency) {
+            true => self.rules.emergency_slots,
+            false => {
+                let emergencies = holders.clone().filter(|it| is_emergency(it)).count();
+                self.rules.emergency_slots.min(emergencies as u32)
+            }
+        };
+        // Tasks that run without a permit of their own do not stand in the way of a loan. Those
+        // have borrowed from an emergency, or from a task that has stopped running since.
+        let is_beyond = |(other, task): &(usize, &Task)| {
+            let lender = self.lenders(*other, permit).next();
+            is_rival(task) && task.has_borrowed && lender.is_none_or(is_emergency)
+        };
+        let is_loan = self.lenders(number, permit).next().is_some();
+        let beyond = self.tasks.iter().enumerate().filter(|it| is_loan && is_beyond(it)).count();
+        (holders.count() as u32) < limit.saturating_add(slots + beyond as u32)
     }
 
     /// The reason why a task may not start.
@@ -513,23 +537,10 @@ impl Model {
             };
             self.tasks.iter().filter(counts).count() as u32
         };
-        let running = |is_it: &dyn Fn(&Task) -> bool| count(Permit::Executor, is_it);
         let is_done = |earlier: &usize| match self.tasks[*earlier].life {
             Life::Ended(outcome) => outcome == LifecycleEnd::Succeeded || task.draft.runs_anyway,
             _ => false,
         };
-        let (lowest, slots) = match task.executor() {
-            Executor::Driver if self.rules.is_urgent_unlimited => (Priority::High, 1000),
-            _ => (Priority::Emergency, self.rules.emergency_slots),
-        };
-        let is_emergency = |task: &Task| task.priority >= lowest;
-        let emergencies =
-            running(&|other| other.executor() == task.executor() && is_emergency(other));
-        // Emergencies first use the slots reserved for them, and may lend them.
-        let has_slot = is_emergency(task) || self.lenders(number).any(is_emergency);
-        let cold = if has_slot { slots } else { slots.min(emergencies) };
-        let permits =
-            self.rules.permits[task.executor() as usize] + cold + self.beyond_limit(number, lowest);
         let kind = task.draft.kind.map(|kind| (kind, self.kinds[kind].1));
         let key = task.draft.key.map(|(key, _)| (key, self.key_limits[key]));
         let has_kind = |kind| count(Permit::Kind, &|other| other.draft.kind == Some(kind));
@@ -540,7 +551,8 @@ impl Model {
             (task.after.iter().all(is_done), "it comes after others"),
             (task.run_at <= self.now, "its time has not come"),
             (task.expires_at.min(task.ends_at) > self.now, "its time has passed"),
-            (running(&|other| other.executor() == task.executor()) < permits, "there is no permit"),
+            (self.has_permit(number, Permit::Place), "there is no place"),
+            (self.has_permit(number, Permit::Thread), "there is no thread"),
             (kind.is_none_or(|(kind, max)| has_kind(kind) < max), "its kind is full"),
             (key.is_none_or(|(key, max)| has_key(key) < max), "its key is full"),
         ]
@@ -550,9 +562,9 @@ impl Model {
     }
 
     /// The tasks from which one has its permit: its lender, the lender of that one, and so on.
-    fn lenders(&self, number: usize) -> impl Iterator<Item = &Task> {
-        let lender = |task: &&Task| {
-            let borrower = |lender: &Task| self.queue.borrower(lender.id.slot(), Permit::Executor);
+    fn lenders(&self, number: usize, permit: Permit) -> impl Iterator<Item = &Task> {
+        let lender = move |task: &&Task| {
+            let borrower = |lender: &Task| self.queue.borrower(lender.id.slot(), permit);
             self.tasks.iter().find(|other| other.runs() && borrower(other) == Some(task.id))
         };
         std::iter::successors(lender(&&self.tasks[number]), lender)
@@ -715,7 +727,11 @@ impl Model {
             let has_key_rate = task.draft.key.is_some_and(|(key, _)| KEY_RATES[key].is_some());
             let is_rate_limited = has_rate || has_key_rate;
             let is_noted = is_rate_limited && self.queue.next_tick_ns().is_some();
-            let is_known = is_noted || self.queue.startable(task.executor()) != 0;
+            // The last place may be for a task of the other executor.
+            let may_start = |executor| self.queue.startable(executor) != 0;
+            let is_known = is_noted
+                || may_start(task.executor())
+                || (self.queue.places.free() <= 1 && Executor::ALL.into_iter().any(may_start));
             assert!(is_known, "task {number} is stuck: {task:?}");
         }
     }

@@ -44,9 +44,9 @@ fn no_more_run_than_may_and_each_end_lets_one_start() {
 }
 
 #[test]
-fn sites_have_permits_of_their_own() {
+fn a_pool_has_a_limit_of_its_own_within_the_concurrency() {
     check(
-        rules(1),
+        Rules { threads: [UNLIMITED, 1, 1], ..rules(2) },
         [
             (Submit("polled", Normal.into()), ""),
             (Submit("blocking", Normal.options().blocking()), ""),
@@ -245,4 +245,19 @@ fn a_raised_task_stands_where_its_age_puts_it() {
             (Raise("low too", Critical), "low too is critical"),
         ],
     );
+}
+
+#[test]
+fn an_overdue_task_gets_the_last_place_although_another_executor_has_more_urgent_tasks() {
+    let mut bench = Bench::new(Rules { max_wait_ns: [10; Priority::COUNT], ..rules(1) });
+    bench.check([(Submit("backup", Low.options().blocking()), ""), (At(100), "")]);
+    for _ in 0..4 {
+        bench.check([
+            (Submit("page", High.into()), ""),
+            (StartBlocking(9), ""),
+            (Start(9), "page"),
+            (Finish("page"), ""),
+        ]);
+    }
+    bench.check([(Submit("page", High.into()), ""), (Start(9), ""), (StartBlocking(9), "backup")]);
 }

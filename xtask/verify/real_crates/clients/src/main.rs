@@ -37,7 +37,7 @@ fn main() -> Result<()> {
     runtime.block_on(async {
         let client = Client::builder().no_proxy();
         match service.as_str() {
-            "uploads" => load.upload(&client.build()?).await,
+            "uploads" | "search" | "mails" => load.upload(&client.build()?).await,
             "http2" => load.upload(&client.http2_prior_knowledge().build()?).await,
             "cache" => load.download(&client.build()?, None).await,
             "compression" => load.download(&client.build()?, Some("zstd")).await,

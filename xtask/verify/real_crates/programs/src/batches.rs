@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use tokio::io::AsyncReadExt;
-use tripod::{BatchExt, Task};
+use tokio::process::Command;
+use tripod::{BatchExt, Task, Tripod};
 
 use crate::work::{digest, digest_of_rows, file_bytes, query_database, sorted_rows};
-use crate::{Mode, Result, tripod};
+use crate::{Mode, Result};
 
 /// An encoder of this level takes about 45 MiB from C's allocator, whatever the size of its input.
 const ZSTD_LEVEL: i32 = 12;
@@ -61,7 +62,7 @@ pub async fn csv(mode: Mode, paths: Vec<String>) -> Result<()> {
     let items = stream::iter(paths).map(sort_table);
     match mode {
         Mode::Plain(at_once) => print(items.map(tokio::spawn).buffer_unordered(at_once)).await,
-        Mode::Tripod => print(items.buffer_within(tripod()?.scheduler())).await,
+        Mode::Tripod => print(items.buffer_within(Tripod::new()?.scheduler())).await,
     }
 }
 
@@ -79,7 +80,7 @@ pub async fn in_order(mode: Mode, paths: Vec<String>) -> Result<()> {
     match mode {
         Mode::Plain(at_once) => print_plain(paths.map(export).buffered(at_once).map_ok(line)).await,
         Mode::Tripod => {
-            let tripod = tripod()?;
+            let tripod = Tripod::new()?;
             let tasks = paths.map(|(number, path)| {
                 let bytes = file_bytes(&path);
                 Task::new(export((number, path))).input_bytes(bytes)
@@ -104,6 +105,20 @@ async fn export((number, path): (usize, String)) -> Result<(String, Vec<u8>)> {
     Ok((path, json))
 }
 
+/// Only waits. All its memory and work are those of child processes and their children.
+pub async fn children(mode: Mode, paths: Vec<String>) -> Result<()> {
+    without_sizes(mode, paths, |path| async move {
+        let script = r#"sort --parallel=1 -t , -k 2 "$0" | cksum"#;
+        let sorted =
+            Command::new("bash").args(["-o", "pipefail", "-c", script, &path]).output().await?;
+        if !sorted.status.success() {
+            return Err(format!("{path}: {}", sorted.status).into());
+        }
+        Ok(format!("{path} {}", digest(&sorted.stdout)))
+    })
+    .await
+}
+
 /// The form of the README: an async task for each file, with the size of that file.
 async fn with_input_bytes<F>(mode: Mode, paths: Vec<String>, work: fn(String) -> F) -> Result<()>
 where
@@ -113,13 +128,25 @@ where
     match mode {
         Mode::Plain(at_once) => print_plain(paths.map(work).buffer_unordered(at_once)).await,
         Mode::Tripod => {
-            let tripod = tripod()?;
+            let tripod = Tripod::new()?;
             let tasks = paths.map(|path| {
                 let bytes = file_bytes(&path);
                 Task::new(work(path)).input_bytes(bytes)
             });
             print(tasks.buffer_within(tripod.scheduler())).await
         }
+    }
+}
+
+/// The shortest form: a plain future for each input.
+async fn without_sizes<F>(mode: Mode, inputs: Vec<String>, work: impl Fn(String) -> F) -> Result<()>
+where
+    F: Future<Output = Result<String>> + Send + 'static,
+{
+    let items = stream::iter(inputs).map(work);
+    match mode {
+        Mode::Plain(at_once) => print_plain(items.buffer_unordered(at_once)).await,
+        Mode::Tripod => print(items.buffer_within(Tripod::new()?.scheduler())).await,
     }
 }
 

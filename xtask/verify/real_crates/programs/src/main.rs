@@ -39,6 +39,7 @@ fn main() -> Result<()> {
         "zstd-stream" => on_tokio(batches::zstd_stream(mode, inputs)),
         "csv" => on_tokio(batches::csv(mode, inputs)),
         "in-order" => on_tokio(batches::in_order(mode, inputs)),
+        "children" => on_tokio(batches::children(mode, inputs)),
         #[cfg(feature = "heavy")]
         name => run_heavy(name, mode, inputs),
         #[cfg(not(feature = "heavy"))]
@@ -54,11 +55,13 @@ fn run_heavy(program: &str, mode: Mode, inputs: Vec<String>) -> Result<()> {
         "image-threads" => heavy::image_threads(mode, &inputs),
         "sqlite" => on_tokio(heavy::sqlite(mode, inputs)),
         "http-client" => on_tokio(heavy::http_client(mode, inputs)),
-        "uploads" => on_tokio(services::serve(mode, services::uploads())),
-        "cache" => on_tokio(services::serve(mode, services::cache())),
-        "websockets" => on_tokio(services::serve(mode, services::websockets())),
-        "http2" => on_tokio(services::serve(mode, services::tables())),
-        "compression" => on_tokio(services::serve(mode, services::compression())),
+        "uploads" => on_tokio(services::serve(mode, |_| Ok(services::uploads()))),
+        "cache" => on_tokio(services::serve(mode, |_| Ok(services::cache()))),
+        "websockets" => on_tokio(services::serve(mode, |_| Ok(services::websockets()))),
+        "http2" => on_tokio(services::serve(mode, |_| Ok(services::tables()))),
+        "compression" => on_tokio(services::serve(mode, |_| Ok(services::compression()))),
+        "search" => on_tokio(services::serve(mode, |_| services::search::routes())),
+        "mails" => on_tokio(services::serve(mode, services::mails::routes)),
         _ => Err(format!("there is no program `{program}`").into()),
     }
 }
@@ -66,9 +69,4 @@ fn run_heavy(program: &str, mode: Mode, inputs: Vec<String>) -> Result<()> {
 /// What `#[tokio::main]` does.
 fn on_tokio(main: impl Future<Output = Result<()>>) -> Result<()> {
     tokio::runtime::Runtime::new()?.block_on(main)
-}
-
-/// Tripod with its defaults.
-fn tripod() -> Result<tripod::Tripod> {
-    Ok(tripod::Tripod::builder().memory_budget_from_container().build()?)
 }

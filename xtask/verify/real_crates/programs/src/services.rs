@@ -1,5 +1,8 @@
-//! The axum services. Each has the one route `/{name}`, where the name is that of an input. No
-//! handler knows of Tripod.
+//! The axum services. Each has the one route `/{name}`, where the name is that of an input. Only
+//! the handlers of [`mails`] know of Tripod.
+
+pub mod mails;
+pub mod search;
 
 use std::sync::Arc;
 
@@ -15,10 +18,10 @@ use moka::sync::Cache;
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tower_http::compression::CompressionLayer;
-use tripod::scheduler::SchedulerLayer;
+use tripod::Tripod;
 
 use crate::work::{digest, digest_of_rows, query_database, sorted_rows};
-use crate::{Mode, Result, tripod};
+use crate::{Mode, Result};
 
 const ROUTE: &str = "/{name}";
 const UPLOAD_BYTES_MAX: usize = 64 << 20;
@@ -29,11 +32,14 @@ const PRICES: u64 = 3 << 20;
 type Answer<T> = std::result::Result<T, (StatusCode, String)>;
 
 /// Prints its address, and serves until it is killed.
-pub async fn serve(mode: Mode, routes: Router) -> Result<()> {
-    let routes = routes.layer(DefaultBodyLimit::max(UPLOAD_BYTES_MAX));
-    let tripod = (mode == Mode::Tripod).then(tripod).transpose()?;
+pub async fn serve(
+    mode: Mode,
+    routes: impl FnOnce(Option<Tripod>) -> Result<Router>,
+) -> Result<()> {
+    let tripod = (mode == Mode::Tripod).then(Tripod::new).transpose()?;
+    let routes = routes(tripod.clone())?.layer(DefaultBodyLimit::max(UPLOAD_BYTES_MAX));
     let service = match &tripod {
-        Some(tripod) => routes.layer(SchedulerLayer::new(tripod.scheduler()).http()),
+        Some(tripod) => routes.layer(tripod.http_layer()),
         None => routes,
     };
     let listener = TcpListener::bind("127.0.0.1:0").await?;

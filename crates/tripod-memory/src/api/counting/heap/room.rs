@@ -3,7 +3,10 @@
 //! A budget counts requested bytes, but the kernel kills for resident ones. Free pages that the
 //! allocator keeps count as room, since they are [returned in time](crate::api::counting::pages).
 //! Memory that stays resident beside the heap after a trim does not count as room: stacks, the
-//! memory of C libraries, and the allocator's waste.
+//! memory of C libraries and of child processes, and the allocator's waste.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use crate::api::budget::Budget;
 use crate::api::counting::{brake, pages};
@@ -21,6 +24,9 @@ const GAP_PARTS: u64 = 16;
 const LIMIT_EVERY_NS: u64 = 1_000_000_000;
 /// How often the resident bytes are read.
 const RESIDENT_EVERY_NS: u64 = 10_000_000;
+
+/// Measuring the children may take one in this many parts of the time.
+const CHILDREN_COST_PARTS: u32 = 32;
 
 /// The part of the limit that is kept free for the kernel, the program's code, and tasks that
 /// outgrow their forecast.
@@ -58,6 +64,8 @@ pub struct GroupRoom {
     capacity_bytes: Option<u64>,
     capacity_due_ns: u64,
     peak_bytes: u64,
+    /// The memory of the child processes, and until when that figure serves.
+    children: Cell<(u64, Instant)>,
 }
 
 impl GroupRoom {
@@ -77,6 +85,7 @@ impl GroupRoom {
             capacity_bytes: None,
             capacity_due_ns: 0,
             peak_bytes: 0,
+            children: Cell::new((0, Instant::now())),
         }
     }
 
@@ -102,9 +111,16 @@ impl GroupRoom {
         self.limit_bytes.map(|limit| limit - limit / 8)
     }
 
-    /// The memory of the process that the kernel cannot drop.
+    /// The memory of the process and its children that the kernel cannot drop.
     pub fn resident_bytes(&self) -> Option<u64> {
-        self.system.own_bytes()
+        let now = Instant::now();
+        if now >= self.children.get().1 {
+            let bytes = tripod_os::own_children::resident_bytes();
+            // A thread can lose its processor while it measures, which is no cost of measuring.
+            let pause = (now.elapsed() * CHILDREN_COST_PARTS).min(Duration::from_millis(100));
+            self.children.set((bytes, now + pause));
+        }
+        Some(self.system.own_bytes()? + self.children.get().0)
     }
 
     /// How much memory the process has touched for the first time so far; 0 if that is unknown.
@@ -158,7 +174,7 @@ impl GroupRoom {
         allocated_bytes: u64,
         parts: u64,
     ) -> bool {
-        let resident_bytes = |room: &Self| room.system.own_bytes().unwrap_or(allocated_bytes);
+        let resident_bytes = |room: &Self| room.resident_bytes().unwrap_or(allocated_bytes);
         let Some(capacity_bytes) = self.capacity_bytes(now_ns, allocated_bytes) else {
             return true;
         };
@@ -197,7 +213,7 @@ impl GroupRoom {
     }
 
     fn measure(&mut self, now_ns: u64, allocated_bytes: u64) {
-        self.beside_bytes = self.system.own_bytes().unwrap_or(0).saturating_sub(allocated_bytes);
+        self.beside_bytes = self.resident_bytes().unwrap_or(0).saturating_sub(allocated_bytes);
         self.resident_due_ns = now_ns + RESIDENT_EVERY_NS;
     }
 }

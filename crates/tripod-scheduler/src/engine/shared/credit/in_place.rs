@@ -6,30 +6,27 @@ use super::start_of;
 use crate::engine::cell::{HandleRef, NewTask, TaskPtr};
 use crate::engine::credit::{BATCH, Credit, Credits};
 use crate::engine::shared::SchedulerCore;
-use crate::queue::{CreditPermit, NEVER, StartedOnCredit, TaskStart};
+use crate::queue::{NEVER, StartedOnCredit, TaskStart};
 use crate::sync::Ordering;
 
 impl SchedulerCore {
-    /// Starts a task on this thread, if no task has to go first. `permit` says whether it needs a
-    /// permit. The caller must [`begin`](Self::begin) the task.
+    /// Starts a task on this thread, if no task has to go first. The caller must
+    /// [`begin`](Self::begin) the task.
     pub(crate) fn start_in_place<T>(
         self: &Arc<Self>,
         now: u64,
         mut new_task: NewTask<T>,
-        permit: CreditPermit,
     ) -> Result<(HandleRef<T>, TaskStart<TaskPtr>), NewTask<T>> {
         let (shard, priority) = (Credits::own_shard(), new_task.priority());
-        let needs_permit = permit == CreditPermit::Held;
-        let is_enough = |credit: &Credit| {
-            credit.is_open && !credit.ids.is_empty() && credit.permits >= u32::from(needs_permit)
-        };
+        let is_enough =
+            |credit: &Credit| credit.is_open && !credit.ids.is_empty() && credit.permits > 0;
         // Tasks move from the inbox to the queue, so the inbox is read first.
-        let may_be_behind = needs_permit
-            && (self.inbox.arrived(Ordering::SeqCst) >> priority.index() != 0 || self.has_queued());
+        let may_be_behind =
+            self.inbox.arrived(Ordering::SeqCst) >> priority.index() != 0 || self.has_queued();
         let mut credit = self.credits.lock(shard);
         if may_be_behind || !is_enough(&credit) {
             drop(credit);
-            if needs_permit && self.is_scarce() && self.has_queued() {
+            if self.is_scarce() && self.has_queued() {
                 return Err(new_task);
             }
             self.change_without_recall(|state, _| {
@@ -55,7 +52,7 @@ impl SchedulerCore {
             queued_ns: now,
             started_ns: now,
             due_ns: NEVER,
-            permit,
+            has_permit: true,
             cold: new_task.take_cold_fields(),
         };
         let start = start_of(&record);

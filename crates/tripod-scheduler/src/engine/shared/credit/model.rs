@@ -8,7 +8,6 @@ use crate::engine::cell::{HandleRef, NewTask, Token};
 use crate::engine::fixture::{shared, start, submit};
 use crate::engine::model::{check, result, spawn};
 use crate::engine::shared::SchedulerCore;
-use crate::queue::CreditPermit;
 use crate::queue::drain::Drain;
 use crate::reports::error::TaskError;
 
@@ -19,8 +18,7 @@ fn start_in_place<F>(
 where
     F: Future + Send + 'static,
 {
-    let (handle, start) =
-        shared.start_in_place(0, NewTask::new(future), CreditPermit::Held).ok()?;
+    let (handle, start) = shared.start_in_place(0, NewTask::new(future)).ok()?;
     Some((handle, shared.begin(&start, 0)?))
 }
 
@@ -151,14 +149,12 @@ fn a_shutdown_either_refuses_a_request_or_waits_for_it() {
         let shared = with_credit(4);
         let server = {
             let shared = Arc::clone(&shared);
-            let start = move |permit| {
-                shared.start_in_place(0, NewTask::new(pending::<()>()), permit).is_ok()
-            };
-            spawn(move || [CreditPermit::Held, CreditPermit::Needless].map(start))
+            let start = move |_| shared.start_in_place(0, NewTask::new(pending::<()>())).is_ok();
+            spawn(move || [0, 1].map(start))
         };
         let live = shared.close(Drain::Finish, false);
         let started = server.join().unwrap().into_iter().filter(|is_started| *is_started).count();
-        assert_eq!((live, shared.termination.is_over()), (started, started == 0));
+        assert_eq!((live, shared.termination.is_over()), (Some(started), started == 0));
     });
 }
 

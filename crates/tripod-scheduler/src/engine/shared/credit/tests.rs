@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use crate::engine::cell::NewTask;
 use crate::engine::fixture::{shared, submit};
-use crate::queue::CreditPermit;
 
 const ROUNDS: usize = if cfg!(miri) { 6 } else { 2000 };
 
@@ -21,7 +20,7 @@ fn tasks_on_credit_are_freed_once_whether_they_end_there_or_are_adopted() {
         for _ in 0..ROUNDS {
             // A recall can come between the draw and the start.
             let (handle, start) = std::iter::repeat_with(|| NewTask::new(task()))
-                .find_map(|task| shared.start_in_place(0, task, CreditPermit::Held).ok())
+                .find_map(|task| shared.start_in_place(0, task).ok())
                 .unwrap();
             shared.begin(&start, 0).into_iter().for_each(|token| shared.poll_here(token, 0));
             drop(handle);

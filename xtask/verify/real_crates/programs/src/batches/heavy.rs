@@ -5,19 +5,18 @@ use image::imageops;
 use rayon::prelude::*;
 use rusqlite::{Connection, params_from_iter};
 use serde_json::Value;
-use tripod::memory::SystemMemory;
-use tripod::{BatchExt, MemoryManager, ParallelExt, Task};
+use tripod::{BatchExt, Container, ParallelExt, Task, Tripod};
 
-use super::{print, print_plain};
+use super::{print, without_sizes};
 use crate::work::{digest, file_bytes};
-use crate::{Mode, Result, on_tokio, tripod};
+use crate::{Mode, Result, on_tokio};
 
 /// Blocking tasks, whose input sizes say nothing about their memory. The plain program uses rayon.
 pub fn image(mode: Mode, paths: Vec<String>) -> Result<()> {
     match mode {
         Mode::Plain(threads) => rotate_on_rayon(threads, &paths),
         Mode::Tripod => on_tokio(async {
-            let tripod = tripod()?;
+            let tripod = Tripod::new()?;
             let tasks = stream::iter(paths).map(|path| {
                 let bytes = file_bytes(&path);
                 Task::blocking(move |_| rotate(&path)).input_bytes(bytes)
@@ -32,9 +31,7 @@ pub fn image_threads(mode: Mode, paths: &[String]) -> Result<()> {
     match mode {
         Mode::Plain(threads) => rotate_on_rayon(threads, paths),
         Mode::Tripod => {
-            let budget_bytes = SystemMemory::new().budget_bytes().ok_or("no limit is known")?;
-            let memory = MemoryManager::builder().budget_bytes(budget_bytes).build()?;
-            let lines: Result<Vec<_>> = paths.iter().map_within(&memory, |path| rotate(path));
+            let lines: Result<Vec<_>> = paths.iter().map_within(Container, |path| rotate(path));
             println!("{}", lines?.join("\n"));
             Ok(())
         }
@@ -91,16 +88,4 @@ async fn download(client: reqwest::Client, url: String, name: String) -> Result<
     let document: Value = serde_json::from_slice(&response.bytes().await?)?;
     client.head(&url).send().await?.error_for_status()?;
     Ok(format!("{name} {}", digest(&serde_json::to_vec(&document)?)))
-}
-
-/// The shortest form: a plain future for each input.
-async fn without_sizes<F>(mode: Mode, inputs: Vec<String>, work: impl Fn(String) -> F) -> Result<()>
-where
-    F: Future<Output = Result<String>> + Send + 'static,
-{
-    let items = stream::iter(inputs).map(work);
-    match mode {
-        Mode::Plain(at_once) => print_plain(items.buffer_unordered(at_once)).await,
-        Mode::Tripod => print(items.buffer_within(tripod()?.scheduler())).await,
-    }
 }

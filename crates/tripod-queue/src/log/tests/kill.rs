@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use tripod_queue::log::{Batch, Log, LogError, LogOptions, SegmentLog};
+use crate::log::{Batch, Log, LogError, LogOptions, SegmentLog};
 
 /// The environment variable with the directory of the log, for the process that is killed.
 const DIRECTORY: &str = "TRIPOD_TEST_LOG";
@@ -33,8 +33,7 @@ fn a_killed_process_leaves_the_log_to_the_next_with_all_that_it_had_synced() {
     }
     let directory = tempfile::tempdir().unwrap();
     for round in 1..=5 {
-        let name =
-            "log_kill::a_killed_process_leaves_the_log_to_the_next_with_all_that_it_had_synced";
+        let name = "log::tests::kill::a_killed_process_leaves_the_log_to_the_next_with_all_that_it_had_synced";
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args([name, "--exact", "--nocapture"])
             .env(DIRECTORY, directory.path())

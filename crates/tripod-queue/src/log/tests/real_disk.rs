@@ -2,7 +2,7 @@
 
 use std::assert_matches;
 
-use tripod_queue::log::{Batch, Log, LogError, LogOptions, SegmentLog, check};
+use crate::log::{Batch, Log, LogError, LogOptions, SegmentLog, check};
 
 /// A batch with one entry for each text.
 fn batch<'a>(entries: impl IntoIterator<Item = &'a [u8]>) -> Batch {

@@ -10,8 +10,8 @@ use std::io::Read;
 use std::path::Path;
 
 use flate2::read::GzDecoder;
+use tripod_replay::{Forecasts, Log, SwfError};
 use tripod_scheduler::Discipline;
-use tripod_scheduler::adaptive::replay::{Forecasts, Log, SwfError};
 
 const REAL_LOGS: [&str; 2] = ["KTH-SP2-1996-2.1-cln.swf.gz", "NASA-iPSC-1993-3.1-cln.swf.gz"];
 

@@ -6,19 +6,12 @@
 
 use std::time::Duration;
 
-use tripod_model::Priority;
+use tripod_scheduler::Priority;
+use tripod_scheduler::adaptive::TaskProfile;
 
-use super::{Log, LoggedTask};
-use crate::adaptive::TaskProfile;
+use crate::{Log, LoggedTask};
 
 /// Why a log could not be read.
-///
-/// # Examples
-/// ```
-/// use tripod_scheduler::adaptive::replay::{Log, SwfError};
-///
-/// assert_eq!(Log::parse_swf("1 2 3").unwrap_err(), SwfError::Fields { line: 1, found: 3 });
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SwfError {
@@ -55,15 +48,6 @@ impl Log {
     ///
     /// # Errors
     /// [`SwfError`] says which line cannot be read, and why.
-    ///
-    /// # Examples
-    /// ```
-    /// use tripod_scheduler::adaptive::replay::Log;
-    ///
-    /// let log = Log::parse_swf("; a comment\n 1 60 0 3600 8 -1 -1 8 7200 -1 1 17 1 5 -1 -1 -1 -1\n")?;
-    /// assert_eq!(log.tasks()[0].ran.as_secs(), 3600);
-    /// # Ok::<(), tripod_scheduler::adaptive::replay::SwfError>(())
-    /// ```
     pub fn parse_swf(text: &str) -> Result<Self, SwfError> {
         let lines = (1..).zip(text.lines().map(str::trim));
         let lines = lines.filter(|(_, text)| !text.is_empty() && !text.starts_with(';'));

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Forecasts, Log, Outcome};
-use crate::queue::discipline::Discipline;
+use tripod_scheduler::Discipline;
+
+use crate::{Forecasts, Log, Outcome};
 
 /// The results of one start order, compared with starting tasks in order of arrival. Only the
 /// second half of a log counts, because the first half is needed for learning. The exception is
@@ -58,22 +59,6 @@ impl Comparison {
 
 impl Log {
     /// Simulates the log in several orders, with the same number of workers.
-    ///
-    /// # Examples
-    /// ```
-    /// use tripod_scheduler::Discipline;
-    /// use tripod_scheduler::adaptive::replay::{Forecasts, Log};
-    ///
-    /// let lines = (0..1000).map(|n| {
-    ///     let ran = if n % 2 == 0 { 100 } else { 1 };
-    ///     format!("{n} {} 0 {ran} 1 -1 -1 1 -1 -1 1 1 1 {} -1 -1 -1 -1\n", 50 * n, n % 2)
-    /// });
-    /// let log = Log::parse_swf(&lines.collect::<String>())?.scaled(4, 1.2);
-    /// let comparison = log.compare(4, &[(Discipline::Adaptive, Forecasts::Learned)]);
-    /// assert!(comparison.has_something_to_gain());
-    /// assert!(comparison.rows[0].gain.is_some_and(|gain| gain > 0.5));
-    /// # Ok::<(), tripod_scheduler::adaptive::replay::SwfError>(())
-    /// ```
     #[must_use]
     pub fn compare(&self, workers: u32, orders: &[(Discipline, Forecasts)]) -> Comparison {
         let fifo = self.replay(workers, Discipline::Fifo, Forecasts::Constant);

@@ -1,5 +1,9 @@
-use super::*;
-use crate::adaptive::replay::{Served, Service};
+//! The adaptive limit of concurrency, on a simulated service.
+
+use std::time::Duration;
+
+use tripod_replay::{Served, Service};
+use tripod_scheduler::adaptive::{ConcurrencyLimit, Sample};
 
 const SECOND: Duration = Duration::from_secs(1);
 const LATENCY: Duration = Duration::from_millis(50);

@@ -44,7 +44,7 @@ fn waiting_routes() -> Router {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_that_only_wait_all_run_at_once_whoever_holds_the_permits() {
+async fn requests_that_only_wait_all_run_at_once_beside_long_polls() {
     let scheduler = with_defaults(&support::memory(256 * MIB));
     let service = scheduled(&scheduler, waiting_routes());
     assert_eq!(burst(&service, "/query", 500).await, (500, 100 * MS));
@@ -53,7 +53,6 @@ async fn requests_that_only_wait_all_run_at_once_whoever_holds_the_permits() {
     let _polls = Vec::from_iter((0..500).map(|_| send(&service, "/poll")));
     sleep(SECOND).await;
     assert_eq!(burst(&service, "/query", 500).await, (500, 100 * MS));
-    assert_eq!(scheduler.stats().queued, 1, "`submit` keeps its default");
 }
 
 #[tokio::test(start_paused = true)]
@@ -68,7 +67,7 @@ async fn so_do_the_requests_of_any_tower_service() {
 #[tokio::test(start_paused = true)]
 async fn limits_that_the_user_has_set_stay_exact() {
     let limits: [fn(&TaskScheduler); 2] = [
-        |scheduler| scheduler.set_concurrency(support::tasks(5)),
+        |scheduler| scheduler.set_concurrency(5),
         |scheduler| scheduler.limit_kind("request", KindLimits::new().concurrency(5)),
     ];
     for limit in limits {
@@ -80,18 +79,7 @@ async fn limits_that_the_user_has_set_stay_exact() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_would_have_waited_for_a_permit_is_not_refused_for_memory() {
-    let (scheduler, peak) = (with_defaults(&support::memory(256 * MIB)), Peak::default());
-    let (of_route, mib) = (peak.clone(), (250 / processors() as u64).max(1));
-    let export = async move || drop((of_route.rows(mib), sleep(60 * SECOND).await));
-    let service = scheduled(&scheduler, Router::new().route("/export", any(export)));
-    burst(&service, "/export", 1).await;
-    assert_eq!(burst(&service, "/export", 4 * processors()).await.0, 4 * processors());
-    assert!(peak.take() <= 256);
-}
-
-#[tokio::test(start_paused = true)]
-async fn spawned_work_that_outgrows_its_forecast_stops_extra_requests_at_the_budget() {
+async fn spawned_work_that_outgrows_its_forecast_stops_further_requests_at_the_budget() {
     let (scheduler, peak) = (with_defaults(&support::memory(100 * MIB)), Peak::default());
     let of_route = peak.clone();
     let handler = async move |request: Request| {
@@ -101,35 +89,15 @@ async fn spawned_work_that_outgrows_its_forecast_stops_extra_requests_at_the_bud
     let service = scheduled(&scheduler, Router::new().route("/work", any(handler)));
     burst(&service, "/work", 3).await;
     assert_eq!(burst(&service, "/work", 500).await, (500, SECOND));
-    assert_eq!(burst(&service, "/work?large", 500).await.0, 500);
+    let mut answers = Vec::new();
+    for _ in 0..500 {
+        answers.push(send(&service, "/work?large"));
+        sleep(MS).await;
+    }
+    assert!(soon(join_all(answers)).await.into_iter().all(|it| it.unwrap().status() == 200));
     let peak_mib = peak.take();
-    assert!(peak_mib <= 100 + 2 * processors() as u64, "{peak_mib} MiB");
-}
-
-#[test]
-#[cfg(target_os = "linux")]
-fn while_the_processors_are_busy_the_default_holds() {
-    on_threads(2, async {
-        let scheduler = with_defaults(&support::memory(256 * MIB));
-        let service = scheduled(&scheduler, waiting_routes());
-        let _polls = Vec::from_iter((0..processors()).map(|_| send(&service, "/poll")));
-        let spinners = Spinners::start(processors() + 2);
-        while scheduler.stats().running < processors() {
-            tokio::task::yield_now().await;
-        }
-        let health = send(&service, "/health");
-        let is_queued = || scheduler.stats().queued == 1;
-        // A request that may start is queued only for a moment.
-        for _ in 0..100 {
-            while !is_queued() {
-                assert!(!health.is_finished(), "the request has not waited");
-                tokio::task::yield_now().await;
-            }
-            tokio::task::yield_now().await;
-        }
-        drop(spinners);
-        assert_eq!(health.await.unwrap().status(), 200);
-    });
+    // Small requests may use the headroom of a fifth of the budget.
+    assert!(peak_mib <= 120 + 2 * processors() as u64, "{peak_mib} MiB");
 }
 
 /// A route like one for websockets: each request leaves a task behind, which holds 1 MiB.

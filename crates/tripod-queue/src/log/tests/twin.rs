@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::log::{Batch, Log, LogError, LogOptions, SegmentLog, Visit};
 use proptest::prelude::*;
-use tripod_queue::log::{Batch, Log, LogError, LogOptions, SegmentLog, Visit};
 
 /// A log in a map.
 struct MapLog {

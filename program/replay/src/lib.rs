@@ -1,9 +1,11 @@
 //! Simulates the scheduler's order on a recorded log.
 //!
 //! A log contains when tasks arrived and how long they ran. All decisions are made by the code of
-//! the running [`TaskScheduler`](crate::TaskScheduler). Each task uses one worker for its recorded
-//! time, regardless of other tasks. If tasks slow each other down in reality, the results are
-//! estimates.
+//! the running [`TaskScheduler`](tripod_scheduler::TaskScheduler). Each task uses one worker for
+//! its recorded time, regardless of other tasks. If tasks slow each other down in reality, the
+//! results are estimates.
+//!
+//! A [`Service`] does the same for the adaptive limit of concurrency.
 
 mod comparison;
 mod service;
@@ -13,17 +15,12 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::{Duration, Instant};
 
-use tripod_model::Priority;
+use tripod_scheduler::adaptive::{Learner, Order, TaskProfile};
+use tripod_scheduler::{Discipline, Priority, TaskId};
 
 pub use comparison::{Comparison, Row};
 pub use service::{Served, Service};
 pub use swf::SwfError;
-
-use super::{Learner, TaskProfile};
-use crate::queue::discipline::Discipline;
-use crate::queue::lifecycle::LifecycleEvent;
-use crate::queue::nanos;
-use crate::queue::{ColdFields, Executor, NEVER, Queue, Rules, TaskId};
 
 /// A task in a log.
 #[derive(Clone, Debug)]
@@ -118,13 +115,6 @@ impl Log {
 
     /// Scales the time between arrivals, so that the tasks keep `load` of the workers busy. Above 1
     /// the workers cannot keep up.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_scheduler::adaptive::replay::Log;
-    /// let busy = Log::default().scaled(16, 0.9);
-    /// # drop(busy);
-    /// ```
     #[must_use]
     pub fn scaled(&self, workers: u32, load: f64) -> Self {
         let work: f64 = self.tasks.iter().map(|task| task.ran.as_secs_f64()).sum();
@@ -140,27 +130,6 @@ impl Log {
     }
 
     /// Simulates the tasks with a number of workers.
-    ///
-    /// # Examples
-    /// ```
-    /// use std::time::Duration;
-    /// use tripod_scheduler::adaptive::TaskProfile;
-    /// use tripod_scheduler::adaptive::replay::{Forecasts, Log, LoggedTask};
-    /// use tripod_scheduler::{Discipline, Priority};
-    ///
-    /// let task = |second, seconds| LoggedTask {
-    ///     arrived: Duration::from_secs(second),
-    ///     ran: Duration::from_secs(seconds),
-    ///     priority: Priority::Normal,
-    ///     profile: TaskProfile::new("any"),
-    /// };
-    /// let log = Log::new(vec![task(0, 10), task(1, 10), task(2, 1)]);
-    /// let fifo = log.replay(1, Discipline::Fifo, Forecasts::Constant);
-    /// assert_eq!(fifo.longest_wait(), Duration::from_secs(18));
-    /// let shortest = log.replay(1, Discipline::Shortest, Forecasts::Exact);
-    /// assert_eq!(shortest.longest_wait(), Duration::from_secs(10));
-    /// assert!(shortest.mean_response() < fifo.mean_response());
-    /// ```
     #[must_use]
     pub fn replay(&self, workers: u32, discipline: Discipline, forecasts: Forecasts) -> Outcome {
         let run = self.run(workers, discipline, forecasts);
@@ -169,13 +138,6 @@ impl Log {
 
     /// Measures how long the choice of the next task takes on this machine, from the moment that a
     /// worker is free. Otherwise like [`replay`](Self::replay) with learned forecasts.
-    ///
-    /// # Examples
-    /// ```
-    /// # use tripod_scheduler::Discipline;
-    /// # use tripod_scheduler::adaptive::replay::Log;
-    /// assert!(Log::default().time_decisions(16, Discipline::Adaptive).is_empty());
-    /// ```
     #[must_use]
     pub fn time_decisions(&self, workers: u32, discipline: Discipline) -> Vec<Duration> {
         self.run(workers, discipline, Forecasts::Learned).decisions
@@ -183,54 +145,29 @@ impl Log {
 
     fn run(&self, workers: u32, discipline: Discipline, forecasts: Forecasts) -> Run {
         let mut run = Run {
-            queue: Queue::new(rules(workers, discipline)),
+            order: Order::new(workers, discipline),
             ends: BinaryHeap::new(),
             learner: Learner::new(),
             decisions: Vec::with_capacity(self.tasks.len()),
             waits: vec![Duration::ZERO; self.tasks.len()],
             responses: vec![Duration::ZERO; self.tasks.len()],
         };
-        for (index, task) in (0..).zip(&self.tasks) {
-            let now = nanos(task.arrived);
-            run.advance(&self.tasks, now);
-            let expected_ns = run.forecast(task, index, forecasts);
-            let mut cold = Box::<ColdFields>::default();
-            cold.expected_ns = expected_ns;
-            let submitted = run.queue.submit(
-                now,
-                task.priority,
-                Executor::Driver,
-                Some(cold),
-                index,
-                &mut Vec::new(),
-            );
-            debug_assert!(submitted.is_ok(), "the queue has no limit");
-            run.start(&self.tasks, now);
+        for (index, task) in self.tasks.iter().enumerate() {
+            run.advance(&self.tasks, task.arrived);
+            let expected = run.forecast(task, index, forecasts);
+            run.order.push(task.arrived, index, task.priority, expected);
+            run.start(&self.tasks, task.arrived);
         }
-        run.advance(&self.tasks, NEVER);
+        run.advance(&self.tasks, Duration::MAX);
         run
     }
 }
 
-/// The rules of a queue that runs as many tasks as there are workers, and has no other limits.
-fn rules(workers: u32, discipline: Discipline) -> Rules {
-    Rules {
-        permits: [workers, 0, 0],
-        emergency_slots: 0,
-        is_urgent_unlimited: false,
-        waiting_max: usize::MAX,
-        drops_oldest: false,
-        max_wait_ns: [if discipline == Discipline::Fifo { 0 } else { NEVER }; Priority::COUNT],
-        discipline,
-        history_max: 0,
-        history_ns: 0,
-    }
-}
-
 struct Run {
-    queue: Queue<u32>,
+    /// The tasks, by their index in the log.
+    order: Order<usize>,
     /// When each running task ends.
-    ends: BinaryHeap<Reverse<(u64, u32, TaskId)>>,
+    ends: BinaryHeap<Reverse<(Duration, usize, TaskId)>>,
     learner: Learner,
     /// How long the choice of each started task took.
     decisions: Vec<Duration>,
@@ -239,51 +176,42 @@ struct Run {
 }
 
 impl Run {
-    fn forecast(&self, task: &LoggedTask, index: u32, forecasts: Forecasts) -> Option<u64> {
-        let ran_ns = nanos(task.ran);
-        match forecasts {
-            Forecasts::Learned => self.learner.expected_ns(&task.profile),
-            Forecasts::Mean => self.learner.mean_ns(&task.profile),
-            Forecasts::Exact => Some(ran_ns),
-            Forecasts::Adversarial => Some((1 << 62) / ran_ns.max(1)),
+    fn forecast(&self, task: &LoggedTask, index: usize, forecasts: Forecasts) -> Option<Duration> {
+        let expected_ns = match forecasts {
+            Forecasts::Learned => self.learner.expected_ns(&task.profile)?,
+            Forecasts::Mean => self.learner.mean_ns(&task.profile)?,
+            Forecasts::Exact => return Some(task.ran),
+            Forecasts::Adversarial => ((1 << 62) / task.ran.as_nanos().max(1)) as u64,
             Forecasts::Random => {
-                let chance = u64::from(index).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33;
-                Some(chance * 100_000)
+                let chance = (index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33;
+                chance * 100_000
             }
-            Forecasts::Constant => Some(1_000_000_000),
-        }
+            Forecasts::Constant => 1_000_000_000,
+        };
+        Some(Duration::from_nanos(expected_ns))
     }
 
     /// Ends tasks until `now`, and starts others in their place.
-    fn advance(&mut self, tasks: &[LoggedTask], now: u64) {
+    fn advance(&mut self, tasks: &[LoggedTask], now: Duration) {
         while let Some(Reverse((at, index, id))) = self.ends.peek().copied()
             && at <= now
         {
             self.ends.pop();
-            self.queue.finish(at, id, LifecycleEvent::Returned, &mut Vec::new());
-            let task = &tasks[index as usize];
-            self.responses[index as usize] = Duration::from_nanos(at) - task.arrived;
+            self.order.end(at, id);
+            let task = &tasks[index];
+            self.responses[index] = at - task.arrived;
             self.learner.note_duration(&task.profile, task.ran);
             self.start(tasks, at);
         }
     }
 
-    fn start(&mut self, tasks: &[LoggedTask], now: u64) {
-        let mut starts = Vec::new();
-        let mut effects = Vec::new();
-        while let Some(top) = self.queue.startable(Executor::Driver).checked_ilog2() {
-            let priority = Priority::ALL[top as usize];
-            let starts = &mut starts;
-            let effects = &mut effects;
+    fn start(&mut self, tasks: &[LoggedTask], now: Duration) {
+        loop {
             let clock = Instant::now();
-            self.queue.dispatch(now, Executor::Driver, priority, 1, starts, effects);
+            let Some((id, index)) = self.order.start(now) else { return };
             self.decisions.push(clock.elapsed());
-            for start in starts.drain(..) {
-                let index = start.payload;
-                let ends_ns = now + nanos(tasks[index as usize].ran);
-                self.waits[index as usize] = Duration::from_nanos(start.waited_ns);
-                self.ends.push(Reverse((ends_ns, index, start.id)));
-            }
+            self.waits[index] = now - tasks[index].arrived;
+            self.ends.push(Reverse((now + tasks[index].ran, index, id)));
         }
     }
 }

@@ -5,8 +5,7 @@ use std::collections::BinaryHeap;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::adaptive::{ConcurrencyLimit, Sample};
-use crate::queue::nanos;
+use tripod_scheduler::adaptive::{ConcurrencyLimit, Sample};
 
 /// How long a refusal takes.
 const REFUSAL: Duration = Duration::from_millis(1);
@@ -16,18 +15,6 @@ const REFUSAL: Duration = Duration::from_millis(1);
 ///
 /// It is pure arithmetic, so the same service and limit give the same results everywhere, and
 /// quickly.
-///
-/// # Examples
-/// ```
-/// use std::time::Duration;
-/// use tripod_scheduler::adaptive::ConcurrencyLimit;
-/// use tripod_scheduler::adaptive::replay::Service;
-///
-/// let database = Service::new(50, Duration::from_millis(20)).spread(0.3);
-/// let served = database.serve(ConcurrencyLimit::between(1, 500), 20_000);
-/// assert!(served.throughput_per_s > 0.9 * 50.0 / 0.020);
-/// assert!(served.latency_p99 < Duration::from_millis(60));
-/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a service does nothing until it serves"]
 pub struct Service {
@@ -42,7 +29,6 @@ pub struct Service {
 
 /// The results of the tasks that called a [`Service`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Served {
     /// How many calls succeeded per second.
     pub throughput_per_s: f64,
@@ -77,58 +63,24 @@ impl Service {
     /// Sets how much overload slows all work down; default: 0. Work takes `part` longer when there
     /// are twice as many requests as the capacity, twice `part` longer with three times as many,
     /// and so on.
-    ///
-    /// # Examples
-    /// ```
-    /// # use std::time::Duration;
-    /// # use tripod_scheduler::adaptive::replay::Service;
-    /// let thrashing = Service::new(50, Duration::from_millis(20)).contention(0.3);
-    /// # drop(thrashing);
-    /// ```
     pub fn contention(mut self, part: f64) -> Self {
         self.contention = part;
         self
     }
 
     /// Refuses requests beyond the capacity, instead of letting them wait.
-    ///
-    /// # Examples
-    /// ```
-    /// # use std::time::Duration;
-    /// # use tripod_scheduler::adaptive::replay::Service;
-    /// let strict = Service::new(50, Duration::from_millis(20)).refusing();
-    /// # drop(strict);
-    /// ```
     pub fn refusing(mut self) -> Self {
         self.is_refusing = true;
         self
     }
 
     /// Multiplies the latency by `times` for a while.
-    ///
-    /// # Examples
-    /// ```
-    /// # use std::time::Duration;
-    /// # use tripod_scheduler::adaptive::replay::Service;
-    /// let from = Duration::from_secs(10);
-    /// let until = Duration::from_secs(20);
-    /// let backup_runs = Service::new(50, Duration::from_millis(20)).slower(from..until, 3.0);
-    /// # drop(backup_runs);
-    /// ```
     pub fn slower(mut self, during: Range<Duration>, times: f64) -> Self {
         self.slower = Some((during, times));
         self
     }
 
     /// Sets how many tasks there are at a time; default: always more than the limit allows.
-    ///
-    /// # Examples
-    /// ```
-    /// # use std::time::Duration;
-    /// # use tripod_scheduler::adaptive::replay::Service;
-    /// let idle = Service::new(50, Duration::from_millis(20)).callers(2);
-    /// # drop(idle);
-    /// ```
     pub fn callers(mut self, tasks: u32) -> Self {
         self.callers = tasks;
         self
@@ -217,4 +169,8 @@ impl Run<'_> {
         };
         (0..12).map(|_| even()).sum::<f64>() - 6.0
     }
+}
+
+fn nanos(time: Duration) -> u64 {
+    time.as_nanos() as u64
 }

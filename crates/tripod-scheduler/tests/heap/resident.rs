@@ -1,0 +1,55 @@
+//! The real memory of the process: spare capacity, and child processes.
+
+use std::process::{Command, Stdio};
+
+use futures_util::{StreamExt, stream};
+use tripod_scheduler::BatchExt;
+
+use super::*;
+
+#[tokio::test]
+async fn spare_capacity_takes_no_room_unless_a_running_task_may_fill_it() {
+    let scheduler = strictly_within(1024);
+    let small = || scheduler.submit(Task::new(async {}).memory_bytes(100 * MIB)).unwrap();
+    let _table = rows(2048);
+    let _result = scheduler.submit(async { rows(2048) }).unwrap().await.unwrap();
+    assert_eq!(tokio::time::timeout(60 * SECOND, small()).await, Ok(Ok(())));
+
+    let gate = Gate::new();
+    let _download = scheduler.submit(holding(2048, &gate)).unwrap();
+    gate.until_arrivals(1).await;
+    let waiting = small();
+    while waiting.status() != WAITS {
+        assert!(!waiting.is_finished(), "the task has not waited");
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Runs a program that holds 40 MiB for a while, and looks at it now and then, as a task without
+/// `tokio::process` would.
+async fn convert(peak: Peak) {
+    peak.0.1.fetch_max(peak.0.0.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+    let script = "(head -c 40M /dev/zero; sleep 0.3) | tail -n 1";
+    let mut child = Command::new("sh").args(["-c", script]).stdout(Stdio::null()).spawn().unwrap();
+    while child.try_wait().unwrap().is_none() {
+        sleep(10 * MS).await;
+    }
+    peak.0.0.fetch_sub(1, Ordering::SeqCst);
+}
+
+#[tokio::test]
+async fn the_memory_of_child_processes_limits_a_wide_batch() {
+    run_alone();
+    // The children are real, and the container and this process are made up.
+    let container = Container::with_limit(180);
+    container.set_resident_mib(1);
+    let scheduler = builder(&container.memory(140)).build().unwrap();
+    let peak = Peak::default();
+    // The first batch shows the need, however slowly its children grow on a busy machine.
+    for (count, width) in [(2, 1), (12, 12)] {
+        let items = stream::repeat(peak.clone()).take(count).map(convert);
+        assert_eq!(items.buffer_within(&scheduler).concurrency(width).count().await, count);
+    }
+    let most = peak.take();
+    assert!(most <= 4, "{most} children of 40 MiB have run at once");
+}
