@@ -139,11 +139,11 @@ async fn urgent_tasks_are_not_leased_one_by_one_while_others_wait_for_a_slot() {
     let dir = TestDir::new();
     let server = serve(&dir, &json!({}));
     let mut worker = Worker::start(&server).await;
-    let block = |_| worker.tripod.submit(tripod::Task::new(std::future::pending::<()>())).unwrap();
-    let _blockers =
-        Vec::from_iter((0..std::thread::available_parallelism().unwrap().get()).map(block));
+    // Only the slot for emergencies is free.
+    worker.tripod.scheduler().set_concurrency(1);
+    let _blocker = worker.tripod.submit(std::future::pending::<()>()).unwrap();
     let first = worker.declines(task("small")).await;
-    let urgent = vec![json!({ "kind": "small", "priority": "high" }); 100];
+    let urgent = vec![json!({ "kind": "small", "priority": "emergency" }); 100];
     assert!(server.post("/v1/tasks", &json!({ "tasks": urgent })).status < 300);
     worker.token(TaskId::new(first.get() + 100)).await;
 }
