@@ -178,6 +178,7 @@ pub(crate) trait Log: Send {
     ///
     /// # Errors
     /// As [`append`](Self::append).
+    #[cfg_attr(not(any(test, feature = "cluster")), expect(dead_code, reason = "Raft needs it"))]
     fn truncate(&mut self, from: u64) -> Result<(), LogError>;
 
     /// Removes all entries, and continues with index `next`, at least 1. This is for a log that
