@@ -180,7 +180,7 @@ struct Promise {
     times_min: f64,
 }
 
-const PROMISES: [Promise; 7] = [
+const PROMISES: [Promise; 6] = [
     promise(Row::Enqueue, Whose::TripodHttp, Whose::PostgreSql, 1.0),
     promise(Row::Enqueue, Whose::TripodHttp, Whose::Redis, 1.2),
     promise(Row::Enqueue, Whose::TripodShared, Whose::RedisShared, 1.2),

@@ -8,7 +8,6 @@
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::hint::black_box;
-use std::num::NonZeroUsize;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -182,7 +181,7 @@ pub(crate) fn run(
     let runtime = competitors::runtime_with(workers)?;
     let mut builder = TaskScheduler::builder();
     if through != Through::DefaultLayer {
-        builder = builder.concurrency(NonZeroUsize::new(LIMIT).expect("a limit is not zero"));
+        builder = builder.concurrency(LIMIT);
     }
     let permits = Arc::new(Semaphore::new(LIMIT));
     let submit = match through {

@@ -7,7 +7,6 @@
 //! budget. Only the rows "without counting" run in other processes, and have no budget.
 
 use std::future::Future;
-use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
@@ -50,9 +49,7 @@ impl Tripod {
 
     fn start_with_queue(limit: usize, queue_limit: usize) -> Result<Self, BenchError> {
         let runtime = competitors::runtime()?;
-        let builder = TaskScheduler::builder()
-            .concurrency(NonZeroUsize::new(limit).expect("a limit is not zero"))
-            .queue_limit(queue_limit);
+        let builder = TaskScheduler::builder().concurrency(limit).queue_limit(queue_limit);
         let scheduler = build(builder, &runtime)?;
         Ok(Self { runtime, tasks: Tasks(scheduler) })
     }

@@ -1,6 +1,5 @@
 //! The service as the guide of the library builds it.
 
-use std::num::NonZeroUsize;
 use std::time::Instant;
 
 use tripod::memory::Budget;
@@ -28,7 +27,6 @@ pub(super) struct Built {
 
 impl Built {
     pub(super) fn new(by: By) -> Result<Self, BenchError> {
-        let concurrency = NonZeroUsize::new(CONNECTIONS).expect("there are connections");
         let metrics = MetricsCollector::new();
         let mut memory = MemoryManager::builder().metrics(&metrics).budget_bytes(PROCESS_BYTES);
         if by == By::Paged {
@@ -37,7 +35,7 @@ impl Built {
         let tripod = Tripod::builder()
             .metrics(metrics)
             .memory(memory.build().map_err(refused)?)
-            .concurrency(concurrency);
+            .concurrency(CONNECTIONS);
         let tripod = tripod.build().map_err(refused)?;
         let buffers = tripod
             .memory()
@@ -84,6 +82,6 @@ impl Service for Built {
     }
 
     fn peak_bytes(&self) -> u64 {
-        self.buffers.stats().peak_bytes
+        self.buffers.peak_bytes()
     }
 }
