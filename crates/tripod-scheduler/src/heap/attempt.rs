@@ -438,6 +438,11 @@ impl Attempt {
             && usage.bytes
                 >= state.checked_bytes.unwrap_or(state.reserved.own_bytes).max(state.given_bytes)
                     + STEP_BYTES;
+        // Once a task without a kind has its usual size, a pause would only keep its memory in use
+        // for longer.
+        if state.has_outgrown && self.is_unnamed() {
+            state.has_outgrown = self.unforeseen_bytes(state) > 0;
+        }
         if has_grown && state.growth.is_headway {
             state.moved_ns = now_ns;
         }

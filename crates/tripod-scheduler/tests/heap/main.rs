@@ -526,7 +526,7 @@ async fn tasks_whose_heap_fills_the_budget_get_a_buffer_and_then_meet() {
     };
     let began = Instant::now();
     assert!(soon(join_all((0..8).map(submit))).await.iter().all(Result::is_ok));
-    assert!(began.elapsed() < 45_000 * MS, "{:?}", began.elapsed());
+    assert!(began.elapsed() < 20_000 * MS, "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
@@ -586,8 +586,7 @@ async fn a_consumer_is_not_paused_for_long_for_its_producer() {
             }
         });
         soon(join_all([producer, consumer].map(|task| scheduler.submit(task).unwrap()))).await;
-        // The work takes 600 ms. Only the first items may wait for a standstill.
-        assert!(begun.elapsed() < 3000 * MS, "{:?}", begun.elapsed());
+        assert!(begun.elapsed() < 700 * MS, "{:?}", begun.elapsed());
     }
 }
 

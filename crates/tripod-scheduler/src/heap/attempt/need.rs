@@ -52,7 +52,12 @@ impl Attempt {
 
     /// The memory that the attempt is expected to need from now until its end.
     pub(in crate::heap) fn need(&self, state: &AttemptState) -> HeapNeed {
-        if self.task.is_given || state.is_producer {
+        // A forecast keeps a crowd from growing together. The only task of its place is no crowd,
+        // and may be the consumer that frees the memory of all others.
+        let runs_alone = self.is_unnamed()
+            && state.status != GateStatus::Unstarted
+            && self.class.members.load(Relaxed) == 1;
+        if self.task.is_given || state.is_producer || runs_alone {
             return HeapNeed { is_known: true, ..HeapNeed::default() };
         }
         let reading = self.read_forecasts(state);

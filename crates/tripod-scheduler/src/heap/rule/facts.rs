@@ -40,7 +40,7 @@ pub(crate) struct GateFacts {
     /// Whether the task has started, and is paused only for the trials of its class.
     pub(crate) only_tries: bool,
     /// Whether the task is a request or the item of a batch, and its class already has one for each
-    /// processor. The program can do without it for now.
+    /// processor. No other task needs it, so it can wait.
     pub(crate) is_extra: bool,
     /// Whether only its place in the source says what the task is like. Nobody has said that such
     /// tasks are alike, so their forecast holds them back less long at a standstill.
