@@ -51,8 +51,9 @@ pub(crate) use attempt::{Attempt, BatchPlace, Sort, TaskFacts};
 use attempt::{AttemptState, GateStatus, MemoryAtOpening};
 pub(crate) use class::{Class, Forecasts, Source};
 pub(crate) use forecast::HandlerEnding;
-pub(crate) use handoff::own_spawn;
+pub(crate) use handoff::note_own_spawn;
 pub(crate) use light::Light;
+pub(crate) use probe::as_polling_thread;
 pub(crate) use rule::{Awaits, SETTLE_NS, STALL_NS};
 use rule::{Gate, HeapSituation, RunPermission};
 
@@ -102,7 +103,6 @@ pub(crate) struct Heap {
     is_at_safe_limit: AtomicBool,
     options: HeapOptions,
     measures: host::Measures,
-    handoffs: handoff::Handoffs,
     meter: meter::Meter,
     calm: calm::Calm,
     shards: Box<[light::Shard]>,
@@ -141,7 +141,6 @@ impl Heap {
             is_at_safe_limit: AtomicBool::new(false),
             options,
             measures: host::Measures::default(),
-            handoffs: handoff::Handoffs::new(is_counted),
             meter: meter::Meter::new(shards),
             calm: calm::Calm::new(),
             shards: (0..shards).map(|_| light::Shard::default()).collect(),
@@ -239,8 +238,7 @@ impl Heap {
         attempt.probe.forward_to(cx.waker());
         let mut state = attempt.state();
         let need = self.is_limited().then(|| attempt.need(&state));
-        let is_thorough = attempt.task.sort != Sort::Blocking
-            && need.is_some_and(|need| !self.is_counted || attempt.is_new(&state, need));
+        let is_new = need.is_some_and(|need| attempt.is_new(&state, need));
         let asks = matches!(state.status, GateStatus::Running | GateStatus::Resumed)
             && need.is_some_and(|need| attempt.must_ask(&state, need));
         if (asks || state.is_paused()) && !is_stopping {
@@ -257,7 +255,7 @@ impl Heap {
         }
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
         state.began_ns.get_or_insert(now_ns);
-        state.polled_ns = now_ns;
+        attempt.note_poll(&mut state, now_ns);
         let awaited_work = state.awaits_work;
         if state.has_native_forecast() && state.touched_before_bytes.is_none() {
             state.touched_before_bytes = Some(uncounted(|| self.touched_bytes()));
@@ -269,20 +267,21 @@ impl Heap {
             self.note_handoff(attempt, false, now_ns);
         }
         let metered = need.map(|_| self.note_poll(attempt, now_ns));
-        let poll = || {
-            let counted = |cx: &mut Context<'_>| attempt.account.count(|| poll(cx));
-            self.handoffs.watch(is_thorough, || attempt.probe.poll(counted))
-        };
-        let ((result, is_handoff), new_children) = match metered {
-            Some(_) if attempt.task.sort != Sort::Blocking => children::watch(poll),
-            _ => (poll(), Vec::new()),
+        let poll = || attempt.probe.poll(|cx| attempt.account.count(|| poll(cx)));
+        let ((result, has_spawned), new_children) = match metered {
+            Some(_) if attempt.task.sort != Sort::Blocking => {
+                children::watch(|| handoff::watch(is_new, poll))
+            }
+            _ => ((poll(), false), Vec::new()),
         };
         if let Some(metered) = metered {
             let mut state = attempt.state();
-            let is_handoff = is_handoff || !new_children.is_empty();
+            let has_spawned = has_spawned || !new_children.is_empty();
             let awaits_child = state.children.renew(new_children);
-            if result.is_pending() && !awaits_child && (is_due || is_handoff) {
-                attempt.note_progress(&mut state, is_handoff);
+            if result.is_pending() && !awaits_child && (is_due || has_spawned) {
+                // An idle thread takes work without a sign, and a batch exists to do such work.
+                let may_be_unseen = attempt.task.batch.is_some() && !self.options.is_simulated;
+                attempt.note_progress(&mut state, has_spawned || may_be_unseen);
             }
             let awaits_work = result.is_pending() && state.awaits_work;
             drop(state);
@@ -471,6 +470,7 @@ impl Heap {
             load,
             initial_bytes: self.initial_bytes.load(Relaxed),
             promised_bytes,
+            resident_bytes: self.most_resident_bytes(),
             consumed_bytes: self.total.consumed_bytes(),
             is_strict: self.options.is_strict,
             is_counted: self.is_counted,

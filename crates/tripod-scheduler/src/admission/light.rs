@@ -59,14 +59,13 @@ pub(super) fn poll<E: AdmissionHost, R>(
     poll: impl FnOnce() -> Poll<R>,
 ) -> Option<Poll<R>> {
     let outlook = with_class(heap, task, task.priority(), Class::outlook).flatten();
-    let Some((result, surprise)) = heap.poll_light(task.light(), outlook, poll) else {
+    let Some((result, is_surprise)) = heap.poll_light(task.light(), outlook, poll) else {
         promote(engine, heap, task);
         return None;
     };
-    if let Some(surprise) = surprise {
+    if is_surprise {
         promote(engine, heap, task);
         if let Some(attempt) = task.holdings().and_then(|holdings| holdings.attempt()) {
-            uncounted(|| heap.note_surprise(&attempt, surprise, engine.now_ns()));
             measure(engine, heap, task, &attempt, result.is_pending());
         }
     }

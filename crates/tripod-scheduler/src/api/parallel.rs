@@ -32,9 +32,10 @@ pub trait ParallelExt: Iterator<Item: Send> + Send + Sized {
     ///
     /// - `memory` is [`Container`](crate::Container), or else a
     ///   [`MemoryManager`](tripod_memory::MemoryManager) or one of its budgets.
-    /// - The first item runs alone for up to half a second, and shows how much memory an item
-    ///   needs. Later calls from the same place in the source remember that. It includes the memory
-    ///   of C libraries. A [`CountingAllocator`](tripod_memory::CountingAllocator) is not needed,
+    /// - The first item runs alone for 20 ms, or for up to half a second if memory is short, and
+    ///   shows how much memory an item needs. Later calls from the same place in the source
+    ///   remember that. It includes the memory of C libraries.
+    /// - A [`CountingAllocator`](tripod_memory::CountingAllocator) is not needed,
     ///   but is more exact, and can hold back an item that is far larger than all before.
     /// - Collect into `()` if there are no results. When you collect into a `Result` or an
     ///   `Option`, no item starts once one has returned `Err` or `None`.

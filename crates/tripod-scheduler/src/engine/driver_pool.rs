@@ -17,6 +17,7 @@ use tokio::task::yield_now;
 
 use crate::engine::completion_ring::CompletionRing;
 use crate::engine::run_queue::RunQueue;
+use crate::heap::note_own_spawn;
 use crate::sync::{AtomicBool, AtomicUsize, CachePadded, Mutex, Ordering, fence, lock};
 use stand_ins::StandIns;
 
@@ -129,6 +130,7 @@ impl DriverPool {
     /// queue from which all workers steal. The second causes the wake-up.
     fn wake_runtime(&self) {
         if Handle::try_current().is_ok_and(|current| current.id() == self.runtime.id()) {
+            note_own_spawn();
             self.runtime.spawn(async {});
             self.runtime.spawn(async {});
         }

@@ -137,13 +137,17 @@ pub(super) struct AttemptState {
     progress: TaskProgress,
     /// Whether the attempt was let through before the need of its class was known.
     is_unforeseen: bool,
-    /// Whether the last poll was a [handoff](super::handoff).
+    /// Whether the last poll was seen to be a [handoff](super::handoff).
+    has_spawned: bool,
+    /// Whether it was seen or is expected to be one.
     pub(super) awaits_work: bool,
     pub(super) children: Children,
     /// The time that the attempt's polls have taken.
     pub(super) busy_ns: u64,
-    /// When the current poll began.
+    /// When the current poll began, or the last one ended.
     pub(super) polled_ns: u64,
+    /// See [`WorkEvidence::sleep_ns`].
+    sleep_ns: Option<u64>,
     /// What the class has last told the attempt, so that a poll need not lock the forecasts.
     reading: Cell<Option<need::ClassForecast>>,
     /// How long the attempt had run at the end of its last poll.
@@ -182,6 +186,8 @@ pub(super) struct AttemptState {
     /// The attempt's native memory at the last measurement, and its peak.
     native_bytes: u64,
     native_peak_bytes: u64,
+    /// The native memory when the last poll began.
+    native_at_poll_bytes: u64,
     /// How much memory the process had touched before the first poll for which the attempt had a
     /// native forecast.
     pub(super) touched_before_bytes: Option<u64>,
@@ -364,6 +370,14 @@ impl Attempt {
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
     }
 
+    pub(super) fn note_poll(&self, state: &mut AttemptState, now_ns: u64) {
+        if state.used_bytes + state.native_peak_bytes >= STEP_BYTES {
+            let sleep_ns = state.age_ns(now_ns).saturating_sub(state.polled_age_ns);
+            state.sleep_ns = state.sleep_ns.max(Some(sleep_ns));
+        }
+        (state.polled_ns, state.native_at_poll_bytes) = (now_ns, state.native_bytes);
+    }
+
     pub(super) fn start(&self, state: &mut AttemptState) {
         if std::mem::replace(&mut state.status, GateStatus::Running) == GateStatus::Unstarted {
             self.class.started.fetch_add(1, Relaxed);
@@ -401,14 +415,10 @@ impl Attempt {
         self.reserve(state, state.kept_bytes);
     }
 
-    /// Releases the memory that is reserved for the attempt's own heap. The memory for its work on
-    /// other threads stays reserved, because a pause would not stop that work.
+    /// Releases the memory that is reserved for the attempt's own heap.
     pub(super) fn release_own(&self, state: &mut AttemptState) {
         state.kept_bytes = 0;
         self.reserve(state, 0);
-        if !state.awaits_work {
-            state.reserved.native_bytes = 0;
-        }
     }
 
     pub(super) fn set_given(&self, state: &mut AttemptState, bytes: u64) {
@@ -460,6 +470,10 @@ impl Attempt {
             state.kept_bytes = 0;
         } else if has_grown && !self.is_unnamed() {
             state.kept_bytes = state.reserved.own_bytes;
+        }
+        if self.task.sort == Sort::Async && state.is_unforeseen {
+            // A guess is for one poll.
+            state.kept_bytes = state.kept_bytes.min(self.need(state).own_bytes);
         }
         self.reserve(state, state.kept_bytes);
         if self.is_unnamed() && !state.awaits_work {
@@ -518,7 +532,9 @@ impl GatedTask for Arc<Attempt> {
         let mut need = self.need(&state);
         let only_tries = state.status == GateStatus::Paused && !self.may_grow(&state, need);
         if state.has_outgrown_native {
-            need.native_bytes = need.native_bytes.max(with_tolerance(state.native_bytes));
+            let next_bytes = state.native_bytes + self.read_forecasts(&state).native_step_bytes;
+            need.native_bytes =
+                need.native_bytes.max(with_tolerance(state.native_bytes).min(next_bytes));
         }
         let is_next = self.task.batch.as_ref().and_then(BatchPlace::is_next);
         let is_request = self.task.sort == Sort::Request;
@@ -542,6 +558,7 @@ impl GatedTask for Arc<Attempt> {
             counts_as_paused: state.keeps_permits && first_poll_bytes <= need.own_bytes / 2,
             may_refuse: is_request && !is_committed && self.limits.is_counted,
             is_trial: self.is_untried(&state, need),
+            seen_bytes: self.read_forecasts(&state).work.own_bytes,
             only_tries,
             is_extra: self.task.is_extra && (is_request || self.task.batch.is_some()),
             is_unnamed: self.is_unnamed(),
@@ -555,6 +572,7 @@ impl GatedTask for Arc<Attempt> {
         WorkEvidence {
             moved_ns: state.moved_ns,
             gap_ns: state.growth.gap_ns,
+            sleep_ns: state.sleep_ns,
             ends_ns: state.began_ns.map_or(0, |began_ns| began_ns + run_ns),
         }
     }

@@ -104,9 +104,6 @@ pub(crate) struct Forecasts {
     pub(super) ended: u64,
     /// The highest heap that a task has had in its first poll.
     pub(super) first_poll_bytes: u64,
-    /// How many tasks that await something have to end without a [handoff](super::handoff) before
-    /// the class has an outlook again. A light attempt cannot measure the work that it hands off.
-    pub(super) handoff_doubts: u32,
 }
 
 impl Forecasts {
@@ -117,8 +114,7 @@ impl Forecasts {
         let [work, sending] = [&self.work, &self.sending].map(|it| it.need(largest_bytes));
         let is_alone = work.outside_bytes.max(sending.outside_bytes) < STEP_BYTES && !work.spawns;
         let bytes = work.own_bytes.max(sending.own_bytes);
-        LightForecast::new(bytes, may_await)
-            .filter(|_| work.is_known && is_alone && self.handoff_doubts == 0)
+        LightForecast::new(bytes, may_await).filter(|_| work.is_known && is_alone)
     }
 }
 
@@ -161,7 +157,7 @@ impl Class {
         let result = change(&mut forecasts);
         let Published { outlooks, version, .. } = &self.published;
         version.store(version.load(Relaxed) + 1, Relaxed);
-        if matters(forecasts.native.bytes(size_bytes)) || forecasts.handoff_doubts > 0 {
+        if matters(forecasts.native.bytes(size_bytes)) {
             outlooks.iter().for_each(|outlook| outlook.store(0, Relaxed));
         } else if let Some(outlook) = outlooks.get(magnitude(size_bytes)) {
             outlook.store(forecasts.outlook(size_bytes).map_or(0, |it| it.0), Relaxed);

@@ -36,6 +36,8 @@ pub(crate) struct HeapNeed {
     pub(crate) native_bytes: u64,
     /// Whether the task leaves a spawned tokio task behind, whose size cannot be measured.
     pub(crate) spawns: bool,
+    /// Whether the task usually awaits work that it has [handed off](super::handoff).
+    pub(crate) hands_off: bool,
     /// Whether the task usually ends at once.
     pub(crate) is_instant: bool,
     /// Whether a similar task has ended. Until then, `own_bytes` is a lower bound or a guess.
@@ -51,6 +53,7 @@ pub(crate) struct PeakSample {
     pub(crate) outside_bytes: Option<u64>,
     /// The part of `outside_bytes` that cannot be the work of another task.
     pub(crate) sure_outside_bytes: u64,
+    pub(crate) has_handed_off: bool,
     pub(crate) ending: HandlerEnding,
 }
 
@@ -98,9 +101,9 @@ struct MagnitudeForecast {
     /// The two highest leaps, with the highest first.
     leaps: [f64; 2],
     own: Recent,
-    /// Other work in the process can distort `outside` and `spawns`, so only their usual values
-    /// count.
+    /// Other work in the process can distort the next three, so only their usual values count.
     outside: Recent,
+    hands_off: Recent,
     spawns: Recent,
     takes_time: Recent,
     /// Whether a task is awaiting something, and no task that awaited something has ended yet.
@@ -129,6 +132,8 @@ struct Recent {
 pub(super) struct NativeForecast {
     peak_bytes: u64,
     by_magnitude: BTreeMap<Option<u32>, u64>,
+    /// The most that a task has added from one poll to the next.
+    pub(super) step_bytes: u64,
 }
 
 impl NativeForecast {
@@ -222,6 +227,7 @@ impl Forecast {
                 .saturating_sub(scaled(similar.outside.usual)),
             native_bytes: 0,
             spawns: similar.spawns.usual > 0.0,
+            hands_off: similar.hands_off.usual > 0.0,
             is_instant: similar.takes_time.usual == 0.0,
             is_known: !similar.is_in_doubt,
         }
@@ -307,6 +313,7 @@ impl Forecast {
         entry.own.add(own);
         if let Some(bytes) = sample.outside_bytes {
             entry.outside.add(per_byte(bytes));
+            entry.hands_off.add(f64::from(sample.has_handed_off));
             entry.sure_outside_peak =
                 faded(entry.sure_outside_peak, per_byte(sample.sure_outside_bytes));
             entry.is_in_doubt = false;

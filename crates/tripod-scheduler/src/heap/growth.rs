@@ -46,7 +46,9 @@ impl Growth {
         self.high_bytes = usage.bytes;
         let credit_bytes = std::mem::take(&mut self.credit_bytes);
         let before_ns = self.stepped_ns.replace(age_ns);
-        self.step_bytes = before_ns.map_or(0, |_| grown_bytes.saturating_sub(credit_bytes));
+        let added_bytes = grown_bytes.saturating_sub(credit_bytes);
+        self.step_bytes =
+            before_ns.filter(|_| added_bytes >= STEP_BYTES).map_or(0, |_| added_bytes);
         let gap_ns = before_ns.map_or(0, |before_ns| age_ns.saturating_sub(before_ns));
         let at_mean_pace_bytes = (usage.bytes as f64 * gap_ns as f64 / age_ns.max(1) as f64) as u64;
         self.is_headway =

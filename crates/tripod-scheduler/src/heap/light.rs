@@ -7,8 +7,8 @@
 //! bytes from its thread's part of a *credit*, which the gate counts as reserved.
 //!
 //! A light attempt is *promoted* to a full [`Attempt`] as soon as it surprises: it outgrows the
-//! outlook, hands off work, or finds the calm gone. Only full attempts teach their class, so one
-//! attempt in each [`SAMPLE_NS`] is full from the start.
+//! outlook, awaits for the first time, or finds the calm gone. Only full attempts teach their
+//! class, so one attempt in each [`SAMPLE_NS`] is full from the start.
 
 use std::any::TypeId;
 use std::collections::BTreeMap;
@@ -53,12 +53,6 @@ pub(crate) struct Light {
 /// The state of a light attempt at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LightState(u32);
-
-/// How a poll of a light attempt has surprised.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Surprise {
-    is_handoff: bool,
-}
 
 /// A [`Source`] with the address of its location, which is quicker to compare.
 type SourceKey = (usize, Priority, Option<TypeId>);
@@ -231,14 +225,15 @@ impl Heap {
     }
 
     /// Polls a future as a part of a light attempt. `outlook` is the current one of its class.
-    /// Returns `None` without a poll if the attempt has to be promoted first.
+    /// Also returns whether the poll has surprised. Returns `None` without a poll if the attempt
+    /// has to be promoted first.
     #[inline]
     pub(crate) fn poll_light<R>(
         &self,
         light: &Light,
         outlook: Option<LightForecast>,
         poll: impl FnOnce() -> Poll<R>,
-    ) -> Option<(Poll<R>, Option<Surprise>)> {
+    ) -> Option<(Poll<R>, bool)> {
         let (state, account) = light.state().zip(light.account.get())?;
         let is_covered = |outlook: LightForecast| {
             u64::from(outlook.steps()) * STEP_BYTES <= state.credit_bytes()
@@ -251,17 +246,15 @@ impl Heap {
         }
         note_async_thread();
         super::probe::note_polling_thread();
-        let ((result, is_handoff), peak_bytes) =
-            account.count_with_peak(|| self.handoffs.watch(false, poll));
+        let (result, peak_bytes) = account.count_with_peak(poll);
         let after = LightState(light.state.load(Relaxed));
         let awaits = result.is_pending() && !after.has(WAITS_FOR_SENDER | IS_SENDING);
-        let is_surprise = is_handoff
-            || (awaits && !outlook.may_await())
-            || peak_bytes >= state.credit_bytes() + STEP_BYTES;
+        let is_surprise =
+            (awaits && !outlook.may_await()) || peak_bytes >= state.credit_bytes() + STEP_BYTES;
         if awaits && !is_surprise {
             light.set(HAS_AWAITED, true);
         }
-        Some((result, is_surprise.then_some(Surprise { is_handoff })))
+        Some((result, is_surprise))
     }
 
     /// Lets a new attempt go on where a light one has left off. The attempt keeps the credit as its
@@ -284,16 +277,5 @@ impl Heap {
         exchange.whole_bytes = light.has(IS_WHOLE).then(|| attempt.usage().bytes);
         self.report(attempt, state, None);
         self.end_light(attempt.task.id, light);
-    }
-
-    /// Tells a promoted attempt about the poll that has surprised. The caller must then
-    /// [`measure`](Self::measure) it.
-    pub(crate) fn note_surprise(&self, attempt: &Arc<Attempt>, surprise: Surprise, now_ns: u64) {
-        if surprise.is_handoff && self.is_limited() {
-            let mut state = attempt.state();
-            attempt.note_progress(&mut state, true);
-            drop(state);
-            self.note_handoff(attempt, true, now_ns);
-        }
     }
 }

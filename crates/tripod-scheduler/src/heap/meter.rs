@@ -115,22 +115,26 @@ impl Meter {
     /// Divides a change among the attempts at work, and returns those that get a part.
     ///
     /// A poll certainly runs, whereas handed off work may be asleep. So the polls share the whole
-    /// change, and the handoffs share what would remain for them beside the polls. A trial is the
-    /// likeliest cause, so trials share the whole change too. That counts some growth twice, which
-    /// only makes forecasts higher.
+    /// change, and the handoffs of other classes share what would remain for them beside the polls.
+    /// A trial is the likeliest cause, so trials share the whole change too. That counts some
+    /// growth twice, which only makes forecasts higher.
     fn divide(
         &self,
         workers: &mut Workers,
         change: ProcessSize,
+        size: ProcessSize,
         processors: usize,
     ) -> Vec<Arc<Attempt>> {
         let mark = |worker: &mut Worker| {
             worker.has_changed = true;
             Arc::clone(&worker.attempt)
         };
-        let handoffs = Vec::from_iter(workers.handoffs.values_mut().map(mark));
         let mut polls = Vec::new();
         self.polls.iter().for_each(|it| polls.extend(lock(&it.attempts).iter_mut().map(mark)));
+        let is_unpolled = |worker: &&mut Worker| {
+            !polls.iter().any(|poll| Arc::ptr_eq(&poll.class, &worker.attempt.class))
+        };
+        let handoffs = Vec::from_iter(workers.handoffs.values_mut().filter(is_unpolled).map(mark));
         let running_handoffs = handoffs.len().min(processors) as f64;
         let of_handoffs = running_handoffs / (polls.len() as f64 + running_handoffs);
         let (trials, others): (Vec<_>, Vec<_>) =
@@ -141,11 +145,12 @@ impl Meter {
             (&handoffs, of_handoffs / handoffs.len() as f64),
         ] {
             let part = |bytes| (bytes as f64 * fraction) as i64;
+            let part = ProcessSize {
+                resident_bytes: part(change.resident_bytes),
+                uncounted_bytes: part(change.uncounted_bytes),
+            };
             for attempt in attempts {
-                attempt.state().share.add(ProcessSize {
-                    resident_bytes: part(change.resident_bytes),
-                    uncounted_bytes: part(change.uncounted_bytes),
-                });
+                attempt.state().share.add(part, size.resident_bytes);
             }
         }
         [polls, handoffs].concat()
@@ -283,7 +288,7 @@ impl Heap {
         if changes != [None, None] {
             workers.last = Some(size);
         }
-        let divide = |change| self.meter.divide(workers, change, self.processors);
+        let divide = |change| self.meter.divide(workers, change, peak, self.processors);
         changes.into_iter().flatten().map(divide).last()
     }
 }

@@ -26,6 +26,13 @@ pub(super) fn note_polling_thread() {
     POLLS_TASKS.set(true);
 }
 
+/// Runs code that polls tasks on a thread which does other jobs before and after.
+pub(crate) fn as_polling_thread(code: impl FnOnce()) {
+    let before = POLLS_TASKS.replace(true);
+    code();
+    POLLS_TASKS.set(before);
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Probe {
     waker: Mutex<Option<Arc<Waker>>>,
@@ -37,6 +44,8 @@ pub(super) struct Probe {
     /// Like `peak_bytes`, but measured only on threads that do one job at a time, where the memory
     /// certainly belongs to this task.
     sure_bytes: AtomicU64,
+    /// Whether a thread that polls no tasks has woken the task.
+    has_awaited_thread: AtomicBool,
     /// Whether the last poll was pending, and nothing has woken the task since that poll began.
     is_asleep: AtomicBool,
     /// Whether memory that the waking thread has kept counts as a result. For a request it does
@@ -93,7 +102,12 @@ impl Probe {
         self.peak_bytes.fetch_max(bytes, Relaxed);
         if !POLLS_TASKS.get() {
             self.sure_bytes.fetch_max(bytes, Relaxed);
+            self.has_awaited_thread.store(true, Relaxed);
         }
+    }
+
+    pub(super) fn has_awaited_thread(&self) -> bool {
+        self.has_awaited_thread.load(Relaxed)
     }
 
     pub(super) fn sure_bytes(&self) -> u64 {

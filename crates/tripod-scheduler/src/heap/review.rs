@@ -29,6 +29,7 @@ impl Heap {
     /// grants them their memory.
     pub(crate) fn review(&self, awaits: impl FnOnce() -> Awaits, now_ns: u64) -> Review {
         let mut review = Review::default();
+        self.read_meter(now_ns);
         let first_wait = self.first_wait(now_ns);
         self.make_room(first_wait.map(|(lacking_bytes, _)| lacking_bytes));
         let Some((_, since_ns)) = first_wait else {
@@ -38,6 +39,8 @@ impl Heap {
         let is_standstill = now_ns >= since_ns + STALL_NS;
         if is_standstill {
             self.log_standstill(since_ns, now_ns);
+        }
+        if now_ns >= since_ns + SETTLE_NS {
             self.release_idle_forecasts(now_ns);
         }
         let awaits = awaits();
@@ -92,19 +95,22 @@ impl Heap {
         load.set_wanted(useless_bytes.saturating_add(lacking_bytes.max(1)));
     }
 
-    /// Releases the memory that idle async tasks have reserved by forecast but not allocated. A
-    /// long-lived task could otherwise hold the forecast of one outlier for ever. It is safe,
-    /// because each task asks again before its next poll.
+    /// Releases the memory that idle tasks have reserved by forecast but not taken. A long-lived
+    /// task could otherwise hold the forecast of one outlier for ever. An async task asks again
+    /// before its next poll.
     fn release_idle_forecasts(&self, now_ns: u64) {
         let idle = Vec::from_iter(self.gate().idle_holders(now_ns).cloned());
-        for attempt in idle.iter().filter(|it| it.task.sort == Sort::Async) {
+        for attempt in &idle {
             let mut state = attempt.state();
             if state.status != GateStatus::Running {
                 continue;
             }
             let held_bytes = |state: &_| attempt.hold(state).map_or(0, |hold| hold.own_bytes);
             let before_bytes = held_bytes(&state);
-            attempt.release_own(&mut state);
+            attempt.release_native(&mut state);
+            if attempt.task.sort == Sort::Async {
+                attempt.release_own(&mut state);
+            }
             let was_half_done = before_bytes > with_tolerance(held_bytes(&state));
             self.report(attempt, state, None);
             if was_half_done {

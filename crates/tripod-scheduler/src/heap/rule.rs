@@ -42,6 +42,11 @@ pub(super) const LITTLE_PARTS: u64 = 16;
 /// no pause would stop. The number doubles each time this interval passes, since the trials may be
 /// long and need nothing.
 const TRIAL_NS: u64 = SETTLE_NS / 2;
+/// While memory is free for it, the number doubles twice in this time instead. Work that is about
+/// to take memory has mostly begun by then.
+const QUICK_NS: u64 = 20_000_000;
+/// For that, each trial counts as what it would reach at its pace so far, but at least as this.
+const TRIAL_BYTES_MIN: u64 = 64 << 20;
 
 /// The order of tasks: by priority, then by arrival. The lowest value is the most senior.
 pub(crate) type Seniority = (Reverse<Priority>, u64);
@@ -214,6 +219,10 @@ impl<T: GatedTask> Gate<T> {
                 return Some(self.grant(candidate, true, at));
             }
         }
+        // A paused task takes no memory, so another task may have its trial.
+        if let Some(hold) = self.holders.get(&key).map(|holder| holder.hold) {
+            self.update(key, task, HeldMemory { trial: None, ..hold });
+        }
         let had_room = candidate.claim.is_trial && self.fits(&candidate, line_bytes, at);
         self.waiters.entry(key).and_modify(|waiter| waiter.had_room = had_room);
         None
@@ -284,8 +293,6 @@ impl<T: GatedTask> Gate<T> {
     /// trials at a time. The slow clients of one class get at most half of the budget. No request
     /// may spawn more work while threads wait in the allocator.
     fn is_eligible(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
-        let trial_ns = at.now_ns.saturating_sub(it.class.first_trial.began_ns);
-        let doublings = (trial_ns / TRIAL_NS).min(32);
         let is_new_trial = it.claim.is_trial && !self.is_trial(it.key);
         let has_too_many_clients = it.claim.may_refuse
             && it.lacking_bytes > 0
@@ -297,7 +304,7 @@ impl<T: GatedTask> Gate<T> {
         !(has_too_many_clients
             || adds_to_waiting_threads
             || self.yields_to_leader(it, at)
-            || (is_new_trial && it.class.trials >= 1 << doublings))
+            || (is_new_trial && it.class.trials >= it.trials_max(at)))
     }
 
     /// Whether a waiter has not started, and the slow clients of its class hold half of the budget.
@@ -419,6 +426,16 @@ impl<T: GatedTask> Gate<T> {
             && self.foreign_bytes.saturating_sub(at.initial_bytes) > at.little_bytes()
     }
 
+    /// Whether an exemption would stay within the headroom and the safe limit. With the default
+    /// budget, that holds for every program that fits its container.
+    fn is_slight(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
+        let bytes = it.lacking_bytes.max(it.claim.step_bytes);
+        let beyond_bytes = (self.used_bytes(it, at) + bytes).saturating_sub(at.load.limit_bytes);
+        !at.is_strict
+            && beyond_bytes <= at.load.limit_bytes / facts::HEADROOM_PARTS
+            && self.fits_native(it, Margin::Narrow, at)
+    }
+
     fn headroom_bytes(&self, it: &Candidate, at: &HeapSituation<'_>) -> u64 {
         at.headroom_bytes(!self.leaves_memory(it, at))
     }
@@ -490,6 +507,19 @@ impl<T: GatedTask> Gate<T> {
 }
 
 impl Candidate {
+    /// How many trials the task's class may have by now.
+    fn trials_max(&self, at: &HeapSituation<'_>) -> u64 {
+        let age_ns = at.now_ns.saturating_sub(self.class.first_trial.began_ns);
+        let GateFacts { need, seen_bytes, class_bytes, .. } = self.claim;
+        let own_bytes = seen_bytes.max(class_bytes / self.class.trials.max(1));
+        let taken_bytes = own_bytes + need.outside_bytes + need.native_bytes;
+        let each_bytes = taken_bytes.saturating_mul(1 + TRIAL_NS / age_ns.max(1));
+        let free_bytes = at.load.limit_bytes.saturating_sub(at.allocated_bytes());
+        let fitting = free_bytes / each_bytes.max(TRIAL_BYTES_MIN);
+        let doubled = |times: u64| 1 << times.min(32);
+        fitting.min(doubled(2 * (age_ns / QUICK_NS))).max(doubled(age_ns / TRIAL_NS))
+    }
+
     /// The memory that the task lacks if outliers are ignored. Refused requests teach the forecast
     /// nothing, so one outlier could otherwise close a route for ever.
     fn usual_bytes(&self) -> u64 {

@@ -37,7 +37,9 @@ pub(super) struct Share {
 }
 
 impl Share {
-    pub(super) fn add(&mut self, change: ProcessSize) {
+    /// Adds a part of a change, after which the process has `process_bytes` resident. A share never
+    /// exceeds that, although other tasks may have freed all that this one has made.
+    pub(super) fn add(&mut self, change: ProcessSize, process_bytes: i64) {
         let counted_change = change.resident_bytes - change.uncounted_bytes;
         self.counted_bytes = self.counted_bytes.saturating_add_signed(counted_change);
         self.counted_peak_bytes = self.counted_peak_bytes.max(self.counted_bytes);
@@ -48,6 +50,9 @@ impl Share {
         let debt_bytes = (*resident_bytes).max(*uncounted_bytes).min(0);
         *resident_bytes = (*resident_bytes - debt_bytes).max(0);
         *uncounted_bytes -= debt_bytes;
+        let gone_bytes = (*resident_bytes - process_bytes).max(0);
+        *resident_bytes -= gone_bytes;
+        *uncounted_bytes -= gone_bytes;
         self.resident_peak_bytes = self.resident_peak_bytes.max(resident_bytes.cast_unsigned());
         self.native_peak_bytes = self.native_peak_bytes.max(self.growth_bytes());
     }
@@ -81,10 +86,8 @@ mod tests {
     fn native(changes: &[(i64, i64)], heap_peak_bytes: u64) -> (u64, u64) {
         let mut share = Share::default();
         for &(resident_bytes, counted_bytes) in changes {
-            share.add(ProcessSize {
-                resident_bytes,
-                uncounted_bytes: resident_bytes - counted_bytes,
-            });
+            let uncounted_bytes = resident_bytes - counted_bytes;
+            share.add(ProcessSize { resident_bytes, uncounted_bytes }, 100);
         }
         share.native_bytes(heap_peak_bytes)
     }
@@ -93,6 +96,11 @@ mod tests {
     fn memory_of_c_is_native_until_it_is_freed() {
         assert_eq!(native(&[(26, 10)], 10), (11, 11));
         assert_eq!(native(&[(16, 0), (-16, 0)], 0), (0, 16));
+    }
+
+    #[test]
+    fn a_share_never_exceeds_the_process() {
+        assert_eq!(native(&[(10, 0); 50], 0), (100, 100));
     }
 
     #[test]

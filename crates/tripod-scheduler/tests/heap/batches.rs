@@ -49,6 +49,19 @@ async fn items_of_mixed_sizes_keep_the_budget() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn items_that_stream_large_inputs_run_side_by_side() {
+    let (scheduler, began) = (plain(), Instant::now());
+    let copy = || async {
+        for _ in 0..10 {
+            drop((vec![1_u8; 64 << 10], sleep(100 * MS).await));
+        }
+    };
+    let items = stream::repeat_with(|| Task::new(copy()).input_bytes(1 << 30)).take(2);
+    assert_eq!(soon(items.buffer_within(&scheduler).count()).await, 2);
+    assert!(began.elapsed() < 1200 * MS, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn small_items_pass_a_large_one_that_waits() {
     let scheduler = plain();
     let item = |mib: u64| {

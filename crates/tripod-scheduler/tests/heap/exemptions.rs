@@ -358,5 +358,5 @@ async fn tasks_that_are_resumed_together_heed_what_the_first_of_them_needs() {
         let _reservation = memory.reserve(240 * MIB).await.unwrap();
         sleep(3 * SECOND / 2).await;
     };
-    assert_eq!(tokio::join!(peak.of(&scheduler, tasks), fill).0, 200);
+    assert_eq!(tokio::join!(peak.of(&scheduler, tasks), fill).0, 8 + 2 * 100);
 }

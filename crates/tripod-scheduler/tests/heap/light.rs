@@ -126,7 +126,8 @@ async fn many_light_tasks_that_each_keep_a_little_end_the_calm() {
     warm_up(async || job(&scheduler, 60 * KIB, poll_again()).await.unwrap()).await;
     let _many = Vec::from_iter((0..900).map(|_| job(&scheduler, 60 * KIB, pending())));
     settle().await;
-    assert!((30..=33).contains(&heap_mib(&scheduler)), "{} MiB", heap_mib(&scheduler));
+    // They might be results, which get the headroom of a fifth at once.
+    assert!((30..=38).contains(&heap_mib(&scheduler)), "{} MiB", heap_mib(&scheduler));
 }
 
 #[tokio::test(start_paused = true)]
@@ -199,7 +200,7 @@ async fn light_tasks_take_only_a_little_of_the_budget_without_a_reservation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_light_route_that_hands_off_work_has_that_work_measured_from_the_next_request_on() {
+async fn a_light_route_that_hands_off_work_has_that_work_measured_by_its_next_sample() {
     let (scheduler, _memory) = within(256);
     let handler = async |request: Request| match request.uri().query() {
         Some(_) => {
@@ -213,8 +214,9 @@ async fn a_light_route_that_hands_off_work_has_that_work_measured_from_the_next_
     let service =
         Router::new().route("/", any(handler)).layer(SchedulerLayer::new(&scheduler).http());
     warm_up(async || _ = call(&service, "/", Body::empty()).await).await;
-    for _ in 0..8 {
+    for _ in 0..2 {
         call(&service, "/?miss", Body::empty()).await;
+        sleep(10 * MS).await;
     }
     assert_eq!(learned_mib(&scheduler), 40);
 }

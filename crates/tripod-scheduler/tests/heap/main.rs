@@ -249,6 +249,16 @@ async fn results_that_fill_the_budget_let_the_other_tasks_run_one_by_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn results_that_fit_the_container_are_collected_without_a_stall() {
+    let ((_container, builder), began) = (Container::of(256, 205), Instant::now());
+    let (scheduler, mut results) = (builder.build().unwrap(), Vec::new());
+    for _ in 0..22 {
+        results.push(scheduler.submit(async { (rows(10), sleep(10 * MS).await) }).unwrap().await);
+    }
+    assert_eq!((results.iter().flatten().count(), began.elapsed()), (22, 220 * MS));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_younger_of_two_tasks_that_overdraw_the_budget_is_paused_until_there_is_room() {
     let ((scheduler, _memory), gate, log) = (within(16), Gate::new(), Log::default());
     let _older = scheduler.submit(holding(10, &gate)).unwrap();
@@ -435,15 +445,14 @@ async fn a_kind_is_small_only_until_one_of_its_tasks_grows_or_its_memory_adds_up
 #[tokio::test(start_paused = true)]
 async fn a_learned_reservation_that_is_not_used_is_given_up_at_a_standstill() {
     let ((scheduler, _memory), gate) = (within(16), Gate::new());
-    let claims =
-        || holding(0, &gate).kind("upload").profile(TaskProfile::default().size_bytes(1 << 40));
-    let _idle = [(); 3].map(|()| scheduler.submit(claims()).unwrap());
+    scheduler.submit(Task::new(async { drop(rows(12)) }).kind("upload")).unwrap().await.unwrap();
+    let _idle = [(); 3].map(|()| scheduler.submit(holding(0, &gate).kind("upload")).unwrap());
     tokio::time::timeout(MS, scheduler.submit(Task::new(async {})).unwrap())
         .await
         .unwrap()
         .unwrap();
-    assert!(tokio::time::timeout(4900 * MS, gate.until_arrivals(2)).await.is_err());
-    tokio::time::timeout(7000 * MS, gate.until_arrivals(3)).await.unwrap();
+    assert!(tokio::time::timeout(900 * MS, gate.until_arrivals(2)).await.is_err());
+    tokio::time::timeout(1500 * MS, gate.until_arrivals(3)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -900,8 +909,17 @@ async fn tasks_without_a_kind_learn_from_their_place_in_the_source() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_stages_of_a_pipeline_that_fits_never_wait_for_memory() {
-    let ((scheduler, _memory), began) = (within(200), Instant::now());
+async fn the_stages_of_a_pipeline_never_stall_if_it_fits_the_headroom() {
+    assert!(time_of_pipeline(200).await < 500 * MS);
+    for budget_mib in [130, 140, 150] {
+        let time = time_of_pipeline(budget_mib).await;
+        assert!(time < 800 * MS, "{budget_mib} MiB: {time:?}");
+    }
+}
+
+/// Six stages pass on rows of 10 MiB. They would fill 160 MiB, and a writer takes 400 ms for them.
+async fn time_of_pipeline(budget_mib: u64) -> Duration {
+    let ((scheduler, _memory), began) = (within(budget_mib), Instant::now());
     let (sender, mut output) = mpsc::channel(1);
     let source = async move {
         for _ in 0..20 {
@@ -925,7 +943,7 @@ async fn the_stages_of_a_pipeline_that_fits_never_wait_for_memory() {
     while soon(output.recv()).await.is_some() {
         sleep(20 * MS).await;
     }
-    assert!(began.elapsed() < 500 * MS, "{:?}", began.elapsed());
+    began.elapsed()
 }
 
 #[tokio::test(start_paused = true)]

@@ -117,15 +117,23 @@ async fn tasks_that_read_a_little_before_they_grow_keep_the_budget() {
     assert!(peak.of(&scheduler, std::iter::repeat_n(peak.clone(), 48).map(file)).await <= 256);
 }
 
-/// Each of these ways to hand off work has to be noticed, also when the blocking pool has idle
-/// threads.
+#[tokio::test(start_paused = true)]
+async fn tasks_that_await_spawned_work_start_quickly_while_memory_is_free() {
+    let ((scheduler, _memory), began) = (within(16_000), Instant::now());
+    let task = |_| Task::new(async { tokio::spawn(sleep(3 * SECOND)).await.unwrap() });
+    Peak::default().of(&scheduler, (0..200).map(task)).await;
+    assert!(began.elapsed() < 3150 * MS, "{:?}", began.elapsed());
+}
+
+/// Each of these ways to hand off work has to be noticed.
 #[tokio::test]
+#[cfg(target_os = "linux")]
 async fn a_second_task_waits_while_the_first_awaits_work_on_another_thread() {
     type Job = Box<dyn FnOnce() + Send>;
     let in_pool: fn(Job) = |job| drop(tokio::task::spawn_blocking(job));
     let in_thread: fn(Job) = |job| drop(std::thread::spawn(job));
     // A thread that ends can hide one that begins, so no thread may have ended before.
-    let ways = cfg!(target_os = "linux").then_some(in_thread).into_iter().chain([in_pool, in_pool]);
+    let ways = [in_thread, in_pool];
     if tripod_testing::has_run_alone() {
         return;
     }

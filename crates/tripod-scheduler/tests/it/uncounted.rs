@@ -105,6 +105,28 @@ async fn requests_go_beyond_one_for_each_processor_within_the_budget_and_none_is
     assert!((90..=220 + 10 * processors()).contains(&mib), "{mib} MiB");
 }
 
+/// The first long poll seems to take the memory that the rest of the process takes meanwhile.
+#[tokio::test(start_paused = true)]
+async fn a_forecast_that_idle_tasks_never_use_soon_holds_nothing_back() {
+    if has_run_alone() {
+        return;
+    }
+    let (container, memory) = contained(200);
+    let (scheduler, started) = (with_defaults(&memory), std::sync::Arc::new(AtomicUsize::new(0)));
+    let poll = |mib| {
+        let (container, started) = (container.clone(), started.clone());
+        let work = async move {
+            started.fetch_add(1, SeqCst);
+            drop(container.malloc(mib));
+            std::future::pending::<()>().await;
+        };
+        scheduler.submit(Task::new(work).kind("poll")).unwrap()
+    };
+    let _polls = Vec::from_iter([60].into_iter().chain([0; 99]).map(poll));
+    sleep(5000 * MS).await;
+    assert_eq!(started.load(SeqCst), 100);
+}
+
 #[test]
 fn threads_borrow_their_inputs_and_keep_the_order() {
     let words = Vec::from_iter((0..1000).map(|number| format!("word {number}")));

@@ -145,9 +145,6 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let Some(outer) = with_tag(layout.size(), layout) else { return null_mut() };
-        if layout.align() >= thread::PADDED_BYTES {
-            thread::note_padded(layout.size());
-        }
         // SAFETY: the size includes the tag, so it is not zero.
         let memory = unsafe { self.below.alloc(outer) };
         // SAFETY: `below` has just returned this memory.

@@ -22,7 +22,6 @@ pub use super::brake::{note_async_thread, waiting_threads};
 pub use super::outside::{allocated_outside_bytes, take_outside_changes};
 use super::sum::{AllLines, Shard, Sum, not_negative};
 use super::table::ChunkedArray;
-pub use super::thread::take_padded_sizes;
 use super::{UNCOUNTED, free_tags, thread};
 
 /// The granularity of the heap's figures. A thread reports its allocations once they add up to this

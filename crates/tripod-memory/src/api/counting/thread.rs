@@ -17,10 +17,6 @@ const BATCH_BYTES: i64 = STEP_BYTES as i64;
 /// other allocators round up too.
 const BLOCK_BYTES_MIN: usize = 32;
 
-/// A block with at least this alignment is *padded* to cache lines, as data for other threads often
-/// is.
-pub(super) const PADDED_BYTES: usize = 32;
-
 /// A placeholder that no allocation has as its tag.
 const NO_TAG: u32 = u32::MAX;
 
@@ -72,7 +68,6 @@ thread_local! {
         }
     };
     static AT_EXIT: AtExit = const { AtExit };
-    static PADDED_SIZES: Cell<u64> = const { Cell::new(0) };
 }
 
 /// The bytes that an allocation of `size` counts for a task. Sizes are at most `isize::MAX`, so
@@ -89,21 +84,6 @@ pub(super) fn allocate(size: usize) -> u32 {
         sums.add(block_bytes(size));
         sums.task_tag.get()
     })
-}
-
-#[cold]
-#[inline(never)]
-pub(super) fn note_padded(size: usize) {
-    if SUMS.with(|sums| sums.task_tag.get()) != UNCOUNTED {
-        PADDED_SIZES.set(PADDED_SIZES.get() | 1 << (size / PADDED_BYTES).min(63));
-    }
-}
-
-/// The sizes of the blocks padded to cache lines that tasks have allocated on this thread since the
-/// last call, as a set of bits. Each size below 2 KiB has a bit of its own.
-#[inline]
-pub fn take_padded_sizes() -> u64 {
-    PADDED_SIZES.take()
 }
 
 #[inline]

@@ -22,6 +22,7 @@ use std::thread::{self, ThreadId};
 use tokio::runtime::Handle;
 
 use crate::engine::job::Jobs;
+use crate::heap::note_own_spawn;
 
 /// After a long poll, stand-ins may be spawned for this many ticks of the watchdog. After that,
 /// none is spawned until the next long poll.
@@ -93,6 +94,7 @@ impl StandIns {
     fn spawn(&self, runtime: &Handle) {
         let Some(job) = self.jobs.next() else { return };
         if !self.is_called.swap(true, SeqCst) {
+            note_own_spawn();
             runtime.spawn(async move { job() });
             // This empty task takes the worker's next turn away from the stand-in, so that other
             // workers can steal the stand-in.

@@ -11,7 +11,7 @@ use crate::engine::clock::has_tokio_stopped;
 use crate::engine::job::Job;
 use crate::engine::panics::catch;
 use crate::engine::pool::Pool;
-use crate::heap::own_spawn;
+use crate::heap::{as_polling_thread, note_own_spawn};
 use crate::queue::{Executor, NEVER};
 use crate::sync::Ordering;
 
@@ -49,14 +49,14 @@ impl SchedulerCore {
     fn spawn(&self, pool: &Pool, job: Option<Job>) {
         self.clock_hold.begin(&self.runtime);
         let Some(job) = job else { return };
+        note_own_spawn();
         // A job of the runtime would stop a paused clock for good, although its task may wait for
         // that clock.
         let spawned = if self.clock_hold.is_enabled() {
             std::thread::Builder::new().spawn(job).map(drop).map_err(|error| error.to_string())
         } else {
             // tokio panics if the system refuses a thread.
-            own_spawn(|| catch(|| drop(self.runtime.spawn_blocking(job))))
-                .map_err(|panic| panic.message)
+            catch(|| drop(self.runtime.spawn_blocking(job))).map_err(|panic| panic.message)
         };
         if let Err(error) = spawned {
             tracing::error!(
@@ -70,13 +70,15 @@ impl SchedulerCore {
     /// Runs tasks on this thread until none can start.
     fn serve(&self, executor: Executor) {
         let _runtime = self.runtime.enter();
-        let work = self.clock_hold.work();
-        match self.pool(executor).take_started() {
-            Some(token) => self.call(token),
-            None => self.pool(executor).end_call(),
-        }
-        drop(work);
-        while self.run_next(executor) {}
+        as_polling_thread(|| {
+            let work = self.clock_hold.work();
+            match self.pool(executor).take_started() {
+                Some(token) => self.call(token),
+                None => self.pool(executor).end_call(),
+            }
+            drop(work);
+            while self.run_next(executor) {}
+        });
     }
 
     /// Runs the next queued task; false if none can start.

@@ -9,6 +9,7 @@ use super::{SchedulerCore, SchedulerState};
 use crate::engine::cell::{HandleRef, NewTask, TaskPtr};
 use crate::engine::current;
 use crate::engine::inbox::{self, IDS_PER_SHARD};
+use crate::heap::note_own_spawn;
 use crate::queue::{CancelScope, ColdFields, Executor, SubmitRefusal, TaskId};
 use crate::sync::{MutexGuard, Ordering};
 
@@ -108,6 +109,7 @@ impl SchedulerCore {
         if let Some(Some(id)) = current::with(|it| Arc::ptr_eq(it.shared(), self).then(|| it.id()))
         {
             new_task.set_submitter(id);
+            note_own_spawn();
         }
         let now = self.clock.now_ns();
         // With listeners the inbox is skipped, because they get an event for each task as soon as

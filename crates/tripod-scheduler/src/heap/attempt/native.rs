@@ -7,7 +7,7 @@ use tripod_memory::heap::STEP_BYTES;
 
 use super::need::ClassForecast;
 use super::{Attempt, AttemptState, GateStatus, Sort, in_steps};
-use crate::heap::forecast::{NativeForecast, faded};
+use crate::heap::forecast::{NativeForecast, faded, with_tolerance};
 
 /// Native memory counts in whole steps of the room for it divided by this number.
 const STEPS_PER_ROOM: u64 = 1024;
@@ -26,12 +26,17 @@ impl Attempt {
     /// input as for a large one, so the peak of the class is never scaled down. It is scaled up for
     /// an input that is larger than all before, unless that is a request, which may claim any
     /// length.
-    pub(super) fn native_need(&self, reading: &ClassForecast) -> u64 {
+    pub(super) fn native_need(&self, state: &AttemptState, reading: &ClassForecast) -> u64 {
         let ClassForecast { native_bytes, largest_input_bytes, .. } = *reading;
         let bytes = match self.task.size_bytes.filter(|_| self.task.sort != Sort::Request) {
             Some(bytes) if (1..bytes).contains(&largest_input_bytes) => {
                 let scaled_bytes = native_bytes as f64 * bytes as f64 / largest_input_bytes as f64;
                 (scaled_bytes as u64).min(self.limits.native_bytes).max(native_bytes)
+            }
+            // Tasks that pass memory to each other seem to grow for as long as they live. So until
+            // one has ended, only their next step counts.
+            _ if self.is_unnamed() && !reading.work.is_known => {
+                native_bytes.min(state.native_bytes + reading.native_step_bytes)
             }
             _ => native_bytes,
         };
@@ -61,6 +66,11 @@ impl Attempt {
         let (bytes, peak_bytes) = self.native_bytes(state);
         if matches!(state.status, GateStatus::Ended | GateStatus::Paused) {
             return false;
+        }
+        let top_bytes = if peak_bytes > state.native_peak_bytes { peak_bytes } else { bytes };
+        let step_bytes = top_bytes.saturating_sub(state.native_at_poll_bytes);
+        if step_bytes > self.read_forecasts(state).native_step_bytes {
+            self.change_forecasts(state, |it| it.native.step_bytes = step_bytes);
         }
         if peak_bytes > state.native_peak_bytes {
             (state.native_peak_bytes, state.moved_ns) = (peak_bytes, now_ns);
@@ -105,6 +115,16 @@ impl Attempt {
                 let peak_bytes = peak_bytes.max(if is_large { unseen_bytes.min(bytes) } else { 0 });
                 in_steps(faded(bytes as f64, peak_bytes as f64) as u64)
             });
+        }
+    }
+
+    /// Gives up native memory that an idle attempt has reserved and not taken. The forecast may
+    /// stem from the growth of other work, and no task of the class may ever end to correct it.
+    pub(in crate::heap) fn release_native(&self, state: &mut AttemptState) {
+        if std::mem::take(&mut state.reserved.native_bytes)
+            > with_tolerance(state.native_peak_bytes)
+        {
+            self.update_native_forecast(state, |bytes| in_steps(bytes / 2));
         }
     }
 

@@ -13,21 +13,17 @@ use crate::heap::rule::SMALL_PARTS;
 /// paused while it parses.
 const GUESS_FACTOR: u64 = 128;
 
-/// After a handoff, this many tasks that await something have to end without one, before attempts
-/// can be light again. By then the forecast for the work of that handoff has faded too.
-const HANDOFF_DOUBTS: u32 = 64;
-
 /// What the forecasts of a class say about an input of one size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClassForecast {
     /// The version of the class, and the size.
     key: (u64, u64),
-    work: HeapNeed,
+    pub(super) work: HeapNeed,
     sending: HeapNeed,
     pub(super) native_bytes: u64,
+    pub(super) native_step_bytes: u64,
     pub(super) largest_input_bytes: u64,
     ended: u64,
-    hands_off: bool,
 }
 
 impl Attempt {
@@ -41,9 +37,9 @@ impl Attempt {
                 work: forecasts.work.need(size_bytes),
                 sending: forecasts.sending.need(size_bytes),
                 native_bytes: forecasts.native.bytes(size_bytes),
+                native_step_bytes: forecasts.native.step_bytes,
                 largest_input_bytes: forecasts.largest_input_bytes,
                 ended: forecasts.ended,
-                hands_off: forecasts.handoff_doubts > 0,
             };
             state.reading.set(Some(reading));
             reading
@@ -70,7 +66,8 @@ impl Attempt {
         work.is_known &= !self.is_of_new_batch(reading.ended);
         let has_forecast = work.is_known;
         work.is_known &= !self.is_of_new_magnitude(&reading);
-        let native_bytes = if state.exchange.is_sending { 0 } else { self.native_need(&reading) };
+        let native_bytes =
+            if state.exchange.is_sending { 0 } else { self.native_need(state, &reading) };
         let own_bytes = match has_forecast {
             // Until a request proves to be an outlier, it needs room only for the poll that would
             // prove it.
@@ -102,7 +99,7 @@ impl Attempt {
     /// while the heap is beyond the budget, only one such task for each processor starts unasked.
     fn doubted_bytes(&self, state: &AttemptState, reading: &ClassForecast) -> u64 {
         let is_crowded = |tasks| self.class.started.load(Relaxed) >= tasks;
-        let is_doubted = reading.hands_off
+        let is_doubted = reading.work.hands_off
             && state.status == GateStatus::Unstarted
             && self.limits.unchecked_max.is_some_and(is_crowded);
         if is_doubted { STEP_BYTES } else { 0 }
@@ -154,12 +151,15 @@ impl Attempt {
         work.bytes().min(sending.bytes())
     }
 
-    /// Guesses the need from the size of the input. A request may claim any length, or process its
-    /// body as it arrives. So for a request only the input that it actually holds counts.
+    /// Guesses the need from the size of the input. Work may process its input as that arrives, and
+    /// a request may claim any length. So once work has begun, only the input that it holds counts.
     fn guess_bytes(&self, state: &AttemptState) -> u64 {
         let input_bytes = match self.task.sort {
             _ if !self.limits.is_counted => 0,
             Sort::Request => state.exchange.received_bytes.min(self.usage().bytes),
+            Sort::Async if state.has_awaited => {
+                self.size_bytes(state).min(self.usage().bytes + self.probe.peak_bytes())
+            }
             Sort::Async | Sort::Blocking => self.size_bytes(state),
         };
         // Cap the guess at just over half of the budget. Two large guesses then do not fit
@@ -204,6 +204,7 @@ impl Attempt {
         let size_bytes = self.size_bytes(state);
         let awaited_bytes = Some(self.probe.peak_bytes())
             .filter(|bytes| state.has_awaited && (!state.was_light || *bytes >= STEP_BYTES));
+        let has_handed_off = state.progress.has_handoffs() || self.probe.has_awaited_thread();
         self.change_forecasts(state, |forecasts| {
             // The first items of a batch run nearly alone, so their probes measure only their own
             // work.
@@ -222,7 +223,13 @@ impl Attempt {
             match ending {
                 Some(ending) => forecast.learn(
                     size_bytes,
-                    PeakSample { own_bytes, outside_bytes, sure_outside_bytes, ending },
+                    PeakSample {
+                        own_bytes,
+                        outside_bytes,
+                        sure_outside_bytes,
+                        has_handed_off,
+                        ending,
+                    },
                 ),
                 None => forecast.raise(size_bytes, own_bytes),
             }
@@ -236,9 +243,6 @@ impl Attempt {
         let left_bytes = self.usage().bytes.saturating_sub(state.exchange.whole_bytes.unwrap_or(0));
         self.change_forecasts(state, |forecasts| {
             forecasts.ended += 1;
-            if state.has_awaited && !state.progress.has_handoffs() {
-                forecasts.handoff_doubts = forecasts.handoff_doubts.saturating_sub(1);
-            }
             forecasts.largest_input_bytes =
                 forecasts.largest_input_bytes.max(self.task.size_bytes.unwrap_or(0));
             if forecasts.ended == 1 && left_bytes > self.limits.budget_bytes / 4 {
@@ -246,10 +250,5 @@ impl Attempt {
                 forecasts.sending.discount(self.size_bytes(state), left_bytes);
             }
         });
-    }
-
-    /// Reports that the attempt hands off work.
-    pub(super) fn teach_handoff(&self, state: &AttemptState) {
-        self.change_forecasts(state, |forecasts| forecasts.handoff_doubts = HANDOFF_DOUBTS);
     }
 }

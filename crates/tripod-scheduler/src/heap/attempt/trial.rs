@@ -4,9 +4,9 @@
 //! Until a task of a class has ended, any poll may allocate much, or [hand
 //! off](crate::heap::handoff) work that does. So one task tries each step first, and the others
 //! follow as soon as that step has proved to take little. For tasks that only wait, a trial lasts
-//! for one poll, and no time passes. A trial lasts longer only while the task awaits work that it
-//! has handed off, or once the class is *heavy*: its tasks have begun to take a real share of the
-//! budget.
+//! for one poll, and no time passes. A trial lasts longer only while the task blocks or awaits work
+//! that it has handed off, or once the class is *heavy*: its tasks have begun to take a real share
+//! of the budget.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -75,11 +75,10 @@ impl Attempt {
     /// Notes a poll that the task's own wake-up has caused, and that was pending.
     pub(in crate::heap) fn note_progress(&self, state: &mut AttemptState, is_handoff: bool) {
         let before = state.progress;
-        (state.progress, state.awaits_work) = (before.next(is_handoff), is_handoff);
-        if is_handoff && !before.has_handoffs() {
-            self.teach_handoff(state);
-        }
-        if !state.was_light && self.is_new(state, self.need(state)) {
+        let need = self.need(state);
+        (state.progress, state.has_spawned) = (before.next(is_handoff), is_handoff);
+        state.awaits_work = is_handoff || need.hands_off;
+        if !state.was_light && self.is_new(state, need) {
             let size_bytes = self.size_bytes(state);
             self.change_forecasts(state, |Forecasts { work, .. }| {
                 work.note_tried(size_bytes, before, is_handoff);
@@ -91,13 +90,13 @@ impl Attempt {
     /// Ends the trial of a poll, unless the attempt may still take much. A poll that was not
     /// expected to be a trial can become one here.
     pub(super) fn review_trial(&self, state: &mut AttemptState, now_ns: u64) {
-        if self.task.sort == Sort::Blocking || !(state.trial.is_some() || state.awaits_work) {
+        if self.task.sort == Sort::Blocking || !(state.trial.is_some() || state.has_spawned) {
             return;
         }
         let need = self.need(state);
         let awaits_untried = || {
             let tried = self.class.forecasts().work.tried(self.size_bytes(state));
-            state.awaits_work && state.progress > tried && self.needs_trial()
+            state.has_spawned && state.progress > tried && self.needs_trial()
         };
         let may_go_on = state.trial.is_some() || self.is_new(state, need);
         if may_go_on && (self.is_heavy(state, need) || awaits_untried()) {

@@ -5,7 +5,7 @@
 //! patience. When a wait was in vain, they exceed the budget without waiting until the consumer
 //! frees something, and the next wait is [shorter](shortened). Waits that succeed earn patience
 //! back. So vain waits cost 8 seconds once, and after that about as much as the successful waits
-//! before them.
+//! before them. Within the headroom, tasks wait only for a consumer that has shown itself.
 
 use super::exemption::{SETTLE_NS, STALL_NS, START_DELAY_NS, shortened};
 use super::{Candidate, Gate, GatedTask, HeapSituation};
@@ -20,6 +20,9 @@ pub(super) struct Consumer {
     /// [`HeapSituation::consumed_bytes`] when the last wait ended in vain; `None` once the consumer
     /// has freed more.
     given_up_at_bytes: Option<u64>,
+    /// The same figure when a task first took from the headroom without a wait; `None` while half
+    /// of the budget is free.
+    overdrawn_at_bytes: Option<u64>,
     /// Whether the tasks' own heap has had room since the last wait that was in vain.
     has_had_room: bool,
     /// The heap outside of tasks that nothing is expected to free.
@@ -32,6 +35,7 @@ impl Default for Consumer {
             patience_ns: STALL_NS + SETTLE_NS,
             pace_ns: 0,
             given_up_at_bytes: None,
+            overdrawn_at_bytes: None,
             has_had_room: true,
             lasting_bytes: 0,
         }
@@ -53,7 +57,13 @@ impl Consumer {
             Some(_) => self.lasting_bytes.max(foreign_bytes),
             None => at.initial_bytes,
         };
-        self.has_had_room |= at.load.used_bytes <= at.load.limit_bytes / 2;
+        if at.load.used_bytes <= at.load.limit_bytes / 2 {
+            (self.has_had_room, self.overdrawn_at_bytes) = (true, None);
+        }
+    }
+
+    pub(super) fn note_overdraft(&mut self, at: &HeapSituation<'_>) {
+        self.overdrawn_at_bytes.get_or_insert(at.consumed_bytes);
     }
 
     /// Notes that memory was freed after a wait of this length.
@@ -111,6 +121,13 @@ impl<T: GatedTask> Gate<T> {
         given_up_at_bytes.is_none()
             && self.may_have_consumer(it, at)
             && at.now_ns < self.still_since_ns(it.key).max(fallen_ns) + wait_ns
+    }
+
+    /// Whether the program may simply collect its results, and needs only a little more than the
+    /// budget for that.
+    pub(super) fn may_be_collected(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
+        let has_freed = |before_bytes| at.consumed_bytes > before_bytes + at.small_bytes();
+        !self.consumer.overdrawn_at_bytes.is_some_and(has_freed) && self.is_slight(it, at)
     }
 
     /// Counts the heap outside of tasks as lasting, if a task has waited in vain for a consumer to

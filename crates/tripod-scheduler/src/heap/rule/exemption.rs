@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use tripod_memory::heap::Margin;
 
-use super::{Candidate, Gate, GatedTask, HeapSituation, Holder, Seniority, WorkEvidence};
+use super::{Candidate, Gate, GatedTask, HeapSituation, Holder, QUICK_NS, Seniority, WorkEvidence};
 
 /// A line of waiting tasks that has not moved for this long is at a *standstill*. Most queries take
 /// less time, and most clients wait longer.
@@ -49,6 +49,10 @@ struct Patience {
     /// shortens the wait of a paused task, because the program then really needs more than its
     /// budget.
     lost_quarters: u32,
+    /// Whether the waiter is a paused task, and needs only a [slight](Gate::is_slight) exemption.
+    /// It then does not wait for a task that has slept twice as long as ever before, as the stages
+    /// of a pipeline do behind a paused one.
+    is_brief: bool,
 }
 
 /// Cuts a wait to a quarter for each earlier wait that was in vain. All these waits together then
@@ -130,7 +134,7 @@ impl<T: GatedTask> Gate<T> {
             Some(Obstacle::Consumer)
         } else if self.waits_for_work(it, awaits, at) {
             Some(Obstacle::TasksAtWork)
-        } else if self.waits_for_consumer(it, at) {
+        } else if self.waits_for_consumer(it, at) && !self.may_be_collected(it, at) {
             Some(Obstacle::Consumer)
         } else if !self.fits_safe_limit(it, at) && !self.may_try(it, awaits, at) {
             Some(Obstacle::SafeLimit)
@@ -192,7 +196,11 @@ impl<T: GatedTask> Gate<T> {
 
     fn patience(&self, it: &Candidate, at: &HeapSituation<'_>) -> Patience {
         if !self.paused.contains(&it.key) && !it.claim.counts_as_paused {
-            return Patience { wait_ns: self.wait_to_start_ns(it, at), lost_quarters: 0 };
+            return Patience {
+                wait_ns: self.wait_to_start_ns(it, at),
+                lost_quarters: 0,
+                is_brief: false,
+            };
         }
         let idle = self
             .at_work()
@@ -209,6 +217,9 @@ impl<T: GatedTask> Gate<T> {
             lost_quarters: (lost_bytes / (at.load.limit_bytes / 4).max(1))
                 .try_into()
                 .unwrap_or(u32::MAX),
+            is_brief: self.paused.contains(&it.key)
+                && !it.claim.is_request
+                && self.is_slight(it, at),
         }
     }
 
@@ -238,8 +249,9 @@ impl<T: GatedTask> Gate<T> {
         if it.claim.may_refuse {
             return u64::MAX;
         }
+        let sleep_ns = holder.task.activity().sleep_ns.filter(|_| patience.is_brief);
         let wait_ns = shortened(
-            patience.wait_ns,
+            sleep_ns.map_or(patience.wait_ns, |ns| patience.wait_ns.min(2 * ns + QUICK_NS)),
             holder.expired_waits.saturating_add(patience.lost_quarters),
         );
         let due_ns = self.still_since_ns(it.key).max(holder.borrowed_ns).saturating_add(wait_ns);
@@ -256,7 +268,7 @@ impl<T: GatedTask> Gate<T> {
 
     /// When a holder is expected to grow again or to end, whichever is later.
     fn busy_until_ns(&self, holder: &Holder<T>, lost_quarters: u32) -> u64 {
-        let WorkEvidence { moved_ns, gap_ns, ends_ns } = holder.task.activity();
+        let WorkEvidence { moved_ns, gap_ns, ends_ns, .. } = holder.task.activity();
         if holder.has_stood_still || self.classes[&holder.task.class()].has_stood_still {
             return moved_ns;
         }
@@ -265,10 +277,9 @@ impl<T: GatedTask> Gate<T> {
 
     /// The holders that show no sign of work.
     pub(crate) fn idle_holders(&self, now_ns: u64) -> impl Iterator<Item = &T> {
-        let idle = self
-            .holders
-            .values()
-            .filter(move |it| it.has_stood_still || self.busy_until_ns(it, 0) + STALL_NS <= now_ns);
+        let idle = self.holders.values().filter(move |it| {
+            it.has_stood_still || self.busy_until_ns(it, 0) + SETTLE_NS <= now_ns
+        });
         idle.map(|holder| &holder.task)
     }
 
@@ -283,7 +294,9 @@ impl<T: GatedTask> Gate<T> {
 
     /// Makes a waiter the exempt task, and notes for whom it has waited in vain.
     pub(super) fn exempt(&mut self, it: &Candidate, awaits: &Awaits, at: &HeapSituation<'_>) {
-        if self.may_have_consumer(it, at) {
+        if self.waits_for_consumer(it, at) {
+            self.consumer.note_overdraft(at);
+        } else if self.may_have_consumer(it, at) {
             self.consumer.give_up(self.foreign_bytes, at);
         }
         if self.exempt_task == Some(it.key) {

@@ -5,8 +5,9 @@ use tripod_memory::heap::{Load, Margin};
 use super::{LITTLE_PARTS, SMALL_PARTS};
 use crate::heap::forecast::HeapNeed;
 
-/// A request that can still be refused may exceed the budget by `1 / HEADROOM_PARTS` of it.
-const HEADROOM_PARTS: u64 = 5;
+/// The *headroom* is `1 / HEADROOM_PARTS` of the budget beyond it. A request that can still be
+/// refused stays within it, and a task uses it without a long wait.
+pub(super) const HEADROOM_PARTS: u64 = 5;
 
 /// A task, as the rule sees it at the moment.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,6 +38,8 @@ pub(crate) struct GateFacts {
     /// Whether the task's next poll is a [trial](super::TRIAL_NS): its need is unknown, so only a
     /// few such polls may be under way at once.
     pub(crate) is_trial: bool,
+    /// The most heap that a similar task has had. Unlike `need`, it is never a guess.
+    pub(crate) seen_bytes: u64,
     /// Whether the task has started, and is paused only for the trials of its class.
     pub(crate) only_tries: bool,
     /// Whether the task is a request or the item of a batch, and its class already has one for each
@@ -63,6 +66,9 @@ pub(crate) struct WorkEvidence {
     pub(crate) moved_ns: u64,
     /// The longest time between two steps of the task's growth.
     pub(crate) gap_ns: u64,
+    /// The longest time between two polls since the task has had memory; `None` if it has not been
+    /// polled since.
+    pub(crate) sleep_ns: Option<u64>,
     /// When the task ends, if it takes as long as the longest recent task of its class.
     pub(crate) ends_ns: u64,
 }
@@ -108,6 +114,8 @@ pub(crate) struct HeapSituation<'a> {
     pub(crate) initial_bytes: u64,
     /// The memory that tasks have reserved and not yet allocated.
     pub(crate) promised_bytes: u64,
+    /// The resident memory of the process; `u64::MAX` if that is unknown.
+    pub(crate) resident_bytes: u64,
     /// How much of the tasks' memory other code has freed so far.
     pub(crate) consumed_bytes: u64,
     pub(crate) is_strict: bool,

@@ -90,6 +90,7 @@ impl World {
             load,
             initial_bytes: 0,
             promised_bytes: 0,
+            resident_bytes: u64::MAX,
             consumed_bytes: 0,
             is_strict: false,
             is_counted: true,

@@ -11,7 +11,9 @@ use super::{Awaits, Candidate, Gate, GatedTask, HeapSituation, HeldMemory};
 impl<T: GatedTask> Gate<T> {
     /// Whether native memory, the candidate's or that of the holders, leaves the candidate no room.
     pub(super) fn lacks_native_room(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
-        let native_bytes = self.native_bytes + it.lacking_native_bytes;
+        // The shares of the holders are estimates, whose sum can exceed the whole process.
+        let taken_bytes = (self.native_bytes - self.coming_native_bytes).min(at.resident_bytes);
+        let native_bytes = taken_bytes + self.coming_native_bytes + it.lacking_native_bytes;
         let exceeds_budget =
             it.claim.is_extra && !at.is_counted && native_bytes > at.load.limit_bytes;
         native_bytes > 0
@@ -19,7 +21,12 @@ impl<T: GatedTask> Gate<T> {
             && (exceeds_budget || !self.fits_native(it, Margin::Wide, at))
     }
 
-    fn fits_native(&self, it: &Candidate, margin: Margin, at: &HeapSituation<'_>) -> bool {
+    pub(super) fn fits_native(
+        &self,
+        it: &Candidate,
+        margin: Margin,
+        at: &HeapSituation<'_>,
+    ) -> bool {
         let bytes = it.lacking_bytes + it.lacking_native_bytes + self.coming_native_bytes;
         self.fits_group(bytes, margin, at)
     }
