@@ -14,6 +14,7 @@ use std::task::Poll;
 use tokio::runtime::{Handle, RuntimeMetrics};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
+use tripod_model::Priority;
 
 use crate::engine::completion_ring::CompletionRing;
 use crate::engine::run_queue::RunQueue;
@@ -39,6 +40,8 @@ pub(crate) struct DriverPool {
     working: CachePadded<AtomicUsize>,
     /// Whether a driver is searching for work. If so, no other driver has to be woken.
     is_searching: AtomicBool,
+    /// Whether a driver was woken [in turn](Self::wake_for), and no driver has begun to work since.
+    is_in_turn: AtomicBool,
     pub(crate) stand_ins: StandIns,
     runtime: Handle,
     workers: RuntimeMetrics,
@@ -52,6 +55,7 @@ impl DriverPool {
             sleeping: AtomicUsize::new(0),
             working: CachePadded(AtomicUsize::new(0)),
             is_searching: AtomicBool::new(false),
+            is_in_turn: AtomicBool::new(false),
             stand_ins: StandIns::default(),
             workers: runtime.metrics(),
             runtime,
@@ -76,14 +80,44 @@ impl DriverPool {
         self.wake_helper();
     }
 
+    /// Like [`wake_one`](Self::wake_one), for one task. Unless that is urgent, the driver runs *in
+    /// turn*: on the calling worker, after its current poll, as a task of `tokio::spawn` would. A
+    /// caller that awaits the task then involves no other thread.
+    #[inline]
+    pub(crate) fn wake_for(&self, priority: Priority) {
+        if priority > Priority::Normal || self.is_in_turn.load(Ordering::Relaxed) {
+            return self.wake_one();
+        }
+        // As in `wake_one`.
+        fence(Ordering::SeqCst);
+        if self.sleeping.load(Ordering::Relaxed) == 0 {
+            self.call_stand_in();
+        } else if !self.is_searching.load(Ordering::Relaxed) {
+            self.is_in_turn.store(true, Ordering::Relaxed);
+            self.wake_sleeper();
+        }
+    }
+
+    /// Called for each further task, which must not wait for the turn of a driver that may be stuck
+    /// behind a long poll.
+    #[inline]
+    pub(crate) fn hurry(&self) {
+        if self.is_in_turn.load(Ordering::Relaxed) {
+            self.wake_sleeper();
+            self.wake_runtime();
+        }
+    }
+
     /// Like [`wake_one`](Self::wake_one), for a driver that is about to poll one task while it
     /// holds further tasks. The driver must have run a fence after it took these tasks.
     #[inline]
     pub(crate) fn wake_helper(&self) {
         if self.sleeping.load(Ordering::Relaxed) == 0 {
+            self.hurry();
             self.call_stand_in();
         } else if !self.is_searching.load(Ordering::Relaxed) {
             self.wake_sleeper();
+            self.wake_runtime();
         }
     }
 
@@ -118,17 +152,16 @@ impl DriverPool {
         };
         if let Some(number) = sleeper {
             self.remotes[number].notify.notify_one();
-            // If a worker wakes a tokio task, that task gets the worker's next turn, which other
-            // workers cannot steal. Without this call, the woken driver would not run until the
-            // current poll ends.
-            self.wake_runtime();
         }
     }
 
-    /// Makes tokio wake a worker, if the calling thread is within the scheduler's runtime. It
-    /// spawns two empty tokio tasks. The first pushes the task in this worker's LIFO slot into the
-    /// queue from which all workers steal. The second causes the wake-up.
+    /// Makes tokio wake a worker, if the calling thread is within the scheduler's runtime. A task
+    /// that a worker wakes gets that worker's LIFO slot, from which no other worker can steal it.
+    /// So this spawns two empty tokio tasks. The first pushes the task in the slot into the queue
+    /// from which all workers steal. The second causes the wake-up.
+    #[cold]
     fn wake_runtime(&self) {
+        self.is_in_turn.store(false, Ordering::Relaxed);
         if Handle::try_current().is_ok_and(|current| current.id() == self.runtime.id()) {
             note_own_spawn();
             self.runtime.spawn(async {});
@@ -139,6 +172,9 @@ impl DriverPool {
     /// Counts the calling driver as polling tasks. Also wakes a parked worker of the runtime if
     /// another driver is awake but has no worker to run on.
     pub(crate) fn start_work(&self) {
+        if self.is_in_turn.load(Ordering::Relaxed) {
+            self.is_in_turn.store(false, Ordering::Relaxed);
+        }
         let working = self.working.0.fetch_add(1, Ordering::SeqCst) + 1;
         let is_awaited = working + self.sleeping.load(Ordering::Relaxed) < self.remotes.len();
         if is_awaited && self.has_parked_worker() {
@@ -170,6 +206,7 @@ impl DriverPool {
         for _ in 0..self.remotes.len() {
             self.wake_sleeper();
         }
+        self.wake_runtime();
     }
 
     /// Registers the calling driver as the one that searches for work; false if there is one

@@ -764,8 +764,11 @@ impl SchedulerCore {
 
     /// Queues a woken task for its next poll.
     pub(crate) fn wake(&self, token: Token) {
-        if self.woken.push(token) {
-            self.drivers.wake_one();
+        let priority = token.task().priority();
+        if !self.woken.push(token) {
+            self.drivers.hurry();
+        } else {
+            self.drivers.wake_for(priority);
             // Either `end_with_runtime` finds the token, or this thread sees that the runtime has
             // ended, because both use the lock of the woken queue.
             if self.has_runtime_ended.load(Ordering::Relaxed) {

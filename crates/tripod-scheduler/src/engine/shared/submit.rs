@@ -159,7 +159,9 @@ impl SchedulerCore {
         });
         let Some((handle, is_first)) = left else { return Err(new_task.expect("not used")) };
         if is_first {
-            self.drivers.wake_one();
+            self.drivers.wake_for(priority);
+        } else {
+            self.drivers.hurry();
         }
         Ok(handle)
     }
