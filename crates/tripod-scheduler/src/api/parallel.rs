@@ -4,17 +4,22 @@
 //! is. The threads that wait for memory review the rule themselves, and the calling thread measures
 //! the running items while it waits for their results.
 
+mod brief;
+
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
+use std::iter;
 use std::mem::needs_drop;
 use std::panic::{AssertUnwindSafe, Location, catch_unwind, resume_unwind};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::Instant;
 
 use tripod_model::Priority;
+use tripod_os::fast_clock;
 
 use crate::api::builder::TaskMemory;
 use crate::engine::variant::ends_collection;
@@ -39,7 +44,8 @@ pub trait ParallelExt: Iterator<Item: Send> + Send + Sized {
     ///   but is more exact, and can hold back an item that is far larger than all before.
     /// - Collect into `()` if there are no results. When you collect into a `Result` or an
     ///   `Option`, no item starts once one has returned `Err` or `None`.
-    /// - Each item costs some microseconds, so give it more work than that.
+    /// - Threads cost about a millisecond for each call, and some microseconds for each item. Once
+    ///   the calls from one place have had less work than that, they run on the calling thread.
     ///
     /// # Panics
     /// If `work` or the iterator panics, once the running items have ended. Also if the system
@@ -59,24 +65,39 @@ pub trait ParallelExt: Iterator<Item: Send> + Send + Sized {
         memory: impl Into<TaskMemory>,
         work: impl Fn(Self::Item) -> R + Sync,
     ) -> C {
-        let processors = thread::available_parallelism().map_or(1, usize::from);
-        let run = Run::new(memory.into(), processors, Location::caller());
-        let threads = self.size_hint().1.map_or(processors, |items| items.min(processors));
+        let (memory, location) = (memory.into(), Location::caller());
         let items = Mutex::new(self.fuse().enumerate());
-        thread::scope(|scope| {
-            let results = Results(&run);
-            for number in 0..threads {
-                lock(&run.ended).threads += 1;
-                let thread = thread::Builder::new().name("tripod-map".to_owned());
-                if let Err(error) =
-                    thread.spawn_scoped(scope, || run.work(&items, &work, ends_collection::<C, R>))
-                {
-                    lock(&run.ended).threads -= 1;
-                    assert!(number > 0, "cannot create a thread: {error}");
-                    break;
-                }
+        // How many items have run on this thread; `None` once there are no more.
+        let (done, run) = (Cell::new(Some(0)), OnceCell::new());
+        let (is_brief, began_ns) = (brief::is_expected(location), fast_clock::now_ns());
+        let in_place = iter::from_fn(|| {
+            let work_ns = fast_clock::now_ns().saturating_sub(began_ns);
+            if !is_brief || !brief::is_brief(done.get()?, work_ns) {
+                return None;
             }
-            results.collect()
+            let next = lock(&items).next();
+            done.set(next.as_ref().map(|(index, _)| index + 1));
+            next.map(|(_, item)| work(item))
+        });
+        thread::scope(|scope| {
+            let on_threads = iter::once_with(|| {
+                let (done, left) = (done.get()?, lock(&items).size_hint().1);
+                let processors = thread::available_parallelism().map_or(1, usize::from);
+                let run = run.get_or_init(|| Run::new(&memory, processors, location, done));
+                let results = Results(run);
+                for number in 0..left.map_or(processors, |items| items.min(processors)) {
+                    lock(&run.ended).threads += 1;
+                    let thread = thread::Builder::new().name("tripod-map".to_owned());
+                    let work = || run.work(&items, &work, ends_collection::<C, R>);
+                    if let Err(error) = thread.spawn_scoped(scope, work) {
+                        lock(&run.ended).threads -= 1;
+                        assert!(number > 0, "cannot create a thread: {error}");
+                        break;
+                    }
+                }
+                Some(results)
+            });
+            in_place.chain(on_threads.flatten().flatten()).collect()
         })
     }
 }
@@ -94,6 +115,9 @@ struct Run<R> {
     location: &'static Location<'static>,
     /// The index of the next result for the caller.
     next_index: Arc<AtomicUsize>,
+    /// How many items have run, and how long they have taken in all.
+    items: AtomicUsize,
+    work_ns: AtomicU64,
     /// Whether no further item may start, because an item has failed, a thread has panicked, or the
     /// caller wants no more results.
     is_over: AtomicBool,
@@ -120,7 +144,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl<R> Run<R> {
-    fn new(memory: TaskMemory, processors: usize, location: &'static Location<'static>) -> Self {
+    fn new(
+        memory: &TaskMemory,
+        processors: usize,
+        location: &'static Location<'static>,
+        first_index: usize,
+    ) -> Self {
         let heap = Heap::new(Some(memory.budget()), HeapOptions::default(), processors);
         let heap = heap.expect("there is a budget");
         let learned = lock(&LEARNED).remove(location).unwrap_or_default();
@@ -129,7 +158,9 @@ impl<R> Run<R> {
             heap,
             began: Instant::now(),
             location,
-            next_index: Arc::default(),
+            next_index: Arc::new(first_index.into()),
+            items: AtomicUsize::new(0),
+            work_ns: AtomicU64::new(0),
             is_over: AtomicBool::new(false),
             ended: Mutex::new(Ended { results: BTreeMap::new(), panic: None, threads: 0 }),
             has_result: Condvar::new(),
@@ -153,7 +184,10 @@ impl<R> Run<R> {
             while self.wait_for_reader(initial_resident_bytes) {
                 let Some((index, item)) = lock(items).next() else { break };
                 let work = || {
+                    let began_ns = fast_clock::now_ns();
                     let result = work(item);
+                    self.work_ns.fetch_add(fast_clock::now_ns().saturating_sub(began_ns), Relaxed);
+                    self.items.fetch_add(1, Relaxed);
                     self.is_over.fetch_or(is_last(&result), Relaxed);
                     result
                 };
@@ -245,6 +279,7 @@ impl<R> Run<R> {
 
 impl<R> Drop for Run<R> {
     fn drop(&mut self) {
+        brief::note(self.location, *self.items.get_mut(), *self.work_ns.get_mut());
         let class = self.heap.class_of(source(self.location));
         lock(&LEARNED).insert(self.location, std::mem::take(&mut class.forecasts()));
     }

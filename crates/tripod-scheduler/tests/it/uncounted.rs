@@ -136,6 +136,25 @@ fn threads_borrow_their_inputs_and_keep_the_order() {
 }
 
 #[test]
+fn brief_calls_run_on_the_calling_thread_until_one_takes_long() {
+    let (memory, caller) = (contained(200).1, std::thread::current().id());
+    let call = |first_takes: Duration| -> Vec<(usize, bool)> {
+        (0..4).map_within(&memory, |index| {
+            let began = std::time::Instant::now();
+            while index == 0 && began.elapsed() < first_takes {}
+            (index, std::thread::current().id() == caller)
+        })
+    };
+    assert_eq!(call(Duration::ZERO), [0, 1, 2, 3].map(|index| (index, false)));
+    // A thread that loses its processor makes a call long, so each result may take several tries.
+    tripod_testing::wait_until(|| call(Duration::ZERO) == [0, 1, 2, 3].map(|index| (index, true)));
+    tripod_testing::wait_until(|| {
+        (0..3).for_each(|_| drop(call(Duration::ZERO)));
+        call(5 * MS) == [(0, true), (1, false), (2, false), (3, false)]
+    });
+}
+
+#[test]
 fn threads_take_no_more_items_after_an_error_or_a_panic() {
     let memory = contained(200).1;
     let check = |number: u64| if number == 7 { Err(number) } else { Ok(()) };
