@@ -42,8 +42,8 @@ use std::task::{Context, Poll};
 use tokio::sync::Notify;
 use tripod_memory::Budget;
 use tripod_memory::heap::{
-    GroupRoom, HeapAccount, HeapLoad, HeapTotal, Load, consumed_by_thread_bytes, note_async_thread,
-    outside_bytes, uncounted,
+    GroupRoom, HeapAccount, HeapLoad, HeapTotal, Load, Margin, consumed_by_thread_bytes,
+    note_async_thread, outside_bytes, uncounted,
 };
 use tripod_model::Priority;
 
@@ -462,7 +462,10 @@ impl Heap {
         }
         let fits_group = |bytes, margin| {
             let fits = lock(room).fits(now_ns, bytes, allocated_bytes, margin);
-            self.lacks_room.store(!fits, Relaxed);
+            // What fits with the narrow margin may still have to wait for the usual one.
+            if !(fits && margin == Margin::Narrow) {
+                self.lacks_room.store(!fits, Relaxed);
+            }
             fits
         };
         decide(&HeapSituation {

@@ -46,6 +46,7 @@ pub mod own_children;
 pub mod own_process;
 pub mod own_threads;
 pub mod replace;
+pub mod thread_clock;
 
 #[cfg(feature = "program")]
 mod attributes;

@@ -1,6 +1,7 @@
 //! One attempt of a task: the heap that it has allocated, the heap that it is expected to need, and
 //! the memory that it has reserved.
 
+mod idle;
 mod native;
 mod need;
 mod trial;
@@ -146,8 +147,8 @@ pub(super) struct AttemptState {
     pub(super) busy_ns: u64,
     /// When the current poll began, or the last one ended.
     pub(super) polled_ns: u64,
-    /// See [`WorkEvidence::sleep_ns`].
-    sleep_ns: Option<u64>,
+    /// See [`WorkEvidence::is_lively`].
+    is_lively: bool,
     /// What the class has last told the attempt, so that a poll need not lock the forecasts.
     reading: Cell<Option<need::ClassForecast>>,
     /// How long the attempt had run at the end of its last poll.
@@ -165,6 +166,10 @@ pub(super) struct AttemptState {
     pub(super) paused_ns: u64,
     /// When the attempt last grew or was let through.
     moved_ns: u64,
+    /// When the attempt's heap was last seen to fill half of its reservation.
+    filled_ns: u64,
+    /// The peak of its handed-off work at the last measurement.
+    awaited_bytes: u64,
     pub(super) growth: Growth,
     /// Whether the attempt is a request that has grown beyond the usual need of its route.
     is_outlier: bool,
@@ -371,10 +376,7 @@ impl Attempt {
     }
 
     pub(super) fn note_poll(&self, state: &mut AttemptState, now_ns: u64) {
-        if state.used_bytes + state.native_peak_bytes >= STEP_BYTES {
-            let sleep_ns = state.age_ns(now_ns).saturating_sub(state.polled_age_ns);
-            state.sleep_ns = state.sleep_ns.max(Some(sleep_ns));
-        }
+        state.is_lively |= state.used_bytes + state.native_peak_bytes >= STEP_BYTES;
         (state.polled_ns, state.native_at_poll_bytes) = (now_ns, state.native_bytes);
     }
 
@@ -413,12 +415,6 @@ impl Attempt {
         state.kept_bytes = state.kept_bytes.min(own_bytes);
         (state.reserved.outside_bytes, state.reserved.native_bytes, state.trial) = (0, 0, None);
         self.reserve(state, state.kept_bytes);
-    }
-
-    /// Releases the memory that is reserved for the attempt's own heap.
-    pub(super) fn release_own(&self, state: &mut AttemptState) {
-        state.kept_bytes = 0;
-        self.reserve(state, 0);
     }
 
     pub(super) fn set_given(&self, state: &mut AttemptState, bytes: u64) {
@@ -460,13 +456,24 @@ impl Attempt {
             state.taught_bytes = usage.stage_peak_bytes;
             self.teach(state, None);
             self.teach_start(state, usage.stage_peak_bytes, is_first_poll);
+            self.teach_peak_age(state, usage.stage_peak_bytes, now_ns);
+        }
+        if self.probe.peak_bytes() >= state.awaited_bytes + STEP_BYTES {
+            (state.awaited_bytes, state.moved_ns) = (self.probe.peak_bytes(), now_ns);
+            self.teach_peak_age(state, state.awaited_bytes, now_ns);
+        }
+        if (1..=2 * usage.bytes).contains(&state.reserved.own_bytes) {
+            state.filled_ns = now_ns;
         }
         state.is_producer |= state.has_outgrown
             && self.task.sort == Sort::Async
             && state.growth.passed_on_bytes > self.limits.budget_bytes / SMALL_PARTS;
         // If the forecast has risen since the attempt started, the higher amount stays reserved
         // only if the task really grows.
-        if state.is_producer {
+        let is_past_peak = self.task.sort != Sort::Blocking
+            && 2 * usage.bytes < state.reserved.own_bytes
+            && self.has_peaked(state);
+        if state.is_producer || is_past_peak {
             state.kept_bytes = 0;
         } else if has_grown && !self.is_unnamed() {
             state.kept_bytes = state.reserved.own_bytes;
@@ -572,7 +579,7 @@ impl GatedTask for Arc<Attempt> {
         WorkEvidence {
             moved_ns: state.moved_ns,
             gap_ns: state.growth.gap_ns,
-            sleep_ns: state.sleep_ns,
+            is_lively: state.is_lively,
             ends_ns: state.began_ns.map_or(0, |began_ns| began_ns + run_ns),
         }
     }

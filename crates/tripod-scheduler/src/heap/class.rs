@@ -97,6 +97,8 @@ pub(crate) struct Forecasts {
     /// The forecast for a request while its response body is sent.
     pub(super) sending: Forecast,
     pub(super) run_time: RunTime,
+    /// How long tasks have run when they reach their peak, at the longest.
+    pub(super) peak_age_ns: f64,
     pub(super) native: NativeForecast,
     /// The largest input of a task that has ended.
     pub(super) largest_input_bytes: u64,

@@ -13,14 +13,16 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tripod_memory::heap::uncounted;
+use tripod_os::thread_clock::ThreadClock;
 use tripod_os::{fast_clock, own_threads};
 
 use super::attempt::GateStatus;
-use super::rule::{LITTLE_PARTS, SETTLE_NS, Seniority};
+use super::rule::{BRIEF_NS, LITTLE_PARTS, SETTLE_NS, Seniority};
 use super::share::ProcessSize;
-use super::{Attempt, Heap, lock};
+use super::{Attempt, Heap, Sort, lock};
 
 /// The kernel is asked at most this often, on the real clock. A thread touches at most a few MiB in
 /// this time.
@@ -53,6 +55,37 @@ struct Worker {
     attempt: Arc<Attempt>,
     /// Whether the attempt has got a part of a change during this poll or handoff.
     has_changed: bool,
+    activity: Activity,
+}
+
+/// What shows that a worker is not asleep.
+#[derive(Debug)]
+enum Activity {
+    /// An async poll always runs.
+    Sure,
+    /// The clock of a blocking task's thread, and what it has shown at the last change.
+    Thread(ThreadClock, Option<Duration>),
+    /// When a handoff began, or was last thought to grow.
+    Since(u64),
+}
+
+impl Worker {
+    /// Whether the worker may have caused a change.
+    fn is_active(&mut self, now_ns: u64) -> bool {
+        match &mut self.activity {
+            Activity::Sure => true,
+            Activity::Thread(clock, shown) => std::mem::replace(shown, clock.read()) != *shown,
+            Activity::Since(since_ns) => now_ns < *since_ns + BRIEF_NS,
+        }
+    }
+
+    fn blame(&mut self, now_ns: u64) -> Arc<Attempt> {
+        self.has_changed = true;
+        if let Activity::Since(since_ns) = &mut self.activity {
+            *since_ns = now_ns;
+        }
+        Arc::clone(&self.attempt)
+    }
 }
 
 /// The attempts that one or a few threads are polling.
@@ -112,48 +145,56 @@ impl Meter {
         fast_clock::now_ns() >= self.due_ns.load(Relaxed)
     }
 
-    /// Divides a change among the attempts at work, and returns those that get a part.
-    ///
-    /// A poll certainly runs, whereas handed off work may be asleep. So the polls share the whole
-    /// change, and the handoffs of other classes share what would remain for them beside the polls.
-    /// A trial is the likeliest cause, so trials share the whole change too. That counts some
-    /// growth twice, which only makes forecasts higher.
-    fn divide(
-        &self,
-        workers: &mut Workers,
-        change: ProcessSize,
-        size: ProcessSize,
-        processors: usize,
-    ) -> Vec<Arc<Attempt>> {
-        let mark = |worker: &mut Worker| {
-            worker.has_changed = true;
-            Arc::clone(&worker.attempt)
-        };
-        let mut polls = Vec::new();
-        self.polls.iter().for_each(|it| polls.extend(lock(&it.attempts).iter_mut().map(mark)));
-        let is_unpolled = |worker: &&mut Worker| {
-            !polls.iter().any(|poll| Arc::ptr_eq(&poll.class, &worker.attempt.class))
-        };
-        let handoffs = Vec::from_iter(workers.handoffs.values_mut().filter(is_unpolled).map(mark));
-        let running_handoffs = handoffs.len().min(processors) as f64;
-        let of_handoffs = running_handoffs / (polls.len() as f64 + running_handoffs);
-        let (trials, others): (Vec<_>, Vec<_>) =
-            polls.iter().cloned().partition(|attempt| attempt.state().is_trial());
-        for (attempts, fraction) in [
-            (&trials, 1.0 / trials.len() as f64),
-            (&others, 1.0 / polls.len() as f64),
-            (&handoffs, of_handoffs / handoffs.len() as f64),
-        ] {
-            let part = |bytes| (bytes as f64 * fraction) as i64;
-            let part = ProcessSize {
-                resident_bytes: part(change.resident_bytes),
-                uncounted_bytes: part(change.uncounted_bytes),
+    /// The polls and the handoffs that may have caused a change. Those that seem asleep count only
+    /// if all do, since they may be waiting for the work that grows. A handoff does not count
+    /// beside a poll of its class, which teaches that class anyway.
+    fn suspects(&self, workers: &mut Workers, now_ns: u64) -> [Vec<Arc<Attempt>>; 2] {
+        let (mut polls, mut handoffs) = (Vec::new(), Vec::new());
+        for takes_all in [false, true] {
+            let blame =
+                |it: &mut Worker| (takes_all || it.is_active(now_ns)).then(|| it.blame(now_ns));
+            for shard in &self.polls {
+                polls.extend(lock(&shard.attempts).iter_mut().filter_map(blame));
+            }
+            let is_unpolled = |worker: &&mut Worker| {
+                !polls.iter().any(|poll| Arc::ptr_eq(&poll.class, &worker.attempt.class))
             };
-            for attempt in attempts {
-                attempt.state().share.add(part, size.resident_bytes);
+            handoffs.extend(workers.handoffs.values_mut().filter(is_unpolled).filter_map(blame));
+            if polls.len() + handoffs.len() > 0 {
+                break;
             }
         }
-        [polls, handoffs].concat()
+        [polls, handoffs]
+    }
+}
+
+/// Divides a change, during which the process has had up to `peak_bytes`.
+///
+/// A poll certainly runs, whereas handed-off work may be asleep. So the polls share the whole
+/// change, and the handoffs share what would remain for them beside the polls. A trial is the
+/// likeliest cause, so trials share the whole change too. That counts some growth twice, which only
+/// makes forecasts higher.
+fn divide(
+    [polls, handoffs]: &[Vec<Arc<Attempt>>; 2],
+    change: ProcessSize,
+    peak_bytes: i64,
+    processors: usize,
+) {
+    let running_handoffs = handoffs.len().min(processors) as f64;
+    let of_handoffs = running_handoffs / (polls.len() as f64 + running_handoffs);
+    let (trials, others): (Vec<_>, Vec<_>) =
+        polls.iter().cloned().partition(|attempt| attempt.state().is_trial());
+    for (attempts, fraction) in [
+        (&trials, 1.0 / trials.len() as f64),
+        (&others, 1.0 / polls.len() as f64),
+        (handoffs, of_handoffs / handoffs.len() as f64),
+    ] {
+        let part = |bytes| (bytes as f64 * fraction) as i64;
+        let part = ProcessSize {
+            resident_bytes: part(change.resident_bytes),
+            uncounted_bytes: part(change.uncounted_bytes),
+        };
+        attempts.iter().for_each(|attempt| attempt.state().share.add(part, peak_bytes));
     }
 }
 
@@ -166,8 +207,10 @@ impl Heap {
     ) -> MeteredPoll<'a> {
         self.read_meter(now_ns);
         let polls = &self.meter.polls[own_threads::number() % self.meter.polls.len()];
+        let clock = (attempt.task.sort == Sort::Blocking).then(ThreadClock::of_this_thread);
+        let activity = clock.flatten().map_or(Activity::Sure, |it| Activity::Thread(it, None));
         let mut attempts = lock(&polls.attempts);
-        attempts.push(Worker { attempt: Arc::clone(attempt), has_changed: false });
+        attempts.push(Worker { attempt: Arc::clone(attempt), has_changed: false, activity });
         polls.count.store(attempts.len(), Relaxed);
         MeteredPoll { heap: self, polls, attempt }
     }
@@ -181,7 +224,8 @@ impl Heap {
         self.read_then(now_ns, has_changed, |workers| {
             // The task of a request can end on another thread during its poll.
             if awaits && attempt.state().status != GateStatus::Ended {
-                let worker = Worker { attempt: Arc::clone(attempt), has_changed: false };
+                let activity = Activity::Since(now_ns);
+                let worker = Worker { attempt: Arc::clone(attempt), has_changed: false, activity };
                 workers.handoffs.insert(attempt.seniority, worker);
             } else {
                 workers.handoffs.remove(&attempt.seniority);
@@ -285,10 +329,14 @@ impl Heap {
             uncounted_bytes: size.uncounted_bytes + fall_bytes,
         };
         let changes = [peak.change_from(last), size.change_from(peak)];
-        if changes != [None, None] {
-            workers.last = Some(size);
+        if changes == [None, None] {
+            return None;
         }
-        let divide = |change| self.meter.divide(workers, change, peak, self.processors);
-        changes.into_iter().flatten().map(divide).last()
+        workers.last = Some(size);
+        let suspects = self.meter.suspects(workers, now_ns);
+        for change in changes.into_iter().flatten() {
+            divide(&suspects, change, peak.resident_bytes, self.processors);
+        }
+        Some(suspects.concat())
     }
 }

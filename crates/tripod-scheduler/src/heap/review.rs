@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::attempt::GateStatus;
-use super::forecast::with_tolerance;
-use super::{Attempt, Awaits, Heap, SETTLE_NS, STALL_NS, Sort};
+use tripod_memory::heap::outside_bytes;
+
+use super::rule::BRIEF_NS;
+use super::{Attempt, Awaits, Heap, SETTLE_NS, STALL_NS};
 
 /// The shortest interval between two reviews. Reviews are periodic, because nothing announces that
 /// memory was freed outside of a task. The interval is an eighth of the time for which nothing has
@@ -40,7 +41,7 @@ impl Heap {
         if is_standstill {
             self.log_standstill(since_ns, now_ns);
         }
-        if now_ns >= since_ns + SETTLE_NS {
+        if now_ns >= since_ns + BRIEF_NS {
             self.release_idle_forecasts(now_ns);
         }
         let awaits = awaits();
@@ -95,27 +96,13 @@ impl Heap {
         load.set_wanted(useless_bytes.saturating_add(lacking_bytes.max(1)));
     }
 
-    /// Releases the memory that idle tasks have reserved by forecast but not taken. A long-lived
-    /// task could otherwise hold the forecast of one outlier for ever. An async task asks again
-    /// before its next poll.
+    /// Releases the memory that idle tasks have reserved by forecast but not taken.
     fn release_idle_forecasts(&self, now_ns: u64) {
-        let idle = Vec::from_iter(self.gate().idle_holders(now_ns).cloned());
-        for attempt in &idle {
+        let lacks_heap = self.gate().is_outside_unused(outside_bytes());
+        for attempt in &self.holders() {
             let mut state = attempt.state();
-            if state.status != GateStatus::Running {
-                continue;
-            }
-            let held_bytes = |state: &_| attempt.hold(state).map_or(0, |hold| hold.own_bytes);
-            let before_bytes = held_bytes(&state);
-            attempt.release_native(&mut state);
-            if attempt.task.sort == Sort::Async {
-                attempt.release_own(&mut state);
-            }
-            let was_half_done = before_bytes > with_tolerance(held_bytes(&state));
+            attempt.release_if_idle(&mut state, lacks_heap, now_ns);
             self.report(attempt, state, None);
-            if was_half_done {
-                self.gate().note_false_activity(attempt.seniority);
-            }
         }
     }
 }

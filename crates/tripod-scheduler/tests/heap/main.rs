@@ -15,6 +15,7 @@ mod batches;
 mod default_service;
 mod exemptions;
 mod host;
+mod idle;
 #[cfg(feature = "tower")]
 mod light;
 mod native;
@@ -640,7 +641,7 @@ async fn a_learned_need_waits_until_the_control_group_has_room() {
 
     // One of them ends, but a trim does not get its pages back.
     container.set_resident_mib(60);
-    sleep(1000 * MS).await;
+    sleep(400 * MS).await;
     gate.open(1);
     sleep(300 * MS).await;
     assert_eq!(tasks[2].status(), WAITS);

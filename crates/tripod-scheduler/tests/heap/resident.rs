@@ -1,6 +1,7 @@
 //! The real memory of the process: spare capacity, and child processes.
 
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 
 use futures_util::{StreamExt, stream};
 use tripod_scheduler::BatchExt;
@@ -26,15 +27,22 @@ async fn spare_capacity_takes_no_room_unless_a_running_task_may_fill_it() {
 }
 
 /// Runs a program that holds 40 MiB for a while, and looks at it now and then, as a task without
-/// `tokio::process` would.
-async fn convert(peak: Peak) {
-    peak.0.1.fetch_max(peak.0.0.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+/// `tokio::process` would. Returns how many programs ran when it began.
+async fn convert(children: Arc<Mutex<Vec<Child>>>) -> usize {
+    let running = || {
+        let mut children = children.lock().unwrap();
+        children.retain_mut(|child| child.try_wait().unwrap().is_none());
+        Vec::from_iter(children.iter().map(Child::id))
+    };
     let script = "(head -c 40M /dev/zero; sleep 0.3) | tail -n 1";
-    let mut child = Command::new("sh").args(["-c", script]).stdout(Stdio::null()).spawn().unwrap();
-    while child.try_wait().unwrap().is_none() {
+    let child = Command::new("sh").args(["-c", script]).stdout(Stdio::null()).spawn().unwrap();
+    let id = child.id();
+    children.lock().unwrap().push(child);
+    let count = running().len();
+    while running().contains(&id) {
         sleep(10 * MS).await;
     }
-    peak.0.0.fetch_sub(1, Ordering::SeqCst);
+    count
 }
 
 #[tokio::test]
@@ -44,12 +52,12 @@ async fn the_memory_of_child_processes_limits_a_wide_batch() {
     let container = Container::with_limit(180);
     container.set_resident_mib(1);
     let scheduler = builder(&container.memory(140)).build().unwrap();
-    let peak = Peak::default();
+    let children = Arc::default();
     // The first batch shows the need, however slowly its children grow on a busy machine.
     for (count, width) in [(2, 1), (12, 12)] {
-        let items = stream::repeat(peak.clone()).take(count).map(convert);
-        assert_eq!(items.buffer_within(&scheduler).concurrency(width).count().await, count);
+        let items = stream::repeat(Arc::clone(&children)).take(count).map(convert);
+        let counts: Vec<_> = items.buffer_within(&scheduler).concurrency(width).collect().await;
+        let most = counts.into_iter().map(Result::unwrap).max().unwrap();
+        assert!(most <= 4, "{most} children of 40 MiB have run at once");
     }
-    let most = peak.take();
-    assert!(most <= 4, "{most} children of 40 MiB have run at once");
 }

@@ -7,7 +7,7 @@ use tripod_memory::heap::STEP_BYTES;
 
 use super::need::ClassForecast;
 use super::{Attempt, AttemptState, GateStatus, Sort, in_steps};
-use crate::heap::forecast::{NativeForecast, faded, with_tolerance};
+use crate::heap::forecast::{NativeForecast, faded};
 
 /// Native memory counts in whole steps of the room for it divided by this number.
 const STEPS_PER_ROOM: u64 = 1024;
@@ -77,6 +77,7 @@ impl Attempt {
             state.has_outgrown_native =
                 peak_bytes > state.reserved.native_bytes && !self.task.is_given;
             self.update_native_forecast(state, |bytes| bytes.max(peak_bytes));
+            self.teach_peak_age(state, peak_bytes, now_ns);
         }
         std::mem::replace(&mut state.native_bytes, bytes) != bytes
     }
@@ -118,17 +119,11 @@ impl Attempt {
         }
     }
 
-    /// Gives up native memory that an idle attempt has reserved and not taken. The forecast may
-    /// stem from the growth of other work, and no task of the class may ever end to correct it.
-    pub(in crate::heap) fn release_native(&self, state: &mut AttemptState) {
-        if std::mem::take(&mut state.reserved.native_bytes)
-            > with_tolerance(state.native_peak_bytes)
-        {
-            self.update_native_forecast(state, |bytes| in_steps(bytes / 2));
-        }
-    }
-
-    fn update_native_forecast(&self, state: &AttemptState, new_peak: impl Fn(u64) -> u64) {
+    pub(super) fn update_native_forecast(
+        &self,
+        state: &AttemptState,
+        new_peak: impl Fn(u64) -> u64,
+    ) {
         self.change_forecasts(state, |it| it.native.update(self.size_bytes(state), new_peak));
     }
 }

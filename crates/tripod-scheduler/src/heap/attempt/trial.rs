@@ -99,7 +99,8 @@ impl Attempt {
             state.has_spawned && state.progress > tried && self.needs_trial()
         };
         let may_go_on = state.trial.is_some() || self.is_new(state, need);
-        if may_go_on && (self.is_heavy(state, need) || awaits_untried()) {
+        let has_freed = 2 * state.used_bytes < state.taught_bytes && !state.awaits_work;
+        if may_go_on && ((self.is_heavy(state, need) && !has_freed) || awaits_untried()) {
             Self::begin_trial(state, now_ns);
         } else {
             state.trial = None;

@@ -9,13 +9,15 @@ use std::collections::BTreeSet;
 
 use tripod_memory::heap::Margin;
 
-use super::{Candidate, Gate, GatedTask, HeapSituation, Holder, QUICK_NS, Seniority, WorkEvidence};
+use super::{Candidate, Gate, GatedTask, HeapSituation, Holder, Seniority, WorkEvidence};
 
 /// A line of waiting tasks that has not moved for this long is at a *standstill*. Most queries take
 /// less time, and most clients wait longer.
 pub(crate) const STALL_NS: u64 = 5_000_000_000;
 /// The shortest time that counts as a rest.
 pub(crate) const SETTLE_NS: u64 = 1_000_000_000;
+/// The wait where a wrong decision costs little.
+pub(crate) const BRIEF_NS: u64 = SETTLE_NS / 10;
 /// A task that has not started holds nothing that others need, so it waits longer than a paused
 /// task. This is also the longest wait for a [consumer](super::consumer).
 pub(super) const START_DELAY_NS: u64 = 4 * STALL_NS;
@@ -50,8 +52,8 @@ struct Patience {
     /// budget.
     lost_quarters: u32,
     /// Whether the waiter is a paused task, and needs only a [slight](Gate::is_slight) exemption.
-    /// It then does not wait for a task that has slept twice as long as ever before, as the stages
-    /// of a pipeline do behind a paused one.
+    /// It then waits only briefly for [lively](WorkEvidence::is_lively) tasks, which may be the
+    /// other stages of its pipeline.
     is_brief: bool,
 }
 
@@ -223,8 +225,12 @@ impl<T: GatedTask> Gate<T> {
         }
     }
 
-    /// Each running task that stays beyond the budget makes this wait four times as long.
+    /// The wait is short for a [slight](Self::is_slight) exemption. Beyond that, each running task
+    /// that stays beyond the budget makes it four times as long.
     fn wait_to_start_ns(&self, it: &Candidate, at: &HeapSituation<'_>) -> u64 {
+        if it.lacking_bytes + it.lacking_native_bytes > 0 && self.is_slight(it, at) {
+            return SETTLE_NS;
+        }
         let mut held_bytes = 0;
         let mut wait_ns = if it.claim.is_unnamed { STALL_NS } else { START_DELAY_NS };
         for (_, holder) in self.at_work() {
@@ -249,9 +255,9 @@ impl<T: GatedTask> Gate<T> {
         if it.claim.may_refuse {
             return u64::MAX;
         }
-        let sleep_ns = holder.task.activity().sleep_ns.filter(|_| patience.is_brief);
+        let is_brief = patience.is_brief && holder.task.activity().is_lively;
         let wait_ns = shortened(
-            sleep_ns.map_or(patience.wait_ns, |ns| patience.wait_ns.min(2 * ns + QUICK_NS)),
+            if is_brief { BRIEF_NS } else { patience.wait_ns },
             holder.expired_waits.saturating_add(patience.lost_quarters),
         );
         let due_ns = self.still_since_ns(it.key).max(holder.borrowed_ns).saturating_add(wait_ns);
@@ -275,17 +281,9 @@ impl<T: GatedTask> Gate<T> {
         moved_ns + shortened(gap_ns.max(ends_ns.saturating_sub(moved_ns)), lost_quarters)
     }
 
-    /// The holders that show no sign of work.
-    pub(crate) fn idle_holders(&self, now_ns: u64) -> impl Iterator<Item = &T> {
-        let idle = self.holders.values().filter(move |it| {
-            it.has_stood_still || self.busy_until_ns(it, 0) + SETTLE_NS <= now_ns
-        });
-        idle.map(|holder| &holder.task)
-    }
-
     /// Notes that a holder has not moved when it was expected to. Its [`WorkEvidence`] predicts
     /// nothing from now on.
-    pub(crate) fn note_false_activity(&mut self, key: Seniority) {
+    fn note_false_activity(&mut self, key: Seniority) {
         if let Some(holder) = self.holders.get_mut(&key) {
             holder.has_stood_still = true;
             self.classes.entry(holder.task.class()).or_default().has_stood_still = true;

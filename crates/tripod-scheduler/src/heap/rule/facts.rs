@@ -66,9 +66,8 @@ pub(crate) struct WorkEvidence {
     pub(crate) moved_ns: u64,
     /// The longest time between two steps of the task's growth.
     pub(crate) gap_ns: u64,
-    /// The longest time between two polls since the task has had memory; `None` if it has not been
-    /// polled since.
-    pub(crate) sleep_ns: Option<u64>,
+    /// Whether the task has been polled since it has had memory, as the stage of a pipeline has.
+    pub(crate) is_lively: bool,
     /// When the task ends, if it takes as long as the longest recent task of its class.
     pub(crate) ends_ns: u64,
 }

@@ -219,6 +219,12 @@ impl<T: GatedTask> Gate<T> {
         (self.outside_bytes, self.coming_native_bytes)
     }
 
+    /// Whether handed-off work has taken less than half of what is reserved for it, if the heap
+    /// outside of tasks has `outside_bytes`.
+    pub(crate) fn is_outside_unused(&self, outside_bytes: u64) -> bool {
+        outside_bytes.saturating_sub(self.foreign_bytes) < self.outside_bytes / 2
+    }
+
     /// The heap that the holders have allocated or reserved.
     pub(crate) fn held_bytes(&self) -> u64 {
         self.own_bytes

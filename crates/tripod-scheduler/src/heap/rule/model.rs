@@ -34,6 +34,7 @@ struct Task {
     reserved_bytes: u64,
     is_waiting: bool,
     has_ended: bool,
+    began_ns: u64,
     /// When this task's line last moved (`None` if it does not wait), and when the model first saw
     /// that value.
     seen: (Option<u64>, u64),
@@ -52,7 +53,8 @@ impl GatedTask for Task {
     }
 
     fn activity(&self) -> WorkEvidence {
-        WorkEvidence::default()
+        let ends_ns = if self.program.is_known { self.began_ns + 3 * TICK_NS } else { 0 };
+        WorkEvidence { ends_ns, ..WorkEvidence::default() }
     }
 }
 
@@ -107,6 +109,7 @@ impl World {
             reserved_bytes: 0,
             is_waiting: false,
             has_ended: false,
+            began_ns: 0,
             seen: (None, 0),
         });
         self.ask(number, Some(0));
@@ -127,6 +130,11 @@ impl World {
     fn carry_out(&mut self, grant: &RunPermission<Task>) {
         let task = &mut self.tasks[grant.task.number];
         (task.is_waiting, task.reserved_bytes) = (false, grant.claim.need.own_bytes);
+        if task.steps == 0 {
+            task.began_ns = self.now_ns;
+        }
+        // The gate has a copy, where a real task is shared.
+        self.gate.join(task.key(), task).task = *task;
         self.gate.update(task.key(), task, task.hold());
     }
 
