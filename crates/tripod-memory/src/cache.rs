@@ -55,11 +55,21 @@ const GROWTH_EXCHANGES: u32 = 128;
 /// exchanges. Further batches go back to the arena.
 const DEPOT_BYTES: usize = 256 << 10;
 
-/// The highest limit of a magazine (a thread's cache for one size class) for buffers of `size`
-/// bytes. It is enough to make exchanges rare when buffers constantly move from one thread to
-/// another. It is a power of two, like the number of buffers that programs take at once, so that
-/// such a burst does not overflow the magazine by one or two.
+/// The direction of an exchange, as a bit above the count in [`Magazine::exchanges`].
+const REFILL: u32 = 1 << 30;
+const SPILL: u32 = 1 << 31;
+
+/// The highest limit of a magazine (a thread's cache for one size class) whose thread takes and
+/// returns buffers of `size` bytes in bursts.
 fn limit_max(size: usize) -> usize {
+    limit_one_way(size) * if size <= 16 << 10 { 4 } else { 1 }
+}
+
+/// The highest limit of a magazine whose thread only takes buffers, or only returns them. It is
+/// enough to make exchanges rare when buffers constantly move from one thread to another. It is a
+/// power of two, like the number of buffers that programs take at once, so that such a burst does
+/// not overflow the magazine by one or two.
+fn limit_one_way(size: usize) -> usize {
     const BATCH: usize = BATCH_MAX.next_power_of_two();
     match size {
         0 => 0,
@@ -73,7 +83,7 @@ fn limit_max(size: usize) -> usize {
 /// The initial limit of a magazine (a thread's cache for one size class): 0 for large buffers, so
 /// that a thread keeps little.
 fn limit_first(size: usize) -> usize {
-    (FIRST_BYTES / size.max(1)).min(limit_max(size))
+    (FIRST_BYTES / size.max(1)).min(limit_one_way(size))
 }
 
 /// The idle buffers and prepaid budget bytes of one thread, for one manager.
@@ -113,7 +123,7 @@ struct Magazine {
     /// The lowest value of `held` since the collector's last sample, including that one.
     low: AtomicU32,
     /// Exchanges with the depot and the arena since the collector's last sample, or since `limit`
-    /// last doubled.
+    /// last doubled, and their directions.
     exchanges: AtomicU32,
 }
 
@@ -622,14 +632,14 @@ impl MagazineAccess<'_> {
         }
         let mut batch = Batch::new();
         self.magazine.take_older(self.magazine.batch(), |slot| batch.push(slot));
-        self.magazine.exchanged();
+        self.magazine.exchanged(SPILL);
         (batch.len() > 0).then_some(batch)
     }
 
     /// Counts the refill of the magazine as an exchange with the depot or the arena. Frequent
     /// exchanges double the magazine's limit.
     pub(crate) fn refilled(&self) {
-        self.magazine.exchanged();
+        self.magazine.exchanged(REFILL);
     }
 
     /// How many batches of this class the depot may hold: few for large buffers, unless they are
@@ -681,14 +691,16 @@ impl Magazine {
     }
 
     /// Counts an exchange of a batch, and doubles the limit after `GROWTH_EXCHANGES` of them.
-    fn exchanged(&self) {
-        let exchanges = self.exchanges.load(Ordering::Relaxed) + 1;
-        if exchanges < GROWTH_EXCHANGES {
+    fn exchanged(&self, direction: u32) {
+        let exchanges = (self.exchanges.load(Ordering::Relaxed) + 1) | direction;
+        if exchanges & !(REFILL | SPILL) < GROWTH_EXCHANGES {
             return self.exchanges.store(exchanges, Ordering::Relaxed);
         }
         self.exchanges.store(0, Ordering::Relaxed);
-        let limit = (2 * self.limit.load(Ordering::Relaxed)).max(1);
-        self.limit.store(limit.min(self.slots.len() as u32), Ordering::Relaxed);
+        let has_bursts = exchanges & (REFILL | SPILL) == REFILL | SPILL;
+        let most = if has_bursts { self.slots.len() } else { limit_one_way(self.size) };
+        let limit = self.limit.load(Ordering::Relaxed);
+        self.limit.store((2 * limit).max(1).min(most as u32).max(limit), Ordering::Relaxed);
     }
 
     /// Resets the number of exchanges, and lowers the limit if buffers were not needed.

@@ -84,6 +84,16 @@ fn memory_returned_to_the_system_is_a_miss_on_its_next_use() {
 }
 
 #[test]
+fn a_thread_keeps_the_buffers_of_its_bursts() {
+    let memory = manager(u64::MAX);
+    let burst = |count| Vec::from_iter((0..count).map(|_| memory.acquire(4096).unwrap()));
+    (0..500).for_each(|_| drop(burst(200)));
+    let misses = memory.stats().misses;
+    thread::scope(|scope| drop(scope.spawn(|| drop(burst(100)))));
+    assert!(memory.stats().misses > misses, "the burst has gone back to the shared pool");
+}
+
+#[test]
 fn buffers_passed_between_threads_are_hits_and_few() {
     let count: u64 = if cfg!(debug_assertions) { 100_000 } else { 1_000_000 };
     let memory = manager(u64::MAX);
