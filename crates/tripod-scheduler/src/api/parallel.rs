@@ -1,13 +1,14 @@
 //! Runs a closure over an iterator on threads, within a budget and without a runtime.
 //!
 //! Each item is an attempt of the [rule for the heap](crate::heap), as a blocking item of a batch
-//! is. The threads that wait for memory review the rule themselves, and the calling thread measures
-//! the running items while it waits for their results.
+//! is; items that take only microseconds share an attempt. The threads that wait for memory review
+//! the rule themselves, and the calling thread measures the running items while it waits for their
+//! results.
 
 mod brief;
 
 use std::cell::{Cell, OnceCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::iter;
 use std::mem::needs_drop;
 use std::panic::{AssertUnwindSafe, Location, catch_unwind, resume_unwind};
@@ -44,8 +45,8 @@ pub trait ParallelExt: Iterator<Item: Send> + Send + Sized {
     ///   but is more exact, and can hold back an item that is far larger than all before.
     /// - Collect into `()` if there are no results. When you collect into a `Result` or an
     ///   `Option`, no item starts once one has returned `Err` or `None`.
-    /// - Threads cost about a millisecond for each call, and some microseconds for each item. Once
-    ///   the calls from one place have had less work than that, they run on the calling thread.
+    /// - Threads cost about a millisecond for each call. Once the calls from one place have had
+    ///   less work than that, they run on the calling thread.
     ///
     /// # Panics
     /// If `work` or the iterator panics, once the running items have ended. Also if the system
@@ -95,7 +96,7 @@ pub trait ParallelExt: Iterator<Item: Send> + Send + Sized {
                         break;
                     }
                 }
-                Some(results)
+                Some(results.flatten())
             });
             in_place.chain(on_threads.flatten().flatten()).collect()
         })
@@ -103,6 +104,9 @@ pub trait ParallelExt: Iterator<Item: Send> + Send + Sized {
 }
 
 impl<I: Iterator<Item: Send> + Send> ParallelExt for I {}
+
+/// An attempt starts no further item after this time.
+const ATTEMPT_NS: u64 = 100_000;
 
 /// What earlier calls have learned, by their place in the source.
 static LEARNED: Mutex<BTreeMap<&'static Location<'static>, Forecasts>> =
@@ -129,7 +133,8 @@ struct Run<R> {
 }
 
 struct Ended<R> {
-    results: BTreeMap<usize, R>,
+    /// The results of each attempt, by the index of its first item.
+    results: BTreeMap<usize, Vec<R>>,
     panic: Option<Box<dyn std::any::Any + Send>>,
     /// How many threads have not ended.
     threads: usize,
@@ -141,6 +146,17 @@ fn source(location: &'static Location<'static>) -> Source {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Takes up to `count` items, or fewer if they take time to make, since they may then be large.
+fn take<T>(items: &mut impl Iterator<Item = T>, count: usize, taken: &mut VecDeque<T>) {
+    let began_ns = fast_clock::now_ns();
+    for item in items.take(count) {
+        taken.push_back(item);
+        if fast_clock::now_ns() >= began_ns + ATTEMPT_NS {
+            break;
+        }
+    }
 }
 
 impl<R> Run<R> {
@@ -181,18 +197,25 @@ impl<R> Run<R> {
     ) {
         let initial_resident_bytes = self.heap.resident_bytes(self.now_ns());
         let worked = catch_unwind(AssertUnwindSafe(|| {
-            while self.wait_for_reader(initial_resident_bytes) {
-                let Some((index, item)) = lock(items).next() else { break };
-                let work = || {
-                    let began_ns = fast_clock::now_ns();
-                    let result = work(item);
-                    self.work_ns.fetch_add(fast_clock::now_ns().saturating_sub(began_ns), Relaxed);
-                    self.items.fetch_add(1, Relaxed);
-                    self.is_over.fetch_or(is_last(&result), Relaxed);
-                    result
-                };
-                let Some(result) = self.attempt(index, work) else { break };
-                lock(&self.ended).results.insert(index, result);
+            let (mut taken, mut count) = (VecDeque::new(), 1);
+            // The caller may be waiting for an item that this thread has taken.
+            while !taken.is_empty() || self.wait_for_reader(initial_resident_bytes) {
+                if taken.is_empty() {
+                    take(&mut *lock(items), count, &mut taken);
+                }
+                let Some(&(index, _)) = taken.front() else { break };
+                let mut results = Vec::with_capacity(taken.len());
+                let work = || self.work_off(&mut taken, &mut results, work, is_last);
+                let Some(work_ns) = self.attempt(index, work) else { break };
+                self.work_ns.fetch_add(work_ns, Relaxed);
+                self.items.fetch_add(results.len(), Relaxed);
+                results.shrink_to_fit();
+                let mut ended = lock(&self.ended);
+                // Later items may be slow, so a thread takes only a small part of the work so far.
+                let fitting = results.len() * (ATTEMPT_NS / 2) as usize / work_ns.max(1) as usize;
+                count = fitting.min(index / (8 * ended.threads)).max(1);
+                ended.results.insert(index, results);
+                drop(ended);
                 if index == self.next_index.load(Relaxed) {
                     self.has_result.notify_one();
                 }
@@ -205,6 +228,27 @@ impl<R> Run<R> {
             ended.panic.get_or_insert(panic);
         }
         self.has_result.notify_one();
+    }
+
+    /// Runs the items of one attempt, and returns how long they have taken.
+    fn work_off<T>(
+        &self,
+        taken: &mut VecDeque<(usize, T)>,
+        results: &mut Vec<R>,
+        work: &impl Fn(T) -> R,
+        is_last: fn(&R) -> bool,
+    ) -> u64 {
+        let (began_ns, mut work_ns) = (fast_clock::now_ns(), 0);
+        while work_ns < ATTEMPT_NS
+            && !self.is_over.load(Relaxed)
+            && let Some((_, item)) = taken.pop_front()
+        {
+            if is_last(results.push_mut(work(item))) {
+                self.is_over.store(true, Relaxed);
+            }
+            work_ns = fast_clock::now_ns().saturating_sub(began_ns);
+        }
+        work_ns
     }
 
     /// Waits while results that the caller has not taken fill half of the memory. Returns whether
@@ -224,8 +268,8 @@ impl<R> Run<R> {
         !self.is_over.load(Relaxed)
     }
 
-    /// Runs one item when it has room; `None` if the run is over before that.
-    fn attempt(&self, index: usize, work: impl FnOnce() -> R) -> Option<R> {
+    /// Runs `work` when its first item has room; `None` if the run is over before that.
+    fn attempt<T>(&self, index: usize, work: impl FnOnce() -> T) -> Option<T> {
         let attempt =
             self.heap.open(self.facts(index), Priority::Normal, None, None, None, self.now_ns());
         let _closing = Closing(self, &attempt);
@@ -296,24 +340,24 @@ impl<R> Drop for Closing<'_, R> {
     }
 }
 
-/// The results in the order of the items. Dropping it ends the run.
+/// The results of the attempts in the order of the items. Dropping it ends the run.
 struct Results<'a, R>(&'a Run<R>);
 
 impl<R> Iterator for Results<'_, R> {
-    type Item = R;
+    type Item = Vec<R>;
 
-    fn next(&mut self) -> Option<R> {
+    fn next(&mut self) -> Option<Vec<R>> {
         let run = self.0;
         loop {
             let mut ended = lock(&run.ended);
-            if let Some(result) = ended.results.remove(&run.next_index.load(Relaxed)) {
-                run.next_index.fetch_add(1, Relaxed);
-                return Some(result);
+            if let Some(results) = ended.results.remove(&run.next_index.load(Relaxed)) {
+                run.next_index.fetch_add(results.len(), Relaxed);
+                return Some(results);
             }
             if ended.threads == 0 {
                 // An item before the one that has failed may never have started.
                 let Some(panic) = ended.panic.take() else {
-                    return ended.results.pop_first().map(|(_, result)| result);
+                    return ended.results.pop_first().map(|(_, results)| results);
                 };
                 drop(ended);
                 resume_unwind(panic);

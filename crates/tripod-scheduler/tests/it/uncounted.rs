@@ -136,6 +136,19 @@ fn threads_borrow_their_inputs_and_keep_the_order() {
 }
 
 #[test]
+fn tiny_items_keep_their_order_and_their_error_beside_slow_ones() {
+    let memory = contained(200).1;
+    let work = |index: u32| {
+        let began = std::time::Instant::now();
+        while index % 9973 < 3 && began.elapsed() < MS {}
+        if index == 150_000 { Err(index) } else { Ok(Box::new(index)) }
+    };
+    let all: Result<Vec<_>, _> = (0..150_000).map_within(&memory, work);
+    assert!(all.unwrap().into_iter().map(|it| *it).eq(0..150_000));
+    assert_eq!((0..).map_within::<_, Result<Vec<_>, _>>(&memory, work).err(), Some(150_000));
+}
+
+#[test]
 fn brief_calls_run_on_the_calling_thread_until_one_takes_long() {
     let (memory, caller) = (contained(200).1, std::thread::current().id());
     let call = |first_takes: Duration| -> Vec<(usize, bool)> {

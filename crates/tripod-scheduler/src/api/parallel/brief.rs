@@ -7,9 +7,9 @@ use std::sync::Mutex;
 
 use super::lock;
 
-/// What it costs to start the threads of a call, and to pass one item through the rule.
+/// What it costs to start the threads of a call, and to pass one item through a thread.
 const CALL_NS: u64 = 1_000_000;
-const ITEM_NS: u64 = 2_000;
+const ITEM_NS: u64 = 100;
 /// A call is expected to be brief after this many brief calls in a row. If it is not, one item runs
 /// alone before the threads start.
 const ROW: u8 = 3;
