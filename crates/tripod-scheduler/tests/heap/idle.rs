@@ -46,6 +46,25 @@ fn blocking_workers_do_not_wait_for_minutes_beside_idle_ones() {
     }
 }
 
+#[test]
+fn small_blocking_tasks_reach_their_barrier_after_a_large_one() {
+    run_alone();
+    let began = std::time::Instant::now();
+    on_threads(2, async {
+        let (scheduler, _memory) = within(160);
+        for (count, mib) in [(1, 100), (60, 0)] {
+            let barrier = Arc::new(std::sync::Barrier::new(count));
+            let submit = |barrier: Arc<std::sync::Barrier>| {
+                scheduler
+                    .submit(Task::blocking(move |_| drop((rows(mib), barrier.wait()))))
+                    .unwrap()
+            };
+            join_all(std::iter::repeat_n(barrier, count).map(submit)).await;
+        }
+    });
+    assert!(began.elapsed() < 40 * SECOND, "one task has started each second");
+}
+
 #[cfg(feature = "tower")]
 #[tokio::test(start_paused = true)]
 async fn long_polls_are_not_refused_after_a_large_answer_of_their_route() {

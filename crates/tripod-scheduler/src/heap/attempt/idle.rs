@@ -44,9 +44,8 @@ impl Attempt {
     /// again before its next poll. Other work cannot, so an item of a batch keeps all for that: it
     /// is like the others, and will end.
     ///
-    /// Only the whole process shows whether handed-off work `lacks_heap`. The class forgets a
-    /// false forecast for such work or for native memory, because it may stem from other work, and
-    /// no task may ever end to correct it.
+    /// The class lowers a false forecast for such other work, since no task may ever end to correct
+    /// it. Only the whole process shows whether handed-off work `lacks_heap`.
     pub(in crate::heap) fn release_if_idle(
         &self,
         state: &mut AttemptState,
@@ -57,13 +56,16 @@ impl Attempt {
         if !self.is_idle(state, now_ns) || (is_item && self.task.sort == Sort::Blocking) {
             return;
         }
-        let has_peaked = self.has_peaked(state);
+        let (has_peaked, own_bytes) = (self.has_peaked(state), state.reserved.own_bytes);
         state.kept_bytes = 0;
         self.reserve(state, 0);
         if is_item {
             return;
         }
         let (size_bytes, native_bytes) = (self.size_bytes(state), state.native_peak_bytes);
+        if self.task.sort == Sort::Blocking && own_bytes > with_tolerance(state.taught_bytes) {
+            self.change_forecasts(state, |it| it.work.halve(size_bytes, state.taught_bytes));
+        }
         if lacks_heap && std::mem::take(&mut state.reserved.outside_bytes) > 0 {
             state.is_unforeseen = true;
             if !has_peaked {
