@@ -46,3 +46,16 @@ async fn a_measure_is_taken_and_logged_once_unless_it_is_switched_off() {
         assert_eq!(lines.map(|line| log.matches(line).count()), switches.map(usize::from), "{log}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_roomy_container_keeps_huge_pages_until_the_process_nears_its_half() {
+    for (resident_mib, lines) in [(700, 0), (800, 1)] {
+        let (container, builder) = Container::of(2048, 1600);
+        container.set_resident_mib(resident_mib);
+        let (scheduler, (note, notes)) = (builder.build().unwrap(), std::sync::mpsc::channel());
+        let _logging = tracing::subscriber::set_default(Notes(support::Warnings(note)));
+        scheduler.submit(Task::new(async {})).unwrap().await.unwrap();
+        let log = String::from_iter(notes.try_iter());
+        assert_eq!(log.matches("huge pages are now off").count(), lines, "{log}");
+    }
+}
