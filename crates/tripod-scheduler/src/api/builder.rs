@@ -439,8 +439,8 @@ impl TaskSchedulerBuilder {
     /// children; default: true.
     ///
     /// It does so if the [heap is counted](Self::count_heap) against a budget of more than half of
-    /// the container's limit, once the process is within 256 MiB of that half. Huge pages can make
-    /// the heap half as large again.
+    /// the container's limit, once the process fills that half, or at once if the limit is below
+    /// 512 MiB. Huge pages can make the heap half as large again.
     pub fn avoid_huge_pages(mut self, avoids: bool) -> Self {
         self.heap.avoids_huge_pages = avoids;
         self

@@ -9,8 +9,8 @@ use tripod_memory::heap::avoid_huge_pages;
 use super::explain::mib;
 use super::{Heap, Sort, TaskFacts, lock};
 
-/// How much a process is assumed to grow before the next task starts.
-const LEAP_BYTES: u64 = 256 << 20;
+/// A process may reach this size before its second task starts.
+const FIRST_BYTES: u64 = 256 << 20;
 
 /// The measures that are in force.
 #[derive(Debug, Default)]
@@ -24,11 +24,11 @@ impl Heap {
     pub(super) fn take_measures(&self, task: &TaskFacts, now_ns: u64) {
         let Some((load, room)) = self.budget.as_ref().filter(|_| self.is_counted) else { return };
         let Some(container_bytes) = lock(room).limit_bytes(now_ns) else { return };
-        // Huge pages make some programs a fifth faster, but can make the heap half as large again.
+        // Huge pages make some programs much faster, but can make the heap half as large again.
         // Once the container is full, it is too late to get rid of them.
         if self.options.avoids_huge_pages
             && !self.measures.avoids_huge_pages.load(Relaxed)
-            && load.limit_bytes().min(self.resident_bytes(now_ns) + LEAP_BYTES)
+            && load.limit_bytes().min(self.resident_bytes(now_ns).max(FIRST_BYTES))
                 > container_bytes / 2
             && !self.measures.avoids_huge_pages.swap(true, Relaxed)
         {

@@ -48,8 +48,8 @@ async fn a_measure_is_taken_and_logged_once_unless_it_is_switched_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_roomy_container_keeps_huge_pages_until_the_process_nears_its_half() {
-    for (resident_mib, lines) in [(700, 0), (800, 1)] {
+async fn a_roomy_container_keeps_huge_pages_until_the_process_fills_half_of_it() {
+    for (resident_mib, lines) in [(1000, 0), (1100, 1)] {
         let (container, builder) = Container::of(2048, 1600);
         container.set_resident_mib(resident_mib);
         let (scheduler, (note, notes)) = (builder.build().unwrap(), std::sync::mpsc::channel());
