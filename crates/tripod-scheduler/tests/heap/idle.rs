@@ -12,7 +12,7 @@ async fn workers_that_free_what_they_needed_to_start_all_start_at_once() {
     let _workers = Vec::from_iter((0..50).map(submit));
     let began = tokio::time::Instant::now();
     gate.until_arrivals(50).await;
-    assert!(began.elapsed() < SECOND, "{:?}", began.elapsed());
+    assert!(began.elapsed() < 50 * MS, "{:?}", began.elapsed());
 }
 
 /// Starts blocking workers one after another. Each needs `mib` to start, and may keep it.
