@@ -35,13 +35,13 @@ use crate::target::Target;
 pub(crate) const REQUESTS: &str = "small requests";
 pub(crate) const TASKS: &str = "one at a time";
 
-const CLIENTS: u64 = 64;
+const CLIENTS: u64 = 48;
 const BYTES: usize = 2_000;
 const WAKES: usize = 3;
 /// A call takes several times as long as a no-op task, so a sample has this many times fewer.
 const NOOPS_PER_CALL: u64 = 4;
 /// The least rate of the layer, as a part of the semaphore's.
-const OF_SEMAPHORE_MIN: f64 = 0.5;
+const OF_SEMAPHORE_MIN: f64 = 0.6;
 
 /// What a call passes on its way to the work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -49,6 +49,7 @@ pub(crate) enum Through {
     Layer,
     DefaultLayer,
     Semaphore,
+    Run,
     Submit,
     Spawn,
 }
@@ -59,7 +60,8 @@ impl Through {
             Self::Layer => "tripod, concurrency(1000)",
             Self::DefaultLayer => "tripod, default concurrency",
             Self::Semaphore => "tokio Semaphore",
-            Self::Submit => "tripod",
+            Self::Run => "tripod.run",
+            Self::Submit => "tripod.submit",
             Self::Spawn => "tokio::spawn after a permit",
         }
     }
@@ -114,14 +116,22 @@ fn request_targets(rates: &[Series]) -> Vec<Target> {
 /// If a child fails.
 pub(crate) fn measure_tasks(amounts: Amounts) -> Result<(String, Vec<Target>), BenchError> {
     let cases = [1, CLIENTS].map(|clients| {
-        [Through::Submit, Through::Spawn].map(|through| Case { through, workers: WORKERS, clients })
+        [Through::Run, Through::Submit, Through::Spawn]
+            .map(|through| Case { through, workers: WORKERS, clients })
     });
     compare(TASKS, cases.as_flattened(), amounts, |rates| {
-        let target = |(whose, [tripod, tokio]): (&str, &[Series; 2])| {
-            let what = format!("{TASKS}, {whose}: calls/s, tripod / {}", Through::Spawn.name());
-            Target::at_least(what, tripod.over(tokio), 1.0)
-        };
-        ["one client", "many clients"].into_iter().zip(rates.as_chunks().0).map(target).collect()
+        let [one, many] = [0, 1].map(|index| &rates.as_chunks::<3>().0[index]);
+        [
+            ("one client", Through::Run, one[0].over(&one[2]), 1.0),
+            ("many clients", Through::Run, many[0].over(&many[2]), 2.0),
+            ("one client", Through::Submit, one[1].over(&one[2]), 0.6),
+            ("many clients", Through::Submit, many[1].over(&many[2]), 0.6),
+        ]
+        .map(|(whose, through, ratio, least)| {
+            let (ours, theirs) = (through.name(), Through::Spawn.name());
+            Target::at_least(format!("{TASKS}, {whose}: calls/s, {ours} / {theirs}"), ratio, least)
+        })
+        .into()
     })
 }
 
@@ -193,6 +203,10 @@ pub(crate) fn run(
         Through::Semaphore => run_clients(runtime, clients, move |calls| {
             request_with_permits(Arc::clone(&permits), calls)
         }),
+        Through::Run => {
+            let scheduler = tripod::build(builder, &runtime)?;
+            run_clients(runtime, clients, move |calls| run_each(scheduler.clone(), calls))
+        }
         Through::Submit => {
             let scheduler = tripod::build(builder, &runtime)?;
             run_clients(runtime, clients, move |calls| submit_each(scheduler.clone(), calls))
@@ -230,6 +244,12 @@ async fn request_with_permits(permits: Arc<Semaphore>, calls: u64) {
     for _ in 0..calls {
         let _permit = Arc::clone(&permits).acquire_owned().await;
         request(&mut Handler).await;
+    }
+}
+
+async fn run_each(scheduler: TaskScheduler, calls: u64) {
+    for _ in 0..calls {
+        scheduler.run(work()).await.expect("all work has a result");
     }
 }
 

@@ -33,9 +33,7 @@ pub(crate) use deadlocks::describe_holders;
 pub(crate) use engine::{AdmissionHost, Applicant};
 pub(crate) use holdings::Holdings;
 use requester::MemoryRequester;
-#[cfg(feature = "tower")]
-pub(crate) use task_heap::Route;
-pub(crate) use task_heap::TaskHeap;
+pub(crate) use task_heap::{Route, TaskHeap};
 
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
@@ -227,7 +225,7 @@ impl Admission {
     /// called again.
     fn review_heap(&self, engine: &impl AdmissionHost) -> u64 {
         let Some(heap) = &self.heap else { return NEVER };
-        self.recall_credit(engine);
+        self.promote_holders(engine);
         let review = heap.review(|| self.awaits(engine), engine.now_ns());
         if !review.started.is_empty() {
             engine.change_queue(|queue, now, _| {
@@ -265,20 +263,20 @@ fn open_attempt(
         id: task.id(),
         kind: kind.cloned(),
         location: task.location(),
-        future: batch.is_none().then(|| task.future_type()),
-        sort: match of_task.route {
+        future: task.future_type().filter(|_| batch.is_none()),
+        sort: match task.route() {
             Some(_) => Sort::Request,
             None if of_task.is_blocking => Sort::Blocking,
             None => Sort::Async,
         },
         is_given: given_bytes > 0,
         size_bytes: task.input_bytes(),
-        has_effects: of_task.has_effects,
+        has_effects: task.route().is_some_and(|route| route.has_effects),
         batch,
         is_extra: false,
-        has_deadline: task.has_deadline() || (of_task.is_timed_in_pauses && task.has_timeout()),
+        has_deadline: task.has_deadline() || (task.is_timed_in_pauses() && task.has_timeout()),
     };
-    let route = of_task.route.as_ref().map(|route| route.name.as_str());
+    let route = task.route().map(|route| route.name.as_str());
     heap.open(identity, priority, class.flatten(), route, account, now_ns)
 }
 

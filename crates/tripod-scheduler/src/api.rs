@@ -7,14 +7,14 @@ pub(crate) mod cancel_on_drop;
 pub(crate) mod context;
 pub(crate) mod events;
 pub(crate) mod group;
+mod guard;
 pub(crate) mod handle;
 pub(crate) mod kind_limits;
 pub(crate) mod parallel;
-#[cfg(feature = "tower")]
-mod placeholder;
 pub(crate) mod recurrence;
 pub(crate) mod recurring;
 pub(crate) mod retry;
+pub(crate) mod run;
 pub(crate) mod scheduler;
 pub(crate) mod shutdown;
 pub(crate) mod task;

@@ -451,9 +451,9 @@ impl Heap {
         let ((counted, room), mut load) = self.budget.as_ref().zip(self.load(held_bytes))?;
         load.limit_bytes = load.limit_bytes.min(lock(room).limit_bytes(now_ns).unwrap_or(u64::MAX));
         let allocated_bytes = self.allocated_bytes(&load);
-        let credit_bytes = self.credit_bytes();
-        let promised_bytes = self.total.unallocated_bytes() + credit_bytes;
-        load.used_bytes += credit_bytes;
+        let advance_bytes = self.advance_bytes();
+        let promised_bytes = self.total.unallocated_bytes() + advance_bytes;
+        load.used_bytes += advance_bytes;
         if self.measures.has_brake.load(Relaxed) {
             let counted = counted.now();
             let heap_bytes = self.total.bytes() + counted.outside_bytes;

@@ -28,7 +28,7 @@
 //! # Start with these
 //! | type | use it to |
 //! |---|---|
-//! | [`TaskScheduler`] | set the limits, submit tasks, and shut down |
+//! | [`TaskScheduler`] | set the limits, run and submit work, and shut down |
 //! | [`Task`] | describe a piece of work and its options |
 //! | [`Priority`] | say how urgent a task is |
 //! | [`TaskHandle`] | await or cancel a task |
@@ -88,6 +88,7 @@ pub use api::parallel::ParallelExt;
 pub use api::recurrence::{MissedRuns, Recurrence, RecurrenceError};
 pub use api::recurring::RecurringTask;
 pub use api::retry::Retry;
+pub use api::run::{IntoRun, Run};
 pub use api::scheduler::{TaskFilter, TaskScheduler};
 pub use api::shutdown::{Shutdown, ShutdownReport, UnstartedTask};
 pub use api::task::{IntoTask, Task};

@@ -215,6 +215,25 @@ impl Tripod {
         self.scheduler.submit(work)
     }
 
+    /// Runs a future within the budget, and returns its result; see [`TaskScheduler::run`]. The
+    /// future may borrow.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), tripod::Error> {
+    /// let tripod = tripod::Tripod::new()?;
+    /// let text = String::from("a long document");
+    /// assert_eq!(tripod.run(async { text.split(' ').count() }).await?, 3);
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[inline]
+    #[track_caller]
+    pub fn run<W: scheduler::IntoRun>(&self, work: W) -> W::Run {
+        self.scheduler.run(work)
+    }
+
     /// Returns a layer for axum or tonic, which starts each request when its memory is free. For
     /// priorities, timeouts and other options, build a
     /// [`SchedulerLayer`](scheduler::SchedulerLayer) instead.

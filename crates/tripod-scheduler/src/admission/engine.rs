@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use tripod_model::Priority;
 
-use super::{Holdings, TaskHeap};
+use super::{Holdings, Route, TaskHeap};
 use crate::heap::{Attempt, Class, Light};
 use crate::queue::{Queue, TaskEffect, TaskId};
 
@@ -106,7 +106,13 @@ pub(crate) trait Applicant {
     /// The place in the source code where the task was submitted.
     fn location(&self) -> &'static Location<'static>;
 
-    fn future_type(&self) -> TypeId;
+    fn future_type(&self) -> Option<TypeId>;
+
+    /// The route, if the task serves an HTTP request.
+    fn route(&self) -> Option<&Route>;
+
+    /// The class of the task at this priority; `None` if the task cannot be light.
+    fn light_class(&self, priority: Priority) -> Option<&Class>;
 
     /// The name of the task's kind, and the heap class of that kind.
     fn kind_and_class(&self) -> Option<(&Arc<str>, Option<&Arc<Class>>)>;
@@ -115,6 +121,11 @@ pub(crate) trait Applicant {
 
     /// Whether the task has a timeout for each attempt.
     fn has_timeout(&self) -> bool;
+
+    /// Whether that timeout runs during pauses, because a client waits for the task.
+    fn is_timed_in_pauses(&self) -> bool {
+        self.route().is_some() || self.task_heap().is_some_and(|heap| heap.is_timed_in_pauses)
+    }
 
     /// Whether the task has to end by a fixed time.
     fn has_deadline(&self) -> bool;

@@ -6,31 +6,18 @@ use tripod_memory::heap::uncounted;
 use tripod_model::Priority;
 
 use super::{Admission, AdmissionHost, Applicant, measure, open_attempt};
-use crate::heap::{Class, Heap, Sort, Source};
+use crate::heap::{Class, Heap, Sort};
 
-/// Calls `with` with the class of a task, and the size by which that class learns. Returns `None`
-/// if the task cannot be light.
+/// The class of a task, and the size by which that class learns; `None` if the task cannot be
+/// light.
 #[inline]
-fn with_class<R>(
-    heap: &Heap,
-    task: &impl Applicant,
-    priority: Priority,
-    with: impl FnOnce(&Class, u64) -> R,
-) -> Option<R> {
-    if let Some(route) = task.task_heap().and_then(|of_task| of_task.route.as_ref()) {
+fn class_of(task: &impl Applicant, priority: Priority) -> Option<(&Class, u64)> {
+    let size_bytes = match task.route() {
         // The need of a request without a length is known only as its body arrives.
-        let size_bytes = Sort::Request.learned_size(task.input_bytes()?);
-        return Some(with(route.class.as_deref()?, size_bytes));
-    }
-    let size_bytes = task.input_bytes().unwrap_or(0);
-    match task.kind_and_class() {
-        Some((_, class)) => Some(with(class?, size_bytes)),
-        None => {
-            let source =
-                Source { location: task.location(), future: Some(task.future_type()), priority };
-            Some(heap.with_class_of(source, |class| with(class, size_bytes)))
-        }
-    }
+        Some(_) => Sort::Request.learned_size(task.input_bytes()?),
+        None => task.input_bytes().unwrap_or(0),
+    };
+    Some((task.light_class(priority)?, size_bytes))
 }
 
 /// Starts the attempt of a task as a light one, if it can be.
@@ -43,10 +30,9 @@ pub(super) fn start(heap: &Heap, task: &impl Applicant, priority: Priority, now_
     if needs_more || !task.light().is_unused() {
         return false;
     }
-    let start = |class: &Class, size_bytes| {
+    class_of(task, priority).is_some_and(|(class, size_bytes)| {
         heap.start_light(task.light(), task.id(), class, size_bytes, now_ns)
-    };
-    with_class(heap, task, priority, start) == Some(true)
+    })
 }
 
 /// Polls a future as a part of a light attempt. Returns `None` without a poll if the attempt is a
@@ -58,7 +44,7 @@ pub(super) fn poll<E: AdmissionHost, R>(
     task: &E::Task,
     poll: impl FnOnce() -> Poll<R>,
 ) -> Option<Poll<R>> {
-    let outlook = with_class(heap, task, task.priority(), Class::outlook).flatten();
+    let outlook = class_of(task, task.priority()).and_then(|(class, bytes)| class.outlook(bytes));
     let Some((result, is_surprise)) = heap.poll_light(task.light(), outlook, poll) else {
         promote(engine, heap, task);
         return None;
@@ -90,11 +76,11 @@ fn promote<E: AdmissionHost>(engine: &E, heap: &Heap, task: &E::Task) {
 }
 
 impl Admission {
-    /// If a task waits for room, promotes the light attempts that have credit, so that the gate
+    /// If a task waits for room, promotes the light attempts that have an advance, so that the gate
     /// knows who holds that memory.
-    pub(super) fn recall_credit(&self, engine: &impl AdmissionHost) {
+    pub(super) fn promote_holders(&self, engine: &impl AdmissionHost) {
         let Some(heap) = &self.heap else { return };
-        let holders = heap.credit_holders();
+        let holders = heap.advance_holders();
         if !holders.is_empty() && heap.has_waiters() {
             let tasks = holders.into_iter().filter_map(|id| engine.task(id));
             tasks.for_each(|task| promote(engine, heap, &task));

@@ -59,7 +59,7 @@ impl Admission {
                 peak_bytes: usage.peak_bytes,
             }
         }));
-        let light = self.counted_heap().map(Heap::credit_holders).unwrap_or_default();
+        let light = self.counted_heap().map(Heap::advance_holders).unwrap_or_default();
         largest.extend(light.into_iter().filter_map(|id| {
             let task = engine.task(id).filter(|task| task.light().is_on())?;
             let HeapUsage { bytes, peak_bytes, .. } = task.light().usage()?;

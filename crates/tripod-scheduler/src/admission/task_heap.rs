@@ -12,6 +12,8 @@ use crate::reports::error::TaskError;
 #[derive(Debug)]
 pub(crate) struct Route {
     pub(crate) name: String,
+    /// Whether its method may change something.
+    pub(crate) has_effects: bool,
     /// The route's class, if its requests may be light.
     pub(crate) class: Option<Arc<Class>>,
 }
@@ -19,12 +21,8 @@ pub(crate) struct Route {
 #[derive(Debug, Default)]
 pub(crate) struct TaskHeap {
     pub(crate) limit_bytes: Option<u64>,
-    /// The route, if the task serves an HTTP request.
-    pub(crate) route: Option<Arc<Route>>,
     /// The length of the request's body, unless the task has a profile that says it.
     pub(crate) body_bytes: Option<u64>,
-    /// Whether the request has a method that may change something.
-    pub(crate) has_effects: bool,
     pub(crate) is_timed_in_pauses: bool,
     pub(crate) is_blocking: bool,
     /// Whether the task asks for a reservation.

@@ -19,7 +19,7 @@ pub(super) enum Timeout {
 }
 
 fn of(task: &impl Applicant) -> Option<MutexGuard<'_, Timeout>> {
-    let heap = task.holdings()?.heap.as_ref().filter(|heap| !heap.is_timed_in_pauses)?;
+    let heap = task.task_heap().filter(|_| !task.is_timed_in_pauses())?;
     Some(heap.timeout.lock().unwrap_or_else(PoisonError::into_inner))
 }
 

@@ -57,20 +57,13 @@ impl<T> TaskHandle<T> {
         Self { task, awaiter: Awaiter::default(), cancels: false }
     }
 
-    #[cfg(feature = "tower")]
+    #[inline]
     pub(crate) fn task(&self) -> &TaskRef {
         self.task.task()
     }
 
-    /// Whether the task has ended. If not, the waker of `cx` is woken when it does. Unlike a poll,
-    /// this leaves the result in place, and lends nothing to the task.
-    #[cfg(feature = "tower")]
-    pub(crate) fn has_ended(&mut self, cx: &Context<'_>) -> bool {
-        self.task.is_finalized(cx)
-    }
-
     /// Ends a wait, so that the end of the task wakes nothing.
-    #[cfg(feature = "tower")]
+    #[inline]
     pub(crate) fn stop_waiting(&mut self) {
         self.awaiter.leave(self.task.task().shared(), self.task.task().id());
         self.task.stop_waiting();
@@ -181,14 +174,9 @@ impl<T> TaskHandle<T> {
     }
 
     /// Makes the drop of the handle cancel the task, instead of detaching it.
-    pub fn cancel_on_drop(self) -> CancelOnDrop<T> {
-        CancelOnDrop::new(self.cancelling())
-    }
-
-    /// Makes a drop of the handle cancel the task.
-    pub(crate) fn cancelling(mut self) -> Self {
+    pub fn cancel_on_drop(mut self) -> CancelOnDrop<T> {
         self.cancels = true;
-        self
+        CancelOnDrop::new(self)
     }
 
     /// Makes the drop of the handle detach the task.
@@ -210,6 +198,7 @@ impl<T> TaskHandle<T> {
 impl<T> Future for TaskHandle<T> {
     type Output = Result<T, TaskError>;
 
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Some(awaiter) = current::task() else { return self.task.poll(cx) };
         self.lend_priority(&awaiter);

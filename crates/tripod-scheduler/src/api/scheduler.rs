@@ -12,6 +12,7 @@ use crate::api::events::TaskEvents;
 use crate::api::group::TaskGroup;
 use crate::api::handle::TaskHandle;
 use crate::api::kind_limits::KindLimits;
+use crate::api::run::IntoRun;
 use crate::api::shutdown::Shutdown;
 use crate::api::task::{IntoTask, Task};
 use crate::engine::shared::{IfFull, SchedulerCore};
@@ -141,6 +142,37 @@ impl TaskScheduler {
     #[track_caller]
     pub fn submit<W: IntoTask>(&self, work: W) -> Result<TaskHandle<W::Output>, SubmitError> {
         work.into_task().submitted_at(Location::caller()).submit_to(self.shared())
+    }
+
+    /// Runs a future once its memory and its permits are free, and returns its result.
+    ///
+    /// The caller itself polls the future, so it may borrow, need not be `Send`, and sees the
+    /// caller's task-locals and spans. In all else the work is a task: it waits by its priority,
+    /// its heap is counted, a panic becomes an error, and a shutdown waits for it. Priorities
+    /// decide which work starts next, but not which is polled next. The [`Run`](crate::Run) takes
+    /// options, and dropping it cancels the work.
+    ///
+    /// A [`Task`], such as one that [blocks](Task::blocking), is [submitted](Self::submit) and
+    /// awaited instead, and is likewise cancelled by a drop.
+    ///
+    /// # Examples
+    /// ```
+    /// use std::time::Duration;
+    /// use tripod_scheduler::{Priority, TaskScheduler};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let scheduler = TaskScheduler::builder().build()?;
+    /// let rows = vec![1, 2, 3];
+    /// let sum = scheduler.run(async { rows.iter().sum::<u32>() });
+    /// assert_eq!(sum.priority(Priority::High).timeout(Duration::from_secs(5)).await?, 6);
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[inline]
+    #[track_caller]
+    pub fn run<W: IntoRun>(&self, work: W) -> W::Run {
+        work.into_run(self, Location::caller())
     }
 
     /// Like [`submit`](Self::submit), but waits while the queue is full.

@@ -1,6 +1,5 @@
 //! Tasks and their options.
 
-#[cfg(feature = "tower")]
 mod in_place;
 
 use std::fmt;
@@ -11,19 +10,15 @@ use std::time::{Duration, Instant, SystemTime};
 use tripod_model::Priority;
 
 use crate::adaptive::TaskProfile;
-#[cfg(feature = "tower")]
-use crate::admission::Route;
 use crate::api::context::TaskContext;
 use crate::api::group::TaskGroup;
 use crate::api::handle::TaskHandle;
 use crate::api::retry::Retry;
 use crate::engine::callback::Callback;
-#[cfg(feature = "tower")]
-#[cfg(feature = "tower")]
-use crate::engine::caller::Caller;
 use crate::engine::cell::NewTask;
 use crate::engine::current;
 use crate::engine::shared::{IfFull, SchedulerCore};
+use crate::engine::site::Site;
 use crate::engine::times::Times;
 use crate::queue::{CancelScope, ColdFields, Executor, Rate, SubmitRefusal, TaskId, nanos};
 use crate::reports::error::SubmitError;
@@ -674,24 +669,14 @@ impl<T> Task<T> {
         self.new_task.priority()
     }
 
-    /// Marks the task as a placeholder, which only holds permits and memory for a future that is
-    /// polled elsewhere.
+    /// Sets the length of a request's body. A request without a body and without options needs no
+    /// room for that.
     #[cfg(feature = "tower")]
-    pub(crate) fn into_placeholder(mut self) -> Self {
-        self.new_task.extra_mut().caller = Some(Caller::default());
-        self
-    }
-
-    /// Marks the task as an HTTP request, whose heap need is learned separately for this route.
-    #[cfg(feature = "tower")]
-    pub(crate) fn on_route(
-        mut self,
-        route: Arc<Route>,
-        has_effects: bool,
-        body_bytes: Option<u64>,
-    ) -> Self {
-        let heap = self.new_task.extra_mut().holdings.heap.get_or_insert_default();
-        (heap.route, heap.has_effects, heap.body_bytes) = (Some(route), has_effects, body_bytes);
+    #[inline]
+    pub(crate) fn with_body(mut self, bytes: Option<u64>) -> Self {
+        if bytes != Some(0) || self.new_task.extra().is_some() {
+            self.new_task.extra_mut().holdings.heap.get_or_insert_default().body_bytes = bytes;
+        }
         self
     }
 
@@ -749,25 +734,30 @@ impl<T> Task<T> {
         shared: &Arc<SchedulerCore>,
         if_full: IfFull,
     ) -> Result<TaskHandle<T>, (SubmitError, Self)> {
+        let enqueue = |mut task: Self| {
+            if let Err(error) = task.prepare(shared) {
+                return Err((error, task));
+            }
+            let site = shared.site_of_source(task.new_task.location(), task.new_task.future_type());
+            task.enqueue(shared, site, if_full)
+        };
         if shared.admission.counted_heap().is_none() {
-            return self.enqueue(shared, if_full);
+            return enqueue(self);
         }
         // The scheduler's tables outlive the submitting task, so they must not count as that task's
         // heap.
-        tripod_memory::heap::uncounted(|| self.enqueue(shared, if_full))
+        tripod_memory::heap::uncounted(|| enqueue(self))
     }
 
     #[inline]
     fn enqueue(
-        mut self,
+        self,
         shared: &Arc<SchedulerCore>,
+        site: Arc<Site>,
         if_full: IfFull,
     ) -> Result<TaskHandle<T>, (SubmitError, Self)> {
-        if let Err(error) = self.prepare(shared) {
-            return Err((error, self));
-        }
         let executor = self.executor;
-        match shared.submit(self.new_task, executor, if_full) {
+        match shared.submit(self.new_task, site, executor, if_full) {
             Ok(handle) => Ok(TaskHandle::new(handle)),
             Err((refusal, new_task)) => {
                 let error = match refusal {

@@ -166,7 +166,7 @@ impl<R> SchedulerLayer<R> {
         if self.options.is_empty() {
             return self.with_own(Task::new(serve(request)), priority);
         }
-        let options = self.with_options(&request, self.with_own(Task::new(async {}), priority));
+        let options = self.with_options(&request, self.with_own(Task::of_options(), priority));
         Task::new(serve(request)).with_options_of(options)
     }
 

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `stage` | before submission, the [`NewTask`]; then the thread that has set `RUNNING`; from `ENDED` on, the thread that finalizes the task; from `FINALIZED` on, the handle, or the finalizing thread if there is none |
 //! | `waiter` | the handle while `WAITER` is not set, otherwise the thread that finalizes the task |
-//! | `id`, `submitter`, `shared`, `location`, `timeout` | written by the [`NewTask`] before others see the cell; read-only afterwards |
+//! | `id`, `submitter`, `site`, `location`, `timeout` | written by the [`NewTask`] before others see the cell; read-only afterwards |
 //! | `extra` | likewise, but a task that has none can get one later |
 //! | `place` | written under the lock of a shard of credit, before the task's token exists; read-only afterwards |
 //!
@@ -33,6 +33,7 @@
 )]
 
 mod handle;
+mod in_place;
 mod late_extra;
 #[cfg(all(test, loom))]
 mod model;
@@ -62,6 +63,7 @@ use crate::engine::extra::{DescribeError, Extra};
 use crate::engine::kind::Kind;
 use crate::engine::panics::{Panic, catch};
 use crate::engine::shared::SchedulerCore;
+use crate::engine::site::Site;
 use crate::engine::variant;
 use crate::heap::Light;
 use crate::queue::lifecycle::{LifecycleEnd, LifecycleEvent};
@@ -71,6 +73,7 @@ use crate::reports::error::TaskError;
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Ordering, UnsafeCell};
 
 pub(crate) use handle::HandleRef;
+pub(crate) use in_place::Turn;
 pub(crate) use new_task::NewTask;
 
 use late_extra::LateExtra;
@@ -102,12 +105,15 @@ const EXPIRED: u64 = 1 << 10;
 const ABORT: u64 = 1 << 9;
 /// `waiter` contains a waker, from the current wait or from an earlier wait.
 const HAS_WAKER: u64 = 1 << 11;
+/// The task is work [in place](in_place), so the future in its cell is never polled.
+const IN_PLACE: u64 = 1 << 12;
 /// The amount that one reference adds to `state`. The reference count is in the bits from here
 /// upward.
 const REFERENCE: u64 = 1 << 16;
 
 /// The message of an `Err` whose type the scheduler cannot print.
 const UNKNOWN_ERR: &str = "the task returned an `Err`; add `fail_on_err` to see its text";
+const ERR_IN_PLACE: &str = "the work returned an `Err` to its caller";
 
 /// The part of a cell that is independent of the type of its future.
 #[repr(C)]
@@ -117,7 +123,7 @@ pub(crate) struct CellHeader {
     id: UnsafeCell<TaskId>,
     /// The task that has submitted this one, or `TaskId::NONE`.
     submitter: UnsafeCell<TaskId>,
-    shared: UnsafeCell<Option<Arc<SchedulerCore>>>,
+    site: UnsafeCell<Option<Arc<Site>>>,
     extra: UnsafeCell<LateExtra>,
     /// Where the task was submitted.
     location: UnsafeCell<&'static Location<'static>>,
@@ -457,10 +463,15 @@ impl TaskRef {
     }
 
     #[inline]
-    pub(crate) fn shared(&self) -> &Arc<SchedulerCore> {
+    pub(crate) fn site(&self) -> &Site {
         // SAFETY: written before the cell was shared.
-        let shared = unsafe { &*self.header().shared.read() };
-        shared.as_ref().expect("a submitted task has a scheduler")
+        let site = unsafe { &*self.header().site.read() };
+        site.as_ref().expect("a submitted task has a site")
+    }
+
+    #[inline]
+    pub(crate) fn shared(&self) -> &Arc<SchedulerCore> {
+        &self.site().core
     }
 
     #[inline]
@@ -488,19 +499,13 @@ impl TaskRef {
 
     #[inline]
     pub(crate) fn kind(&self) -> Option<&Arc<Kind>> {
-        self.extra()?.kind.as_ref()
+        self.extra().and_then(|extra| extra.kind.as_ref()).or(self.site().kind.as_ref())
     }
 
     #[inline]
     pub(crate) fn location(&self) -> &'static Location<'static> {
         // SAFETY: written before the cell was shared.
         unsafe { *self.header().location.read() }
-    }
-
-    /// The type of the task's future.
-    #[inline]
-    pub(crate) fn future_type(&self) -> TypeId {
-        self.header().vtable.future
     }
 
     /// The task's kind and place in the source, for the log.
@@ -588,13 +593,16 @@ impl TaskRef {
     /// a poll. The caller must schedule that token.
     pub(crate) fn request_stop(&self, outcome: LifecycleEnd) -> (bool, Option<Token>) {
         let flag = if outcome == LifecycleEnd::TimedOut { TIMED_OUT } else { CANCELLED };
+        if self.is_in_place() && self.extra().is_some_and(Extra::has_grace) {
+            return (self.stop_with_grace(flag), None);
+        }
         self.signal(flag)
     }
 
     /// Asks for one more poll, and returns the token that the caller must schedule. Returns `None`
-    /// if the task already has a token, or has ended.
+    /// if the task already has a token, has ended, or is polled by its caller.
     pub(crate) fn wake(&self) -> Option<Token> {
-        self.schedule(|_| 0)
+        if self.is_in_place() { None } else { self.schedule(|_| 0) }
     }
 
     /// Ends the grace period of a task that was told to stop, so that its next poll drops the
@@ -712,6 +720,11 @@ impl Token {
     /// threads may poll it again. It gets the flag that says whether the attempt's timeout has
     /// started.
     pub(crate) fn run(self, on_pending: impl FnOnce(&TaskRef, &mut bool)) -> PollOutcome {
+        if self.0.is_in_place() {
+            let Some(token) = self.hand_over() else { return PollOutcome::Pending };
+            token.begin();
+            return token.end(Ending::Returned);
+        }
         let state = self.begin();
         let task = &self.0;
         if state & (STOP | ABORT) != 0 && self.must_drop(state) {
@@ -729,8 +742,6 @@ impl Token {
         // A light task gets its `extra` before it ceases to be light, so the order of these checks
         // matters.
         let is_measured = task.light().is_on() || task.task_heap().is_some();
-        #[cfg(feature = "tower")]
-        let is_measured = is_measured && task.extra().is_none_or(|extra| extra.caller.is_none());
         let polled = if is_measured {
             task.shared().poll_within(task, &mut cx, poll)
         } else {
@@ -854,9 +865,9 @@ impl Token {
         std::mem::forget(self);
     }
 
-    /// Whether no attempt has begun.
+    /// Whether a shutdown can give the task back: it has its future, and no attempt has begun.
     pub(crate) fn is_new(&self) -> bool {
-        self.0.extra().is_none_or(|extra| extra.attempt() == 0)
+        !self.0.is_in_place() && self.0.extra().is_none_or(|extra| extra.attempt() == 0)
     }
 
     /// Keeps the token for the next attempt. Until then the task cannot be woken.
@@ -880,8 +891,15 @@ impl Token {
         unsafe { (self.0.header().vtable.fail)(self.0.0, Box::new(error)) };
     }
 
-    /// Marks the task as ended. A value that was returned after a stop request is dropped.
     fn end(self, ending: Ending) -> PollOutcome {
+        let (ended, watch) = self.mark_ended(ending, true);
+        PollOutcome::Ended(ended, watch)
+    }
+
+    /// Marks the task as ended. A value that was returned after a stop request is dropped. A caller
+    /// that `watches` also gets a reference, if the task has a handle.
+    #[inline]
+    fn mark_ended(self, ending: Ending, watches: bool) -> (EndedTask, Option<TaskRef>) {
         let header = self.0.header();
         let flags = |state: u64| match ending {
             Ending::Failed => FAILED,
@@ -891,7 +909,7 @@ impl Token {
         let mut now = header.state.load(Ordering::Relaxed);
         loop {
             let next = (now & !(RUNNING | SCHEDULED)) | ENDED | flags(now);
-            let next = next + if now & HANDLE != 0 { REFERENCE } else { 0 };
+            let next = next + if watches && now & HANDLE != 0 { REFERENCE } else { 0 };
             match header.state.compare_exchange_weak(now, next, Ordering::AcqRel, Ordering::Relaxed)
             {
                 Ok(_) => break,
@@ -903,8 +921,8 @@ impl Token {
         {
             self.fail(self.0.stop_error(outcome));
         }
-        let watch = (now & HANDLE != 0).then(|| TaskRef(self.0.0));
-        PollOutcome::Ended(EndedTask(self.0), watch)
+        let watch = (watches && now & HANDLE != 0).then(|| TaskRef(self.0.0));
+        (EndedTask(self.0), watch)
     }
 
     /// Ends a waiting task without polling it.
@@ -946,7 +964,8 @@ impl EndedTask {
     pub(crate) fn error(&self) -> Arc<str> {
         // SAFETY: the task is not finalized, so its stage belongs to `self`.
         let message = unsafe { (self.0.header().vtable.message)(self.0.0) };
-        message.or_else(|| self.0.error()).unwrap_or_else(|| UNKNOWN_ERR.into())
+        let unknown = if self.0.is_in_place() { ERR_IN_PLACE } else { UNKNOWN_ERR };
+        message.or_else(|| self.0.error()).unwrap_or_else(|| unknown.into())
     }
 
     /// Returns how the task has ended.

@@ -6,7 +6,6 @@
 //! then the inbox.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use tripod_os::own_threads;
 
@@ -77,14 +76,13 @@ pub(crate) struct Credit {
     pub(crate) is_open: bool,
     /// The drawn permits that no task uses.
     pub(crate) permits: u32,
-    /// The IDs for requests. They stay here during a recall, unless the queue is full.
+    /// The IDs for work in place. They stay here during a recall, unless the queue is full.
     pub(crate) ids: VecDeque<TaskId>,
     running: Vec<Option<StartedOnCredit<TaskPtr>>>,
     vacant: Vec<usize>,
-    /// The ended tasks, each with the index of its kind in `kinds`. So a batch of them takes one
-    /// reference to the name.
-    ended: Vec<(EndedOnCredit, Option<usize>)>,
-    kinds: Vec<Arc<str>>,
+    ended: Vec<EndedOnCredit>,
+    /// How much work has ended in place. The history does not get it, since no caller has its ID.
+    ended_in_place: u64,
 }
 
 impl Credit {
@@ -140,27 +138,29 @@ impl Credit {
         tasks
     }
 
-    /// Keeps the end of a task for the history. Returns whether there is a batch of ends to
-    /// [report](Self::report_ends).
+    /// Notes the end of a task. Returns whether the credit has to be renewed, because it has a
+    /// batch of ends to [report](Self::report_ends), or far more IDs than it needs.
     #[inline]
-    pub(crate) fn note_end(&mut self, task: EndedOnCredit, kind: Option<&Arc<str>>) -> bool {
-        let kind = kind.map(|kind| {
-            self.kinds.iter().position(|known| Arc::ptr_eq(known, kind)).unwrap_or_else(|| {
-                self.kinds.push(Arc::clone(kind));
-                self.kinds.len() - 1
-            })
-        });
-        self.ended.push((task, kind));
+    pub(crate) fn note_end(&mut self, task: EndedOnCredit, is_in_place: bool) -> bool {
+        if is_in_place {
+            self.ended_in_place += 1;
+            self.ids.push_back(task.id.next());
+            return self.ids.len() > 4 * BATCH;
+        }
+        self.ended.push(task);
         self.ended.len() >= BATCH
     }
 
-    /// Adds the ended tasks to the history of the queue, and returns their number.
+    /// Adds the ended tasks to the history of the queue, and returns how many tasks have ended.
     pub(crate) fn report_ends(&mut self, queue: &mut Queue<TaskPtr>) -> u64 {
-        let count = self.ended.len() as u64;
-        for (task, kind) in self.ended.drain(..) {
-            queue.record(task, kind.map(|index| &self.kinds[index]));
-        }
-        self.kinds.clear();
+        let count = self.ended.len() as u64 + std::mem::take(&mut self.ended_in_place);
+        self.ended.drain(..).for_each(|task| queue.record(task));
         count
+    }
+
+    /// Brings the IDs to a batch, as far as the queue has room.
+    pub(crate) fn renew_ids(&mut self, queue: &mut Queue<TaskPtr>) {
+        self.ids.drain(BATCH.min(self.ids.len())..).for_each(|id| queue.return_id(id));
+        queue.reserve_ids(&mut self.ids, BATCH);
     }
 }

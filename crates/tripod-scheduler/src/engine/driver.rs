@@ -85,21 +85,21 @@ pub(crate) struct Driver {
 #[derive(Debug)]
 struct SearchPolicy {
     is_possible: bool,
-    credit: u8,
+    tries_left: u8,
     sleeps: u8,
 }
 
 /// After this many failed searches in a row, the driver searches only before every 64th sleep.
-const CREDIT_MAX: u8 = 4;
+const SEARCH_TRIES: u8 = 4;
 
 impl SearchPolicy {
     fn is_worth_it(&mut self) -> bool {
         self.sleeps = self.sleeps.wrapping_add(1);
-        self.is_possible && (self.credit > 0 || self.sleeps.is_multiple_of(64))
+        self.is_possible && (self.tries_left > 0 || self.sleeps.is_multiple_of(64))
     }
 
     fn note(&mut self, found: bool) {
-        self.credit = if found { CREDIT_MAX } else { self.credit.saturating_sub(1) };
+        self.tries_left = if found { SEARCH_TRIES } else { self.tries_left.saturating_sub(1) };
     }
 }
 
@@ -133,7 +133,11 @@ impl Driver {
             last_started: 0,
             light_room: 1,
             requeued_rows: 0,
-            search_policy: SearchPolicy { is_possible: may_search, credit: CREDIT_MAX, sleeps: 0 },
+            search_policy: SearchPolicy {
+                is_possible: may_search,
+                tries_left: SEARCH_TRIES,
+                sleeps: 0,
+            },
             must_report: false,
             starts: Vec::with_capacity(BATCH_MAX),
             deferred: DeferredActions::default(),

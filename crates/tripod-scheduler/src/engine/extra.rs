@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::sync::{Arc, OnceLock};
+use std::task::Waker;
 use std::time::Duration;
 
 use tokio::sync::SetOnce;
@@ -10,8 +11,6 @@ use tripod_model::Priority;
 use crate::adaptive::TaskProfile;
 use crate::admission::{Holdings, TaskHeap};
 use crate::engine::callback::Callback;
-#[cfg(feature = "tower")]
-use crate::engine::caller::Caller;
 use crate::engine::kind::Kind;
 use crate::engine::panics::catch;
 use crate::engine::spans::Spans;
@@ -42,9 +41,8 @@ pub(crate) struct Extra {
     pub(crate) describe_error: Option<DescribeError>,
     pub(crate) times: Times,
     pub(crate) holdings: Holdings,
-    /// Set if the task only holds permits and memory for a future that its caller polls.
-    #[cfg(feature = "tower")]
-    pub(crate) caller: Option<Caller>,
+    /// The waker of the caller, while work in place waits for its start.
+    caller: Mutex<Option<Waker>>,
     /// The task's spans, if tracing is on.
     spans: Option<Box<Spans>>,
     /// Whether the task has been polled. Only then does it get its grace period when it is told to
@@ -73,8 +71,7 @@ impl Default for Extra {
             describe_error: None,
             times: Times::default(),
             holdings: Holdings::default(),
-            #[cfg(feature = "tower")]
-            caller: None,
+            caller: Mutex::new(None),
             spans: None,
             has_begun: AtomicBool::new(false),
             stop: OnceLock::new(),
@@ -91,10 +88,16 @@ impl Default for Extra {
 impl Extra {
     /// The fields for a task without options that needs a full attempt. The task `is_new` if it has
     /// not started yet.
-    pub(crate) fn of_measured_task(is_new: bool) -> Self {
+    pub(crate) fn of_measured_task(is_new: bool, body_bytes: Option<u64>) -> Self {
         let mut extra = Self { attempt: AtomicU32::new(u32::from(!is_new)), ..Self::default() };
-        extra.holdings.heap = Some(TaskHeap::default());
+        extra.holdings.heap.insert(TaskHeap::default()).body_bytes = body_bytes;
         extra
+    }
+
+    /// Whether the task has an option that only the queue can honour.
+    pub(crate) fn needs_queue(&self) -> bool {
+        self.times != Times::default()
+            || self.cold.as_ref().is_some_and(|it| !it.is_unconditional())
     }
 
     /// Whether the task continues for a while after it was told to stop.
@@ -105,10 +108,8 @@ impl Extra {
     /// The size of the task's input, if that is known.
     #[inline]
     pub(crate) fn input_bytes(&self) -> Option<u64> {
-        match &self.profile {
-            Some(profile) => profile.input_bytes(),
-            None => self.holdings.heap.as_ref()?.body_bytes,
-        }
+        let of_profile = self.profile.as_ref().and_then(|profile| profile.input_bytes());
+        of_profile.or_else(|| self.holdings.heap.as_ref()?.body_bytes)
     }
 
     /// Chooses the parent of the task's spans. `submitter` belongs to the task that this thread
@@ -117,13 +118,32 @@ impl Extra {
         self.spans = Some(Box::new(Spans::new(submitter.and_then(|extra| extra.spans.as_deref()))));
     }
 
-    /// Called before each poll. Records that the task has been polled, and enters the attempt's
-    /// span if there is one.
-    pub(crate) fn enter(&self) -> Option<tracing::span::EnteredSpan> {
+    /// Records that the task has been polled.
+    #[inline]
+    pub(crate) fn note_poll(&self) {
         if !self.has_begun.load(Ordering::Relaxed) {
             self.has_begun.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// Notes a poll, and enters the attempt's span if there is one.
+    pub(crate) fn enter(&self) -> Option<tracing::span::EnteredSpan> {
+        self.note_poll();
         self.spans.as_ref()?.enter()
+    }
+
+    /// Lets the start of work in place wake its caller, who must check for the start once more.
+    pub(crate) fn await_start(&self, waker: &Waker) {
+        // Cloning and dropping a waker is user code, so neither happens under the lock.
+        let waker = waker.clone();
+        let _previous = lock(&self.caller).replace(waker);
+    }
+
+    pub(crate) fn announce_start(&self) {
+        let caller = lock(&self.caller).take();
+        if let Err(panic) = catch(|| caller.map(Waker::wake)) {
+            panic.log("a waker that waits for a start");
+        }
     }
 
     /// Returns a flag that is set when the task is told to stop.

@@ -11,6 +11,7 @@ use crate::admission::Admission;
 use crate::engine::cell::{HandleRef, NewTask, Token};
 use crate::engine::shared::IfFull;
 use crate::engine::shared::{Parts, SchedulerCore};
+use crate::engine::site::Site;
 use crate::engine::telemetry::Telemetry;
 use crate::engine::user_values::UserValues;
 use crate::engine::watchdog::Watchdog;
@@ -39,7 +40,7 @@ pub(crate) fn shared(drivers: usize, permits: u32) -> Arc<SchedulerCore> {
         history_max: 10,
         history_ns: NEVER,
     };
-    Arc::new(SchedulerCore::new(Parts {
+    let shared = Arc::new(SchedulerCore::new(Parts {
         queue: Queue::new(rules),
         drivers,
         processors: drivers,
@@ -53,7 +54,10 @@ pub(crate) fn shared(drivers: usize, permits: u32) -> Arc<SchedulerCore> {
         runtime: runtime(),
         #[cfg(feature = "rayon")]
         compute_pool: None,
-    }))
+    }));
+    // No test has to close the scheduler then.
+    shared.sites.forget();
+    shared
 }
 
 #[cfg(loom)]
@@ -62,11 +66,24 @@ pub(crate) fn driver(shared: &Arc<SchedulerCore>, number: usize) -> crate::engin
     crate::engine::driver::Driver::new(Arc::clone(shared), number, passed, false)
 }
 
+pub(crate) fn site(shared: &Arc<SchedulerCore>) -> Arc<Site> {
+    Arc::new(Site::new(shared, None, None))
+}
+
+/// Starts work in place, unless it would have to queue.
+#[cfg(loom)]
+pub(crate) fn start_in_place(shared: &Arc<SchedulerCore>) -> Option<HandleRef<()>> {
+    let mut task = NewTask::new(std::future::pending());
+    task.set_in_place();
+    shared.start_in_place(0, task, &site(shared)).ok()
+}
+
 pub(crate) fn submit<F>(shared: &Arc<SchedulerCore>, future: F) -> HandleRef<F::Output>
 where
     F: Future + Send + 'static,
 {
-    let submitted = shared.submit(NewTask::new(future), Executor::Driver, IfFull::Overflow);
+    let submitted =
+        shared.submit(NewTask::new(future), site(shared), Executor::Driver, IfFull::Overflow);
     submitted.unwrap_or_else(|(refusal, _)| panic!("{refusal:?}"))
 }
 

@@ -48,6 +48,7 @@ use crate::engine::inbox::{Inbox, Submission};
 use crate::engine::kind::Kind;
 use crate::engine::permit_watch::PermitWatch;
 use crate::engine::pool::Pool;
+use crate::engine::site::Sites;
 use crate::engine::telemetry::Telemetry;
 use crate::engine::termination::{OutcomeCounts, Refusals, Termination};
 use crate::engine::user_values::UserValues;
@@ -142,6 +143,7 @@ pub(crate) struct SchedulerCore {
     pub(crate) processors: usize,
     pub(crate) user_values: UserValues,
     kinds: Kinds,
+    pub(crate) sites: Sites,
     /// Learns the duration of tasks, if the order depends on it.
     pub(crate) learner: Option<Learner>,
     pub(crate) callbacks: Vec<Callback>,
@@ -262,6 +264,7 @@ impl SchedulerCore {
             processors: parts.processors,
             user_values: parts.user_values,
             kinds: Kinds::default(),
+            sites: Sites::default(),
             learner: parts.learner,
             callbacks: parts.callbacks,
             callback_threads: Arc::default(),
@@ -706,7 +709,8 @@ impl SchedulerCore {
     #[inline]
     fn may_have_callbacks(&self, task: &TaskRef) -> bool {
         !self.callbacks.is_empty()
-            || task.extra().is_some_and(|extra| extra.kind.is_some() || !extra.callbacks.is_empty())
+            || task.kind().is_some()
+            || task.extra().is_some_and(|extra| !extra.callbacks.is_empty())
     }
 
     /// Makes a shutdown wait for the [report](Self::report_end) of an end. Called under the lock
@@ -742,7 +746,7 @@ impl SchedulerCore {
     ) {
         let extra = task.extra();
         let own = extra.map_or(&[][..], |extra| &extra.callbacks);
-        let kind = extra.and_then(|extra| extra.kind.as_ref());
+        let kind = task.kind();
         let of_kind = kind.map(|kind| kind.callbacks());
         let of_kind = of_kind.as_deref().unwrap_or_default();
         if own.is_empty() && of_kind.is_empty() && self.callbacks.is_empty() {

@@ -89,7 +89,7 @@ impl Telemetry {
             )?,
             dispatches: count(
                 "tripod_scheduler_dispatches_total",
-                "Tasks that drivers have taken from the queue, and requests that have started without a driver.",
+                "Tasks that drivers have taken from the queue, and work that has started without a driver.",
             )
             .map_err(TelemetryError::Register)?,
             dispatch_seconds: metrics
@@ -186,8 +186,7 @@ impl Telemetry {
         self.submitted[priority.index()].inc();
     }
 
-    /// Counts a request that starts in place. That takes no driver's time.
-    #[cfg(any(feature = "tower", test))]
+    /// Counts work that starts in place. That takes no driver's time.
     #[inline]
     pub(crate) fn started_in_place(&self, priority: Priority) {
         self.submitted_one(priority);

@@ -6,7 +6,7 @@ use crate::engine::clock::Clock;
 use crate::queue::ColdFields;
 
 /// Times as the caller has given them. The clock of the scheduler converts them to nanoseconds.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Times {
     pub(crate) run_after: Option<Duration>,
     pub(crate) run_at: Option<SystemTime>,

@@ -386,19 +386,19 @@ impl Attempt {
         }
     }
 
-    /// Marks the attempt as one that has run as a [light](super::light) one, with `credit_bytes` as
+    /// Marks the attempt as one that has run as a [light](super::light) one, with `advance_bytes` as
     /// its reservation.
     pub(super) fn take_over(
         &self,
         state: &mut AttemptState,
-        credit_bytes: u64,
+        advance_bytes: u64,
         has_awaited: bool,
         now_ns: u64,
     ) {
         self.start(state);
         (state.began_ns, state.moved_ns) = (Some(now_ns), now_ns);
         (state.was_light, state.has_awaited, state.polled_ns) = (true, has_awaited, now_ns);
-        state.kept_bytes = if self.is_unnamed() { 0 } else { credit_bytes };
+        state.kept_bytes = if self.is_unnamed() { 0 } else { advance_bytes };
         state.used_bytes = self.usage().bytes;
         self.reserve(state, state.kept_bytes);
     }

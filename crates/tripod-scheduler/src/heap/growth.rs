@@ -14,7 +14,7 @@ pub(super) struct Growth {
     pub(super) passed_on_bytes: u64,
     /// How much memory of other tasks the attempt has freed, in all and since its last step.
     pub(super) consumed_bytes: u64,
-    credit_bytes: u64,
+    newly_consumed_bytes: u64,
     /// How much the last step has added to the heap of the process. It is 0 after the first step,
     /// since one allocation does not foretell another.
     pub(super) step_bytes: u64,
@@ -30,7 +30,7 @@ pub(super) struct Growth {
 impl Growth {
     pub(super) fn note_consumed(&mut self, bytes: u64) {
         self.consumed_bytes += bytes;
-        self.credit_bytes += bytes;
+        self.newly_consumed_bytes += bytes;
     }
 
     /// Returns whether the heap has reached a new high, which is a *step*. The attempt has run for
@@ -44,9 +44,9 @@ impl Growth {
             return false;
         }
         self.high_bytes = usage.bytes;
-        let credit_bytes = std::mem::take(&mut self.credit_bytes);
+        let newly_consumed_bytes = std::mem::take(&mut self.newly_consumed_bytes);
         let before_ns = self.stepped_ns.replace(age_ns);
-        let added_bytes = grown_bytes.saturating_sub(credit_bytes);
+        let added_bytes = grown_bytes.saturating_sub(newly_consumed_bytes);
         self.step_bytes =
             before_ns.filter(|_| added_bytes >= STEP_BYTES).map_or(0, |_| added_bytes);
         let gap_ns = before_ns.map_or(0, |before_ns| age_ns.saturating_sub(before_ns));

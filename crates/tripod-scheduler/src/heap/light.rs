@@ -4,33 +4,30 @@
 //! attempt starts light if similar attempts have needed little, as the [`LightForecast`] of its
 //! class says. Such an attempt has an account and nothing else, and its polls write nothing that
 //! other threads share. If it is expected to need a [step](STEP_BYTES) or more, it takes these
-//! bytes from its thread's part of a *credit*, which the gate counts as reserved.
+//! bytes as an *advance*, which the gate counts as reserved.
 //!
 //! A light attempt is *promoted* to a full [`Attempt`] as soon as it surprises: it outgrows the
 //! outlook, awaits for the first time, or finds the calm gone. Only full attempts teach their
 //! class, so one attempt in each [`SAMPLE_NS`] is full from the start.
 
-use std::any::TypeId;
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Poll;
 
 use tripod_memory::heap::{HeapAccount, HeapUsage, STEP_BYTES, note_async_thread, uncounted};
-use tripod_model::Priority;
 use tripod_os::own_threads;
 
 use super::class::LightForecast;
 use super::rule::LITTLE_PARTS;
-use super::{Attempt, Class, Heap, Source, lock};
+use super::{Attempt, Class, Heap, lock};
 use crate::queue::TaskId;
 
 /// A class that has fewer tasks than one in this time has no light ones. A full attempt takes about
 /// a thousandth of this time.
 const SAMPLE_NS: u64 = 10_000_000;
 
-/// The bits of [`Light::state`]. The steps of credit follow in the upper half, and the number of
+/// The bits of [`Light::state`]. The steps of the advance follow in the upper half, and the number of
 /// the shard below them.
 const ON: u32 = 1;
 const HAS_AWAITED: u32 = 1 << 1;
@@ -54,20 +51,14 @@ pub(crate) struct Light {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LightState(u32);
 
-/// A [`Source`] with the address of its location, which is quicker to compare.
-type SourceKey = (usize, Priority, Option<TypeId>);
-
 /// What a thread needs to start light attempts.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(super) struct Shard {
-    /// The classes of tasks without a kind, by their source. This is a copy of a part of
-    /// [`Heap::places`].
-    places: Mutex<BTreeMap<SourceKey, Arc<Class>>>,
-    /// The light attempts that have credit. `credit_bytes` is its sum, and changes only under this
+    /// The light attempts that have an advance. `advance_bytes` is their sum, and changes only under this
     /// lock.
     holders: Mutex<Vec<TaskId>>,
-    credit_bytes: AtomicU64,
+    advance_bytes: AtomicU64,
 }
 
 impl LightState {
@@ -75,7 +66,7 @@ impl LightState {
         self.0 & flag != 0
     }
 
-    fn credit_bytes(self) -> u64 {
+    fn advance_bytes(self) -> u64 {
         u64::from(self.0 >> STEPS_SHIFT) * STEP_BYTES
     }
 }
@@ -147,17 +138,6 @@ impl Light {
 }
 
 impl Heap {
-    /// Calls `with` with the class of the tasks without a kind that have one source.
-    #[inline]
-    pub(crate) fn with_class_of<R>(&self, source: Source, with: impl FnOnce(&Class) -> R) -> R {
-        let mut places = lock(&self.shards[own_threads::number() % self.shards.len()].places);
-        let key = (std::ptr::from_ref(source.location).addr(), source.priority, source.future);
-        match places.get(&key) {
-            Some(class) => with(class),
-            None => with(uncounted(|| places.entry(key).or_insert(self.class_of(source)))),
-        }
-    }
-
     /// Starts a light attempt; false if the attempt has to be a full one. `size_bytes` is the size
     /// by which the class has learned.
     #[inline]
@@ -179,7 +159,7 @@ impl Heap {
         if outlook.steps() > 0 {
             let shard = own_threads::number() % self.shards.len();
             state |= u32::from(outlook.steps()) << STEPS_SHIFT | (shard as u32) << SHARD_SHIFT;
-            if !self.take_credit(&self.shards[shard], id, LightState(state).credit_bytes()) {
+            if !self.take_advance(&self.shards[shard], id, LightState(state).advance_bytes()) {
                 return false;
             }
         }
@@ -188,39 +168,39 @@ impl Heap {
         true
     }
 
-    /// All threads together have a little of the budget as credit. A strict budget gives none.
-    fn take_credit(&self, shard: &Shard, id: TaskId, bytes: u64) -> bool {
+    /// All threads together have a little of the budget for advances. A strict budget gives none.
+    fn take_advance(&self, shard: &Shard, id: TaskId, bytes: u64) -> bool {
         let bytes_max = self.limit_bytes() / LITTLE_PARTS / self.shards.len() as u64;
         let mut holders = lock(&shard.holders);
-        let bytes = shard.credit_bytes.load(Relaxed) + bytes;
+        let bytes = shard.advance_bytes.load(Relaxed) + bytes;
         let fits = bytes <= bytes_max && !self.options.is_strict;
         if fits {
             uncounted(|| holders.push(id));
-            shard.credit_bytes.store(bytes, Relaxed);
+            shard.advance_bytes.store(bytes, Relaxed);
         }
         fits
     }
 
-    /// Gives back the credit of a light attempt that has ended, or is promoted.
+    /// Gives back the advance of a light attempt that has ended, or is promoted.
     #[inline]
     pub(crate) fn end_light(&self, id: TaskId, state: LightState) {
-        if state.credit_bytes() > 0 {
+        if state.advance_bytes() > 0 {
             let shard = &self.shards[usize::from((state.0 >> SHARD_SHIFT) as u8)];
             let mut holders = lock(&shard.holders);
             if let Some(index) = holders.iter().rposition(|holder| *holder == id) {
                 holders.swap_remove(index);
             }
-            shard.credit_bytes.fetch_sub(state.credit_bytes(), Relaxed);
+            shard.advance_bytes.fetch_sub(state.advance_bytes(), Relaxed);
         }
     }
 
-    /// The credit that light attempts have taken.
-    pub(super) fn credit_bytes(&self) -> u64 {
-        self.shards.iter().map(|shard| shard.credit_bytes.load(Relaxed)).sum()
+    /// The advances that light attempts have taken.
+    pub(super) fn advance_bytes(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.advance_bytes.load(Relaxed)).sum()
     }
 
-    /// The tasks whose light attempts have credit.
-    pub(crate) fn credit_holders(&self) -> Vec<TaskId> {
+    /// The tasks whose light attempts have an advance.
+    pub(crate) fn advance_holders(&self) -> Vec<TaskId> {
         self.shards.iter().flat_map(|shard| lock(&shard.holders).clone()).collect()
     }
 
@@ -236,7 +216,7 @@ impl Heap {
     ) -> Option<(Poll<R>, bool)> {
         let (state, account) = light.state().zip(light.account.get())?;
         let is_covered = |outlook: LightForecast| {
-            u64::from(outlook.steps()) * STEP_BYTES <= state.credit_bytes()
+            u64::from(outlook.steps()) * STEP_BYTES <= state.advance_bytes()
         };
         let outlook = outlook.filter(|outlook| self.is_calm() && is_covered(*outlook))?;
         // Another thread may promote the attempt at any time, and has to know whether it can still
@@ -250,14 +230,14 @@ impl Heap {
         let after = LightState(light.state.load(Relaxed));
         let awaits = result.is_pending() && !after.has(WAITS_FOR_SENDER | IS_SENDING);
         let is_surprise =
-            (awaits && !outlook.may_await()) || peak_bytes >= state.credit_bytes() + STEP_BYTES;
+            (awaits && !outlook.may_await()) || peak_bytes >= state.advance_bytes() + STEP_BYTES;
         if awaits && !is_surprise {
             light.set(HAS_AWAITED, true);
         }
         Some((result, is_surprise))
     }
 
-    /// Lets a new attempt go on where a light one has left off. The attempt keeps the credit as its
+    /// Lets a new attempt go on where a light one has left off. The attempt keeps the advance as its
     /// reservation. If the task has not been polled yet, it asks the gate as for a start instead,
     /// and keeps its permits while it waits.
     pub(crate) fn take_over(&self, attempt: &Arc<Attempt>, light: LightState, now_ns: u64) {
@@ -269,7 +249,7 @@ impl Heap {
             self.may_start(attempt, 0, now_ns);
             return;
         }
-        attempt.take_over(&mut state, light.credit_bytes(), light.has(HAS_AWAITED), now_ns);
+        attempt.take_over(&mut state, light.advance_bytes(), light.has(HAS_AWAITED), now_ns);
         let exchange = &mut state.exchange;
         exchange.waits_for_sender = light.has(WAITS_FOR_SENDER);
         exchange.is_sending = light.has(IS_SENDING);

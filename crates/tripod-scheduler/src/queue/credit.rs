@@ -5,8 +5,6 @@
 //! adopts the task while that runs, or records its end. The caller has to
 //! [return](Queue::return_credit) all credit as soon as the queue [needs](Queue::needs_credit) it.
 
-use std::sync::Arc;
-
 use tripod_model::Priority;
 
 use super::lifecycle::{LifecycleEnd, LifecycleState};
@@ -39,12 +37,11 @@ pub(crate) struct EndedOnCredit {
 }
 
 impl ColdFields {
-    /// Whether these options let a task start at once if a permit is free, and leave only its kind
-    /// in the history.
-    #[cfg(feature = "tower")]
+    /// Whether these options, apart from its times, let a task start at once if a permit is free,
+    /// and leave nothing in the history.
     pub(crate) fn is_unconditional(&self) -> bool {
-        (self.memory_bytes, self.run_at_ns) == (0, 0)
-            && [self.deadline_ns, self.expires_ns, self.end_ns] == [NEVER; 3]
+        self.memory_bytes == 0
+            && self.kind_name.is_none()
             && self.key.is_none()
             && self.after.is_empty()
             && self.families.is_empty()
@@ -117,24 +114,18 @@ impl<P: Copy> Queue<P> {
 
     /// Adds a task to the history.
     #[inline]
-    pub(crate) fn record(&mut self, task: EndedOnCredit, kind: Option<&Arc<str>>) {
+    pub(crate) fn record(&mut self, task: EndedOnCredit) {
         let slot = self.enter_started(task.id, task.priority, task.queued_ns);
-        let cold = kind.map(|kind| {
-            let spare = self.slots.take_oldest_fields(self.rules.history_max as usize, kind);
-            let new = || ColdFields { kind_name: Some(Arc::clone(kind)), ..ColdFields::default() };
-            spare.unwrap_or_else(|| Box::new(new()))
-        });
         let entry = &mut self.slots[slot];
         (entry.state, entry.changed_at) =
             (LifecycleState::Ended(LifecycleEnd::Succeeded), task.ended_ns);
-        entry.cold = cold;
         let (count, time_ns) = (self.rules.history_max as usize, self.rules.history_ns);
         self.slots.remember(task.ended_ns, slot, count, time_ns);
     }
 
     #[inline]
     fn enter_started(&mut self, id: TaskId, priority: Priority, queued_ns: u64) -> u32 {
-        self.reserved -= 1;
+        self.claim(id);
         let entry = &mut self.slots[id.slot()];
         (entry.priority, entry.queued_at, entry.attempt) = (priority, queued_ns, 1);
         entry.started_before = self.started[priority.index()];

@@ -4,8 +4,8 @@
 //! earlier. Within a tenant's queue the task that is due first goes next. Without deadlines this is
 //! the order of arrival. With deadlines it is earliest deadline first, in which tasks without a
 //! deadline do not starve. Tenants take turns by deficit round robin (Shreedhar & Varghese 1995),
-//! so a burst from one tenant does not delay the others. Rounds in which no tenant has enough
-//! credit are skipped: each queue knows the round in which it will have enough.
+//! so a burst from one tenant does not delay the others. Rounds in which no tenant has saved enough
+//! turns are skipped: each queue knows the round in which it will have enough.
 //!
 //! Inserting, taking and removing a task cost O(1) without deadline and tenant, and O(log n) in the
 //! number of deadlines and tenants.
@@ -46,7 +46,7 @@ struct TenantQueue {
     /// Tasks that are ordered by length, if there have been any.
     by_length: Option<Box<ByLength>>,
     sorted: Sorted<DueKey>,
-    /// The round up to which the queue has used its credit.
+    /// The round up to which the queue has spent its turns.
     paid: u64,
     /// The queue's next turn, as it is listed in the turns of all tenants.
     listed: Option<Turn>,
@@ -72,11 +72,11 @@ impl DueKey {
 /// The next turn of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Turn {
-    /// The round in which the queue has enough credit.
+    /// The round in which the queue has saved enough turns.
     round: u64,
     due_ns: u64,
     slot: u32,
-    /// The round up to which the queue had used its credit when this turn was computed.
+    /// The round up to which the queue had spent its turns when this turn was computed.
     paid: u64,
 }
 
@@ -164,7 +164,7 @@ impl TenantQueue {
     #[inline]
     fn turn<P>(&self, slots: &Slots<P>, round: u64) -> Option<Turn> {
         let (due_ns, slot) = self.front(slots, NEVER)?;
-        // Credit from earlier rounds is not saved up.
+        // Turns from earlier rounds are not saved up.
         let round = (self.paid + cost(slots, slot)).max(round);
         Some(Turn { round, due_ns, slot, paid: self.paid })
     }

@@ -32,8 +32,15 @@ impl<P: Copy> Queue<P> {
 
     /// Takes back an unused ID.
     pub(crate) fn return_id(&mut self, id: TaskId) {
-        self.reserved -= 1;
+        self.claim(id);
         self.slots.give_back(id.slot());
+    }
+
+    /// Ends the reservation of an ID, or of the one that it has [followed](TaskId::next).
+    #[inline]
+    pub(super) fn claim(&mut self, id: TaskId) {
+        self.reserved -= 1;
+        self.slots.set_id(id);
     }
 
     /// Prefetches the entry of a task that will soon be [submitted](Self::submit_reserved).

@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::ops::{Index, IndexMut};
-use std::sync::Arc;
 
 use tripod_model::Priority;
 
@@ -43,6 +42,12 @@ impl TaskId {
 
     fn user(self) -> u32 {
         (self.0 >> 32) as u32
+    }
+
+    /// The next ID in the same slot. The holder of a reserved ID may use it once this one is spent.
+    #[inline]
+    pub(crate) fn next(self) -> Self {
+        Self::new(self.slot(), self.user().wrapping_add(1).max(1))
     }
 
     /// Returns the ID as a number.
@@ -315,20 +320,10 @@ impl<P> Slots<P> {
         }
     }
 
-    /// If the history is full, and the task that it forgets next has nothing but this kind to show,
-    /// takes that task's fields for reuse.
+    /// Gives the slot of `id` this ID.
     #[inline]
-    pub(super) fn take_oldest_fields(
-        &mut self,
-        count: usize,
-        kind: &Arc<str>,
-    ) -> Option<Box<ColdFields>> {
-        let slot = self.past.front().filter(|_| self.past.len() >= count)?.slot;
-        self[slot].cold.take_if(|cold| {
-            cold.kind_name.as_ref().is_some_and(|name| Arc::ptr_eq(name, kind))
-                && cold.error.is_none()
-                && cold.labels.is_empty()
-        })
+    pub(super) fn set_id(&mut self, id: TaskId) {
+        self[id.slot()].user = id.user();
     }
 
     /// Makes the ID of a remembered task invalid.

@@ -169,6 +169,10 @@ pub enum TaskError {
         /// How many bytes the task needs.
         needed_bytes: u64,
     },
+    /// The scheduler has not accepted the work. Only [`run`](crate::TaskScheduler::run) reports
+    /// this.
+    #[error(transparent)]
+    Refused(#[from] SubmitError),
 }
 
 fn limit(timeout: &Option<Duration>) -> String {

@@ -19,8 +19,7 @@ use tokio::time::sleep;
 use tower::ServiceExt;
 use tripod_metrics::MetricsCollector;
 use tripod_scheduler::{
-    Drain, KindLimits, Priority, SchedulerLayer, Task, TaskError, TaskFilter, TaskScheduler,
-    TaskStatus,
+    Drain, KindLimits, Priority, SchedulerLayer, Task, TaskError, TaskScheduler, TaskStatus,
 };
 
 use crate::support::{Gate, Log, on_threads, poll_again, scheduler, settle, soon};
@@ -49,7 +48,7 @@ async fn draw_credit(scheduler: &TaskScheduler) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_need_no_driver_and_all_are_in_the_statistics_and_the_history() {
+async fn requests_need_no_driver_and_all_are_in_the_statistics() {
     let metrics = MetricsCollector::new();
     let scheduler = TaskScheduler::builder().concurrency(100).metrics(&metrics).build().unwrap();
     let service = service(&scheduler, Router::new());
@@ -62,26 +61,7 @@ async fn requests_need_no_driver_and_all_are_in_the_statistics_and_the_history()
         (300, 300, 0, 0.0)
     );
     assert!(metrics.encode_text().contains("tripod_scheduler_dispatches_total 300\n"));
-    let history = scheduler.tasks(&TaskFilter::new().kind("request"));
-    assert_eq!(history.iter().filter(|task| task.status == TaskStatus::Succeeded).count(), 300);
     assert_eq!(scheduler.shutdown(Drain::Finish).await.finished, 300);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_history_that_is_full_keeps_the_kind_of_each_task() {
-    let scheduler =
-        TaskScheduler::builder().concurrency(100).history(50, Duration::MAX).build().unwrap();
-    let of_kind = |kind: &str| {
-        Router::new().route("/", any("ok")).layer(SchedulerLayer::new(&scheduler).kind(kind).http())
-    };
-    let (first, second) = (of_kind("first"), of_kind("second"));
-    for (service, count) in [(&first, 400), (&second, 20)] {
-        for _ in 0..count {
-            call(service, "/").await;
-        }
-    }
-    let count = |kind| scheduler.tasks(&TaskFilter::new().kind(kind)).len();
-    assert_eq!((count("first"), count("second")), (30, 20));
 }
 
 #[tokio::test(start_paused = true)]

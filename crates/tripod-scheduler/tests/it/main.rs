@@ -28,6 +28,7 @@ mod paused_clock;
 mod permit_waits;
 mod polls;
 mod retries;
+mod run;
 mod runtime_end;
 mod shutdown;
 mod shutdown_callbacks;

@@ -1,45 +1,61 @@
-//! Starts the task of a request on the thread that has received the request.
+//! Admits the task of work [in place](crate::api::guard).
 
 use std::sync::Arc;
 
 use super::Task;
 use crate::api::handle::TaskHandle;
-use crate::engine::kind::Kind;
-use crate::engine::shared::SchedulerCore;
+use crate::engine::current;
+use crate::engine::extra::Extra;
+use crate::engine::shared::IfFull;
+use crate::engine::site::Site;
+use crate::queue::Executor;
+use crate::reports::error::SubmitError;
 
 impl Task<()> {
-    /// Whether the options that the user has set leave this task a placeholder of `kind` that needs
-    /// only a permit.
-    pub(crate) fn is_plain_placeholder(&self, kind: &Kind) -> bool {
-        self.new_task.extra().is_some_and(|extra| {
-            let is_of_kind = |name: &Option<Arc<str>>| name.as_deref() == Some(kind.name());
-            extra.caller.is_some()
-                && extra
-                    .cold
-                    .as_ref()
-                    .is_none_or(|it| it.is_unconditional() && is_of_kind(&it.kind_name))
-        })
+    /// A task that only carries options.
+    #[inline]
+    pub(crate) fn of_options() -> Self {
+        Self::new(std::future::pending())
     }
 
-    /// Starts a [plain](Self::is_plain_placeholder) placeholder at once, or returns it if the queue
-    /// has to decide. If the heap has no room for the request after all, it waits in the queue.
-    pub(crate) fn start_in_place(
+    /// Starts the task on this thread if nothing is scarce, and otherwise queues it.
+    #[inline]
+    pub(crate) fn admit_in_place(
         mut self,
-        shared: &Arc<SchedulerCore>,
-        kind: &Arc<Kind>,
-    ) -> Result<TaskHandle<()>, Self> {
-        if kind.is_limited() || self.prepare(shared).is_err() {
-            return Err(self);
+        site: Arc<Site>,
+        now_ns: u64,
+    ) -> Result<TaskHandle<()>, SubmitError> {
+        let shared = &site.core;
+        if let Some(priority) = current::with(|awaiter| awaiter.priority()) {
+            self.new_task.set_priority(priority.max(self.new_task.priority()));
         }
-        self.new_task.extra_mut().kind.get_or_insert_with(|| Arc::clone(kind));
-        let now_ns = shared.clock.now_ns();
-        let Self { new_task, executor } = self;
-        let (handle, start) = shared
-            .start_in_place(now_ns, new_task)
-            .map_err(|new_task| Self { new_task, executor })?;
-        if let Some(token) = shared.begin(&start, now_ns) {
-            shared.poll_here(token, now_ns);
+        self.executor = Executor::Driver;
+        self.new_task.set_in_place();
+        let needs_queue = self.new_task.extra().is_some_and(Extra::needs_queue);
+        if !needs_queue && shared.admission.heap.as_ref().is_none_or(|heap| heap.is_calm()) {
+            if self.new_task.extra().is_some() {
+                self.prepare_extra(shared)?;
+            }
+            self.new_task = match shared.start_in_place(now_ns, self.new_task, &site) {
+                Ok(handle) => return Ok(TaskHandle::new(handle)),
+                Err(new_task) => new_task,
+            };
         }
-        Ok(TaskHandle::new(handle))
+        self.queue_in_place(&site)
+    }
+
+    /// Gives the task the options by which the queue orders it. With these it also skips the inbox,
+    /// so that only its caller can start it on credit.
+    #[cold]
+    fn queue_in_place(mut self, site: &Arc<Site>) -> Result<TaskHandle<()>, SubmitError> {
+        if let Some(bytes) = site.input_bytes(self.new_task.extra()) {
+            self = self.input_bytes(bytes);
+        }
+        let cold = self.cold_fields();
+        if let Some(kind) = &site.kind {
+            cold.kind_name.get_or_insert_with(|| Arc::clone(kind.shared_name()));
+        }
+        self.prepare_extra(&site.core)?;
+        self.enqueue(&site.core, Arc::clone(site), IfFull::Overflow).map_err(|(error, _)| error)
     }
 }

@@ -44,6 +44,7 @@ impl RequestFailure for TaskError {
     fn code(&self) -> Code {
         match self {
             Self::HeapLimit { .. } | Self::Unsatisfiable { .. } => Code::ResourceExhausted,
+            Self::Refused(refusal) => refusal.code(),
             Self::TimedOut { .. } | Self::Expired => Code::DeadlineExceeded,
             _ => Code::Unavailable,
         }

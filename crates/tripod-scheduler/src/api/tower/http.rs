@@ -18,13 +18,14 @@ use tripod_model::Priority;
 
 use super::SchedulerLayer;
 use super::entrance::LayerState;
-use super::failure;
 use super::patience::StallWatch;
-use super::read_ahead::{Allowance, BufferedBody, ReadAhead};
+use super::read_ahead::Allowance;
 use super::request_body::CountedBody;
 use super::response::{RunningRequest, ScheduledBody, failed};
+use super::{failure, route};
 #[cfg(doc)]
-use crate::reports::error::{SubmitError, TaskError};
+use crate::reports::error::SubmitError;
+use crate::reports::error::TaskError;
 
 /// The default of [`HttpSchedulerLayer::read_ahead_bytes`] without a budget.
 const READ_AHEAD_BYTES: u64 = 64 << 20;
@@ -62,11 +63,10 @@ impl<B> SchedulerLayer<Request<B>> {
     /// # }
     /// ```
     #[must_use]
-    pub fn http(mut self) -> HttpSchedulerLayer<B> {
+    pub fn http(self) -> HttpSchedulerLayer<B> {
         // This thread usually goes on to accept the connections in `block_on`, so mark it as a
         // thread that runs async code.
         tripod_memory::heap::note_async_thread();
-        self.kind.get_or_insert_with(|| "request".into());
         let budget =
             self.scheduler.shared().admission.budget.as_ref().map(|budget| budget.limit_bytes());
         let bytes =
@@ -179,34 +179,29 @@ where
         let layer = &*self.layer.0;
         let mut service = self.service.clone();
         let is_grpc = failure::is_grpc(request.headers());
-        let has_effects = is_grpc || !request.method().is_safe();
-        let (submitted, priority) = uncounted(|| layer.begin(&request, is_grpc, has_effects));
+        let has_effects = route::has_effects(&request, is_grpc);
+        let (admitted, priority) = uncounted(|| layer.begin(&request, is_grpc));
         let is_multiplexed = request.version() >= Version::HTTP_2;
-        let allowance = is_multiplexed.then(|| {
+        let allowance = || {
             let mut allowance = layer.allowance.clone();
             if priority > Priority::Normal {
                 allowance.limit_bytes = allowance.limit_bytes.saturating_mul(2);
             }
             allowance
-        });
-        let is_counted = layer.tasks.scheduler.shared().admission.counted_heap().is_some();
-        let request =
-            request.map(|body| CountedBody::new(BufferedBody::new(body, allowance), is_counted));
-        let stall_timeout = layer.stall_timeout;
-        let ahead = if is_multiplexed {
-            ReadAhead::of(&request.body().source)
-        } else {
-            ReadAhead::default()
         };
+        let is_counted = layer.tasks.scheduler.shared().admission.counted_heap().is_some();
+        let request = request
+            .map(|body| CountedBody::new(body, is_multiplexed.then_some(allowance), is_counted));
+        let (ahead, stall_timeout) = (request.body().read_ahead(), layer.stall_timeout);
         let mut request = Some(request);
         Box::pin(async move {
-            let mut placeholder = match submitted {
-                Ok(placeholder) => placeholder,
+            let mut guard = match admitted {
+                Ok(guard) => guard,
                 Err(error) => return Ok(failed(error, is_grpc)),
             };
-            let mut patience = StallWatch::new(placeholder.task().clone(), stall_timeout);
+            let mut patience = StallWatch::new(guard.task().clone(), stall_timeout);
             let refused = poll_fn(|cx| {
-                if let Poll::Ready(started) = placeholder.poll_start(cx) {
+                if let Poll::Ready(started) = guard.poll_start(cx) {
                     return Poll::Ready(started.err().map(|error| failed(error, is_grpc)));
                 }
                 let refusal = match ahead.poll(cx) {
@@ -223,20 +218,21 @@ where
                 patience.end();
                 return Ok(refusal);
             }
-            let mut running = RunningRequest::new(placeholder, ahead, is_grpc, has_effects);
+            let mut running = RunningRequest::new(guard, ahead, is_grpc, has_effects);
             let mut response = None;
-            {
+            let served = {
                 let mut handler = pin!(None);
                 let mut serve = |cx: &mut Context<'_>| {
                     poll_service(&mut service, &mut request, handler.as_mut(), cx)
                         .map(|it| response = Some(it))
                 };
-                poll_fn(|cx| running.poll_handler(cx, &mut patience, &mut serve)).await;
-            }
+                poll_fn(|cx| running.poll_handler(cx, &mut patience, &mut serve)).await
+            };
             patience.end();
-            match response {
-                Some(response) => running.respond(response),
-                None => Ok(running.fail().await),
+            match served {
+                Ok(()) => Ok(running.respond(response.expect("the handler has returned")?)),
+                Err(TaskError::Refused(refusal)) => Ok(failed(refusal, is_grpc)),
+                Err(error) => Ok(failed(error, is_grpc)),
             }
         })
     }

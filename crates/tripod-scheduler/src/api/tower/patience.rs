@@ -201,9 +201,7 @@ impl Drop for StallWatch {
 
 /// The class of a request's route; `None` if the heap is not counted.
 fn route_of(task: &TaskRef) -> Option<Arc<Class>> {
-    let extra = task.extra()?;
-    let kind = extra.kind.as_ref()?.heap.as_ref()?;
-    Some(kind.route(extra.holdings.heap.as_ref()?.route.as_ref()?.name.as_str()))
+    Some(task.kind()?.heap.as_ref()?.route(&task.site().route.as_ref()?.name))
 }
 
 /// While permits are scarce, raises a request that is known to be very short to `Emergency`, so

@@ -40,8 +40,7 @@ pub(super) struct BufferedBody<B: Body> {
     body: Pin<Box<B>>,
     ahead: VecDeque<Result<Frame<Bytes>, B::Error>>,
     has_ended: bool,
-    /// `None` if the body is never read ahead.
-    allowance: Option<Allowance>,
+    allowance: Allowance,
     /// The part of the allowance that the frames in `ahead` use.
     taken_bytes: u64,
     /// The waker of the task that waits for a frame. It is kept here because reading ahead replaces
@@ -72,7 +71,7 @@ fn data_len<E>(frame: &Result<Frame<Bytes>, E>) -> usize {
 }
 
 impl<B: Body<Data = Bytes>> BufferedBody<B> {
-    pub(super) fn new(body: B, allowance: Option<Allowance>) -> Self {
+    pub(super) fn new(body: B, allowance: Allowance) -> Self {
         let body = Box::pin(body);
         let ahead = VecDeque::new();
         Self { body, ahead, has_ended: false, allowance, taken_bytes: 0, reader: None }
@@ -106,9 +105,9 @@ impl<B: Body<Data = Bytes>> BufferedBody<B> {
 
 impl<B: Body> BufferedBody<B> {
     fn give_back(&mut self, bytes: u64) {
-        if let Some(allowance) = self.allowance.as_ref().filter(|_| bytes > 0) {
+        if bytes > 0 {
             self.taken_bytes -= bytes;
-            allowance.used_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.allowance.used_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 }
@@ -129,13 +128,13 @@ trait Fill: Send {
 impl<B: Body<Data = Bytes, Error: Send> + Send> Fill for BufferedBody<B> {
     fn fill(&mut self, cx: &mut Context<'_>) -> (Option<Waker>, Result<(), SubmitError>) {
         while self.ahead.back().is_none_or(Result::is_ok)
-            && let Some(Allowance { limit_bytes, used_bytes }) = self.allowance.clone()
             && let Poll::Ready(Some(frame)) = self.poll_body(cx)
         {
             let bytes = data_len(&frame) as u64 + FRAME_BYTES;
             self.ahead.push_back(frame.map(copy));
             self.taken_bytes += bytes;
-            let used_bytes = used_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+            let limit_bytes = self.allowance.limit_bytes;
+            let used_bytes = self.allowance.used_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
             if used_bytes > limit_bytes && self.taken_bytes >= REFUSED_FROM_BYTES {
                 return (self.reader.take(), Err(SubmitError::BodiesFull { limit_bytes }));
             }

@@ -13,10 +13,9 @@ use super::BoxError;
 use super::failure::{self, RequestFailure};
 use super::patience::StallWatch;
 use super::read_ahead::{ReadAhead, longer};
-use crate::api::handle::TaskHandle;
-use crate::api::placeholder::Placeholder;
+use crate::api::guard::Guard;
 use crate::heap::{Attempt, HandlerEnding};
-use crate::reports::error::{SubmitError, TaskError};
+use crate::reports::error::TaskError;
 
 /// The maximum size of a response frame. A server takes the next frame only when it has sent most
 /// of the previous one, so the task lasts until nearly all its data is sent.
@@ -24,10 +23,8 @@ const FRAME_BYTES_MAX: usize = 256 << 10;
 
 /// A request that has started.
 pub(super) struct RunningRequest {
-    placeholder: Placeholder,
+    guard: Guard,
     ahead: ReadAhead,
-    /// Why the request was cancelled, if the layer cancelled it.
-    refusal: Option<Box<SubmitError>>,
     ending: HandlerEnding,
     is_grpc: bool,
     /// Whether the handler may change something, so that it must not be dropped half way.
@@ -39,16 +36,10 @@ pub(super) struct RunningRequest {
 }
 
 impl RunningRequest {
-    pub(super) fn new(
-        placeholder: Placeholder,
-        ahead: ReadAhead,
-        is_grpc: bool,
-        has_effects: bool,
-    ) -> Self {
+    pub(super) fn new(guard: Guard, ahead: ReadAhead, is_grpc: bool, has_effects: bool) -> Self {
         Self {
-            placeholder,
+            guard,
             ahead,
-            refusal: None,
             ending: HandlerEnding { has_spawned: false, is_instant: true },
             is_grpc,
             has_effects,
@@ -57,109 +48,88 @@ impl RunningRequest {
         }
     }
 
-    /// Polls the handler, until it has returned or the task has ended.
+    /// Polls the handler until it has returned. Fails if the request is stopped or refused, and
+    /// must then be dropped.
+    #[inline]
     pub(super) fn poll_handler(
         &mut self,
         cx: &mut Context<'_>,
         patience: &mut StallWatch,
-        serve: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>,
-    ) -> Poll<()> {
-        let tasks = self.alive_tasks();
-        let polled = self.poll(cx, serve);
+        serve: impl FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> Poll<Result<(), TaskError>> {
+        let tasks = (!self.guard.task().light().is_on()).then(|| self.alive_tasks());
+        let polled = self.poll(cx, serve)?;
         self.ending.is_instant &= polled.is_ready();
         if self.has_begun {
             patience.note_start(!self.has_effects);
         }
-        if polled.is_ready() {
-            self.ending.has_spawned = self.alive_tasks() > tasks;
-        } else if self.refusal.is_none() {
-            self.refuse(ready!(patience.poll(cx)));
+        if polled.is_pending() {
+            return patience.poll(cx).map(|refusal| Err(refusal.into()));
         }
-        polled
+        self.ending.has_spawned = tasks.is_some_and(|tasks| self.alive_tasks() > tasks);
+        Poll::Ready(Ok(()))
     }
 
-    /// Passes the task on to the body of the handler's response.
-    pub(super) fn respond<R, E>(
-        self,
-        response: Result<Response<R>, E>,
-    ) -> Result<Response<ScheduledBody<R>>, E> {
+    /// Passes the guard on to the body of the handler's response.
+    #[inline]
+    pub(super) fn respond<R>(mut self, response: Response<R>) -> Response<ScheduledBody<R>> {
         self.note_response();
+        self.guard.rest();
         let (rest, running) = (Bytes::new(), self);
-        Ok(response?
-            .map(|body| ScheduledBody(Stage::Sending { rest, body: Box::pin(body), running })))
+        response.map(|body| ScheduledBody(Stage::Sending { rest, body: Box::pin(body), running }))
     }
 
     fn note_response(&self) {
-        self.placeholder.task().light().note_response();
-        let shared = self.placeholder.task().shared();
+        self.guard.task().light().note_response();
+        let shared = self.guard.task().shared();
         if let Some((heap, attempt)) = shared.admission.heap.as_ref().zip(self.attempt()) {
             heap.note_response(&attempt, self.ending, shared.clock.now_ns());
         }
     }
 
-    /// The response to a request whose task has ended before its handler.
-    pub(super) async fn fail<R>(self) -> Response<ScheduledBody<R>> {
-        let error = self.placeholder.finish().await.err().unwrap_or(TaskError::Cancelled);
-        match self.refusal {
-            Some(refusal) => failed(*refusal, self.is_grpc),
-            None => failed(error, self.is_grpc),
-        }
-    }
-
-    /// Polls a future as a part of the request's task, like [`Placeholder::poll`]. While the task
-    /// is paused, it keeps reading the request's body.
+    /// Like [`Guard::poll`]. While the request is paused, this keeps reading its body.
     #[inline]
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>,
-    ) -> Poll<()> {
+        mut poll: impl FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> Poll<Result<(), TaskError>> {
         let mut is_paused = true;
-        let polled = self.placeholder.poll(cx, |cx| {
+        let polled = self.guard.poll(cx, |cx| {
             is_paused = false;
             poll(cx)
         });
         self.has_begun |= !is_paused;
-        if is_paused && polled.is_pending() && self.refusal.is_none() {
-            let error = ready!(self.ahead.poll(cx));
+        if is_paused && polled.is_pending() {
+            let refusal = ready!(self.ahead.poll(cx));
             // If the handler must not be dropped, the rest of its body stays in the connection.
             if !(self.has_effects && self.has_begun) {
-                self.refuse(error);
+                return Poll::Ready(Err(refusal.into()));
             }
         }
         polled
     }
 
-    /// Polls the body of the response, until it has a frame or has ended, or the task has ended.
+    /// Polls the body of the response, until it has a frame or has ended.
+    #[inline]
     fn poll_body(
         &mut self,
         cx: &mut Context<'_>,
-        poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>,
-    ) -> Poll<()> {
+        mut poll: impl FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> Poll<Result<(), TaskError>> {
         let attempt = self.attempt();
-        self.poll(cx, &mut |cx| {
-            poll(cx).map(|()| _ = attempt.as_ref().inspect(|it| it.note_output()))
-        })
-    }
-
-    fn refuse(&mut self, error: SubmitError) {
-        self.refusal = Some(Box::new(error));
-        self.placeholder.cancel();
+        self.poll(cx, |cx| poll(cx).map(|()| _ = attempt.as_ref().inspect(|it| it.note_output())))
     }
 
     /// How many tokio tasks the runtime has.
     fn alive_tasks(&self) -> usize {
-        self.placeholder.task().shared().drivers.runtime_metrics().num_alive_tasks()
+        self.guard.task().shared().drivers.runtime_metrics().num_alive_tasks()
     }
 
     /// The attempt of the request, unless that is light.
     #[inline]
     fn attempt(&self) -> Option<Arc<Attempt>> {
-        Some(self.placeholder.task())
-            .filter(|task| !task.light().is_on())?
-            .extra()?
-            .holdings
-            .attempt()
+        Some(self.guard.task()).filter(|task| !task.light().is_on())?.extra()?.holdings.attempt()
     }
 
     /// Notes that the response body is being sent, and frees the permit if the body may be large.
@@ -167,13 +137,13 @@ impl RunningRequest {
     fn begin_sending(&mut self, length: Option<u64>) {
         self.is_sending = true;
         if length.is_some() {
-            self.placeholder.task().light().note_whole();
+            self.guard.task().light().note_whole();
         }
         if let Some((attempt, bytes)) = self.attempt().zip(length) {
             attempt.note_length(bytes);
         }
         if length.is_none_or(|bytes| bytes > FRAME_BYTES_MAX as u64) {
-            let task = self.placeholder.task();
+            let task = self.guard.task();
             task.shared().free_permit(task);
         }
     }
@@ -196,14 +166,6 @@ enum Stage<R> {
         body: Pin<Box<R>>,
         running: RunningRequest,
     },
-    /// The task is about to end. If it was stopped, its error ends the body.
-    Ending {
-        handle: TaskHandle<()>,
-        was_stopped: bool,
-        /// Whether the error can be sent as a gRPC status in the trailers. It cannot if that would
-        /// cut a message short.
-        has_trailers: bool,
-    },
     /// The request was refused, or ended before its handler returned. This is the error text for
     /// the client.
     Refused(Bytes),
@@ -211,14 +173,15 @@ enum Stage<R> {
 }
 
 impl<R> ScheduledBody<R> {
-    /// Drops the body, and then lets the task end.
-    fn finish(&mut self, was_stopped: bool) {
-        if let Stage::Sending { rest, body, running } = std::mem::replace(&mut self.0, Stage::Ended)
+    /// Drops the body, and then lets the request end.
+    #[inline]
+    fn finish(&mut self) {
+        if let Stage::Sending { rest, body, mut running } =
+            std::mem::replace(&mut self.0, Stage::Ended)
         {
-            let has_trailers = running.is_grpc && rest.is_empty();
             drop((rest, body));
-            self.0 =
-                Stage::Ending { handle: running.placeholder.finish(), was_stopped, has_trailers };
+            // A request to stop comes too late for the client.
+            _ = running.guard.finish(Ok(false));
         }
     }
 }
@@ -227,7 +190,7 @@ impl<R> Drop for ScheduledBody<R> {
     /// Ends the task normally. A server need not poll a body to its end, so a drop does not count
     /// as a cancellation.
     fn drop(&mut self) {
-        self.finish(false);
+        self.finish();
     }
 }
 
@@ -239,49 +202,42 @@ impl<R: Body<Data = Bytes, Error: Into<BoxError>>> Body for ScheduledBody<R> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        if matches!(&self.0, Stage::Sending { running, .. } if running.is_sending)
-            && self.is_end_stream()
-        {
-            self.finish(false);
-        }
-        if let Stage::Sending { rest, body, running } = &mut self.0 {
+        let (rest, body, running) = match &mut self.0 {
+            Stage::Sending { rest, body, running } => (rest, body, running),
+            Stage::Refused(text) => {
+                let frame = Frame::data(std::mem::take(text));
+                self.0 = Stage::Ended;
+                return Poll::Ready(Some(Ok(frame)));
+            }
+            Stage::Ended => return Poll::Ready(None),
+        };
+        let mut next = None;
+        if !(running.is_sending && rest.is_empty() && body.is_end_stream()) {
             if !running.is_sending {
                 running.begin_sending(body.size_hint().exact());
             }
-            let mut next = None;
-            let mut poll = |cx: &mut Context<'_>| {
-                next_frame(rest, body.as_mut(), cx).map(|frame| next = Some(frame))
-            };
-            ready!(running.poll_body(cx, &mut poll));
-            match next {
-                Some(Some(frame)) => return Poll::Ready(Some(frame)),
-                end => self.finish(end.is_none()),
+            let poll =
+                |cx: &mut Context<'_>| next_frame(rest, body.as_mut(), cx).map(|it| next = it);
+            if let Err(error) = ready!(running.poll_body(cx, poll)) {
+                // Trailers must not cut a message short.
+                let last = match running.is_grpc && rest.is_empty() {
+                    true => Ok(Frame::trailers(failure::grpc_status(&error))),
+                    false => Err(error.into()),
+                };
+                self.0 = Stage::Ended;
+                return Poll::Ready(Some(last));
             }
         }
-        if let Stage::Refused(text) = &mut self.0 {
-            let frame = Frame::data(std::mem::take(text));
-            self.0 = Stage::Ended;
-            return Poll::Ready(Some(Ok(frame)));
+        match next {
+            Some(_) => running.guard.rest(),
+            None => self.finish(),
         }
-        let Stage::Ending { handle, was_stopped, has_trailers } = &mut self.0 else {
-            return Poll::Ready(None);
-        };
-        let error = ready!(Pin::new(handle).poll(cx)).err().unwrap_or(TaskError::Cancelled);
-        let last = was_stopped.then(|| {
-            if *has_trailers {
-                Ok(Frame::trailers(failure::grpc_status(&error)))
-            } else {
-                Err(error.into())
-            }
-        });
-        self.0 = Stage::Ended;
-        Poll::Ready(last)
+        Poll::Ready(next)
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
             Stage::Sending { rest, body, .. } => rest.is_empty() && body.is_end_stream(),
-            Stage::Ending { was_stopped, .. } => !was_stopped,
             Stage::Refused(_) => false,
             Stage::Ended => true,
         }
@@ -291,7 +247,7 @@ impl<R: Body<Data = Bytes, Error: Into<BoxError>>> Body for ScheduledBody<R> {
         match &self.0 {
             Stage::Sending { rest, body, .. } => longer(&body.size_hint(), rest.len()),
             Stage::Refused(text) => SizeHint::with_exact(text.len() as u64),
-            Stage::Ending { .. } | Stage::Ended => SizeHint::with_exact(0),
+            Stage::Ended => SizeHint::with_exact(0),
         }
     }
 }

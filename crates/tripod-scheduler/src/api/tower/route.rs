@@ -9,7 +9,9 @@ use tripod_os::own_threads;
 
 use super::read_ahead::lock;
 use crate::admission::Route;
-use crate::heap::Class;
+use crate::engine::shared::SchedulerCore;
+use crate::engine::site::Site;
+use crate::heap::Sort;
 use crate::sync::CachePadded;
 
 /// Of a path that no router has matched, only this many bytes count.
@@ -19,51 +21,61 @@ const SHARDS: usize = 64;
 /// How many routes a shard keeps. Clients can make up paths, so a full shard begins anew.
 const KEPT_MAX: usize = 128;
 
-/// The routes whose requests may be light. Each thread has copies of its own, so that a request
-/// changes no shared reference count.
+/// The sites of the routes whose requests may be light. Each thread has its own.
 #[derive(Debug)]
-pub(super) struct LightRoutes(Box<[CachePadded<Mutex<Shard>>]>);
+pub(super) struct Routes(Box<[CachePadded<Mutex<Shard>>]>);
 
 #[derive(Debug, Default)]
 struct Shard {
-    routes: BTreeMap<String, Arc<Route>>,
+    sites: BTreeMap<String, Arc<Site>>,
     /// The name of the current request's route. It is kept for its allocation.
     name: String,
 }
 
-impl Default for LightRoutes {
+impl Default for Routes {
     fn default() -> Self {
         Self((0..SHARDS).map(|_| CachePadded::default()).collect())
     }
 }
 
-impl LightRoutes {
-    /// Returns the route of a request. `kind` is the class of the layer's kind, if the request can
-    /// be light and has that kind. `size_bytes` is the size by which the route learns.
-    pub(super) fn of<B>(
+impl Routes {
+    /// Returns the site of a request. It has a route if memory is measured.
+    pub(super) fn site<B>(
         &self,
+        shared: &Arc<SchedulerCore>,
+        kind: &str,
         request: &Request<B>,
         is_grpc: bool,
-        kind: Option<&Class>,
-        size_bytes: u64,
-    ) -> Arc<Route> {
-        let Shard { routes, name } = &mut *lock(&self.0[own_threads::number() % SHARDS].0);
+        body_bytes: Option<u64>,
+    ) -> Arc<Site> {
+        if shared.admission.measured_heap().is_none() {
+            return shared.site_of_kind(kind);
+        }
+        let Shard { sites, name } = &mut *lock(&self.0[own_threads::number() % SHARDS].0);
         write_name(name, request, is_grpc);
-        if let Some(route) = kind.and_then(|_| routes.get(name)) {
-            return Arc::clone(route);
+        if let Some(site) = sites.get(name) {
+            return Arc::clone(site);
         }
-        let class = kind
-            .and_then(|kind| kind.find_route(name))
-            .filter(|it| it.outlook(size_bytes).is_some());
-        let route = Arc::new(Route { name: name.clone(), class });
-        if route.class.is_some() {
-            if routes.len() >= KEPT_MAX {
-                routes.clear();
+        let kind = shared.site_of_kind(kind).kind.clone();
+        let size_bytes = Sort::Request.learned_size(body_bytes.unwrap_or(0));
+        let class = kind.as_ref().and_then(|kind| kind.heap.as_ref()?.find_route(name));
+        let class = class.filter(|class| class.outlook(size_bytes).is_some());
+        let may_be_light = class.is_some();
+        let route = Route { name: name.clone(), has_effects: has_effects(request, is_grpc), class };
+        let site = Arc::new(Site::new(shared, kind, Some(route)));
+        if may_be_light {
+            if sites.len() >= KEPT_MAX {
+                sites.clear();
             }
-            routes.insert(name.clone(), Arc::clone(&route));
+            sites.insert(name.clone(), Arc::clone(&site));
         }
-        route
+        site
     }
+}
+
+/// Whether the handler of a request may change something, so that it must not be dropped half way.
+pub(super) fn has_effects<B>(request: &Request<B>, is_grpc: bool) -> bool {
+    is_grpc || !request.method().is_safe()
 }
 
 /// Writes the name of a request's route: its method and the pattern that axum has matched. Without
@@ -98,9 +110,10 @@ mod tests {
 
     #[test]
     fn numbers_in_an_unmatched_path_are_parameters() {
-        let routes = LightRoutes::default();
         let route = |path, is_grpc| {
-            routes.of(&Request::post(path).body(()).unwrap(), is_grpc, None, 0).name.clone()
+            let mut name = String::new();
+            write_name(&mut name, &Request::post(path).body(()).unwrap(), is_grpc);
+            name
         };
         assert_eq!(route("/users/17/export?all=1", false), "POST /users/*/export");
         assert_eq!(route("/shop.v1.Orders/Export2", true), "/shop.v1.Orders/Export2");

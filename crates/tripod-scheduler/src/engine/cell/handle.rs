@@ -30,7 +30,7 @@ impl<T> HandleRef<T> {
 
     /// Whether the result is ready. If not, registers the waker of `cx`.
     #[inline]
-    pub(crate) fn is_finalized(&mut self, cx: &Context<'_>) -> bool {
+    fn is_finalized(&mut self, cx: &Context<'_>) -> bool {
         let header = self.task.header();
         let now = header.state.load(Ordering::Acquire);
         if now & FINALIZED != 0 {
@@ -59,7 +59,6 @@ impl<T> HandleRef<T> {
     }
 
     /// Keeps the end of the task from waking the registered waker.
-    #[cfg(feature = "tower")]
     #[inline]
     pub(crate) fn stop_waiting(&mut self) {
         if self.task.header().state.load(Ordering::Relaxed) & WAITER != 0 {

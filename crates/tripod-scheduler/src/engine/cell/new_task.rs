@@ -1,5 +1,6 @@
 //! A task before it is submitted.
 
+use std::any::TypeId;
 use std::marker::PhantomData;
 use std::mem::MaybeUninit;
 use std::panic::Location;
@@ -8,12 +9,12 @@ use std::sync::Arc;
 use tripod_model::Priority;
 
 use super::{
-    Cell, CellHeader, HANDLE, HandleRef, LateExtra, REFERENCE, Returns, SCHEDULED, Stage, TaskPtr,
-    TaskRef, Timeout,
+    Cell, CellHeader, HANDLE, HandleRef, IN_PLACE, LateExtra, REFERENCE, Returns, SCHEDULED, Stage,
+    TaskPtr, TaskRef, Timeout,
 };
 use crate::engine::credit::CreditSlot;
 use crate::engine::extra::Extra;
-use crate::engine::shared::SchedulerCore;
+use crate::engine::site::Site;
 use crate::heap::Light;
 use crate::queue::{ColdFields, TaskId};
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Ordering, UnsafeCell};
@@ -37,7 +38,7 @@ impl<T> NewTask<T> {
             vtable: &Cell::<F>::VTABLE,
             id: UnsafeCell::new(TaskId::NONE),
             submitter: UnsafeCell::new(TaskId::NONE),
-            shared: UnsafeCell::new(None),
+            site: UnsafeCell::new(None),
             extra: UnsafeCell::new(LateExtra::default()),
             location: UnsafeCell::new(location),
             timeout: UnsafeCell::new(Timeout::NONE),
@@ -85,6 +86,23 @@ impl<T> NewTask<T> {
         self.task.location()
     }
 
+    #[inline]
+    pub(crate) fn future_type(&self) -> TypeId {
+        self.task.header().vtable.future
+    }
+
+    #[inline]
+    pub(crate) fn set_in_place(&mut self) {
+        self.task.header().state.store(IN_PLACE | REFERENCE, Ordering::Relaxed);
+    }
+
+    /// Sets the state of a cell that no other thread has.
+    #[inline]
+    fn set_state(&mut self, new: u64) {
+        let state = &self.task.header().state;
+        state.store(state.load(Ordering::Relaxed) & IN_PLACE | new, Ordering::Relaxed);
+    }
+
     pub(crate) fn extra(&self) -> Option<&Extra> {
         self.task.extra()
     }
@@ -119,17 +137,17 @@ impl<T> NewTask<T> {
         self.task.ptr()
     }
 
-    /// Stores the scheduler in the cell, and sets the reference count to three: for the queue, the
+    /// Stores the site in the cell, and sets the reference count to three: for the queue, the
     /// token and the handle.
     ///
     /// # Safety
     /// The caller must call [`accepted`](Self::accepted) or [`refused`](Self::refused) before any
     /// thread uses the pointer.
-    pub(crate) unsafe fn offer(&mut self, shared: &Arc<SchedulerCore>) {
+    pub(crate) unsafe fn offer(&mut self, site: Arc<Site>) {
         // SAFETY: no other thread has the cell.
-        unsafe { *self.task.header().shared.get() = Some(Arc::clone(shared)) };
+        unsafe { *self.task.header().site.get() = Some(site) };
         // The lock of the scheduler state publishes this store, so `Relaxed` is enough.
-        self.task.header().state.store(SCHEDULED | HANDLE | (3 * REFERENCE), Ordering::Relaxed);
+        self.set_state(SCHEDULED | HANDLE | (3 * REFERENCE));
     }
 
     /// Stores the task's ID. Called under the lock of the queue or of the inbox shard that has
@@ -148,9 +166,9 @@ impl<T> NewTask<T> {
     /// # Safety
     /// Only once, after [`offer`](Self::offer), and only if the queue did not keep the pointer.
     pub(crate) unsafe fn refused(mut self, cold: Option<Box<ColdFields>>) -> Self {
-        self.task.header().state.store(REFERENCE, Ordering::Relaxed);
+        self.set_state(REFERENCE);
         // SAFETY: no other thread has the cell.
-        unsafe { *self.task.header().shared.get() = None };
+        unsafe { *self.task.header().site.get() = None };
         if cold.is_some() {
             self.extra_mut().cold = cold;
         }

@@ -98,7 +98,12 @@ fn destructors_that_panic_end_nothing_else_and_run_once() {
     }));
     drop(
         shared
-            .submit(new_task, Executor::Driver, IfFull::Overflow)
+            .submit(
+                new_task,
+                crate::engine::fixture::site(&shared),
+                Executor::Driver,
+                IfFull::Overflow,
+            )
             .unwrap_or_else(|_| panic!("there is room")),
     );
     while let Some(token) = start(&shared) {

@@ -9,7 +9,6 @@
 //! Credit is drawn only under the lock of the state. So no task starts on credit while a thread
 //! holds that lock after a recall.
 
-#[cfg(any(feature = "tower", test))]
 mod in_place;
 #[cfg(all(test, loom))]
 mod model;
@@ -74,7 +73,7 @@ impl SchedulerCore {
     }
 
     /// Reports the ends of a shard, and brings its permits to a batch, as far as the queue can
-    /// spare them.
+    /// spare them. The same goes for its IDs, if it has had any.
     pub(super) fn renew_credit(
         &self,
         state: &mut SchedulerState,
@@ -82,6 +81,9 @@ impl SchedulerCore {
         credit: &mut Credit,
     ) {
         state.tally.finished += credit.report_ends(&mut state.queue);
+        if state.shards_with_ids & 1 << shard != 0 {
+            credit.renew_ids(&mut state.queue);
+        }
         if !state.queue.allows_credit() || self.reports_all() {
             return;
         }
@@ -210,14 +212,14 @@ impl SchedulerCore {
         let StartedOnCredit { priority, queued_ns, started_ns, .. } = record;
         let kind = task.kind();
         let end = EndedOnCredit { id, priority, queued_ns, ended_ns: now };
-        let has_batch = credit.note_end(end, kind.map(|kind| kind.shared_name()));
+        let is_due = credit.note_end(end, task.is_in_place());
         self.telemetry.ended(priority, LifecycleEnd::Succeeded);
         drop(credit);
         let ran_ns = now.saturating_sub(started_ns);
         self.telemetry.ran(priority, ran_ns);
         kind.inspect(|kind| kind.note_end(ran_ns));
         drop(ended.finalize());
-        if has_batch {
+        if is_due {
             self.draw(place.shard());
         }
         Ok(())
@@ -236,14 +238,9 @@ impl SchedulerCore {
         }
     }
 
-    /// Renews the credit of a shard, and its IDs if it has had any.
     #[cold]
     fn draw(&self, shard: usize) {
         let mut state = self.state_without_recall();
-        let mut credit = self.credits.lock(shard);
-        self.renew_credit(&mut state, shard, &mut credit);
-        if state.shards_with_ids & 1 << shard != 0 {
-            state.queue.reserve_ids(&mut credit.ids, 2 * BATCH);
-        }
+        self.renew_credit(&mut state, shard, &mut self.credits.lock(shard));
     }
 }

@@ -10,7 +10,7 @@ use tripod_memory::watch::{Ticket, Watcher};
 use tripod_model::Priority;
 
 use super::{SchedulerCore, SchedulerState};
-use crate::admission::{AdmissionHost, Applicant, Holdings, TaskHeap};
+use crate::admission::{AdmissionHost, Applicant, Holdings, Route, TaskHeap};
 use crate::engine::cell::{TaskPtr, TaskRef};
 use crate::engine::current;
 use crate::engine::extra::Extra;
@@ -127,7 +127,8 @@ impl Applicant for TaskRef {
     }
 
     fn task_heap_or_new(&self) -> &TaskHeap {
-        let extra = self.extra_or(|| Extra::of_measured_task(self.light().is_unused()));
+        let extra =
+            self.extra_or(|| Extra::of_measured_task(self.light().is_unused(), self.input_bytes()));
         extra
             .holdings
             .heap
@@ -158,8 +159,26 @@ impl Applicant for TaskRef {
     }
 
     #[inline]
-    fn future_type(&self) -> TypeId {
-        Self::future_type(self)
+    fn future_type(&self) -> Option<TypeId> {
+        self.site().future
+    }
+
+    #[inline]
+    fn route(&self) -> Option<&Route> {
+        self.site().route.as_ref()
+    }
+
+    #[inline]
+    fn light_class(&self, priority: Priority) -> Option<&Class> {
+        let site = self.site();
+        match (self.kind(), &site.route) {
+            (None, _) => site.class(Self::location(self), priority),
+            (Some(kind), None) => kind.heap.as_deref(),
+            // The options of a request can give it another kind than that of its route.
+            (Some(kind), Some(route)) => {
+                route.class.as_deref().filter(|_| site.kind.iter().any(|it| Arc::ptr_eq(it, kind)))
+            }
+        }
     }
 
     #[inline]
@@ -169,7 +188,7 @@ impl Applicant for TaskRef {
 
     #[inline]
     fn input_bytes(&self) -> Option<u64> {
-        self.extra()?.input_bytes()
+        self.site().input_bytes(self.extra())
     }
 
     fn has_timeout(&self) -> bool {

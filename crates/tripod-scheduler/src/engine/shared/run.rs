@@ -31,15 +31,13 @@ impl SchedulerCore {
             return None;
         }
         self.telemetry.started(start.priority, start.waited_ns);
+        token.task().kind().inspect(|kind| kind.note_start(start.waited_ns));
         if let Some(extra) = token.task().extra() {
             extra.begin_attempt(start.id, start.priority);
             if extra.holdings.heap.as_ref().is_some_and(|heap| heap.is_blocking) {
                 // Wake the watchdog, because only the watchdog can see the heap of a blocking task
                 // grow.
                 self.watchdog.wake();
-            }
-            if let Some(kind) = &extra.kind {
-                kind.note_start(start.waited_ns);
             }
             if let Some(batch) = extra.holdings.take_batch()
                 && let Err(panic) = catch(|| batch.send(()))
@@ -108,9 +106,7 @@ impl SchedulerCore {
         }
     }
 
-    /// Polls a task that has a [caller](crate::engine::caller) on this thread. Such a poll runs no
-    /// user code, so it needs no driver.
-    #[cfg(any(feature = "tower", test))]
+    /// Uses a token of work in place on this thread. That runs no user code, so it needs no driver.
     pub(crate) fn poll_here(&self, token: Token, now: u64) {
         let outcome = token.run(|task, is_timed| self.start_timeout(task, is_timed, now));
         if let PollOutcome::Ended(ended, _) = &outcome {
@@ -187,6 +183,7 @@ impl SchedulerCore {
     /// ended, or `None` if the scheduler was closed before.
     pub(crate) fn close(&self, drain: Drain, gives_back: bool) -> Option<usize> {
         _ = self.closing.set(());
+        self.sites.forget();
         let schedules = std::mem::take(&mut *lock(&self.schedules));
         schedules.iter().for_each(|end| _ = end.set(()));
         self.finalize_all();

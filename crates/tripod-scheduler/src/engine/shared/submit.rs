@@ -9,6 +9,7 @@ use super::{SchedulerCore, SchedulerState};
 use crate::engine::cell::{HandleRef, NewTask, TaskPtr};
 use crate::engine::current;
 use crate::engine::inbox::{self, IDS_PER_SHARD};
+use crate::engine::site::Site;
 use crate::heap::note_own_spawn;
 use crate::queue::{CancelScope, ColdFields, Executor, SubmitRefusal, TaskId};
 use crate::sync::{MutexGuard, Ordering};
@@ -102,6 +103,7 @@ impl SchedulerCore {
     pub(crate) fn submit<T>(
         self: &Arc<Self>,
         mut new_task: NewTask<T>,
+        site: Arc<Site>,
         executor: Executor,
         if_full: IfFull,
     ) -> Result<HandleRef<T>, (SubmitRefusal, NewTask<T>)> {
@@ -112,6 +114,8 @@ impl SchedulerCore {
             note_own_spawn();
         }
         let now = self.clock.now_ns();
+        // SAFETY: the task is accepted or refused below.
+        unsafe { new_task.offer(site) };
         // With listeners the inbox is skipped, because they get an event for each task as soon as
         // it is in the queue.
         let is_plain = cold.is_none() && executor == Executor::Driver && self.learner.is_none();
@@ -149,13 +153,10 @@ impl SchedulerCore {
         let priority = new_task.priority();
         let mut new_task = Some(new_task);
         let left = self.inbox.push(inbox::own_shard(), priority, now, |id| {
-            let mut new_task = new_task.take().expect("called once");
+            let new_task = new_task.take().expect("called once");
             let task = new_task.ptr();
-            // SAFETY: the task is accepted at once, and the lock of the shard publishes it.
-            (task, unsafe {
-                new_task.offer(self);
-                new_task.accepted(id)
-            })
+            // SAFETY: the task was offered, and the lock of the shard publishes it.
+            (task, unsafe { new_task.accepted(id) })
         });
         let Some((handle, is_first)) = left else { return Err(new_task.expect("not used")) };
         if is_first {
@@ -170,7 +171,7 @@ impl SchedulerCore {
     fn submit_now<T>(
         self: &Arc<Self>,
         now: u64,
-        mut new_task: NewTask<T>,
+        new_task: NewTask<T>,
         executor: Executor,
         cold: Option<Box<ColdFields>>,
         if_full: IfFull,
@@ -179,8 +180,6 @@ impl SchedulerCore {
         if executor != Executor::Driver {
             self.notice_paused_clock();
         }
-        // SAFETY: the task is accepted or refused below.
-        unsafe { new_task.offer(self) };
         let mut state = self.state_with_submissions();
         if cold.as_ref().is_some_and(|cold| !cold.after.is_empty()) {
             self.recall(&mut state);

@@ -1,22 +1,26 @@
-//! Starts a request on the thread that has received it, without a driver.
+//! Starts work in place on the thread of its caller, without a driver.
 
 use std::sync::Arc;
 
 use super::start_of;
-use crate::engine::cell::{HandleRef, NewTask, TaskPtr};
-use crate::engine::credit::{BATCH, Credit, Credits};
-use crate::engine::shared::SchedulerCore;
-use crate::queue::{NEVER, StartedOnCredit, TaskStart};
+use crate::engine::cell::{HandleRef, NewTask, TaskRef};
+use crate::engine::credit::{Credit, CreditSlot, Credits};
+use crate::engine::shared::{SchedulerCore, SchedulerState};
+use crate::engine::site::Site;
+use crate::queue::lifecycle::LifecycleEvent;
+use crate::queue::{NEVER, StartedOnCredit};
 use crate::sync::Ordering;
 
 impl SchedulerCore {
-    /// Starts a task on this thread, if no task has to go first. The caller must
-    /// [`begin`](Self::begin) the task.
-    pub(crate) fn start_in_place<T>(
-        self: &Arc<Self>,
+    /// Starts work on this thread, if no task has to go first. If its heap has no room after all,
+    /// it waits in the queue.
+    #[inline]
+    pub(crate) fn start_in_place(
+        &self,
         now: u64,
-        mut new_task: NewTask<T>,
-    ) -> Result<(HandleRef<T>, TaskStart<TaskPtr>), NewTask<T>> {
+        mut new_task: NewTask<()>,
+        site: &Arc<Site>,
+    ) -> Result<HandleRef<()>, NewTask<()>> {
         let (shard, priority) = (Credits::own_shard(), new_task.priority());
         let is_enough =
             |credit: &Credit| credit.is_open && !credit.ids.is_empty() && credit.permits > 0;
@@ -30,17 +34,14 @@ impl SchedulerCore {
                 return Err(new_task);
             }
             self.change_without_recall(|state, _| {
-                let mut credit = self.credits.lock(shard);
-                self.renew_credit(state, shard, &mut credit);
                 state.shards_with_ids |= 1 << shard;
-                state.queue.reserve_ids(&mut credit.ids, 2 * BATCH);
+                self.renew_credit(state, shard, &mut self.credits.lock(shard));
             });
             credit = self.credits.lock(shard);
         }
         // A limit that was set before the last recall is visible here, and a later one recalls this
         // task.
-        let is_limited =
-            new_task.extra().and_then(|it| it.kind.as_ref()).is_some_and(|it| it.is_limited());
+        let is_limited = site.kind.as_ref().is_some_and(|kind| kind.is_limited());
         if !is_enough(&credit) || is_limited || credit.is_crowded() || self.reports_all() {
             return Err(new_task);
         }
@@ -58,11 +59,26 @@ impl SchedulerCore {
         let start = start_of(&record);
         // SAFETY: the task is accepted at once, and the lock of the shard publishes it.
         let handle = unsafe {
-            new_task.offer(self);
+            new_task.offer(Arc::clone(site));
             start.payload.set_place(credit.start(record));
             new_task.accepted(id)
         };
         self.telemetry.started_in_place(priority);
-        Ok((handle, start))
+        drop(credit);
+        if let Some(token) = self.begin(&start, now).and_then(|token| token.hand_over()) {
+            self.poll_here(token, now);
+        }
+        Ok(handle)
+    }
+
+    /// Cancels work in place. It has no children, so the credit of other threads can stay.
+    #[cold]
+    pub(crate) fn cancel_in_place(&self, task: &TaskRef) {
+        if task.place() != CreditSlot::NONE {
+            self.adopt_one(task.place(), task.id());
+        }
+        self.change_without_recall(|SchedulerState { queue, effects, .. }, now| {
+            queue.stop(now, task.id(), LifecycleEvent::CancelRequested, effects);
+        });
     }
 }

@@ -4,23 +4,12 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use crate::engine::cell::{HandleRef, NewTask, Token};
-use crate::engine::fixture::{shared, start, submit};
+use crate::engine::cell::Token;
+use crate::engine::fixture::{shared, start, start_in_place, submit};
 use crate::engine::model::{check, result, spawn};
 use crate::engine::shared::SchedulerCore;
 use crate::queue::drain::Drain;
 use crate::reports::error::TaskError;
-
-fn start_in_place<F>(
-    shared: &Arc<SchedulerCore>,
-    future: F,
-) -> Option<(HandleRef<F::Output>, Token)>
-where
-    F: Future + Send + 'static,
-{
-    let (handle, start) = shared.start_in_place(0, NewTask::new(future)).ok()?;
-    Some((handle, shared.begin(&start, 0)?))
-}
 
 /// A scheduler of which the one shard has drawn half of the permits.
 fn with_credit(permits: u32) -> Arc<SchedulerCore> {
@@ -45,7 +34,7 @@ fn all_permits_are_used_and_no_more_while_a_request_races_with_the_queue() {
         let shared = with_credit(2);
         let server = {
             let shared = Arc::clone(&shared);
-            spawn(move || start_in_place(&shared, pending::<()>()))
+            spawn(move || start_in_place(&shared))
         };
         let _handles = [(); 2].map(|()| submit(&shared, pending::<()>()));
         shared.change_without_recall(|_, _| {});
@@ -126,7 +115,8 @@ fn a_task_can_be_cancelled_wherever_it_is_on_its_way() {
 fn a_task_that_ends_while_it_is_cancelled_ends_once_and_as_the_canceller_was_told() {
     check(3, || {
         let shared = with_credit(2);
-        let (mut handle, token) = start_in_place(&shared, async { 7 }).unwrap();
+        let mut handle = submit(&shared, async { 7 });
+        let token = drive(&shared).unwrap();
         let poller = {
             let shared = Arc::clone(&shared);
             spawn(move || shared.poll_here(token, 0))
@@ -149,7 +139,7 @@ fn a_shutdown_either_refuses_a_request_or_waits_for_it() {
         let shared = with_credit(4);
         let server = {
             let shared = Arc::clone(&shared);
-            let start = move |_| shared.start_in_place(0, NewTask::new(pending::<()>())).is_ok();
+            let start = move |_| start_in_place(&shared).is_some();
             spawn(move || [0, 1].map(start))
         };
         let live = shared.close(Drain::Finish, false);
@@ -164,15 +154,16 @@ fn a_shutdown_either_refuses_a_request_or_waits_for_it() {
 fn the_alarm_is_set_for_a_timeout_on_credit_whenever_the_recall_comes() {
     check(3, || {
         let shared = with_credit(4);
-        let (first, token) = start_in_place(&shared, async {}).unwrap();
+        let first = submit(&shared, async {});
+        let token = drive(&shared).unwrap();
         shared.limit_run(first.task(), 0);
         shared.poll_here(token, 0);
         let alarm = {
             let shared = Arc::clone(&shared);
             spawn(move || shared.tick())
         };
-        let second = start_in_place(&shared, pending::<()>());
-        second.as_ref().inspect(|(handle, _)| shared.limit_run(handle.task(), 1 << 30));
+        let second = start_in_place(&shared);
+        second.as_ref().inspect(|handle| shared.limit_run(handle.task(), 1 << 30));
         alarm.join().unwrap();
         let alarm_ns = shared.state_without_recall().alarm_ns;
         assert!(second.is_none() || (1..=2 << 30).contains(&alarm_ns), "{alarm_ns}");
