@@ -36,7 +36,7 @@ COUNTED_ROUNDS, TRACED_ROUNDS = 200, 2
 TRACED = [
     *("counter", "labels", "histogram", "buffer", "budget", "reservation"),
     *("task", "limited", "counted", "wake"),
-    *("semaphore", "http", "http-default", "http-large"),
+    *("semaphore", "run", "http", "http-default", "http-large"),
     "shared-counter",
 ]
 PATHS = [*TRACED, "awaited", "durable", "request"]

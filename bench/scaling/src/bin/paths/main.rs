@@ -148,7 +148,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "shared-counter" => {
             plan.repeat(Mutex::new(0), |it| *it.lock().expect("nobody panics") += 1)
         }
-        "http" | "http-default" | "http-large" | "semaphore" => {
+        "http" | "http-default" | "http-large" | "run" | "semaphore" => {
             requests::serve(name, plan, &metrics, &memory)?
         }
         _ => tasks(name, plan, &metrics, &memory)?,

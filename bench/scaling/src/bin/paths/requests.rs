@@ -125,6 +125,8 @@ pub(crate) fn serve(
         if name == "semaphore" {
             let _permit = semaphore.acquire().await;
             ask(handler.clone()).await;
+        } else if name == "run" {
+            scheduler.run(ask(handler.clone())).kind("a").await.expect("it succeeds");
         } else {
             ask(service.clone()).await;
         }
