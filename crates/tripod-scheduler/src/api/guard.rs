@@ -17,7 +17,7 @@ use tripod_memory::heap::uncounted;
 
 use crate::api::handle::TaskHandle;
 use crate::api::task::Task;
-use crate::engine::cell::{TaskRef, Turn};
+use crate::engine::cell::{PollLock, TaskRef};
 use crate::engine::driver::LONG_POLL_NS;
 use crate::engine::panics::Panic;
 use crate::engine::site::Site;
@@ -28,8 +28,8 @@ use crate::reports::error::{SubmitError, TaskError};
 #[derive(Debug)]
 pub(crate) struct Guard {
     handle: TaskHandle<()>,
-    turn: Option<Turn>,
-    /// When the last turn ended, or the work was admitted.
+    lock: Option<PollLock>,
+    /// When the last poll ended, or the work was admitted.
     seen_ns: u64,
     /// Whether the timeout has started.
     is_timed: bool,
@@ -41,7 +41,7 @@ impl Guard {
     pub(crate) fn new(task: Task<()>, site: Arc<Site>) -> Result<Self, SubmitError> {
         let seen_ns = site.core.clock.now_ns();
         let handle = uncounted(|| task.admit_in_place(site, seen_ns))?;
-        Ok(Self { handle, turn: None, seen_ns, is_timed: false })
+        Ok(Self { handle, lock: None, seen_ns, is_timed: false })
     }
 
     #[inline]
@@ -74,7 +74,7 @@ impl Guard {
         cx: &mut Context<'_>,
         poll: impl FnMut(&mut Context<'_>) -> Poll<R>,
     ) -> Poll<Result<R, TaskError>> {
-        if self.take_turn() {
+        if self.lock_poll() {
             let task = self.handle.task();
             let shared = task.shared();
             let begin_ns = shared.clock.now_ns();
@@ -98,13 +98,13 @@ impl Guard {
         self.poll_end(cx).map(Err)
     }
 
-    /// Whether the caller has the turn now. It still has that of a poll which has panicked.
+    /// Whether the caller has the lock now. It still has that of a poll which has panicked.
     #[inline]
-    fn take_turn(&mut self) -> bool {
-        if self.turn.is_none() {
-            self.turn = self.task().take_turn();
+    fn lock_poll(&mut self) -> bool {
+        if self.lock.is_none() {
+            self.lock = self.task().lock_poll();
         }
-        self.turn.is_some()
+        self.lock.is_some()
     }
 
     #[inline]
@@ -117,7 +117,7 @@ impl Guard {
     #[inline]
     pub(crate) fn rest(&mut self) {
         self.start_timeout(self.seen_ns);
-        if let Some(token) = self.turn.take().and_then(Turn::give_up) {
+        if let Some(token) = self.lock.take().and_then(PollLock::unlock) {
             uncounted(|| self.task().shared().poll_here(token, self.seen_ns));
         }
     }
@@ -133,14 +133,14 @@ impl Guard {
     /// Fails after a panic, or if the work was told to stop.
     #[inline]
     pub(crate) fn finish(&mut self, result: Result<bool, Panic>) -> Result<(), TaskError> {
-        let turn = self.turn.take().or_else(|| {
+        let lock = self.lock.take().or_else(|| {
             self.seen_ns = self.task().shared().clock.now_ns();
-            self.task().take_turn()
+            self.task().lock_poll()
         });
-        let Some(turn) = turn else { return Err(TaskError::Cancelled) };
+        let Some(lock) = lock else { return Err(TaskError::Cancelled) };
         let error = result.as_ref().err().map(|panic| TaskError::from(panic.clone()));
         self.handle.stop_waiting();
-        let (task, ended) = (self.task(), turn.end(result));
+        let (task, ended) = (self.task(), lock.end(result));
         uncounted(|| {
             task.shared().end_attempt(task);
             task.shared().finalize_one(ended, self.seen_ns);
@@ -153,8 +153,8 @@ impl Drop for Guard {
     #[inline]
     fn drop(&mut self) {
         if !self.task().has_ended() {
-            // With a turn, the request to stop needs no driver.
-            self.take_turn();
+            // With the lock, the request to stop needs no driver.
+            self.lock_poll();
             let task = self.task();
             self.seen_ns = uncounted(|| {
                 task.shared().cancel_in_place(task);

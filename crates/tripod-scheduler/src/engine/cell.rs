@@ -73,7 +73,7 @@ use crate::reports::error::TaskError;
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Ordering, UnsafeCell};
 
 pub(crate) use handle::HandleRef;
-pub(crate) use in_place::Turn;
+pub(crate) use in_place::PollLock;
 pub(crate) use new_task::NewTask;
 
 use late_extra::LateExtra;
@@ -692,7 +692,7 @@ impl Token {
         &self.0
     }
 
-    /// Turns the token into a pointer for [`from_raw`](Self::from_raw).
+    /// PollLocks the token into a pointer for [`from_raw`](Self::from_raw).
     pub(crate) fn into_raw(self) -> *mut CellHeader {
         let header = self.0.0.as_ptr();
         std::mem::forget(self);

@@ -145,6 +145,8 @@ pub(super) struct AttemptState {
     pub(super) children: Children,
     /// The time that the attempt's polls have taken.
     pub(super) busy_ns: u64,
+    /// The time for which a request has waited for its body.
+    upload_ns: u64,
     /// When the current poll began, or the last one ended.
     pub(super) polled_ns: u64,
     /// See [`WorkEvidence::is_lively`].
@@ -208,6 +210,7 @@ pub(super) struct AttemptState {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Exchange {
     pub(super) received_bytes: u64,
+    pub(super) has_new_input: bool,
     pub(super) waits_for_sender: bool,
     pub(super) is_sending: bool,
     /// The length of the response's body, if that was complete in memory from the start, so that
@@ -427,6 +430,7 @@ impl Attempt {
     /// need not wait for this attempt to end to learn of it.
     pub(super) fn measure(&self, state: &mut AttemptState, is_pending: bool, now_ns: u64) {
         let is_first_poll = !state.has_awaited;
+        self.note_upload(state, now_ns);
         if is_pending
             && !state.has_awaited
             && !state.exchange.waits_for_sender
@@ -471,8 +475,8 @@ impl Attempt {
         // If the forecast has risen since the attempt started, the higher amount stays reserved
         // only if the task really grows.
         let is_past_peak = self.task.sort != Sort::Blocking
-            && 2 * usage.bytes < state.reserved.own_bytes
-            && self.has_peaked(state);
+            && (2 * usage.bytes).max(STEP_BYTES) < state.reserved.own_bytes
+            && (self.has_peaked(state) || (!has_grown && self.is_overdue(state, 0, now_ns)));
         if state.is_producer || is_past_peak {
             state.kept_bytes = 0;
         } else if has_grown && !self.is_unnamed() {

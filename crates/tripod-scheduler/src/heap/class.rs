@@ -99,6 +99,8 @@ pub(crate) struct Forecasts {
     pub(super) run_time: RunTime,
     /// How long tasks have run when they reach their peak, at the longest.
     pub(super) peak_age_ns: f64,
+    /// How many tasks have stayed far below their forecast since one last reached it.
+    pub(super) misses: u32,
     pub(super) native: NativeForecast,
     /// The largest input of a task that has ended.
     pub(super) largest_input_bytes: u64,

@@ -253,21 +253,6 @@ impl Forecast {
         entry.tried_outside = entry.tried_outside.max(bytes as f64 / size_bytes.max(1) as f64);
     }
 
-    /// Halves the forecast, but not below `own_bytes`.
-    pub(super) fn halve(&mut self, size_bytes: u64, own_bytes: u64) {
-        self.0.entry(size_bytes.checked_ilog2()).and_modify(|entry| entry.own_peak /= 2.0);
-        self.raise(size_bytes, own_bytes);
-    }
-
-    /// Forgets what handed-off work needs, so that it has to be tried again.
-    pub(super) fn forget_outside(&mut self, size_bytes: u64) {
-        if let Some(entry) = self.0.get_mut(&size_bytes.checked_ilog2()) {
-            (entry.outside, entry.sure_outside_peak, entry.tried_outside) = Default::default();
-            (entry.hands_off, entry.tried, entry.is_in_doubt) =
-                (Recent::default(), TaskProgress::default(), true);
-        }
-    }
-
     /// Whether a task with an input of this magnitude has ended after it had awaited something;
     /// `None` if none has ended at all.
     pub(super) fn has_awaited(&self, size_bytes: u64) -> Option<bool> {

@@ -23,7 +23,7 @@ thread_local! {
 
 #[inline]
 pub(super) fn note_polling_thread() {
-    POLLS_TASKS.set(true);
+    POLLS_TASKS.with(|polls_tasks| polls_tasks.set(true));
 }
 
 /// Runs code that polls tasks on a thread which does other jobs before and after.

@@ -36,7 +36,7 @@ impl Attempt {
     pub(crate) fn note_input(&self, bytes: Option<u64>) {
         let exchange = &mut self.state().exchange;
         exchange.received_bytes += bytes.unwrap_or(0);
-        exchange.waits_for_sender = bytes.is_none();
+        (exchange.has_new_input, exchange.waits_for_sender) = (bytes.is_some(), bytes.is_none());
     }
 
     pub(crate) fn waits_for_sender(&self) -> bool {

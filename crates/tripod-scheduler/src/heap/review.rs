@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tripod_memory::heap::outside_bytes;
 
-use super::rule::BRIEF_NS;
 use super::{Attempt, Awaits, Heap, SETTLE_NS, STALL_NS};
 
 /// The shortest interval between two reviews. Reviews are periodic, because nothing announces that
@@ -41,7 +40,7 @@ impl Heap {
         if is_standstill {
             self.log_standstill(since_ns, now_ns);
         }
-        if now_ns >= since_ns + BRIEF_NS {
+        if now_ns >= since_ns + REVIEW_NS {
             self.release_idle_forecasts(now_ns);
         }
         let awaits = awaits();

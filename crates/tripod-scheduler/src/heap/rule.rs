@@ -18,7 +18,7 @@ use tripod_memory::heap::Margin;
 use tripod_model::Priority;
 
 use consumer::Consumer;
-pub(crate) use exemption::{Awaits, BRIEF_NS, SETTLE_NS, STALL_NS};
+pub(crate) use exemption::{Awaits, BRIEF_NS, SETTLE_NS, STALL_NS, shortened};
 pub(crate) use facts::{GateFacts, GatedTask, HeapSituation, HeldMemory, Trial, WorkEvidence};
 use lead::Lead;
 

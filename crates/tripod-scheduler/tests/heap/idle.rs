@@ -65,6 +65,54 @@ fn small_blocking_tasks_reach_their_barrier_after_a_large_one() {
     assert!(began.elapsed() < 40 * SECOND, "one task has started each second");
 }
 
+#[test]
+fn small_blocking_tasks_after_a_large_one_overlap() {
+    run_alone();
+    on_threads(2, async {
+        let (scheduler, _memory) = within(160);
+        let (running, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        for (count, mib, time) in [(1, 100, Duration::ZERO), (40, 0, SECOND / 2)] {
+            let submit = |_| {
+                let (running, most) = (Arc::clone(&running), Arc::clone(&most));
+                let task = Task::blocking(move |_| {
+                    most.fetch_max(running.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+                    drop((rows(mib), std::thread::sleep(time)));
+                    running.fetch_sub(1, Ordering::SeqCst);
+                });
+                scheduler.submit(task).unwrap()
+            };
+            let handles = Vec::from_iter((0..count).map(submit));
+            join_all(handles).await;
+        }
+        // By their forecast alone, no more than 12 would ever overlap.
+        assert!(most.load(Ordering::SeqCst) > 12, "{most:?}");
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_work_after_large_work_is_not_held_back_and_large_work_still_is() {
+    for (query, limit) in [(Duration::ZERO, SECOND + 50 * MS), (5 * MS, 4 * SECOND)] {
+        let ((scheduler, _memory), peak) = (within(160), Peak::default());
+        let work = |mib| {
+            let peak = &peak;
+            let work = async move {
+                if !query.is_zero() {
+                    sleep(query).await;
+                }
+                if mib > 0 { peak.clone().hold(mib).await } else { sleep(SECOND).await }
+            };
+            scheduler.run(work).kind("export")
+        };
+        work(100).await.unwrap();
+        let began = Instant::now();
+        assert!(join_all([0; 100].map(work)).await.iter().all(Result::is_ok));
+        assert!(began.elapsed() < limit, "{:?} with a query of {query:?}", began.elapsed());
+        work(100).await.unwrap();
+        join_all([0, 100, 0, 100, 100, 0, 100].map(work)).await;
+        assert_eq!(peak.take(), 100);
+    }
+}
+
 #[cfg(feature = "tower")]
 #[tokio::test(start_paused = true)]
 async fn long_polls_are_not_refused_after_a_large_answer_of_their_route() {

@@ -446,7 +446,8 @@ async fn a_kind_is_small_only_until_one_of_its_tasks_grows_or_its_memory_adds_up
 #[tokio::test(start_paused = true)]
 async fn a_learned_reservation_that_is_not_used_is_given_up_at_a_standstill() {
     let ((scheduler, _memory), gate) = (within(16), Gate::new());
-    scheduler.submit(Task::new(async { drop(rows(12)) }).kind("upload")).unwrap().await.unwrap();
+    let late = async { (sleep(MS).await, drop(rows(12))) };
+    scheduler.submit(Task::new(late).kind("upload")).unwrap().await.unwrap();
     let _idle = [(); 3].map(|()| scheduler.submit(holding(0, &gate).kind("upload")).unwrap());
     tokio::time::timeout(MS, scheduler.submit(Task::new(async {})).unwrap())
         .await
@@ -630,7 +631,8 @@ impl Container {
 #[tokio::test(start_paused = true)]
 async fn a_learned_need_waits_until_the_control_group_has_room() {
     let ((container, scheduler), gate) = (Container::new(), Gate::new());
-    scheduler.submit(Task::new(async { drop(rows(40)) }).kind("parse")).unwrap().await.unwrap();
+    let late = async { (sleep(SECOND).await, drop(rows(40))) };
+    scheduler.submit(Task::new(late).kind("parse")).unwrap().await.unwrap();
     // These have not allocated yet, and each may come to take 50 MiB.
     let submit = |_| scheduler.submit(holding(0, &gate).kind("parse")).unwrap();
     let tasks = [0, 1, 2].map(submit);

@@ -158,7 +158,7 @@ async fn a_peak_between_two_readings_is_learned_and_does_not_fade() {
     };
     Peak::default().of(&scheduler, std::iter::repeat_n(container.clone(), 40).map(encode)).await;
     let later = [(); 2].map(|()| scheduler.submit(holding(0, &gate).kind("encode")).unwrap());
-    sleep(SECOND).await;
+    sleep(MS).await;
     assert_eq!(later.map(|task| task.status() == WAITS), [false, true]);
 }
 
@@ -181,7 +181,8 @@ async fn small_inputs_that_take_little_do_not_lower_the_forecast_for_large_ones(
     let (container, scheduler) = contained(200);
     let task = |(input_bytes, mib)| {
         let container = container.clone();
-        let work = async move { drop((container.malloc(mib), sleep(SECOND).await)) };
+        let work =
+            async move { drop((sleep(SECOND).await, container.malloc(mib), sleep(SECOND).await)) };
         Task::new(work).kind("compress").input_bytes(input_bytes)
     };
     let (large, small) = ((1000, 120), (10, 0));

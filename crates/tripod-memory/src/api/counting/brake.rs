@@ -48,7 +48,7 @@ thread_local! {
 /// Notes that this thread polls futures, and so must never wait in the allocator.
 #[inline]
 pub fn note_async_thread() {
-    IS_ASYNC.set(true);
+    IS_ASYNC.with(|is_async| is_async.set(true));
 }
 
 /// How many threads wait in the allocator.

@@ -1,8 +1,8 @@
 //! The cell of work *in place*, whose future stays with its caller.
 //!
-//! The caller takes a [`Turn`] for each poll, and is woken by its own waker. So such a cell has a
+//! The caller takes a [`PollLock`] for each poll, and is woken by its own waker. So such a cell has a
 //! token only twice: to hand the task over to the caller at its start, and to end a task that was
-//! told to stop between two turns.
+//! told to stop between two polls.
 
 use super::{
     ENDED, EndedTask, Ending, IN_PLACE, PollOutcome, REFERENCE, RUNNING, SCHEDULED, STOP, TaskRef,
@@ -13,7 +13,7 @@ use crate::sync::Ordering::{AcqRel, Acquire, Relaxed};
 
 /// The right of a caller to poll its future. It is a token that has set `RUNNING`.
 #[derive(Debug)]
-pub(crate) struct Turn(Token);
+pub(crate) struct PollLock(Token);
 
 impl TaskRef {
     #[inline]
@@ -27,12 +27,12 @@ impl TaskRef {
         is_with_caller(self.header().state.load(Acquire))
     }
 
-    /// Returns a turn if the task [is with its caller](Self::is_with_caller).
+    /// Locks the task for a poll, if it [is with its caller](Self::is_with_caller).
     #[inline]
-    pub(crate) fn take_turn(&self) -> Option<Turn> {
+    pub(crate) fn lock_poll(&self) -> Option<PollLock> {
         let take = |state| is_with_caller(state).then_some((state | RUNNING) + REFERENCE);
         self.header().state.try_update(AcqRel, Acquire, take).ok()?;
-        Some(Turn(Token(Self(self.0))))
+        Some(PollLock(Token(Self(self.0))))
     }
 
     /// Tells work in place to stop, but leaves it to its caller for now. Returns false if it has
@@ -66,10 +66,10 @@ impl Token {
     }
 }
 
-impl Turn {
-    /// Returns a token if the task was told to stop during this turn.
+impl PollLock {
+    /// Returns a token if the task was told to stop meanwhile.
     #[inline]
-    pub(crate) fn give_up(self) -> Option<Token> {
+    pub(crate) fn unlock(self) -> Option<Token> {
         match self.0.pause() {
             PollOutcome::Woken(token) => Some(token),
             _ => None,

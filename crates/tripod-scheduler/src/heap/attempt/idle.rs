@@ -5,22 +5,61 @@
 
 use super::{Attempt, AttemptState, GateStatus, Sort};
 use crate::heap::forecast::{faded, with_tolerance};
-use crate::heap::rule::{BRIEF_NS, SETTLE_NS};
+use crate::heap::rule::{BRIEF_NS, SETTLE_NS, shortened};
+
+impl AttemptState {
+    /// The most memory of all sorts that the attempt has had.
+    fn peak_bytes(&self) -> u64 {
+        self.taught_bytes + self.awaited_bytes + self.native_peak_bytes
+    }
+}
 
 impl Attempt {
+    /// How long the attempt has run since it got its input. The polls of a task that can be paused
+    /// do not count, because only a wait can come between it and its peak.
+    fn waited_ns(&self, state: &AttemptState, now_ns: u64) -> u64 {
+        let busy_ns = if self.task.sort == Sort::Blocking { 0 } else { state.busy_ns };
+        state.age_ns(now_ns).saturating_sub(busy_ns + state.upload_ns)
+    }
+
+    /// Notes that a request has waited for its body until now, if it has just got a part.
+    pub(super) fn note_upload(&self, state: &mut AttemptState, now_ns: u64) {
+        if std::mem::take(&mut state.exchange.has_new_input) {
+            state.upload_ns += self.waited_ns(state, now_ns);
+        }
+    }
+
+    fn is_near_forecast(&self, state: &AttemptState, bytes: u64) -> bool {
+        let reading = self.read_forecasts(state);
+        2 * bytes >= reading.work.bytes().max(reading.native_bytes)
+    }
+
     /// Tells the class how long its tasks take to reach their peak, if `bytes` is such a peak.
     pub(super) fn teach_peak_age(&self, state: &AttemptState, bytes: u64, now_ns: u64) {
-        let reading = self.read_forecasts(state);
-        if 2 * bytes >= reading.work.bytes().max(reading.native_bytes) {
-            let peak_age_ns = &mut self.class.forecasts().peak_age_ns;
-            *peak_age_ns = faded(*peak_age_ns, state.age_ns(now_ns) as f64);
+        if self.is_near_forecast(state, bytes) {
+            let forecasts = &mut *self.class.forecasts();
+            let age_ns = self.waited_ns(state, now_ns) as f64;
+            (forecasts.peak_age_ns, forecasts.misses) = (faded(forecasts.peak_age_ns, age_ns), 0);
+        }
+    }
+
+    /// Whether the attempt is `margin_ns` beyond twice the age at which similar ones have peaked.
+    pub(super) fn is_overdue(&self, state: &AttemptState, margin_ns: u64, now_ns: u64) -> bool {
+        let due_ns = 2 * self.class.forecasts().peak_age_ns as u64 + margin_ns;
+        self.waited_ns(state, now_ns) >= due_ns
+    }
+
+    /// Tells the class if the attempt has stayed far below its forecast.
+    pub(in crate::heap) fn teach_miss(&self, state: &AttemptState) {
+        if !self.is_near_forecast(state, state.peak_bytes()) {
+            let misses = &mut self.class.forecasts().misses;
+            *misses = misses.saturating_add(1);
         }
     }
 
     /// Whether the attempt has had about all that it has reserved.
     pub(super) fn has_peaked(&self, state: &AttemptState) -> bool {
-        let had_bytes = state.taught_bytes + state.awaited_bytes + state.native_peak_bytes;
-        with_tolerance(had_bytes) >= state.reserved.bytes() + state.reserved.native_bytes
+        with_tolerance(state.peak_bytes()) >= state.reserved.bytes() + state.reserved.native_bytes
     }
 
     /// Whether the attempt is past its peak, or should have reached it by now.
@@ -28,8 +67,8 @@ impl Attempt {
         let still_ns =
             now_ns.saturating_sub(state.filled_ns.max(state.moved_ns + state.growth.gap_ns));
         let is_overdue = || {
-            let peak_age_ns = self.class.forecasts().peak_age_ns as u64;
-            still_ns >= SETTLE_NS && state.age_ns(now_ns) >= peak_age_ns + SETTLE_NS
+            let margin_ns = shortened(SETTLE_NS, self.class.forecasts().misses);
+            still_ns >= margin_ns && self.is_overdue(state, margin_ns, now_ns)
         };
         match (state.status, self.task.sort) {
             (GateStatus::Running, Sort::Async | Sort::Request) if self.has_peaked(state) => {
@@ -42,10 +81,8 @@ impl Attempt {
 
     /// Releases what an idle attempt has reserved by forecast and not taken. An async task asks
     /// again before its next poll. Other work cannot, so an item of a batch keeps all for that: it
-    /// is like the others, and will end.
-    ///
-    /// The class lowers a false forecast for such other work, since no task may ever end to correct
-    /// it. Only the whole process shows whether handed-off work `lacks_heap`.
+    /// is like the others, and will end. Only the whole process shows whether handed-off work
+    /// `lacks_heap`.
     pub(in crate::heap) fn release_if_idle(
         &self,
         state: &mut AttemptState,
@@ -56,24 +93,15 @@ impl Attempt {
         if !self.is_idle(state, now_ns) || (is_item && self.task.sort == Sort::Blocking) {
             return;
         }
-        let (has_peaked, own_bytes) = (self.has_peaked(state), state.reserved.own_bytes);
+        if !self.has_peaked(state) {
+            self.teach_miss(state);
+        }
         state.kept_bytes = 0;
         self.reserve(state, 0);
         if is_item {
             return;
         }
-        let (size_bytes, native_bytes) = (self.size_bytes(state), state.native_peak_bytes);
-        if self.task.sort == Sort::Blocking && own_bytes > with_tolerance(state.taught_bytes) {
-            self.change_forecasts(state, |it| it.work.halve(size_bytes, state.taught_bytes));
-        }
-        if lacks_heap && std::mem::take(&mut state.reserved.outside_bytes) > 0 {
-            state.is_unforeseen = true;
-            if !has_peaked {
-                self.change_forecasts(state, |it| it.work.forget_outside(size_bytes));
-            }
-        }
-        if std::mem::take(&mut state.reserved.native_bytes) > with_tolerance(native_bytes) {
-            self.update_native_forecast(state, |bytes| native_bytes.max(bytes / 2));
-        }
+        state.is_unforeseen |= lacks_heap && std::mem::take(&mut state.reserved.outside_bytes) > 0;
+        state.reserved.native_bytes = 0;
     }
 }

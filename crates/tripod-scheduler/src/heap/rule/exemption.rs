@@ -59,7 +59,7 @@ struct Patience {
 
 /// Cuts a wait to a quarter for each earlier wait that was in vain. All these waits together then
 /// take only a third longer than the first.
-pub(super) fn shortened(wait_ns: u64, expired_waits: u32) -> u64 {
+pub(crate) fn shortened(wait_ns: u64, expired_waits: u32) -> u64 {
     wait_ns.unbounded_shr(expired_waits.saturating_mul(2))
 }
 
