@@ -62,7 +62,7 @@ const SPILL: u32 = 1 << 31;
 /// The highest limit of a magazine (a thread's cache for one size class) whose thread takes and
 /// returns buffers of `size` bytes in bursts.
 fn limit_max(size: usize) -> usize {
-    limit_one_way(size) * if size <= 16 << 10 { 4 } else { 1 }
+    limit_one_way(size) * if size <= 16 << 10 && !cfg!(loom) { 4 } else { 1 }
 }
 
 /// The highest limit of a magazine whose thread only takes buffers, or only returns them. It is

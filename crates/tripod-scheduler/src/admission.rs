@@ -242,9 +242,15 @@ impl Admission {
     fn awaits(&self, engine: &impl AdmissionHost) -> Awaits {
         let (awaiting, awaited) = engine.read_queue(|queue| queue.awaits());
         let seniority = |id: TaskId| Some(engine.task(id)?.holdings()?.attempt()?.seniority);
+        let callers_of = |id: &TaskId| {
+            let next = |id: &TaskId| engine.task(*id)?.caller();
+            let callers = std::iter::successors(next(id), next).filter_map(seniority);
+            Some((seniority(*id)?, callers.collect()))
+        };
+        let callers = awaited.iter().filter_map(callers_of).collect();
         let [awaiting, awaited, in_queue] = [awaiting, awaited, self.tasks_in_queue()]
             .map(|ids| ids.into_iter().filter_map(seniority).collect());
-        Awaits { awaiting, awaited, in_queue }
+        Awaits { awaiting, awaited, in_queue, callers }
     }
 }
 

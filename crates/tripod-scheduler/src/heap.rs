@@ -336,7 +336,7 @@ impl Heap {
             attempt.teach(&state, is_complete.then(HandlerEnding::default));
         }
         if is_complete {
-            attempt.teach_miss(&state);
+            attempt.teach_miss(&mut state);
             attempt.teach_end(&state);
             let lasting_bytes = attempt.large_native_rest(&state).map_or(0, |it| self.lasting(it));
             let before_bytes = state.touched_before_bytes.filter(|_| is_short);

@@ -100,6 +100,9 @@ pub(crate) trait Applicant {
         self.task_heap().and_then(TaskHeap::peak_bytes).or_else(of_light).unwrap_or(0)
     }
 
+    /// For work in place, the task within whose poll it has begun.
+    fn caller(&self) -> Option<TaskId>;
+
     /// Whether the task has been told to stop.
     fn is_stopping(&self) -> bool;
 

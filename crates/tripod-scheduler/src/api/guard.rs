@@ -18,6 +18,7 @@ use tripod_memory::heap::uncounted;
 use crate::api::handle::TaskHandle;
 use crate::api::task::Task;
 use crate::engine::cell::{PollLock, TaskRef};
+use crate::engine::current;
 use crate::engine::driver::LONG_POLL_NS;
 use crate::engine::panics::Panic;
 use crate::engine::site::Site;
@@ -41,7 +42,9 @@ impl Guard {
     pub(crate) fn new(task: Task<()>, site: Arc<Site>) -> Result<Self, SubmitError> {
         let seen_ns = site.core.clock.now_ns();
         let handle = uncounted(|| task.admit_in_place(site, seen_ns))?;
-        Ok(Self { handle, lock: None, seen_ns, is_timed: false })
+        // The driver that starts queued work also starts its timeout.
+        let is_timed = !handle.task().is_with_caller();
+        Ok(Self { handle, lock: None, seen_ns, is_timed })
     }
 
     #[inline]
@@ -74,6 +77,7 @@ impl Guard {
         cx: &mut Context<'_>,
         poll: impl FnMut(&mut Context<'_>) -> Poll<R>,
     ) -> Poll<Result<R, TaskError>> {
+        current::with(|awaiter| self.handle.lend_priority(awaiter));
         if self.lock_poll() {
             let task = self.handle.task();
             let shared = task.shared();
@@ -113,7 +117,7 @@ impl Guard {
         task.shared().start_timeout(task, &mut self.is_timed, begin_ns);
     }
 
-    /// Lets the scheduler stop the work until its next poll.
+    /// Lets the scheduler stop the work, and time it out, until its next poll.
     #[inline]
     pub(crate) fn rest(&mut self) {
         self.start_timeout(self.seen_ns);

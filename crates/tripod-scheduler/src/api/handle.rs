@@ -186,7 +186,8 @@ impl<T> TaskHandle<T> {
     }
 
     /// Raises the awaited task to the priority of the task that awaits it.
-    fn lend_priority(&self, awaiter: &TaskRef) {
+    #[inline]
+    pub(crate) fn lend_priority(&self, awaiter: &TaskRef) {
         let task = self.task.task();
         let priority = awaiter.priority();
         if priority > task.priority() && !task.has_ended() {

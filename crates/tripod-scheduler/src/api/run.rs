@@ -79,7 +79,7 @@ impl<F> Run<F> {
         match &mut self.stage {
             Stage::New(_, site) if kind.len() <= NAME_BYTES_MAX => {
                 *site = site.core.site_of_kind(kind);
-                self
+                self.options(Task::without_kind)
             }
             _ => self.options(|task| task.kind(kind)),
         }

@@ -692,7 +692,7 @@ impl Token {
         &self.0
     }
 
-    /// PollLocks the token into a pointer for [`from_raw`](Self::from_raw).
+    /// Turns the token into a pointer for [`from_raw`](Self::from_raw).
     pub(crate) fn into_raw(self) -> *mut CellHeader {
         let header = self.0.0.as_ptr();
         std::mem::forget(self);
@@ -718,9 +718,10 @@ impl Token {
     ///
     /// `on_pending` is called if the task has neither ended nor asked to be postponed, before other
     /// threads may poll it again. It gets the flag that says whether the attempt's timeout has
-    /// started.
+    /// started. Work in place is handed over to its caller instead of being polled.
     pub(crate) fn run(self, on_pending: impl FnOnce(&TaskRef, &mut bool)) -> PollOutcome {
         if self.0.is_in_place() {
+            on_pending(&self.0, &mut false);
             let Some(token) = self.hand_over() else { return PollOutcome::Pending };
             token.begin();
             return token.end(Ending::Returned);

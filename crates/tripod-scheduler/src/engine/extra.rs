@@ -118,6 +118,10 @@ impl Extra {
         self.spans = Some(Box::new(Spans::new(submitter.and_then(|extra| extra.spans.as_deref()))));
     }
 
+    pub(crate) fn has_spans(&self) -> bool {
+        self.spans.is_some()
+    }
+
     /// Records that the task has been polled.
     #[inline]
     pub(crate) fn note_poll(&self) {

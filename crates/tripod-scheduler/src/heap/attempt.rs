@@ -170,6 +170,8 @@ pub(super) struct AttemptState {
     moved_ns: u64,
     /// When the attempt's heap was last seen to fill half of its reservation.
     filled_ns: u64,
+    /// Whether the class has counted the attempt among its [misses](Forecasts::misses).
+    has_missed: bool,
     /// The peak of its handed-off work at the last measurement.
     awaited_bytes: u64,
     pub(super) growth: Growth,

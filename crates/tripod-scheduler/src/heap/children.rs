@@ -8,7 +8,11 @@ use tripod_memory::heap::uncounted;
 use tripod_os::own_children;
 
 #[derive(Debug, Default)]
-pub(super) struct Children(Vec<u32>);
+pub(super) struct Children {
+    living: Vec<u32>,
+    /// Whether the attempt has ever started one.
+    pub(super) has_had_any: bool,
+}
 
 /// Runs a poll, and also returns the children that it has started.
 pub(super) fn watch<R>(poll: impl FnOnce() -> R) -> (R, Vec<u32>) {
@@ -22,10 +26,11 @@ pub(super) fn watch<R>(poll: impl FnOnce() -> R) -> (R, Vec<u32>) {
 impl Children {
     /// Adds new children, and forgets those that have ended. Returns whether an older one lives.
     pub(super) fn renew(&mut self, started: Vec<u32>) -> bool {
+        self.has_had_any |= !started.is_empty();
         uncounted(|| {
-            self.0.retain(|pid| own_children::is_alive(*pid));
-            let has_older = !self.0.is_empty();
-            self.0.extend(started);
+            self.living.retain(|pid| own_children::is_alive(*pid));
+            let has_older = !self.living.is_empty();
+            self.living.extend(started);
             has_older
         })
     }

@@ -26,6 +26,7 @@ mod refusals;
 mod resident;
 #[cfg(feature = "tower")]
 mod routes;
+mod run;
 mod trials;
 #[cfg(feature = "tower")]
 mod uploads;

@@ -26,7 +26,7 @@ async fn spare_capacity_takes_no_room_unless_a_running_task_may_fill_it() {
     }
 }
 
-/// Runs a program that holds 40 MiB for a while, and looks at it now and then, as a task without
+/// Runs a program that holds 48 MiB for a while, and looks at it now and then, as a task without
 /// `tokio::process` would. Returns how many programs ran when it began.
 async fn convert(children: Arc<Mutex<Vec<Child>>>) -> usize {
     let running = || {
@@ -34,7 +34,7 @@ async fn convert(children: Arc<Mutex<Vec<Child>>>) -> usize {
         children.retain_mut(|child| child.try_wait().unwrap().is_none());
         Vec::from_iter(children.iter().map(Child::id))
     };
-    let script = "(head -c 40M /dev/zero; sleep 0.3) | tail -n 1";
+    let script = "(head -c 48M /dev/zero; sleep 0.3) | tail -n 1";
     let child = Command::new("sh").args(["-c", script]).stdout(Stdio::null()).spawn().unwrap();
     let id = child.id();
     children.lock().unwrap().push(child);
@@ -58,6 +58,6 @@ async fn the_memory_of_child_processes_limits_a_wide_batch() {
         let items = stream::repeat(Arc::clone(&children)).take(count).map(convert);
         let counts: Vec<_> = items.buffer_within(&scheduler).concurrency(width).collect().await;
         let most = counts.into_iter().map(Result::unwrap).max().unwrap();
-        assert!(most <= 4, "{most} children of 40 MiB have run at once");
+        assert!(most <= 4, "{most} children of 48 MiB have run at once");
     }
 }

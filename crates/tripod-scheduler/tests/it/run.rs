@@ -110,7 +110,31 @@ async fn a_timeout_counts_from_the_start_and_drops_the_future() {
     let mut work = Box::pin(scheduler.run(work).timeout(SECOND));
     assert_eq!((&mut work).await, Err(TaskError::TimedOut { timeout: Some(SECOND) }));
     assert_eq!((began.elapsed().as_secs(), dropped.is_dropped()), (6, true));
-    assert_eq!(scheduler.run(async { 7 }).timeout(Duration::ZERO).await, Ok(7));
+    // Work that need not queue has its first poll at its start.
+    assert_eq!(unlimited().run(async { 7 }).timeout(Duration::ZERO).await, Ok(7));
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_times_out_although_its_caller_has_not_polled_it_since_its_start() {
+    let scheduler = scheduler(1);
+    drop(scheduler.submit(sleep(SECOND)).unwrap());
+    let mut work = Box::pin(scheduler.run(pending::<()>()).timeout(SECOND));
+    assert!((&mut work).now_or_never().is_none());
+    sleep(3 * SECOND).await;
+    assert_eq!((scheduler.stats().timed_out, scheduler.stats().running), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_raised_priority_reaches_the_task_that_work_awaits() {
+    let scheduler = unlimited();
+    let child = scheduler.submit(Task::new(pending::<()>()).priority(Priority::Low)).unwrap();
+    let (id, inner) = (child.id(), scheduler.clone());
+    let parent = Task::new(async move { inner.run(child).priority(Priority::Low).await });
+    let parent = scheduler.submit(parent.priority(Priority::Low)).unwrap();
+    settle().await;
+    drop(scheduler.submit(Task::new(parent).priority(Priority::High)).unwrap());
+    settle().await;
+    assert_eq!(scheduler.task(id).unwrap().priority, Priority::High);
 }
 
 #[tokio::test(start_paused = true)]
@@ -159,7 +183,7 @@ async fn the_options_of_a_task_hold() {
     scheduler.limit_kind("mail", KindLimits::new().concurrency(2));
     let began = Instant::now();
     let work = || scheduler.run(async { sleep(SECOND).await });
-    join_all([(); 4].map(|()| work().kind("mail"))).await;
+    join_all([(); 4].map(|()| work().options(|it| it.kind("a")).kind("mail"))).await;
     assert_eq!(began.elapsed().as_secs(), 2);
     join_all([(); 3].map(|()| work().options(|task| task.key("a")))).await;
     assert_eq!(began.elapsed().as_secs(), 5);

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use super::Task;
 use crate::api::handle::TaskHandle;
+use crate::engine::cell::TaskRef;
 use crate::engine::current;
 use crate::engine::extra::Extra;
-use crate::engine::shared::IfFull;
+use crate::engine::shared::{IfFull, SchedulerCore};
 use crate::engine::site::Site;
 use crate::queue::Executor;
 use crate::reports::error::SubmitError;
@@ -18,6 +19,13 @@ impl Task<()> {
         Self::new(std::future::pending())
     }
 
+    pub(crate) fn without_kind(mut self) -> Self {
+        if self.new_task.extra().is_some() {
+            self.cold_fields().kind_name = None;
+        }
+        self
+    }
+
     /// Starts the task on this thread if nothing is scarce, and otherwise queues it.
     #[inline]
     pub(crate) fn admit_in_place(
@@ -26,9 +34,7 @@ impl Task<()> {
         now_ns: u64,
     ) -> Result<TaskHandle<()>, SubmitError> {
         let shared = &site.core;
-        if let Some(priority) = current::with(|awaiter| awaiter.priority()) {
-            self.new_task.set_priority(priority.max(self.new_task.priority()));
-        }
+        current::with(|awaiter| self.inherit(awaiter, shared));
         self.executor = Executor::Driver;
         self.new_task.set_in_place();
         let needs_queue = self.new_task.extra().is_some_and(Extra::needs_queue);
@@ -42,6 +48,18 @@ impl Task<()> {
             };
         }
         self.queue_in_place(&site)
+    }
+
+    /// Makes the work a part of the task that polls it.
+    fn inherit(&mut self, awaiter: &TaskRef, shared: &Arc<SchedulerCore>) {
+        self.new_task.set_priority(awaiter.priority().max(self.new_task.priority()));
+        if Arc::ptr_eq(awaiter.shared(), shared) {
+            self.new_task.set_submitter(awaiter.id());
+        }
+        // The tasks that the work submits go on with the awaiter's chain of spans.
+        if let Some(extra) = awaiter.extra().filter(|extra| extra.has_spans()) {
+            self.new_task.extra_mut().trace(Some(extra));
+        }
     }
 
     /// Gives the task the options by which the queue orders it. With these it also skips the inbox,

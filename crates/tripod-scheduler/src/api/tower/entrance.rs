@@ -54,6 +54,9 @@ impl<B: Body> LayerState<B> {
         let task = layer.with_options(request, task).submitted_at(layer.location);
         let site = self.routes.site(layer.scheduler.shared(), kind, request, is_grpc, body_bytes);
         let priority = task.own_priority();
-        (Guard::new(task.with_body(body_bytes), site), priority)
+        let mut admitted = Guard::new(task.with_body(body_bytes), site);
+        // The server may not poll the request for a long time.
+        admitted.iter_mut().for_each(Guard::rest);
+        (admitted, priority)
     }
 }

@@ -57,7 +57,7 @@ impl RunningRequest {
         patience: &mut StallWatch,
         serve: impl FnMut(&mut Context<'_>) -> Poll<()>,
     ) -> Poll<Result<(), TaskError>> {
-        let tasks = (!self.guard.task().light().is_on()).then(|| self.alive_tasks());
+        let tasks = self.alive_tasks();
         let polled = self.poll(cx, serve)?;
         self.ending.is_instant &= polled.is_ready();
         if self.has_begun {
@@ -66,7 +66,7 @@ impl RunningRequest {
         if polled.is_pending() {
             return patience.poll(cx).map(|refusal| Err(refusal.into()));
         }
-        self.ending.has_spawned = tasks.is_some_and(|tasks| self.alive_tasks() > tasks);
+        self.ending.has_spawned = self.alive_tasks() > tasks;
         Poll::Ready(Ok(()))
     }
 

@@ -149,6 +149,10 @@ impl Applicant for TaskRef {
         Self::priority(self)
     }
 
+    fn caller(&self) -> Option<TaskId> {
+        self.is_in_place().then(|| self.submitter())
+    }
+
     #[inline]
     fn is_stopping(&self) -> bool {
         self.stop().is_some()

@@ -49,9 +49,10 @@ impl Attempt {
         self.waited_ns(state, now_ns) >= due_ns
     }
 
-    /// Tells the class if the attempt has stayed far below its forecast.
-    pub(in crate::heap) fn teach_miss(&self, state: &AttemptState) {
-        if !self.is_near_forecast(state, state.peak_bytes()) {
+    /// Tells the class, once, if the attempt has stayed far below its forecast.
+    pub(in crate::heap) fn teach_miss(&self, state: &mut AttemptState) {
+        if !state.has_missed && !self.is_near_forecast(state, state.peak_bytes()) {
+            state.has_missed = true;
             let misses = &mut self.class.forecasts().misses;
             *misses = misses.saturating_add(1);
         }
@@ -93,9 +94,7 @@ impl Attempt {
         if !self.is_idle(state, now_ns) || (is_item && self.task.sort == Sort::Blocking) {
             return;
         }
-        if !self.has_peaked(state) {
-            self.teach_miss(state);
-        }
+        self.teach_miss(state);
         state.kept_bytes = 0;
         self.reserve(state, 0);
         if is_item {

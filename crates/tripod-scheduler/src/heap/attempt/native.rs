@@ -83,9 +83,10 @@ impl Attempt {
     }
 
     /// The native memory that an ended attempt has left behind, if that is so much that similar
-    /// attempts could hardly run.
+    /// attempts could hardly run. The last reading may still show a child process that has ended.
     pub(in crate::heap) fn large_native_rest(&self, state: &AttemptState) -> Option<u64> {
-        Some(state.native_bytes).filter(|bytes| *bytes > self.limits.native_bytes / 4)
+        Some(state.native_bytes)
+            .filter(|bytes| *bytes > self.limits.native_bytes / 4 && !state.children.has_had_any)
     }
 
     /// Lowers the forecast after an attempt has ended. `lasting_bytes` of its peak stay in use,

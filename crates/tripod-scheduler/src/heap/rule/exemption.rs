@@ -5,7 +5,7 @@
 //! So evidence of work only delays the exemption, and each wait that was in vain
 //! [shortens](shortened) the next wait for the same task.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tripod_memory::heap::Margin;
 
@@ -32,6 +32,8 @@ pub(crate) struct Awaits {
     pub(crate) awaited: BTreeSet<Seniority>,
     /// The tasks that wait for a buffer or a reservation, whose memory a paused task may hold.
     pub(crate) in_queue: BTreeSet<Seniority>,
+    /// For work in place, the tasks within whose polls it runs. Their pause stops it too.
+    pub(crate) callers: BTreeMap<Seniority, Vec<Seniority>>,
 }
 
 /// Why a waiter does not get the exemption now.
@@ -187,7 +189,8 @@ impl<T: GatedTask> Gate<T> {
         self.at_work().filter(move |(key, _)| {
             let awaits_task = is_awaited && awaits.awaiting.contains(key);
             let awaits_buffer = may_block_queue && awaits.in_queue.contains(key);
-            !awaits_task && !awaits_buffer
+            let mut callers = awaits.callers.get(key).into_iter().flatten();
+            !awaits_task && !awaits_buffer && !callers.any(|caller| self.paused.contains(caller))
         })
     }
 
