@@ -10,7 +10,7 @@
 //! 3. **Parts** know neither the loops nor the shared state.
 //!    - A [`cell`] is a task in memory. Until its first poll it is in the queue, or in the
 //!      [`inbox`] on its way there. Later it waits in [`woken_tasks`]. Its waker needs the
-//!      scheduler, so the cell and its [`site`] are the only parts that refer to [`shared`].
+//!      scheduler, so the cell is the only part that refers to [`shared`].
 //!    - While no task waits, threads start tasks with the permits of their [`credit`], and the
 //!      queue learns of them later.
 //!    - The [`driver_pool`] wakes drivers. Each has a [`run_queue`], from which others can steal,
@@ -48,7 +48,6 @@ pub(crate) mod permit_watch;
 pub(crate) mod pool;
 pub(crate) mod run_queue;
 pub(crate) mod shared;
-pub(crate) mod site;
 pub(crate) mod spans;
 pub(crate) mod telemetry;
 pub(crate) mod termination;

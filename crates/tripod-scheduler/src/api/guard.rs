@@ -21,7 +21,7 @@ use crate::engine::cell::{PollLock, TaskRef};
 use crate::engine::current;
 use crate::engine::driver::LONG_POLL_NS;
 use crate::engine::panics::Panic;
-use crate::engine::site::Site;
+use crate::engine::shared::site::Site;
 use crate::reports::error::{SubmitError, TaskError};
 
 /// Holds the permits and the memory of work in place. Dropping it cancels the work, and releases

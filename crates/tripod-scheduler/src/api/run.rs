@@ -14,7 +14,7 @@ use crate::api::guard::Guard;
 use crate::api::scheduler::TaskScheduler;
 use crate::api::task::{NAME_BYTES_MAX, Task};
 use crate::engine::panics::catch;
-use crate::engine::site::Site;
+use crate::engine::shared::site::Site;
 use crate::engine::variant;
 use crate::reports::error::TaskError;
 

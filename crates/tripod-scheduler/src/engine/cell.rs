@@ -63,7 +63,7 @@ use crate::engine::extra::{DescribeError, Extra};
 use crate::engine::kind::Kind;
 use crate::engine::panics::{Panic, catch};
 use crate::engine::shared::SchedulerCore;
-use crate::engine::site::Site;
+use crate::engine::shared::site::Site;
 use crate::engine::variant;
 use crate::heap::Light;
 use crate::queue::lifecycle::{LifecycleEnd, LifecycleEvent};

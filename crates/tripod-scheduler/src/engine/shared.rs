@@ -18,6 +18,7 @@ mod permits;
 mod pools;
 mod query;
 mod run;
+pub(crate) mod site;
 mod submit;
 #[cfg(all(test, not(loom)))]
 mod tests;
@@ -48,7 +49,6 @@ use crate::engine::inbox::{Inbox, Submission};
 use crate::engine::kind::Kind;
 use crate::engine::permit_watch::PermitWatch;
 use crate::engine::pool::Pool;
-use crate::engine::site::Sites;
 use crate::engine::telemetry::Telemetry;
 use crate::engine::termination::{OutcomeCounts, Refusals, Termination};
 use crate::engine::user_values::UserValues;
@@ -65,6 +65,7 @@ use crate::sync::{
 };
 pub(crate) use gauges::NamedTasks;
 use kinds::Kinds;
+use site::Sites;
 
 /// The state behind the lock.
 #[derive(Debug)]

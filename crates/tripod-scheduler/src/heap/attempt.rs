@@ -391,8 +391,8 @@ impl Attempt {
         }
     }
 
-    /// Marks the attempt as one that has run as a [light](super::light) one, with `advance_bytes` as
-    /// its reservation.
+    /// Marks the attempt as one that has run as a [light](super::light) one, with `advance_bytes`
+    /// as its reservation.
     pub(super) fn take_over(
         &self,
         state: &mut AttemptState,

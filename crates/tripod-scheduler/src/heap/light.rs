@@ -27,8 +27,8 @@ use crate::queue::TaskId;
 /// a thousandth of this time.
 const SAMPLE_NS: u64 = 10_000_000;
 
-/// The bits of [`Light::state`]. The steps of the advance follow in the upper half, and the number of
-/// the shard below them.
+/// The bits of [`Light::state`]. The steps of the advance follow in the upper half, and the number
+/// of the shard below them.
 const ON: u32 = 1;
 const HAS_AWAITED: u32 = 1 << 1;
 const WAITS_FOR_SENDER: u32 = 1 << 2;
@@ -55,8 +55,8 @@ pub(crate) struct LightState(u32);
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(super) struct Shard {
-    /// The light attempts that have an advance. `advance_bytes` is their sum, and changes only under this
-    /// lock.
+    /// The light attempts that have an advance. `advance_bytes` is their sum, and changes only
+    /// under this lock.
     holders: Mutex<Vec<TaskId>>,
     advance_bytes: AtomicU64,
 }
@@ -237,9 +237,9 @@ impl Heap {
         Some((result, is_surprise))
     }
 
-    /// Lets a new attempt go on where a light one has left off. The attempt keeps the advance as its
-    /// reservation. If the task has not been polled yet, it asks the gate as for a start instead,
-    /// and keeps its permits while it waits.
+    /// Lets a new attempt go on where a light one has left off. The attempt keeps the advance as
+    /// its reservation. If the task has not been polled yet, it asks the gate as for a start
+    /// instead, and keeps its permits while it waits.
     pub(crate) fn take_over(&self, attempt: &Arc<Attempt>, light: LightState, now_ns: u64) {
         let mut state = attempt.state();
         if !light.has(HAS_BEGUN) {

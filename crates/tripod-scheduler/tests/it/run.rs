@@ -163,7 +163,7 @@ async fn work_that_is_cancelled_during_its_last_poll_has_no_value() {
 #[tokio::test(start_paused = true)]
 async fn a_panic_becomes_an_error_and_frees_the_permit() {
     let scheduler = scheduler(1);
-    let error = scheduler.run(async { panic!("no such page") }).await.map(|()| ()).unwrap_err();
+    let error = scheduler.run(async { panic!("no such page") }).await.unwrap_err();
     assert_matches!(error, TaskError::Panicked { message, location: Some(_) } if message == "no such page");
     assert_eq!((soon(scheduler.run(async { 7 })).await, scheduler.stats().failed), (Ok(7), 1));
 }
@@ -206,7 +206,7 @@ async fn work_with_a_grace_goes_on_until_that_has_passed() {
         }
     });
     let work = work.timeout(SECOND / 2).options(|task| task.cancel_grace(3 * SECOND));
-    assert_matches!(work.await.map(|()| ()), Err(TaskError::TimedOut { .. }));
+    assert_matches!(work.await, Err(TaskError::TimedOut { .. }));
     assert_eq!(steps.get(), 3);
 }
 

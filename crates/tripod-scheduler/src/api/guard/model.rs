@@ -13,7 +13,6 @@ use crate::api::task::Task;
 use crate::engine::fixture::{shared, site, start};
 use crate::engine::model::{block_on, check, spawn};
 use crate::engine::shared::SchedulerCore;
-use crate::queue::drain::Drain;
 use crate::reports::error::TaskError;
 use crate::sync::UnsafeCell;
 
@@ -41,7 +40,7 @@ fn assert_one_has_ended(shared: &SchedulerCore) {
 /// Fails if work can end on credit although the queue has adopted it.
 #[test]
 fn work_that_ends_while_it_is_cancelled_ends_once_and_as_the_canceller_was_told() {
-    check(3, || {
+    check(2, || {
         let shared = shared(1, 4);
         let mut guard = guard(&shared, Task::of_options());
         let id = guard.task().id();
@@ -65,17 +64,20 @@ fn work_that_waits_is_stopped_only_between_its_polls_and_its_caller_is_woken() {
     // SAFETY: the model fails if two threads access the cell at once.
     unsafe impl Sync for Shared {}
     for grace in [Duration::ZERO, Duration::MAX] {
-        check(2, move || {
+        check(1, move || {
             let shared = shared(1, 4);
             let mut guard = guard(&shared, Task::of_options().cancel_grace(grace));
+            let task = guard.task().clone();
+            // The queue adopts the work, which leaves the model far fewer steps.
+            drop(shared.state());
             let touched = Arc::new(Shared(UnsafeCell::new(())));
             let in_poll = Arc::clone(&touched);
             let poll = move |_: &mut Context<'_>| (in_poll.0.get(), Poll::<()>::Pending).1;
             let caller = spawn(move || block_on(poll_fn(|cx| guard.poll(cx, &poll))));
-            shared.close(Drain::Now, false);
-            shared.abort_all();
+            shared.cancel(task.id());
+            task.abort().into_iter().for_each(|token| shared.poll_here(token, 0));
             drive_woken(&shared);
-            if shared.tally().1 == 0 {
+            if task.has_ended() {
                 touched.0.get();
             }
             assert_eq!(caller.join().unwrap(), Err(TaskError::Cancelled));

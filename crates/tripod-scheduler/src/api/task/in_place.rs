@@ -7,8 +7,8 @@ use crate::api::handle::TaskHandle;
 use crate::engine::cell::TaskRef;
 use crate::engine::current;
 use crate::engine::extra::Extra;
+use crate::engine::shared::site::Site;
 use crate::engine::shared::{IfFull, SchedulerCore};
-use crate::engine::site::Site;
 use crate::queue::Executor;
 use crate::reports::error::SubmitError;
 

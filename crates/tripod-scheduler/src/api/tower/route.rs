@@ -10,7 +10,7 @@ use tripod_os::own_threads;
 use super::read_ahead::lock;
 use crate::admission::Route;
 use crate::engine::shared::SchedulerCore;
-use crate::engine::site::Site;
+use crate::engine::shared::site::Site;
 use crate::heap::Sort;
 use crate::sync::CachePadded;
 

@@ -1,7 +1,7 @@
 //! The cell of work *in place*, whose future stays with its caller.
 //!
-//! The caller takes a [`PollLock`] for each poll, and is woken by its own waker. So such a cell has a
-//! token only twice: to hand the task over to the caller at its start, and to end a task that was
+//! The caller takes a [`PollLock`] for each poll, and is woken by its own waker. So such a cell has
+//! a token only twice: to hand the task over to the caller at its start, and to end a task that was
 //! told to stop between two polls.
 
 use super::{

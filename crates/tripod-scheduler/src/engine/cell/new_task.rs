@@ -14,7 +14,7 @@ use super::{
 };
 use crate::engine::credit::CreditSlot;
 use crate::engine::extra::Extra;
-use crate::engine::site::Site;
+use crate::engine::shared::site::Site;
 use crate::heap::Light;
 use crate::queue::{ColdFields, TaskId};
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Ordering, UnsafeCell};

@@ -9,7 +9,7 @@ use super::{SchedulerCore, SchedulerState};
 use crate::engine::cell::{HandleRef, NewTask, TaskPtr};
 use crate::engine::current;
 use crate::engine::inbox::{self, IDS_PER_SHARD};
-use crate::engine::site::Site;
+use crate::engine::shared::site::Site;
 use crate::heap::note_own_spawn;
 use crate::queue::{CancelScope, ColdFields, Executor, SubmitRefusal, TaskId};
 use crate::sync::{MutexGuard, Ordering};
