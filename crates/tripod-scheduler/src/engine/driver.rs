@@ -89,13 +89,13 @@ struct SearchPolicy {
     sleeps: u8,
 }
 
-/// After this many failed searches in a row, the driver searches only before every 256th sleep.
+/// After this many failed searches in a row, the driver searches only before every 64th sleep.
 const SEARCH_TRIES: u8 = 4;
 
 impl SearchPolicy {
     fn is_worth_it(&mut self) -> bool {
         self.sleeps = self.sleeps.wrapping_add(1);
-        self.is_possible && (self.tries_left > 0 || self.sleeps == 0)
+        self.is_possible && (self.tries_left > 0 || self.sleeps.is_multiple_of(64))
     }
 
     fn note(&mut self, found: bool) {

@@ -154,11 +154,11 @@ async fn sockets_take_from_a_control_group_of_version_1() {
 async fn a_peak_between_two_readings_is_learned_and_does_not_fade() {
     let ((container, scheduler), gate) = (contained(200), Gate::new());
     let encode = |container: Container| {
-        Task::new(async move { drop((sleep(MS).await, container.malloc(120))) }).kind("encode")
+        Task::new(async move { drop((sleep(SECOND).await, container.malloc(120))) }).kind("encode")
     };
     Peak::default().of(&scheduler, std::iter::repeat_n(container.clone(), 40).map(encode)).await;
     let later = [(); 2].map(|()| scheduler.submit(holding(0, &gate).kind("encode")).unwrap());
-    sleep(MS).await;
+    sleep(SECOND).await;
     assert_eq!(later.map(|task| task.status() == WAITS), [false, true]);
 }
 

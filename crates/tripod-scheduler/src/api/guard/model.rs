@@ -40,7 +40,7 @@ fn assert_one_has_ended(shared: &SchedulerCore) {
 /// Fails if work can end on credit although the queue has adopted it.
 #[test]
 fn work_that_ends_while_it_is_cancelled_ends_once_and_as_the_canceller_was_told() {
-    check(2, || {
+    check(3, || {
         let shared = shared(1, 4);
         let mut guard = guard(&shared, Task::of_options());
         let id = guard.task().id();
@@ -64,7 +64,7 @@ fn work_that_waits_is_stopped_only_between_its_polls_and_its_caller_is_woken() {
     // SAFETY: the model fails if two threads access the cell at once.
     unsafe impl Sync for Shared {}
     for grace in [Duration::ZERO, Duration::MAX] {
-        check(1, move || {
+        check(2, move || {
             let shared = shared(1, 4);
             let mut guard = guard(&shared, Task::of_options().cancel_grace(grace));
             let task = guard.task().clone();

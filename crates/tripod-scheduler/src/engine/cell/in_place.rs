@@ -35,8 +35,8 @@ impl TaskRef {
         Some(PollLock(Token(Self(self.0))))
     }
 
-    /// Tells work in place to stop, but leaves it to its caller for now. Returns false if it has
-    /// ended.
+    /// Tells work in place to stop, and leaves it with its caller during its grace. Returns false
+    /// if it has ended.
     pub(super) fn stop_with_grace(&self, flag: u64) -> bool {
         let set = |state| (state & ENDED == 0).then_some(state | flag);
         self.header().state.try_update(AcqRel, Relaxed, set).is_ok()
