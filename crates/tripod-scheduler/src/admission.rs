@@ -163,22 +163,7 @@ impl Admission {
         {
             return result;
         }
-        let Some(attempt) = task.holdings().and_then(Holdings::attempt) else { return poll(cx) };
-        let resumed = |cx: &mut Context<'_>| {
-            timeout::resume(engine, task);
-            poll(cx)
-        };
-        let Some(result) = heap.poll(&attempt, task.is_stopping(), engine.now_ns(), cx, resumed)
-        else {
-            if heap.is_at_safe_limit() {
-                timeout::resume(engine, task);
-            } else if attempt.is_paused() {
-                timeout::suspend(engine, task, cx);
-            }
-            return Poll::Pending;
-        };
-        measure(engine, heap, task, &attempt, result.is_pending());
-        result
+        poll_in_full(engine, heap, task, cx, &mut poll)
     }
 
     /// Measures the heap of blocking tasks. Async tasks are measured after each poll instead.
@@ -252,6 +237,33 @@ impl Admission {
             .map(|ids| ids.into_iter().filter_map(seniority).collect());
         Awaits { awaiting, awaited, in_queue, callers }
     }
+}
+
+/// Polls a future as a part of a full attempt. This is kept apart from the polls of light attempts,
+/// which are compiled for each type of future.
+#[inline(never)]
+fn poll_in_full<E: AdmissionHost, R>(
+    engine: &E,
+    heap: &Heap,
+    task: &E::Task,
+    cx: &mut Context<'_>,
+    poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<R>,
+) -> Poll<R> {
+    let Some(attempt) = task.holdings().and_then(Holdings::attempt) else { return poll(cx) };
+    let resumed = |cx: &mut Context<'_>| {
+        timeout::resume(engine, task);
+        poll(cx)
+    };
+    let Some(result) = heap.poll(&attempt, task.is_stopping(), engine.now_ns(), cx, resumed) else {
+        if heap.is_at_safe_limit() {
+            timeout::resume(engine, task);
+        } else if attempt.is_paused() {
+            timeout::suspend(engine, task, cx);
+        }
+        return Poll::Pending;
+    };
+    measure(engine, heap, task, &attempt, result.is_pending());
+    result
 }
 
 fn open_attempt(

@@ -10,7 +10,7 @@ use crate::heap::{Class, Heap, Sort};
 
 /// The class of a task, and the size by which that class learns; `None` if the task cannot be
 /// light.
-#[inline]
+#[inline(always)]
 fn class_of(task: &impl Applicant, priority: Priority) -> Option<(&Class, u64)> {
     let size_bytes = match task.route() {
         // The need of a request without a length is known only as its body arrives.
@@ -50,12 +50,17 @@ pub(super) fn poll<E: AdmissionHost, R>(
         return None;
     };
     if is_surprise {
-        promote(engine, heap, task);
-        if let Some(attempt) = task.holdings().and_then(|holdings| holdings.attempt()) {
-            measure(engine, heap, task, &attempt, result.is_pending());
-        }
+        note_surprise(engine, heap, task, result.is_pending());
     }
     Some(result)
+}
+
+#[cold]
+fn note_surprise<E: AdmissionHost>(engine: &E, heap: &Heap, task: &E::Task, goes_on: bool) {
+    promote(engine, heap, task);
+    if let Some(attempt) = task.holdings().and_then(|holdings| holdings.attempt()) {
+        measure(engine, heap, task, &attempt, goes_on);
+    }
 }
 
 /// Turns a light attempt into a full one. Any thread may do so, even during a poll of the task or

@@ -166,21 +166,26 @@ fn poll_within<F: Future>(
     mut future: Pin<&mut Option<F>>,
     cx: &mut Context<'_>,
 ) -> Poll<Result<F::Output, TaskError>> {
-    let mut value = None;
-    let caught = ready!(guard.poll(cx, |cx| {
-        let mut poll = || future.as_mut().as_pin_mut().expect("it has not ended").poll(cx);
-        let caught = match catch(|| poll().map(|it| value = Some(it))) {
+    // What a poll returns is moved through all layers of the guard, so the outcome stays here.
+    let mut outcome = None;
+    ready!(guard.poll(cx, |cx| {
+        outcome = match catch(|| future.as_mut().as_pin_mut().expect("it has not ended").poll(cx)) {
             Ok(Poll::Pending) => return Poll::Pending,
-            caught => caught.map(drop),
+            Ok(Poll::Ready(value)) => Some(Ok(value)),
+            Err(panic) => Some(Err(panic)),
         };
         // So the work itself frees what it has allocated.
         if let Err(panic) = catch(|| future.set(None)) {
             panic.log("the future of a task");
         }
-        Poll::Ready(caught)
+        Poll::Ready(())
     }))?;
-    guard.finish(caught.map(|()| value.as_ref().is_some_and(variant::is_err)))?;
-    Poll::Ready(Ok(value.expect("the future has returned")))
+    let (result, value) = match outcome.expect("the future has ended") {
+        Ok(value) => (Ok(variant::is_err(&value)), Some(value)),
+        Err(panic) => (Err(panic), None),
+    };
+    guard.finish(result)?;
+    Poll::Ready(Ok(value.expect("a panic ends the work with an error")))
 }
 
 impl<F> fmt::Debug for Run<F> {

@@ -797,6 +797,7 @@ impl Token {
 
     /// Gives up the right to poll after a pending poll, so that the task sleeps until it is woken.
     /// If the task was woken during the poll, returns the token instead.
+    #[inline]
     fn pause(self) -> PollOutcome {
         let state = &self.0.header().state;
         let mut now = state.load(Ordering::Relaxed);

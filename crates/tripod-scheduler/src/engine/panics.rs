@@ -50,11 +50,15 @@ pub(crate) fn record_locations() {
 /// Runs `code`, and returns its panic if it panics.
 ///
 /// After a panic the caller must only drop what `code` has borrowed.
+#[inline]
 pub(crate) fn catch<R>(code: impl FnOnce() -> R) -> Result<R, Panic> {
-    catch_unwind(AssertUnwindSafe(code)).map_err(|payload| {
-        let location = LOCATION.try_with(|place| place.borrow_mut().take()).ok().flatten();
-        Panic { message: message(payload), location }
-    })
+    catch_unwind(AssertUnwindSafe(code)).map_err(caught)
+}
+
+#[cold]
+fn caught(payload: Box<dyn Any + Send>) -> Panic {
+    let location = LOCATION.try_with(|place| place.borrow_mut().take()).ok().flatten();
+    Panic { message: message(payload), location }
 }
 
 /// Drops `value`, and logs a panic of its destructor.

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::task::coop::unconstrained;
 use tracing::{Dispatch, Instrument, Span, dispatcher, info_span};
 use tracing_subscriber::registry::{LookupSpan, Registry};
 use tripod_scheduler::{Retry, Task, TaskContext, TaskScheduler};
@@ -81,6 +83,18 @@ async fn the_spans_of_a_chain_nest_to_a_limit_and_stay_within_the_first_span() {
             assert_eq!((scope[0], tasks), ("request", number % 32 + 1));
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn so_do_those_of_a_chain_that_leads_through_work_in_place() {
+    let scopes = scopes_of(|link, _| {
+        link.scheduler.set_concurrency(1000);
+        let work = link.scheduler.clone().run(async { link.submit_plainly() });
+        unconstrained(work).now_or_never().unwrap().unwrap();
+    });
+    let scopes = scopes.await;
+    assert_eq!(scopes[1], ["request", "task", "task"]);
+    assert!(scopes.iter().all(|scope| scope[0] == "request" && scope.len() <= 33));
 }
 
 #[tokio::test(start_paused = true)]

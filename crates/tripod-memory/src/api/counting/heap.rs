@@ -204,14 +204,14 @@ impl HeapAccount {
 
     /// Runs `code`, and counts this thread's allocations towards the account meanwhile.
     pub fn count<R>(&self, code: impl FnOnce() -> R) -> R {
-        thread::within_task(self.0, code)
+        thread::within_task(self.0, code).0
     }
 
     /// Like [`count`](Self::count), and also returns the account's peak if `code` may have raised
     /// it. That saves the lock of [`usage`](Self::usage).
     #[inline]
     pub fn count_with_peak<R>(&self, code: impl FnOnce() -> R) -> (R, u64) {
-        let (result, peak_bytes) = thread::peak_within_task(self.0, code);
+        let (result, peak_bytes) = thread::within_task(self.0, code);
         (result, not_negative(peak_bytes))
     }
 

@@ -7,6 +7,7 @@
 //! reach zero while it still has memory.
 
 use std::cell::Cell;
+use std::mem::ManuallyDrop;
 
 use super::heap::{self, STEP_BYTES};
 use super::sum::Shard;
@@ -114,32 +115,29 @@ fn resize_other(tag: u32, old_size: usize, new_size: usize) {
     heap::add(tag, block_bytes(new_size) - block_bytes(old_size), 0);
 }
 
-/// Runs `code`, and counts its allocations towards the task with this `tag`.
-#[inline]
-pub(super) fn within_task<R>(tag: u32, code: impl FnOnce() -> R) -> R {
-    /// Restores the previous task, even after a panic.
-    struct Back(u32);
-    impl Drop for Back {
-        #[inline]
-        fn drop(&mut self) {
-            enter_task(self.0);
-            pages::note_end_of_poll();
-        }
-    }
-    let _back = Back(enter_task(tag));
-    code()
+/// The task that a thread runs, and the highest peak that the thread has seen its account reach.
+#[derive(Clone, Copy)]
+struct Turn {
+    tag: u32,
+    peak_bytes: i64,
 }
 
-/// Like [`within_task`], and also returns the peak of the task's account; 0 if `code` has not
-/// changed that account.
+/// Runs `code`, and counts its allocations towards the task with this `tag`. Also returns the peak
+/// of the task's account; 0 if `code` has not changed that account.
 #[inline]
-pub(super) fn peak_within_task<R>(tag: u32, code: impl FnOnce() -> R) -> (R, i64) {
-    within_task(tag, || {
-        let outer_bytes = SUMS.with(|sums| sums.task_peak_bytes.take());
-        let result = code();
-        flush();
-        (result, SUMS.with(|sums| sums.task_peak_bytes.replace(outer_bytes)))
-    })
+pub(super) fn within_task<R>(tag: u32, code: impl FnOnce() -> R) -> (R, i64) {
+    /// Restores the previous task after a panic.
+    struct Back(Turn);
+    impl Drop for Back {
+        fn drop(&mut self) {
+            switch_to(self.0);
+        }
+    }
+    let back = Back(switch_to(Turn { tag, peak_bytes: 0 }));
+    let result = code();
+    let ended = switch_to(ManuallyDrop::new(back).0);
+    pages::note_end_of_poll();
+    (result, ended.peak_bytes)
 }
 
 /// Runs `code` without counting its allocations towards a task.
@@ -147,7 +145,7 @@ pub(super) fn peak_within_task<R>(tag: u32, code: impl FnOnce() -> R) -> (R, i64
 pub(super) fn outside_of_tasks<R>(code: impl FnOnce() -> R) -> R {
     match SUMS.with(|sums| sums.task_tag.get()) {
         UNCOUNTED => code(),
-        _ => within_task(UNCOUNTED, code),
+        _ => within_task(UNCOUNTED, code).0,
     }
 }
 
@@ -159,24 +157,26 @@ pub(super) fn shard() -> Shard {
 
 /// Whether the global allocator is a counting one. This finds out by making an allocation.
 pub(super) fn is_counting() -> bool {
-    within_task(UNCOUNTED, || {
+    let allocate = || {
         let _probe = std::hint::black_box(Box::new(0_u8));
         SUMS.with(|sums| sums.task_bytes.get() != 0)
-    })
+    };
+    within_task(UNCOUNTED, allocate).0
 }
 
-#[inline]
-fn enter_task(tag: u32) -> u32 {
+/// Passes the sums on, and changes the thread's task. Returns the previous one.
+#[inline(never)]
+fn switch_to(next: Turn) -> Turn {
     SUMS.with(|sums| {
         if sums.shard.get().is_none() {
             sums.claim_shard();
         }
         sums.flush();
-        let before = sums.task_tag.replace(tag);
         if sums.summed_tag.get() != NO_TAG {
-            sums.summed_tag.set(tag);
+            sums.summed_tag.set(next.tag);
         }
-        before
+        let peak_bytes = sums.task_peak_bytes.replace(next.peak_bytes);
+        Turn { tag: sums.task_tag.replace(next.tag), peak_bytes }
     })
 }
 
@@ -188,7 +188,6 @@ pub(super) fn flushes_at_exit() -> bool {
 }
 
 /// Passes both sums of this thread on to their accounts.
-#[inline]
 pub(super) fn flush() {
     SUMS.with(Sums::flush);
 }
@@ -220,7 +219,7 @@ impl Sums {
             std::hint::cold_path();
             self.task_high_bytes.set(sum);
             if sum >= BATCH_BYTES || !self.flushes_at_exit() {
-                self.flush_task();
+                self.flush_batch();
             }
         }
     }
@@ -230,7 +229,7 @@ impl Sums {
         let sum = self.task_bytes.get().wrapping_sub(bytes);
         self.task_bytes.set(sum);
         if sum <= -BATCH_BYTES {
-            self.flush_task();
+            self.flush_batch();
         }
     }
 
@@ -242,8 +241,14 @@ impl Sums {
         }
     }
 
+    /// Keeps the code of [`flush_task`](Self::flush_task) out of every allocation.
     #[cold]
     #[inline(never)]
+    fn flush_batch(&self) {
+        self.flush_task();
+    }
+
+    #[inline]
     fn flush_task(&self) {
         let bytes = self.task_bytes.take();
         let high_bytes = self.task_high_bytes.take();

@@ -24,6 +24,7 @@ impl<T> HandleRef<T> {
     }
 
     /// Takes the result if it is ready. Otherwise registers the waker of `cx`.
+    #[inline]
     pub(crate) fn poll(&mut self, cx: &Context<'_>) -> Poll<Result<T, TaskError>> {
         if self.is_finalized(cx) { self.take() } else { Poll::Pending }
     }
@@ -40,16 +41,25 @@ impl<T> HandleRef<T> {
             // SAFETY: `WAITER` is set, so the waker is initialised and not being written.
             let waiter = unsafe { (*self.task.waiter().read()).assume_init_ref() };
             let is_same = waiter.will_wake(cx.waker());
-            if is_same || !self.withdraw() {
+            if is_same {
                 return self.look_again();
             }
         }
-        self.wait(cx.waker().clone());
+        self.register(now, cx.waker())
+    }
+
+    /// Replaces the waker, and returns whether the result is ready. `now` is the task's state.
+    #[inline(never)]
+    fn register(&self, now: u64, waker: &Waker) -> bool {
+        if now & WAITER == 0 || self.withdraw() {
+            self.wait(waker.clone());
+        }
         self.look_again()
     }
 
     /// Checks for the result once more. If the task has ended, finalizes it here, because its
     /// driver may be busy with a long poll.
+    #[inline]
     fn look_again(&self) -> bool {
         let state = &self.task.header().state;
         if state.load(Ordering::SeqCst) & (ENDED | FINALIZED) == ENDED {
